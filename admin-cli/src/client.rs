@@ -128,7 +128,7 @@ impl ClientError {
     }
 }
 
-type Connection = http1::SendRequest<Full<Bytes>>;
+type HttpSender = http1::SendRequest<Full<Bytes>>;
 
 /// The endpoint, and the keys that requests are signed with.
 pub(crate) struct Client {
@@ -298,7 +298,7 @@ impl Client {
 
     async fn exchange(
         &self,
-        connection: &mut Connection,
+        connection: &mut HttpSender,
         method: Method,
         path: &str,
         query: &[(&str, &str)],
@@ -316,7 +316,7 @@ impl Client {
 
     async fn send(
         &self,
-        connection: &mut Connection,
+        connection: &mut HttpSender,
         method: Method,
         path: &str,
         query: &[(&str, &str)],
@@ -356,7 +356,7 @@ impl Client {
         connection.send_request(request).await.map_err(|error| self.unreachable(error))
     }
 
-    async fn connect(&self) -> Result<Connection, ClientError> {
+    async fn connect(&self) -> Result<HttpSender, ClientError> {
         let stream = TcpStream::connect(&self.address).await.map_err(|e| self.unreachable(e))?;
         let Some(tls) = &self.tls else { return self.talk(stream).await };
         let name = roots::server_name(&self.host)?;
@@ -366,7 +366,7 @@ impl Client {
         self.talk(stream).await
     }
 
-    async fn talk<S>(&self, stream: S) -> Result<Connection, ClientError>
+    async fn talk<S>(&self, stream: S) -> Result<HttpSender, ClientError>
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {

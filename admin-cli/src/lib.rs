@@ -89,15 +89,15 @@ struct Arguments {
     )]
     password: Option<String>,
     #[command(subcommand)]
-    subject: Subject,
+    subject: AdminCommand,
 }
 
 #[derive(Subcommand)]
-enum Subject {
+enum AdminCommand {
     /// Whether a node takes writes: exit code 0 when it does. Needs no credentials; for containers and scripts.
     Health,
     /// How full the cluster is, what is wrong, and whether the node asked may stop now.
-    Status(status::Status),
+    Status(status::StatusArgs),
     /// The requests of all nodes' clients, a line each as they end, until Ctrl-C.
     Trace(trace::Trace),
     /// What requests, drives and the network do now, until Ctrl-C.
@@ -168,7 +168,7 @@ enum DriveCommand {
     List,
     /// Give this machine's empty data drives file systems, mounts and an owner. Needs no daemon. Shows the plan first,
     /// leaves what is done, and never touches a disk that holds anything, unless it is named twice.
-    Prepare(prepare::Prepare),
+    Prepare(prepare::PrepareArgs),
     /// One drive.
     Show {
         /// Its id, or its path when that is the only one of its kind.
@@ -287,7 +287,7 @@ impl Arguments {
         let mut read = Self::from_arg_matches(&matches)?;
         let keys = (&mut read.user, &mut read.password);
         environment::settle(&mut read.endpoint, keys, |name| std::env::var(name).ok());
-        if let Subject::Policy(users::PolicyCommand::Explain(asked)) = &mut read.subject {
+        if let AdminCommand::Policy(users::PolicyCommand::Explain(asked)) = &mut read.subject {
             let is_typed = |name| matches.value_source(name) == Some(ValueSource::CommandLine);
             let is_alone = read.user.is_none() || (is_typed("password") && !is_typed("user"));
             read.user = asked.settle(is_alone).or(read.user);
@@ -307,9 +307,11 @@ pub async fn start() -> ExitCode {
     let arguments = Arguments::read(std::env::args_os()).unwrap_or_else(|error| error.exit());
     let json = arguments.json;
     match &arguments.subject {
-        Subject::Preflight(asked) if asked.nodes.is_none() => return preflight::run(asked, json),
-        Subject::Drive(DriveCommand::Prepare(asked)) => return prepare::run(asked, json),
-        Subject::Cluster(ClusterCommand::Wipe(asked)) => return wipe::run(asked, json),
+        AdminCommand::Preflight(asked) if asked.nodes.is_none() => {
+            return preflight::run(asked, json);
+        }
+        AdminCommand::Drive(DriveCommand::Prepare(asked)) => return prepare::run(asked, json),
+        AdminCommand::Cluster(ClusterCommand::Wipe(asked)) => return wipe::run(asked, json),
         _ => {}
     }
     let (text, code) = match run(arguments).await {
@@ -371,19 +373,19 @@ async fn run(arguments: Arguments) -> Result<(String, ExitCode), ClientError> {
     let (user, password) = match (arguments.user, arguments.password) {
         (Some(user), Some(password)) => (user, password),
         // Nobody looks at its keys.
-        _ if matches!(arguments.subject, Subject::Health) => Default::default(),
+        _ if matches!(arguments.subject, AdminCommand::Health) => Default::default(),
         _ => return Err(ClientError::NoCredentials),
     };
-    if let Subject::Metrics(MetricsCommand::Token { days }) = arguments.subject {
+    if let AdminCommand::Metrics(MetricsCommand::Token { days }) = arguments.subject {
         return Ok((metrics::token(&user, &password, days), ExitCode::SUCCESS));
     }
     let client = Client::new(&arguments.endpoint, arguments.ca.as_deref(), user, password)?;
     let json = arguments.json;
     let (text, is_good) = match arguments.subject {
-        Subject::Status(asked) => status::run(&client, &asked, json).await?,
-        Subject::Perf(test) => perf::run(client, &test, json).await?,
-        Subject::Trace(asked) => match trace::run(&client, &asked, json).await? {},
-        Subject::Preflight(asked) => {
+        AdminCommand::Status(asked) => status::run(&client, &asked, json).await?,
+        AdminCommand::Perf(test) => perf::run(client, &test, json).await?,
+        AdminCommand::Trace(asked) => match trace::run(&client, &asked, json).await? {},
+        AdminCommand::Preflight(asked) => {
             nodes::run(client, &asked.nodes.unwrap_or_default(), json).await?
         }
         subject => (answer(&client, subject, json).await?, true),
@@ -392,44 +394,50 @@ async fn run(arguments: Arguments) -> Result<(String, ExitCode), ClientError> {
 }
 
 /// What a node answers when the answer is neither good nor bad.
-async fn answer(client: &Client, subject: Subject, json: bool) -> Result<String, ClientError> {
+async fn answer(client: &Client, subject: AdminCommand, json: bool) -> Result<String, ClientError> {
     match subject {
-        Subject::Health => client.get("/_health/ready", &[]).await.map(|_| "ready".to_owned()),
-        Subject::Support(support::Support::Bundle(asked)) => support::bundle(client, &asked).await,
-        Subject::Top(what) => top::run(client, &what, json).await,
-        Subject::Status(_) | Subject::Perf(_) | Subject::Preflight(_) | Subject::Trace(_) => {
+        AdminCommand::Health => client.get("/_health/ready", &[]).await.map(|_| "ready".to_owned()),
+        AdminCommand::Support(support::Support::Bundle(asked)) => {
+            support::bundle(client, &asked).await
+        }
+        AdminCommand::Top(what) => top::run(client, &what, json).await,
+        AdminCommand::Status(_)
+        | AdminCommand::Perf(_)
+        | AdminCommand::Preflight(_)
+        | AdminCommand::Trace(_) => {
             unreachable!("it was answered with a code")
         }
-        Subject::Drive(
+        AdminCommand::Drive(
             command @ (DriveCommand::Show { .. }
             | DriveCommand::Offline { .. }
             | DriveCommand::Online { .. }
             | DriveCommand::Replace { .. }),
         ) => members::drive(client, &command, json).await,
-        Subject::Set(command) => members::set(client, command, json).await,
-        Subject::Scrub(command) => scrub::scrub(client, &command, json).await,
-        Subject::Quarantine(command) => quarantine::quarantine(client, &command, json).await,
-        Subject::Heal(command) => members::heal(client, &command, json).await,
-        Subject::User(command) => users::user(client, command, json).await,
-        Subject::Group(command) => users::group(client, command, json).await,
-        Subject::Policy(command) => users::policy(client, command, json).await,
-        Subject::AccessKey(command) => users::access_key(client, command, json).await,
-        Subject::Cluster(ClusterCommand::Sizes) => sizes::sizes(client, json).await,
-        Subject::Cluster(ClusterCommand::Info) => {
+        AdminCommand::Set(command) => members::set(client, command, json).await,
+        AdminCommand::Scrub(command) => scrub::scrub(client, &command, json).await,
+        AdminCommand::Quarantine(command) => quarantine::quarantine(client, &command, json).await,
+        AdminCommand::Heal(command) => members::heal(client, &command, json).await,
+        AdminCommand::User(command) => users::user(client, command, json).await,
+        AdminCommand::Group(command) => users::group(client, command, json).await,
+        AdminCommand::Policy(command) => users::policy(client, command, json).await,
+        AdminCommand::AccessKey(command) => users::access_key(client, command, json).await,
+        AdminCommand::Cluster(ClusterCommand::Sizes) => sizes::sizes(client, json).await,
+        AdminCommand::Cluster(ClusterCommand::Info) => {
             let view = client.get("/_admin/v1/cluster", &[]).await?;
             shown::<ClusterView>(&view, json, tables::cluster)
         }
-        Subject::Drive(DriveCommand::List) => {
+        AdminCommand::Drive(DriveCommand::List) => {
             let view = client.get("/_admin/v1/drives", &[]).await?;
             shown::<Vec<DriveView>>(&view, json, |drives| tables::drives(drives))
         }
-        Subject::Object(ObjectCommand::Locate { bucket, key }) => {
+        AdminCommand::Object(ObjectCommand::Locate { bucket, key }) => {
             let query = [("bucket", bucket.as_str()), ("key", key.as_str())];
             let view = client.get("/_admin/v1/object", &query).await?;
             shown::<ObjectView>(&view, json, tables::object)
         }
-        Subject::Metrics(_) => metrics::show(client).await,
-        Subject::Drive(DriveCommand::Prepare(_)) | Subject::Cluster(ClusterCommand::Wipe(_)) => {
+        AdminCommand::Metrics(_) => metrics::show(client).await,
+        AdminCommand::Drive(DriveCommand::Prepare(_))
+        | AdminCommand::Cluster(ClusterCommand::Wipe(_)) => {
             unreachable!("it was carried out without a node")
         }
     }
@@ -462,7 +470,7 @@ mod tests {
         let line = ["adminctl", "object", "locate", "b", "k//..", "--json", "--user", "u"];
         let parsed = Arguments::try_parse_from(line).unwrap();
         assert!(parsed.json);
-        let Subject::Object(ObjectCommand::Locate { key, .. }) = parsed.subject else {
+        let AdminCommand::Object(ObjectCommand::Locate { key, .. }) = parsed.subject else {
             panic!("another command");
         };
         assert_eq!(key, "k//..");

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use holdfast_placement::notation;
-use holdfast_preflight::{NodeFacts, NodeLink, Report, Verdict, judge_nodes, report::Check};
+use holdfast_preflight::{CheckVerdict, NodeFacts, NodeLink, Report, judge_nodes, report::Check};
 
 use holdfast_types::node_url::{authority_of, is_named};
 
@@ -91,8 +91,8 @@ fn daemons(count: usize, silent: &[(String, String)], runs: impl Fn(&str) -> boo
         (!cut_off.is_empty()).then_some("# look at the firewalls between these nodes"),
     ];
     let (verdict, found) = match silent {
-        [] => (Verdict::Pass, format!("{count} answer")),
-        _ => (Verdict::Fail, silent.iter().map(line).collect::<Vec<_>>().join("\n")),
+        [] => (CheckVerdict::Pass, format!("{count} answer")),
+        _ => (CheckVerdict::Fail, silent.iter().map(line).collect::<Vec<_>>().join("\n")),
     };
     let why = "a node that does not answer takes no part, and its machine is not checked";
     let cure = cures.into_iter().flatten().collect::<Vec<_>>().join("\n");
@@ -146,11 +146,11 @@ mod tests {
 
     #[test]
     fn silent_nodes_fail() {
-        assert_eq!(daemons(2, &[], |_| true).verdict, Verdict::Pass);
+        assert_eq!(daemons(2, &[], |_| true).verdict, CheckVerdict::Pass);
         let silent =
             [("n8", "late"), ("n9", "refused")].map(|(n, why)| (n.to_owned(), why.to_owned()));
         let failed = daemons(1, &silent, |node| node == "n8");
-        assert_eq!(failed.verdict, Verdict::Fail);
+        assert_eq!(failed.verdict, CheckVerdict::Fail);
         assert!(
             failed.found.starts_with("n8 answers others")
                 && failed.found.ends_with("\nn9: refused")
@@ -159,7 +159,7 @@ mod tests {
         let misspelt = daemons(1, &[("n0".to_owned(), STRANGER.to_owned())], |_| false);
         assert_eq!(
             (misspelt.verdict, misspelt.cure.as_str()),
-            (Verdict::Fail, "adminctl cluster info")
+            (CheckVerdict::Fail, "adminctl cluster info")
         );
     }
 }

@@ -6,7 +6,7 @@ use std::{
     process::ExitCode,
 };
 
-use holdfast_preflight::{Facts, Hardware, Machine, judge};
+use holdfast_preflight::{Computer, Hardware, MachineFacts, judge};
 
 use crate::volumes::Volumes;
 
@@ -31,7 +31,7 @@ pub(crate) struct Preflight {
 /// Prints what came of the checks.
 pub(crate) fn run(asked: &Preflight, json: bool) -> ExitCode {
     if let Some(file) = &asked.save_hardware {
-        return match save(&Hardware::gather(&Machine::here()), file) {
+        return match save(&Hardware::gather(&Computer::here()), file) {
             Ok(()) => ExitCode::SUCCESS,
             Err(error) => crate::refuse(&format!("write {}: {error}", file.display())),
         };
@@ -40,7 +40,8 @@ pub(crate) fn run(asked: &Preflight, json: bool) -> ExitCode {
         Ok(nodes) => nodes,
         Err(error) => return crate::refuse(&error),
     };
-    let report = judge(&Facts::gather(&Machine::here(), &nodes, &asked.owner), &asked.owner);
+    let report =
+        judge(&MachineFacts::gather(&Computer::here(), &nodes, &asked.owner), &asked.owner);
     let code = if report.has_failed() { ExitCode::FAILURE } else { ExitCode::SUCCESS };
     let as_json = || serde_json::to_string_pretty(&report).expect("texts are JSON");
     crate::print(&if json { as_json() } else { report.text() }, code)

@@ -13,9 +13,9 @@ use std::{
 };
 
 use holdfast_preflight::{
-    Machine,
-    gather::{Users, disks, mounts::Mounts},
-    prepare::{Contents, Found, Job, Plan, Wish},
+    Computer,
+    gather::{SystemUsers, disks, mounts::MountTables},
+    prepare::{DiskContents, DrivePlan, ExistingSetup, Plan, PrepareRequest},
     text::{counted, decimal, parse_size, printable},
 };
 
@@ -26,7 +26,7 @@ const AGAIN: &str = "Repeat the command when the cause is gone: it goes on where
 
 /// What is asked.
 #[derive(clap::Args)]
-pub(crate) struct Prepare {
+pub(crate) struct PrepareArgs {
     /// Show what would be done, and do nothing.
     #[arg(long)]
     dry_run: bool,
@@ -83,15 +83,15 @@ fn a_label(text: &str) -> Result<String, String> {
 }
 
 /// Shows the plan and carries it out.
-pub(crate) fn run(asked: &Prepare, json: bool) -> ExitCode {
+pub(crate) fn run(asked: &PrepareArgs, json: bool) -> ExitCode {
     crate::finish(carried_out(asked, json))
 }
 
-fn carried_out(asked: &Prepare, json: bool) -> Result<String, String> {
-    let machine = Machine::here();
+fn carried_out(asked: &PrepareArgs, json: bool) -> Result<String, String> {
+    let machine = Computer::here();
     let (wish, plan) = planned(&machine, asked, &asked.erase)?;
     let as_json = |plan: &Plan| serde_json::to_string_pretty(plan).expect("texts are JSON");
-    let open: Vec<&Job> = plan.jobs.iter().filter(|job| !job.is_done()).collect();
+    let open: Vec<&DrivePlan> = plan.jobs.iter().filter(|job| !job.is_done()).collect();
     if asked.dry_run || open.is_empty() {
         let text = if json { as_json(&plan) } else { shown(&plan, &asked.owner) };
         return if plan.jobs.is_empty() {
@@ -102,7 +102,8 @@ fn carried_out(asked: &Prepare, json: bool) -> Result<String, String> {
     }
     eprintln!("{}", shown(&plan, &asked.owner));
     agree(asked.yes, open.iter().any(|job| job.erases.is_some() || job.secure_erase))?;
-    let group = Users::gather(&machine).of(&asked.owner).map_or(wish.owner, |(_, group)| group);
+    let group =
+        SystemUsers::gather(&machine).of(&asked.owner).map_or(wish.owner, |(_, group)| group);
     let failed = steps::carry_out(&machine, &open, &asked.fstab, (wish.owner, group));
     // What counts is what the machine says afterwards, not what the steps did. There is nothing to erase any more.
     let (_, after) = planned(&machine, asked, &[]).map_err(|reason| match &failed[..] {
@@ -110,7 +111,8 @@ fn carried_out(asked: &Prepare, json: bool) -> Result<String, String> {
         // A disk whose step failed may still hold what no plan touches. The step says why.
         failed => format!("{}\n{AGAIN}", failed.join("\n")),
     })?;
-    let is_done = |job: &&&Job| after.jobs.iter().any(|now| now.disk == job.disk && now.is_done());
+    let is_done =
+        |job: &&&DrivePlan| after.jobs.iter().any(|now| now.disk == job.disk && now.is_done());
     let missing: Vec<&str> =
         open.iter().filter(|job| !is_done(job)).map(|job| job.disk.as_str()).collect();
     if !failed.is_empty() || !missing.is_empty() {
@@ -124,15 +126,19 @@ fn carried_out(asked: &Prepare, json: bool) -> Result<String, String> {
     })
 }
 
-fn planned(machine: &Machine, asked: &Prepare, erase: &[PathBuf]) -> Result<(Wish, Plan), String> {
+fn planned(
+    machine: &Computer,
+    asked: &PrepareArgs,
+    erase: &[PathBuf],
+) -> Result<(PrepareRequest, Plan), String> {
     let owner = &asked.owner;
-    let (user, _) = Users::gather(machine).of(owner).ok_or_else(|| {
+    let (user, _) = SystemUsers::gather(machine).of(owner).ok_or_else(|| {
         format!("there is no user {owner}: useradd --system --no-create-home --shell /usr/sbin/nologin {owner}")
     })?;
     let name = |path: &PathBuf| device::name_of(machine, path);
     let names = |paths: &[PathBuf]| paths.iter().map(name).collect::<Result<Vec<String>, String>>();
     let devices = names(&asked.devices)?;
-    let wish = Wish {
+    let wish = PrepareRequest {
         erase: names(erase)?,
         secure_erase: asked.secure_erase,
         bytes: asked.size,
@@ -143,8 +149,8 @@ fn planned(machine: &Machine, asked: &Prepare, erase: &[PathBuf]) -> Result<(Wis
     };
     let table = std::fs::read_to_string(&asked.fstab);
     let table = table.map_err(|error| format!("read {}: {error}", asked.fstab.display()))?;
-    let mounts = Mounts::gather(machine).with_fstab(&table);
-    let look = |disk: holdfast_preflight::gather::Disk| {
+    let mounts = MountTables::gather(machine).with_fstab(&table);
+    let look = |disk: holdfast_preflight::gather::DiskFacts| {
         let is_asked = wish.devices.is_empty() || wish.devices.contains(&disk.name);
         // What the system is on is none of our business.
         let contents = match is_asked && !disk.is_system() && disk.bytes > 0 {
@@ -156,10 +162,10 @@ fn planned(machine: &Machine, asked: &Prepare, erase: &[PathBuf]) -> Result<(Wis
     let disks: Vec<_> = disks(machine, &mounts).into_iter().map(look).collect();
     let mut labels: BTreeSet<String> = machine.names("/dev/disk/by-label");
     labels.extend(disks.iter().filter_map(|(_, contents)| match contents {
-        Ok(Contents::Labelled { label, .. }) => Some(label.clone()),
+        Ok(DiskContents::Labelled { label, .. }) => Some(label.clone()),
         _ => None,
     }));
-    let found = Found { disks: &disks, mounts: &mounts, labels, point: &device::point };
+    let found = ExistingSetup { disks: &disks, mounts: &mounts, labels, point: &device::point };
     let plan = Plan::new(&wish, &found)?;
     Ok((wish, plan))
 }
@@ -168,8 +174,18 @@ fn planned(machine: &Machine, asked: &Prepare, erase: &[PathBuf]) -> Result<(Wis
 fn shown(plan: &Plan, owner: &str) -> String {
     let mut text = String::new();
     for job in &plan.jobs {
-        let Job { disk, bytes, label, point, erases, secure_erase, formats, fstab, mounts, owns } =
-            job;
+        let DrivePlan {
+            disk,
+            bytes,
+            label,
+            point,
+            erases,
+            secure_erase,
+            formats,
+            fstab,
+            mounts,
+            owns,
+        } = job;
         text += &format!("/dev/{disk}  {}  {label}  {point}\n", decimal(*bytes));
         if job.is_done() {
             text += "    is ready, and left as it is\n";

@@ -22,7 +22,7 @@ use time::{OffsetDateTime, macros::format_description};
 use crate::{
     client::{Client, ClientError, documents},
     nodes,
-    status::{self, Status},
+    status::{self, StatusArgs},
 };
 
 #[derive(Subcommand)]
@@ -60,7 +60,7 @@ Secrets are left out. Names of buckets, keys, hosts and clients are not.
 ";
 
 /// A file of the archive.
-struct Entry {
+struct BundleFile {
     name: String,
     text: String,
 }
@@ -85,7 +85,7 @@ pub(crate) async fn bundle(client: &Client, asked: &Bundle) -> Result<String, Cl
     ))
 }
 
-async fn gather(client: &Client) -> Result<Vec<Entry>, ClientError> {
+async fn gather(client: &Client) -> Result<Vec<BundleFile>, ClientError> {
     // Without this one nothing else is to be had.
     let cluster = client.get("/_admin/v1/cluster", &[]).await?;
     // A node with a disk that hangs answers late, and the answers of all come as one.
@@ -94,7 +94,7 @@ async fn gather(client: &Client) -> Result<Vec<Entry>, ClientError> {
     all.add("README.txt", ABOUT.to_owned());
     all.add("cluster.json", pretty(&cluster));
     all.try_add("scrub.json", client.get("/_admin/v1/scrub", &[]).await.map(|text| pretty(&text)));
-    let status = status::run(client, &Status::default(), false).await;
+    let status = status::run(client, &StatusArgs::default(), false).await;
     all.try_add("status.txt", status.map(|(text, _)| text));
     let client_again = client.at(client.endpoint())?;
     let report = nodes::report(client_again, &[]).await;
@@ -114,14 +114,14 @@ async fn gather(client: &Client) -> Result<Vec<Entry>, ClientError> {
 
 struct Gathered<'c> {
     client: &'c Client,
-    entries: Vec<Entry>,
+    entries: Vec<BundleFile>,
     errors: Vec<String>,
 }
 
 impl Gathered<'_> {
     fn add(&mut self, name: &str, text: String) {
         let text = self.client.without_secret(text.trim_end()) + "\n";
-        self.entries.push(Entry { name: name.to_owned(), text });
+        self.entries.push(BundleFile { name: name.to_owned(), text });
     }
 
     fn try_add(&mut self, name: &str, text: Result<String, ClientError>) {
@@ -211,10 +211,15 @@ fn pretty(text: &[u8]) -> String {
 }
 
 /// Writes the files below one folder of the archive, which is for its owner alone; how many bytes it has.
-fn write(path: &Path, folder: &str, entries: &[Entry], now: OffsetDateTime) -> io::Result<u64> {
+fn write(
+    path: &Path,
+    folder: &str,
+    entries: &[BundleFile],
+    now: OffsetDateTime,
+) -> io::Result<u64> {
     let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)?;
     let mut archive = tar::Builder::new(GzEncoder::new(file, Compression::default()));
-    for Entry { name, text } in entries {
+    for BundleFile { name, text } in entries {
         let mut header = tar::Header::new_gnu();
         header.set_size(text.len() as u64);
         header.set_mode(0o644);

@@ -18,7 +18,7 @@ use crate::{
     client::{Client, ClientError},
     perf::parse_duration,
     tables::time,
-    trace::operations::Operations,
+    trace::operations::OperationsParser,
 };
 
 mod operations;
@@ -38,7 +38,7 @@ const LINE_BYTES_MAX: usize = 1 << 20;
 #[derive(clap::Args)]
 pub(crate) struct Trace {
     /// The operation, as GetObject, put or *Acl; several with commas.
-    #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = Operations)]
+    #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = OperationsParser)]
     call: Vec<String>,
     /// The status, as 404 or 5xx; several with commas.
     #[arg(long, value_delimiter = ',', value_parser = parse_status)]

@@ -8,7 +8,7 @@ use holdfast_placement::{
     parse_volumes,
     typed::{split_argument, split_setting},
 };
-use holdfast_preflight::Node;
+use holdfast_preflight::NamedNode;
 
 /// The setting that the daemon reads as well.
 const SETTING: &str = "HOLDFAST_VOLUMES";
@@ -27,13 +27,13 @@ impl Volumes {
     ///
     /// # Errors
     /// What is wrong with them, and what to write.
-    pub(crate) fn nodes(&self) -> Result<Vec<Node>, String> {
+    pub(crate) fn nodes(&self) -> Result<Vec<NamedNode>, String> {
         let setting = std::env::var(SETTING).unwrap_or_default();
         parse(&self.volumes, &setting).map_err(|error| format!("{error}\n{}", error.cure()))
     }
 }
 
-fn parse(given: &[String], setting: &str) -> Result<Vec<Node>, PlacementError> {
+fn parse(given: &[String], setting: &str) -> Result<Vec<NamedNode>, PlacementError> {
     let is_folder = |path: &str| Path::new(path).is_dir();
     let volumes = if given.is_empty() {
         split_setting(setting, &is_folder)?
@@ -45,13 +45,13 @@ fn parse(given: &[String], setting: &str) -> Result<Vec<Node>, PlacementError> {
     if volumes.is_empty() {
         return Ok(Vec::new());
     }
-    let mut nodes: Vec<Node> = Vec::new();
+    let mut nodes: Vec<NamedNode> = Vec::new();
     for pool in parse_volumes(&volumes)? {
         for (url, drives) in pool.by_node() {
             // Folders without a host are this machine's.
             let authority = url.map_or("127.0.0.1:9000", authority_of);
             let named =
-                Node::at(authority, drives.iter().map(|drive| drive.path.clone()).collect());
+                NamedNode::at(authority, drives.iter().map(|drive| drive.path.clone()).collect());
             match nodes.iter_mut().find(|node| (&node.host, node.port) == (&named.host, named.port))
             {
                 Some(node) => node.folders.extend(named.folders),
@@ -73,7 +73,7 @@ mod tests {
             let volumes: Vec<String> = volumes.iter().map(|&volume| volume.to_owned()).collect();
             parse(&volumes, "").expect("volumes")
         };
-        let node = |host: &str, port, folders: &[&str]| Node {
+        let node = |host: &str, port, folders: &[&str]| NamedNode {
             host: host.to_owned(),
             port,
             folders: folders.iter().map(|&folder| folder.to_owned()).collect(),

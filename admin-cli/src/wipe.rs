@@ -15,9 +15,9 @@ use std::{
     process::ExitCode,
 };
 
-use files::{Inventory, remove, survey};
+use files::{FolderInventory, remove, survey};
 use holdfast_preflight::{
-    Node,
+    NamedNode,
     text::{decimal, printable},
 };
 use rustix::{fs::FlockOperation, io::Errno};
@@ -37,11 +37,11 @@ pub(crate) struct Wipe {
 
 /// A folder that files are removed from.
 #[derive(Serialize)]
-struct Drive {
+struct WipedFolder {
     path: String,
     cluster: String,
     #[serde(flatten)]
-    inventory: Inventory,
+    inventory: FolderInventory,
     /// Keeps daemons away until the end.
     #[serde(skip)]
     _claim: File,
@@ -59,7 +59,7 @@ pub(crate) fn run(asked: &Wipe, json: bool) -> ExitCode {
     }
 }
 
-fn wiped(nodes: &[Node], named: Option<&str>, json: bool) -> Result<String, String> {
+fn wiped(nodes: &[NamedNode], named: Option<&str>, json: bool) -> Result<String, String> {
     // Nodes have folders of the same names. What is on this machine is decided by what is in them.
     let folders: BTreeSet<&str> =
         nodes.iter().flat_map(|node| &node.folders).map(String::as_str).collect();
@@ -67,7 +67,8 @@ fn wiped(nodes: &[Node], named: Option<&str>, json: bool) -> Result<String, Stri
     for path in &folders {
         drives.extend(drive(path)?);
     }
-    let as_json = |drives: &[Drive]| serde_json::to_string_pretty(drives).expect("texts are JSON");
+    let as_json =
+        |drives: &[WipedFolder]| serde_json::to_string_pretty(drives).expect("texts are JSON");
     let Some(first) = drives.first() else {
         if !folders.iter().any(|path| Path::new(path).is_dir()) {
             return Err("this machine has no folder of these volumes: check --volumes".to_owned());
@@ -97,7 +98,7 @@ fn wiped(nodes: &[Node], named: Option<&str>, json: bool) -> Result<String, Stri
 }
 
 /// A folder with files of Holdfast, claimed; `None` when it has none.
-fn drive(path: &str) -> Result<Option<Drive>, String> {
+fn drive(path: &str) -> Result<Option<WipedFolder>, String> {
     let folder = Path::new(path);
     let failed = |error: std::io::Error| format!("look into {path}: {error}. Nothing was removed");
     let claim = match File::open(folder) {
@@ -121,12 +122,12 @@ fn drive(path: &str) -> Result<Option<Drive>, String> {
     let cluster = files::cluster_of(folder).ok_or_else(|| {
         format!("{path} has files of a drive, which do not say of which cluster: look at them, and remove them by hand. Nothing was removed")
     })?;
-    Ok(Some(Drive { path: path.to_owned(), cluster, inventory, _claim: claim }))
+    Ok(Some(WipedFolder { path: path.to_owned(), cluster, inventory, _claim: claim }))
 }
 
-fn shown(drives: &[Drive]) -> String {
-    let line = |drive: &Drive| {
-        let Inventory { bytes, files, others } = &drive.inventory;
+fn shown(drives: &[WipedFolder]) -> String {
+    let line = |drive: &WipedFolder| {
+        let FolderInventory { bytes, files, others } = &drive.inventory;
         let stay = match others.len() {
             0 => String::new(),
             count => format!("; {count} of others stay, as {}", others[0].display()),

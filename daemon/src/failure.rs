@@ -1,10 +1,10 @@
-//! [`Failure`]: why the daemon does not start, in one line of cause and one of cure.
+//! [`FatalError`]: why the daemon does not start, in one line of cause and one of cure.
 
 use std::fmt;
 
 /// What stopped the daemon, and what to do about it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Failure {
+pub struct FatalError {
     /// What happened, to what.
     pub cause: String,
     /// What to do next.
@@ -13,7 +13,7 @@ pub struct Failure {
     pub settings: Vec<&'static str>,
 }
 
-impl Failure {
+impl FatalError {
     /// A failure. Line breaks within either text become spaces.
     pub fn new(cause: impl Into<String>, cure: impl Into<String>) -> Self {
         let line = |text: String| text.lines().map(str::trim).collect::<Vec<_>>().join(" ");
@@ -42,15 +42,15 @@ impl Failure {
     }
 }
 
-impl fmt::Display for Failure {
+impl fmt::Display for FatalError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}\n{}", self.cause, self.cure)
     }
 }
 
-impl std::error::Error for Failure {}
+impl std::error::Error for FatalError {}
 
-impl From<holdfast_placement::PlacementError> for Failure {
+impl From<holdfast_placement::PlacementError> for FatalError {
     fn from(error: holdfast_placement::PlacementError) -> Self {
         // Nodes read one of them, and gateways the other.
         Self::new(error.to_string(), error.cure())

@@ -12,9 +12,9 @@ use holdfast_daemon::{
         settings_files::{self, SettingsFiles},
     },
     drives::handover,
-    failure::Failure,
+    failure::FatalError,
     observe::telemetry,
-    run::{self, Stop},
+    run::{self, StopSignal},
     system::{
         allocator,
         ending::{Ending, STOPPED},
@@ -36,7 +36,7 @@ fn main() -> ExitCode {
         Ok(Ending::Restart) => {
             let error = program.start_again();
             let cause = format!("start {} again: {error}", program.path().display());
-            Failure::new(cause, "start the node by hand")
+            FatalError::new(cause, "start the node by hand")
         }
         Ok(Ending::Stop) if std::env::var_os("NOTIFY_SOCKET").is_some() => {
             return ExitCode::from(STOPPED);
@@ -49,7 +49,7 @@ fn main() -> ExitCode {
 }
 
 /// Runs the process. What it refuses is told with the lines of the files to mend.
-fn start(mut cli: Cli) -> Result<Ending, Failure> {
+fn start(mut cli: Cli) -> Result<Ending, FatalError> {
     let variables = variables();
     let translated = translate(variables.clone(), &mut cli).map_err(|failure| {
         SettingsFiles::read(&variables).locate(failure, &variables, |name| Some(name.to_owned()))
@@ -72,8 +72,8 @@ fn variables() -> HashMap<String, String> {
 
 /// Checks that another start would find its settings and certificates: files may have changed, or be root's alone, whom
 /// this process has left.
-fn check_start() -> Result<(), Failure> {
-    let told = |error: clap::Error| Failure::new(error.to_string(), "start the node by hand");
+fn check_start() -> Result<(), FatalError> {
+    let told = |error: clap::Error| FatalError::new(error.to_string(), "start the node by hand");
     let mut cli = Cli::of(std::env::args_os()).map_err(told)?;
     let translated = translate(variables(), &mut cli)?;
     let (_, config) = read(&cli, &translated).map_err(|it| translated.in_their_words(it))?;
@@ -81,12 +81,12 @@ fn check_start() -> Result<(), Failure> {
     Ok(())
 }
 
-fn machine(what: &str, error: std::io::Error) -> Failure {
-    Failure::new(format!("{what}: {error}"), "check the machine's limits and start again")
+fn machine(what: &str, error: std::io::Error) -> FatalError {
+    FatalError::new(format!("{what}: {error}"), "check the machine's limits and start again")
 }
 
 /// All that a start reads.
-fn read(cli: &Cli, translated: &Translated) -> Result<(Environment, Config), Failure> {
+fn read(cli: &Cli, translated: &Translated) -> Result<(Environment, Config), FatalError> {
     let settled = Environment::settle(
         translated.variables.clone(),
         |setting| cli.leaves_open(setting),
@@ -102,7 +102,7 @@ fn read(cli: &Cli, translated: &Translated) -> Result<(Environment, Config), Fai
     Ok((settled, Config { is_for_minio: translated.is_used(), ..config }))
 }
 
-fn run_with(cli: &Cli, translated: &Translated) -> Result<Ending, Failure> {
+fn run_with(cli: &Cli, translated: &Translated) -> Result<Ending, FatalError> {
     let (Environment { settings: env, notes, .. }, config) = read(cli, translated)?;
     plant(&env)?;
     let handed_over = handover::leave_root(&config)?;
@@ -113,7 +113,7 @@ fn run_with(cli: &Cli, translated: &Translated) -> Result<Ending, Failure> {
     drop(within);
     translated.told.iter().chain(&handed_over).for_each(|line| tracing::info!("{line}"));
     let notes =
-        notes.into_iter().map(|note| translated.in_their_words(Failure::new(note, "")).cause);
+        notes.into_iter().map(|note| translated.in_their_words(FatalError::new(note, "")).cause);
     translated.notes.iter().cloned().chain(notes).for_each(|note| tracing::warn!("{note}"));
     let outcome = runtime.block_on(async {
         let stop = stop_signal().map_err(|e| machine("listen to signals", e))?;
@@ -127,7 +127,10 @@ fn run_with(cli: &Cli, translated: &Translated) -> Result<Ending, Failure> {
 
 /// Takes MinIO's settings where ours are not set. A node that serves the default volumes goes on with them and their
 /// keys.
-fn translate(mut variables: HashMap<String, String>, cli: &mut Cli) -> Result<Translated, Failure> {
+fn translate(
+    mut variables: HashMap<String, String>,
+    cli: &mut Cli,
+) -> Result<Translated, FatalError> {
     let ours = settings_files::of_our_unit();
     let has_arguments = !cli.leaves_open("VOLUMES");
     let passed_over =
@@ -158,10 +161,13 @@ fn translate(mut variables: HashMap<String, String>, cli: &mut Cli) -> Result<Tr
 
 /// Plants the bug that the environment names. Only test builds have bugs to plant.
 #[cfg(feature = "sabotage")]
-fn plant(env: &HashMap<String, String>) -> Result<(), Failure> {
+fn plant(env: &HashMap<String, String>) -> Result<(), FatalError> {
     let Some(name) = env.get("HOLDFAST_SABOTAGE") else { return Ok(()) };
     let bug = holdfast_types::sabotage::named(name).ok_or_else(|| {
-        Failure::new(format!("plant {name}: there is no such bug"), "see `testbed torture --help`")
+        FatalError::new(
+            format!("plant {name}: there is no such bug"),
+            "see `testbed torture --help`",
+        )
     })?;
     tracing::warn!(?bug, "a bug is planted in this process");
     holdfast_types::sabotage::plant(bug);
@@ -170,10 +176,10 @@ fn plant(env: &HashMap<String, String>) -> Result<(), Failure> {
 
 /// Refuses to start when a bug is asked for, because this build has none to plant.
 #[cfg(not(feature = "sabotage"))]
-fn plant(env: &HashMap<String, String>) -> Result<(), Failure> {
+fn plant(env: &HashMap<String, String>) -> Result<(), FatalError> {
     match env.get("HOLDFAST_SABOTAGE") {
         None => Ok(()),
-        Some(name) => Err(Failure::new(
+        Some(name) => Err(FatalError::new(
             format!("plant {name}: this build holds no sabotage"),
             "build holdfastd with `--features sabotage`",
         )),
@@ -181,7 +187,7 @@ fn plant(env: &HashMap<String, String>) -> Result<(), Failure> {
 }
 
 /// Resolves with the first SIGTERM or SIGINT.
-fn stop_signal() -> std::io::Result<Stop> {
+fn stop_signal() -> std::io::Result<StopSignal> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     Ok(Box::pin(async move {

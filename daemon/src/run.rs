@@ -23,7 +23,7 @@ use holdfast_drive_api::{
 };
 use holdfast_engine::{Engine, EngineConfig};
 use holdfast_fabric::{
-    FabricService, Host, HostConfig, LocalNodeInfo, RemoteNode, wire::auth::Key,
+    FabricService, Host, HostConfig, LocalNodeInfo, RemoteNode, wire::auth::CallKey,
 };
 use holdfast_placement::{Layout, PoolSpec};
 use holdfast_s3_gateway::admin::KnownOrders;
@@ -52,7 +52,7 @@ use crate::{
         opening,
         path_checks::FolderRules,
     },
-    failure::Failure,
+    failure::FatalError,
     faults::Faults,
     observe::systemd::notify,
     reconciler::{Reconciler, history::History},
@@ -73,7 +73,7 @@ pub const CLOSE_PATIENCE: Duration = Duration::from_secs(5);
 const EARLIEST_MICROS: u64 = 1_735_689_600_000_000;
 
 /// Resolves when the process is to end: SIGTERM or ctrl-c.
-pub type Stop = BoxFuture<'static, ()>;
+pub type StopSignal = BoxFuture<'static, ()>;
 
 /// The parts that the process starts with.
 struct Process {
@@ -81,7 +81,7 @@ struct Process {
     clock: Arc<dyn Clock>,
     random: Arc<dyn Random>,
     root: RootKeys,
-    key: Key,
+    key: CallKey,
     /// The cluster secret, if it is the same after a restart.
     lasting_secret: Option<Vec<u8>>,
     certs: Option<Arc<Certs>>,
@@ -121,13 +121,13 @@ impl Running {
 /// Runs until `stop`, or until an operator orders the end. `check` is asked before a restart.
 ///
 /// # Errors
-/// [`Failure`] for problems that an operator has to solve.
+/// [`FatalError`] for problems that an operator has to solve.
 pub async fn run(
     config: Config,
     env: &HashMap<String, String>,
-    mut stop: Stop,
+    mut stop: StopSignal,
     check: StartCheck,
-) -> Result<Ending, Failure> {
+) -> Result<Ending, FatalError> {
     let process = Process::new(config, env, check)?;
     // A process that is told to end while it starts has nothing to undo. systemd watches one that was restarted in its place from
     // its first moment.
@@ -160,10 +160,10 @@ impl Process {
         config: Config,
         env: &HashMap<String, String>,
         check: StartCheck,
-    ) -> Result<Self, Failure> {
+    ) -> Result<Self, FatalError> {
         let clock: Arc<dyn Clock> = Arc::new(SystemClock::default());
         if clock.wall_micros() < EARLIEST_MICROS {
-            return Err(Failure::new(
+            return Err(FatalError::new(
                 "read the clock: it shows a day before this software was made",
                 "set the clock by NTP, then start again",
             ));
@@ -183,7 +183,7 @@ impl Process {
         };
         Ok(Self {
             certs: config.certs_dir.as_deref().map(Certs::open).transpose()?,
-            key: Key::of_secret(secret.0.as_bytes()),
+            key: CallKey::of_secret(secret.0.as_bytes()),
             lasting_secret: (config.secret.is_some() || defaults)
                 .then(|| secret.0.as_bytes().to_vec()),
             orders: KnownOrders::new(clock.clone()),
@@ -200,7 +200,7 @@ impl Process {
         })
     }
 
-    async fn start(&self) -> Result<Running, Failure> {
+    async fn start(&self) -> Result<Running, FatalError> {
         tokio::spawn(tls::renew(self.certs.clone()));
         match &self.config.role {
             Role::Server { pools, allow_root_disk, .. } => {
@@ -214,7 +214,7 @@ impl Process {
         &self,
         pools: &[PoolSpec],
         allow_root_disk: bool,
-    ) -> Result<Running, Failure> {
+    ) -> Result<Running, FatalError> {
         let urls = self.config.node_urls();
         let me = self.find_me(&urls).await?;
         let url = urls.get(me).cloned().unwrap_or_else(|| self.single_url());
@@ -286,7 +286,7 @@ impl Process {
         &self,
         paths: Vec<String>,
         allows_system: bool,
-    ) -> Result<Folders, Failure> {
+    ) -> Result<Folders, FatalError> {
         let is_single = self.config.node_urls().len() < 2;
         let takes_buckets = is_single && self.config.is_for_minio;
         let rules = FolderRules { allows_system, is_single, takes_buckets };
@@ -304,7 +304,7 @@ impl Process {
         format!("{}://127.0.0.1:{}", self.config.scheme().name(), self.config.listen.port)
     }
 
-    async fn start_gateway(&self, urls: &[String]) -> Result<Running, Failure> {
+    async fn start_gateway(&self, urls: &[String]) -> Result<Running, FatalError> {
         self.certs.as_ref().map(|certs| certs.client_config()).transpose()?;
         let name = format!("gateway at port {}", self.config.listen.port);
         let here = watch::Sender::new(self.here(&name));
@@ -327,7 +327,7 @@ impl Process {
     }
 
     /// The index of this node in `urls`; 0 when there are none.
-    async fn find_me(&self, urls: &[String]) -> Result<usize, Failure> {
+    async fn find_me(&self, urls: &[String]) -> Result<usize, FatalError> {
         if urls.is_empty() {
             return Ok(0);
         }
@@ -355,7 +355,7 @@ impl Process {
     }
 
     /// Checks that the certificates hold for this node at `url`, and for its peers.
-    fn check_certs(&self, url: Option<&String>) -> Result<(), Failure> {
+    fn check_certs(&self, url: Option<&String>) -> Result<(), FatalError> {
         if let (Some(certs), Some(url)) = (&self.certs, url) {
             certs.client_config()?;
             certs.check_name(&host_and_port(url)?.0)?;

@@ -14,14 +14,14 @@ use tokio_util::task::AbortOnDropHandle;
 const AGENT: &str = concat!("holdfast/", env!("CARGO_PKG_VERSION"));
 
 /// What a server answers. Its connection ends with it.
-pub struct Answer {
+pub struct WebResponse {
     /// What became of the request.
     pub status: StatusCode,
     body: Incoming,
     _connection: AbortOnDropHandle<hyper::Result<()>>,
 }
 
-impl Answer {
+impl WebResponse {
     /// The whole body.
     ///
     /// # Errors
@@ -41,7 +41,10 @@ impl Answer {
 ///
 /// # Errors
 /// Why there is no answer, in words.
-pub async fn send(request: Request<Bytes>, tls: Option<&TlsConnector>) -> Result<Answer, String> {
+pub async fn send(
+    request: Request<Bytes>,
+    tls: Option<&TlsConnector>,
+) -> Result<WebResponse, String> {
     let (mut parts, body) = request.into_parts();
     let url = std::mem::take(&mut parts.uri);
     let path = url.path_and_query().map_or("/", |path| path.as_str());
@@ -60,7 +63,7 @@ pub async fn send(request: Request<Bytes>, tls: Option<&TlsConnector>) -> Result
     exchange(stream.map_err(|error| explain(&error, &place, of_system))?, request).await
 }
 
-async fn exchange<S>(stream: S, request: Request<Full<Bytes>>) -> Result<Answer, String>
+async fn exchange<S>(stream: S, request: Request<Full<Bytes>>) -> Result<WebResponse, String>
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
@@ -68,5 +71,5 @@ where
     let (mut sender, connection) = connected.map_err(|error| error.to_string())?;
     let connection = AbortOnDropHandle::new(tokio::spawn(connection));
     let answer = sender.send_request(request).await.map_err(|error| error.to_string())?;
-    Ok(Answer { status: answer.status(), body: answer.into_body(), _connection: connection })
+    Ok(WebResponse { status: answer.status(), body: answer.into_body(), _connection: connection })
 }

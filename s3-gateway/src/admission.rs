@@ -56,7 +56,7 @@ const LEAVING_SHARE: usize = 16;
 const STRANGERS_SHARE: usize = 4;
 
 /// Bounds for requests on their way in.
-pub(crate) struct Admission {
+pub(crate) struct RequestAdmission {
     line: Line,
     /// For what came of requests before anything can be done with it.
     pub(crate) held: MemoryBudget,
@@ -82,19 +82,19 @@ pub(crate) struct Stranger {
 }
 
 /// What a request holds until its answer is gone.
-pub(crate) struct Place {
+pub(crate) struct AdmissionPermit {
     _turn: OwnedSemaphorePermit,
     _stranger: Option<Stranger>,
 }
 
-impl Place {
+impl AdmissionPermit {
     /// The place of a request with a short answer.
     pub(crate) const fn new(turn: OwnedSemaphorePermit, stranger: Option<Stranger>) -> Self {
         Self { _turn: turn, _stranger: stranger }
     }
 }
 
-impl Admission {
+impl RequestAdmission {
     pub(crate) fn new(requests_max: usize, held_bytes_max: usize, connections_max: usize) -> Self {
         let waiting = WAITING_SHARE * requests_max.max(1);
         let leaving = LEAVING_SHARE * requests_max;
@@ -142,9 +142,18 @@ impl Admission {
     }
 
     /// The place of an answer that is on its way. It is none of those that are worked on, as long as there is room.
-    pub(crate) fn leave(&self, turn: OwnedSemaphorePermit, stranger: Option<Stranger>) -> Place {
-        let Some(leaving) = self.leaving.try_enter(1) else { return Place::new(turn, stranger) };
-        Place::new(leaving, stranger.map(|stranger| Stranger { _worked_on: None, ..stranger }))
+    pub(crate) fn leave(
+        &self,
+        turn: OwnedSemaphorePermit,
+        stranger: Option<Stranger>,
+    ) -> AdmissionPermit {
+        let Some(leaving) = self.leaving.try_enter(1) else {
+            return AdmissionPermit::new(turn, stranger);
+        };
+        AdmissionPermit::new(
+            leaving,
+            stranger.map(|stranger| Stranger { _worked_on: None, ..stranger }),
+        )
     }
 
     /// The request's place among those that are worked on. Over HTTP/2 the beginning of a body comes while the request

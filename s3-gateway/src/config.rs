@@ -34,7 +34,7 @@ const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Who may sign requests.
 #[async_trait]
-pub trait Credentials: Send + Sync + 'static {
+pub trait CredentialSource: Send + Sync + 'static {
     /// The secret that belongs to `access_key`; `None` when nobody has that key.
     async fn secret_key(&self, access_key: &str) -> Option<String>;
 }

@@ -34,12 +34,12 @@ pub(crate) struct ClusterHealth {
     /// This node's URL.
     node: String,
     clock: Arc<dyn Clock>,
-    seen: Mutex<Seen>,
+    seen: Mutex<ClusterViewCache>,
 }
 
 /// What is known of the cluster.
 #[derive(Default)]
-struct Seen {
+struct ClusterViewCache {
     /// The last view, and when it was there.
     last: Option<(u64, Arc<ClusterView>)>,
     /// When somebody asked for a view last.

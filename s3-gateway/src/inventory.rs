@@ -25,7 +25,7 @@ pub(crate) async fn bucket_names(store: &dyn ObjectStore) -> Result<Vec<String>,
 }
 
 /// The objects of a bucket, page by page. Clients have the drives for as long as each page takes.
-pub(crate) struct Objects<'a> {
+pub(crate) struct ObjectPages<'a> {
     store: &'a dyn ObjectStore,
     clock: &'a dyn Clock,
     /// What is asked next; `None` behind the last page.
@@ -34,7 +34,7 @@ pub(crate) struct Objects<'a> {
     began: Option<u64>,
 }
 
-impl<'a> Objects<'a> {
+impl<'a> ObjectPages<'a> {
     pub(crate) fn new(store: &'a dyn ObjectStore, clock: &'a dyn Clock, list: ListObjects) -> Self {
         Self { store, clock, list: Some(ListObjects { limit: PAGE_KEYS_MAX, ..list }), began: None }
     }

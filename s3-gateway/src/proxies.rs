@@ -5,7 +5,7 @@ use std::{
     net::{IpAddr, SocketAddr},
 };
 
-use holdfast_iam::Network;
+use holdfast_iam::IpNetwork;
 use http::{HeaderMap, request::Parts};
 
 use crate::activity::ClientAddress;
@@ -15,7 +15,7 @@ const FORWARDED_FOR: &str = "x-forwarded-for";
 
 /// Proxies that are believed about their clients. Nobody else is: whoever sends a request can write that header, too.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct TrustedProxies(Vec<Network>);
+pub struct TrustedProxies(Vec<IpNetwork>);
 
 impl TrustedProxies {
     /// Reads addresses and networks with commas between them.
@@ -24,7 +24,7 @@ impl TrustedProxies {
     /// The first that is neither.
     pub fn read(text: &str) -> Result<Self, &str> {
         let all = text.split(',').map(str::trim).filter(|one| !one.is_empty());
-        all.map(|one| Network::read(one).ok_or(one)).collect::<Result<_, _>>().map(Self)
+        all.map(|one| IpNetwork::read(one).ok_or(one)).collect::<Result<_, _>>().map(Self)
     }
 
     /// Makes the client the one behind the proxies that the request came through.

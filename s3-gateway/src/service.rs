@@ -26,9 +26,9 @@ use tracing::Instrument;
 
 use self::cross_origin::Script;
 use crate::{
-    activity::{Activity, Completion, counted_body::CountedBody, timers::Wait},
+    activity::{Activity, RequestEnd, counted_body::CountedBody, timers::WaitTimer},
     admin::{self, replay_guard::ReplayGuard},
-    admission::{Admission, Place, Stranger, has_body, has_no_length, read_in},
+    admission::{AdmissionPermit, RequestAdmission, Stranger, has_body, has_no_length, read_in},
     body::{
         idle_timeout::IdleTimeoutBody,
         lingering_close::{self, LingeringBody},
@@ -43,9 +43,9 @@ use crate::{
     post_form,
     proxies::TrustedProxies,
     request::{
-        access::{Access, BucketNames, NoSecrets},
+        access::{AccessCheck, BucketNames, NoSecrets},
         address::{Address, HostNames},
-        authentication::{self, Identity},
+        authentication::{self, VerifiedRequest},
         caller,
         context::{self, RequestInfo, Resource, host_of},
         host_resolver::HostResolver,
@@ -71,7 +71,7 @@ struct GatewayParts {
     minio: MinioAdmin,
     health: ClusterHealth,
     hosts: HostResolver,
-    admission: Admission,
+    admission: RequestAdmission,
     lingering: Arc<Semaphore>,
     clock: Arc<dyn Clock>,
     random: Arc<dyn Random>,
@@ -111,7 +111,7 @@ pub fn service(store: Arc<dyn ObjectStore>, config: GatewayConfig) -> GatewaySer
     builder.set_validation(BucketNames);
     builder.set_auth(NoSecrets);
     let (clock, is_tls) = (config.clock.clone(), config.tls);
-    builder.set_access(Access { grounds: grounds.clone(), clock, is_tls });
+    builder.set_access(AccessCheck { grounds: grounds.clone(), clock, is_tls });
     let replay_guard = Arc::new(replay_guard(&config));
     let minio = MinioAdmin::new(store, &config, replay_guard.clone(), grounds.clone());
     let health =
@@ -137,7 +137,7 @@ pub fn service(store: Arc<dyn ObjectStore>, config: GatewayConfig) -> GatewaySer
             reports: config.reports,
         },
         hosts,
-        admission: Admission::new(
+        admission: RequestAdmission::new(
             config.requests_max,
             config.held_bytes_max,
             config.connections_max,
@@ -238,7 +238,7 @@ impl GatewayService {
         request_info: &Arc<RequestInfo>,
         span: tracing::Span,
     ) -> Response<GatewayBody> {
-        let mut completion = Completion::new(request_info.activity.clone());
+        let mut completion = RequestEnd::new(request_info.activity.clone());
         // Whoever takes a future in moves all of it: what is below takes a pointer.
         let answering = Box::pin(self.admitted(parts, body, request_info));
         let answering = answering.instrument(span.clone());
@@ -256,7 +256,7 @@ impl GatewayService {
         span.record("http.response.status_code", i64::from(answer.status().as_u16()));
         let answer = response::finish(request_info, answer);
         completion.answer(answer.status());
-        answer.map(|body| GatewayBody::new(body, place).traced(span).told(completion))
+        answer.map(|body| GatewayBody::new(body, place).traced(span).counted(completion))
     }
 
     /// A body with an idle timeout that is read on after its request is answered.
@@ -273,7 +273,7 @@ impl GatewayService {
         let lingering = LingeringBody::new(body, headers, places, &request_info.is_body_asked_for);
         let connection = parts.extensions.remove();
         let (inner, activity) = (lingering.on(connection), request_info.activity.clone());
-        let counted = CountedBody { inner, activity, wait: Wait::default() };
+        let counted = CountedBody { inner, activity, wait: WaitTimer::default() };
         StreamingBlob::new(IdleTimeoutBody::new(counted)).into()
     }
 
@@ -305,7 +305,7 @@ impl GatewayService {
         mut parts: Parts,
         mut body: s3s::Body,
         request_info: &Arc<RequestInfo>,
-    ) -> S3Result<(Response<s3s::Body>, Place)> {
+    ) -> S3Result<(Response<s3s::Body>, AdmissionPermit)> {
         let inner = &*self.inner;
         let text = parts.uri.query().unwrap_or_default().to_owned();
         let mut query = query::pairs(&text);
@@ -338,7 +338,7 @@ impl GatewayService {
         if asks_for_keys {
             let call = self.give_keys(&parts, body, identity, request_info);
             let (answer, turn) = Box::pin(call).await?;
-            return Ok((answer, Place::new(turn, stranger)));
+            return Ok((answer, AdmissionPermit::new(turn, stranger)));
         }
         // Its marks leave the query next.
         parts.extensions.insert(signature_of(&parts.headers, &parts.uri));
@@ -376,10 +376,10 @@ impl GatewayService {
         &self,
         parts: &Parts,
         body: s3s::Body,
-        identity: Identity,
+        identity: VerifiedRequest,
         request_info: &Arc<RequestInfo>,
     ) -> S3Result<(Response<s3s::Body>, OwnedSemaphorePermit)> {
-        let Identity { caller, access_key, payload, .. } = identity;
+        let VerifiedRequest { caller, access_key, payload, .. } = identity;
         let (inner, timers) = (&*self.inner, &request_info.activity.timers);
         let turn = inner.admission.turn(parts, timers, inner.holder(&caller)).await?;
         let body = RequestBody::new(body, payload);

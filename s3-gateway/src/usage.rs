@@ -16,7 +16,7 @@ use holdfast_engine::{ObjectStore, StoreError, api::ListObjects};
 use holdfast_types::seam::Clock;
 use parking_lot::Mutex;
 
-use crate::inventory::{self, Objects};
+use crate::inventory::{self, ObjectPages};
 
 /// An answer waits this long for the count.
 const WAIT: Duration = Duration::from_secs(2);
@@ -72,15 +72,15 @@ impl Usage {
 }
 
 /// A count that somebody waits for.
-type Counting = Shared<BoxFuture<'static, ()>>;
+type UsageCount = Shared<BoxFuture<'static, ()>>;
 
 #[derive(Default)]
-struct Counted {
+struct UsageCache {
     last: Option<Arc<Usage>>,
     /// The time on the monotonic clock when `last` was there, and how long it took.
     ended: u64,
     took: u64,
-    counting: Option<Counting>,
+    counting: Option<UsageCount>,
 }
 
 /// Counts what is in the buckets.
@@ -88,7 +88,7 @@ struct Counted {
 pub(crate) struct UsageCounter {
     store: Arc<dyn ObjectStore>,
     clock: Arc<dyn Clock>,
-    counted: Arc<Mutex<Counted>>,
+    counted: Arc<Mutex<UsageCache>>,
 }
 
 impl UsageCounter {
@@ -119,7 +119,7 @@ impl UsageCounter {
     }
 
     /// The count under way, or one that begins now; `None` while the last one holds, for `micros` at least.
-    fn begin_unless_within(&self, micros: u64) -> Option<Counting> {
+    fn begin_unless_within(&self, micros: u64) -> Option<UsageCount> {
         let mut counted = self.counted.lock();
         let holds = micros.max(AGE_SHARE * counted.took);
         if counted.last.is_some() && self.clock.monotonic_micros() < counted.ended + holds {
@@ -129,7 +129,7 @@ impl UsageCounter {
         Some(counted.counting.insert(under_way.unwrap_or_else(|| self.begin())).clone())
     }
 
-    fn begin(&self) -> Counting {
+    fn begin(&self) -> UsageCount {
         let counter = self.clone();
         let task = tokio::spawn(async move {
             let began = counter.clock.monotonic_micros();
@@ -164,7 +164,7 @@ impl UsageCounter {
     async fn bucket(&self, bucket: &str) -> Result<BucketUsage, StoreError> {
         let mut usage = BucketUsage::default();
         let list = ListObjects { bucket: bucket.to_owned(), ..ListObjects::default() };
-        let mut pages = Objects::new(&*self.store, &*self.clock, list);
+        let mut pages = ObjectPages::new(&*self.store, &*self.clock, list);
         while let Some(objects) = pages.next().await? {
             objects.iter().for_each(|object| usage.add(object.meta.size));
         }

@@ -178,7 +178,7 @@ pub(crate) mod tests {
         }
     }
 
-    /// Goal: the file has the fields that issue 3 promises to scripts. Method: look at the JSON.
+    /// Goal: the file has the fields that docs/testbed.md promises to scripts. Method: look at the JSON.
     #[test]
     fn the_file_is_what_scripts_expect() {
         let dir = tempfile::tempdir().expect("temporary folder");

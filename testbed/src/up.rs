@@ -260,8 +260,7 @@ fn wait_for_signal(children: &mut [Child]) -> Result<()> {
 
 /// `bytes` random bytes in hexadecimal.
 fn secret(bytes: usize) -> String {
-    let mut random = rand::rng();
-    (0..bytes).map(|_| format!("{:02x}", random.random::<u8>())).collect()
+    hex::encode(rand::rng().random_iter().take(bytes).collect::<Vec<u8>>())
 }
 
 fn parse_env(text: &str) -> Result<(String, String), String> {

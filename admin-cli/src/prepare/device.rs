@@ -8,10 +8,10 @@ use std::{
 };
 
 use holdfast_preflight::{
-    Machine,
-    gather::Disk,
+    Computer,
+    gather::DiskFacts,
     machine::Known,
-    prepare::{Contents, Point},
+    prepare::{DiskContents, Point},
 };
 use rustix::fs::{major, minor};
 
@@ -27,7 +27,7 @@ const SAMPLE: u64 = 4 << 10;
 ///
 /// # Errors
 /// It is no whole disk.
-pub(super) fn name_of(machine: &Machine, path: &Path) -> Known<String> {
+pub(super) fn name_of(machine: &Computer, path: &Path) -> Known<String> {
     let shown = path.display();
     let real = fs::canonicalize(path).map_err(|error| match error.kind() {
         ErrorKind::NotFound => format!("there is no {shown}: lsblk --nodeps shows the disks"),
@@ -49,23 +49,23 @@ pub(super) fn name_of(machine: &Machine, path: &Path) -> Known<String> {
 ///
 /// # Errors
 /// It cannot be read.
-pub(super) fn contents(machine: &Machine, disk: &Disk) -> Known<Contents> {
+pub(super) fn contents(machine: &Computer, disk: &DiskFacts) -> Known<DiskContents> {
     let path = format!("/dev/{}", disk.name);
     let file = File::open(&path).map_err(|error| match error.kind() {
         ErrorKind::PermissionDenied => "disks are for root: run this with sudo".to_owned(),
         _ => format!("open {path}: {error}"),
     })?;
     if is_empty(file).map_err(|error| format!("read {path}: {error}"))? {
-        return Ok(Contents::Nothing);
+        return Ok(DiskContents::Nothing);
     }
     let run = machine.live().run(&["blkid", "--probe", "--output", "export", &path])?;
     let value =
         |key: &str| run.output.lines().find_map(|line| line.strip_prefix(key)).map(str::to_owned);
     Ok(match (value("TYPE="), value("LABEL="), value("PTTYPE=")) {
-        (Some(kind), Some(label), _) => Contents::Labelled { kind, label },
-        (Some(kind), None, _) => Contents::Other(format!("{kind} without a label")),
-        (None, _, Some(table)) => Contents::Other(format!("a partition table ({table})")),
-        (None, ..) => Contents::Other("data of an unknown kind".to_owned()),
+        (Some(kind), Some(label), _) => DiskContents::Labelled { kind, label },
+        (Some(kind), None, _) => DiskContents::Other(format!("{kind} without a label")),
+        (None, _, Some(table)) => DiskContents::Other(format!("a partition table ({table})")),
+        (None, ..) => DiskContents::Other("data of an unknown kind".to_owned()),
     })
 }
 

@@ -17,8 +17,8 @@ use std::{
 };
 
 use holdfast_preflight::{
-    Machine, fstab,
-    prepare::Job,
+    Computer, fstab,
+    prepare::DrivePlan,
     text::{counted, first_line},
 };
 use rustix::fs::OFlags;
@@ -33,8 +33,8 @@ const BACKUPS_MAX: u32 = 10_000;
 
 /// Does what the jobs say, and returns what went wrong, a text for each disk.
 pub(super) fn carry_out(
-    machine: &Machine,
-    jobs: &[&Job],
+    machine: &Computer,
+    jobs: &[&DrivePlan],
     table: &Path,
     owner: (u32, u32),
 ) -> Vec<String> {
@@ -43,8 +43,8 @@ pub(super) fn carry_out(
     // A program holds for a moment, while it starts, what this one has open. So no disk is open any more when the first
     // one starts, or the next would find its disk in use.
     let seen: Vec<_> = jobs.iter().map(|&job| (job, is_as_planned(job))).collect();
-    let formatted: Vec<Result<&Job, String>> = thread::scope(|scope| {
-        let one = |job: &'_ Job, seen: Result<(), String>| {
+    let formatted: Vec<Result<&DrivePlan, String>> = thread::scope(|scope| {
+        let one = |job: &'_ DrivePlan, seen: Result<(), String>| {
             let made = if job.formats { seen.and_then(|()| format(job)) } else { Ok(()) };
             let took = begun.elapsed().as_secs();
             if made.is_ok() && job.formats {
@@ -84,7 +84,7 @@ pub(super) fn carry_out(
 }
 
 /// Whether a disk that gets a file system is still as the plan saw it.
-fn is_as_planned(job: &Job) -> Result<(), String> {
+fn is_as_planned(job: &DrivePlan) -> Result<(), String> {
     if !job.formats {
         return Ok(());
     }
@@ -101,7 +101,7 @@ fn is_as_planned(job: &Job) -> Result<(), String> {
 }
 
 /// Makes a file system.
-fn format(job: &Job) -> Result<(), String> {
+fn format(job: &DrivePlan) -> Result<(), String> {
     let path = format!("/dev/{}", job.disk);
     if job.secure_erase {
         // All user data; a drive that encrypts may forget its key instead, so nobody has to find out which do. Without
@@ -128,7 +128,7 @@ fn run(command: &[&str]) -> Result<(), String> {
     if ran.status.success() { Ok(()) } else { Err(format!("{named}: {}", first_line(&said))) }
 }
 
-fn mount(job: &Job, table: &Path, (user, group): (u32, u32)) -> Result<(), String> {
+fn mount(job: &DrivePlan, table: &Path, (user, group): (u32, u32)) -> Result<(), String> {
     let point = &job.point;
     if job.mounts {
         fs::create_dir_all(point).map_err(|error| format!("make {point}: {error}"))?;

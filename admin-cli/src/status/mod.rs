@@ -22,13 +22,13 @@ const EVEN_PERCENT: u64 = 5;
 
 /// What is asked; all but requests when nothing is.
 #[derive(clap::Args, Default)]
-pub(crate) struct Status {
+pub(crate) struct StatusArgs {
     #[command(subcommand)]
-    question: Option<Question>,
+    question: Option<StatusQuestion>,
 }
 
 #[derive(Subcommand)]
-enum Question {
+enum StatusQuestion {
     /// How full is it?
     Capacity,
     /// What is wrong? A line each, the worst first.
@@ -58,7 +58,7 @@ struct Capacity {
 
 /// Whether a node may stop.
 #[derive(Serialize)]
-struct Stop {
+struct StopCheck {
     node: String,
     may_stop: bool,
     /// The sets that would take no writes.
@@ -68,23 +68,23 @@ struct Stop {
 /// The answer, and whether it is yes.
 pub(crate) async fn run(
     client: &Client,
-    asked: &Status,
+    asked: &StatusArgs,
     json: bool,
 ) -> Result<(String, bool), ClientError> {
-    if let Some(Question::Request { id }) = &asked.question {
+    if let Some(StatusQuestion::Request { id }) = &asked.question {
         return request::explain(client, id.as_deref(), json).await.map(|text| (text, true));
     }
     let cluster: ClusterView = client.view("/_admin/v1/cluster").await?;
     match &asked.question {
-        Some(Question::Capacity) => {
+        Some(StatusQuestion::Capacity) => {
             let capacity = capacity(&cluster);
             print(json, &capacity, || capacity.text()).map(|text| (text, true))
         }
-        Some(Question::Problems) => {
+        Some(StatusQuestion::Problems) => {
             let found = problems::find(&cluster, &conditions(client).await?);
             print(json, &found, || problems::text(&found)).map(|text| (text, true))
         }
-        Some(Question::Stop { node }) => {
+        Some(StatusQuestion::Stop { node }) => {
             let stop = stop(client, &cluster, node.as_deref()).await?;
             let text = print(json, &stop, || stop.text())?;
             Ok((text, stop.may_stop))
@@ -101,7 +101,7 @@ pub(crate) async fn run(
     }
 }
 
-fn overview(capacity: &Capacity, problems: &[Problem], stop: &Stop) -> String {
+fn overview(capacity: &Capacity, problems: &[Problem], stop: &StopCheck) -> String {
     let worst = match problems {
         [] => "none".to_owned(),
         [only] => only.what.clone(),
@@ -162,13 +162,13 @@ async fn stop(
     client: &Client,
     cluster: &ClusterView,
     named: Option<&str>,
-) -> Result<Stop, ClientError> {
+) -> Result<StopCheck, ClientError> {
     let node = match named {
         Some(named) => find(cluster, named)?,
         None => client.view::<SizesView>("/_admin/v1/sizes").await?.node,
     };
     let stopped_sets = cluster.stopped_sets(false, Some(&node));
-    Ok(Stop { node, may_stop: stopped_sets.is_empty(), stopped_sets })
+    Ok(StopCheck { node, may_stop: stopped_sets.is_empty(), stopped_sets })
 }
 
 /// The URL of a node that is named by it, or by its host, with a port where several nodes have one.
@@ -184,7 +184,7 @@ fn find(cluster: &ClusterView, named: &str) -> Result<String, ClientError> {
     }
 }
 
-impl Stop {
+impl StopCheck {
     fn text(&self) -> String {
         let node = &self.node;
         if self.may_stop {
@@ -237,7 +237,7 @@ mod tests {
         assert!(cluster.stopped_sets(false, Some("http://n2:9000")).is_empty());
         cluster.sets[0].write_failures_left = Some(0);
         let stopped_sets = cluster.stopped_sets(false, Some("http://n2:9000"));
-        let stop = Stop { node: "n2".to_owned(), may_stop: false, stopped_sets };
+        let stop = StopCheck { node: "n2".to_owned(), may_stop: false, stopped_sets };
         let text = overview(&full, &[], &stop);
         assert_eq!(text.lines().count(), 3);
         assert!(text.contains("n2 must not stop now: writes to set 0 would stop"), "{text}");

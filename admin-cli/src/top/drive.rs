@@ -14,14 +14,14 @@ use crate::{
 };
 
 /// All drives at a time.
-pub(super) struct Look {
+pub(super) struct DrivesSnapshot {
     at: Instant,
     drives: Vec<DriveView>,
 }
 
-pub(super) async fn look(client: &Client) -> Result<Look, ClientError> {
+pub(super) async fn look(client: &Client) -> Result<DrivesSnapshot, ClientError> {
     let drives = client.view("/_admin/v1/drives").await?;
-    Ok(Look { at: Instant::now(), drives })
+    Ok(DrivesSnapshot { at: Instant::now(), drives })
 }
 
 /// What a drive did between two looks. Rates are per second.
@@ -47,7 +47,7 @@ pub(super) struct DriveRates {
 }
 
 /// The busiest first.
-pub(super) fn rates(before: &Look, now: &Look) -> Vec<DriveRates> {
+pub(super) fn rates(before: &DrivesSnapshot, now: &DrivesSnapshot) -> Vec<DriveRates> {
     let seconds = now.at.duration_since(before.at).as_secs_f64().max(1e-6);
     let of = |drive: &DriveView| {
         let known = before.drives.iter().find(|known| known.drive == drive.drive);
@@ -141,8 +141,9 @@ mod tests {
             drive("c", "healthy", 2, 200),
             drive("d", "healthy", 700, 90_000),
         ];
-        let before = Look { at, drives: before };
-        let rates = rates(&before, &Look { at: at + Duration::from_secs(2), drives: now });
+        let before = DrivesSnapshot { at, drives: before };
+        let rates =
+            rates(&before, &DrivesSnapshot { at: at + Duration::from_secs(2), drives: now });
         let seen = rates.iter().map(|row| (&*row.drive, row.reads, row.call_micros));
         let expected = [
             ("b", 1.0, Some(5_000)),

@@ -33,15 +33,15 @@ const SCREEN: (u16, u16) = (24, 80);
 #[derive(Subcommand)]
 pub(crate) enum Top {
     /// Requests by operation, at all nodes: how many, how many failed, how long they took.
-    Api(Pace),
+    Api(Refresh),
     /// Drives, the busiest first: reads, writes, and how long requests wait for them.
-    Drive(Pace),
+    Drive(Refresh),
     /// What nodes send each other, most first.
-    Net(Pace),
+    Net(Refresh),
 }
 
 #[derive(clap::Args)]
-pub(crate) struct Pace {
+pub(crate) struct Refresh {
     /// How long a measurement takes, as 500ms or 10s.
     #[arg(long, value_name = "TIME", default_value = "1s", value_parser = parse_interval)]
     interval: Duration,
@@ -76,7 +76,7 @@ pub(crate) async fn run(client: &Client, top: &Top, json: bool) -> Result<String
     }
 }
 
-impl Pace {
+impl Refresh {
     async fn watch<Look, Rates: Serialize>(
         &self,
         json: bool,
@@ -128,7 +128,7 @@ fn rows(head: &[&str]) -> Table {
 }
 
 /// What a node counted between two looks.
-struct Span<'a> {
+struct CountedInterval<'a> {
     /// `None` when its process began in between.
     before: Option<&'a CountersView>,
     now: &'a CountersView,
@@ -136,13 +136,13 @@ struct Span<'a> {
 }
 
 /// The spans of all nodes that answered both times.
-fn spans<'a>(before: &'a [CountersView], now: &'a [CountersView]) -> Vec<Span<'a>> {
+fn spans<'a>(before: &'a [CountersView], now: &'a [CountersView]) -> Vec<CountedInterval<'a>> {
     let span = |now: &'a CountersView| {
         let is_same = |view: &&CountersView| view.node == now.node && view.error.is_empty();
         let before = before.iter().find(is_same).filter(|_| now.error.is_empty())?;
         let before = Some(before).filter(|before| before.at_micros <= now.at_micros);
         let micros = now.at_micros - before.map_or(0, |before| before.at_micros);
-        Some(Span { before, now, seconds: micros.max(1) as f64 / 1e6 })
+        Some(CountedInterval { before, now, seconds: micros.max(1) as f64 / 1e6 })
     };
     now.iter().filter_map(span).collect()
 }

@@ -93,9 +93,9 @@ const OPERATIONS: [&str; 79] = [
 
 /// Reads names and patterns of operations, and refuses those that fit none.
 #[derive(Clone)]
-pub(super) struct Operations;
+pub(super) struct OperationsParser;
 
-impl TypedValueParser for Operations {
+impl TypedValueParser for OperationsParser {
     type Value = String;
 
     fn parse_ref(
@@ -143,7 +143,7 @@ mod tests {
             assert_eq!(pattern(text).as_deref(), Some(expected));
         }
         let read =
-            |text: &str| Operations.parse_ref(&Command::new("trace"), None, OsStr::new(text));
+            |text: &str| OperationsParser.parse_ref(&Command::new("trace"), None, OsStr::new(text));
         for (slip, nearest) in [("PutObjct", "'PutObject'"), ("GetObjects", "'GetObject'")] {
             let refused = read(slip).expect_err(slip).to_string();
             assert!(refused.contains(&format!("similar value exists: {nearest}")), "{refused}");

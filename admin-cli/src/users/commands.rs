@@ -258,7 +258,7 @@ pub(crate) enum AccessKeyCommand {
 #[cfg(test)]
 mod tests {
     use super::PolicyCommand;
-    use crate::{Arguments, Subject};
+    use crate::{AdminCommand, Arguments};
 
     /// The story: `policy explain --for bob` signed as bob, for clap takes arguments of one name for one and the same.
     /// Goal: whoever a command is about, the given keys sign. Method: commands that name users.
@@ -294,7 +294,7 @@ mod tests {
         ] {
             let line = format!("adminctl {options} --action s3:GetObject --resource b/k");
             let arguments = Arguments::read(line.split(' ')).expect(options);
-            let Subject::Policy(PolicyCommand::Explain(asked)) = arguments.subject else {
+            let AdminCommand::Policy(PolicyCommand::Explain(asked)) = arguments.subject else {
                 panic!("{options}")
             };
             let read = (arguments.user.as_deref(), asked.whom.as_deref());

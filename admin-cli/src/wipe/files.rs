@@ -23,7 +23,7 @@ const BLOCK: u64 = 512;
 
 /// What a folder holds.
 #[derive(Default, Serialize)]
-pub(super) struct Inventory {
+pub(super) struct FolderInventory {
     /// Bytes of Holdfast's files, as far as they take space.
     pub(super) bytes: u64,
     /// Holdfast's files, by their paths within the folder.
@@ -34,9 +34,9 @@ pub(super) struct Inventory {
 }
 
 /// Looks through a folder. Links are not followed, and other file systems not entered.
-pub(super) fn survey(root: &Path) -> io::Result<Inventory> {
+pub(super) fn survey(root: &Path) -> io::Result<FolderInventory> {
     let device = fs::metadata(root)?.dev();
-    let mut found = Inventory::default();
+    let mut found = FolderInventory::default();
     let mut folders = vec![PathBuf::new()];
     while let Some(folder) = folders.pop() {
         for entry in fs::read_dir(root.join(&folder))? {
@@ -61,7 +61,7 @@ pub(super) fn survey(root: &Path) -> io::Result<Inventory> {
 }
 
 /// Removes what a survey found. The identities go last: until then a drive that is wiped in part says whose it is.
-pub(super) fn remove(root: &Path, found: &Inventory) -> io::Result<()> {
+pub(super) fn remove(root: &Path, found: &FolderInventory) -> io::Result<()> {
     let is_identity =
         |path: &&PathBuf| [IDENTITY, IDENTITY_COPY].iter().any(|name| path == &Path::new(name));
     let (mut last, first): (Vec<&PathBuf>, Vec<&PathBuf>) =

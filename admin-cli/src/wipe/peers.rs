@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use holdfast_preflight::Node;
+use holdfast_preflight::NamedNode;
 
 /// How long a machine may take to answer.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -18,13 +18,13 @@ const HERE: &str = "127.0.0.1";
 ///
 /// # Errors
 /// The first that does, and what to do.
-pub(super) fn check_stopped(nodes: &[Node]) -> Result<(), String> {
+pub(super) fn check_stopped(nodes: &[NamedNode]) -> Result<(), String> {
     let others = nodes.iter().filter(|node| node.host != HERE);
     let running = thread::scope(|scope| {
         let asked: Vec<_> = others.map(|node| (node, scope.spawn(|| answers(node)))).collect();
         asked.into_iter().find_map(|(node, it)| it.join().unwrap_or(false).then_some(node))
     });
-    running.map_or(Ok(()), |Node { host, port, .. }| {
+    running.map_or(Ok(()), |NamedNode { host, port, .. }| {
         Err(format!(
             "{host} answers at port {port}: stop all nodes first, with systemctl stop holdfast. To remove the files of this \
              machine alone, name its folders without hosts. Nothing was removed"
@@ -32,7 +32,7 @@ pub(super) fn check_stopped(nodes: &[Node]) -> Result<(), String> {
     })
 }
 
-fn answers(node: &Node) -> bool {
+fn answers(node: &NamedNode) -> bool {
     let addresses = (node.host.as_str(), node.port).to_socket_addrs();
     addresses.is_ok_and(|mut all| all.any(|at| TcpStream::connect_timeout(&at, PATIENCE).is_ok()))
 }

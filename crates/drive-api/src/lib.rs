@@ -28,7 +28,7 @@ pub mod traced;
 pub use error::DriveError;
 pub use member::{
     Begin, Filled, Gap, IndexEntry, IndexLine, IndexPage, Issue, Issued, ListIndex, MemberReply,
-    MemberRequest, Restock, Standing,
+    MemberRequest, RepairPart, Standing,
 };
 pub use node::Node;
 pub use reply::{

@@ -175,7 +175,7 @@ pub struct IndexPage {
 /// Brings a drive its shard of a part whose own register is gone: the object's entry, which the drive
 /// holds, names it.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Restock {
+pub struct RepairPart {
     /// Bucket and set.
     pub scope: Scope,
     /// The object.
@@ -229,7 +229,7 @@ pub enum MemberRequest {
     /// -> [`MemberReply::Index`]
     ListIndex(ListIndex),
     /// -> `Accepted`
-    Restock(Restock),
+    RepairPart(RepairPart),
 }
 
 /// What they answer.

@@ -37,10 +37,10 @@ impl Blocks {
 }
 
 /// Some answers of a call, each with the place of its request in the batch.
-pub type Part = Vec<(usize, DriveResult)>;
+pub type AnswerPart = Vec<(usize, DriveResult)>;
 
 /// The answers of a call in the parts in which they come. It ends when every request has its one answer.
-pub type Answers = BoxStream<'static, Part>;
+pub type Answers = BoxStream<'static, AnswerPart>;
 
 /// An answer waits this long for those of other drives, or as long as it took itself: longer than drives
 /// that are well differ, so that nearly every call is answered in one part.

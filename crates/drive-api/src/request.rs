@@ -20,7 +20,7 @@ pub struct Scope {
     /// The set's membership epoch as the caller knows it.
     pub set_epoch: SetEpoch,
     /// Whether ballots that drives hold have led the request's far ahead of its writer's clock.
-    pub led: bool,
+    pub ahead_of_clock: bool,
 }
 
 /// Names data that was streamed to a drive and fsynced there in this open. Volatile: after a restart

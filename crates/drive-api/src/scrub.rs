@@ -4,14 +4,14 @@ use holdfast_types::codec::{CodecError, Reader, Writer};
 
 /// Shards and their bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Count {
+pub struct ShardCount {
     /// Shards.
     pub shards: u64,
     /// Bytes, checksums of blocks included.
     pub bytes: u64,
 }
 
-impl Count {
+impl ShardCount {
     /// One shard of so many bytes.
     #[must_use]
     pub const fn one(bytes: u64) -> Self {
@@ -54,7 +54,7 @@ impl Count {
 
 /// What a drive does of its scrub.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum Phase {
+pub enum ScrubPhase {
     /// Nothing: no pass is under way.
     #[default]
     Idle = 0,
@@ -64,7 +64,7 @@ pub enum Phase {
     Runs = 2,
 }
 
-impl Phase {
+impl ScrubPhase {
     /// Its number.
     ///
     /// # Errors
@@ -81,7 +81,7 @@ impl Phase {
 
 /// A pass that came to its end.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Pass {
+pub struct ScrubPass {
     /// Its number, from 1.
     pub pass: u64,
     /// When it began, by the drive's clock in microseconds.
@@ -89,9 +89,9 @@ pub struct Pass {
     /// When it ended.
     pub finished_at: u64,
     /// Shards read whole, rotten ones included.
-    pub read: Count,
+    pub read: ShardCount,
     /// Live shards that it owed at its end.
-    pub missed: Count,
+    pub missed: ShardCount,
     /// Shards found rotten while it was under way, by it or by readers.
     pub found: u64,
     /// Bytes of runs read.
@@ -100,7 +100,7 @@ pub struct Pass {
     pub run_missed: u64,
 }
 
-impl Pass {
+impl ScrubPass {
     /// Whether it read all that was live (INV-SCRUB-1).
     #[must_use]
     pub const fn is_complete(&self) -> bool {
@@ -128,8 +128,8 @@ impl Pass {
             pass: input.varint()?,
             started_at: input.varint()?,
             finished_at: input.varint()?,
-            read: Count::decode(input)?,
-            missed: Count::decode(input)?,
+            read: ShardCount::decode(input)?,
+            missed: ShardCount::decode(input)?,
             found: input.varint()?,
             run_bytes: input.varint()?,
             run_missed: input.varint()?,
@@ -141,19 +141,19 @@ impl Pass {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct ScrubStatus {
     /// What it does.
-    pub phase: Phase,
+    pub phase: ScrubPhase,
     /// Whether it is held.
     pub paused: bool,
     /// Bytes a second.
     pub rate: u64,
     /// The pass under way, or the last; `finished_at` is 0.
-    pub pass: Pass,
+    pub pass: ScrubPass,
     /// Live shards that the pass has not read yet.
-    pub owed: Count,
+    pub owed: ShardCount,
     /// Bytes of runs that the pass has not read yet.
     pub runs_left: u64,
     /// The last pass that came to its end.
-    pub last: Option<Pass>,
+    pub last: Option<ScrubPass>,
     /// The last pass that was complete.
-    pub complete: Option<Pass>,
+    pub complete: Option<ScrubPass>,
 }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use holdfast_drive_api::{
     RotRange, RotStanding,
     member::Standing,
-    scrub::{Count, Pass},
+    scrub::{ScrubPass, ShardCount},
 };
 use holdfast_register::{Held, HolderMask, RegisterState, ShardStatus};
 use holdfast_types::{
@@ -22,7 +22,7 @@ use crate::{
     device::{Access, BLOCK, Disk, identity::IDENTITY_FILE, sim::SimDisk},
     index::{self, record::Certificate},
     log::record::{NewShard, Record},
-    lsm::checkpoint::Counted,
+    lsm::checkpoint::Recounted,
     value::{
         Extent, Note, PLACE_SPACE, Place, PlaceRecord, RegisterRecord, Value, scrub_book::Book,
     },
@@ -79,9 +79,9 @@ fn places() -> [Place; 3] {
 }
 
 fn book() -> Book {
-    let pass = Pass { pass: 4, read: Count::one(100), ..Pass::default() };
+    let pass = ScrubPass { pass: 4, read: ShardCount::one(100), ..ScrubPass::default() };
     let mut book = Book { last: Some(pass), ..Book::default() };
-    book.begin(Count::one(9), 5);
+    book.begin(ShardCount::one(9), 5);
     book
 }
 
@@ -131,7 +131,7 @@ fn records() -> Vec<Record> {
         Record::Healed(vec![range]),
         Record::Recount { pending: true },
         Record::Named { register },
-        Record::Tally(Counted { registers: 1, repairs: 2, shards: 300, used_bytes: 1 << 40 }),
+        Record::Tally(Recounted { registers: 1, repairs: 2, shards: 300, used_bytes: 1 << 40 }),
         Record::References { operation: OPERATION, count: 2 },
     ]);
     all
@@ -203,7 +203,7 @@ fn records_of_the_index() {
         let covered = [&(name.len() as u32).to_be_bytes()[..], name, body].concat();
         let sum = xxh3_128(&covered).to_be_bytes();
         let Ok(held) = index::record::open(name, &[body, &sum].concat()) else { return false };
-        if let index::Held::Value { lsn, bytes } = &held {
+        if let index::IndexValue::Value { lsn, bytes } = &held {
             assert_eq!(
                 index::record::open(name, &index::record::seal(name, *lsn, bytes)),
                 Ok(held)

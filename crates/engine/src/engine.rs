@@ -104,7 +104,7 @@ impl Engine {
     }
 
     /// What is in flight of what is bounded.
-    pub(crate) fn load(&self) -> crate::body::admission::Load {
+    pub(crate) fn load(&self) -> crate::body::admission::InFlight {
         self.store.admission.load(&self.sets().seams.knobs)
     }
 }

@@ -54,7 +54,7 @@ impl Line {
         if let Ok(places) = self.places.clone().try_acquire_many_owned(count) {
             return Ok(places);
         }
-        let waiting = Counted::of(&self.waiting);
+        let waiting = InLine::of(&self.waiting);
         if waiting.ahead >= self.waiting_max {
             return Err(Crowded::Full);
         }
@@ -65,7 +65,7 @@ impl Line {
 
     /// As [`Self::enter`], however long the line is and however long it takes: for somebody who was let in before.
     pub(crate) async fn enter_in_turn(&self, count: usize) -> OwnedSemaphorePermit {
-        let _waiting = Counted::of(&self.waiting);
+        let _waiting = InLine::of(&self.waiting);
         let turn = self.places.clone().acquire_many_owned(self.at_most_all(count)).await;
         turn.expect("a line is never closed")
     }
@@ -101,13 +101,13 @@ impl Line {
 }
 
 /// One of those that are counted, for as long as this lives.
-pub(crate) struct Counted<'a> {
+pub(crate) struct InLine<'a> {
     count: &'a AtomicUsize,
     /// How many there were before.
     ahead: usize,
 }
 
-impl<'a> Counted<'a> {
+impl<'a> InLine<'a> {
     /// One more.
     pub(crate) fn of(count: &'a AtomicUsize) -> Self {
         let ahead = count.fetch_add(1, Ordering::Relaxed);
@@ -115,7 +115,7 @@ impl<'a> Counted<'a> {
     }
 }
 
-impl Drop for Counted<'_> {
+impl Drop for InLine<'_> {
     fn drop(&mut self) {
         let before = self.count.fetch_sub(1, Ordering::Relaxed);
         debug_assert!(before > 0, "nobody leaves twice");

@@ -6,7 +6,7 @@ use holdfast_types::{EntryKind, Keyspace, RegisterKey, VersionId};
 use crate::{
     StoreError,
     body::data::Data,
-    set::draft::{Decision, Draft},
+    set::draft::{Draft, DraftDecision},
     testing::{bucket_stamp, cluster, pattern},
 };
 
@@ -49,7 +49,7 @@ async fn of_concurrent_conditional_writes_exactly_one_wins() {
         async move {
             let decide = move |current: Option<&holdfast_register::Candidate>| match current {
                 Some(_) => Err(StoreError::PreconditionFailed { condition: "If-None-Match" }),
-                None => Ok(Decision::Write(Draft::record(operation, Bytes::new()), ())),
+                None => Ok(DraftDecision::Write(Draft::record(operation, Bytes::new()), ())),
             };
             set.update(scope, key, VersionId::NULL, decide).await
         }

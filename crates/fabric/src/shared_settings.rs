@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use holdfast_proto::v1;
 
-use crate::wire::auth::Key;
+use crate::wire::auth::CallKey;
 
 /// Settings by their names.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -20,7 +20,7 @@ impl std::fmt::Debug for SharedSettings {
 
 impl SharedSettings {
     /// The fingerprints for a peer.
-    pub(crate) fn fingerprints(&self, key: &Key) -> Vec<v1::SettingFingerprint> {
+    pub(crate) fn fingerprints(&self, key: &CallKey) -> Vec<v1::SettingFingerprint> {
         let one = |(name, value): (&&str, &String)| v1::SettingFingerprint {
             name: (*name).to_owned(),
             fingerprint: Bytes::copy_from_slice(&key.fingerprint(name, value)),
@@ -30,7 +30,11 @@ impl SharedSettings {
 
     /// The names of settings that a peer has otherwise. A setting that only one of the two knows belongs to another
     /// release, and is no difference.
-    pub(crate) fn unlike(&self, key: &Key, peer: &[v1::SettingFingerprint]) -> Vec<&'static str> {
+    pub(crate) fn unlike(
+        &self,
+        key: &CallKey,
+        peer: &[v1::SettingFingerprint],
+    ) -> Vec<&'static str> {
         let is_unlike = |(name, value): &(&&'static str, &String)| {
             let theirs = peer.iter().find(|theirs| theirs.name == **name);
             theirs.is_some_and(|theirs| theirs.fingerprint != key.fingerprint(name, value)[..])
@@ -51,7 +55,7 @@ mod tests {
     /// one not, one that only this node has and one that only the other has.
     #[test]
     fn only_what_both_know_can_differ() {
-        let key = Key::of_secret(b"sixteen bytes or more");
+        let key = CallKey::of_secret(b"sixteen bytes or more");
         let ours = settings(&[("A", "1"), ("B", "2"), ("C", "3")]);
         let theirs = settings(&[("A", "1"), ("B", "3"), ("D", "4")]).fingerprints(&key);
         assert_eq!(ours.unlike(&key, &theirs), ["B"]);

@@ -27,7 +27,7 @@ use holdfast_drive_api::{
 };
 use holdfast_fabric::wire::{
     self,
-    auth::{Direction, FrameMac, Key},
+    auth::{CallKey, Direction, FrameMac},
     frame::{MessageReader, message_frame},
     sealed,
 };
@@ -93,7 +93,7 @@ impl Node for Listening {
     fn ask(&self, deadline: Duration, batch: Vec<(DriveId, DriveRequest)>) -> Answers {
         self.calls.lock().push(wire::call(deadline, &batch).encode_to_vec());
         let results = self.results.clone();
-        let note = move |part: &holdfast_drive_api::node::Part| {
+        let note = move |part: &holdfast_drive_api::node::AnswerPart| {
             let said = part.iter().map(|(_, result)| wire::result(result).encode_to_vec());
             results.lock().extend(said);
         };
@@ -153,7 +153,7 @@ async fn overhear(root: &Path) -> (Vec<Vec<u8>>, Vec<Vec<u8>>) {
     let rig = Rig {
         node: node.clone(),
         drives: vec![DriveId(1), DriveId(2)],
-        scope: Scope { bucket, set: SetIndex(0), set_epoch: SetEpoch(0), led: false },
+        scope: Scope { bucket, set: SetIndex(0), set_epoch: SetEpoch(0), ahead_of_clock: false },
         now_micros: NOW_MICROS,
         hanging,
     };
@@ -209,8 +209,8 @@ async fn harmful_bytes_are_errors() {
     });
 }
 
-fn key() -> Key {
-    Key::of_secret(b"a secret of sixteen or more")
+fn key() -> CallKey {
+    CallKey::of_secret(b"a secret of sixteen or more")
 }
 
 fn frame_mac() -> FrameMac {
@@ -250,7 +250,7 @@ fn read_part(part: v1::ExchangePart) {
 #[test]
 fn harmful_streams_are_errors() {
     let bucket = BucketStamp { id: BucketId(5), epoch: BucketEpoch(1), phase: BucketPhase::Live };
-    let scope = Scope { bucket, set: SetIndex(0), set_epoch: SetEpoch(0), led: false };
+    let scope = Scope { bucket, set: SetIndex(0), set_epoch: SetEpoch(0), ahead_of_clock: false };
     let (operation, geometry) = (OperationId(3), Geometry::new(2, 4, 1 << 20));
     let target = |drive| UploadTarget {
         drive: DriveId(drive),

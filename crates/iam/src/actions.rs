@@ -11,7 +11,7 @@ use crate::pattern::{Pattern, Signs};
 
 /// What an action is done to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Scope {
+pub enum ResourceKind {
     /// `arn:aws:s3:::bucket/key`
     Object,
     /// `arn:aws:s3:::bucket`
@@ -30,15 +30,15 @@ pub struct Action {
     /// `s3:GetObject`
     pub name: String,
     /// What it is done to.
-    pub scope: Scope,
+    pub scope: ResourceKind,
     lower: String,
     number: usize,
 }
 
-const TABLE: [(&str, Scope, &str); 6] = [
+const TABLE: [(&str, ResourceKind, &str); 6] = [
     (
         "s3",
-        Scope::Object,
+        ResourceKind::Object,
         "AbortMultipartUpload BypassGovernanceRetention DeleteObject DeleteObjectTagging
          DeleteObjectVersion DeleteObjectVersionTagging GetObject GetObjectAcl GetObjectAttributes
          GetObjectLegalHold GetObjectRetention GetObjectTagging GetObjectTorrent GetObjectVersion
@@ -51,7 +51,7 @@ const TABLE: [(&str, Scope, &str); 6] = [
     ),
     (
         "s3",
-        Scope::Bucket,
+        ResourceKind::Bucket,
         "CreateBucket CreateBucketMetadataTableConfiguration DeleteBucket
          DeleteBucketMetadataTableConfiguration DeleteBucketPolicy DeleteBucketWebsite
          ForceDeleteBucket GetAccelerateConfiguration GetAnalyticsConfiguration GetBucketAbac
@@ -74,7 +74,7 @@ const TABLE: [(&str, Scope, &str); 6] = [
     ),
     (
         "s3",
-        Scope::Service,
+        ResourceKind::Service,
         "CreateAccessPoint CreateJob DeleteAccessPoint DeleteAccessPointPolicy DescribeJob
          GetAccessPoint GetAccessPointPolicy GetAccessPointPolicyStatus GetAccountPublicAccessBlock
          ListAccessPoints ListAllMyBuckets ListenNotification ListJobs ListTagsForResource
@@ -83,7 +83,7 @@ const TABLE: [(&str, Scope, &str); 6] = [
     ),
     (
         "admin",
-        Scope::Cluster,
+        ResourceKind::Cluster,
         "AddUserToGroup AttachUserOrGroupPolicy BandwidthMonitor CancelBatchJob ConfigUpdate
          ConsoleLog CreatePolicy CreateServiceAccount CreateUser DataUsageInfo Decommission
          DeletePolicy DeleteUser DescribeBatchJob DisableGroup DisableUser EnableGroup EnableUser
@@ -99,13 +99,13 @@ const TABLE: [(&str, Scope, &str); 6] = [
     ),
     (
         "kms",
-        Scope::Key,
+        ResourceKind::Key,
         "API CreateKey Decrypt DeleteKey DescribeKey Encrypt GenerateDataKey ImportKey KeyStatus
          ListKeys Metrics Status Version",
     ),
     (
         "sts",
-        Scope::Cluster,
+        ResourceKind::Cluster,
         "AssumeRole AssumeRoleWithCertificate AssumeRoleWithClientGrants AssumeRoleWithCustomToken
          AssumeRoleWithLDAPIdentity AssumeRoleWithSAML AssumeRoleWithWebIdentity GetCallerIdentity
          GetFederationToken GetSessionToken",
@@ -121,7 +121,7 @@ static ACTIONS: LazyLock<Vec<Action>> = LazyLock::new(|| {
         })
     });
     let mut rows: Vec<Action> = rows.collect();
-    assert!(rows.len() <= Set::SIZE, "a set has no room for {} actions", rows.len());
+    assert!(rows.len() <= ActionSet::SIZE, "a set has no room for {} actions", rows.len());
     rows.sort_by(|one, other| one.lower.cmp(&other.lower));
     rows.iter_mut().zip(0..).for_each(|(row, number)| row.number = number);
     rows
@@ -168,9 +168,9 @@ pub(crate) fn are_elsewhere(text: &str) -> bool {
 
 /// Some of the actions.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Set([u64; Set::WORDS]);
+pub(crate) struct ActionSet([u64; ActionSet::WORDS]);
 
-impl Set {
+impl ActionSet {
     const WORDS: usize = 5;
     const SIZE: usize = Self::WORDS * 64;
 

@@ -13,7 +13,7 @@ pub enum Principal<'a> {
 
 /// What is known of a request, by condition key in (ASCII) lower case: `aws:sourceip`, `s3:prefix`,
 /// `s3:existingobjecttag/team`. Asked only when a policy needs it.
-pub trait Facts {
+pub trait ConditionFacts {
     /// All values of a key; `None` when the request has none. Tags whose names differ only in case answer together.
     fn values(&self, key: &str) -> Option<Vec<String>>;
 }
@@ -29,7 +29,7 @@ pub struct Ask<'a> {
     /// `admin:` and `sts:` have no resource, and what is written here does not count.
     pub resource: &'a str,
     /// Under which circumstances.
-    pub facts: &'a dyn Facts,
+    pub facts: &'a dyn ConditionFacts,
 }
 
 impl Ask<'_> {

@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-use crate::policy::{Kind, Policy};
+use crate::policy::{Policy, PolicyKind};
 
 const TEXTS: [(&str, &str); 6] = [
     (
@@ -90,7 +90,7 @@ const TEXTS: [(&str, &str); 6] = [
 
 static POLICIES: LazyLock<Vec<(&str, Policy)>> = LazyLock::new(|| {
     let read = |(name, text)| {
-        let policy = Policy::parse(text, Kind::Identity);
+        let policy = Policy::parse(text, PolicyKind::Identity);
         (name, policy.expect("tests read each of them"))
     };
     TEXTS.into_iter().map(read).collect()

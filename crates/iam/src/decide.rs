@@ -11,7 +11,7 @@ use std::fmt;
 
 use crate::{
     ask::{Ask, Principal},
-    policy::{Policy, Question, Statement},
+    policy::{Policy, PolicyQuestion, Statement},
 };
 
 /// By which an owner mends a bucket's policy.
@@ -19,7 +19,7 @@ const REPAIRS: [&str; 3] = ["s3:GetBucketPolicy", "s3:PutBucketPolicy", "s3:Dele
 
 /// A policy and what it is called when a decision is explained: `policy readwrite`, `bucket policy`.
 #[derive(Debug, Clone, Copy)]
-pub struct Named<'a> {
+pub struct ExplainedPolicy<'a> {
     /// What reasons call it.
     pub name: &'a str,
     /// The document.
@@ -30,16 +30,16 @@ pub struct Named<'a> {
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Policies<'a> {
     /// Of the user and of the groups that he is in.
-    pub identity: &'a [Named<'a>],
+    pub identity: &'a [ExplainedPolicy<'a>],
     /// Of the session and of the access key: each must allow as well.
-    pub limits: &'a [Named<'a>],
+    pub limits: &'a [ExplainedPolicy<'a>],
     /// Of the bucket that is asked for.
-    pub bucket: Option<Named<'a>>,
+    pub bucket: Option<ExplainedPolicy<'a>>,
 }
 
 /// What came out, and why.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Decision {
+pub struct PolicyDecision {
     /// What came out.
     pub effect: Effect,
     /// Who says so; `None` when no policy does: for root, who needs none, and for what nothing allows.
@@ -69,21 +69,21 @@ pub struct Reason {
 
 /// Judges a request. Whoever asks for an action that [`crate::actions`] does not have is refused.
 #[must_use]
-pub fn decide(ask: &Ask<'_>, policies: &Policies<'_>) -> Decision {
-    let unmentioned = |by| Decision { effect: Effect::Unmentioned, by };
-    let Some(question) = Question::new(ask) else { return unmentioned(None) };
+pub fn decide(ask: &Ask<'_>, policies: &Policies<'_>) -> PolicyDecision {
+    let unmentioned = |by| PolicyDecision { effect: Effect::Unmentioned, by };
+    let Some(question) = PolicyQuestion::new(ask) else { return unmentioned(None) };
     let is_root = ask.principal == Principal::Root;
     let identity = if is_root { &[] } else { policies.identity };
     let is_repair = is_root && REPAIRS.contains(&question.action.name.as_str());
     let bucket = policies.bucket.as_ref().filter(|_| !is_repair);
 
-    let find = |named: &Named<'_>, denies| {
+    let find = |named: &ExplainedPolicy<'_>, denies| {
         let statement = named.policy.find(&question, denies);
         statement.map(|statement| Reason::new(named, Some(statement)))
     };
     let mut all = identity.iter().chain(policies.limits).chain(bucket);
     if let Some(by) = all.find_map(|named| find(named, true)) {
-        return Decision { effect: Effect::Denied, by: Some(by) };
+        return PolicyDecision { effect: Effect::Denied, by: Some(by) };
     }
     let silent = policies.limits.iter().find(|limit| limit.policy.find(&question, false).is_none());
     if let Some(limit) = silent {
@@ -91,14 +91,14 @@ pub fn decide(ask: &Ask<'_>, policies: &Policies<'_>) -> Decision {
     }
     let by = identity.iter().chain(bucket).find_map(|named| find(named, false));
     if by.is_some() || is_root {
-        Decision { effect: Effect::Allowed, by }
+        PolicyDecision { effect: Effect::Allowed, by }
     } else {
         unmentioned(None)
     }
 }
 
 impl Reason {
-    fn new(named: &Named<'_>, statement: Option<&Statement>) -> Self {
+    fn new(named: &ExplainedPolicy<'_>, statement: Option<&Statement>) -> Self {
         Self {
             policy: named.name.to_owned(),
             statement: statement.map(|statement| statement.name.clone()),
@@ -120,11 +120,11 @@ impl fmt::Display for Reason {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Facts, IDENTITY_POLICY_BYTES_MAX, Kind, pattern::tests::work_of};
+    use crate::{ConditionFacts, IDENTITY_POLICY_BYTES_MAX, PolicyKind, pattern::tests::work_of};
 
     struct Nothing;
 
-    impl Facts for Nothing {
+    impl ConditionFacts for Nothing {
         fn values(&self, _: &str) -> Option<Vec<String>> {
             None
         }
@@ -141,12 +141,12 @@ mod tests {
             {{"Sid": "Tls", "Effect": "Deny", "Action": "s3:*", "Resource": "arn:aws:s3:::team-{number}/*",
               "Condition": {{"Bool": {{"aws:SecureTransport": "false"}}}}}}]}}"#
         );
-        Policy::parse(&text, Kind::Identity).expect("it is faultless")
+        Policy::parse(&text, PolicyKind::Identity).expect("it is faultless")
     }
 
-    fn work(policies: &[Policy], resource: &str) -> (Decision, usize) {
+    fn work(policies: &[Policy], resource: &str) -> (PolicyDecision, usize) {
         let named: Vec<_> =
-            policies.iter().map(|policy| Named { name: "policy", policy }).collect();
+            policies.iter().map(|policy| ExplainedPolicy { name: "policy", policy }).collect();
         let policies = Policies { identity: &named, ..Policies::default() };
         let principal = Principal::User("alice");
         let ask = Ask { principal, action: "s3:GetObject", resource, facts: &Nothing };
@@ -170,7 +170,7 @@ mod tests {
             r#"{{"Statement": {{"Effect": "Allow", "Action": "s3:*", "Resource": [{}]}}}}"#,
             patterns.trim_end_matches(',')
         );
-        let largest = Policy::parse(&text, Kind::Identity).expect("it is faultless");
+        let largest = Policy::parse(&text, PolicyKind::Identity).expect("it is faultless");
         let resource = format!("arn:aws:s3:::{}", "a".repeat(1_024));
         let (decision, bytes) = work(&[largest], &resource);
         assert_eq!(decision.effect, Effect::Unmentioned);

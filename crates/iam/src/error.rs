@@ -5,14 +5,14 @@
 #[error("{flaw} ({detail})")]
 pub struct PolicyError {
     /// What S3 calls it.
-    pub flaw: Flaw,
+    pub flaw: PolicyFlaw,
     /// Where and what, in our words.
     pub detail: String,
 }
 
 /// S3's messages for `MalformedPolicy`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum Flaw {
+pub enum PolicyFlaw {
     /// More bytes than a document of its kind may have.
     #[error("Policy exceeds the maximum allowed document size.")]
     Size,
@@ -47,7 +47,7 @@ pub enum Flaw {
 
 impl PolicyError {
     /// A flaw and what it is about.
-    pub(crate) fn new(flaw: Flaw, detail: impl Into<String>) -> Self {
+    pub(crate) fn new(flaw: PolicyFlaw, detail: impl Into<String>) -> Self {
         Self { flaw, detail: detail.into() }
     }
 

@@ -11,7 +11,7 @@ use serde::{
 };
 
 /// Members by name.
-pub(crate) type Members = BTreeMap<String, Json>;
+pub(crate) type JsonMembers = BTreeMap<String, Json>;
 
 /// A value. Numbers and truth values are texts: `10` and `"10"` mean the same in a policy.
 #[derive(Debug)]
@@ -19,7 +19,7 @@ pub(crate) enum Json {
     Null,
     Text(String),
     List(Vec<Json>),
-    Object(Members),
+    Object(JsonMembers),
 }
 
 impl Json {
@@ -42,13 +42,13 @@ impl Json {
 
 impl<'de> Deserialize<'de> for Json {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        from.deserialize_any(Reader)
+        from.deserialize_any(JsonVisitor)
     }
 }
 
-struct Reader;
+struct JsonVisitor;
 
-impl<'de> Visitor<'de> for Reader {
+impl<'de> Visitor<'de> for JsonVisitor {
     type Value = Json;
 
     fn expecting(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -88,7 +88,7 @@ impl<'de> Visitor<'de> for Reader {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut from: A) -> Result<Json, A::Error> {
-        let mut members = Members::new();
+        let mut members = JsonMembers::new();
         while let Some((name, value)) = from.next_entry::<String, Json>()? {
             if members.contains_key(&name) {
                 return Err(Error::custom(format_args!("{name:?} is there twice")));

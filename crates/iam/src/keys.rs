@@ -4,7 +4,7 @@
 
 use std::{collections::HashSet, sync::LazyLock};
 
-use crate::error::{Flaw, PolicyError, hint};
+use crate::error::{PolicyError, PolicyFlaw, hint};
 
 /// Keys that requests have here, each those that it is about. `KEY` stands for that of a tag.
 const HERE: &str = "
@@ -70,7 +70,7 @@ pub(crate) fn check(key: &str) -> Result<(), PolicyError> {
         return Ok(());
     }
     let nearest = hint(key, all());
-    Err(PolicyError::new(Flaw::ConditionKey, format!("no request has {key:?}{nearest}")))
+    Err(PolicyError::new(PolicyFlaw::ConditionKey, format!("no request has {key:?}{nearest}")))
 }
 
 /// Refuses a key that no request has here, too.
@@ -81,7 +81,7 @@ pub(crate) fn check_new(key: &str) -> Result<(), PolicyError> {
         None => check(key),
         Some(known) => {
             let detail = format!("no request has {known:?} here, so that nothing would come of it");
-            Err(PolicyError::new(Flaw::ConditionKey, detail))
+            Err(PolicyError::new(PolicyFlaw::ConditionKey, detail))
         }
     }
 }

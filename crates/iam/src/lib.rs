@@ -1,7 +1,7 @@
 //! Who may do what: policies in AWS's language, read, judged and explained.
 //!
 //! Owns the meaning of policy documents. Knows no request, no clock and no store: what a policy asks for comes through
-//! [`Facts`]. Sources: the IAM User Guide ("Policy evaluation logic", "Condition operators"), the S3 User Guide ("The
+//! [`ConditionFacts`]. Sources: the IAM User Guide ("Policy evaluation logic", "Condition operators"), the S3 User Guide ("The
 //! meaning of public"), the S3 API, and MinIO's documentation for what it adds.
 //!
 //! ```text
@@ -32,9 +32,9 @@ pub mod keys;
 mod pattern;
 mod policy;
 
-pub use ask::{Ask, Facts, Principal};
+pub use ask::{Ask, ConditionFacts, Principal};
 pub use canned::canned;
-pub use condition::Network;
-pub use decide::{Decision, Effect, Named, Policies, Reason, decide};
-pub use error::{Flaw, PolicyError};
-pub use policy::{BUCKET_POLICY_BYTES_MAX, IDENTITY_POLICY_BYTES_MAX, Kind, Policy};
+pub use condition::IpNetwork;
+pub use decide::{Effect, ExplainedPolicy, Policies, PolicyDecision, Reason, decide};
+pub use error::{PolicyError, PolicyFlaw};
+pub use policy::{BUCKET_POLICY_BYTES_MAX, IDENTITY_POLICY_BYTES_MAX, Policy, PolicyKind};

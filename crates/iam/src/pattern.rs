@@ -22,15 +22,15 @@ pub(crate) struct Signs {
 #[derive(Debug, Clone)]
 pub(crate) struct Pattern {
     /// At least one. Only the first and the last may be empty.
-    runs: Vec<Run>,
+    runs: Vec<PatternRun>,
     has_variables: bool,
 }
 
 /// What stands between two stars: texts never side by side, none of them empty.
-type Run = Vec<Part>;
+type PatternRun = Vec<PatternPart>;
 
 #[derive(Debug, Clone, PartialEq)]
-enum Part {
+enum PatternPart {
     Text(String),
     One,
     Variable { key: String, default: Option<String> },
@@ -38,7 +38,7 @@ enum Part {
 
 impl Pattern {
     pub fn new(text: &str, signs: Signs) -> Self {
-        let mut pattern = Self { runs: vec![Run::new()], has_variables: false };
+        let mut pattern = Self { runs: vec![PatternRun::new()], has_variables: false };
         let mut rest = text;
         while let Some(sign) = rest.chars().next() {
             if signs.variables
@@ -53,7 +53,7 @@ impl Pattern {
             let (text, after) = rest.split_at(sign.len_utf8());
             match sign {
                 '*' if signs.wild => pattern.push_star(),
-                '?' if signs.wild => pattern.run().push(Part::One),
+                '?' if signs.wild => pattern.run().push(PatternPart::One),
                 _ => push_text(pattern.run(), text),
             }
             rest = after;
@@ -64,7 +64,7 @@ impl Pattern {
     /// Whether the pattern stands for `text`. One with a variable that has no value stands for nothing.
     pub fn covers(&self, text: &str, ask: &Ask<'_>) -> bool {
         // Most differ before their first variable, whose value costs more than this look.
-        if let Some(Part::Text(start)) = self.runs[0].first()
+        if let Some(PatternPart::Text(start)) = self.runs[0].first()
             && !text.starts_with(start.as_str())
         {
             return false;
@@ -92,7 +92,7 @@ impl Pattern {
     /// The text itself, of a pattern without wildcards.
     pub fn text(&self, ask: &Ask<'_>) -> Option<String> {
         match self.filled(ask)?.runs[0].first() {
-            Some(Part::Text(text)) => Some(text.clone()),
+            Some(PatternPart::Text(text)) => Some(text.clone()),
             _ => Some(String::new()),
         }
     }
@@ -102,7 +102,7 @@ impl Pattern {
         match &self.runs[..] {
             [run] => match &run[..] {
                 [] => Some(""),
-                [Part::Text(text)] => Some(text),
+                [PatternPart::Text(text)] => Some(text),
                 _ => None,
             },
             _ => None,
@@ -112,7 +112,7 @@ impl Pattern {
     /// Keys of the variables.
     pub fn variables(&self) -> impl Iterator<Item = &str> {
         self.runs.iter().flatten().filter_map(|part| match part {
-            Part::Variable { key, .. } => Some(key.as_str()),
+            PatternPart::Variable { key, .. } => Some(key.as_str()),
             _ => None,
         })
     }
@@ -122,31 +122,31 @@ impl Pattern {
         if !self.has_variables {
             return Some(Cow::Borrowed(self));
         }
-        let fill = |run: &Run| {
-            let mut filled = Run::new();
+        let fill = |run: &PatternRun| {
+            let mut filled = PatternRun::new();
             for part in run {
                 match part {
-                    Part::Text(text) => push_text(&mut filled, text),
-                    Part::One => filled.push(Part::One),
-                    Part::Variable { key, default } => {
+                    PatternPart::Text(text) => push_text(&mut filled, text),
+                    PatternPart::One => filled.push(PatternPart::One),
+                    PatternPart::Variable { key, default } => {
                         push_text(&mut filled, &ask.value(key).or_else(|| default.clone())?);
                     }
                 }
             }
             Some(filled)
         };
-        let runs = self.runs.iter().map(fill).collect::<Option<Vec<Run>>>()?;
+        let runs = self.runs.iter().map(fill).collect::<Option<Vec<PatternRun>>>()?;
         Some(Cow::Owned(Self { runs, has_variables: false }))
     }
 
-    fn run(&mut self) -> &mut Run {
+    fn run(&mut self) -> &mut PatternRun {
         self.runs.last_mut().expect("there is at least one run")
     }
 
     /// Two stars side by side are one.
     fn push_star(&mut self) {
         if self.runs.len() == 1 || !self.run().is_empty() {
-            self.runs.push(Run::new());
+            self.runs.push(PatternRun::new());
         }
     }
 
@@ -162,44 +162,44 @@ impl Pattern {
             if default.is_some() { (key, default) } else { (name, None) }
         });
         let (key, default) = (key.trim().to_ascii_lowercase(), default.map(str::to_owned));
-        self.run().push(Part::Variable { key, default });
+        self.run().push(PatternPart::Variable { key, default });
         self.has_variables = true;
     }
 }
 
 /// Adds a text to a run, to the text before it if there is one.
-fn push_text(run: &mut Run, text: &str) {
+fn push_text(run: &mut PatternRun, text: &str) {
     match run.last_mut() {
-        Some(Part::Text(before)) => before.push_str(text),
+        Some(PatternPart::Text(before)) => before.push_str(text),
         _ if text.is_empty() => {}
-        _ => run.push(Part::Text(text.to_owned())),
+        _ => run.push(PatternPart::Text(text.to_owned())),
     }
 }
 
 /// What follows on `run` in a text that begins with it.
-fn after<'t>(run: &[Part], text: &'t str) -> Option<&'t str> {
+fn after<'t>(run: &[PatternPart], text: &'t str) -> Option<&'t str> {
     let mut rest = text;
     for part in run {
         rest = match part {
-            Part::Text(own) => {
+            PatternPart::Text(own) => {
                 work(own.len().min(rest.len()));
                 rest.strip_prefix(own.as_str())?
             }
-            Part::One => {
+            PatternPart::One => {
                 work(1);
                 let mut signs = rest.chars();
                 signs.next()?;
                 signs.as_str()
             }
-            Part::Variable { .. } => return None,
+            PatternPart::Variable { .. } => return None,
         };
     }
     Some(rest)
 }
 
 /// What follows on the first place where `run` stands.
-fn after_leftmost<'t>(run: &[Part], text: &'t str) -> Option<&'t str> {
-    if let [Part::Text(own)] = run {
+fn after_leftmost<'t>(run: &[PatternPart], text: &'t str) -> Option<&'t str> {
+    if let [PatternPart::Text(own)] = run {
         work(text.len());
         return text.find(own.as_str()).map(|at| &text[at + own.len()..]);
     }
@@ -207,11 +207,13 @@ fn after_leftmost<'t>(run: &[Part], text: &'t str) -> Option<&'t str> {
 }
 
 /// Whether a text ends with `run`.
-fn is_end(run: &[Part], text: &str) -> bool {
-    let size = |part: &Part| if let Part::Text(own) = part { own.chars().count() } else { 1 };
+fn is_end(run: &[PatternPart], text: &str) -> bool {
+    let size = |part: &PatternPart| {
+        if let PatternPart::Text(own) = part { own.chars().count() } else { 1 }
+    };
     match run {
         [] => true,
-        [Part::Text(own)] => text.ends_with(own.as_str()),
+        [PatternPart::Text(own)] => text.ends_with(own.as_str()),
         _ => {
             let signs: usize = run.iter().map(size).sum();
             let start = text.char_indices().rev().nth(signs - 1);

@@ -4,7 +4,8 @@
 mod support;
 
 use holdfast_iam::{
-    Ask, BUCKET_POLICY_BYTES_MAX, Effect, Kind, Named, Policies, Policy, Principal, canned, decide,
+    Ask, BUCKET_POLICY_BYTES_MAX, Effect, ExplainedPolicy, Policies, Policy, PolicyKind, Principal,
+    canned, decide,
 };
 use rand::{Rng, SeedableRng, rngs::StdRng};
 use serde_json::{Value, json};
@@ -153,7 +154,7 @@ fn put(into: &mut Value, element: &str, value: &str) {
 }
 
 /// Checks what is said of a document; `-` is no flaw.
-fn expect(text: &str, kind: Kind<'_>, flaw: &str, said: &str) {
+fn expect(text: &str, kind: PolicyKind<'_>, flaw: &str, said: &str) {
     match Policy::parse(text, kind) {
         Ok(policy) => assert_eq!((policy.text(), flaw), (text, "-")),
         Err(error) => {
@@ -164,8 +165,8 @@ fn expect(text: &str, kind: Kind<'_>, flaw: &str, said: &str) {
 }
 
 fn judge(policies: &[&Policy], action: &str) -> Effect {
-    let named = policies.iter().map(|&policy| Named { name: "policy", policy });
-    let identity: Vec<Named<'_>> = named.collect();
+    let named = policies.iter().map(|&policy| ExplainedPolicy { name: "policy", policy });
+    let identity: Vec<ExplainedPolicy<'_>> = named.collect();
     let facts = Known::default();
     let (principal, resource) = (Principal::User("alice"), "arn:aws:s3:::b/k");
     let ask = Ask { principal, action, resource, facts: &facts };
@@ -174,9 +175,9 @@ fn judge(policies: &[&Policy], action: &str) -> Effect {
 
 #[test]
 fn faults_are_named() {
-    for (table, kind) in [(BUCKETS, Kind::Bucket("b")), (IDENTITIES, Kind::Identity)] {
+    for (table, kind) in [(BUCKETS, PolicyKind::Bucket("b")), (IDENTITIES, PolicyKind::Identity)] {
         for [element, value, flaw, said] in rows::<4>(table) {
-            let mut statement = statement("Allow", kind != Kind::Identity);
+            let mut statement = statement("Allow", kind != PolicyKind::Identity);
             put(&mut statement, element, value);
             let document = json!({"Version": "2012-10-17", "Statement": [statement]});
             expect(&document.to_string(), kind, flaw, said);
@@ -187,7 +188,7 @@ fn faults_are_named() {
         let text = document.replace("S}", &format!("{faultless}}}"));
         let text =
             text.replace("[S", &format!("[{faultless}")).replace(" S", &format!(" {faultless}"));
-        expect(&text, Kind::Bucket("b"), flaw, said);
+        expect(&text, PolicyKind::Bucket("b"), flaw, said);
     }
 }
 
@@ -206,14 +207,14 @@ fn statements_for_services_alone_may_ask_for_anything() {
             "StringEquals": {"aws:SourceAccount": "111122223333"},
         });
         let text = json!({"Version": "2012-10-17", "Statement": statement}).to_string();
-        expect(&text, Kind::Bucket("b"), flaw, "no request has \"aws:Source");
+        expect(&text, PolicyKind::Bucket("b"), flaw, "no request has \"aws:Source");
     }
 }
 
 #[test]
 fn messages_begin_as_those_of_s3() {
     let text = r#"{"Statement": {"Sid": "Uploads", "Effect": "Allow", "Action": "s3:PutObjects"}}"#;
-    let error = Policy::parse(text, Kind::Identity).expect_err("there is no such action");
+    let error = Policy::parse(text, PolicyKind::Identity).expect_err("there is no such action");
     let expected = "Policy has invalid action (statement 1 \"Uploads\": no action is called \
                     \"s3:PutObjects\"; the nearest is \"s3:PutObject\")";
     assert_eq!(error.to_string(), expected);
@@ -223,8 +224,13 @@ fn messages_begin_as_those_of_s3() {
 fn documents_have_a_size() {
     let text = json!({"Statement": statement("Allow", true)}).to_string();
     let padded = |bytes: usize| format!("{text}{}", " ".repeat(bytes - text.len()));
-    expect(&padded(BUCKET_POLICY_BYTES_MAX), Kind::Bucket("b"), "-", "");
-    expect(&padded(BUCKET_POLICY_BYTES_MAX + 1), Kind::Bucket("b"), "Size", "20480 are allowed");
+    expect(&padded(BUCKET_POLICY_BYTES_MAX), PolicyKind::Bucket("b"), "-", "");
+    expect(
+        &padded(BUCKET_POLICY_BYTES_MAX + 1),
+        PolicyKind::Bucket("b"),
+        "Size",
+        "20480 are allowed",
+    );
 }
 
 #[test]
@@ -262,7 +268,7 @@ fn policies_of_aws_are_taken() {
     for (text, expected) in
         [(full, "get put"), (reading, "get"), (power, "get put"), (site, "get put")]
     {
-        let policy = Policy::parse(text, Kind::Identity).expect(text);
+        let policy = Policy::parse(text, PolicyKind::Identity).expect(text);
         assert_eq!(policy.text(), text);
         let may = |action| judge(&[&policy], action) == Effect::Allowed;
         let asked =
@@ -333,7 +339,7 @@ fn broken_documents_are_refused_or_read() {
         }
         let text: String = signs.iter().collect();
         let stored = Policy::stored(&text);
-        if let Ok(parsed) = Policy::parse(&text, Kind::Identity) {
+        if let Ok(parsed) = Policy::parse(&text, PolicyKind::Identity) {
             let stored = stored.expect("a faultless document can be read again");
             for action in ["s3:GetObject", "s3:PutObject", "admin:ServerInfo"] {
                 assert_eq!(judge(&[&parsed], action), judge(&[&stored], action), "{text}");

@@ -5,7 +5,7 @@
 
 mod support;
 
-use holdfast_iam::{Ask, Effect, Kind, Named, Policies, Policy, Principal, decide};
+use holdfast_iam::{Ask, Effect, ExplainedPolicy, Policies, Policy, PolicyKind, Principal, decide};
 use support::{Known, rows};
 
 /// An Allow under this condition, by what the request says: values separated by commas, `-` for none, `""` for an empty
@@ -263,8 +263,8 @@ fn conditions_are_met_as_iam_says() {
             let values = request.split(", ").map(|value| value.replace("\"\"", "")).collect();
             facts.0.insert("s3:prefix".to_owned(), values);
         }
-        let policy = parsed(&text, Kind::Identity);
-        let identity = [Named { name: "policy", policy: &policy }];
+        let policy = parsed(&text, PolicyKind::Identity);
+        let identity = [ExplainedPolicy { name: "policy", policy: &policy }];
         let policies = Policies { identity: &identity, ..Policies::default() };
         let (principal, resource) = (Principal::User("alice"), "arn:aws:s3:::b");
         let ask = Ask { principal, action: "s3:ListBucket", resource, facts: &facts };
@@ -280,7 +280,7 @@ fn requests_are_judged_as_iam_says() {
         let (mut identity, mut limits, mut bucket) = (Vec::new(), Vec::new(), Vec::new());
         for text in written.split("; ").filter(|text| !text.is_empty()) {
             if let Some(text) = text.strip_prefix("limit ") {
-                limits.push(parsed(&document(&[statement(text, false)]), Kind::Identity));
+                limits.push(parsed(&document(&[statement(text, false)]), PolicyKind::Identity));
             } else if let Some(text) = text.strip_prefix("bucket ") {
                 bucket.push(statement(text, true));
             } else {
@@ -288,12 +288,12 @@ fn requests_are_judged_as_iam_says() {
             }
         }
         let read = |all: &[String], kind| (!all.is_empty()).then(|| parsed(&document(all), kind));
-        let identity = read(&identity, Kind::Identity);
-        let bucket = read(&bucket, Kind::Bucket("b"));
+        let identity = read(&identity, PolicyKind::Identity);
+        let bucket = read(&bucket, PolicyKind::Bucket("b"));
 
-        let named = |policy| Named { name: "policy", policy };
-        let identity: Vec<Named<'_>> = identity.iter().map(named).collect();
-        let limits: Vec<Named<'_>> = limits.iter().map(named).collect();
+        let named = |policy| ExplainedPolicy { name: "policy", policy };
+        let identity: Vec<ExplainedPolicy<'_>> = identity.iter().map(named).collect();
+        let limits: Vec<ExplainedPolicy<'_>> = limits.iter().map(named).collect();
         let bucket = bucket.as_ref().map(named);
         let policies = Policies { identity: &identity, limits: &limits, bucket };
         let principal = match who {
@@ -325,7 +325,7 @@ fn policies_are_public_as_s3_says() {
     }
 }
 
-fn parsed(text: &str, kind: Kind<'_>) -> Policy {
+fn parsed(text: &str, kind: PolicyKind<'_>) -> Policy {
     Policy::parse(text, kind).unwrap_or_else(|error| panic!("{error}: {text}"))
 }
 

@@ -17,7 +17,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 /// What a draw is for: draws of different purposes are independent.
 #[derive(Clone, Copy)]
 #[repr(u8)]
-enum Purpose {
+enum DrawPurpose {
     Pool = 1,
     Set = 2,
     Order = 3,
@@ -35,7 +35,7 @@ impl KeyHash {
         Self(xxh3_128_with_seed(&[&bucket.to_bytes(), name].concat(), xxh3_64(&tagged)))
     }
 
-    fn draw(&self, purpose: Purpose, index: u16) -> u64 {
+    fn draw(&self, purpose: DrawPurpose, index: u16) -> u64 {
         let mut bytes = [0; 19];
         bytes[..16].copy_from_slice(&self.0.to_be_bytes());
         bytes[16] = purpose as u8;
@@ -49,7 +49,7 @@ impl KeyHash {
     pub(crate) fn pool(&self, weights: impl Iterator<Item = u64>) -> Option<usize> {
         let mut best: Option<(usize, u64, u64)> = None;
         for (index, weight) in (0_u16..).zip(weights).filter(|(_, weight)| *weight > 0) {
-            let cost = negative_log2(self.draw(Purpose::Pool, index));
+            let cost = negative_log2(self.draw(DrawPurpose::Pool, index));
             // cost / weight < best cost / best weight, without dividing; ties stay with the first.
             let better = best.is_none_or(|(_, best_cost, best_weight)| {
                 u128::from(cost) * u128::from(best_weight)
@@ -64,12 +64,12 @@ impl KeyHash {
 
     /// The set of a key among the `count` sets of pool `pool`.
     pub(crate) fn set(&self, pool: u16, count: usize) -> usize {
-        scale(self.draw(Purpose::Set, pool), count)
+        scale(self.draw(DrawPurpose::Set, pool), count)
     }
 
     /// The order of a set's `count` slots for a key.
     pub(crate) fn order(&self, count: usize) -> Vec<usize> {
-        let mut state = self.draw(Purpose::Order, 0);
+        let mut state = self.draw(DrawPurpose::Order, 0);
         let mut order: Vec<usize> = (0..count).collect();
         for last in (1..count).rev() {
             order.swap(last, scale(split_mix(&mut state), last + 1));

@@ -87,7 +87,7 @@ pub struct DriveSlot {
 /// The document around a layout.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Document<L> {
+struct LayoutEnvelope<L> {
     format: String,
     version: u64,
     checksum: String,
@@ -96,7 +96,7 @@ struct Document<L> {
 
 /// What every version of the document has, read first.
 #[derive(Deserialize)]
-struct Head {
+struct LayoutHeader {
     format: String,
     version: u64,
 }
@@ -147,7 +147,7 @@ impl Layout {
     /// The document: JSON with format, version and checksum.
     #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {
-        let document = Document {
+        let document = LayoutEnvelope {
             format: FORMAT.to_owned(),
             version: VERSION,
             checksum: self.checksum(),
@@ -169,7 +169,7 @@ impl Layout {
         if bytes.len() > DOCUMENT_BYTES_MAX {
             return Err(syntax(format!("longer than {DOCUMENT_BYTES_MAX} bytes")));
         }
-        let head: Head =
+        let head: LayoutHeader =
             serde_json::from_slice(bytes).map_err(|error| syntax(error.to_string()))?;
         if head.format != FORMAT {
             return Err(syntax(format!("format is not {FORMAT}")));
@@ -177,7 +177,7 @@ impl Layout {
         if head.version != VERSION {
             return Err(PlacementError::DocumentVersion { found: head.version });
         }
-        let document: Document<Self> =
+        let document: LayoutEnvelope<Self> =
             serde_json::from_slice(bytes).map_err(|error| syntax(error.to_string()))?;
         if document.checksum != document.layout.checksum() {
             return Err(PlacementError::DocumentChecksum);

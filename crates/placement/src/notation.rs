@@ -12,7 +12,7 @@ pub(crate) const ENDPOINTS_MAX: usize = 16_384;
 
 /// Numbers of one range, as they are written.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Range {
+struct NumberRange {
     first: u64,
     count: u64,
     width: usize,
@@ -36,7 +36,7 @@ impl Style {
     }
 }
 
-impl Range {
+impl NumberRange {
     /// Reads the inside of a pair of braces, `text`, of `argument`.
     fn parse(argument: &str, text: &str) -> Result<Self, PlacementError> {
         let range = || format!("{{{text}}}");
@@ -122,14 +122,14 @@ pub fn expand(argument: &str) -> Result<Vec<String>, PlacementError> {
 }
 
 /// Splits an argument into the texts around its ranges and the ranges between them.
-fn split(argument: &str) -> Result<(Vec<&str>, Vec<Range>), PlacementError> {
+fn split(argument: &str) -> Result<(Vec<&str>, Vec<NumberRange>), PlacementError> {
     let braces = || PlacementError::Braces { argument: argument.to_owned() };
     let mut pieces = argument.split('{');
     let mut texts = vec![pieces.next().expect("split gives at least one piece")];
     let mut ranges = Vec::new();
     for piece in pieces {
         let (inside, text) = piece.split_once('}').ok_or_else(braces)?;
-        ranges.push(Range::parse(argument, inside)?);
+        ranges.push(NumberRange::parse(argument, inside)?);
         texts.push(text);
     }
     if texts.iter().any(|text| text.contains('}')) {

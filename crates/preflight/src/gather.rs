@@ -4,16 +4,16 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-pub use clock::Clock;
-pub use disks::{Disk, Health, gather as disks};
-pub use folders::{Folder, Planned, Users};
+pub use clock::ClockFacts;
+pub use disks::{DiskFacts, DiskHealth, gather as disks};
+pub use folders::{Folder, Planned, SystemUsers};
 pub use hardware::{HARDWARE_FILE, Hardware, READ_AGAIN};
-pub use kernel::{Family, Iommu, Kernel};
-pub use network::{FullPackets, Interface, Network, Peer};
-pub use pci::{Link, PciDevice, Transfers};
+pub use kernel::{Iommu, Kernel, ProcessorFamily};
+pub use network::{FullPackets, Interface, NetworkFacts, Peer};
+pub use pci::{PciDevice, PciLink, Transfers};
 pub use system::System;
 
-use crate::machine::Machine;
+use crate::machine::Computer;
 
 mod clock;
 mod disks;
@@ -27,7 +27,7 @@ mod system;
 
 /// A node as the volumes name it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Node {
+pub struct NamedNode {
     /// Its host name or address.
     pub host: String,
     /// Its port.
@@ -36,7 +36,7 @@ pub struct Node {
     pub folders: Vec<String>,
 }
 
-impl Node {
+impl NamedNode {
     /// The node at `authority`, a host with an optional port.
     ///
     /// # Panics
@@ -51,15 +51,15 @@ impl Node {
 
 /// What is known about a machine.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Facts {
+pub struct MachineFacts {
     /// The operating system and the machine's size.
     pub system: System,
     /// The kernel and its settings.
     pub kernel: Kernel,
     /// The clock.
-    pub clock: Clock,
+    pub clock: ClockFacts,
     /// Whole disks.
-    pub disks: Vec<Disk>,
+    pub disks: Vec<DiskFacts>,
     /// The folders of this machine's drives.
     pub folders: Vec<Folder>,
     /// Mount points of data drives that the volumes do not name.
@@ -71,34 +71,34 @@ pub struct Facts {
     /// Whether the machine has the user that owns them.
     pub has_owner: bool,
     /// Interfaces, and the cluster's nodes.
-    pub network: Network,
+    pub network: NetworkFacts,
     /// How many seconds ago root read what only root can; `None` when this was gathered by root, or nobody read it.
     #[serde(default)]
     pub root_read_ago: Option<u64>,
 }
 
-impl Facts {
+impl MachineFacts {
     /// Looks at a machine that shall be one of `nodes`. `owner` is the user that the service runs as.
     #[must_use]
-    pub fn gather(machine: &Machine, nodes: &[Node], owner: &str) -> Self {
-        let mut network = Network::gather(machine, nodes);
+    pub fn gather(machine: &Computer, nodes: &[NamedNode], owner: &str) -> Self {
+        let mut network = NetworkFacts::gather(machine, nodes);
         // Nodes have the same folders; where it is not clear which one this is, all names are looked at.
         let is_known = network.peers.iter().any(|peer| peer.is_here);
         let here = nodes.iter().zip(&network.peers).filter(|(_, peer)| peer.is_here || !is_known);
         let mut paths: BTreeSet<String> =
             here.flat_map(|(node, _)| node.folders.iter().cloned()).collect();
-        let mounts = mounts::Mounts::gather(machine);
+        let mounts = mounts::MountTables::gather(machine);
         let prepared = mounts.points_that_begin(folders::USUAL);
         if nodes.is_empty() {
             paths.clone_from(&prepared);
         }
         let left_out = prepared.difference(&paths).cloned().collect();
         let mut disks = disks::gather(machine, &mounts);
-        let users = Users::gather(machine);
+        let users = SystemUsers::gather(machine);
         let folders: Vec<Folder> = folders::gather(machine, &mounts, &disks, &users, &paths);
         let root_read_ago = hardware::complete(machine, &mut disks, &mut network.interfaces);
         let has_owner = users.of(owner).is_some();
-        let (kernel, clock) = (Kernel::gather(machine), Clock::gather(machine));
+        let (kernel, clock) = (Kernel::gather(machine), ClockFacts::gather(machine));
         let (system, labels) = (System::gather(machine), machine.names("/dev/disk/by-label"));
         Self {
             system,

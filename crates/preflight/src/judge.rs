@@ -5,8 +5,8 @@
 //! is a comment of the shell.
 
 use crate::{
-    gather::{Disk, Facts, Folder, READ_AGAIN, mounts::Mount},
-    report::{Check, Report, Verdict},
+    gather::{DiskFacts, Folder, MachineFacts, READ_AGAIN, mounts::MountFacts},
+    report::{Check, CheckVerdict, Report},
     text::counted,
 };
 
@@ -28,7 +28,7 @@ const ROOT_READ_AGO_MAX: u64 = 3 * 3_600;
 
 /// Judges a machine. `owner` is the user that the service runs as.
 #[must_use]
-pub fn judge(facts: &Facts, owner: &str) -> Report {
+pub fn judge(facts: &MachineFacts, owner: &str) -> Report {
     let data = data_disks(facts);
     let checks = [
         kernel::all(&facts.kernel),
@@ -41,12 +41,13 @@ pub fn judge(facts: &Facts, owner: &str) -> Report {
 }
 
 /// The disks that drives live on; while none is mounted, all that could be meant.
-fn data_disks(facts: &Facts) -> Vec<&Disk> {
-    let named =
-        |disk: &&Disk| facts.folders.iter().any(|folder| folder.disk.as_ref() == Some(&disk.name));
-    let used: Vec<&Disk> =
+fn data_disks(facts: &MachineFacts) -> Vec<&DiskFacts> {
+    let named = |disk: &&DiskFacts| {
+        facts.folders.iter().any(|folder| folder.disk.as_ref() == Some(&disk.name))
+    };
+    let used: Vec<&DiskFacts> =
         facts.disks.iter().filter(named).filter(|disk| !disk.is_system()).collect();
-    let is_meant = |disk: &&Disk| {
+    let is_meant = |disk: &&DiskFacts| {
         disk.is_nvme() && disk.is_physical && !disk.is_removable && !disk.is_system()
     };
     if used.is_empty() { facts.disks.iter().filter(is_meant).collect() } else { used }
@@ -54,29 +55,30 @@ fn data_disks(facts: &Facts) -> Vec<&Disk> {
 
 /// What was found of one of several things.
 struct Finding {
-    verdict: Verdict,
+    verdict: CheckVerdict,
     text: String,
     cure: String,
 }
 
 impl Finding {
     fn pass() -> Self {
-        Self::new(Verdict::Pass, String::new(), String::new())
+        Self::new(CheckVerdict::Pass, String::new(), String::new())
     }
 
-    fn new(verdict: Verdict, text: impl Into<String>, cure: impl Into<String>) -> Self {
+    fn new(verdict: CheckVerdict, text: impl Into<String>, cure: impl Into<String>) -> Self {
         Self { verdict, text: text.into(), cure: cure.into() }
     }
 
     /// What cannot be told.
     fn unknown(reason: impl Into<String>) -> Self {
-        Self::new(Verdict::Unknown, reason, "")
+        Self::new(CheckVerdict::Unknown, reason, "")
     }
 }
 
 /// The worst finding decides. `fine` tells the values when all are as they should be.
 fn check(name: &'static str, why: &'static str, fine: String, findings: Vec<Finding>) -> Check {
-    let verdict = findings.iter().map(|finding| finding.verdict).max().unwrap_or(Verdict::Unknown);
+    let verdict =
+        findings.iter().map(|finding| finding.verdict).max().unwrap_or(CheckVerdict::Unknown);
     // Texts and cures that several things share stand once.
     let (mut texts, mut cures): (Vec<&str>, Vec<&str>) = (Vec::new(), Vec::new());
     for finding in &findings {
@@ -88,17 +90,17 @@ fn check(name: &'static str, why: &'static str, fine: String, findings: Vec<Find
             }
         }
     }
-    let passed = findings.iter().filter(|finding| finding.verdict == Verdict::Pass).count();
+    let passed = findings.iter().filter(|finding| finding.verdict == CheckVerdict::Pass).count();
     let others = match passed {
         0 => String::new(),
         passed => format!("\nas it should be: {passed} of {}", findings.len()),
     };
-    let is_bad = matches!(verdict, Verdict::Warn | Verdict::Fail);
+    let is_bad = matches!(verdict, CheckVerdict::Warn | CheckVerdict::Fail);
     debug_assert!(
         !is_bad || !cures.is_empty(),
         "{name} tells what is wrong, and no cure: {texts:?}"
     );
-    let found = if verdict == Verdict::Pass { fine } else { texts.join("\n") + &others };
+    let found = if verdict == CheckVerdict::Pass { fine } else { texts.join("\n") + &others };
     Check { name, verdict, found, why, cure: cures.join("\n") }
 }
 
@@ -115,7 +117,7 @@ fn as_root_read(mut check: Check, ago: Option<u64>) -> Check {
     let (is_old, hours) = (ago > ROOT_READ_AGO_MAX, (ago / 3_600) as usize);
     if is_old {
         let time = if hours < 48 { counted(hours, "hour") } else { counted(hours / 24, "day") };
-        check.verdict = check.verdict.max(Verdict::Unknown);
+        check.verdict = check.verdict.max(CheckVerdict::Unknown);
         check.found += &format!("\nroot read this {time} ago");
     }
     if is_old || !check.cure.is_empty() {
@@ -130,7 +132,7 @@ fn idle(name: &'static str, why: &'static str, reason: &str) -> Check {
 }
 
 /// Looks at the file system of a folder's own.
-fn on_own(folder: &Folder, look: impl FnOnce(&Mount) -> Finding) -> Finding {
+fn on_own(folder: &Folder, look: impl FnOnce(&MountFacts) -> Finding) -> Finding {
     match folder.mount.as_ref().filter(|_| !folder.is_on_system) {
         Some(mount) => look(mount),
         None => Finding::unknown(format!("{}: nothing is mounted there", folder.path)),

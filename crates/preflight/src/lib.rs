@@ -12,7 +12,7 @@
 //! | module | holds |
 //! |---|---|
 //! | [`machine`] | where facts come from: files below a root, programs, names, ports |
-//! | [`gather`] | [`Facts`]: parsers for `/proc`, `/sys`, `/etc` and the output of programs |
+//! | [`gather`] | [`MachineFacts`]: parsers for `/proc`, `/sys`, `/etc` and the output of programs |
 //! | [`judge`] | the checks: pure functions of facts |
 //! | [`nodes`] | the facts of all nodes of a cluster, and the ways between them |
 //! | [`prepare`], [`fstab`] | how data drives get their file systems |
@@ -28,8 +28,8 @@ pub mod prepare;
 pub mod report;
 pub mod text;
 
-pub use gather::{Facts, HARDWARE_FILE, Hardware, Node};
+pub use gather::{HARDWARE_FILE, Hardware, MachineFacts, NamedNode};
 pub use judge::{judge, judge_nodes};
-pub use machine::Machine;
+pub use machine::Computer;
 pub use nodes::{NodeFacts, NodeLink};
-pub use report::{Check, Report, Verdict};
+pub use report::{Check, CheckVerdict, Report};

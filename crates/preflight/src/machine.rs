@@ -23,7 +23,7 @@ const FILE_BYTES_MAX: u64 = 8 << 20;
 
 /// What a folder's file system says of it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Room {
+pub struct FreeSpace {
     /// The user id of the folder's owner.
     pub owner: u32,
     /// Bytes of the file system, and those that users may still fill.
@@ -36,7 +36,7 @@ pub struct Room {
 
 /// What came of a program.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Run {
+pub struct ProgramOutput {
     /// Whether it ended with code 0.
     pub is_success: bool,
     /// What it printed.
@@ -59,22 +59,22 @@ pub enum Contact {
 /// What no file tells.
 pub trait Surroundings: Sync {
     /// Runs a program to its end.
-    fn run(&self, command: &[&str]) -> Known<Run>;
+    fn run(&self, command: &[&str]) -> Known<ProgramOutput>;
     /// The addresses of a host name.
     fn resolve(&self, host: &str) -> Known<Vec<IpAddr>>;
     /// Whether a port answers; nothing is sent to it.
     fn contact(&self, address: SocketAddr) -> Contact;
     /// Owner and space of a folder.
-    fn room(&self, folder: &str) -> Known<Room>;
+    fn room(&self, folder: &str) -> Known<FreeSpace>;
 }
 
 /// A machine.
-pub struct Machine {
+pub struct Computer {
     root: PathBuf,
     surroundings: Box<dyn Surroundings>,
 }
 
-impl Machine {
+impl Computer {
     /// This machine.
     #[must_use]
     pub fn here() -> Self {

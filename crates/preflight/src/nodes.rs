@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::gather::Facts;
+use crate::gather::MachineFacts;
 
 /// A node and its machine.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -20,7 +20,7 @@ pub struct NodeFacts {
     /// A sentence for each other node that has other secrets, or settings that all nodes need alike.
     pub unlike: Vec<String>,
     /// Its machine.
-    pub facts: Facts,
+    pub facts: MachineFacts,
 }
 
 /// The way from one node to another, as the other measured it.

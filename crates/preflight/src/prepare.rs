@@ -14,7 +14,7 @@ use serde::Serialize;
 
 use crate::{
     fstab::escape,
-    gather::{Disk, mounts::Mounts},
+    gather::{DiskFacts, mounts::MountTables},
     machine::Known,
     text::{decimal, word},
 };
@@ -30,7 +30,7 @@ const SIZE_TOLERANCE: f64 = 0.01;
 
 /// What lies on a disk.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Contents {
+pub enum DiskContents {
     /// Nothing: one repeated byte, wherever one looks.
     Nothing,
     /// A file system with a label.
@@ -55,7 +55,7 @@ pub struct Point {
 
 /// What is wanted.
 #[derive(Clone, Debug)]
-pub struct Wish {
+pub struct PrepareRequest {
     /// Disks by name; all that are empty when there are none.
     pub devices: Vec<String>,
     /// Those of them that may hold data, which is lost.
@@ -73,11 +73,11 @@ pub struct Wish {
 }
 
 /// What is there.
-pub struct Found<'a> {
+pub struct ExistingSetup<'a> {
     /// All disks, and what lies on them.
-    pub disks: &'a [(Disk, Known<Contents>)],
+    pub disks: &'a [(DiskFacts, Known<DiskContents>)],
     /// What is mounted, and planned.
-    pub mounts: &'a Mounts,
+    pub mounts: &'a MountTables,
     /// Labels of all file systems that the machine knows.
     pub labels: BTreeSet<String>,
     /// Looks at a mount point; `None` when there is no folder.
@@ -86,7 +86,7 @@ pub struct Found<'a> {
 
 /// What is to be done for one drive.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
-pub struct Job {
+pub struct DrivePlan {
     /// The name of its disk.
     pub disk: String,
     /// Its size.
@@ -109,7 +109,7 @@ pub struct Job {
     pub owns: bool,
 }
 
-impl Job {
+impl DrivePlan {
     /// Whether nothing is left to do.
     #[must_use]
     pub const fn is_done(&self) -> bool {
@@ -121,7 +121,7 @@ impl Job {
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize)]
 pub struct Plan {
     /// The drives, by their places.
-    pub jobs: Vec<Job>,
+    pub jobs: Vec<DrivePlan>,
     /// Disks that are left alone, and why.
     pub left: Vec<(String, String)>,
 }
@@ -129,7 +129,7 @@ pub struct Plan {
 impl Plan {
     /// # Errors
     /// Why a disk that was named cannot be taken, or why there is no place for one. Then nothing is done.
-    pub fn new(wish: &Wish, found: &Found<'_>) -> Result<Self, String> {
+    pub fn new(wish: &PrepareRequest, found: &ExistingSetup<'_>) -> Result<Self, String> {
         if let Some(lost) = wish.erase.iter().find(|name| !wish.devices.contains(name)) {
             return Err(format!("--erase {lost}: name the device itself as well, {lost}"));
         }
@@ -141,14 +141,16 @@ impl Plan {
         for (disk, contents) in found.in_order(&wish.devices) {
             let is_named = wish.devices.contains(&disk.name);
             let fate = match (wish.fate(disk, contents), wish.obstacle_to_erasing(disk, found)) {
-                (Fate::New(_), Some(reason)) => Fate::Left(reason),
+                (DiskFate::New(_), Some(reason)) => DiskFate::Left(reason),
                 (fate, _) => fate,
             };
             match fate {
-                Fate::Ours(place) => plan.jobs.push(wish.job(disk, place, found)?),
-                Fate::New(erases) => new.push((disk, erases)),
-                Fate::Left(reason) if is_named => return Err(format!("{}: {reason}", disk.name)),
-                Fate::Left(reason) => plan.left.push((disk.name.clone(), reason)),
+                DiskFate::Ours(place) => plan.jobs.push(wish.job(disk, place, found)?),
+                DiskFate::New(erases) => new.push((disk, erases)),
+                DiskFate::Left(reason) if is_named => {
+                    return Err(format!("{}: {reason}", disk.name));
+                }
+                DiskFate::Left(reason) => plan.left.push((disk.name.clone(), reason)),
             }
         }
         let mut places = 1..=PLACES_MAX;
@@ -156,8 +158,8 @@ impl Plan {
             let is_free = |place: &u32| wish.is_free(*place, found, &plan.jobs);
             let place = places.find(is_free).ok_or("there is no place left for a drive")?;
             let job = wish.job(disk, place, found)?;
-            let job = Job { erases, formats: true, mounts: true, owns: true, ..job };
-            plan.jobs.push(Job { secure_erase: wish.secure_erase, ..job });
+            let job = DrivePlan { erases, formats: true, mounts: true, owns: true, ..job };
+            plan.jobs.push(DrivePlan { secure_erase: wish.secure_erase, ..job });
         }
         plan.jobs.sort_by_key(|job| wish.place(&job.label));
         let twice = plan.jobs.windows(2).find(|pair| pair[0].label == pair[1].label);
@@ -172,7 +174,7 @@ impl Plan {
 }
 
 /// What becomes of a disk.
-enum Fate {
+enum DiskFate {
     /// It is the drive of this place.
     Ours(u32),
     /// It gets a place. What it holds is lost.
@@ -181,13 +183,13 @@ enum Fate {
     Left(String),
 }
 
-impl Found<'_> {
-    fn disk(&self, name: &str) -> Option<&(Disk, Known<Contents>)> {
+impl ExistingSetup<'_> {
+    fn disk(&self, name: &str) -> Option<&(DiskFacts, Known<DiskContents>)> {
         self.disks.iter().find(|(disk, _)| disk.name == name)
     }
 
     /// Those that were named, in that order; otherwise all, `nvme2n1` before `nvme10n1`.
-    fn in_order(&self, named: &[String]) -> Vec<&(Disk, Known<Contents>)> {
+    fn in_order(&self, named: &[String]) -> Vec<&(DiskFacts, Known<DiskContents>)> {
         if !named.is_empty() {
             let mut seen = BTreeSet::new();
             let once = named.iter().filter(|name| seen.insert(*name));
@@ -199,7 +201,7 @@ impl Found<'_> {
     }
 }
 
-impl Wish {
+impl PrepareRequest {
     /// The place that a label stands for.
     fn place(&self, label: &str) -> Option<u32> {
         let number = label.strip_prefix(&self.label_prefix)?;
@@ -217,32 +219,31 @@ impl Wish {
 
     /// A place is free when neither its label nor its mount point is in use. A line of fstab alone does not count: it
     /// waits for the drive that replaces a dead one.
-    fn is_free(&self, place: u32, found: &Found<'_>, jobs: &[Job]) -> bool {
+    fn is_free(&self, place: u32, found: &ExistingSetup<'_>, jobs: &[DrivePlan]) -> bool {
         let (label, point) = (self.label(place), self.point(place));
         let is_mounted = found.mounts.mounted.iter().any(|mount| mount.point == point);
-        let is_erased = |(disk, contents): &(Disk, Known<Contents>)| {
-            let has =
-                matches!(contents, Ok(Contents::Labelled { label: found, .. }) if *found == label);
+        let is_erased = |(disk, contents): &(DiskFacts, Known<DiskContents>)| {
+            let has = matches!(contents, Ok(DiskContents::Labelled { label: found, .. }) if *found == label);
             has && self.erase.contains(&disk.name)
         };
         let is_known = found.labels.contains(&label) && !found.disks.iter().any(is_erased);
         !(is_mounted || is_known || jobs.iter().any(|job| job.label == label))
     }
 
-    fn fate(&self, disk: &Disk, contents: &Known<Contents>) -> Fate {
-        let left = |reason: String| Fate::Left(reason);
+    fn fate(&self, disk: &DiskFacts, contents: &Known<DiskContents>) -> DiskFate {
+        let left = |reason: String| DiskFate::Left(reason);
         let is_named = self.devices.contains(&disk.name);
         let may_erase = is_named && self.erase.contains(&disk.name);
         if disk.is_system() {
             return left("the machine's own system is on it".to_owned());
         }
         let own_place = match contents {
-            Ok(Contents::Labelled { kind, label }) if kind == "xfs" => self.place(label),
+            Ok(DiskContents::Labelled { kind, label }) if kind == "xfs" => self.place(label),
             _ => None,
         };
         if let Some(mounted) = disk.mounts.first() {
             return match own_place {
-                Some(place) if *mounted == self.point(place) && !may_erase => Fate::Ours(place),
+                Some(place) if *mounted == self.point(place) && !may_erase => DiskFate::Ours(place),
                 _ if is_named => {
                     left(format!("it is mounted at {mounted}: umount {} first", word(mounted)))
                 }
@@ -268,13 +269,13 @@ impl Wish {
             Ok(_) if !disk.partitions.is_empty() => {
                 format!("partitions: {}", disk.partitions.join(", "))
             }
-            Ok(Contents::Nothing) => return Fate::New(None),
-            Ok(Contents::Labelled { kind, label }) => format!("{kind} with the label {label}"),
-            Ok(Contents::Other(what)) => what.clone(),
+            Ok(DiskContents::Nothing) => return DiskFate::New(None),
+            Ok(DiskContents::Labelled { kind, label }) => format!("{kind} with the label {label}"),
+            Ok(DiskContents::Other(what)) => what.clone(),
         };
         match own_place {
-            Some(place) if !may_erase && disk.partitions.is_empty() => Fate::Ours(place),
-            _ if may_erase => Fate::New(Some(holds)),
+            Some(place) if !may_erase && disk.partitions.is_empty() => DiskFate::Ours(place),
+            _ if may_erase => DiskFate::New(Some(holds)),
             _ => left(format!(
                 "it holds {holds}; to lose that, give /dev/{0} --erase /dev/{0}",
                 disk.name
@@ -283,7 +284,7 @@ impl Wish {
     }
 
     /// Why a disk cannot erase itself, if it shall.
-    fn obstacle_to_erasing(&self, disk: &Disk, found: &Found<'_>) -> Option<String> {
+    fn obstacle_to_erasing(&self, disk: &DiskFacts, found: &ExistingSetup<'_>) -> Option<String> {
         if !self.secure_erase {
             return None;
         }
@@ -297,7 +298,7 @@ impl Wish {
         // Some drives erase all their namespaces when one is to be: nvme1n1 and nvme1n2 are of one drive.
         let drive = |name: &str| name.rsplit_once('n').map(|(drive, _)| drive.to_owned());
         let is_part =
-            |other: &&Disk| other.name != disk.name && drive(&other.name) == drive(&disk.name);
+            |other: &&DiskFacts| other.name != disk.name && drive(&other.name) == drive(&disk.name);
         let other = found.disks.iter().map(|(disk, _)| disk).find(is_part)?;
         Some(format!(
             "{} is on the same drive, which may erase both: leave --secure-erase out",
@@ -306,7 +307,12 @@ impl Wish {
     }
 
     /// What a drive that has a file system still needs.
-    fn job(&self, disk: &Disk, place: u32, found: &Found<'_>) -> Result<Job, String> {
+    fn job(
+        &self,
+        disk: &DiskFacts,
+        place: u32,
+        found: &ExistingSetup<'_>,
+    ) -> Result<DrivePlan, String> {
         let (label, point) = (self.label(place), self.point(place));
         if label.len() > LABEL_BYTES_MAX {
             return Err(format!(
@@ -333,7 +339,18 @@ impl Wish {
         let owns = !is_mounted || folder.is_none_or(|folder| folder.owner != self.owner);
         let (disk, bytes) = (disk.name.clone(), disk.bytes);
         let (erases, secure_erase, formats, mounts) = (None, false, false, !is_mounted);
-        Ok(Job { disk, bytes, label, point, erases, secure_erase, formats, fstab, mounts, owns })
+        Ok(DrivePlan {
+            disk,
+            bytes,
+            label,
+            point,
+            erases,
+            secure_erase,
+            formats,
+            fstab,
+            mounts,
+            owns,
+        })
     }
 }
 

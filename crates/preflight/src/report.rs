@@ -7,7 +7,7 @@ use crate::text::printable;
 /// What came of a check.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Verdict {
+pub enum CheckVerdict {
     /// As it should be.
     Pass,
     /// It cannot be told here: no permission, no such thing on this machine, a tool that is missing.
@@ -18,7 +18,7 @@ pub enum Verdict {
     Fail,
 }
 
-impl Verdict {
+impl CheckVerdict {
     const fn mark(self) -> &'static str {
         match self {
             Self::Pass => "pass",
@@ -35,7 +35,7 @@ pub struct Check {
     /// Its name, which stays.
     pub name: &'static str,
     /// What came of it.
-    pub verdict: Verdict,
+    pub verdict: CheckVerdict,
     /// The values found, or why there are none.
     pub found: String,
     /// Why it matters.
@@ -55,7 +55,7 @@ impl Report {
     /// Whether a check failed.
     #[must_use]
     pub fn has_failed(&self) -> bool {
-        self.checks.iter().any(|check| check.verdict == Verdict::Fail)
+        self.checks.iter().any(|check| check.verdict == CheckVerdict::Fail)
     }
 
     /// For people: a line for each check, and reason and cure below those that did not pass.
@@ -68,7 +68,7 @@ impl Report {
             let margin = " ".repeat(width + 8);
             let found = printable(found).replace('\n', &format!("\n{margin}"));
             text += &format!("{}  {name:width$}  {found}\n", verdict.mark());
-            if *verdict >= Verdict::Warn {
+            if *verdict >= CheckVerdict::Warn {
                 text += &format!("{margin}why: {why}\n");
             }
             for line in printable(cure).lines() {
@@ -79,7 +79,8 @@ impl Report {
         }
         let count = |verdict| self.checks.iter().filter(|check| check.verdict == verdict).count();
         let [passed, unknown, warned, failed] =
-            [Verdict::Pass, Verdict::Unknown, Verdict::Warn, Verdict::Fail].map(count);
+            [CheckVerdict::Pass, CheckVerdict::Unknown, CheckVerdict::Warn, CheckVerdict::Fail]
+                .map(count);
         text + &format!(
             "{passed} passed, {warned} warnings, {failed} failed, {unknown} not checked"
         )
@@ -101,8 +102,8 @@ mod tests {
             cure: cure.to_owned(),
         };
         let checks = vec![
-            check(Verdict::Pass, "fine", ""),
-            check(Verdict::Fail, "\u{1b}c\nb", "# plug in\nmount a"),
+            check(CheckVerdict::Pass, "fine", ""),
+            check(CheckVerdict::Fail, "\u{1b}c\nb", "# plug in\nmount a"),
         ];
         let report = Report { checks };
         assert!(report.has_failed());

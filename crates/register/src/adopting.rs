@@ -37,7 +37,7 @@ pub(crate) struct TooFew {
 
 /// How far an adoption has come.
 #[derive(Clone, Copy, Debug, Hash)]
-pub(crate) enum Progress {
+pub(crate) enum AdoptionProgress {
     /// Replies are to come that matter.
     Wait,
     /// It is chosen, and more drives may yet hold it.
@@ -72,16 +72,24 @@ impl Adopting {
     }
 
     /// How far it has come; `grace_over` when the grace time for more holders has passed.
-    pub fn progress(&self, grace_over: bool) -> Progress {
+    pub fn progress(&self, grace_over: bool) -> AdoptionProgress {
         let Self { round, need, .. } = self;
         let (have, idle) = (round.whole.count(), round.waiting.is_empty());
         if have >= *need {
-            return if idle || grace_over { Progress::Chosen } else { Progress::Grace };
+            return if idle || grace_over {
+                AdoptionProgress::Chosen
+            } else {
+                AdoptionProgress::Grace
+            };
         }
         if round.possible() < *need && round.winner > Ballot::ZERO {
-            return Progress::Refused(round.winner.max(self.candidate.entry.ballot));
+            return AdoptionProgress::Refused(round.winner.max(self.candidate.entry.ballot));
         }
-        if idle { Progress::Short(TooFew { need: *need, have }) } else { Progress::Wait }
+        if idle {
+            AdoptionProgress::Short(TooFew { need: *need, have })
+        } else {
+            AdoptionProgress::Wait
+        }
     }
 
     /// What is adopted, under the new ballot.

@@ -1,4 +1,4 @@
-//! [`Answers`]: what the caller of a conditional write is told.
+//! [`DecidedAnswers`]: what the caller of a conditional write is told.
 
 use holdfast_types::OperationId;
 
@@ -7,19 +7,19 @@ use crate::conditional::{Decided, Decision};
 /// What was decided so far, with the answer to each. Others write meanwhile, so that a write may be decided several times, and one of
 /// unknown effect may turn out to have been done: the operation that was written tells which answer is true.
 #[derive(Debug)]
-pub struct Answers<T, E> {
+pub struct DecidedAnswers<T, E> {
     /// Each decision to write with the operations that it was written as.
     written: Vec<(Vec<OperationId>, T)>,
     kept: Option<Result<T, E>>,
 }
 
-impl<T, E> Default for Answers<T, E> {
+impl<T, E> Default for DecidedAnswers<T, E> {
     fn default() -> Self {
         Self { written: Vec::new(), kept: None }
     }
 }
 
-impl<T, E> Answers<T, E> {
+impl<T, E> DecidedAnswers<T, E> {
     /// Decided to write `operation`. Answers whether that is what was decided last: then it goes on in the shape that it has.
     pub fn write(&mut self, operation: OperationId, answer: T) -> bool {
         match self.written.last_mut() {
@@ -94,7 +94,7 @@ mod tests {
     #[test]
     fn the_answer_is_that_of_what_was_written() {
         let decided = || {
-            let mut answers = Answers::<_, ()>::default();
+            let mut answers = DecidedAnswers::<_, ()>::default();
             assert!(!answers.has_written());
             assert!(!answers.write(OperationId(1), "first"));
             assert!(!answers.write(OperationId(2), "too early"));

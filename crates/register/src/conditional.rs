@@ -23,13 +23,14 @@
 mod accepting;
 mod again;
 mod driving;
+mod phase;
 
 use holdfast_types::{Ballot, Entry, OperationId, VersionId};
 
 use crate::{
     adopting::{Adopting, TooFew, seal, shortage},
     command::{ATTEMPTS_MAX, Drives, Failure, Round, Step},
-    finish::{Effect, effect},
+    finish::{OperationEffect, effect},
     judge::{
         Basis, Candidate, Judgement, Verdict, judge, judge_latest_without, judge_without,
         newest_elsewhere,
@@ -37,6 +38,8 @@ use crate::{
     round::{AcceptRound, Tail, ViewRound, write},
     state::HolderMask,
 };
+
+use self::phase::{ConditionalPhase, Then};
 
 /// What the condition is about.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
@@ -100,43 +103,7 @@ pub struct Conditional {
     first: Option<Ballot>,
     attempt: u32,
     round: Round,
-    phase: Phase,
-}
-
-#[derive(Clone, Debug, Hash)]
-enum Phase {
-    Ballot,
-    Asking {
-        round: ViewRound,
-        ballot: Ballot,
-    },
-    /// Waiting for the caller's decision on `current`.
-    Deciding {
-        round: ViewRound,
-        ballot: Ballot,
-        current: Option<Candidate>,
-    },
-    /// Accept of the own entry.
-    Writing(AcceptRound),
-    /// Accept of what is held, or of a seal, under the promise.
-    Adopting {
-        adopting: Adopting,
-        then: Then,
-    },
-    Over(Tail),
-}
-
-/// What an adoption is for.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
-enum Then {
-    /// The own operation: written.
-    Written,
-    /// The seal, which is also the candidate that the caller kept: kept.
-    Kept,
-    /// Another's open head: decide again.
-    Resolved,
-    /// The seal: no trace of ours can come back. Decide again.
-    Sealed,
+    phase: ConditionalPhase,
 }
 
 impl Conditional {
@@ -155,7 +122,7 @@ impl Conditional {
             first: None,
             attempt: 0,
             round: Round(0),
-            phase: Phase::Ballot,
+            phase: ConditionalPhase::Ballot,
         }
     }
 
@@ -169,9 +136,9 @@ impl Conditional {
 
     /// The caller's decision on the candidate of [`Step::Evaluate`].
     pub fn on_decision(&mut self, decision: Decision) -> Step<DecideOutcome> {
-        let parked = Phase::Over(Tail::default());
+        let parked = ConditionalPhase::Over(Tail::default());
         match std::mem::replace(&mut self.phase, parked) {
-            Phase::Deciding { round, ballot, current } => match decision {
+            ConditionalPhase::Deciding { round, ballot, current } => match decision {
                 Decision::Write { entry, own, keeps_order } => {
                     self.send_own(ballot, entry, own, keeps_order)
                 }
@@ -200,7 +167,7 @@ impl Conditional {
     }
 
     fn end(&mut self, tail: Tail, outcome: DecideOutcome) -> Step<DecideOutcome> {
-        self.phase = Phase::Over(tail);
+        self.phase = ConditionalPhase::Over(tail);
         Step::Done(outcome)
     }
 
@@ -222,7 +189,7 @@ impl Conditional {
             return self.end(Tail::default(), Err(Failure::Contended { attempts }));
         }
         self.attempt += 1;
-        self.phase = Phase::Ballot;
+        self.phase = ConditionalPhase::Ballot;
         Step::Ballot { above, attempt: self.attempt }
     }
 
@@ -291,15 +258,18 @@ impl Conditional {
         for index in 0..self.attempts.len() {
             let operation = self.attempts[index].entry.operation;
             let effect = effect(self.drives.quorum, &round.answers, operation);
-            let by_us = matches!(&effect, Effect::Took(ballots) if self.is_own(index, ballots));
+            let by_us =
+                matches!(&effect, OperationEffect::Took(ballots) if self.is_own(index, ballots));
             let holds = by_us || self.still_holds(&round, index);
             match (&head, effect) {
                 (Judgement::Found(head), _) if head.entry.operation == operation && holds => {
                     return self.confirm(round, ballot, head.clone(), index, by_us);
                 }
-                (_, Effect::Took(_)) if holds => return self.took(round, ballot, index, by_us),
-                (_, Effect::Took(_) | Effect::Unknown) => unknown = true,
-                (_, Effect::None) => {}
+                (_, OperationEffect::Took(_)) if holds => {
+                    return self.took(round, ballot, index, by_us);
+                }
+                (_, OperationEffect::Took(_) | OperationEffect::Unknown) => unknown = true,
+                (_, OperationEffect::None) => {}
             }
         }
         match (unknown, idle) {
@@ -380,7 +350,7 @@ impl Conditional {
         if let Some(head) = current.clone().filter(|head| head.verdict == Verdict::Open) {
             return self.adopt(round, ballot, head, Then::Resolved);
         }
-        self.phase = Phase::Deciding { round, ballot, current: current.clone() };
+        self.phase = ConditionalPhase::Deciding { round, ballot, current: current.clone() };
         Step::Evaluate(current)
     }
 
@@ -390,7 +360,7 @@ impl Conditional {
         ballot: Ballot,
         step: Step<DecideOutcome>,
     ) -> Step<DecideOutcome> {
-        self.phase = Phase::Asking { round, ballot };
+        self.phase = ConditionalPhase::Asking { round, ballot };
         step
     }
 
@@ -417,7 +387,7 @@ impl Conditional {
         }
         self.attempts.push(Attempt { entry: entry.clone(), own, ballots });
         self.round.0 += 1;
-        self.phase = Phase::Writing(AcceptRound::new(own));
+        self.phase = ConditionalPhase::Writing(AcceptRound::new(own));
         Step::Send { round: self.round, commands: write(self.version, &entry, own) }
     }
 
@@ -473,7 +443,7 @@ impl Conditional {
         }
         let (adopting, commands) = Adopting::begin(self.drives, candidate, ballot, own);
         self.round.0 += 1;
-        self.phase = Phase::Adopting { adopting, then };
+        self.phase = ConditionalPhase::Adopting { adopting, then };
         Step::Send { round: self.round, commands }
     }
 
@@ -482,12 +452,16 @@ impl Conditional {
     }
 
     fn advance(&mut self, grace_over: bool) -> Step<DecideOutcome> {
-        let parked = Phase::Over(Tail::default());
+        let parked = ConditionalPhase::Over(Tail::default());
         match std::mem::replace(&mut self.phase, parked) {
-            Phase::Asking { round, ballot } => self.after_ask(round, ballot, grace_over),
-            Phase::Writing(round) => self.after_write(round, grace_over),
-            Phase::Adopting { adopting, then } => self.after_adopt(adopting, then, grace_over),
-            phase @ (Phase::Ballot | Phase::Deciding { .. } | Phase::Over(_)) => {
+            ConditionalPhase::Asking { round, ballot } => self.after_ask(round, ballot, grace_over),
+            ConditionalPhase::Writing(round) => self.after_write(round, grace_over),
+            ConditionalPhase::Adopting { adopting, then } => {
+                self.after_adopt(adopting, then, grace_over)
+            }
+            phase @ (ConditionalPhase::Ballot
+            | ConditionalPhase::Deciding { .. }
+            | ConditionalPhase::Over(_)) => {
                 self.phase = phase;
                 Step::Wait
             }

@@ -11,7 +11,7 @@ use crate::state::{Held, HolderMask, KeyState, RegisterState, ShardStatus, UNSET
 
 /// Drive-wide facts that decisions rest on.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
-pub struct DriveView {
+pub struct DriveContext {
     /// The drive's clock.
     pub now: HybridTime,
     /// Every key is promised at least at this ballot: the ceiling of the last process, or the floor
@@ -25,15 +25,15 @@ pub struct DriveView {
     pub memory_since: HybridTime,
     /// Whether the request's ballot was led ahead of its writer's clock by ballots that drives hold, as the
     /// request says: see [`Refusal::TooFarAhead`].
-    pub led: bool,
+    pub ahead_of_clock: bool,
 }
 
-impl DriveView {
+impl DriveContext {
     /// Whether a ballot lies further ahead than clocks may differ and nothing explains it (INV-REG-7): it
     /// neither was led there nor follows `known`, the latest ballot accepted or promised for the key here.
     fn is_too_far_ahead(&self, time: HybridTime, known: HybridTime) -> bool {
         let bound = HybridTime::from_micros(self.now.micros() + limits::CLOCK_SKEW_MICROS_MAX);
-        !self.led && time > bound.max(known.tick())
+        !self.ahead_of_clock && time > bound.max(known.tick())
     }
 }
 
@@ -145,7 +145,7 @@ pub enum SettleVerdict {
 /// # Errors
 /// [`Refusal`] with what the drive knows.
 pub fn admit(
-    drive: &DriveView,
+    drive: &DriveContext,
     known: Option<BucketStamp>,
     asked: BucketStamp,
     asked_set: SetEpoch,
@@ -181,7 +181,7 @@ pub fn newer_stamp(known: Option<BucketStamp>, asked: BucketStamp) -> Option<Buc
 /// [`Refusal`]; see its variants.
 pub fn decide_accept(
     state: &KeyState,
-    drive: &DriveView,
+    drive: &DriveContext,
     version: VersionId,
     entry: &Entry,
     shard: ShardStatus,
@@ -231,7 +231,7 @@ pub fn decide_accept(
 /// [`Refusal`]; on [`Refusal::Stale`] the drive holds something newer, and there is nothing to heal.
 pub fn decide_install(
     state: &KeyState,
-    drive: &DriveView,
+    drive: &DriveContext,
     version: VersionId,
     entry: &Entry,
     shard: ShardStatus,
@@ -261,7 +261,11 @@ pub fn decide_install(
 ///
 /// # Errors
 /// [`Refusal::Stale`], [`Refusal::Promised`] or [`Refusal::TooFarAhead`].
-pub fn decide_prepare(state: &KeyState, drive: &DriveView, ballot: Ballot) -> Result<(), Refusal> {
+pub fn decide_prepare(
+    state: &KeyState,
+    drive: &DriveContext,
+    ballot: Ballot,
+) -> Result<(), Refusal> {
     let highest = state.highest();
     if ballot <= highest {
         return Err(Refusal::Stale { highest });
@@ -314,8 +318,8 @@ pub fn decide_purge(register: Option<&RegisterState>, ballot: Ballot) -> Result<
 /// led ahead only the *first* ballot is near a clock, its writer's: at most the skew bound ahead of it, and
 /// that clock as much ahead of the drive's.
 #[must_use]
-pub fn remembers_since(state: &KeyState, drive: &DriveView, since: HybridTime) -> bool {
-    let skews = if drive.led { 2 } else { 1 };
+pub fn remembers_since(state: &KeyState, drive: &DriveContext, since: HybridTime) -> bool {
+    let skews = if drive.ahead_of_clock { 2 } else { 1 };
     let began =
         since.micros() > drive.memory_since.micros() + skews * limits::CLOCK_SKEW_MICROS_MAX;
     let mut held = state.registers.values().flat_map(|register| &register.entries);

@@ -8,7 +8,7 @@ use crate::judge::Answer;
 
 /// What the drives' memory says about one operation.
 #[derive(Clone, PartialEq, Eq, Debug, Hash)]
-pub enum Effect {
+pub enum OperationEffect {
     /// It was accepted by a write quorum under each of these ballots: chosen.
     Took(Vec<Ballot>),
     /// Under no ballot below the promised one was it chosen, nor can it be any more.
@@ -24,7 +24,7 @@ pub enum Effect {
 /// them a drive that holds it without its shard. Too few shards may have been left since for the operation
 /// to count as chosen for those who judged, and others may have built on that.
 #[must_use]
-pub fn effect(quorum: Quorum, answers: &[Answer], operation: OperationId) -> Effect {
+pub fn effect(quorum: Quorum, answers: &[Answer], operation: OperationId) -> OperationEffect {
     let mut ballots = BTreeSet::new();
     for answer in answers {
         let Answer::View(view) = answer else { continue };
@@ -45,9 +45,9 @@ pub fn effect(quorum: Quorum, answers: &[Answer], operation: OperationId) -> Eff
         possible |= yes + maybe >= needed;
     }
     match (took.is_empty(), possible) {
-        (false, _) => Effect::Took(took),
-        (true, true) => Effect::Unknown,
-        (true, false) => Effect::None,
+        (false, _) => OperationEffect::Took(took),
+        (true, true) => OperationEffect::Unknown,
+        (true, false) => OperationEffect::None,
     }
 }
 

@@ -258,12 +258,12 @@ fn one_view(answers: &[Answer], ballot: Ballot) -> Vec<Answer> {
 }
 
 /// A candidate with its holders under each ballot.
-struct Tally {
+struct CandidateTally {
     candidate: Candidate,
     by_ballot: BTreeMap<Ballot, u8>,
 }
 
-impl Tally {
+impl CandidateTally {
     fn is_settled(&self, needed: u8) -> bool {
         let Candidate { entry, shards, flagged, .. } = &self.candidate;
         let readable = shards.count() >= entry.data_shards();
@@ -276,13 +276,13 @@ impl Tally {
 }
 
 /// Gathers the candidates of a register over all answers.
-fn collect(answers: &[Answer], version: VersionId) -> Vec<Tally> {
-    let mut tallies: BTreeMap<OperationId, Tally> = BTreeMap::new();
+fn collect(answers: &[Answer], version: VersionId) -> Vec<CandidateTally> {
+    let mut tallies: BTreeMap<OperationId, CandidateTally> = BTreeMap::new();
     for (index, answer) in answers.iter().enumerate() {
         let Answer::View(view) = answer else { continue };
         let Some(register) = view.registers.get(&version) else { continue };
         for held in &register.entries {
-            let tally = tallies.entry(held.entry.operation).or_insert_with(|| Tally {
+            let tally = tallies.entry(held.entry.operation).or_insert_with(|| CandidateTally {
                 candidate: Candidate::new(version, held.entry.clone()),
                 by_ballot: BTreeMap::new(),
             });

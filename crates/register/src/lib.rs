@@ -13,8 +13,8 @@
 //! | [`command`] | what machines and their callers say to each other: [`Machine`], [`Step`] |
 //! | [`write`] | [`Blind`], a write without conditions |
 //! | [`conditional`] | [`Conditional`], a write that depends on what the key holds |
-//! | [`answers`] | [`Answers`], what its caller is told |
-//! | [`read`] | [`Read`], an answer from just enough drives |
+//! | [`answers`] | [`DecidedAnswers`], what its caller is told |
+//! | [`read`] | [`QuorumRead`], an answer from just enough drives |
 //! | [`resolve`] | [`Resolve`], which settles what is open |
 //! | [`rebuild`] | what a drive lacks of what its set holds |
 //! | [`bucket`] | the life of a bucket, and what requests do that meet a change of it |
@@ -87,18 +87,18 @@ pub mod state;
 pub mod upload;
 pub mod write;
 
-pub use answers::Answers;
+pub use answers::DecidedAnswers;
 pub use command::{
     Command, Drives, Failure, Machine, Reply, Round, Settlement, Source, Step, WRITE_ATTEMPTS_MAX,
 };
 pub use conditional::{Conditional, DecideOutcome, Decided, Decision, Subject};
 pub use decide::{
-    AcceptVerdict, DriveView, Refusal, SettleVerdict, decide_accept, decide_install,
+    AcceptVerdict, DriveContext, Refusal, SettleVerdict, decide_accept, decide_install,
     decide_prepare, decide_purge, decide_settle,
 };
-pub use finish::{Effect, effect};
+pub use finish::{OperationEffect, effect};
 pub use judge::{Answer, Basis, Candidate, Judgement, Verdict, judge, judge_latest, judge_plain};
-pub use read::{Read, ReadOutcome, Seen, Target};
+pub use read::{QuorumRead, ReadOutcome, Seen, Target};
 pub use resolve::{Reach, Resolve, ResolveOutcome};
 pub use state::{
     Held, HolderMask, KeyState, KeyView, RegisterState, Registers, Remembered, ShardStatus,

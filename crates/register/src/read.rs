@@ -1,4 +1,4 @@
-//! [`Read`]: just enough drives answer, locals first.
+//! [`QuorumRead`]: just enough drives answer, locals first.
 //!
 //! ```text
 //! start -> Read on R drives
@@ -40,7 +40,7 @@ pub type ReadOutcome = Result<Seen, Failure>;
 
 /// One read.
 #[derive(Clone, Debug, Hash)]
-pub struct Read {
+pub struct QuorumRead {
     drives: Drives,
     target: Target,
     /// Drives in the order in which they are asked; those not asked yet.
@@ -49,7 +49,7 @@ pub struct Read {
     over: bool,
 }
 
-impl Read {
+impl QuorumRead {
     /// A read that asks the drives in `order`: locals first, then the quick ones. Drives left out of it
     /// are not asked.
     #[must_use]
@@ -111,7 +111,7 @@ impl Read {
     }
 }
 
-impl Machine for Read {
+impl Machine for QuorumRead {
     type Outcome = ReadOutcome;
 
     fn start(&mut self) -> Step<ReadOutcome> {

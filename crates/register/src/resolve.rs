@@ -14,7 +14,7 @@
 use holdfast_types::{Ballot, OperationId, VersionId};
 
 use crate::{
-    adopting::{Adopting, Progress, TooFew, seal, shortage},
+    adopting::{Adopting, AdoptionProgress, TooFew, seal, shortage},
     command::{ATTEMPTS_MAX, Drives, Failure, Machine, Reply, Round, Settlement, Step},
     judge::{Answer, Basis, Candidate, Judgement, Verdict, judge, judge_latest},
     read::Target,
@@ -46,11 +46,11 @@ pub struct Resolve {
     reach: Reach,
     attempt: u32,
     round: Round,
-    phase: Phase,
+    phase: ResolvePhase,
 }
 
 #[derive(Clone, Debug, Hash)]
-enum Phase {
+enum ResolvePhase {
     Ballot,
     Asking { round: ViewRound, ballot: Ballot },
     Adopting(Adopting),
@@ -62,11 +62,11 @@ impl Resolve {
     #[must_use]
     pub fn new(drives: Drives, target: Target, reach: Reach) -> Self {
         debug_assert!(matches!((target, reach), (Target::Version(_), _) | (_, Reach::Open)));
-        Self { drives, target, reach, attempt: 0, round: Round(0), phase: Phase::Ballot }
+        Self { drives, target, reach, attempt: 0, round: Round(0), phase: ResolvePhase::Ballot }
     }
 
     fn end(&mut self, tail: Tail, outcome: ResolveOutcome) -> Step<ResolveOutcome> {
-        self.phase = Phase::Over(tail);
+        self.phase = ResolvePhase::Over(tail);
         Step::Done(outcome)
     }
 
@@ -81,7 +81,7 @@ impl Resolve {
             return self.fail(Failure::Contended { attempts });
         }
         self.attempt += 1;
-        self.phase = Phase::Ballot;
+        self.phase = ResolvePhase::Ballot;
         Step::Ballot { above, attempt: self.attempt }
     }
 
@@ -170,7 +170,7 @@ impl Resolve {
         ballot: Ballot,
         step: Step<ResolveOutcome>,
     ) -> Step<ResolveOutcome> {
-        self.phase = Phase::Asking { round, ballot };
+        self.phase = ResolvePhase::Asking { round, ballot };
         step
     }
 
@@ -183,43 +183,43 @@ impl Resolve {
         }
         let (adopting, commands) = Adopting::begin(self.drives, head, ballot, None);
         self.round.0 += 1;
-        self.phase = Phase::Adopting(adopting);
+        self.phase = ResolvePhase::Adopting(adopting);
         Step::Send { round: self.round, commands }
     }
 
     fn after_adopt(&mut self, adopting: Adopting, grace_over: bool) -> Step<ResolveOutcome> {
         match adopting.progress(grace_over) {
-            Progress::Chosen => {
+            AdoptionProgress::Chosen => {
                 let (holders, shards) = adopting.holders();
                 let verdict = Verdict::Settled;
                 let adopted = adopting.candidate().clone();
                 let head = Candidate { holders, shards, verdict, ..adopted };
                 self.end(adopting.chosen(), Ok(Some(head)))
             }
-            Progress::Refused(winner) => self.ask_ballot(winner),
-            Progress::Short(TooFew { need, have }) => {
+            AdoptionProgress::Refused(winner) => self.ask_ballot(winner),
+            AdoptionProgress::Short(TooFew { need, have }) => {
                 let failure = match adopting.refusal() {
                     Some(refusal) => Failure::Refused(refusal),
                     None => Failure::Unavailable { need, have },
                 };
                 self.end(adopting.given_up(), Err(failure))
             }
-            Progress::Wait => self.go_on(adopting, Step::Wait),
-            Progress::Grace => self.go_on(adopting, Step::Grace),
+            AdoptionProgress::Wait => self.go_on(adopting, Step::Wait),
+            AdoptionProgress::Grace => self.go_on(adopting, Step::Grace),
         }
     }
 
     fn go_on(&mut self, adopting: Adopting, step: Step<ResolveOutcome>) -> Step<ResolveOutcome> {
-        self.phase = Phase::Adopting(adopting);
+        self.phase = ResolvePhase::Adopting(adopting);
         step
     }
 
     fn advance(&mut self, grace_over: bool) -> Step<ResolveOutcome> {
-        let parked = Phase::Over(Tail::default());
+        let parked = ResolvePhase::Over(Tail::default());
         match std::mem::replace(&mut self.phase, parked) {
-            Phase::Asking { round, ballot } => self.after_ask(round, ballot, grace_over),
-            Phase::Adopting(adopting) => self.after_adopt(adopting, grace_over),
-            phase @ (Phase::Ballot | Phase::Over(_)) => {
+            ResolvePhase::Asking { round, ballot } => self.after_ask(round, ballot, grace_over),
+            ResolvePhase::Adopting(adopting) => self.after_adopt(adopting, grace_over),
+            phase @ (ResolvePhase::Ballot | ResolvePhase::Over(_)) => {
                 self.phase = phase;
                 Step::Wait
             }
@@ -250,12 +250,12 @@ impl Machine for Resolve {
     }
 
     fn on_ballot(&mut self, ballot: Ballot) -> Step<ResolveOutcome> {
-        if !matches!(self.phase, Phase::Ballot) {
+        if !matches!(self.phase, ResolvePhase::Ballot) {
             return Step::Wait;
         }
         let round = ViewRound::new(self.drives.quorum, self.drives.up);
         self.round.0 += 1;
-        self.phase = Phase::Asking { round, ballot };
+        self.phase = ResolvePhase::Asking { round, ballot };
         Step::Send { round: self.round, commands: prepare(self.drives, ballot, ballot.time) }
     }
 
@@ -264,10 +264,10 @@ impl Machine for Resolve {
             return Step::Wait;
         }
         let noted = match &mut self.phase {
-            Phase::Adopting(adopting) => adopting.note(drive, &reply),
-            Phase::Over(tail) => tail.note(drive, &reply),
-            Phase::Asking { round: views, .. } => views.note(drive, reply),
-            Phase::Ballot => false,
+            ResolvePhase::Adopting(adopting) => adopting.note(drive, &reply),
+            ResolvePhase::Over(tail) => tail.note(drive, &reply),
+            ResolvePhase::Asking { round: views, .. } => views.note(drive, reply),
+            ResolvePhase::Ballot => false,
         };
         if noted { self.advance(false) } else { Step::Wait }
     }
@@ -277,15 +277,15 @@ impl Machine for Resolve {
     }
 
     fn settlement(&self) -> Option<Settlement> {
-        if let Phase::Over(tail) = &self.phase { tail.settlement() } else { None }
+        if let ResolvePhase::Over(tail) = &self.phase { tail.settlement() } else { None }
     }
 
     fn is_waiting(&self) -> bool {
         match &self.phase {
-            Phase::Adopting(adopting) => adopting.is_waiting(),
-            Phase::Over(tail) => tail.is_waiting(),
-            Phase::Asking { round, .. } => !round.waiting.is_empty(),
-            Phase::Ballot => false,
+            ResolvePhase::Adopting(adopting) => adopting.is_waiting(),
+            ResolvePhase::Over(tail) => tail.is_waiting(),
+            ResolvePhase::Asking { round, .. } => !round.waiting.is_empty(),
+            ResolvePhase::Ballot => false,
         }
     }
 }

@@ -258,7 +258,7 @@ impl KeyState {
 
     /// Notes that the shard of an operation is not here any more, in whatever register it is held. True when
     /// an entry that is not settled lost it: the drive forgets that it accepted that entry, and its memory
-    /// is complete from now on only (`DriveView::memory_since`), see INV-REG-4.
+    /// is complete from now on only (`DriveContext::memory_since`), see INV-REG-4.
     ///
     /// What was settled needs no forgetting: `A_v` drives had its shard, so with one lost it can still be
     /// restored, and nobody takes it for lost.

@@ -15,7 +15,7 @@ use holdfast_types::{
 use crate::{
     command::{Command, Drives, Failure, Machine, Reply, Round, Step},
     decide::{
-        AcceptVerdict, DriveView, Refusal, SettleVerdict, decide_accept, decide_install,
+        AcceptVerdict, DriveContext, Refusal, SettleVerdict, decide_accept, decide_install,
         decide_prepare, decide_settle, raised_ceiling, remembers_since,
     },
     judge::{Answer, Basis, Judgement, Verdict, judge, judge_latest, judge_without},
@@ -48,14 +48,14 @@ fn held(operation: u128, at: Ballot) -> Held {
     Held { entry: entry(operation, at), shard: ShardStatus::Present, settled: false, holders }
 }
 
-fn drive() -> DriveView {
-    DriveView {
+fn drive() -> DriveContext {
+    DriveContext {
         now: HybridTime::from_micros(NOW),
         floor: Ballot::ZERO,
         purge_floor: Ballot::ZERO,
         set_epoch: SetEpoch(0),
         memory_since: HybridTime(0),
-        led: false,
+        ahead_of_clock: false,
     }
 }
 
@@ -104,10 +104,13 @@ fn accept_follows_each_rule() {
     wild.ballot.time = HybridTime::from_micros(NOW + skew);
     let refused = decide_accept(&state, &drive(), NULL, &wild, present);
     assert_eq!(refused, Err(Refusal::TooFarAhead { now: drive().now }));
-    let led = DriveView { led: true, ..drive() };
-    assert_eq!(decide_accept(&state, &led, NULL, &wild, present), Ok(AcceptVerdict::Record));
-    assert_eq!(decide_prepare(&state, &led, wild.ballot), Ok(()));
-    let purged = DriveView { purge_floor: ballot(40), ..drive() };
+    let ahead_of_clock = DriveContext { ahead_of_clock: true, ..drive() };
+    assert_eq!(
+        decide_accept(&state, &ahead_of_clock, NULL, &wild, present),
+        Ok(AcceptVerdict::Record)
+    );
+    assert_eq!(decide_prepare(&state, &ahead_of_clock, wild.ballot), Ok(()));
+    let purged = DriveContext { purge_floor: ballot(40), ..drive() };
     let refused = decide_accept(&state, &purged, NULL, &entry(2, ballot(40)), present);
     assert_eq!(refused, Err(Refusal::Purged { floor: ballot(40) }));
 }
@@ -153,13 +156,13 @@ fn install_is_bound_by_what_is_settled_only() {
     let mut state = key(&[(2, 20)]);
     state.promise = ballot(90);
     let old = entry(1, ballot(10));
-    let ask = |state: &KeyState, view: &DriveView| {
+    let ask = |state: &KeyState, view: &DriveContext| {
         decide_install(state, view, NULL, &old, ShardStatus::Present)
     };
     assert_eq!(ask(&state, &drive()), Ok(AcceptVerdict::Record));
     state.apply_settle(NULL, OperationId(2), HolderMask::full(4), true);
     assert_eq!(ask(&state, &drive()), Err(Refusal::Stale { highest: ballot(20) }));
-    let purged = DriveView { purge_floor: ballot(10), ..drive() };
+    let purged = DriveContext { purge_floor: ballot(10), ..drive() };
     let refused = Err(Refusal::Purged { floor: ballot(10) });
     assert_eq!(ask(&KeyState::default(), &purged), refused);
 }
@@ -184,13 +187,13 @@ fn settle_drops_what_lies_below_at_a_v() {
 fn memory_knows_what_it_does_not_know() {
     let since = ballot(5).time;
     assert!(remembers_since(&KeyState::default(), &drive(), since));
-    let restarted = DriveView { memory_since: HybridTime::from_micros(NOW - 1), ..drive() };
+    let restarted = DriveContext { memory_since: HybridTime::from_micros(NOW - 1), ..drive() };
     assert!(!remembers_since(&KeyState::default(), &restarted, since));
     // An operation that was led: no drive has held its first ballot against a clock.
     let soon = HybridTime::from_micros(NOW + limits::CLOCK_SKEW_MICROS_MAX);
     assert!(remembers_since(&KeyState::default(), &restarted, soon));
-    let led = DriveView { led: true, ..restarted };
-    assert!(!remembers_since(&KeyState::default(), &led, soon));
+    let ahead_of_clock = DriveContext { ahead_of_clock: true, ..restarted };
+    assert!(!remembers_since(&KeyState::default(), &ahead_of_clock, soon));
     assert!(!remembers_since(&key(&[(1, 10)]), &drive(), since));
     let mut state = key(&[(1, 10)]);
     let remembered =
@@ -265,9 +268,9 @@ fn effects_are_proved_by_memory() {
         });
         effect(Quorum::of(4), &views.collect::<Vec<_>>(), OperationId(1))
     };
-    assert_eq!(judged(3, false), Effect::Took(vec![ballot(10)]));
-    assert_eq!(judged(2, true), Effect::None);
-    assert_eq!(judged(2, false), Effect::Unknown);
+    assert_eq!(judged(3, false), OperationEffect::Took(vec![ballot(10)]));
+    assert_eq!(judged(2, true), OperationEffect::None);
+    assert_eq!(judged(2, false), OperationEffect::Unknown);
 }
 
 // ---- machines ----------------------------------------------------------------------------------
@@ -453,13 +456,13 @@ fn a_failed_condition_seals_its_traces() {
 /// Goal: a read asks R drives, more only when it must. Method: agreeing answers; then an open head.
 #[test]
 fn a_read_asks_just_enough_drives() {
-    let mut machine = Read::new(Drives::all_up(4), Target::Latest, &[2, 0, 1, 3]);
+    let mut machine = QuorumRead::new(Drives::all_up(4), Target::Latest, &[2, 0, 1, 3]);
     let step = machine.start();
     assert!(matches!(&step, Step::Send { commands, .. } if commands.len() == 2));
     machine.on_reply(Round(0), 2, Reply::View(view(&[])));
     let step = machine.on_reply(Round(0), 0, Reply::View(view(&[])));
     assert_eq!(step, Step::Done(Ok(Seen::Found(None))));
-    let mut machine = Read::new(Drives::all_up(4), Target::Latest, &[2, 0, 1, 3]);
+    let mut machine = QuorumRead::new(Drives::all_up(4), Target::Latest, &[2, 0, 1, 3]);
     machine.start();
     machine.on_reply(Round(0), 2, Reply::View(view(&[(1, 10)])));
     let step = machine.on_reply(Round(0), 0, Reply::View(view(&[])));

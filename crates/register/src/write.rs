@@ -18,9 +18,9 @@
 use holdfast_types::{Ballot, Entry, EntryKind, OperationId, VersionId};
 
 use crate::{
-    adopting::{Adopting, Progress, TooFew, shortage},
+    adopting::{Adopting, AdoptionProgress, TooFew, shortage},
     command::{ATTEMPTS_MAX, Drives, Failure, Machine, Reply, Round, Settlement, Step},
-    finish::{Effect, effect},
+    finish::{OperationEffect, effect},
     judge::{Basis, Candidate, Judgement, Verdict, judge, judge_latest, outranked},
     round::{AcceptRound, Tail, ViewRound, prepare, write},
     state::HolderMask,
@@ -50,11 +50,11 @@ pub struct Blind {
     own_ballots: Vec<Ballot>,
     attempt: u32,
     round: Round,
-    phase: Phase,
+    phase: BlindPhase,
 }
 
 #[derive(Clone, Debug, Hash)]
-enum Phase {
+enum BlindPhase {
     /// Waiting for a ballot; `finish` when the next round is a Prepare.
     Ballot {
         finish: bool,
@@ -86,7 +86,7 @@ impl Blind {
             own_ballots: Vec::new(),
             attempt: 0,
             round: Round(0),
-            phase: Phase::Ballot { finish: false },
+            phase: BlindPhase::Ballot { finish: false },
         }
     }
 
@@ -121,13 +121,13 @@ impl Blind {
             return self.fail(failure);
         }
         self.attempt += 1;
-        self.phase = Phase::Ballot { finish };
+        self.phase = BlindPhase::Ballot { finish };
         let last = self.own_ballots.last().copied().unwrap_or(Ballot::ZERO);
         Step::Ballot { above: above.max(last), attempt: self.attempt }
     }
 
     fn end(&mut self, tail: Tail, outcome: WriteOutcome) -> Step<WriteOutcome> {
-        self.phase = Phase::Over(tail);
+        self.phase = BlindPhase::Over(tail);
         Step::Done(outcome)
     }
 
@@ -143,7 +143,7 @@ impl Blind {
         self.entry.order = order;
         self.own_ballots.push(ballot);
         self.round.0 += 1;
-        self.phase = Phase::Writing(AcceptRound::new(self.own));
+        self.phase = BlindPhase::Writing(AcceptRound::new(self.own));
         let commands = write(self.version, &self.entry, self.own);
         Step::Send { round: self.round, commands }
     }
@@ -162,14 +162,14 @@ impl Blind {
             if idle || grace_over {
                 return self.succeed(round, self.entry.clone());
             }
-            self.phase = Phase::Writing(round);
+            self.phase = BlindPhase::Writing(round);
             return Step::Grace;
         }
         if !round.refused.is_empty() && traces && round.possible() < need {
             return self.ask_ballot(round.winner, true);
         }
         if !idle {
-            self.phase = Phase::Writing(round);
+            self.phase = BlindPhase::Writing(round);
             return Step::Wait;
         }
         match round.refusal {
@@ -202,32 +202,33 @@ impl Blind {
             return self.fail(Failure::Unknown { need, have });
         }
         if have < need {
-            self.phase = Phase::Asking { round, ballot };
+            self.phase = BlindPhase::Asking { round, ballot };
             return Step::Wait;
         }
         let effect = self.effect(&round);
-        let by_us = matches!(&effect, Effect::Took(ballots) if self.is_own(ballots));
+        let by_us = matches!(&effect, OperationEffect::Took(ballots) if self.is_own(ballots));
         if let Judgement::Found(head) = judge_latest(Basis::Prepare, quorum, &round.answers)
             && self.is_mine(head.entry.operation)
         {
-            let hidden = !by_us && effect != Effect::None && self.was_outranked(&round, &head);
+            let hidden =
+                !by_us && effect != OperationEffect::None && self.was_outranked(&round, &head);
             return match (hidden, idle) {
                 (false, _) => self.confirm(round, ballot, head, by_us),
                 (true, true) => {
                     self.fail(Failure::Unknown { need: self.needed(), have: head.shards.count() })
                 }
                 (true, false) => {
-                    self.phase = Phase::Asking { round, ballot };
+                    self.phase = BlindPhase::Asking { round, ballot };
                     Step::Wait
                 }
             };
         }
         match effect {
-            Effect::None => self.send_own(ballot, ballot),
-            Effect::Took(_) => self.took(round, ballot, by_us),
-            Effect::Unknown if idle => self.fail(Failure::Unknown { need, have }),
-            Effect::Unknown => {
-                self.phase = Phase::Asking { round, ballot };
+            OperationEffect::None => self.send_own(ballot, ballot),
+            OperationEffect::Took(_) => self.took(round, ballot, by_us),
+            OperationEffect::Unknown if idle => self.fail(Failure::Unknown { need, have }),
+            OperationEffect::Unknown => {
+                self.phase = BlindPhase::Asking { round, ballot };
                 Step::Wait
             }
         }
@@ -239,22 +240,22 @@ impl Blind {
     }
 
     /// What this write did, in whatever shape.
-    fn effect(&self, round: &ViewRound) -> Effect {
+    fn effect(&self, round: &ViewRound) -> OperationEffect {
         let quorum = self.drives.quorum;
         let shapes = self.earlier.iter().chain([&self.entry.operation]);
         let mut took = Vec::new();
         let mut unknown = false;
         for operation in shapes {
             match effect(quorum, &round.answers, *operation) {
-                Effect::Took(ballots) => took.extend(ballots),
-                Effect::Unknown => unknown = true,
-                Effect::None => {}
+                OperationEffect::Took(ballots) => took.extend(ballots),
+                OperationEffect::Unknown => unknown = true,
+                OperationEffect::None => {}
             }
         }
         match (took.is_empty(), unknown) {
-            (false, _) => Effect::Took(took),
-            (true, true) => Effect::Unknown,
-            (true, false) => Effect::None,
+            (false, _) => OperationEffect::Took(took),
+            (true, true) => OperationEffect::Unknown,
+            (true, false) => OperationEffect::None,
         }
     }
 
@@ -338,45 +339,45 @@ impl Blind {
             if round.waiting.is_empty() {
                 return self.fail(Failure::Unknown { need, have });
             }
-            self.phase = Phase::Asking { round, ballot };
+            self.phase = BlindPhase::Asking { round, ballot };
             return Step::Wait;
         }
         let (adopting, commands) =
             Adopting::begin(self.drives, head, ballot, mine.then_some(self.own));
         self.round.0 += 1;
-        self.phase = Phase::Adopting(adopting);
+        self.phase = BlindPhase::Adopting(adopting);
         Step::Send { round: self.round, commands }
     }
 
     fn after_adopt(&mut self, adopting: Adopting, grace_over: bool) -> Step<WriteOutcome> {
         match adopting.progress(grace_over) {
-            Progress::Chosen => {
+            AdoptionProgress::Chosen => {
                 let adopted = &adopting.candidate().entry;
                 let mine = adopted.operation == self.entry.operation;
                 let entry = if mine { adopted.clone() } else { self.entry.clone() };
                 self.end(adopting.chosen(), Ok(Written { entry }))
             }
-            Progress::Refused(winner) => self.ask_ballot(winner, true),
-            Progress::Short(TooFew { need, have }) => {
+            AdoptionProgress::Refused(winner) => self.ask_ballot(winner, true),
+            AdoptionProgress::Short(TooFew { need, have }) => {
                 self.end(adopting.given_up(), Err(Failure::Unknown { need, have }))
             }
-            Progress::Wait => self.go_on(adopting, Step::Wait),
-            Progress::Grace => self.go_on(adopting, Step::Grace),
+            AdoptionProgress::Wait => self.go_on(adopting, Step::Wait),
+            AdoptionProgress::Grace => self.go_on(adopting, Step::Grace),
         }
     }
 
     fn go_on(&mut self, adopting: Adopting, step: Step<WriteOutcome>) -> Step<WriteOutcome> {
-        self.phase = Phase::Adopting(adopting);
+        self.phase = BlindPhase::Adopting(adopting);
         step
     }
 
     fn advance(&mut self, grace_over: bool) -> Step<WriteOutcome> {
-        let parked = Phase::Over(Tail::default());
+        let parked = BlindPhase::Over(Tail::default());
         match std::mem::replace(&mut self.phase, parked) {
-            Phase::Writing(round) => self.after_write(round, grace_over),
-            Phase::Asking { round, ballot } => self.after_ask(round, ballot),
-            Phase::Adopting(adopting) => self.after_adopt(adopting, grace_over),
-            phase @ (Phase::Ballot { .. } | Phase::Over(_)) => {
+            BlindPhase::Writing(round) => self.after_write(round, grace_over),
+            BlindPhase::Asking { round, ballot } => self.after_ask(round, ballot),
+            BlindPhase::Adopting(adopting) => self.after_adopt(adopting, grace_over),
+            phase @ (BlindPhase::Ballot { .. } | BlindPhase::Over(_)) => {
                 self.phase = phase;
                 Step::Wait
             }
@@ -399,14 +400,14 @@ impl Machine for Blind {
     }
 
     fn on_ballot(&mut self, ballot: Ballot) -> Step<WriteOutcome> {
-        let Phase::Ballot { finish } = self.phase else { return Step::Wait };
+        let BlindPhase::Ballot { finish } = self.phase else { return Step::Wait };
         if !finish {
             return self.send_own(ballot, ballot);
         }
         let since = self.own_ballots.first().map_or(ballot.time, |first| first.time);
         let round = ViewRound::new(self.drives.quorum, self.drives.up);
         self.round.0 += 1;
-        self.phase = Phase::Asking { round, ballot };
+        self.phase = BlindPhase::Asking { round, ballot };
         Step::Send { round: self.round, commands: prepare(self.drives, ballot, since) }
     }
 
@@ -415,11 +416,11 @@ impl Machine for Blind {
             return Step::Wait;
         }
         let noted = match &mut self.phase {
-            Phase::Writing(accepts) => accepts.note(drive, &reply),
-            Phase::Adopting(adopting) => adopting.note(drive, &reply),
-            Phase::Over(tail) => tail.note(drive, &reply),
-            Phase::Asking { round: views, .. } => views.note(drive, reply),
-            Phase::Ballot { .. } => false,
+            BlindPhase::Writing(accepts) => accepts.note(drive, &reply),
+            BlindPhase::Adopting(adopting) => adopting.note(drive, &reply),
+            BlindPhase::Over(tail) => tail.note(drive, &reply),
+            BlindPhase::Asking { round: views, .. } => views.note(drive, reply),
+            BlindPhase::Ballot { .. } => false,
         };
         if noted { self.advance(false) } else { Step::Wait }
     }
@@ -429,16 +430,16 @@ impl Machine for Blind {
     }
 
     fn settlement(&self) -> Option<Settlement> {
-        if let Phase::Over(tail) = &self.phase { tail.settlement() } else { None }
+        if let BlindPhase::Over(tail) = &self.phase { tail.settlement() } else { None }
     }
 
     fn is_waiting(&self) -> bool {
         match &self.phase {
-            Phase::Writing(round) => !round.waiting.is_empty(),
-            Phase::Adopting(adopting) => adopting.is_waiting(),
-            Phase::Over(tail) => tail.is_waiting(),
-            Phase::Asking { round, .. } => !round.waiting.is_empty(),
-            Phase::Ballot { .. } => false,
+            BlindPhase::Writing(round) => !round.waiting.is_empty(),
+            BlindPhase::Adopting(adopting) => adopting.is_waiting(),
+            BlindPhase::Over(tail) => tail.is_waiting(),
+            BlindPhase::Asking { round, .. } => !round.waiting.is_empty(),
+            BlindPhase::Ballot { .. } => false,
         }
     }
 }

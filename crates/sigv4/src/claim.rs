@@ -20,7 +20,7 @@ pub struct Claim<'r> {
 /// What is wrong with a claim, in AWS's words. They follow on "The authorization header is malformed; " or "Error
 /// parsing the X-Amz-Credential parameter; ".
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Flaw {
+pub enum ClaimFlaw {
     /// A field of the header lacks.
     #[error("the authorization component \"{0}\" is missing.")]
     Missing(&'static str),
@@ -54,11 +54,11 @@ impl<'r> Claim<'r> {
     ///
     /// # Errors
     /// What is wrong with it.
-    pub fn of_header(fields: &'r str) -> Result<Self, Flaw> {
+    pub fn of_header(fields: &'r str) -> Result<Self, ClaimFlaw> {
         let field = |name: &'static str| {
             let mut fields = fields.split(',').map(str::trim);
             let found = fields.find_map(|field| field.strip_prefix(name)?.strip_prefix('='));
-            found.filter(|value| !value.is_empty()).ok_or(Flaw::Missing(name))
+            found.filter(|value| !value.is_empty()).ok_or(ClaimFlaw::Missing(name))
         };
         Self::new(field("Credential")?, field("SignedHeaders")?, field("Signature")?)
     }
@@ -67,25 +67,25 @@ impl<'r> Claim<'r> {
     ///
     /// # Errors
     /// What is wrong with them.
-    pub fn new(credential: &'r str, headers: &str, signature: &'r str) -> Result<Self, Flaw> {
+    pub fn new(credential: &'r str, headers: &str, signature: &'r str) -> Result<Self, ClaimFlaw> {
         // From the right: an access key may hold slashes.
         let mut pieces = credential.rsplitn(5, '/');
         let (Some(terminal), Some(service), Some(region), Some(day), Some(access_key)) =
             (pieces.next(), pieces.next(), pieces.next(), pieces.next(), pieces.next())
         else {
-            return Err(Flaw::Credential);
+            return Err(ClaimFlaw::Credential);
         };
         if terminal != "aws4_request" {
-            return Err(Flaw::Terminal(terminal.to_owned()));
+            return Err(ClaimFlaw::Terminal(terminal.to_owned()));
         }
         if service != "s3" && service != "sts" {
-            return Err(Flaw::Service(service.to_owned()));
+            return Err(ClaimFlaw::Service(service.to_owned()));
         }
         if day.len() != 8 || !day.bytes().all(|byte| byte.is_ascii_digit()) {
-            return Err(Flaw::Day(day.to_owned()));
+            return Err(ClaimFlaw::Day(day.to_owned()));
         }
         if access_key.is_empty() {
-            return Err(Flaw::AccessKey);
+            return Err(ClaimFlaw::AccessKey);
         }
         let mut headers: Vec<String> = headers.split(';').map(str::to_ascii_lowercase).collect();
         headers.sort_unstable();
@@ -97,20 +97,24 @@ impl<'r> Claim<'r> {
     ///
     /// # Errors
     /// For which it is.
-    pub fn is_for(&self, service: &str) -> Result<(), Flaw> {
-        if self.service == service { Ok(()) } else { Err(Flaw::Service(self.service.to_owned())) }
+    pub fn is_for(&self, service: &str) -> Result<(), ClaimFlaw> {
+        if self.service == service {
+            Ok(())
+        } else {
+            Err(ClaimFlaw::Service(self.service.to_owned()))
+        }
     }
 
     /// Refuses a day that is not the request's.
     ///
     /// # Errors
     /// That it is another.
-    pub fn is_of(&self, date: &str) -> Result<(), Flaw> {
+    pub fn is_of(&self, date: &str) -> Result<(), ClaimFlaw> {
         let day = date.get(..8).unwrap_or(date);
         if self.day == day {
             return Ok(());
         }
-        Err(Flaw::OtherDay(self.day.to_owned(), day.to_owned()))
+        Err(ClaimFlaw::OtherDay(self.day.to_owned(), day.to_owned()))
     }
 
     /// Whether the signature covers a header.
@@ -149,7 +153,7 @@ mod tests {
             let found = of(credential).unwrap_err().to_string();
             assert!(found.starts_with(flaw), "{credential}: {found}");
         }
-        assert_eq!(Claim::of_header("Credential=a"), Err(Flaw::Missing("SignedHeaders")));
+        assert_eq!(Claim::of_header("Credential=a"), Err(ClaimFlaw::Missing("SignedHeaders")));
         let claim = Claim::new("a/20130524/r/s3/aws4_request", "host", "s").unwrap();
         assert!(
             claim.is_of("20130524T000000Z").is_ok() && claim.is_of("20130525T000000Z").is_err()

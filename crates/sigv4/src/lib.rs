@@ -27,7 +27,7 @@ pub mod token;
 pub mod version_2;
 
 pub use chunks::Chain;
-pub use claim::{Claim, Flaw};
+pub use claim::{Claim, ClaimFlaw};
 pub use key::SigningKey;
 pub use sent::Sent;
 

@@ -29,7 +29,7 @@ pub enum TokenFlaw {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Header<'t> {
+struct TokenHeader<'t> {
     alg: &'t str,
     #[serde(default)]
     typ: &'t str,
@@ -66,7 +66,7 @@ impl<'t> Token<'t> {
         let (sealed, seal) = parts.ok_or(TokenFlaw::Malformed)?;
         let (header, claims) = sealed.split_once('.').ok_or(TokenFlaw::Malformed)?;
         let header = bytes(header)?;
-        if json::<Header<'_>>(&header)?.alg != ALGORITHM {
+        if json::<TokenHeader<'_>>(&header)?.alg != ALGORITHM {
             return Err(TokenFlaw::Algorithm);
         }
         let claims: Claims = json(&bytes(claims)?)?;
@@ -89,7 +89,7 @@ impl<'t> Token<'t> {
 /// A token for who has these keys. It holds until `ends`, in seconds since 1970, or for as long as they do.
 #[must_use]
 pub fn make(access_key: &str, secret: &str, ends: Option<i64>) -> String {
-    let header = Header { alg: ALGORITHM, typ: "JWT" };
+    let header = TokenHeader { alg: ALGORITHM, typ: "JWT" };
     let exp = ends.map(|ends| ends as f64);
     let claims = Claims { sub: Some(access_key.to_owned()), access_key: None, exp };
     let header = serde_json::to_vec(&header).expect("it is a plain value");

@@ -17,7 +17,7 @@ use rustls::{
 pub use crate::identity::{CERTIFICATE, KEY};
 use crate::{
     H2, HTTP_1, TlsError,
-    identity::{Identity, IdentityFiles},
+    identity::{IdentityFiles, ServedCertificate},
     provider,
     roots::{host_name, read, trust, trusting},
 };
@@ -39,7 +39,7 @@ pub struct Certs {
 
 /// The bytes of the files, which show changes.
 #[derive(PartialEq, Eq)]
-struct Files {
+struct CertificateFiles {
     own: IdentityFiles,
     further: Vec<IdentityFiles>,
     authorities: Vec<(PathBuf, Vec<u8>)>,
@@ -47,10 +47,10 @@ struct Files {
 
 /// The parsed content of the files.
 struct Loaded {
-    files: Files,
-    own: Identity,
+    files: CertificateFiles,
+    own: ServedCertificate,
     /// Certificates for further names.
-    further: Vec<Identity>,
+    further: Vec<ServedCertificate>,
     /// The configuration for connections to peers; `None` without authorities.
     client: Option<Arc<ClientConfig>>,
 }
@@ -67,7 +67,7 @@ impl Certs {
     /// # Errors
     /// [`TlsError`] for the first thing that is wrong.
     pub fn open(dir: &Path) -> Result<Arc<Self>, TlsError> {
-        let loaded = Loaded::of(Files::read(dir)?)?;
+        let loaded = Loaded::of(CertificateFiles::read(dir)?)?;
         let current = RwLock::new(Arc::new(loaded));
         Ok(Arc::new(Self { dir: dir.to_owned(), current, peers_know_it_as: OnceLock::new() }))
     }
@@ -83,7 +83,7 @@ impl Certs {
     /// # Errors
     /// [`TlsError`] for the first thing that is wrong. The old content stays in effect.
     pub fn reload(&self) -> Result<bool, TlsError> {
-        let files = Files::read(&self.dir)?;
+        let files = CertificateFiles::read(&self.dir)?;
         if files == self.current().files {
             return Ok(false);
         }
@@ -159,7 +159,7 @@ impl ResolvesServerCert for Certs {
     }
 }
 
-impl Files {
+impl CertificateFiles {
     fn read(dir: &Path) -> Result<Self, TlsError> {
         Ok(Self {
             own: IdentityFiles::read(dir)?,
@@ -207,19 +207,20 @@ impl Loaded {
 
     /// The certificate for a host that a client asks for: the node's own, unless only another one is for that name.
     /// Clients name no addresses (RFC 6066, section 3).
-    fn identity(&self, host: Option<&str>) -> &Identity {
+    fn identity(&self, host: Option<&str>) -> &ServedCertificate {
         let name = host.filter(|_| !self.further.is_empty()).and_then(|host| host_name(host).ok());
         let name = name.filter(|name| matches!(name, ServerName::DnsName(_)));
-        let is_for = |identity: &&Identity| name.as_ref().is_some_and(|name| identity.is_for(name));
+        let is_for =
+            |identity: &&ServedCertificate| name.as_ref().is_some_and(|name| identity.is_for(name));
         let mut all = std::iter::once(&self.own).chain(&self.further);
         all.find(is_for).unwrap_or(&self.own)
     }
 
-    fn of(files: Files) -> Result<Self, TlsError> {
-        let own = Identity::of(&files.own)?;
+    fn of(files: CertificateFiles) -> Result<Self, TlsError> {
+        let own = ServedCertificate::of(&files.own)?;
         own.check_time(UnixTime::now())?;
         // One of these that has expired concerns its own name alone.
-        let further = files.further.iter().map(Identity::of).collect::<Result<_, _>>()?;
+        let further = files.further.iter().map(ServedCertificate::of).collect::<Result<_, _>>()?;
         let mut store = RootCertStore::empty();
         for (path, pem) in &files.authorities {
             trust(&mut store, path, pem)?;

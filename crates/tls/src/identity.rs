@@ -63,12 +63,12 @@ impl IdentityFiles {
 }
 
 /// A certificate that can be served.
-pub(crate) struct Identity {
+pub(crate) struct ServedCertificate {
     path: PathBuf,
     pub(crate) key: Arc<CertifiedKey>,
 }
 
-impl Identity {
+impl ServedCertificate {
     pub(crate) fn of(files: &IdentityFiles) -> Result<Self, TlsError> {
         Ok(Self { path: files.dir.join(CERTIFICATE), key: Arc::new(parse(files)?) })
     }

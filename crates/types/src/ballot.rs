@@ -102,12 +102,12 @@ pub struct Drawn {
     pub ballot: Ballot,
     /// Whether it lies far ahead of the writer's own clock: ballots that drives hold have led it there, from
     /// a time when clocks were ahead (INV-REG-7).
-    pub led: bool,
+    pub ahead_of_clock: bool,
 }
 
-/// From here on a ballot is said to be led. Less than the skew bound, so that a drive whose clock is behind
+/// From here on a ballot is ahead of its clock. Less than the skew bound, so that a drive whose clock is behind
 /// the writer's by the rest does not refuse what was not said to be.
-const LED_MICROS: u64 = limits::CLOCK_SKEW_MICROS_MAX / 4 * 3;
+pub const AHEAD_OF_CLOCK_MICROS: u64 = limits::CLOCK_SKEW_MICROS_MAX / 4 * 3;
 
 /// Draws ballots for one process: no two are alike, and each lies above the ones drawn before it while the
 /// wall clock is not set back by more than the skew bound.
@@ -155,7 +155,10 @@ impl BallotClock {
         let count = self.count.fetch_add(1, SeqCst);
         let writer = WriterId(self.writer.0.wrapping_add(count.into()));
         let ballot = Ballot { generation, time: drawn.max(floor.tick()), writer };
-        Drawn { ballot, led: ballot.time.micros() > wall.micros() + LED_MICROS }
+        Drawn {
+            ballot,
+            ahead_of_clock: ballot.time.micros() > wall.micros() + AHEAD_OF_CLOCK_MICROS,
+        }
     }
 }
 
@@ -181,7 +184,7 @@ mod tests {
         let clock = BallotClock::new(WriterId(7), Arc::new(ManualClock::at(1_000)));
         let wild = HybridTime::from_micros(1_000 + limits::CLOCK_SKEW_MICROS_MAX * 100);
         let (first, second) = (clock.draw_above(1, wild), clock.draw_above(1, wild));
-        assert!(first.led && first.ballot.time > wild);
+        assert!(first.ahead_of_clock && first.ballot.time > wild);
         assert!(second.ballot > first.ballot, "ballots above one floor differ");
         assert!(clock.draw(1).time < wild);
     }
@@ -194,7 +197,7 @@ mod tests {
         let clock = Arc::new(ManualClock::at(1_000 + HOUR));
         let ballots = BallotClock::new(WriterId(7), clock.clone());
         let ahead = ballots.draw_above(1, HybridTime(0));
-        assert!(!ahead.led, "a wrong clock is no excuse");
+        assert!(!ahead.ahead_of_clock, "a wrong clock is no excuse");
         clock.set_back_micros(HOUR);
         assert_eq!(ballots.draw(1).time.micros(), 1_000);
     }

@@ -12,7 +12,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 
 use super::{Receiver, Undelivered};
-use crate::failure::Failure;
+use crate::failure::FatalError;
 
 /// Names of keys and clients are for nobody else. Whoever makes the file before the node does may decide otherwise.
 const PRIVATE: u32 = 0o600;
@@ -25,9 +25,9 @@ pub(super) struct LogFile {
 }
 
 impl LogFile {
-    pub(super) fn open(path: &Path) -> Result<Self, Failure> {
+    pub(super) fn open(path: &Path) -> Result<Self, FatalError> {
         let file = open(path).map_err(|error| {
-            Failure::new(
+            FatalError::new(
                 format!("open HOLDFAST_AUDIT_FILE: {}: {error}", path.display()),
                 "name a file in a folder that is there and that this process may write to",
             )

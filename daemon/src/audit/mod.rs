@@ -39,11 +39,11 @@ use tokio::{
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use crate::{config::audit::AuditSettings, failure::Failure, reports::documents::document};
+use crate::{config::audit::AuditSettings, failure::FatalError, reports::documents::document};
 
 use self::{
     file::LogFile,
-    queue::Queue,
+    queue::AuditQueue,
     strangers::{Strangers, WINDOW},
     webhook::Webhook,
 };
@@ -85,8 +85,8 @@ impl Audit {
     /// Opens what the settings name.
     ///
     /// # Errors
-    /// [`Failure`] when that cannot be: whoever wants an audit log wants no node without.
-    pub fn open(settings: &AuditSettings) -> Result<Self, Failure> {
+    /// [`FatalError`] when that cannot be: whoever wants an audit log wants no node without.
+    pub fn open(settings: &AuditSettings) -> Result<Self, FatalError> {
         let mut receivers: Vec<Box<dyn Receiver>> = Vec::new();
         if let Some(path) = &settings.file {
             receivers.push(Box::new(LogFile::open(path)?));
@@ -106,7 +106,7 @@ impl Audit {
         }
         let mut queues = Vec::new();
         for receiver in receivers {
-            let queue = Arc::new(Queue::new(node, &receiver.place()));
+            let queue = Arc::new(AuditQueue::new(node, &receiver.place()));
             queues.push(queue.clone());
             self.tasks.spawn(deliver(queue, receiver));
         }
@@ -130,7 +130,7 @@ impl Audit {
 async fn hear(
     mut requests: broadcast::Receiver<Arc<RequestView>>,
     mut strangers: Strangers,
-    queues: Vec<Arc<Queue>>,
+    queues: Vec<Arc<AuditQueue>>,
     ending: CancellationToken,
 ) {
     let mut window_ends = None;
@@ -166,7 +166,7 @@ async fn until(end: Option<Instant>) {
     }
 }
 
-fn offer(queues: &[Arc<Queue>], told: &impl Serialize) {
+fn offer(queues: &[Arc<AuditQueue>], told: &impl Serialize) {
     let told = document(told).expect("views are plain values");
     queues.iter().for_each(|queue| queue.offer(told.clone()));
 }
@@ -191,7 +191,7 @@ async fn next(
 }
 
 /// Brings what is queued to its receiver, in order, and tries again for as long as that may help.
-async fn deliver(queue: Arc<Queue>, mut receiver: Box<dyn Receiver>) {
+async fn deliver(queue: Arc<AuditQueue>, mut receiver: Box<dyn Receiver>) {
     let place = receiver.place();
     let (mut has_failed, mut refused) = (false, 0);
     'next: while let Some(documents) = queue.take().await {
@@ -249,7 +249,7 @@ mod tests {
         {
             let taken = Arc::new(Mutex::new(Vec::new()));
             let moody = Moody { failures, taken: taken.clone() };
-            let queue = Arc::new(Queue::new("n1", "a test"));
+            let queue = Arc::new(AuditQueue::new("n1", "a test"));
             let delivering = tokio::spawn(deliver(queue.clone(), Box::new(moody)));
             let all = broadcast::Sender::new(8);
             let ending = CancellationToken::new();
@@ -276,7 +276,7 @@ mod tests {
     /// in two minutes, and a request of a user among them.
     #[tokio::test(start_paused = true)]
     async fn refused_strangers_are_told_as_a_number() {
-        let queue = Arc::new(Queue::new("n1", "a test"));
+        let queue = Arc::new(AuditQueue::new("n1", "a test"));
         let (all, ending) = (broadcast::Sender::new(64), CancellationToken::new());
         let strangers = Strangers::new("n1");
         let heard = hear(all.subscribe(), strangers, vec![queue.clone()], ending.clone());

@@ -18,17 +18,17 @@ const DELIVERY_MAX: usize = 1000;
 const DELIVERY_BYTES_MAX: usize = 512 << 10;
 
 /// The documents for one receiver.
-pub(super) struct Queue {
+pub(super) struct AuditQueue {
     /// The node's URL.
     node: String,
     /// The receiver's name in the log.
     place: String,
-    waiting: Mutex<Waiting>,
+    waiting: Mutex<AuditBacklog>,
     news: Notify,
 }
 
 #[derive(Default)]
-struct Waiting {
+struct AuditBacklog {
     documents: VecDeque<Bytes>,
     bytes: usize,
     /// Requests that were left out behind the last document.
@@ -38,7 +38,7 @@ struct Waiting {
     is_closed: bool,
 }
 
-impl Queue {
+impl AuditQueue {
     pub(super) fn new(node: &str, place: &str) -> Self {
         let (waiting, news) = Default::default();
         Self { node: node.to_owned(), place: place.to_owned(), waiting, news }
@@ -106,7 +106,7 @@ impl Queue {
     }
 }
 
-impl Waiting {
+impl AuditBacklog {
     fn push(&mut self, document: Bytes) {
         self.bytes += document.len();
         self.documents.push_back(document);
@@ -148,7 +148,7 @@ mod tests {
     /// Method: more documents than fit, then room again.
     #[tokio::test]
     async fn what_does_not_fit_is_counted_where_it_is_missing() {
-        let queue = Queue::new("n1", "a test");
+        let queue = AuditQueue::new("n1", "a test");
         let fitting = BYTES_MAX / (128 << 10);
         (0..fitting + 3).for_each(|_| queue.offer(document_of(128)));
         assert_eq!(queue.waiting.lock().bytes, BYTES_MAX);
@@ -170,7 +170,7 @@ mod tests {
     /// large one before a small one.
     #[tokio::test]
     async fn deliveries_are_bounded() {
-        let queue = Queue::new("n1", "a test");
+        let queue = AuditQueue::new("n1", "a test");
         (0..DELIVERY_MAX + 1).for_each(|_| queue.offer("x".into()));
         assert_eq!(queue.take().await.expect("documents").len(), DELIVERY_MAX);
         assert_eq!(queue.take().await.expect("documents").len(), 1);

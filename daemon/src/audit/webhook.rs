@@ -9,7 +9,7 @@ use http::{HeaderValue, Request, StatusCode, Uri, header};
 use tokio_rustls::TlsConnector;
 
 use super::{Receiver, Undelivered};
-use crate::{config::audit::WebhookSettings, failure::Failure, web_client};
+use crate::{config::audit::WebhookSettings, failure::FatalError, web_client};
 
 /// A server that has not answered after this time may have taken the requests or not. They are sent again.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -23,7 +23,7 @@ pub(super) struct Webhook {
 }
 
 impl Webhook {
-    pub(super) fn new(settings: &WebhookSettings) -> Result<Self, Failure> {
+    pub(super) fn new(settings: &WebhookSettings) -> Result<Self, FatalError> {
         let token = settings.token.as_ref().map(|token| authorization(&token.0));
         let tls = match settings.url.scheme_str() {
             Some("https") => Some(roots::client_config(None, &[HTTP_1])?),
@@ -101,7 +101,7 @@ mod tests {
     };
 
     use super::*;
-    use crate::config::Secret;
+    use crate::config::NodeSecret;
 
     /// Goal: a server gets what it needs to take the requests, and its answer decides whether they are sent again. Method: a
     /// server that answers with several statuses, and one that is not there.
@@ -110,7 +110,7 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let port = listener.local_addr().expect("bound").port();
         let url = format!("http://127.0.0.1:{port}/in?a=b").parse().expect("a URL");
-        let token = Some(Secret("sesame-1".to_owned()));
+        let token = Some(NodeSecret("sesame-1".to_owned()));
         let mut webhook = Webhook::new(&WebhookSettings { url, token }).expect("plain");
         for (status, outcome) in
             [(204, None), (500, Some(false)), (401, Some(false)), (413, Some(true))]

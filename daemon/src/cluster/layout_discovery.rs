@@ -25,7 +25,7 @@ use crate::{
         folders::Folders,
         incarnations::Incarnations,
     },
-    failure::Failure,
+    failure::FatalError,
     reports::LocalReports,
 };
 
@@ -75,11 +75,11 @@ impl LocalStartup {
 /// The index of this node in a layout. The only node of a layout has index 0 by any name.
 ///
 /// # Errors
-/// [`Failure`] when the layout has no such node.
-pub(crate) fn my_index(layout: &Layout, url: &str) -> Result<NodeIndex, Failure> {
+/// [`FatalError`] when the layout has no such node.
+pub(crate) fn my_index(layout: &Layout, url: &str) -> Result<NodeIndex, FatalError> {
     let alone = (layout.nodes.len() == 1).then_some(NodeIndex(0));
     layout.node(url).or(alone).ok_or_else(|| {
-        Failure::new(
+        FatalError::new(
             format!("find {url} in the cluster's layout: it has no such node"),
             format!(
                 "start the node with the volumes and at the address that the cluster was formatted with; {BEGIN_ANEW}"
@@ -266,13 +266,13 @@ impl StartupNode {
 /// `members`.
 ///
 /// # Errors
-/// [`Failure`] when waiting does not help.
+/// [`FatalError`] when waiting does not help.
 pub(crate) async fn find_layout(
     me: usize,
     members: &[StartupNode],
     fresh: &Layout,
     clock: &dyn Clock,
-) -> Result<LayoutDocument, Failure> {
+) -> Result<LayoutDocument, FatalError> {
     let mut reports = Reports::new(clock);
     loop {
         let nodes = join_all(members.iter().map(StartupNode::survey)).await;
@@ -313,10 +313,10 @@ async fn form(members: &[StartupNode], document: &LayoutDocument) -> Result<(), 
 /// nodes nobody can tell which clock is wrong.
 ///
 /// # Errors
-/// [`Failure`] that names one of them.
+/// [`FatalError`] that names one of them.
 pub(crate) fn check_clocks<'a>(
     peers: impl IntoIterator<Item = &'a NodeSurvey>,
-) -> Result<(), Failure> {
+) -> Result<(), FatalError> {
     let (mut all, mut agree, mut skewed) = (0, 0, Vec::new());
     for peer in peers {
         all += 1;
@@ -328,7 +328,7 @@ pub(crate) fn check_clocks<'a>(
     }
     let most = 2 * skewed.len() > all && (all == 1 || skewed.len() > agree + 1);
     match skewed.first() {
-        Some((url, why)) if most => Err(Failure::new(
+        Some((url, why)) if most => Err(FatalError::new(
             format!(
                 "compare clocks with {url}: {why}; {} of {all} other nodes say so",
                 skewed.len()
@@ -342,11 +342,11 @@ pub(crate) fn check_clocks<'a>(
 /// The layout for a process without drives, from any node that has it.
 ///
 /// # Errors
-/// [`Failure`] when the clocks differ.
+/// [`FatalError`] when the clocks differ.
 pub(crate) async fn fetch_layout(
     peers: &[Arc<RemoteNode>],
     clock: &dyn Clock,
-) -> Result<LayoutDocument, Failure> {
+) -> Result<LayoutDocument, FatalError> {
     let mut reports = Reports::new(clock);
     loop {
         let members = peers.iter().cloned().map(StartupNode::Peer).collect::<Vec<_>>();

@@ -11,7 +11,7 @@ use holdfast_placement::{
     endpoint::{Scheme, authority_of},
 };
 
-use crate::{config::Listen, failure::Failure};
+use crate::{config::Listen, failure::FatalError};
 
 /// Addresses that the machine knows.
 #[derive(Debug, Clone, Default)]
@@ -61,12 +61,12 @@ fn is_local(routes: &str, address: IpAddr) -> bool {
 /// Host and port of a node's URL.
 ///
 /// # Errors
-/// [`Failure`] when it is no such URL. The URLs of the arguments were checked before.
-pub(crate) fn host_and_port(url: &str) -> Result<(String, u16), Failure> {
+/// [`FatalError`] when it is no such URL. The URLs of the arguments were checked before.
+pub(crate) fn host_and_port(url: &str) -> Result<(String, u16), FatalError> {
     let split = Scheme::of_url(url).and_then(|_| authority_of(url).rsplit_once(':'));
     let parsed = split.and_then(|(host, port)| Some((host, port.parse().ok()?)));
     let (host, port) = parsed.ok_or_else(|| {
-        Failure::new(format!("read node URL {url}: no host and port"), "write http://host:port")
+        FatalError::new(format!("read node URL {url}: no host and port"), "write http://host:port")
     })?;
     Ok((host.trim_start_matches('[').trim_end_matches(']').to_owned(), port))
 }
@@ -83,12 +83,12 @@ pub(crate) fn my_paths(pools: &[PoolSpec], url: &str) -> Vec<String> {
 /// machine, or the listener's own address when it has one.
 ///
 /// # Errors
-/// [`Failure`] when no node fits, or more than one.
+/// [`FatalError`] when no node fits, or more than one.
 pub(crate) fn find_me(
     urls: &[String],
     listen: Listen,
     known: &Addresses,
-) -> Result<usize, Failure> {
+) -> Result<usize, FatalError> {
     let mut mine = Vec::new();
     for (place, url) in urls.iter().enumerate() {
         let (host, port) = host_and_port(url)?;
@@ -99,11 +99,11 @@ pub(crate) fn find_me(
     let port = listen.port;
     let failure = match mine[..] {
         [place] => return Ok(place),
-        [] => Failure::new(
+        [] => FatalError::new(
             format!("find this node among {}: none is at port {port} of this machine", some(urls)),
             "check the hosts and ports of the volumes, that the names resolve here, and --address",
         ),
-        [first, second, ..] => Failure::new(
+        [first, second, ..] => FatalError::new(
             format!("find this node: {} and {} are both it", urls[first], urls[second]),
             "name every node once, or give each its own address with --address IP:PORT",
         ),

@@ -7,7 +7,7 @@ use holdfast_drive_api::{
     node::Node,
     traced::{Side, Traced},
 };
-use holdfast_fabric::{Dialer, LocalNodeInfo, RemoteConfig, RemoteNode, wire::auth::Key};
+use holdfast_fabric::{Dialer, LocalNodeInfo, RemoteConfig, RemoteNode, wire::auth::CallKey};
 use holdfast_placement::{Layout, Scheme, endpoint::authority_of};
 use holdfast_s3_gateway::admin::OrderWitness;
 use holdfast_types::{
@@ -24,7 +24,7 @@ const WITNESS_TIMEOUT: Duration = Duration::from_secs(2);
 /// The parts that all links are made with.
 pub struct Links {
     /// The cluster secret's key.
-    pub key: Key,
+    pub key: CallKey,
     /// What this process tells its peers about itself.
     pub here: watch::Receiver<LocalNodeInfo>,
     /// The clock.

@@ -5,7 +5,7 @@ use std::{
     net::{IpAddr, SocketAddr, ToSocketAddrs as _},
 };
 
-use crate::{cluster::local_node::is_own, failure::Failure};
+use crate::{cluster::local_node::is_own, failure::FatalError};
 
 /// The address of the listener when none is given.
 pub(super) const DEFAULT: &str = ":9000";
@@ -31,10 +31,10 @@ impl fmt::Display for Listen {
 /// Reads `HOST:PORT`, where the host is an address, a name of this machine, or nothing.
 ///
 /// # Errors
-/// [`Failure`] for another form, and for a name that leads nowhere or elsewhere.
-pub(super) fn parse(text: &str) -> Result<Listen, Failure> {
+/// [`FatalError`] for another form, and for a name that leads nowhere or elsewhere.
+pub(super) fn parse(text: &str) -> Result<Listen, FatalError> {
     let wrong = |why: &str| {
-        Failure::new(
+        FatalError::new(
             format!("read address {text}: {why}"),
             "write an address or name of this machine and a port, as in 10.0.0.1:9000 or [::1]:9000, or :9000 for \
              all addresses",

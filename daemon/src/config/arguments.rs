@@ -5,7 +5,7 @@ use std::{ffi::OsString, path::Path};
 use clap::{CommandFactory as _, Parser as _, error::ErrorKind};
 
 use super::{
-    cli::{Cli, Command},
+    cli::{Cli, DaemonCommand},
     minio,
     names::{SLIPS_MAX, slips},
 };
@@ -31,8 +31,8 @@ impl Cli {
         }
         minio_flags.extend(match &cli.command {
             None => cli.server.volumes.clone(),
-            Some(Command::Server(args)) => args.volumes.clone(),
-            Some(Command::Gateway(_)) => Vec::new(),
+            Some(DaemonCommand::Server(args)) => args.volumes.clone(),
+            Some(DaemonCommand::Gateway(_)) => Vec::new(),
         });
         Ok(Self { minio_flags, ..cli })
     }
@@ -87,7 +87,7 @@ mod tests {
             "holdfastd --address :9000 --domain=a --allow-root-disk --certs-dir /certs server /data",
         ] {
             let cli = Cli::of(line.split(' ').map(OsString::from)).expect(line);
-            let Some(Command::Server(args)) = &cli.command else { panic!("{line}: {cli:?}") };
+            let Some(DaemonCommand::Server(args)) = &cli.command else { panic!("{line}: {cli:?}") };
             assert_eq!(args.volumes, ["/data"], "{line}");
             assert_eq!(cli.common().certs_dir.is_some(), line.contains("/certs"), "{line}");
             let theirs = ["--console-address", "--quiet", "--json", "-C"];

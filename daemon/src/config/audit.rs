@@ -7,8 +7,8 @@ use std::{
 
 use http::{HeaderValue, Uri};
 
-use super::{Secret, secrets::PASSWORD_CHARS_MIN, web_url::web_url};
-use crate::failure::Failure;
+use super::{NodeSecret, secrets::PASSWORD_CHARS_MIN, web_url::web_url};
+use crate::failure::FatalError;
 
 /// Where every request is told.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -25,7 +25,7 @@ pub struct WebhookSettings {
     /// Where to post. The path may be as good as a password, so that [`Self::place`] is shown.
     pub url: Uri,
     /// What the `Authorization` header holds.
-    pub token: Option<Secret>,
+    pub token: Option<NodeSecret>,
 }
 
 impl WebhookSettings {
@@ -47,17 +47,17 @@ impl AuditSettings {
     /// Reads the settings. `base` is the absolute working directory.
     ///
     /// # Errors
-    /// [`Failure`] for a URL or token that cannot be one, and for a token that nobody gets.
+    /// [`FatalError`] for a URL or token that cannot be one, and for a token that nobody gets.
     pub(super) fn read<'a>(
         env: impl Fn(&str) -> Option<&'a str>,
         base: &str,
-    ) -> Result<Self, Failure> {
+    ) -> Result<Self, FatalError> {
         let token = env("HOLDFAST_AUDIT_WEBHOOK_TOKEN").map(parse_token).transpose()?;
         let webhook = match (env("HOLDFAST_AUDIT_WEBHOOK"), token) {
             (Some(url), token) => Some(WebhookSettings { url: parse_url(url)?, token }),
             (None, None) => None,
             (None, Some(_)) => {
-                return Err(Failure::new(
+                return Err(FatalError::new(
                     "read settings: HOLDFAST_AUDIT_WEBHOOK_TOKEN is set and HOLDFAST_AUDIT_WEBHOOK is not",
                     "set both, or none",
                 ));
@@ -71,21 +71,21 @@ impl AuditSettings {
 }
 
 /// The URL is not shown when it is refused: it may hold a password.
-fn parse_url(text: &str) -> Result<Uri, Failure> {
+fn parse_url(text: &str) -> Result<Uri, FatalError> {
     web_url(text).ok_or_else(|| {
-        Failure::new(
+        FatalError::new(
             "read settings: HOLDFAST_AUDIT_WEBHOOK is not the URL of a web server",
             "write http://HOST:PORT/PATH or https://HOST/PATH; a password goes into HOLDFAST_AUDIT_WEBHOOK_TOKEN",
         )
     })
 }
 
-fn parse_token(text: &str) -> Result<Secret, Failure> {
+fn parse_token(text: &str) -> Result<NodeSecret, FatalError> {
     let is_header = HeaderValue::from_str(text).is_ok() && text.is_ascii();
     if is_header && text.len() >= PASSWORD_CHARS_MIN {
-        return Ok(Secret(text.to_owned()));
+        return Ok(NodeSecret(text.to_owned()));
     }
-    Err(Failure::new(
+    Err(FatalError::new(
         "read settings: HOLDFAST_AUDIT_WEBHOOK_TOKEN cannot be a token",
         format!("use at least {PASSWORD_CHARS_MIN} letters, digits or signs"),
     ))
@@ -95,7 +95,7 @@ fn parse_token(text: &str) -> Result<Secret, Failure> {
 mod tests {
     use super::*;
 
-    fn read(settings: &[(&str, &'static str)]) -> Result<AuditSettings, Failure> {
+    fn read(settings: &[(&str, &'static str)]) -> Result<AuditSettings, FatalError> {
         let value = |name: &str| settings.iter().find(|(known, _)| *known == name).map(|at| at.1);
         AuditSettings::read(value, "/home/op")
     }

@@ -16,7 +16,7 @@ use clap::{Args, Parser, Subcommand};
 pub struct Cli {
     /// What to be; a server when left out.
     #[command(subcommand)]
-    pub command: Option<Command>,
+    pub command: Option<DaemonCommand>,
     /// As a server.
     #[command(flatten)]
     pub server: ServerArgs,
@@ -31,8 +31,8 @@ impl Cli {
     pub fn common(&self) -> &CommonArgs {
         match &self.command {
             None => &self.server.common,
-            Some(Command::Server(args)) => &args.common,
-            Some(Command::Gateway(args)) => &args.common,
+            Some(DaemonCommand::Server(args)) => &args.common,
+            Some(DaemonCommand::Gateway(args)) => &args.common,
         }
     }
 
@@ -40,8 +40,8 @@ impl Cli {
     pub fn take_certs_dir(&mut self) -> Option<PathBuf> {
         let common = match &mut self.command {
             None => &mut self.server.common,
-            Some(Command::Server(args)) => &mut args.common,
-            Some(Command::Gateway(args)) => &mut args.common,
+            Some(DaemonCommand::Server(args)) => &mut args.common,
+            Some(DaemonCommand::Gateway(args)) => &mut args.common,
         };
         common.certs_dir.take()
     }
@@ -53,8 +53,8 @@ impl Cli {
         let common = self.common();
         let (volumes, nodes) = match &self.command {
             None => (self.server.volumes.is_empty(), false),
-            Some(Command::Server(args)) => (args.volumes.is_empty(), false),
-            Some(Command::Gateway(args)) => (false, args.nodes.is_empty()),
+            Some(DaemonCommand::Server(args)) => (args.volumes.is_empty(), false),
+            Some(DaemonCommand::Gateway(args)) => (false, args.nodes.is_empty()),
         };
         match setting {
             "VOLUMES" => volumes,
@@ -71,7 +71,7 @@ impl Cli {
 
 /// What a process can be.
 #[derive(Subcommand, Debug, Clone)]
-pub enum Command {
+pub enum DaemonCommand {
     /// A node with drives that serves S3.
     Server(ServerArgs),
     /// A gateway without drives: serves S3 from the drives of the cluster's nodes.

@@ -2,19 +2,19 @@
 
 use std::net::IpAddr;
 
-use crate::failure::Failure;
+use crate::failure::FatalError;
 
 /// Checks domains. One text may hold several, with commas.
 ///
 /// # Errors
-/// [`Failure`] for the first that is no domain.
-pub fn parse<'t>(texts: impl IntoIterator<Item = &'t str>) -> Result<Vec<String>, Failure> {
+/// [`FatalError`] for the first that is no domain.
+pub fn parse<'t>(texts: impl IntoIterator<Item = &'t str>) -> Result<Vec<String>, FatalError> {
     let names = texts.into_iter().flat_map(|text| text.split(',')).map(str::trim);
     names.filter(|name| !name.is_empty()).map(domain).collect()
 }
 
 /// People write the port with the name, as clients do. It is removed.
-fn domain(text: &str) -> Result<String, Failure> {
+fn domain(text: &str) -> Result<String, FatalError> {
     let name = match text.rsplit_once(':') {
         Some((name, port)) if port.parse::<u16>().is_ok() => name,
         _ => text,
@@ -27,7 +27,7 @@ fn domain(text: &str) -> Result<String, Failure> {
     if name.parse::<IpAddr>().is_err() && name.split('.').all(is_label) {
         return Ok(name);
     }
-    Err(Failure::new(
+    Err(FatalError::new(
         format!("read domain {text}: it is no name that other names can be below"),
         "write the name that clients know the store by, as in --domain store.example or \
          HOLDFAST_DOMAIN=store.example,s3.internal",

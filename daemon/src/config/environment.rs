@@ -10,7 +10,7 @@ use super::{
     minio,
     names::{SLIPS_MAX, is_service_link, slips},
 };
-use crate::failure::Failure;
+use crate::failure::FatalError;
 
 /// The prefix of all settings.
 const PREFIX: &str = "HOLDFAST_";
@@ -90,13 +90,13 @@ impl Environment {
     /// file.
     ///
     /// # Errors
-    /// [`Failure`] for a name that is probably misspelt, a file that cannot be read, and a mark in a value that cannot
+    /// [`FatalError`] for a name that is probably misspelt, a file that cannot be read, and a mark in a value that cannot
     /// be meant.
     pub fn settle(
         variables: HashMap<String, String>,
         is_open: impl Fn(&str) -> bool,
         read: impl Fn(&str) -> io::Result<String>,
-    ) -> Result<Self, Failure> {
+    ) -> Result<Self, FatalError> {
         let mut settled = Self { settings: variables, notes: Vec::new(), strangers: Vec::new() };
         let mut names: Vec<String> = settled.settings.keys().cloned().collect();
         names.sort_unstable();
@@ -123,8 +123,8 @@ impl Environment {
     /// Refuses to create a store in the working directory when the settings are meant for another one.
     ///
     /// # Errors
-    /// [`Failure`] that names the setting.
-    pub fn check_new_store(&self) -> Result<(), Failure> {
+    /// [`FatalError`] that names the setting.
+    pub fn check_new_store(&self) -> Result<(), FatalError> {
         let no_volumes = "read settings: no volumes are set";
         let is_blank = |c: char| c.is_whitespace() || ['"', '\''].contains(&c);
         if let Some(volumes) = self.settings.get("HOLDFAST_VOLUMES") {
@@ -132,14 +132,17 @@ impl Environment {
                 return Ok(());
             }
             let cause = format!("{no_volumes}: HOLDFAST_VOLUMES is empty");
-            return Err(Failure::new(cause, "name the drives' folders there, or take it out"));
+            return Err(FatalError::new(cause, "name the drives' folders there, or take it out"));
         }
         if self.get("HOLDFAST_NODES").is_some() {
             let cause = format!("{no_volumes}; HOLDFAST_NODES is, which gateways read");
-            return Err(Failure::new(cause, "start `holdfastd gateway`, or set HOLDFAST_VOLUMES"));
+            return Err(FatalError::new(
+                cause,
+                "start `holdfastd gateway`, or set HOLDFAST_VOLUMES",
+            ));
         }
         if let Some(name) = self.strangers.first() {
-            return Err(Failure::new(
+            return Err(FatalError::new(
                 format!("{no_volumes}; {name} is, and nobody reads it"),
                 format!("write HOLDFAST_VOLUMES if that is meant, or take {name} out"),
             ));
@@ -154,7 +157,7 @@ impl Environment {
         };
         // Files for MinIO always name a folder.
         self.settings.keys().filter(is_theirs).min().map_or(Ok(()), |name| {
-            Err(Failure::new(
+            Err(FatalError::new(
                 format!("{no_volumes}; {name} is, which goes with folders that are named"),
                 "name the drives' folders in MINIO_VOLUMES, or behind `server`; for a store in ./holdfast-data, take \
                  the variables of MinIO out",
@@ -162,10 +165,10 @@ impl Environment {
         })
     }
 
-    fn check_name(&mut self, name: &str, is_open: impl Fn(&str) -> bool) -> Result<(), Failure> {
+    fn check_name(&mut self, name: &str, is_open: impl Fn(&str) -> bool) -> Result<(), FatalError> {
         let plain = name.trim();
         if let Some(exported) = plain.strip_prefix("export ").filter(|it| it.starts_with(PREFIX)) {
-            return Err(Failure::new(
+            return Err(FatalError::new(
                 format!("read settings: `export` is part of the name of {exported}"),
                 "write NAME=value: only a shell knows `export`",
             ));
@@ -204,7 +207,7 @@ impl Environment {
         name: &str,
         upper: &str,
         is_open: impl Fn(&str) -> bool,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), FatalError> {
         let Some(value) = self.get(name) else { return Ok(()) };
         let theirs = minio::meant_by(name).filter(|(_, ours)| is_open(ours) && self.lacks(ours));
         if let Some((right, _)) = theirs.filter(|_| !is_service_link(name, value)) {
@@ -232,17 +235,17 @@ impl Environment {
         &mut self,
         name: &str,
         read: &impl Fn(&str) -> io::Result<String>,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), FatalError> {
         let in_file = format!("{name}{IN_FILE}");
         let Some(path) = self.get(&in_file) else { return Ok(()) };
         if self.get(name).is_some() {
-            return Err(Failure::new(
+            return Err(FatalError::new(
                 format!("read settings: {name} and {in_file} are both set"),
                 "leave one of them out",
             ));
         }
         let text = read(path).map_err(|error| {
-            Failure::new(
+            FatalError::new(
                 format!("read {in_file}: {path}: {error}"),
                 "name a file that this user may read, with the text alone in it",
             )
@@ -250,7 +253,7 @@ impl Environment {
         // Editors add a byte order mark and line ends. They are no part of a secret.
         let text = text.trim_start_matches('\u{feff}').trim_end_matches(['\n', '\r']).to_owned();
         if text.is_empty() || text.contains('\n') || text.starts_with(PREFIX) {
-            return Err(Failure::new(
+            return Err(FatalError::new(
                 format!("read {in_file}: {path} holds more, or less, than the secret"),
                 "put the secret alone into it, on one line",
             ));
@@ -260,11 +263,11 @@ impl Environment {
     }
 
     /// Looks for marks that a file of settings left in a value.
-    fn check_value(&mut self, known: &str) -> Result<(), Failure> {
+    fn check_value(&mut self, known: &str) -> Result<(), FatalError> {
         let name = format!("{PREFIX}{known}");
         let Some(value) = self.get(&name) else { return Ok(()) };
         if value.ends_with('\r') {
-            return Err(Failure::new(
+            return Err(FatalError::new(
                 format!("read settings: {name} ends with a carriage return"),
                 "the file of settings has Windows line ends: `sed -i 's/\\r$//' FILE` takes them out",
             ));
@@ -315,8 +318,8 @@ impl Environment {
     }
 }
 
-fn misspelt(name: &str, right: &str) -> Failure {
-    Failure::new(
+fn misspelt(name: &str, right: &str) -> FatalError {
+    FatalError::new(
         format!("read settings: {name} is not known; {right} is, and is not set"),
         format!("write {right}, or take {name} out"),
     )

@@ -11,8 +11,8 @@ use std::{
 use rustix::{fs::Mode, process::umask};
 
 use crate::{
-    config::{RootKeys, Secret, env_file, minio, settings_files::USUAL},
-    failure::Failure,
+    config::{NodeSecret, RootKeys, env_file, minio, settings_files::USUAL},
+    failure::FatalError,
     system::clock_and_random::draw_secret,
 };
 
@@ -26,8 +26,8 @@ const SECRET_CHARS: usize = 43;
 /// Root's keys from `folder`, and whether they were made just now because there were none.
 ///
 /// # Errors
-/// [`Failure`] when the file cannot be read or written.
-pub(crate) fn root_keys(folder: &Path) -> Result<(RootKeys, bool), Failure> {
+/// [`FatalError`] when the file cannot be read or written.
+pub(crate) fn root_keys(folder: &Path) -> Result<(RootKeys, bool), FatalError> {
     let mut are_new = false;
     let draw = || {
         are_new = true;
@@ -39,7 +39,7 @@ pub(crate) fn root_keys(folder: &Path) -> Result<(RootKeys, bool), Failure> {
         (Some(user), Some(password)) if !user.is_empty() && password.len() >= 8 => {
             Ok((RootKeys { user: user.to_owned(), password: password.to_owned() }, are_new))
         }
-        _ => Err(Failure::new(
+        _ => Err(FatalError::new(
             format!("read {}: it is not two lines", folder.join("credentials").display()),
             "write the access key and the secret key into it, or remove it to get new ones",
         )),
@@ -49,19 +49,19 @@ pub(crate) fn root_keys(folder: &Path) -> Result<(RootKeys, bool), Failure> {
 /// The cluster secret from `folder`. It is made if there is none.
 ///
 /// # Errors
-/// [`Failure`] when the file cannot be read or written.
-pub fn cluster_secret(folder: &Path) -> Result<Secret, Failure> {
+/// [`FatalError`] when the file cannot be read or written.
+pub fn cluster_secret(folder: &Path) -> Result<NodeSecret, FatalError> {
     let text = kept(folder, "cluster-secret", || draw_secret(SECRET_CHARS))?;
-    Ok(Secret(text.trim().to_owned()))
+    Ok(NodeSecret(text.trim().to_owned()))
 }
 
 /// A cluster secret for this process alone.
 ///
 /// # Errors
-/// [`Failure`] when the kernel has no randomness.
-pub(crate) fn passing_secret() -> Result<Secret, Failure> {
-    let drawn = draw_secret(SECRET_CHARS).map(Secret);
-    drawn.map_err(|error| Failure::new(format!("draw a secret: {error}"), "check the machine"))
+/// [`FatalError`] when the kernel has no randomness.
+pub(crate) fn passing_secret() -> Result<NodeSecret, FatalError> {
+    let drawn = draw_secret(SECRET_CHARS).map(NodeSecret);
+    drawn.map_err(|error| FatalError::new(format!("draw a secret: {error}"), "check the machine"))
 }
 
 /// An access key of letters and digits, which needs no quoting anywhere.
@@ -76,7 +76,7 @@ fn kept(
     folder: &Path,
     name: &str,
     draw: impl FnOnce() -> io::Result<String>,
-) -> Result<String, Failure> {
+) -> Result<String, FatalError> {
     let path = folder.join(name);
     let read_or_make = || match fs::read_to_string(&path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
@@ -98,7 +98,7 @@ fn kept(
         other => other,
     };
     read_or_make().map_err(|error| {
-        Failure::new(
+        FatalError::new(
             format!("keep {}: {error}", path.display()),
             "make the folder writable for this user, or start elsewhere",
         )

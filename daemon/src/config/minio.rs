@@ -25,7 +25,7 @@ use crate::{
         env_file::{self, Assignment},
         names::{SLIPS_MAX, is_service_link, slips},
     },
-    failure::Failure,
+    failure::FatalError,
 };
 
 /// What MinIO's variables begin with.
@@ -72,13 +72,13 @@ impl Translated {
     /// decides a setting, `read` returns the text of a file.
     ///
     /// # Errors
-    /// [`Failure`] for a file of variables that cannot be read.
+    /// [`FatalError`] for a file of variables that cannot be read.
     pub fn of(
         variables: HashMap<String, String>,
         flags: &[String],
         is_open: impl Fn(&str) -> bool,
         read: impl Fn(&str) -> io::Result<String>,
-    ) -> Result<Self, Failure> {
+    ) -> Result<Self, FatalError> {
         let mut all = Self { variables, ..Self::default() };
         all.read_settings_file(&read)?;
         let named = all.take_flags(flags.iter().map(String::as_str), "", flags, &is_open);
@@ -110,11 +110,11 @@ impl Translated {
 
     /// A failure that names the settings as the user wrote them.
     #[must_use]
-    pub fn in_their_words(&self, failure: Failure) -> Failure {
+    pub fn in_their_words(&self, failure: FatalError) -> FatalError {
         let replaced = |text: String, (ours, theirs): &(&str, String)| {
             text.replace(&format!("HOLDFAST_{ours}"), theirs)
         };
-        Failure { cause: self.sources.iter().fold(failure.cause, replaced), ..failure }
+        FatalError { cause: self.sources.iter().fold(failure.cause, replaced), ..failure }
     }
 
     /// The variable that a setting of ours is from.
@@ -168,10 +168,10 @@ impl Translated {
     fn read_settings_file(
         &mut self,
         read: impl Fn(&str) -> io::Result<String>,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), FatalError> {
         let Some(path) = self.get("MINIO_CONFIG_ENV_FILE").map(secret_path) else { return Ok(()) };
         let text = read(&path).map_err(|error| {
-            Failure::new(
+            FatalError::new(
                 format!("read MINIO_CONFIG_ENV_FILE: {path}: {error}"),
                 "name a file that this user may read, or take the setting out",
             )
@@ -297,7 +297,7 @@ mod tests {
         ("/home/op/.minio/certs/private.key", ""),
     ];
 
-    fn translate(variables: &[(&str, &str)]) -> Result<Translated, Failure> {
+    fn translate(variables: &[(&str, &str)]) -> Result<Translated, FatalError> {
         let owned = variables.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
         let read = |path: &str| {
             let found = FILES.iter().find(|(name, _)| *name == path);
@@ -442,7 +442,7 @@ mod tests {
     #[test]
     fn failures_name_the_setting_that_was_written() {
         let found = translate(&[("MINIO_SECRET_KEY", "short")]).expect("taken");
-        let failure = Failure::new("HOLDFAST_ROOT_PASSWORD is shorter than 8", "choose another");
+        let failure = FatalError::new("HOLDFAST_ROOT_PASSWORD is shorter than 8", "choose another");
         assert_eq!(found.in_their_words(failure).cause, "MINIO_SECRET_KEY is shorter than 8");
     }
 
@@ -464,7 +464,7 @@ mod tests {
         ];
         assert_eq!(found.expect("read").notes, expected);
         let half = translate(&[("MINIO_ACCESS_KEY", "admin")]).expect("read");
-        let failure = Failure::new("HOLDFAST_ROOT_USER without HOLDFAST_ROOT_PASSWORD", "");
+        let failure = FatalError::new("HOLDFAST_ROOT_USER without HOLDFAST_ROOT_PASSWORD", "");
         let told = half.in_their_words(failure).cause;
         assert_eq!(told, "MINIO_ACCESS_KEY without MINIO_SECRET_KEY");
     }

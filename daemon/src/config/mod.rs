@@ -15,11 +15,11 @@ mod numbers;
 pub mod openid;
 mod proxies;
 mod public;
+pub mod redacted;
 mod region;
 mod secrets;
 pub mod settings_files;
 mod shared_settings;
-pub mod told;
 mod web_url;
 
 use std::{
@@ -35,14 +35,14 @@ use holdfast_s3_gateway::TrustedProxies;
 
 pub use self::{
     address::Listen,
-    secrets::{RootKeys, Secret},
+    secrets::{NodeSecret, RootKeys},
 };
 
-use crate::failure::Failure;
+use crate::failure::FatalError;
 
 use self::{
     audit::AuditSettings,
-    cli::{Cli, Command, CommonArgs, GatewayArgs, ServerArgs},
+    cli::{Cli, CommonArgs, DaemonCommand, GatewayArgs, ServerArgs},
     numbers::{parse_arbiters, parse_memory, parse_requests, parse_scale},
     openid::OpenIdSettings,
     secrets::{cluster_secret, root_keys},
@@ -80,9 +80,9 @@ pub struct Config {
     /// Root's keys; `None` on a node with default volumes, which generates them.
     pub root: Option<RootKeys>,
     /// The cluster secret; `None` on a single node, which makes its own.
-    pub secret: Option<Secret>,
+    pub secret: Option<NodeSecret>,
     /// The cluster secret before this one. Users that were sealed with it can be read.
-    pub old_secret: Option<Secret>,
+    pub old_secret: Option<NodeSecret>,
     /// The certificates folder; `None`: no TLS.
     pub certs_dir: Option<PathBuf>,
     /// Domains below which buckets stand in the host.
@@ -120,20 +120,20 @@ impl Config {
     /// `is_folder` says whether a path is a folder.
     ///
     /// # Errors
-    /// [`Failure`] for the first thing that is wrong.
+    /// [`FatalError`] for the first thing that is wrong.
     pub fn read(
         cli: &Cli,
         env: &HashMap<String, String>,
         base: &str,
         is_folder: &dyn Fn(&str) -> bool,
-    ) -> Result<Self, Failure> {
+    ) -> Result<Self, FatalError> {
         let env = |name: &str| env.get(name).map(String::as_str).filter(|text| !text.is_empty());
         let as_server =
-            |args| Ok::<_, Failure>((server(args, env, base, is_folder)?, &args.common));
+            |args| Ok::<_, FatalError>((server(args, env, base, is_folder)?, &args.common));
         let (role, common) = match &cli.command {
             None => as_server(&cli.server)?,
-            Some(Command::Server(args)) => as_server(args)?,
-            Some(Command::Gateway(args)) => (gateway(args, env)?, &args.common),
+            Some(DaemonCommand::Server(args)) => as_server(args)?,
+            Some(DaemonCommand::Gateway(args)) => (gateway(args, env)?, &args.common),
         };
         let CommonArgs { address, certs_dir, domain, .. } = common.clone();
         let address = address.as_deref().or(env("HOLDFAST_ADDRESS")).unwrap_or(address::DEFAULT);
@@ -192,10 +192,10 @@ impl Config {
         urls
     }
 
-    fn check_together(&self) -> Result<(), Failure> {
+    fn check_together(&self) -> Result<(), FatalError> {
         let defaults = matches!(self.role, Role::Server { defaults: true, .. });
         if self.root.is_none() && !defaults {
-            return Err(Failure::new(
+            return Err(FatalError::new(
                 "read settings: no root credentials are set",
                 "set HOLDFAST_ROOT_USER and HOLDFAST_ROOT_PASSWORD, alike on all nodes",
             )
@@ -204,7 +204,7 @@ impl Config {
         }
         let alone = matches!(self.role, Role::Server { .. }) && self.node_urls().len() < 2;
         if self.secret.is_none() && !alone {
-            return Err(Failure::new(
+            return Err(FatalError::new(
                 "read settings: the cluster has several nodes and no cluster secret is set",
                 "set HOLDFAST_CLUSTER_SECRET to the same random text on all nodes, for example from \
                  `openssl rand -hex 32`",
@@ -214,21 +214,21 @@ impl Config {
     }
 
     /// Checks that all nodes use TLS, or none.
-    fn check_scheme(&self) -> Result<(), Failure> {
+    fn check_scheme(&self) -> Result<(), FatalError> {
         let scheme = self.scheme();
         let urls = self.node_urls();
         let Some(other) = urls.iter().find(|url| Scheme::of_url(url) != Some(scheme)) else {
             return Ok(());
         };
         let failure = match scheme {
-            Scheme::Http => Failure::new(
+            Scheme::Http => FatalError::new(
                 format!(
                     "read settings: {other} is to be reached over TLS and no certificates are given"
                 ),
                 "give the folder with public.crt, private.key and CAs/ as --certs-dir or \
                  HOLDFAST_CERTS_DIR, or write http://",
             ),
-            Scheme::Https => Failure::new(
+            Scheme::Https => FatalError::new(
                 format!(
                     "read settings: certificates are given ({}) and {other} is without TLS",
                     self.certs_dir.as_deref().unwrap_or(Path::new("")).display()
@@ -245,7 +245,7 @@ fn server<'a>(
     env: impl Fn(&str) -> Option<&'a str>,
     base: &str,
     is_folder: &dyn Fn(&str) -> bool,
-) -> Result<Role, Failure> {
+) -> Result<Role, FatalError> {
     let mut volumes = Vec::new();
     for argument in &args.volumes {
         volumes.extend(split_argument(argument, is_folder)?);
@@ -270,12 +270,12 @@ fn check_defaults<'a>(
     env: impl Fn(&str) -> Option<&'a str>,
     base: &str,
     are_there: bool,
-) -> Result<(), Failure> {
+) -> Result<(), FatalError> {
     let theirs = ["MINIO_VOLUMES", "MINIO_ENDPOINTS"].into_iter();
     if let Some((name, theirs)) = theirs.filter_map(|name| Some((name, env(name)?))).next() {
         let go_on = "take it out to go on with the drives in ./holdfast-data, or ";
         let go_on = if are_there { go_on } else { "" };
-        return Err(Failure::new(
+        return Err(FatalError::new(
             format!("read settings: no volumes are set; {name} is ({theirs}) and is not read"),
             format!(
                 "{go_on}set HOLDFAST_VOLUMES to the drives that are meant; they need to be empty, for data of MinIO \
@@ -285,7 +285,7 @@ fn check_defaults<'a>(
     }
     // `/` is the working directory of a service whose unit names none.
     if env("NOTIFY_SOCKET").is_some() && base == "/" && !are_there {
-        return Err(Failure::new(
+        return Err(FatalError::new(
             "read settings: no volumes are set for this service",
             "set HOLDFAST_VOLUMES in /etc/default/holdfast, as NAME=value: systemd passes over lines \
              that begin with `export`",
@@ -294,7 +294,10 @@ fn check_defaults<'a>(
     Ok(())
 }
 
-fn gateway<'a>(args: &GatewayArgs, env: impl Fn(&str) -> Option<&'a str>) -> Result<Role, Failure> {
+fn gateway<'a>(
+    args: &GatewayArgs,
+    env: impl Fn(&str) -> Option<&'a str>,
+) -> Result<Role, FatalError> {
     let mut given = args.nodes.clone();
     if given.is_empty() {
         given = split_setting(env("HOLDFAST_NODES").unwrap_or_default(), &|_| false)?;
@@ -304,7 +307,7 @@ fn gateway<'a>(args: &GatewayArgs, env: impl Fn(&str) -> Option<&'a str>) -> Res
         for url in notation::expand(pattern.trim_end_matches('/'))? {
             // The URL is checked by parsing the URL of a drive on that node.
             let node = Endpoint::parse(&format!("{url}/drive"))?.node.ok_or_else(|| {
-                Failure::new(
+                FatalError::new(
                     format!("read nodes: {url} is not the URL of a node"),
                     "write http://host:port or https://host:port",
                 )
@@ -316,7 +319,7 @@ fn gateway<'a>(args: &GatewayArgs, env: impl Fn(&str) -> Option<&'a str>) -> Res
         }
     }
     if nodes.is_empty() {
-        return Err(Failure::new(
+        return Err(FatalError::new(
             "read nodes: a gateway has no drives and no nodes are named",
             "name some with --nodes http://node{1...4}:9000 or HOLDFAST_NODES",
         ));
@@ -330,7 +333,7 @@ mod tests {
 
     use super::*;
 
-    fn read(args: &[&str], env: &[(&str, &str)]) -> Result<Config, Failure> {
+    fn read(args: &[&str], env: &[(&str, &str)]) -> Result<Config, FatalError> {
         let args = std::iter::once("holdfastd").chain(args.iter().copied());
         let cli = Cli::try_parse_from(args).expect("the command line is well formed");
         let env = env.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));

@@ -2,7 +2,7 @@
 
 use holdfast_types::amount::parse_bytes;
 
-use crate::failure::Failure;
+use crate::failure::FatalError;
 
 /// The most actor threads, more than any node has drives.
 const ARBITERS_MAX: usize = 256;
@@ -16,29 +16,29 @@ const REQUESTS_MAX: usize = 1 << 20;
 /// Tests make drives smaller by at most this factor.
 const SCALE_MAX: u32 = 1 << 16;
 
-pub(super) fn parse_arbiters(text: &str) -> Result<usize, Failure> {
+pub(super) fn parse_arbiters(text: &str) -> Result<usize, FatalError> {
     parse_count("HOLDFAST_ARBITERS", text, ARBITERS_MAX)
 }
 
-pub(super) fn parse_requests(text: &str) -> Result<usize, Failure> {
+pub(super) fn parse_requests(text: &str) -> Result<usize, FatalError> {
     parse_count("HOLDFAST_REQUESTS", text, REQUESTS_MAX)
 }
 
-fn parse_count(name: &str, text: &str, most: usize) -> Result<usize, Failure> {
+fn parse_count(name: &str, text: &str, most: usize) -> Result<usize, FatalError> {
     let number = text.parse().ok().filter(|number| (1..=most).contains(number));
     number.ok_or_else(|| {
-        Failure::new(
+        FatalError::new(
             format!("read settings: {name} is {text}"),
             format!("use a number from 1 to {most}, or leave it out"),
         )
     })
 }
 
-pub(super) fn parse_memory(text: &str) -> Result<u64, Failure> {
+pub(super) fn parse_memory(text: &str) -> Result<u64, FatalError> {
     let cure = "write an amount, as in 2GiB, 512M or 4000000000, of at least 256MiB; or leave it out, and it is \
                 that of the machine or container";
     let wrong = |why: String| {
-        Failure::new(format!("read settings: HOLDFAST_MEMORY is {text}: {why}"), cure)
+        FatalError::new(format!("read settings: HOLDFAST_MEMORY is {text}: {why}"), cure)
     };
     match parse_bytes(text) {
         Ok(bytes) if bytes >= MEMORY_BYTES_MIN => Ok(bytes),
@@ -47,10 +47,10 @@ pub(super) fn parse_memory(text: &str) -> Result<u64, Failure> {
     }
 }
 
-pub(super) fn parse_scale(text: &str) -> Result<u32, Failure> {
+pub(super) fn parse_scale(text: &str) -> Result<u32, FatalError> {
     let number = text.strip_prefix("1/").unwrap_or(text).parse().ok();
     number.filter(|number| (1..=SCALE_MAX).contains(number)).ok_or_else(|| {
-        Failure::new(
+        FatalError::new(
             format!("read settings: HOLDFAST_SCALE is {text}"),
             "write 1/N, as in 1/1024, in tests, and leave it out elsewhere",
         )

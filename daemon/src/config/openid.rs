@@ -3,7 +3,7 @@
 use http::Uri;
 
 use super::web_url::web_url;
-use crate::failure::Failure;
+use crate::failure::FatalError;
 
 /// The claim that names policies where nothing else is set, as for MinIO.
 const CLAIM_NAME_DEFAULT: &str = "policy";
@@ -23,9 +23,11 @@ impl OpenIdSettings {
     /// Reads the settings; `None` when there is no provider.
     ///
     /// # Errors
-    /// [`Failure`] for a URL that cannot be one, and for a URL or client alone: a token for anybody would do where no client
+    /// [`FatalError`] for a URL that cannot be one, and for a URL or client alone: a token for anybody would do where no client
     /// is named.
-    pub(super) fn read<'a>(env: impl Fn(&str) -> Option<&'a str>) -> Result<Option<Self>, Failure> {
+    pub(super) fn read<'a>(
+        env: impl Fn(&str) -> Option<&'a str>,
+    ) -> Result<Option<Self>, FatalError> {
         let (url, client_id) =
             (env("HOLDFAST_OPENID_CONFIG_URL"), env("HOLDFAST_OPENID_CLIENT_ID"));
         let claim_name = env("HOLDFAST_OPENID_CLAIM_NAME").unwrap_or(CLAIM_NAME_DEFAULT);
@@ -36,7 +38,7 @@ impl OpenIdSettings {
                 claim_name: claim_name.to_owned(),
             })),
             (None, None) => Ok(None),
-            _ => Err(Failure::new(
+            _ => Err(FatalError::new(
                 "read settings: of an identity provider, HOLDFAST_OPENID_CONFIG_URL and HOLDFAST_OPENID_CLIENT_ID are \
                  not both set",
                 "set both, or neither",
@@ -46,7 +48,7 @@ impl OpenIdSettings {
 }
 
 /// The settings by their names. None is a secret.
-pub(super) fn told(openid: Option<&OpenIdSettings>) -> [(&'static str, Option<String>); 3] {
+pub(super) fn redacted(openid: Option<&OpenIdSettings>) -> [(&'static str, Option<String>); 3] {
     [
         ("HOLDFAST_OPENID_CONFIG_URL", openid.map(|openid| openid.url.to_string())),
         ("HOLDFAST_OPENID_CLIENT_ID", openid.map(|openid| openid.client_id.clone())),
@@ -54,9 +56,9 @@ pub(super) fn told(openid: Option<&OpenIdSettings>) -> [(&'static str, Option<St
     ]
 }
 
-fn parse_url(text: &str) -> Result<Uri, Failure> {
+fn parse_url(text: &str) -> Result<Uri, FatalError> {
     web_url(text).ok_or_else(|| {
-        Failure::new(
+        FatalError::new(
             "read settings: HOLDFAST_OPENID_CONFIG_URL is not the URL of a discovery document",
             "write https://HOST/.well-known/openid-configuration, as the provider's manual names it",
         )
@@ -67,7 +69,7 @@ fn parse_url(text: &str) -> Result<Uri, Failure> {
 mod tests {
     use super::*;
 
-    fn read(settings: &[(&str, &'static str)]) -> Result<Option<OpenIdSettings>, Failure> {
+    fn read(settings: &[(&str, &'static str)]) -> Result<Option<OpenIdSettings>, FatalError> {
         let value = |name: &str| settings.iter().find(|(known, _)| *known == name).map(|at| at.1);
         OpenIdSettings::read(value)
     }

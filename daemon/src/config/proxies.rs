@@ -2,15 +2,15 @@
 
 use holdfast_s3_gateway::TrustedProxies;
 
-use crate::failure::Failure;
+use crate::failure::FatalError;
 
 /// Reads addresses and networks.
 ///
 /// # Errors
-/// [`Failure`] for the first that is neither.
-pub(super) fn parse(text: &str) -> Result<TrustedProxies, Failure> {
+/// [`FatalError`] for the first that is neither.
+pub(super) fn parse(text: &str) -> Result<TrustedProxies, FatalError> {
     TrustedProxies::read(text).map_err(|odd| {
-        Failure::new(
+        FatalError::new(
             format!("read settings: HOLDFAST_TRUSTED_PROXIES names {odd}, which is no address"),
             "write the addresses or networks of your balancers, as in 10.0.0.5,10.1.0.0/16",
         )

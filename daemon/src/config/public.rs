@@ -1,13 +1,13 @@
 //! What those may read who do not sign.
 
-use crate::failure::Failure;
+use crate::failure::FatalError;
 
 /// Whether everybody may read metrics. `jwt` is MinIO's word for that they may not.
-pub(super) fn parse_metrics(text: &str) -> Result<bool, Failure> {
+pub(super) fn parse_metrics(text: &str) -> Result<bool, FatalError> {
     match text {
         "public" => Ok(true),
         "private" | "jwt" => Ok(false),
-        _ => Err(Failure::new(
+        _ => Err(FatalError::new(
             format!("read settings: HOLDFAST_METRICS is {text}"),
             "write public, so that everybody may read /_metrics, or private: root alone may",
         )),
@@ -15,11 +15,11 @@ pub(super) fn parse_metrics(text: &str) -> Result<bool, Failure> {
 }
 
 /// Whether buckets and objects can be public.
-pub(super) fn parse_access(text: &str) -> Result<bool, Failure> {
+pub(super) fn parse_access(text: &str) -> Result<bool, FatalError> {
     match text {
         "on" => Ok(true),
         "off" => Ok(false),
-        _ => Err(Failure::new(
+        _ => Err(FatalError::new(
             format!("read settings: HOLDFAST_PUBLIC_ACCESS is {text}"),
             "write off, so that no bucket and no object can be public, or on: their owners decide",
         )),

@@ -1,6 +1,6 @@
 //! The region that clients are told. They may sign for any.
 
-use crate::failure::Failure;
+use crate::failure::FatalError;
 
 /// Longer than every region's name.
 const REGION_BYTES_MAX: usize = 64;
@@ -8,13 +8,13 @@ const REGION_BYTES_MAX: usize = 64;
 /// Checks a region: it stands in headers, in XML and in what clients sign.
 ///
 /// # Errors
-/// [`Failure`] for what no client takes for one.
-pub(super) fn parse(text: &str) -> Result<String, Failure> {
+/// [`FatalError`] for what no client takes for one.
+pub(super) fn parse(text: &str) -> Result<String, FatalError> {
     let is_part = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
     if text.len() <= REGION_BYTES_MAX && text.bytes().all(is_part) {
         return Ok(text.to_owned());
     }
-    Err(Failure::new(
+    Err(FatalError::new(
         format!("read settings: HOLDFAST_REGION is {text}"),
         "write letters, digits and dashes, as in eu-north-1, or leave it out: clients may sign for any region",
     ))

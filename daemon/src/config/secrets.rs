@@ -2,7 +2,7 @@
 
 use holdfast_fabric::wire::auth::SECRET_BYTES_MIN;
 
-use crate::failure::Failure;
+use crate::failure::FatalError;
 
 /// The fewest characters of a password. Shorter ones can be guessed from one signature.
 pub(crate) const PASSWORD_CHARS_MIN: usize = 8;
@@ -33,9 +33,9 @@ impl std::fmt::Debug for RootKeys {
 
 /// The cluster secret, or a token; never printed.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Secret(pub String);
+pub struct NodeSecret(pub String);
 
-impl std::fmt::Debug for Secret {
+impl std::fmt::Debug for NodeSecret {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Secret(..)")
     }
@@ -44,30 +44,30 @@ impl std::fmt::Debug for Secret {
 /// Root's keys, if both are set.
 ///
 /// # Errors
-/// [`Failure`] when one is missing, or they cannot sign.
+/// [`FatalError`] when one is missing, or they cannot sign.
 pub(super) fn root_keys(
     user: Option<&str>,
     password: Option<&str>,
-) -> Result<Option<RootKeys>, Failure> {
+) -> Result<Option<RootKeys>, FatalError> {
     let (user, password) = match (user, password) {
         (None, None) => return Ok(None),
         (Some(user), Some(password)) => (user, password),
         _ => {
-            return Err(Failure::new(
+            return Err(FatalError::new(
                 "read settings: only one of HOLDFAST_ROOT_USER and HOLDFAST_ROOT_PASSWORD is set",
                 "set both",
             ));
         }
     };
     if password.chars().count() < PASSWORD_CHARS_MIN {
-        return Err(Failure::new(
+        return Err(FatalError::new(
             format!("read settings: HOLDFAST_ROOT_PASSWORD is shorter than {PASSWORD_CHARS_MIN}"),
             format!("choose one of at least {PASSWORD_CHARS_MIN} characters"),
         ));
     }
     let in_signatures = |c: char| c.is_ascii_graphic() && c != '/' && c != ',' && c != '=';
     if user.len() < 3 || !user.chars().all(in_signatures) {
-        return Err(Failure::new(
+        return Err(FatalError::new(
             "read settings: HOLDFAST_ROOT_USER cannot be an access key",
             "use at least 3 letters, digits or signs, without spaces, '/', ',' and '='",
         ));
@@ -78,16 +78,16 @@ pub(super) fn root_keys(
 /// The cluster secret, or the one before it, as the setting `name` has it.
 ///
 /// # Errors
-/// [`Failure`] when it is too short.
+/// [`FatalError`] when it is too short.
 pub(super) fn cluster_secret<'a>(
     env: impl Fn(&str) -> Option<&'a str>,
     name: &str,
-) -> Result<Option<Secret>, Failure> {
+) -> Result<Option<NodeSecret>, FatalError> {
     match env(name) {
-        Some(text) if text.len() < SECRET_BYTES_MIN => Err(Failure::new(
+        Some(text) if text.len() < SECRET_BYTES_MIN => Err(FatalError::new(
             format!("read settings: {name} is shorter than {SECRET_BYTES_MIN}"),
             "use a random text, for example from `openssl rand -hex 32`",
         )),
-        text => Ok(text.map(|text| Secret(text.to_owned()))),
+        text => Ok(text.map(|text| NodeSecret(text.to_owned()))),
     }
 }

@@ -15,7 +15,7 @@ use crate::{
         env_file::{self, Assignment},
         minio,
     },
-    failure::Failure,
+    failure::FatalError,
 };
 
 /// Where Holdfast's unit and MinIO's have their settings.
@@ -32,7 +32,7 @@ pub struct SettingsFiles(Vec<(String, Vec<Assignment>)>);
 
 /// How a setting stands in a file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum State {
+enum SettingState {
     /// Its value is in force.
     InForce,
     /// The same, and there is none.
@@ -43,11 +43,11 @@ enum State {
 
 /// The line of a setting.
 #[derive(Clone, PartialEq, Eq, Debug)]
-struct Place {
+struct SettingLine {
     name: String,
     /// As `/etc/default/holdfast line 12`.
     line: String,
-    state: State,
+    state: SettingState,
 }
 
 impl SettingsFiles {
@@ -67,16 +67,17 @@ impl SettingsFiles {
     #[must_use]
     pub fn locate(
         &self,
-        failure: Failure,
+        failure: FatalError,
         variables: &HashMap<String, String>,
         variable_of: impl Fn(&str) -> Option<String>,
-    ) -> Failure {
+    ) -> FatalError {
         let places = |names: &[&str]| {
-            let mut found: Vec<Place> = Vec::new();
+            let mut found: Vec<SettingLine> = Vec::new();
             for name in names.iter().filter_map(|name| variable_of(name)) {
                 let place = self.place(&name, variables.get(&name));
-                let is_new =
-                    |place: &Place| !found.contains(place) && !failure.cause.contains(&place.line);
+                let is_new = |place: &SettingLine| {
+                    !found.contains(place) && !failure.cause.contains(&place.line)
+                };
                 found.extend(place.filter(is_new));
             }
             found
@@ -87,31 +88,33 @@ impl SettingsFiles {
         }
         let told = match &found[..] {
             [] => return failure,
-            [Place { line, state: State::InForce | State::Empty, .. }] => line.clone(),
-            several => several.iter().map(Place::told).collect::<Vec<_>>().join(", "),
+            [SettingLine { line, state: SettingState::InForce | SettingState::Empty, .. }] => {
+                line.clone()
+            }
+            several => several.iter().map(SettingLine::describe).collect::<Vec<_>>().join(", "),
         };
-        Failure { cause: format!("{} ({told})", failure.cause), ..failure }
+        FatalError { cause: format!("{} ({told})", failure.cause), ..failure }
     }
 
     /// Refuses to go without volumes that a file names where systemd does not read them: an empty store would be served.
     ///
     /// # Errors
-    /// [`Failure`] that names the line.
-    pub fn check_volumes(&self, variables: &HashMap<String, String>) -> Result<(), Failure> {
+    /// [`FatalError`] that names the line.
+    pub fn check_volumes(&self, variables: &HashMap<String, String>) -> Result<(), FatalError> {
         let names = ["HOLDFAST_VOLUMES", "MINIO_VOLUMES"];
         if names.iter().any(|name| variables.contains_key(*name)) {
             return Ok(());
         }
         let found = names.iter().find_map(|name| self.place(name, None));
         found.map_or(Ok(()), |place| {
-            Err(Failure::new(
-                format!("read settings: no volumes are set: {}", place.told()),
+            Err(FatalError::new(
+                format!("read settings: no volumes are set: {}", place.describe()),
                 "take `export` out of that line, or name the drives' folders behind `holdfastd server`",
             ))
         })
     }
 
-    fn place(&self, name: &str, in_force: Option<&String>) -> Option<Place> {
+    fn place(&self, name: &str, in_force: Option<&String>) -> Option<SettingLine> {
         self.0.iter().find_map(|(path, lines)| {
             // Later lines win.
             let last = |exported| {
@@ -120,24 +123,24 @@ impl SettingsFiles {
             let line = last(false).or(last(true))?;
             let state = match in_force {
                 Some(value) if *value != line.value => return None,
-                Some(value) if value.trim().is_empty() => State::Empty,
-                Some(_) => State::InForce,
-                None if line.is_exported => State::PassedOver,
+                Some(value) if value.trim().is_empty() => SettingState::Empty,
+                Some(_) => SettingState::InForce,
+                None if line.is_exported => SettingState::PassedOver,
                 None => return None,
             };
             let line = format!("{path} line {}", line.line);
-            Some(Place { name: name.to_owned(), line, state })
+            Some(SettingLine { name: name.to_owned(), line, state })
         })
     }
 }
 
-impl Place {
-    fn told(&self) -> String {
+impl SettingLine {
+    fn describe(&self) -> String {
         let Self { name, line, state } = self;
         match state {
-            State::InForce => format!("{name} is at {line}"),
-            State::Empty => format!("{name} is empty at {line}"),
-            State::PassedOver => {
+            SettingState::InForce => format!("{name} is at {line}"),
+            SettingState::Empty => format!("{name} is empty at {line}"),
+            SettingState::PassedOver => {
                 format!("{name} is at {line}, which systemd passes over because of `export`")
             }
         }
@@ -201,7 +204,7 @@ HOLDFAST_ADDRESS=:2
     const MINIO: &str = "MINIO_ROOT_USER=admin\nMINIO_VOLUMES='/d{1..4}'\nHOLDFAST_LOG=###\n";
 
     /// What a refusal says with both files, variables, and the settings that are decided elsewhere.
-    fn told(failure: Failure, variables: &[(&str, &str)], elsewhere: &[(&str, &str)]) -> String {
+    fn told(failure: FatalError, variables: &[(&str, &str)], elsewhere: &[(&str, &str)]) -> String {
         let texts = [(HOLDFAST, USUAL[0]), (MINIO, USUAL[1])];
         let files = texts.map(|(text, path)| (text.to_owned(), path.to_owned()));
         let owned = variables.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
@@ -254,7 +257,7 @@ HOLDFAST_ADDRESS=:2
             ("line /etc/default/minio line 3, HOLDFAST_LOG", "HOLDFAST_LOG", "###", none),
         ];
         for (cause, name, value, expected) in table {
-            let failure = Failure::new(cause, "mend it");
+            let failure = FatalError::new(cause, "mend it");
             assert_eq!(told(failure, &[(name, value)], &[]), expected, "{cause} {value}");
         }
     }
@@ -264,13 +267,13 @@ HOLDFAST_ADDRESS=:2
     #[test]
     fn lines_are_found_by_the_cure_and_by_the_setting() {
         let variables = [("HOLDFAST_ROOT_USER", "admin"), ("HOLDFAST_CLUSTER_SECRET", "")];
-        let both = Failure::new("no keys", "set HOLDFAST_ROOT_USER, HOLDFAST_CLUSTER_SECRET");
+        let both = FatalError::new("no keys", "set HOLDFAST_ROOT_USER, HOLDFAST_CLUSTER_SECRET");
         let expected = " (HOLDFAST_ROOT_USER is at /etc/default/holdfast line 4, HOLDFAST_CLUSTER_SECRET is empty at \
                         /etc/default/holdfast line 8)";
         assert_eq!(told(both, &variables, &[]), expected);
-        let exported = told(Failure::new("no domain", "set HOLDFAST_DOMAIN"), &[], &[]);
+        let exported = told(FatalError::new("no domain", "set HOLDFAST_DOMAIN"), &[], &[]);
         assert!(exported.contains("line 11, which systemd passes over"), "{exported}");
-        let address = || Failure::new("in use", "choose another").in_setting("HOLDFAST_ADDRESS");
+        let address = || FatalError::new("in use", "choose another").in_setting("HOLDFAST_ADDRESS");
         let variables = [("HOLDFAST_ADDRESS", ":2")];
         assert_eq!(told(address(), &variables, &[]), " (/etc/default/holdfast line 13)");
         assert_eq!(told(address(), &variables, &[("HOLDFAST_ADDRESS", "")]), "", "a flag decides");
@@ -279,7 +282,7 @@ HOLDFAST_ADDRESS=:2
     /// Goal: a setting that was taken from MinIO's is found under its own name. Method: volumes.
     #[test]
     fn settings_of_minio_are_found_in_its_file() {
-        let failure = Failure::new("braces", "write dots").in_setting("HOLDFAST_VOLUMES");
+        let failure = FatalError::new("braces", "write dots").in_setting("HOLDFAST_VOLUMES");
         let variables = [("MINIO_VOLUMES", "/d{1..4}"), ("HOLDFAST_VOLUMES", "/d{1..4}")];
         let taken = [("HOLDFAST_VOLUMES", "MINIO_VOLUMES")];
         assert_eq!(told(failure, &variables, &taken), " (/etc/default/minio line 2)");

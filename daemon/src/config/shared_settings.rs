@@ -12,7 +12,7 @@ impl Config {
     pub fn shared_settings(&self, root: &RootKeys) -> SharedSettings {
         let mut domains = self.domains.clone();
         domains.sort_unstable();
-        let openid = openid::told(self.openid.as_ref());
+        let openid = openid::redacted(self.openid.as_ref());
         let openid = openid.map(|(name, value)| (name, value.unwrap_or_default()));
         let mut settings = BTreeMap::from([
             ("HOLDFAST_ROOT_USER", root.user.clone()),

@@ -29,7 +29,7 @@ use crate::{
         path_checks::{self, FolderRules, MissingDisk, PreviousDrive, check_distinct},
         permissions,
     },
-    failure::Failure,
+    failure::FatalError,
 };
 
 /// Files can be set aside this many times on one drive before a person has to clean up.
@@ -76,13 +76,13 @@ impl Folders {
     /// Claims the folders at `paths`. A node that has no drive yet also creates missing ones.
     ///
     /// # Errors
-    /// [`Failure`] for a folder where no drive may be made and no disk will be mounted later, and when another process
+    /// [`FatalError`] for a folder where no drive may be made and no disk will be mounted later, and when another process
     /// uses all folders. Another process may keep a single folder, for it may be unable to end; the other drives serve.
     pub fn prepare(
         paths: Vec<String>,
         rules: FolderRules,
         clock: Arc<dyn Clock>,
-    ) -> Result<Self, Failure> {
+    ) -> Result<Self, FatalError> {
         // A running node serves without a drive whose mount is missing. A new node begins with all drives.
         let has_wishes = |path: &str| rules.takes_buckets && bucket_folders::is_all(path);
         let has_files =
@@ -95,8 +95,8 @@ impl Folders {
         if !paths.iter().any(|path| has_drive(path) && !missing.contains_key(path)) {
             let lost = |path: &&String| missing.get(*path).is_some_and(|why| !why.may_come);
             if let Some(path) = paths.iter().find(lost) {
-                let Failure { cause, cure, .. } = missing[path].why.clone();
-                let failure = Failure::new(format!("use drive {path}: {cause}"), cure);
+                let FatalError { cause, cure, .. } = missing[path].why.clone();
+                let failure = FatalError::new(format!("use drive {path}: {cause}"), cure);
                 return Err(failure.in_setting("HOLDFAST_VOLUMES"));
             }
             for path in paths.iter().filter(|path| !missing.contains_key(*path)) {
@@ -106,7 +106,7 @@ impl Folders {
         }
         check_distinct(&paths)?;
         if !paths.is_empty() && paths.iter().all(|path| is_taken(path)) {
-            let failure = Failure::new(
+            let failure = FatalError::new(
                 format!("use drive {}: another process uses it", paths[0]),
                 "stop that process (`fuser -v` on the folder names it), or give this node folders of \
                  its own",
@@ -423,7 +423,7 @@ impl Folders {
 }
 
 /// Takes the wishes for buckets from a drive's root, or from one that has nothing else. Data of others is left alone.
-fn take_buckets(path: &str) -> Result<(), Failure> {
+fn take_buckets(path: &str) -> Result<(), FatalError> {
     let is_drive = Path::new(path).join("identity").exists();
     if !is_drive && !bucket_folders::is_all(path) {
         return Ok(());
@@ -435,7 +435,7 @@ fn take_buckets(path: &str) -> Result<(), Failure> {
             tracing::warn!(path, %error, "take the folders that ask for buckets");
             Ok(())
         }
-        Err(error) => Err(Failure::new(
+        Err(error) => Err(FatalError::new(
             format!("use drive {path}: take the folders that ask for buckets: {error}"),
             "let this user write there, or remove the empty folders and make the buckets with an S3 client",
         )),

@@ -4,7 +4,7 @@
 //! 1. it gives the drives' folders to the image's user: all that is in a folder first, the folder itself last. So a
 //!    folder that is this user's already is not looked through, whatever it holds, and one whose turn was broken off
 //!    has another;
-//! 2. it becomes this user for good ([`User::become_for_good`]).
+//! 2. it becomes this user for good ([`SystemUser::become_for_good`]).
 //!
 //! Modes stay as they are. What cannot be given is left to the checks of drives, which tell this user what it lacks.
 
@@ -32,17 +32,17 @@ use crate::{
         mounts::Mounts,
         path_checks::FolderRules,
     },
-    failure::Failure,
-    system::{clock_and_random::SystemClock, user::User},
+    failure::FatalError,
+    system::{clock_and_random::SystemClock, user::SystemUser},
 };
 
 /// Gives the drives to the image's user and becomes it, if root started this container. Returns what was done, a line
 /// each.
 ///
 /// # Errors
-/// [`Failure`] when no drive may be made in a folder, or root may not become another user.
-pub fn leave_root(config: &Config) -> Result<Vec<String>, Failure> {
-    let Some(user) = User::to_become() else { return Ok(Vec::new()) };
+/// [`FatalError`] when no drive may be made in a folder, or root may not become another user.
+pub fn leave_root(config: &Config) -> Result<Vec<String>, FatalError> {
+    let Some(user) = SystemUser::to_become() else { return Ok(Vec::new()) };
     let mut told = Vec::new();
     if let Role::Server { pools, defaults, allow_root_disk } = &config.role {
         let is_single = config.node_urls().len() < 2;
@@ -67,11 +67,12 @@ fn hand_over(
     drives: Vec<String>,
     store: Option<&Path>,
     rules: FolderRules,
-    user: User,
-) -> Result<Vec<String>, Failure> {
+    user: SystemUser,
+) -> Result<Vec<String>, FatalError> {
     let of_drives = || drives.iter().map(PathBuf::from).collect();
     let folders: Vec<PathBuf> = store.map_or_else(of_drives, |store| vec![store.to_owned()]);
-    let is_others = |folder: &PathBuf| User::owner(folder).is_none_or(|one| one.uid != user.uid);
+    let is_others =
+        |folder: &PathBuf| SystemUser::owner(folder).is_none_or(|one| one.uid != user.uid);
     // Root can make the folders that are missing. In a cluster drives are mounted, and some may be those of peers.
     if rules.is_single && folders.iter().any(is_others) {
         drop(Folders::prepare(drives, rules, Arc::new(SystemClock::default()))?);
@@ -97,13 +98,13 @@ fn hand_over(
     }
     // Without a drive the node ends. Root tells why, for the user may not see what is there.
     match strange.first().filter(|_| strange.len() == folders.len()) {
-        Some(line) => Err(Failure::of_line(line, "give the drive a folder of its own")),
+        Some(line) => Err(FatalError::of_line(line, "give the drive a folder of its own")),
         None => Ok(told),
     }
 }
 
 /// Gives the folders above that this user could not pass, without what else is in them.
-fn open_way(folder: &Path, user: User) {
+fn open_way(folder: &Path, user: SystemUser) {
     for above in folder.ancestors().skip(1) {
         let found = fs::metadata(above);
         if found.is_ok_and(|found| found.uid() != user.uid.as_raw() && found.mode() & 0o001 == 0) {
@@ -115,7 +116,7 @@ fn open_way(folder: &Path, user: User) {
 
 /// Makes the note beside a mount point that a drive writes when it serves there ([`crate::drives::expected_mounts`]):
 /// most lie in the container's `/`, where only root makes files.
-fn reserve_note(folder: &Path, user: User) {
+fn reserve_note(folder: &Path, user: SystemUser) {
     let ground = Mounts::read().locate(folder);
     let Some(note) = ground.and_then(|ground| note_of(&ground.point)) else { return };
     if File::create_new(&note).is_ok() {
@@ -129,14 +130,14 @@ fn note_of(point: &Path) -> Option<PathBuf> {
 }
 
 /// Gives a folder with all that is in it, but for other file systems.
-fn give(folder: &Path, user: User) -> io::Result<()> {
+fn give(folder: &Path, user: SystemUser) -> io::Result<()> {
     let top = open(folder, OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?;
     give_inside(&top, fstat(&top)?.st_dev, user)?;
     Ok(fchown(&top, Some(user.uid), Some(user.gid))?)
 }
 
 /// Follows no links: whoever wrote into the volume may have laid them.
-fn give_inside(folder: &OwnedFd, device: u64, user: User) -> io::Result<()> {
+fn give_inside(folder: &OwnedFd, device: u64, user: SystemUser) -> io::Result<()> {
     for entry in Dir::read_from(folder)? {
         let entry = entry?;
         let name = entry.file_name();
@@ -165,8 +166,8 @@ mod tests {
     use super::*;
     use crate::drives::{expected_mounts, mounts::FolderLocation};
 
-    fn start(path: &Path) -> Result<Vec<String>, Failure> {
-        let user = User { uid: Uid::from_raw(65532), gid: Gid::from_raw(65532) };
+    fn start(path: &Path) -> Result<Vec<String>, FatalError> {
+        let user = SystemUser { uid: Uid::from_raw(65532), gid: Gid::from_raw(65532) };
         let rules = FolderRules { allows_system: true, is_single: true, takes_buckets: false };
         let drives = vec![path.display().to_string()];
         hand_over(drives, None, rules, user)

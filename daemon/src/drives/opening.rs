@@ -17,7 +17,7 @@ use crate::{
         folder_contents::{FolderContents, SurveyedFolder},
         incarnations::{self, Incarnations},
     },
-    failure::Failure,
+    failure::FatalError,
     faults::Faults,
     system::resources::NodeSizes,
 };
@@ -25,7 +25,7 @@ use crate::{
 /// Opens this node's drives in the background.
 ///
 /// # Errors
-/// [`Failure`] when the machine gives no threads. A drive that does not open is faulty, and the others serve.
+/// [`FatalError`] when the machine gives no threads. A drive that does not open is faulty, and the others serve.
 fn open(
     layout: &Layout,
     me: NodeIndex,
@@ -35,7 +35,7 @@ fn open(
     faults: &Arc<Faults>,
     opens: &Arc<Incarnations>,
     sizes: &Arc<NodeSizes>,
-) -> Result<NodeHandle, Failure> {
+) -> Result<NodeHandle, FatalError> {
     let seat = |(at, surveyed): (usize, &SurveyedFolder)| Seat {
         path: surveyed.path.clone(),
         disk: device(surveyed.path.clone(), faults),
@@ -59,7 +59,7 @@ fn open(
         clock,
     };
     start_supervisor(config).map_err(|error| {
-        Failure::new(error.to_string(), "raise the limit of threads of this user (`ulimit -u`)")
+        FatalError::new(error.to_string(), "raise the limit of threads of this user (`ulimit -u`)")
     })
 }
 
@@ -117,12 +117,12 @@ impl DriveOpener<'_> {
     /// Completes an interrupted formatting, and opens the drives that are not older than the peers remember.
     ///
     /// # Errors
-    /// [`Failure`] as of [`open`].
+    /// [`FatalError`] as of [`open`].
     pub async fn open(
         self,
         startup: &LocalStartup,
         document: &LayoutDocument,
-    ) -> Result<NodeHandle, Failure> {
+    ) -> Result<NodeHandle, FatalError> {
         incarnations::exchange(&startup.opens, self.peers, &[], incarnations::PATIENCE).await;
         let (folders, wanted, me) = (startup.folders.clone(), document.clone(), self.me);
         let known = startup.opens.clone();

@@ -28,7 +28,7 @@ use crate::{
         mounts::{FolderLocation, Mounts},
         permissions,
     },
-    failure::Failure,
+    failure::FatalError,
 };
 
 /// Files that a container's runtime mounts from its own folder, mostly on the host's system disk.
@@ -158,7 +158,7 @@ pub(crate) struct DrivePath<'a> {
     /// What the host lent this container for the folder when a drive served there last, if that was another folder.
     pub was_lent: Option<String>,
     /// Why this user cannot make a drive there.
-    pub obstacle: Option<Failure>,
+    pub obstacle: Option<FatalError>,
 }
 
 /// Why no new drive is made in an empty folder.
@@ -179,7 +179,7 @@ enum Objection {
     /// It is in the container's own layer.
     Passing,
     /// This user may not write there.
-    Closed(Failure),
+    Closed(FatalError),
 }
 
 impl DrivePath<'_> {
@@ -265,8 +265,8 @@ impl DrivePath<'_> {
         if may_lie_so { closed } else { Some(Objection::Elsewhere) }
     }
 
-    fn tell_exchange(&self) -> Failure {
-        Failure::new(
+    fn tell_exchange(&self) -> FatalError {
+        FatalError::new(
             format!(
                 "this container had a drive there, in {} of a disk, and now has the empty folder {} of the host",
                 self.was_lent.as_deref().unwrap_or_default(),
@@ -278,7 +278,7 @@ impl DrivePath<'_> {
     }
 
     /// `has_engine` says that an engine makes the container, with all that is mounted there.
-    fn tell(&self, why: Objection, has_engine: bool) -> Failure {
+    fn tell(&self, why: Objection, has_engine: bool) -> FatalError {
         // What an engine mounts stands in no fstab.
         let unplanned = if has_engine { "" } else { " (/etc/fstab has no line for it)" };
         let (what, mut cure) = match why {
@@ -334,7 +334,7 @@ impl DrivePath<'_> {
         if let Some(hint) = permissions::hidden_from_services(Path::new(self.path)) {
             cure = format!("{cure}; {hint}");
         }
-        Failure::new(what, cure)
+        FatalError::new(what, cure)
     }
 }
 
@@ -382,7 +382,7 @@ fn allowed(cure: &str) -> String {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct MissingDisk {
     /// Cause and cure, without the path.
-    pub why: Failure,
+    pub why: FatalError,
     /// Whether the disk may still be mounted while the machine starts. Otherwise a person has to act.
     pub may_come: bool,
 }
@@ -446,13 +446,13 @@ pub(crate) fn is_on_root(path: &Path) -> bool {
 /// Refuses two names of one folder. They would be formatted as two drives, and one device would hold a shard of each.
 ///
 /// # Errors
-/// [`Failure`] that names both.
-pub(crate) fn check_distinct(paths: &[String]) -> Result<(), Failure> {
+/// [`FatalError`] that names both.
+pub(crate) fn check_distinct(paths: &[String]) -> Result<(), FatalError> {
     let mut known = HashMap::new();
     for path in paths {
         let Ok(found) = fs::metadata(path) else { continue };
         if let Some(first) = known.insert((found.dev(), found.ino()), path) {
-            let failure = Failure::new(
+            let failure = FatalError::new(
                 format!("use drives {first} and {path}: they are the same folder"),
                 "name each drive once, and check links and mounts",
             );

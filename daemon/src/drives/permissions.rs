@@ -8,14 +8,14 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use holdfast_preflight::{Machine, gather::Users};
+use holdfast_preflight::{Computer, gather::SystemUsers};
 use rustix::{
     fs::{Access, access},
     io::Errno,
     process::{getegid, geteuid},
 };
 
-use crate::{drives::file_names::is_ours, failure::Failure};
+use crate::{drives::file_names::is_ours, failure::FatalError};
 
 /// Folders that systemd hides from services, and the setting that hides them.
 const HIDDEN: [(&str, &str); 9] = [
@@ -47,7 +47,7 @@ enum Obstacle {
 
 /// Why this process cannot read and write the folder or the files in it.
 #[must_use]
-pub(crate) fn to_using(path: &str) -> Option<Failure> {
+pub(crate) fn to_using(path: &str) -> Option<FatalError> {
     let folder = Path::new(path);
     // `lost+found` and its like belong to root for good.
     let inside = fs::read_dir(folder).into_iter().flatten().flatten();
@@ -58,7 +58,7 @@ pub(crate) fn to_using(path: &str) -> Option<Failure> {
 
 /// Why this process cannot make files in the folder, or the folder itself.
 #[must_use]
-pub(crate) fn to_writing(path: &str) -> Option<Failure> {
+pub(crate) fn to_writing(path: &str) -> Option<FatalError> {
     let folder = Path::new(path);
     let is_there = |above: &&Path| fs::symlink_metadata(above).is_ok();
     let nearest = folder.ancestors().find(is_there).unwrap_or(folder);
@@ -95,9 +95,9 @@ fn to(path: &Path) -> Option<Obstacle> {
 }
 
 /// Cause and cure, without the path.
-fn tell(folder: &Path, obstacle: &Obstacle, (user, group): (u32, u32)) -> Failure {
+fn tell(folder: &Path, obstacle: &Obstacle, (user, group): (u32, u32)) -> FatalError {
     let path = folder.display();
-    let users = Users::gather(&Machine::here());
+    let users = SystemUsers::gather(&Computer::here());
     let name = users.name_of(user);
     let (cause, mut cure) = match obstacle {
         Obstacle::Hidden(above) => {
@@ -130,7 +130,7 @@ fn tell(folder: &Path, obstacle: &Obstacle, (user, group): (u32, u32)) -> Failur
     if let Some(hint) = hidden_from_services(folder) {
         cure = format!("{hint}; otherwise {cure}");
     }
-    Failure::new(cause, cure)
+    FatalError::new(cause, cure)
 }
 
 /// The setting that hides a path from services of systemd; `None` when this process is no service, or the path is not

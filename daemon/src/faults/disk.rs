@@ -2,7 +2,7 @@
 
 use std::{path::Path, sync::Arc};
 
-use holdfast_drive::device::{Access, Disk, DiskError, DiskFile, Health, Space};
+use holdfast_drive::device::{Access, DeviceHealth, Disk, DiskError, DiskFile, Space};
 use holdfast_types::DriveIo;
 
 use super::Switch;
@@ -69,7 +69,7 @@ impl Disk for HangingDisk {
         self.now().space()
     }
 
-    fn health(&self) -> Health {
+    fn health(&self) -> DeviceHealth {
         self.inner.health()
     }
 

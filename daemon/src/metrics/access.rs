@@ -4,7 +4,7 @@
 use holdfast_s3_gateway::GatewayService;
 use http::request::Parts;
 
-use super::Page;
+use super::MetricsPage;
 
 /// What is told of a request that is not root's.
 const CURE: &str = "Send the token that `adminctl metrics token` prints, or `mc admin prometheus generate ALIAS`, as \
@@ -16,7 +16,7 @@ const NAMES_BUCKETS: &str =
 const CAN_BE_PUBLIC: &str = "Or set HOLDFAST_METRICS=public on every node.";
 
 /// Decides who may read metrics.
-pub struct Access {
+pub struct MetricsAccess {
     /// Root's access key; `None` when everybody may.
     reader: Option<String>,
     /// Whether everybody may read the names of buckets, then.
@@ -24,7 +24,7 @@ pub struct Access {
     gateway: GatewayService,
 }
 
-impl Access {
+impl MetricsAccess {
     /// For who has this access key, or for everybody.
     #[must_use]
     pub const fn new(reader: Option<String>, names_buckets: bool, gateway: GatewayService) -> Self {
@@ -35,8 +35,8 @@ impl Access {
     ///
     /// # Errors
     /// Why it is not admitted, and what to do, in words.
-    pub async fn admit(&self, parts: &Parts, page: Page) -> Result<(), String> {
-        let names_buckets = page == Page::MinioBuckets;
+    pub async fn admit(&self, parts: &Parts, page: MetricsPage) -> Result<(), String> {
+        let names_buckets = page == MetricsPage::MinioBuckets;
         if self.reader.is_none() && (self.names_buckets || !names_buckets) {
             return Ok(());
         }

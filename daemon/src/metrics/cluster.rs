@@ -8,8 +8,8 @@ use holdfast_placement::endpoint::authority_of;
 use holdfast_types::view::{ClusterView, RebuildView, SetView, WorkerView};
 
 use super::{
-    Load, Sources,
-    exposition::{Family, Labels, Number, labels},
+    ListenerLoad, MetricSources,
+    exposition::{Labels, MetricFamily, Number, labels},
 };
 
 /// What stands for "it has stopped" where others tell how many drives may still fail.
@@ -17,18 +17,19 @@ const STOPPED: f64 = -1.0;
 
 /// Peers, sets, and what brings the node's drives back to full width.
 pub fn families(
-    sources: &Sources,
-    load: &Load,
+    sources: &MetricSources,
+    load: &ListenerLoad,
     view: Option<&ClusterView>,
     seats: &[SeatFigures],
-) -> Vec<Family> {
+) -> Vec<MetricFamily> {
     let layout = sources.engine.membership.current_layout();
     let own = seats.iter().filter_map(|seat| {
         let (set, _) = layout.slot_of(seat.facts.drive)?;
         Some((set.index.0.into(), &seat.facts))
     });
     let mut all = vec![
-        Family::gauge("holdfast_ready", "1 while the node takes requests.").alone(load.is_ready),
+        MetricFamily::gauge("holdfast_ready", "1 while the node takes requests.")
+            .alone(load.is_ready),
     ];
     all.extend(of_peers(sources));
     all.extend(of_sets(view, &own.collect::<Vec<_>>()));
@@ -36,30 +37,33 @@ pub fn families(
     all.extend(of_rebuilds(&sources.engine.rebuilds.views()));
     let (versions, refused) = sources.engine.quarantine.counts();
     all.push(
-        Family::gauge(
+        MetricFamily::gauge(
             "holdfast_quarantine_versions",
             "Versions with too few good shards on all drives together, on record at this node.",
         )
         .alone(versions),
     );
     let help = "Versions that were not entered, for the record was full.";
-    all.push(Family::counter("holdfast_quarantine_refused_total", help).alone(refused));
+    all.push(MetricFamily::counter("holdfast_quarantine_refused_total", help).alone(refused));
     all
 }
 
-fn of_peers(sources: &Sources) -> Vec<Family> {
+fn of_peers(sources: &MetricSources) -> Vec<MetricFamily> {
     let peers =
         || sources.peers.iter().map(|peer| (labels([("peer", authority_of(peer.name()))]), peer));
     vec![
-        Family::gauge("holdfast_peer_up", "1 while this node is connected to the other.")
+        MetricFamily::gauge("holdfast_peer_up", "1 while this node is connected to the other.")
             .with(peers().map(|(of, peer)| (of, peer.is_up()))),
-        Family::counter(
+        MetricFamily::counter(
             "holdfast_peer_received_bytes_total",
             "Bytes that came as answers from it.",
         )
         .with(peers().map(|(of, peer)| (of, peer.traffic().received_bytes()))),
-        Family::counter("holdfast_peer_sent_bytes_total", "Bytes that went there as requests.")
-            .with(peers().map(|(of, peer)| (of, peer.traffic().sent_bytes()))),
+        MetricFamily::counter(
+            "holdfast_peer_sent_bytes_total",
+            "Bytes that went there as requests.",
+        )
+        .with(peers().map(|(of, peer)| (of, peer.traffic().sent_bytes()))),
     ]
 }
 
@@ -72,7 +76,7 @@ fn at_risk(set: &SetView, own: &[(u32, &DriveFacts)]) -> Option<u64> {
 }
 
 /// `own` are the node's drives, each with the index of its set.
-fn of_sets(view: Option<&ClusterView>, own: &[(u32, &DriveFacts)]) -> Vec<Family> {
+fn of_sets(view: Option<&ClusterView>, own: &[(u32, &DriveFacts)]) -> Vec<MetricFamily> {
     let sets = view.map(|view| &view.sets[..]).unwrap_or_default();
     fn each<N>(
         sets: &[SetView],
@@ -85,23 +89,23 @@ fn of_sets(view: Option<&ClusterView>, own: &[(u32, &DriveFacts)]) -> Vec<Family
     }
     let left = |failures: Option<u32>| failures.map_or(STOPPED, f64::from);
     vec![
-        Family::gauge("holdfast_set_drives", "Drives of the set.")
+        MetricFamily::gauge("holdfast_set_drives", "Drives of the set.")
             .with(each(sets, |set| set.drives)),
-        Family::gauge("holdfast_set_drives_serving", "Those that serve.")
+        MetricFamily::gauge("holdfast_set_drives_serving", "Those that serve.")
             .with(each(sets, |set| set.drives_serving)),
-        Family::gauge("holdfast_set_drives_rebuilding", "Those that are being rebuilt.")
+        MetricFamily::gauge("holdfast_set_drives_rebuilding", "Those that are being rebuilt.")
             .with(each(sets, |set| set.drives_rebuilding)),
-        Family::gauge(
+        MetricFamily::gauge(
             "holdfast_set_write_failures_left",
             "Drives that may still fail while writes go on; -1 when they have stopped.",
         )
         .with(each(sets, |set| left(set.write_failures_left))),
-        Family::gauge(
+        MetricFamily::gauge(
             "holdfast_set_read_failures_left",
             "Drives that may still fail while reads go on; -1 when they have stopped.",
         )
         .with(each(sets, |set| left(set.read_failures_left))),
-        Family::gauge(
+        MetricFamily::gauge(
             "holdfast_set_versions_at_risk",
             "Versions and parts that lack a shard: all of them while a drive is away or being rebuilt.",
         )
@@ -109,20 +113,23 @@ fn of_sets(view: Option<&ClusterView>, own: &[(u32, &DriveFacts)]) -> Vec<Family
     ]
 }
 
-fn of_healing(sources: &Sources) -> Vec<Family> {
+fn of_healing(sources: &MetricSources) -> Vec<MetricFamily> {
     let heal = sources.engine.overview.heal();
     let workers = |figure: fn(&WorkerView) -> f64| {
         let of = |worker: &WorkerView| labels([("worker", &worker.name)]);
         heal.workers.iter().map(move |worker| (of(worker), figure(worker)))
     };
     vec![
-        Family::counter("holdfast_heal_items_total", "Items that a worker has worked off.")
+        MetricFamily::counter("holdfast_heal_items_total", "Items that a worker has worked off.")
             .with(workers(|worker| worker.done.number())),
-        Family::gauge("holdfast_heal_items_left", "Items that it left for later in its last pass.")
-            .with(workers(|worker| worker.left.number())),
-        Family::gauge("holdfast_heal_failing", "1 when its last pass met an error.")
+        MetricFamily::gauge(
+            "holdfast_heal_items_left",
+            "Items that it left for later in its last pass.",
+        )
+        .with(workers(|worker| worker.left.number())),
+        MetricFamily::gauge("holdfast_heal_failing", "1 when its last pass met an error.")
             .with(workers(|worker| (!worker.error.is_empty()).number())),
-        Family::gauge("holdfast_rebuild_paused", "1 while an operator holds rebuilds.")
+        MetricFamily::gauge("holdfast_rebuild_paused", "1 while an operator holds rebuilds.")
             .alone(heal.paused),
     ]
 }
@@ -132,7 +139,7 @@ fn is_done(view: &RebuildView) -> bool {
 }
 
 /// The last rebuild of each path: a place may have had several drives.
-fn of_rebuilds(views: &[RebuildView]) -> Vec<Family> {
+fn of_rebuilds(views: &[RebuildView]) -> Vec<MetricFamily> {
     let mut last: BTreeMap<&str, &RebuildView> = BTreeMap::new();
     for view in views {
         let known = last.entry(&view.path).or_insert(view);
@@ -146,14 +153,17 @@ fn of_rebuilds(views: &[RebuildView]) -> Vec<Family> {
         last.values().map(move |view| (of(view), figure(view))).collect::<Vec<_>>()
     };
     vec![
-        Family::gauge("holdfast_rebuild_running", "1 while the drive is being rebuilt.")
+        MetricFamily::gauge("holdfast_rebuild_running", "1 while the drive is being rebuilt.")
             .with(each(|view| (!is_done(view)).number())),
-        Family::gauge("holdfast_rebuild_phase_ratio", "How much of the rebuild's phase is done.")
-            .with(each(|view| {
-                let all = view.registers.max(view.seen).max(1);
-                if is_done(view) { 1.0 } else { view.seen.number() / all.number() }
-            })),
-        Family::counter(
+        MetricFamily::gauge(
+            "holdfast_rebuild_phase_ratio",
+            "How much of the rebuild's phase is done.",
+        )
+        .with(each(|view| {
+            let all = view.registers.max(view.seen).max(1);
+            if is_done(view) { 1.0 } else { view.seen.number() / all.number() }
+        })),
+        MetricFamily::counter(
             "holdfast_rebuild_restored_bytes_total",
             "Bytes that it brought to the drive.",
         )

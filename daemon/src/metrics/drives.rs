@@ -4,8 +4,8 @@ use holdfast_drive::{drive::DriveFigures, host::supervisor::SeatFigures};
 use holdfast_types::DriveState;
 
 use super::{
-    Sources,
-    exposition::{Family, Histogram, Labels, Number, labels},
+    MetricSources,
+    exposition::{Histogram, Labels, MetricFamily, Number, labels},
 };
 
 /// The powers of two of microseconds that bound the times of calls to a device: from 64 µs, a fast flash drive, to 17 s, one that
@@ -15,7 +15,7 @@ const CALL_BOUNDS: std::ops::RangeInclusive<usize> = 6..=24;
 const MICROS: f64 = 1e6;
 
 /// All families about drives.
-pub fn families(sources: &Sources, seats: &[SeatFigures]) -> Vec<Family> {
+pub fn families(sources: &MetricSources, seats: &[SeatFigures]) -> Vec<MetricFamily> {
     let mut all = of_drives(sources, seats);
     all.extend(of_devices(seats));
     all.extend(of_logs(seats));
@@ -38,7 +38,7 @@ fn serving<N: Number>(
     seats.iter().filter_map(sample)
 }
 
-fn of_drives(sources: &Sources, seats: &[SeatFigures]) -> Vec<Family> {
+fn of_drives(sources: &MetricSources, seats: &[SeatFigures]) -> Vec<MetricFamily> {
     let layout = sources.engine.membership.current_layout();
     let info = seats.iter().map(|seat| {
         let set = layout.slot_of(seat.facts.drive).map(|(set, _)| set.index.to_string());
@@ -50,24 +50,33 @@ fn of_drives(sources: &Sources, seats: &[SeatFigures]) -> Vec<Family> {
         DriveState::ALL.map(|state| (of(state), state == seat.facts.state))
     });
     vec![
-        Family::gauge("holdfast_drive_info", "1; the labels name the drive at a path and its set.")
-            .with(info),
-        Family::gauge(
+        MetricFamily::gauge(
+            "holdfast_drive_info",
+            "1; the labels name the drive at a path and its set.",
+        )
+        .with(info),
+        MetricFamily::gauge(
             "holdfast_drive_state",
             "1 for the state that the drive is in, 0 for others.",
         )
         .with(states),
-        Family::gauge("holdfast_drive_capacity_bytes", "Bytes of its file system.")
+        MetricFamily::gauge("holdfast_drive_capacity_bytes", "Bytes of its file system.")
             .with(serving(seats, |drive| drive.facts.capacity_bytes)),
-        Family::gauge("holdfast_drive_used_bytes", "Live bytes of shards.")
+        MetricFamily::gauge("holdfast_drive_used_bytes", "Live bytes of shards.")
             .with(serving(seats, |drive| drive.facts.used_bytes)),
-        Family::gauge("holdfast_drive_free_bytes", "Bytes that new objects may take.")
+        MetricFamily::gauge("holdfast_drive_free_bytes", "Bytes that new objects may take.")
             .with(serving(seats, |drive| drive.facts.free_bytes)),
-        Family::gauge("holdfast_drive_versions", "Versions and parts that it has a record of.")
-            .with(serving(seats, |drive| drive.facts.registers)),
-        Family::gauge("holdfast_drive_repairs", "Versions that it knows to lack shards somewhere.")
-            .with(serving(seats, |drive| drive.facts.repairs)),
-        Family::gauge(
+        MetricFamily::gauge(
+            "holdfast_drive_versions",
+            "Versions and parts that it has a record of.",
+        )
+        .with(serving(seats, |drive| drive.facts.registers)),
+        MetricFamily::gauge(
+            "holdfast_drive_repairs",
+            "Versions that it knows to lack shards somewhere.",
+        )
+        .with(serving(seats, |drive| drive.facts.repairs)),
+        MetricFamily::gauge(
             "holdfast_drive_requests_waiting",
             "Requests that wait for a look-up or room.",
         )
@@ -75,9 +84,9 @@ fn of_drives(sources: &Sources, seats: &[SeatFigures]) -> Vec<Family> {
     ]
 }
 
-fn of_devices(seats: &[SeatFigures]) -> Vec<Family> {
+fn of_devices(seats: &[SeatFigures]) -> Vec<MetricFamily> {
     let open = || seats.iter().filter(|seat| seat.drive.is_some());
-    let mut times = Family::histogram(
+    let mut times = MetricFamily::histogram(
         "holdfast_drive_call_seconds",
         "Time that the drive's threads waited for its device.",
     );
@@ -93,66 +102,81 @@ fn of_devices(seats: &[SeatFigures]) -> Vec<Family> {
     }
     vec![
         times,
-        Family::gauge("holdfast_drive_calls_in_flight", "Calls to its device under way.")
+        MetricFamily::gauge("holdfast_drive_calls_in_flight", "Calls to its device under way.")
             .with(open().map(|seat| (of_path(&seat.facts.path), seat.calls.under_way))),
-        Family::gauge("holdfast_drive_queue_length", "Jobs that wait for one of its threads.")
-            .with(open().map(|seat| (of_path(&seat.facts.path), seat.queue))),
-        Family::counter("holdfast_drive_flushes_total", "Flushes of its device.")
+        MetricFamily::gauge(
+            "holdfast_drive_queue_length",
+            "Jobs that wait for one of its threads.",
+        )
+        .with(open().map(|seat| (of_path(&seat.facts.path), seat.queue))),
+        MetricFamily::counter("holdfast_drive_flushes_total", "Flushes of its device.")
             .with(serving(seats, |drive| drive.facts.syncs)),
-        Family::counter(
+        MetricFamily::counter(
             "holdfast_drive_errors_total",
             "Reads, writes and flushes that its device failed since the drive was opened.",
         )
         .with(serving(seats, |drive| drive.errors)),
-        Family::gauge("holdfast_drive_bad_sectors", "Sectors that its device does not give back.")
-            .with(serving(seats, |drive| drive.bad_sectors)),
+        MetricFamily::gauge(
+            "holdfast_drive_bad_sectors",
+            "Sectors that its device does not give back.",
+        )
+        .with(serving(seats, |drive| drive.bad_sectors)),
     ]
 }
 
-fn of_logs(seats: &[SeatFigures]) -> Vec<Family> {
+fn of_logs(seats: &[SeatFigures]) -> Vec<MetricFamily> {
     vec![
-        Family::counter("holdfast_log_batches_total", "Batches written since the drive was made.")
-            .with(serving(seats, |drive| drive.log.batches)),
-        Family::gauge("holdfast_log_waiting_bytes", "Bytes of records that wait to be written.")
-            .with(serving(seats, |drive| drive.log.waiting_bytes)),
-        Family::gauge("holdfast_log_segments", "Segments of the log, free ones included.")
+        MetricFamily::counter(
+            "holdfast_log_batches_total",
+            "Batches written since the drive was made.",
+        )
+        .with(serving(seats, |drive| drive.log.batches)),
+        MetricFamily::gauge(
+            "holdfast_log_waiting_bytes",
+            "Bytes of records that wait to be written.",
+        )
+        .with(serving(seats, |drive| drive.log.waiting_bytes)),
+        MetricFamily::gauge("holdfast_log_segments", "Segments of the log, free ones included.")
             .with(serving(seats, |drive| drive.log.segments)),
-        Family::gauge("holdfast_log_free_segments", "Segments in which nothing lives.")
+        MetricFamily::gauge("holdfast_log_free_segments", "Segments in which nothing lives.")
             .with(serving(seats, |drive| drive.log.free_segments)),
     ]
 }
 
-fn of_indexes(seats: &[SeatFigures]) -> Vec<Family> {
+fn of_indexes(seats: &[SeatFigures]) -> Vec<MetricFamily> {
     vec![
-        Family::gauge("holdfast_index_memtable_bytes", "Bytes of records that are in no run yet.")
-            .with(serving(seats, |drive| drive.index.memtable_bytes)),
-        Family::gauge("holdfast_index_runs", "Sorted runs.")
+        MetricFamily::gauge(
+            "holdfast_index_memtable_bytes",
+            "Bytes of records that are in no run yet.",
+        )
+        .with(serving(seats, |drive| drive.index.memtable_bytes)),
+        MetricFamily::gauge("holdfast_index_runs", "Sorted runs.")
             .with(serving(seats, |drive| drive.index.runs)),
-        Family::gauge("holdfast_index_run_bytes", "Bytes of the runs on the drive.")
+        MetricFamily::gauge("holdfast_index_run_bytes", "Bytes of the runs on the drive.")
             .with(serving(seats, |drive| drive.index.run_bytes)),
-        Family::gauge("holdfast_index_cached_bytes", "Bytes of the runs in memory.")
+        MetricFamily::gauge("holdfast_index_cached_bytes", "Bytes of the runs in memory.")
             .with(serving(seats, |drive| drive.index.cached_bytes)),
-        Family::counter("holdfast_index_faults_total", "Times that an index was set aside.")
+        MetricFamily::counter("holdfast_index_faults_total", "Times that an index was set aside.")
             .with(serving(seats, |drive| drive.facts.index_faults)),
     ]
 }
 
-fn of_scrubs(seats: &[SeatFigures]) -> Vec<Family> {
+fn of_scrubs(seats: &[SeatFigures]) -> Vec<MetricFamily> {
     let complete = seats.iter().filter_map(|seat| {
         let pass = seat.drive.as_ref()?.scrub.complete?;
         Some((of_path(&seat.facts.path), pass.finished_at as f64 / MICROS))
     });
     vec![
-        Family::gauge("holdfast_scrub_paused", "1 while an operator holds the scrub.")
+        MetricFamily::gauge("holdfast_scrub_paused", "1 while an operator holds the scrub.")
             .with(serving(seats, |drive| drive.scrub.paused)),
-        Family::gauge("holdfast_scrub_left_bytes", "Bytes that this pass has not read yet.")
+        MetricFamily::gauge("holdfast_scrub_left_bytes", "Bytes that this pass has not read yet.")
             .with(serving(seats, |drive| drive.scrub.owed.bytes + drive.scrub.runs_left)),
-        Family::gauge(
+        MetricFamily::gauge(
             "holdfast_scrub_rotten_shards",
             "Shards found rotten in this pass or the last.",
         )
         .with(serving(seats, |drive| drive.scrub.pass.found)),
-        Family::gauge(
+        MetricFamily::gauge(
             "holdfast_scrub_complete_timestamp_seconds",
             "When a pass last ended that had read every live byte; not there before the first.",
         )

@@ -16,7 +16,7 @@ const SAMPLES_MAX: usize = 2_000;
 /// How the samples of a family change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Kind {
+pub enum MetricKind {
     /// They grow, and begin anew with the process.
     Counter,
     /// They come and go.
@@ -41,11 +41,11 @@ struct Sample {
 
 /// Samples with one name.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Family {
+pub struct MetricFamily {
     /// The name.
     pub name: Cow<'static, str>,
     help: Cow<'static, str>,
-    kind: Kind,
+    kind: MetricKind,
     samples: Vec<Sample>,
 }
 
@@ -101,27 +101,27 @@ pub struct Histogram<'a> {
     pub seconds: f64,
 }
 
-impl Family {
-    fn new(name: &'static str, kind: Kind, help: &'static str) -> Self {
+impl MetricFamily {
+    fn new(name: &'static str, kind: MetricKind, help: &'static str) -> Self {
         Self { name: name.into(), help: help.into(), kind, samples: Vec::new() }
     }
 
     /// A family of counters.
     #[must_use]
     pub fn counter(name: &'static str, help: &'static str) -> Self {
-        Self::new(name, Kind::Counter, help)
+        Self::new(name, MetricKind::Counter, help)
     }
 
     /// A family of gauges.
     #[must_use]
     pub fn gauge(name: &'static str, help: &'static str) -> Self {
-        Self::new(name, Kind::Gauge, help)
+        Self::new(name, MetricKind::Gauge, help)
     }
 
     /// A family of histograms.
     #[must_use]
     pub fn histogram(name: &'static str, help: &'static str) -> Self {
-        Self::new(name, Kind::Histogram, help)
+        Self::new(name, MetricKind::Histogram, help)
     }
 
     /// The family with one sample that needs no labels.
@@ -191,8 +191,8 @@ impl Family {
 
 /// Families of several nodes, each name once.
 #[must_use]
-pub fn merged(families: impl IntoIterator<Item = Family>) -> Vec<Family> {
-    let mut all: Vec<Family> = Vec::new();
+pub fn merged(families: impl IntoIterator<Item = MetricFamily>) -> Vec<MetricFamily> {
+    let mut all: Vec<MetricFamily> = Vec::new();
     let mut places: BTreeMap<Cow<'static, str>, usize> = BTreeMap::new();
     for family in families {
         match places.get(&family.name) {
@@ -208,13 +208,13 @@ pub fn merged(families: impl IntoIterator<Item = Family>) -> Vec<Family> {
 
 /// The families in Prometheus' text format. Those without samples are there, too: they say what there could be.
 #[must_use]
-pub fn text(families: &[Family]) -> String {
+pub fn text(families: &[MetricFamily]) -> String {
     let mut out = String::new();
-    for Family { name, help, kind, samples } in families {
+    for MetricFamily { name, help, kind, samples } in families {
         let kind = match kind {
-            Kind::Counter => "counter",
-            Kind::Gauge => "gauge",
-            Kind::Histogram => "histogram",
+            MetricKind::Counter => "counter",
+            MetricKind::Gauge => "gauge",
+            MetricKind::Histogram => "histogram",
         };
         // Writing to a string does not fail.
         let _ = writeln!(out, "# HELP {name} {}\n# TYPE {name} {kind}", escaped(help, false));
@@ -248,8 +248,8 @@ mod tests {
     #[test]
     fn no_value_ends_its_line() {
         let path = "/mnt/a\"} 1\nholdfast_forged{x=\"\\";
-        let family =
-            Family::gauge("drives", "in C:\\ \"here\"").with([(labels([("path", path)]), 2_u64)]);
+        let family = MetricFamily::gauge("drives", "in C:\\ \"here\"")
+            .with([(labels([("path", path)]), 2_u64)]);
         let expected = "# HELP drives in C:\\\\ \"here\"\n# TYPE drives gauge\n\
                         drives{path=\"/mnt/a\\\"} 1\\nholdfast_forged{x=\\\"\\\\\"} 2\n";
         assert_eq!(text(&[family]), expected);
@@ -258,7 +258,7 @@ mod tests {
     /// Goal: a histogram has what Prometheus computes quantiles from. Method: three times.
     #[test]
     fn histograms_are_cumulative_and_end_with_all() {
-        let mut family = Family::histogram("t_seconds", "Times.");
+        let mut family = MetricFamily::histogram("t_seconds", "Times.");
         let times = Histogram { seconds_max: &[0.001, 1.0], cumulative: &[1, 2, 3], seconds: 60.5 };
         family.add_histogram(&labels([("operation", "GetObject")]), &times);
         let written = text(&[family]);
@@ -280,13 +280,14 @@ mod tests {
         let count = 2 * SAMPLES_MAX + 1;
         let many = (0..count).map(|at| (labels([("bucket", &at.to_string())]), at));
         let here =
-            Family::counter("requests", "Requests.").with(many).labelled("server", "n1:9000");
-        let there = Family::counter("requests", "Requests.").alone(1_u64 << 53);
+            MetricFamily::counter("requests", "Requests.").with(many).labelled("server", "n1:9000");
+        let there = MetricFamily::counter("requests", "Requests.").alone(1_u64 << 53);
         let there = there.labelled("server", "n2:9000");
         let sent = here.parts().chain(there.parts()).map(|part| serde_json::to_string(&part));
         let sent: Vec<String> = sent.map(|part| part.expect("plain values")).collect();
         assert_eq!(sent.len(), 4);
-        let came = sent.iter().map(|part| serde_json::from_str::<Family>(part).expect("a family"));
+        let came =
+            sent.iter().map(|part| serde_json::from_str::<MetricFamily>(part).expect("a family"));
         let all = merged(came);
         assert_eq!((all.len(), all[0].samples.len()), (1, count + 1));
         assert!(text(&all).ends_with("requests{server=\"n2:9000\"} 9007199254740992\n"));

@@ -33,7 +33,7 @@ use tokio::sync::Semaphore;
 
 use crate::system::resources::NodeSizes;
 
-use self::{access::Access, exposition::Family, process::ProcessFigures};
+use self::{access::MetricsAccess, exposition::MetricFamily, process::ProcessFigures};
 
 /// A scrape waits this long for what does not answer. Prometheus gives it ten seconds.
 const PATIENCE: Duration = Duration::from_secs(1);
@@ -42,7 +42,7 @@ const PATIENCE: Duration = Duration::from_secs(1);
 const SCRAPES_MAX: usize = 32;
 
 /// What a node's figures are read from.
-pub struct Sources {
+pub struct MetricSources {
     /// Its host and port, as MinIO's label `server` names it.
     pub server: String,
     /// When its process began, in microseconds since 1970.
@@ -68,14 +68,14 @@ struct Measured {
 
 /// What the listener knows of the node.
 #[derive(Debug, Clone, Copy)]
-pub struct Load {
+pub struct ListenerLoad {
     /// Whether the node takes requests.
     pub is_ready: bool,
     /// Connections and requests that were refused because all connections were busy.
     pub refused_connections: u64,
 }
 
-impl Sources {
+impl MetricSources {
     /// When this process began, in microseconds since 1970. Its monotonic clock began with it; Linux tells when the first of
     /// those began that restarted in the same place.
     #[must_use]
@@ -100,14 +100,14 @@ impl Sources {
             true => minio::of_buckets(self),
             false => minio::of_node(self, &self.measure().await),
         };
-        let parts = families.iter().flat_map(Family::parts);
+        let parts = families.iter().flat_map(MetricFamily::parts);
         parts.filter_map(|part| serde_json::to_vec(&part).ok().map(Bytes::from)).collect()
     }
 }
 
 /// A page of metrics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Page {
+pub enum MetricsPage {
     /// This node, by our names.
     Own,
     /// All nodes, by MinIO's.
@@ -120,7 +120,7 @@ pub enum Page {
     Unknown,
 }
 
-impl Page {
+impl MetricsPage {
     /// The page that a request asks for; `None` for all others.
     #[must_use]
     pub fn of<B>(request: &Request<B>) -> Option<Self> {
@@ -142,9 +142,9 @@ impl Page {
 
 /// Answers scrapes.
 pub struct Metrics {
-    sources: Arc<Sources>,
+    sources: Arc<MetricSources>,
     gateway: GatewayService,
-    access: Access,
+    access: MetricsAccess,
     scrapes: Semaphore,
 }
 
@@ -153,43 +153,48 @@ impl Metrics {
     /// buckets are, too.
     #[must_use]
     pub fn new(
-        sources: Arc<Sources>,
+        sources: Arc<MetricSources>,
         gateway: &GatewayService,
         reader: Option<String>,
         names_buckets: bool,
     ) -> Self {
-        let access = Access::new(reader, names_buckets, gateway.clone());
+        let access = MetricsAccess::new(reader, names_buckets, gateway.clone());
         let scrapes = Semaphore::new(SCRAPES_MAX);
         Self { sources, gateway: gateway.clone(), access, scrapes }
     }
 
     /// Answers a request for a page.
-    pub async fn answer(&self, page: Page, parts: &Parts, load: Load) -> Response<Full<Bytes>> {
+    pub async fn answer(
+        &self,
+        page: MetricsPage,
+        parts: &Parts,
+        load: ListenerLoad,
+    ) -> Response<Full<Bytes>> {
         if let Err(why) = self.access.admit(parts, page).await {
-            return told(StatusCode::FORBIDDEN, why);
+            return text_response(StatusCode::FORBIDDEN, why);
         }
         let Ok(_place) = self.scrapes.try_acquire() else {
             let why = format!("{SCRAPES_MAX} scrapes are under way: try again\n");
-            return told(StatusCode::SERVICE_UNAVAILABLE, why);
+            return text_response(StatusCode::SERVICE_UNAVAILABLE, why);
         };
         let families = match page {
-            Page::Own => self.own(&load).await,
-            Page::MinioNode => {
+            MetricsPage::Own => self.own(&load).await,
+            MetricsPage::MinioNode => {
                 let measured = self.sources.measure().await;
                 minio::of_node_and_drives(&self.sources, &measured)
             }
-            Page::MinioBuckets => minio::of_all_buckets(&self.sources, &self.gateway).await,
-            Page::MinioCluster => minio::of_cluster(&self.sources, &self.gateway).await,
-            Page::Unknown => {
+            MetricsPage::MinioBuckets => minio::of_all_buckets(&self.sources, &self.gateway).await,
+            MetricsPage::MinioCluster => minio::of_cluster(&self.sources, &self.gateway).await,
+            MetricsPage::Unknown => {
                 let why = "Version 3 of MinIO's metrics is not there. Scrape /minio/v2/metrics/cluster, or \
                            /_metrics on every node.\n";
-                return told(StatusCode::NOT_FOUND, why.to_owned());
+                return text_response(StatusCode::NOT_FOUND, why.to_owned());
             }
         };
-        told(StatusCode::OK, exposition::text(&families))
+        text_response(StatusCode::OK, exposition::text(&families))
     }
 
-    async fn own(&self, load: &Load) -> Vec<Family> {
+    async fn own(&self, load: &ListenerLoad) -> Vec<MetricFamily> {
         let sources = &self.sources;
         let (measured, view) = tokio::join!(sources.measure(), self.gateway.cluster());
         let mut all = cluster::families(sources, load, view.as_deref(), &measured.seats);
@@ -200,7 +205,7 @@ impl Metrics {
     }
 }
 
-fn told(status: StatusCode, text: String) -> Response<Full<Bytes>> {
+fn text_response(status: StatusCode, text: String) -> Response<Full<Bytes>> {
     let mut answer = Response::new(Full::new(text.into()));
     *answer.status_mut() = status;
     let headers = answer.headers_mut();
@@ -216,13 +221,15 @@ mod tests {
     #[test]
     fn only_scrapes_are_taken_from_s3() {
         let ask = |method: &str, path: &str| {
-            Page::of(&Request::builder().method(method).uri(path).body(()).expect("a request"))
+            MetricsPage::of(
+                &Request::builder().method(method).uri(path).body(()).expect("a request"),
+            )
         };
-        assert_eq!(ask("GET", "/_metrics"), Some(Page::Own));
-        assert_eq!(ask("GET", "/minio/v2/metrics/cluster?a=b"), Some(Page::MinioCluster));
-        assert_eq!(ask("GET", "/minio/prometheus/metrics"), Some(Page::MinioCluster));
-        assert_eq!(ask("GET", "/minio/v2/metrics/resource"), Some(Page::MinioNode));
-        assert_eq!(ask("GET", "/minio/metrics/v3/api"), Some(Page::Unknown));
+        assert_eq!(ask("GET", "/_metrics"), Some(MetricsPage::Own));
+        assert_eq!(ask("GET", "/minio/v2/metrics/cluster?a=b"), Some(MetricsPage::MinioCluster));
+        assert_eq!(ask("GET", "/minio/prometheus/metrics"), Some(MetricsPage::MinioCluster));
+        assert_eq!(ask("GET", "/minio/v2/metrics/resource"), Some(MetricsPage::MinioNode));
+        assert_eq!(ask("GET", "/minio/metrics/v3/api"), Some(MetricsPage::Unknown));
         for (method, path) in [("PUT", "/_metrics"), ("GET", "/_metrics/a"), ("GET", "/minio/v2/a")]
         {
             assert_eq!(ask(method, path), None, "{method} {path}");

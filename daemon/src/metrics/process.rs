@@ -5,8 +5,8 @@ use std::fs;
 use rustix::param::{clock_ticks_per_second, page_size};
 
 use super::{
-    Sources,
-    exposition::{Family, labels},
+    MetricSources,
+    exposition::{MetricFamily, labels},
 };
 use crate::system::open_files;
 
@@ -92,22 +92,26 @@ fn open_descriptors() -> u64 {
 }
 
 /// The process and its build.
-pub fn families(sources: &Sources, process: &ProcessFigures) -> Vec<Family> {
+pub fn families(sources: &MetricSources, process: &ProcessFigures) -> Vec<MetricFamily> {
     let version = labels([("version", env!("CARGO_PKG_VERSION"))]);
     vec![
-        Family::gauge("holdfast_build_info", "1; the label names the version.")
+        MetricFamily::gauge("holdfast_build_info", "1; the label names the version.")
             .with([(version, true)]),
-        Family::gauge("holdfast_process_start_time_seconds", "When the process began.")
+        MetricFamily::gauge("holdfast_process_start_time_seconds", "When the process began.")
             .alone(sources.began_at as f64 / 1e6),
-        Family::counter("holdfast_process_cpu_seconds_total", "Time of processors.")
+        MetricFamily::counter("holdfast_process_cpu_seconds_total", "Time of processors.")
             .alone(process.cpu_seconds),
-        Family::gauge("holdfast_process_threads", "Threads.").alone(process.threads),
-        Family::gauge("holdfast_process_resident_memory_bytes", "Bytes in memory.")
+        MetricFamily::gauge("holdfast_process_threads", "Threads.").alone(process.threads),
+        MetricFamily::gauge("holdfast_process_resident_memory_bytes", "Bytes in memory.")
             .alone(process.resident_bytes),
-        Family::gauge("holdfast_process_max_memory_bytes", "Memory that the node plans with.")
-            .alone(sources.sizes.current().machine.memory_bytes),
-        Family::gauge("holdfast_process_open_fds", "Open descriptors.").alone(process.open_files),
-        Family::gauge("holdfast_process_max_fds", "Descriptors that may be open.")
+        MetricFamily::gauge(
+            "holdfast_process_max_memory_bytes",
+            "Memory that the node plans with.",
+        )
+        .alone(sources.sizes.current().machine.memory_bytes),
+        MetricFamily::gauge("holdfast_process_open_fds", "Open descriptors.")
+            .alone(process.open_files),
+        MetricFamily::gauge("holdfast_process_max_fds", "Descriptors that may be open.")
             .alone(process.open_files_max),
     ]
 }

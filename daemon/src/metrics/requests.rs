@@ -5,12 +5,12 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use holdfast_s3_gateway::activity::counters::{RequestCounters, SECONDS_MAX, TimeHistogram};
 
 use super::{
-    Load, Sources,
-    exposition::{Family, Histogram, Labels, labels},
+    ListenerLoad, MetricSources,
+    exposition::{Histogram, Labels, MetricFamily, labels},
 };
 
 /// Requests by operation, and those that were refused for lack of room.
-pub fn families(sources: &Sources, load: &Load) -> Vec<Family> {
+pub fn families(sources: &MetricSources, load: &ListenerLoad) -> Vec<MetricFamily> {
     let operations = sources.activity.operations();
     let each = |figure: fn(&RequestCounters) -> &AtomicU64| {
         let sample = move |counters: &RequestCounters| figure(counters).load(Relaxed);
@@ -26,7 +26,7 @@ pub fn families(sources: &Sources, load: &Load) -> Vec<Family> {
         let of = |outcome| labels([("operation", name), ("outcome", outcome)]);
         outcomes.map(|(outcome, count)| (of(outcome), count.load(Relaxed)))
     });
-    let times = |family: Family, figure: fn(&RequestCounters) -> &TimeHistogram| {
+    let times = |family: MetricFamily, figure: fn(&RequestCounters) -> &TimeHistogram| {
         operations.iter().fold(family, |mut family, (name, counters)| {
             let times = figure(counters);
             let cumulative = times.cumulative();
@@ -43,24 +43,33 @@ pub fn families(sources: &Sources, load: &Load) -> Vec<Family> {
         [("connections", load.refused_connections), ("load", sources.activity.slowed_down())];
     let refused = refused.map(|(reason, count)| (labels([("reason", reason)]), count));
     vec![
-        Family::counter("holdfast_s3_requests_total", "Requests that have ended, by outcome.")
-            .with(outcomes),
-        Family::gauge("holdfast_s3_requests_in_flight", "Requests under way.")
+        MetricFamily::counter(
+            "holdfast_s3_requests_total",
+            "Requests that have ended, by outcome.",
+        )
+        .with(outcomes),
+        MetricFamily::gauge("holdfast_s3_requests_in_flight", "Requests under way.")
             .with(each(|counters| &counters.in_flight)),
-        Family::gauge("holdfast_s3_requests_max", "Requests worked on at a time; more wait.")
+        MetricFamily::gauge("holdfast_s3_requests_max", "Requests worked on at a time; more wait.")
             .alone(sources.sizes.current().requests),
-        Family::counter("holdfast_s3_refused_total", "Requests refused for lack of room.")
+        MetricFamily::counter("holdfast_s3_refused_total", "Requests refused for lack of room.")
             .with(refused),
-        Family::counter("holdfast_s3_received_bytes_total", "Bytes of the requests' bodies.")
+        MetricFamily::counter("holdfast_s3_received_bytes_total", "Bytes of the requests' bodies.")
             .with(each(|counters| &counters.received_bytes)),
-        Family::counter("holdfast_s3_sent_bytes_total", "Bytes of the responses' bodies.")
+        MetricFamily::counter("holdfast_s3_sent_bytes_total", "Bytes of the responses' bodies.")
             .with(each(|counters| &counters.sent_bytes)),
         times(
-            Family::histogram("holdfast_s3_first_byte_seconds", "Time until the response begins."),
+            MetricFamily::histogram(
+                "holdfast_s3_first_byte_seconds",
+                "Time until the response begins.",
+            ),
             |counters| &counters.first_byte,
         ),
         times(
-            Family::histogram("holdfast_s3_duration_seconds", "Time until the response is gone."),
+            MetricFamily::histogram(
+                "holdfast_s3_duration_seconds",
+                "Time until the response is gone.",
+            ),
             |counters| &counters.duration,
         ),
     ]

@@ -7,16 +7,17 @@ use parking_lot::Mutex;
 /// Bytes that are kept: some thousand lines.
 const BYTES_MAX: usize = 1 << 20;
 
-static TAIL: Mutex<Tail> = Mutex::new(Tail { events: VecDeque::new(), bytes: 0, added: 0 });
+static TAIL: Mutex<TailEvents> =
+    Mutex::new(TailEvents { events: VecDeque::new(), bytes: 0, added: 0 });
 
-struct Tail {
+struct TailEvents {
     events: VecDeque<String>,
     bytes: usize,
     /// How many there ever were.
     added: usize,
 }
 
-impl Tail {
+impl TailEvents {
     fn add(&mut self, event: &[u8]) {
         // One event may not take the room of all others.
         let text = String::from_utf8_lossy(&event[..event.len().min(BYTES_MAX / 16)]);
@@ -83,7 +84,7 @@ mod tests {
     /// may be, and one in colours.
     #[test]
     fn the_newest_lines_are_kept() {
-        let mut tail = Tail { events: VecDeque::new(), bytes: 0, added: 0 };
+        let mut tail = TailEvents { events: VecDeque::new(), bytes: 0, added: 0 };
         tail.add(&vec![b'x'; 2 * BYTES_MAX]);
         assert_eq!(tail.bytes, BYTES_MAX / 16);
         for n in 0..BYTES_MAX / 10 {

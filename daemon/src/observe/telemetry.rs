@@ -33,7 +33,7 @@ use tracing_subscriber::{
 };
 
 use crate::{
-    failure::Failure,
+    failure::FatalError,
     observe::{
         collector::{self, Collector},
         log_tail::TailWriter,
@@ -61,8 +61,8 @@ pub struct Telemetry(Option<SdkTracerProvider>);
 /// use. `port`, where the process listens, tells it from others on its machine.
 ///
 /// # Errors
-/// [`Failure`] for a log filter that is not understood.
-pub fn start(env: &HashMap<String, String>, port: u16) -> Result<Telemetry, Failure> {
+/// [`FatalError`] for a log filter that is not understood.
+pub fn start(env: &HashMap<String, String>, port: u16) -> Result<Telemetry, FatalError> {
     let set = |name: &str| env.get(name).map(String::as_str).filter(|text| !text.is_empty());
     let (named, mut notes) = collector::read(&set);
     let attributes = set("OTEL_RESOURCE_ATTRIBUTES").unwrap_or_default();
@@ -73,7 +73,7 @@ pub fn start(env: &HashMap<String, String>, port: u16) -> Result<Telemetry, Fail
     });
     let filter = set("HOLDFAST_LOG").unwrap_or(LOG_DEFAULT);
     let mut filter = EnvFilter::try_new(filter).map_err(|error| {
-        Failure::new(
+        FatalError::new(
             format!("read HOLDFAST_LOG={filter}: {error}"),
             "set it to a level, or to levels by target: info,holdfast_engine=debug",
         )
@@ -86,7 +86,7 @@ pub fn start(env: &HashMap<String, String>, port: u16) -> Result<Telemetry, Fail
         Some("json") => LogFormat::Json,
         Some(other) => {
             let cause = format!("read HOLDFAST_LOG_FORMAT={other}: it is no format");
-            return Err(Failure::new(cause, "set it to text or json"));
+            return Err(FatalError::new(cause, "set it to text or json"));
         }
     };
     // A test that calls this twice keeps the first subscriber.

@@ -42,7 +42,7 @@ const CONDITIONS: [&str; 22] = [
 ];
 
 /// What a token has to say.
-pub(super) struct Expected<'e> {
+pub(super) struct ExpectedClaims<'e> {
     /// Who made it.
     pub issuer: &'e str,
     /// For whom.
@@ -59,9 +59,9 @@ pub(super) struct Expected<'e> {
 /// What is wrong with it.
 pub(super) fn judge(
     claims: &Map<String, Value>,
-    expected: &Expected<'_>,
+    expected: &ExpectedClaims<'_>,
 ) -> Result<WebClaims, WebIdentityError> {
-    let Expected { issuer, client_id, claim_name, now } = *expected;
+    let ExpectedClaims { issuer, client_id, claim_name, now } = *expected;
     let text = |name: &str| claims.get(name).and_then(Value::as_str);
     if text("iss") != Some(issuer) {
         return Err(refused(format!("its issuer (iss) is not {issuer}")));
@@ -178,7 +178,7 @@ mod tests {
         }
         claims.retain(|_, value| !value.is_null());
         let (issuer, client_id) = ("https://idp.example/", "store");
-        judge(claims, &Expected { issuer, client_id, claim_name: "policy", now: NOW })
+        judge(claims, &ExpectedClaims { issuer, client_id, claim_name: "policy", now: NOW })
     }
 
     /// Goal: a token counts for this store, at its time and for somebody, by whatever form its claims have. Method: each

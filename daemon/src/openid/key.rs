@@ -16,7 +16,7 @@ pub(super) const ALGORITHMS: [&str; 6] = ["RS256", "RS384", "RS512", "ES256", "E
 const KEYS_MAX: usize = 100;
 
 /// A public key that signs tokens.
-pub(super) struct Key {
+pub(super) struct VerifyingKey {
     /// What tokens call it.
     pub id: Option<String>,
     /// The only algorithm that it is for, if the provider names one.
@@ -55,17 +55,18 @@ struct KeySet {
 ///
 /// # Errors
 /// When there is none, in words.
-pub(super) fn read_set(json: &[u8]) -> Result<Vec<Key>, String> {
+pub(super) fn read_set(json: &[u8]) -> Result<Vec<VerifyingKey>, String> {
     let set: KeySet = serde_json::from_slice(json).map_err(|error| error.to_string())?;
-    let keys = set.keys.into_iter().filter_map(|key| Key::new(serde_json::from_value(key).ok()?));
-    let keys: Vec<Key> = keys.take(KEYS_MAX).collect();
+    let keys =
+        set.keys.into_iter().filter_map(|key| VerifyingKey::new(serde_json::from_value(key).ok()?));
+    let keys: Vec<VerifyingKey> = keys.take(KEYS_MAX).collect();
     if keys.is_empty() {
         return Err(format!("it has no key for {}", ALGORITHMS.join(", ")));
     }
     Ok(keys)
 }
 
-impl Key {
+impl VerifyingKey {
     fn new(jwk: Jwk) -> Option<Self> {
         if jwk.purpose.is_some_and(|purpose| purpose != "sig") {
             return None;

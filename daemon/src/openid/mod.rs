@@ -19,9 +19,9 @@ use holdfast_types::seam::Clock;
 use http::Uri;
 
 use self::{
-    claims::Expected,
+    claims::ExpectedClaims,
     provider::{Away, Provider},
-    token::{Signature, Token},
+    token::{IdToken, SignatureCheck},
 };
 use crate::config::openid::OpenIdSettings;
 
@@ -61,23 +61,23 @@ impl OpenId {
 #[async_trait]
 impl WebIdentity for OpenId {
     async fn verify(&self, token: &str) -> Result<WebClaims, WebIdentityError> {
-        let token = Token::read(token).map_err(WebIdentityError::Invalid)?;
+        let token = IdToken::read(token).map_err(WebIdentityError::Invalid)?;
         let mut published = self.provider.published().await.map_err(unreachable_now)?;
         let mut signature = token.check(&published.keys);
-        if signature == Signature::OfUnknownKey {
+        if signature == SignatureCheck::OfUnknownKey {
             published = self.provider.published_now().await.map_err(unreachable_now)?;
             signature = token.check(&published.keys);
         }
         let claims = match signature {
-            Signature::Right => token.claims().map_err(WebIdentityError::Invalid)?,
-            Signature::Wrong => return Err(invalid("its signature is wrong")),
-            Signature::OfUnknownKey => {
+            SignatureCheck::Right => token.claims().map_err(WebIdentityError::Invalid)?,
+            SignatureCheck::Wrong => return Err(invalid("its signature is wrong")),
+            SignatureCheck::OfUnknownKey => {
                 return Err(invalid("its key is none of those that the provider publishes"));
             }
         };
         claims::judge(
             &claims,
-            &Expected {
+            &ExpectedClaims {
                 issuer: &published.issuer,
                 client_id: &self.settings.client_id,
                 claim_name: &self.settings.claim_name,

@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use serde::Deserialize;
 use tokio_rustls::TlsConnector;
 
-use super::key::{self, Key};
+use super::key::{self, VerifyingKey};
 use crate::web_client;
 
 /// A key that the provider withdraws ends here after this time.
@@ -37,7 +37,7 @@ pub(super) struct Published {
     /// The issuer of its tokens.
     pub issuer: String,
     /// Its keys.
-    pub keys: Vec<Key>,
+    pub keys: Vec<VerifyingKey>,
 }
 
 /// The provider did not say what is needed. The log tells why.
@@ -49,13 +49,13 @@ pub(super) struct Provider {
     url: Uri,
     clock: Arc<dyn Clock>,
     patience: Duration,
-    memory: Mutex<Memory>,
+    memory: Mutex<ProviderCache>,
     /// Held while the provider is asked. Others wait for what it says.
     asking: Arc<tokio::sync::Mutex<()>>,
 }
 
 #[derive(Default)]
-struct Memory {
+struct ProviderCache {
     published: Option<Arc<Published>>,
     published_micros: u64,
     asked_micros: Option<u64>,
@@ -65,7 +65,7 @@ struct Memory {
 
 /// The discovery document (OpenID Connect Discovery 1.0, section 3), as far as it is needed.
 #[derive(Deserialize)]
-struct Document {
+struct DiscoveryDocument {
     issuer: String,
     jwks_uri: String,
 }
@@ -126,7 +126,7 @@ impl Provider {
 
     async fn fetch(&self) -> Result<Published, String> {
         let document = get(&self.url).await?;
-        let document: Document = serde_json::from_slice(&document)
+        let document: DiscoveryDocument = serde_json::from_slice(&document)
             .map_err(|error| format!("{} is no discovery document: {error}", self.url))?;
         let url = self.url_of_keys(&document.jwks_uri)?;
         let keys = key::read_set(&get(&url).await?).map_err(|why| format!("{url}: {why}"))?;

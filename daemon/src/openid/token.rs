@@ -4,14 +4,14 @@ use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Map, Value};
 
-use super::key::{ALGORITHMS, Key};
+use super::key::{ALGORITHMS, VerifyingKey};
 
 /// As many as AWS takes (STS API, AssumeRoleWithWebIdentity, `WebIdentityToken`).
 const TOKEN_BYTES_MAX: usize = 20_000;
 
 /// A token whose signature was not checked yet.
-pub(super) struct Token<'t> {
-    header: Header,
+pub(super) struct IdToken<'t> {
+    header: JoseHeader,
     /// What is signed: header and claims, as they came.
     signed: &'t str,
     claims: &'t str,
@@ -19,7 +19,7 @@ pub(super) struct Token<'t> {
 }
 
 #[derive(Deserialize)]
-struct Header {
+struct JoseHeader {
     alg: String,
     kid: Option<String>,
     /// Extensions without which a token must not be understood. There are none here.
@@ -28,7 +28,7 @@ struct Header {
 
 /// What came of comparing a signature with keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Signature {
+pub(super) enum SignatureCheck {
     /// One of them made it.
     Right,
     /// The key that the token names did not make it.
@@ -37,7 +37,7 @@ pub(super) enum Signature {
     OfUnknownKey,
 }
 
-impl<'t> Token<'t> {
+impl<'t> IdToken<'t> {
     /// Takes a token apart.
     ///
     /// # Errors
@@ -52,7 +52,7 @@ impl<'t> Token<'t> {
         });
         let (signed, header, claims, signature) =
             parts.ok_or("the token is no JSON Web Token of three parts")?;
-        let header: Header = decode(header, "header")?;
+        let header: JoseHeader = decode(header, "header")?;
         if !ALGORITHMS.contains(&header.alg.as_str()) {
             let known = ALGORITHMS.join(", ");
             return Err(format!("the token is signed by {:?}: use {known}", header.alg));
@@ -66,17 +66,19 @@ impl<'t> Token<'t> {
     }
 
     /// Compares the signature with the keys that it may be of.
-    pub fn check(&self, keys: &[Key]) -> Signature {
-        let named = |key: &Key| key.id.is_some() && key.id == self.header.kid;
-        let fits = |key: &&Key| named(key) || key.id.is_none() || self.header.kid.is_none();
+    pub fn check(&self, keys: &[VerifyingKey]) -> SignatureCheck {
+        let named = |key: &VerifyingKey| key.id.is_some() && key.id == self.header.kid;
+        let fits =
+            |key: &&VerifyingKey| named(key) || key.id.is_none() || self.header.kid.is_none();
         let message = self.signed.as_bytes();
-        let has_signed = |key: &Key| key.has_signed(&self.header.alg, message, &self.signature);
+        let has_signed =
+            |key: &VerifyingKey| key.has_signed(&self.header.alg, message, &self.signature);
         if keys.iter().filter(fits).any(has_signed) {
-            Signature::Right
+            SignatureCheck::Right
         } else if keys.iter().any(named) {
-            Signature::Wrong
+            SignatureCheck::Wrong
         } else {
-            Signature::OfUnknownKey
+            SignatureCheck::OfUnknownKey
         }
     }
 

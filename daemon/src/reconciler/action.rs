@@ -36,7 +36,7 @@ const REPLACED: &str = "it was replaced while it was away; `adminctl drive repla
 
 /// What is to be done about a seat.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Action {
+pub enum SeatAction {
     /// Nothing.
     Nothing,
     /// The action depends on other folders, which have to be surveyed.
@@ -95,31 +95,31 @@ impl ObservedState<'_> {
         found: &FolderContents,
         standing: Option<Standing>,
         desired: Option<DesiredState>,
-    ) -> Action {
+    ) -> SeatAction {
         if seat.is_busy {
-            return Action::Nothing;
+            return SeatAction::Nothing;
         }
         match (seat.serves, seat.drive, desired) {
             (true, Some(drive), Some(DesiredState::Offline)) => {
                 let reason = "an operator took it out; put it back with `adminctl drive online`";
-                Action::Fail { drive, state: DriveState::Offline, reason: reason.to_owned() }
+                SeatAction::Fail { drive, state: DriveState::Offline, reason: reason.to_owned() }
             }
             (true, Some(drive), Some(DesiredState::Renew)) => {
                 let reason =
                     "it is older than the other drives remember it: a new one takes its place";
-                Action::Fail { drive, state: DriveState::Faulty, reason: reason.to_owned() }
+                SeatAction::Fail { drive, state: DriveState::Faulty, reason: reason.to_owned() }
             }
             (true, Some(drive), desired) => match self.layout.slot_of(drive) {
                 Some((set, _)) if desired == Some(DesiredState::Replace) => {
-                    Action::Replace { set: set.index, gone: drive, set_aside: true }
+                    SeatAction::Replace { set: set.index, gone: drive, set_aside: true }
                 }
                 _ => self.serving(drive, found, standing),
             },
-            (_, _, Some(DesiredState::Offline)) => Action::Nothing,
-            (_, Some(drive), Some(DesiredState::Online)) => Action::Reseat(drive),
+            (_, _, Some(DesiredState::Offline)) => SeatAction::Nothing,
+            (_, Some(drive), Some(DesiredState::Online)) => SeatAction::Reseat(drive),
             (_, Some(gone), Some(DesiredState::Replace | DesiredState::Renew)) => {
                 match self.layout.slot_of(gone) {
-                    Some((set, _)) => Action::Replace { set: set.index, gone, set_aside: true },
+                    Some((set, _)) => SeatAction::Replace { set: set.index, gone, set_aside: true },
                     // The drive was given up meanwhile, and its files are still there.
                     None => self.vacant(&seat.path, *found != FolderContents::Blank),
                 }
@@ -134,15 +134,15 @@ impl ObservedState<'_> {
         drive: DriveId,
         found: &FolderContents,
         standing: Option<Standing>,
-    ) -> Action {
-        let fail = |reason: String| Action::Fail { drive, state: DriveState::Faulty, reason };
+    ) -> SeatAction {
+        let fail = |reason: String| SeatAction::Fail { drive, state: DriveState::Faulty, reason };
         match found {
             FolderContents::Formatted { drive: there, .. } if *there == drive => {
                 match self.layout.slot_of(drive) {
                     Some((set, _)) if standing == Some(Standing::Joining) => {
-                        Action::TakeIn(set.index, drive)
+                        SeatAction::TakeIn(set.index, drive)
                     }
-                    Some(_) => Action::Nothing,
+                    Some(_) => SeatAction::Nothing,
                     None => fail(REPLACED.to_owned()),
                 }
             }
@@ -162,7 +162,7 @@ impl ObservedState<'_> {
             }
             FolderContents::Missing(why) => fail(format!("it is not there any more: {why}")),
             // The device fails, which reads and writes will report.
-            FolderContents::Unusable(_) => Action::Nothing,
+            FolderContents::Unusable(_) => SeatAction::Nothing,
         }
     }
 
@@ -172,108 +172,110 @@ impl ObservedState<'_> {
     }
 
     /// A seat where nobody serves.
-    fn silent(&self, seat: &SeatReport, found: &FolderContents) -> Action {
+    fn silent(&self, seat: &SeatReport, found: &FolderContents) -> SeatAction {
         match found {
             FolderContents::Blank => self.vacant(&seat.path, false),
             FolderContents::Remains => self.vacant(&seat.path, true),
             FolderContents::Formatted { drive, cluster, .. } if *cluster == self.layout.cluster => {
                 match self.opens.place_of(self.layout, *drive) {
                     Some((last, _)) => self.member(seat, *drive, last),
-                    None => Action::Explain(REPLACED.to_owned()),
+                    None => SeatAction::Explain(REPLACED.to_owned()),
                 }
             }
             FolderContents::Formatted { cluster, .. } if self.is_late(*cluster) => {
-                Action::Explain(late_disks::tell(*cluster))
+                SeatAction::Explain(late_disks::tell(*cluster))
             }
             FolderContents::Formatted { cluster, .. } => {
                 let (path, expected) = (seat.path.clone(), self.layout.cluster);
                 let foreign = DriveFault::Foreign { path, found: *cluster, expected };
-                Action::Explain(foreign.to_string())
+                SeatAction::Explain(foreign.to_string())
             }
             FolderContents::Missing(why) | FolderContents::Unusable(why) => {
-                Action::Explain(why.clone())
+                SeatAction::Explain(why.clone())
             }
-            FolderContents::Proposed(_) => Action::Nothing,
+            FolderContents::Proposed(_) => SeatAction::Nothing,
         }
     }
 
     /// Decides about a member of the cluster that was opened last at node `last`, and that nobody serves from this
     /// folder.
-    fn member(&self, seat: &SeatReport, drive: DriveId, last: NodeIndex) -> Action {
+    fn member(&self, seat: &SeatReport, drive: DriveId, last: NodeIndex) -> SeatAction {
         let is_amnesic = seat.trouble == Trouble::Amnesic && seat.drive == Some(drive);
         match last == self.me {
             true if is_amnesic => {}
             true if seat.drive == Some(drive) => {
                 return match seat.trouble {
                     // The folder was blank before. Its file system has been mounted since.
-                    Trouble::Blank => Action::Reseat(drive),
-                    Trouble::Lasting => Action::Nothing,
-                    Trouble::Other | Trouble::Amnesic | Trouble::Unread => Action::OpenAgain(drive),
+                    Trouble::Blank => SeatAction::Reseat(drive),
+                    Trouble::Lasting => SeatAction::Nothing,
+                    Trouble::Other | Trouble::Amnesic | Trouble::Unread => {
+                        SeatAction::OpenAgain(drive)
+                    }
                 };
             }
-            true => return Action::Reseat(drive),
+            true => return SeatAction::Reseat(drive),
             false => {}
         }
-        let Some(inventory) = self.inventory else { return Action::LookAround };
+        let Some(inventory) = self.inventory else { return SeatAction::LookAround };
         let before = &self.layout.nodes[last.get()].url;
         if let Some((node, path)) = inventory.folder_of(drive, (self.me, &seat.path)) {
             let node = &self.layout.nodes[node.get()].url;
-            return Action::Explain(format!(
+            return SeatAction::Explain(format!(
                 "drive {drive} is in this folder and in {node}{path}; a copy of a drive must never serve: take one of \
                  them out"
             ));
         }
         match (last == self.me, self.layout.slot_of(drive)) {
-            (_, None) => Action::Nothing,
-            (true, Some((set, _))) if set.drives.len() == 1 => Action::Explain(format!(
+            (_, None) => SeatAction::Nothing,
+            (true, Some((set, _))) if set.drives.len() == 1 => SeatAction::Explain(format!(
                 "drive {drive} has forgotten a part of what it held, and its data is nowhere else: its files stay as they are; \
                  `adminctl drive replace` sets them aside and begins with an empty drive"
             )),
             (true, Some((set, _))) => {
-                Action::Replace { set: set.index, gone: drive, set_aside: true }
+                SeatAction::Replace { set: set.index, gone: drive, set_aside: true }
             }
-            (false, _) if is_amnesic => Action::Explain(format!(
+            (false, _) if is_amnesic => SeatAction::Explain(format!(
                 "drive {drive} was opened at {before} since this was it; put that one here and tell `adminctl drive \
                  online`, or `adminctl drive replace`, which sets these files aside and takes a new drive in"
             )),
             (false, _)
                 if inventory.silent().any(|node| node == last) && !inventory.is_patience_over =>
             {
-                Action::Explain(format!(
+                SeatAction::Explain(format!(
                     "drive {drive} was last at {before}, which does not answer; if it stays silent, the drive is \
                      served here within a minute"
                 ))
             }
-            _ => Action::TakeOver(drive, last),
+            _ => SeatAction::TakeOver(drive, last),
         }
     }
 
     /// Decides about a folder without a drive.
-    fn vacant(&self, path: &str, set_aside: bool) -> Action {
-        let Some(inventory) = self.inventory else { return Action::LookAround };
+    fn vacant(&self, path: &str, set_aside: bool) -> SeatAction {
+        let Some(inventory) = self.inventory else { return SeatAction::LookAround };
         let missing = inventory.missing_for((self.me, path), self.layout, self.opens);
         let Some((set, at)) = missing else {
             let free =
                 "the folder is free, and no drive is missing for it: each is in another folder";
-            return Action::Explain(free.to_owned());
+            return SeatAction::Explain(free.to_owned());
         };
         let gone = set.drives[at].drive;
         let last = self.opens.place_of(self.layout, gone).map_or(self.me, |(last, _)| last);
         let url = |node: NodeIndex| &self.layout.nodes[node.get()].url;
         if inventory.silent().any(|node| node == last) {
-            return Action::Explain(format!(
+            return SeatAction::Explain(format!(
                 "drive {gone} was last at {}, which does not answer: start that node, put the drive here, or give it up with \
                  `adminctl set recover`",
                 url(last)
             ));
         }
         match inventory.silent().next().filter(|_| !inventory.is_patience_over) {
-            Some(node) => Action::Explain(format!(
+            Some(node) => SeatAction::Explain(format!(
                 "drive {gone} may have been moved to {}, which does not answer; if it stays silent, a new drive takes \
                  its place within a minute",
                 url(node)
             )),
-            None => Action::Replace { set: set.index, gone, set_aside },
+            None => SeatAction::Replace { set: set.index, gone, set_aside },
         }
     }
 }

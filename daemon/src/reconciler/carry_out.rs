@@ -11,7 +11,7 @@ use crate::{
     drives::folders::Folders,
     reconciler::{
         Reconciler,
-        action::Action,
+        action::SeatAction,
         history::{MAKING_PAUSE_MAX, OPENING_PAUSE_MAX},
     },
 };
@@ -28,31 +28,31 @@ impl Reconciler {
         &mut self,
         at: usize,
         seat: &SeatReport,
-        action: Action,
+        action: SeatAction,
         is_ordered: bool,
     ) -> Result<(), String> {
         match action {
-            Action::Nothing | Action::LookAround => Ok(()),
-            Action::Explain(reason) => {
+            SeatAction::Nothing | SeatAction::LookAround => Ok(()),
+            SeatAction::Explain(reason) => {
                 self.explain(at, seat, &reason);
                 Ok(())
             }
-            Action::Fail { drive, state, reason } => {
+            SeatAction::Fail { drive, state, reason } => {
                 self.drives.fail(at, drive, state, reason);
                 Ok(())
             }
-            Action::Reseat(drive) => {
+            SeatAction::Reseat(drive) => {
                 self.history.absent.remove(&at);
                 self.desired_states.set(drive, None);
                 self.open(at, seat, drive).await;
                 Ok(())
             }
-            Action::OpenAgain(drive) => {
+            SeatAction::OpenAgain(drive) => {
                 self.history.openings.begin(at, OPENING_PAUSE_MAX);
                 self.open(at, seat, drive).await;
                 Ok(())
             }
-            Action::TakeIn(set, drive) => {
+            SeatAction::TakeIn(set, drive) => {
                 self.engine
                     .membership
                     .take_in(set, drive)
@@ -61,7 +61,7 @@ impl Reconciler {
                 tracing::info!(path = seat.path, %drive, "the others took a new drive in");
                 Ok(())
             }
-            Action::Replace { set, gone, set_aside } => {
+            SeatAction::Replace { set, gone, set_aside } => {
                 // Nothing is moved before the engine agrees to the replacement.
                 let holdings = self.holdings(at, seat, is_ordered);
                 let can = self.engine.membership.check_replaceable(set, gone, holdings).await;
@@ -81,7 +81,7 @@ impl Reconciler {
                 }
                 made
             }
-            Action::TakeOver(drive, from) => {
+            SeatAction::TakeOver(drive, from) => {
                 if self.history.tried.insert((at, drive, self.opens.of(drive).count)) {
                     let from = &self.engine.membership.current_layout().nodes[from.get()].url;
                     tracing::info!(%drive, "drive moved from {from} to {}", seat.path);

@@ -35,7 +35,7 @@ use crate::{
         quarantine_file,
     },
     reconciler::{
-        action::{Action, ObservedState},
+        action::{ObservedState, SeatAction},
         desired_state::{DesiredState, DesiredStates},
         drive_inventory::DriveInventory,
         history::History,
@@ -227,7 +227,7 @@ impl Reconciler {
                 observed.next_action(&seat, &there.found, standing, desired)
             };
             let mut action = decide(None);
-            if action == Action::LookAround {
+            if action == SeatAction::LookAround {
                 let waited = self.history.since.entry(at).or_insert_with(Instant::now).elapsed();
                 let is_over = waited >= SILENCE_MAX;
                 if is_over && !self.history.looks.is_multiple_of(HEAR_EVERY) {
@@ -270,10 +270,10 @@ impl Reconciler {
     }
 
     /// Whether an action failed at a seat before, and has to wait.
-    fn is_paused(&self, at: usize, seat: &SeatReport, action: &Action) -> bool {
+    fn is_paused(&self, at: usize, seat: &SeatReport, action: &SeatAction) -> bool {
         match action {
-            Action::Replace { .. } => self.history.makings.is_paused(at),
-            Action::OpenAgain(_) if self.history.openings.is_paused(at) => {
+            SeatAction::Replace { .. } => self.history.makings.is_paused(at),
+            SeatAction::OpenAgain(_) if self.history.openings.is_paused(at) => {
                 if !seat.reason.ends_with(TRIED_AGAIN) {
                     self.drives.explain(at, &format!("{}; {TRIED_AGAIN}", seat.reason));
                 }

@@ -12,10 +12,10 @@ use holdfast_types::{
     view::{CountersView, OperationCounters, PeerCounters},
 };
 
-use crate::{metrics::Sources, reports::documents::one};
+use crate::{metrics::MetricSources, reports::documents::one};
 
 /// All of them now. The monotonic clock begins with the process.
-pub fn report(node: &str, clock: &dyn Clock, figures: &Sources) -> ReportStream {
+pub fn report(node: &str, clock: &dyn Clock, figures: &MetricSources) -> ReportStream {
     let operations = figures.activity.operations();
     let peers = figures.peers.iter().map(|peer| PeerCounters {
         node: peer.name().to_owned(),

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use futures::{StreamExt as _, stream};
 use holdfast_s3_gateway::admin::reports::ReportStream;
 
-use crate::metrics::Sources;
+use crate::metrics::MetricSources;
 
 /// One document for each name, or more when it has many samples.
-pub fn report(figures: Arc<Sources>, by_bucket: bool) -> ReportStream {
+pub fn report(figures: Arc<MetricSources>, by_bucket: bool) -> ReportStream {
     let parts = async move { stream::iter(figures.report(by_bucket).await.into_iter().map(Ok)) };
     stream::once(parts).flatten().boxed()
 }

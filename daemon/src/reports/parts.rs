@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures::{StreamExt as _, future::ready, stream};
 use holdfast_drive_api::node::Node as _;
-use holdfast_preflight::{Facts, Machine, Node, NodeFacts, gather::Users};
+use holdfast_preflight::{Computer, MachineFacts, NamedNode, NodeFacts, gather::SystemUsers};
 use holdfast_s3_gateway::admin::{AdminView, reports::ReportStream};
 use holdfast_types::{
     node_url::authority_of,
@@ -14,7 +14,7 @@ use holdfast_types::{
 use tokio::time::MissedTickBehavior;
 
 use crate::{
-    metrics::Sources,
+    metrics::MetricSources,
     observe::log_tail,
     reports::{
         documents::{Secrets, document, one},
@@ -37,11 +37,11 @@ pub struct NodeParts {
     /// Its administration.
     pub admin: Arc<dyn AdminView>,
     /// Its drives and clients, its sets, and the other nodes.
-    pub sources: Arc<Sources>,
+    pub sources: Arc<MetricSources>,
     /// The clock.
     pub clock: Arc<dyn Clock>,
     /// The cluster's nodes, as the volumes name them.
-    pub volumes: Vec<Node>,
+    pub volumes: Vec<NamedNode>,
     /// Its settings without secrets.
     pub settings: BTreeMap<String, String>,
     /// Its secrets.
@@ -53,13 +53,13 @@ pub struct NodeParts {
 impl NodeParts {
     /// How many of the other nodes come before this one, in an order that all nodes share.
     pub(super) fn place(&self) -> usize {
-        let Sources { peers, server, .. } = &*self.sources;
+        let MetricSources { peers, server, .. } = &*self.sources;
         peers.iter().filter(|peer| authority_of(peer.name()) < server.as_str()).count()
     }
 
     /// How the node fares.
     pub(super) fn condition(&self, node: &str) -> ReportStream {
-        let Sources { activity, sizes, .. } = &*self.sources;
+        let MetricSources { activity, sizes, .. } = &*self.sources;
         let (node, admin, sizes) = (node.to_owned(), self.admin.clone(), sizes.view());
         let remembered = activity.memory.all();
         // 501 says that the client asked for what there is not.
@@ -115,9 +115,9 @@ impl NodeParts {
             (node.to_owned(), self.volumes.clone(), self.settings.clone());
         let unlike = self.sources.peers.iter().filter_map(|peer| peer.unlike()).collect();
         let gather = move || {
-            let machine = Machine::here();
-            let owner = Users::gather(&machine).name_of(rustix::process::getuid().as_raw());
-            let facts = Facts::gather(&machine, &volumes, &owner);
+            let machine = Computer::here();
+            let owner = SystemUsers::gather(&machine).name_of(rustix::process::getuid().as_raw());
+            let facts = MachineFacts::gather(&machine, &volumes, &owner);
             NodeFacts { node, release: RELEASE.to_owned(), owner, settings, unlike, facts }
         };
         one(async move {

@@ -12,8 +12,8 @@ use holdfast_types::{
 };
 
 use crate::{
-    failure::Failure,
-    metrics::Sources,
+    failure::FatalError,
+    metrics::MetricSources,
     reports::documents::one,
     system::ending::{EndOrders, Ending},
 };
@@ -30,7 +30,7 @@ impl ProcessReports {
     /// The process whose clock this is. `is_ready` says whether it takes requests, and `orders` reach it.
     #[must_use]
     pub fn new(clock: Arc<dyn Clock>, is_ready: Arc<AtomicBool>, orders: EndOrders) -> Self {
-        let began_at = Sources::began_at(clock.as_ref());
+        let began_at = MetricSources::began_at(clock.as_ref());
         Self { clock, began_at, is_ready, orders }
     }
 
@@ -63,7 +63,7 @@ impl ProcessReports {
                 let checking = orders.clone();
                 let checked = tokio::task::spawn_blocking(move || checking.check_restart()).await;
                 let checked = checked.map_err(|error| error.to_string())?;
-                checked.as_ref().map_err(Failure::line)?;
+                checked.as_ref().map_err(FatalError::line)?;
             }
             if let Some(ending) = ending {
                 tracing::info!(?ending, "ordered by an operator");

@@ -18,8 +18,8 @@ use holdfast_s3_gateway::{
 use super::Process;
 use crate::{
     cluster::{local_node::host_and_port, peers::witnesses},
-    config::told,
-    metrics::{Metrics, Sources},
+    config::redacted,
+    metrics::{MetricSources, Metrics},
     openid::OpenId,
     reports::{
         ClusterReports, LocalReports,
@@ -75,9 +75,9 @@ impl Process {
         let node = sizes.view().node;
         config.activity = Activity::new(self.clock.clone(), node.clone());
         self.audit.follow(&config.activity, &node);
-        let sources = Arc::new(Sources {
+        let sources = Arc::new(MetricSources {
             server: authority_of(&node).to_owned(),
-            began_at: Sources::began_at(self.clock.as_ref()),
+            began_at: MetricSources::began_at(self.clock.as_ref()),
             activity: config.activity.clone(),
             engine: engine.clone(),
             drives,
@@ -89,9 +89,9 @@ impl Process {
             admin,
             sources: sources.clone(),
             clock: self.clock.clone(),
-            volumes: told::nodes(&self.config),
-            settings: told::settings(&self.config),
-            secrets: Secrets::new(told::secrets(&self.config, &self.root)),
+            volumes: redacted::nodes(&self.config),
+            settings: redacted::settings(&self.config),
+            secrets: Secrets::new(redacted::secrets(&self.config, &self.root)),
             tests: SpeedTests::default(),
         };
         speed::objects::clean(&parts);

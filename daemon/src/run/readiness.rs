@@ -8,7 +8,7 @@ use super::{Process, Running};
 use crate::{
     cluster::layout_discovery::{Reports, check_clocks},
     config::{DEFAULT_DATA, generated_secrets},
-    failure::Failure,
+    failure::FatalError,
     observe::systemd::watchdog_every,
 };
 
@@ -25,8 +25,8 @@ impl Process {
     /// Waits until the cluster takes writes, then reports it to the log, to systemd and to health checks.
     ///
     /// # Errors
-    /// [`Failure`] when waiting does not help, because this node's clock is wrong.
-    pub(super) async fn become_ready(&self, running: &Running) -> Result<(), Failure> {
+    /// [`FatalError`] when waiting does not help, because this node's clock is wrong.
+    pub(super) async fn become_ready(&self, running: &Running) -> Result<(), FatalError> {
         let mut reports = Reports::new(self.clock.as_ref());
         // An open link is not enough, for the first request must not be refused.
         let missing = async || match running.missing() {
@@ -65,7 +65,7 @@ impl Process {
 
     /// Updates what health checks say: a node that cannot reach the drives that writes need is to get no more clients.
     /// Never returns.
-    pub(super) async fn watch_readiness(&self, running: &Running) -> Failure {
+    pub(super) async fn watch_readiness(&self, running: &Running) -> FatalError {
         let (mut ready, mut strikes) = (true, 0);
         loop {
             tokio::time::sleep(READY_AGAIN).await;

@@ -25,7 +25,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::{
     config::Listen,
-    failure::Failure,
+    failure::FatalError,
     server::{
         connections::{ClientConnection, ClientConnections, ConnectionPlace},
         idle_timeout::MonitoredStream,
@@ -58,8 +58,8 @@ const HTTP1_BUFFER_BYTES: usize = 64 << 10;
 /// Takes the port. A former process may still be releasing it.
 ///
 /// # Errors
-/// [`Failure`] when it stays in use, or the address is not this machine's.
-pub async fn bind(listen: Listen) -> Result<TcpListener, Failure> {
+/// [`FatalError`] when it stays in use, or the address is not this machine's.
+pub async fn bind(listen: Listen) -> Result<TcpListener, FatalError> {
     let begun = Instant::now();
     let mut is_told = false;
     loop {
@@ -91,7 +91,7 @@ async fn try_bind(listen: Listen) -> std::io::Result<TcpListener> {
     }
 }
 
-fn not_bound(listen: Listen, error: &std::io::Error) -> Failure {
+fn not_bound(listen: Listen, error: &std::io::Error) -> FatalError {
     let cure = match error.kind() {
         std::io::ErrorKind::AddrInUse => {
             "stop what listens there (`ss -ltnp` shows it), or choose another --address"
@@ -99,7 +99,7 @@ fn not_bound(listen: Listen, error: &std::io::Error) -> Failure {
         std::io::ErrorKind::AddrNotAvailable => "choose an address of this machine",
         _ => "choose another --address, or check the permissions of this user",
     };
-    Failure::new(format!("listen at {listen}: {error}"), cure).in_setting("HOLDFAST_ADDRESS")
+    FatalError::new(format!("listen at {listen}: {error}"), cure).in_setting("HOLDFAST_ADDRESS")
 }
 
 /// Serves connections until `stop`. Then it accepts no more of them, and open ones have [`DRAIN`] to complete their

@@ -24,7 +24,7 @@ use hyper::body::Incoming;
 use tower::Service;
 
 use crate::{
-    metrics::{Load, Metrics, Page},
+    metrics::{ListenerLoad, Metrics, MetricsPage},
     server::{
         connections::{ActiveRequest, ClientConnection, UntakenRefusal},
         health::{HealthCheck, plain},
@@ -181,7 +181,7 @@ impl RequestRouter {
     ) -> Response<HeldBody> {
         // Whoever asks whether the process lives would restart one that is only busy. Whoever measures it wants to see this.
         let is_live = HealthCheck::of(&request).is_some_and(HealthCheck::is_live)
-            || Page::of(&request).is_some();
+            || MetricsPage::of(&request).is_some();
         if busy.is_none() {
             client.dismiss();
         }
@@ -208,10 +208,10 @@ impl RequestRouter {
     async fn serve(&self, request: Request<Incoming>) -> Response<ResponseBody> {
         let (ready, gateway) = (self.ready.load(Ordering::SeqCst), self.gateway.get());
         let is_key = |gateway: &GatewayService| gateway.has_bucket_in_host(&request);
-        let page = Page::of(&request).filter(|_| !gateway.is_some_and(is_key));
+        let page = MetricsPage::of(&request).filter(|_| !gateway.is_some_and(is_key));
         if let (Some(page), Some(metrics)) = (page, self.metrics.get()) {
             let refused_connections = self.refused.load(Ordering::Relaxed);
-            let load = Load { is_ready: ready, refused_connections };
+            let load = ListenerLoad { is_ready: ready, refused_connections };
             let parts = request.into_parts().0;
             let answer = Box::pin(metrics.answer(page, &parts, load)).await;
             return answer.map(|body| Either::Right(Either::Right(body)));

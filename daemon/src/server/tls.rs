@@ -15,7 +15,7 @@ use tokio::{
 };
 use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
 
-use crate::failure::Failure;
+use crate::failure::FatalError;
 
 /// A client has this long for its handshake, so that silent connections do not pile up.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -35,7 +35,7 @@ const NEAR_ITS_END: Duration = Duration::from_secs(14 * 86_400);
 /// The first byte of a TLS connection: a handshake record (RFC 8446, section 5.1).
 const HANDSHAKE_RECORD: u8 = 0x16;
 
-impl From<TlsError> for Failure {
+impl From<TlsError> for FatalError {
     fn from(error: TlsError) -> Self {
         let failure = Self::new(error.to_string(), error.cure());
         match error {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 
-use crate::failure::Failure;
+use crate::failure::FatalError;
 
 /// The status of a process that was told to stop, for systemd, whose unit starts it again after any other. Statuses from
 /// 150 on are left to services.
@@ -22,7 +22,7 @@ pub enum Ending {
 }
 
 /// Says whether another start would find all that it needs.
-pub(crate) type StartCheck = Arc<dyn Fn() -> Result<(), Failure> + Send + Sync>;
+pub(crate) type StartCheck = Arc<dyn Fn() -> Result<(), FatalError> + Send + Sync>;
 
 /// Orders to end, from whoever takes them to whoever carries them out.
 #[derive(Clone)]
@@ -42,7 +42,7 @@ impl EndOrders {
     ///
     /// # Errors
     /// Why it could not.
-    pub(crate) fn check_restart(&self) -> Result<(), Failure> {
+    pub(crate) fn check_restart(&self) -> Result<(), FatalError> {
         (self.check)()
     }
 

@@ -33,7 +33,7 @@ const CAPACITY_PATIENCE: Duration = Duration::from_secs(3);
 
 /// Memory that the process may use, and where the limit comes from.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Memory {
+pub struct MemoryLimit {
     /// Bytes.
     pub bytes: u64,
     /// `machine`, `container` or `setting`.
@@ -42,7 +42,7 @@ pub struct Memory {
 
 /// The memory for the process: what an operator sets, or what there is.
 #[must_use]
-pub fn memory(set: Option<u64>) -> Memory {
+pub fn memory(set: Option<u64>) -> MemoryLimit {
     let found = memory_by(&|path| fs::read_to_string(path).ok());
     match set {
         Some(bytes) if bytes > found.bytes => {
@@ -54,20 +54,20 @@ pub fn memory(set: Option<u64>) -> Memory {
             );
             found
         }
-        Some(bytes) => Memory { bytes, of: "setting" },
+        Some(bytes) => MemoryLimit { bytes, of: "setting" },
         None => found,
     }
 }
 
 /// The smallest of what the machine has and what any control group around the process allows.
-fn memory_by(read: &dyn Fn(&str) -> Option<String>) -> Memory {
+fn memory_by(read: &dyn Fn(&str) -> Option<String>) -> MemoryLimit {
     let machine = read("/proc/meminfo").as_deref().and_then(total_of);
     let bytes = machine.unwrap_or(MEMORY_UNKNOWN);
     match limit(&read(OWN_GROUPS).unwrap_or_default(), read) {
         Some(limit) if limit < bytes || machine.is_none() => {
-            Memory { bytes: limit, of: "container" }
+            MemoryLimit { bytes: limit, of: "container" }
         }
-        _ => Memory { bytes, of: "machine" },
+        _ => MemoryLimit { bytes, of: "machine" },
     }
 }
 
@@ -230,7 +230,7 @@ mod tests {
     const MEMINFO: (&str, &str) = ("/proc/meminfo", "MemTotal:       16777216 kB\nMemFree: 1 kB\n");
     const NONE: &str = "9223372036854771712";
 
-    fn found(files: &[(&str, &str)]) -> Memory {
+    fn found(files: &[(&str, &str)]) -> MemoryLimit {
         let read = |path: &str| {
             files.iter().find(|(name, _)| *name == path).map(|(_, text)| (*text).to_owned())
         };
@@ -241,7 +241,7 @@ mod tests {
     /// container that sees its host's path.
     #[test]
     fn containers_have_the_memory_they_are_given() {
-        let container = |bytes| Memory { bytes, of: "container" };
+        let container = |bytes| MemoryLimit { bytes, of: "container" };
         let v1 = [
             MEMINFO,
             (OWN_GROUPS, "3:cpuset:/\n4:memory:/docker/abc\n0::/docker/abc\n"),
@@ -271,7 +271,7 @@ mod tests {
     /// Goal: missing and odd files are ignored. Method: files that are empty, cut, of zeros or of letters.
     #[test]
     fn odd_files_say_nothing() {
-        let machine = Memory { bytes: 16 * GIB, of: "machine" };
+        let machine = MemoryLimit { bytes: 16 * GIB, of: "machine" };
         assert_eq!(found(&[MEMINFO]), machine);
         for groups in ["", "4", "4:memory", "::::", "4:memory:/x", "0::", "\u{0}", "0::/../.."] {
             for limit in ["", "max", "-1", "0", "4096", "1e9", NONE, "99999999999999999999"] {

@@ -10,7 +10,7 @@ use rustix::{
     },
 };
 
-use crate::failure::Failure;
+use crate::failure::FatalError;
 
 /// A file of the container image (`packaging/image.py`). It belongs to the user that the node serves as.
 const SIGN: &str = "/usr/lib/holdfast/user";
@@ -24,14 +24,14 @@ const NO_CAPABILITIES: CapabilitySets = CapabilitySets {
 
 /// A user with the group of its own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct User {
+pub struct SystemUser {
     /// The user.
     pub uid: Uid,
     /// Its group.
     pub gid: Gid,
 }
 
-impl User {
+impl SystemUser {
     /// Whom this process has to become: the image's user, when root started the process.
     #[must_use]
     pub(crate) fn to_become() -> Option<Self> {
@@ -49,8 +49,8 @@ impl User {
     /// of root again. So it has to be the only thread.
     ///
     /// # Errors
-    /// [`Failure`] when root may not do that here.
-    pub(crate) fn become_for_good(self) -> Result<(), Failure> {
+    /// [`FatalError`] when root may not do that here.
+    pub(crate) fn become_for_good(self) -> Result<(), FatalError> {
         let Self { uid, gid } = self;
         let change = || {
             set_thread_groups(&[])?;
@@ -63,7 +63,7 @@ impl User {
             set_dumpable_behavior(DumpableBehavior::Dumpable)
         };
         change().map_err(|error| {
-            Failure::new(
+            FatalError::new(
                 format!("become user {}, as which this image serves: {error}", uid.as_raw()),
                 format!(
                     "leave the container the capabilities CHOWN, SETGID and SETUID, or start it as a user of your own \
@@ -97,7 +97,7 @@ mod tests {
             return;
         }
         let left = thread::spawn(|| {
-            let user = User { uid: Uid::from_raw(65532), gid: Gid::from_raw(65533) };
+            let user = SystemUser { uid: Uid::from_raw(65532), gid: Gid::from_raw(65533) };
             user.become_for_good().expect("root may");
             assert_eq!(getgroups().expect("read"), []);
             assert_eq!(capabilities(None).expect("read"), NO_CAPABILITIES);

@@ -11,7 +11,7 @@ use std::{
 
 use parking_lot::RwLock;
 
-use crate::activity::counters::Outcome;
+use crate::activity::counters::RequestOutcome;
 
 /// Buckets that are told apart. Requests to others are counted by their operation alone. MinIO tells a hundred apart.
 const BUCKETS_MAX: usize = 1_000;
@@ -64,19 +64,19 @@ type ByOperation = BTreeMap<&'static str, Arc<BucketCounters>>;
 
 /// The buckets that are told apart.
 #[derive(Default)]
-pub(super) struct Buckets(RwLock<HashMap<String, ByOperation>>);
+pub(super) struct CountedBuckets(RwLock<HashMap<String, ByOperation>>);
 
 /// Where a request is counted.
-pub(super) enum Place {
+pub(super) enum BucketSlot {
     /// In a bucket where the operation was asked for before.
     Known(Arc<BucketCounters>),
     /// In the bucket of this name, if there is one.
     New(String),
 }
 
-impl Buckets {
+impl CountedBuckets {
     /// Where a request is counted, which is to end by [`Self::count`]; `None` when there is no room for its bucket.
-    pub(super) fn place(&self, bucket: &str, operation: &'static str) -> Option<Place> {
+    pub(super) fn place(&self, bucket: &str, operation: &'static str) -> Option<BucketSlot> {
         let buckets = self.0.read();
         let operations = buckets.get(bucket);
         if operations.is_none() && buckets.len() >= BUCKETS_MAX {
@@ -84,18 +84,23 @@ impl Buckets {
         }
         let operations = operations.filter(|_| operation != DELETE_BUCKET);
         let known = operations.and_then(|operations| operations.get(operation));
-        let Some(known) = known else { return Some(Place::New(bucket.to_owned())) };
+        let Some(known) = known else { return Some(BucketSlot::New(bucket.to_owned())) };
         known.in_flight.fetch_add(1, Relaxed);
-        Some(Place::Known(known.clone()))
+        Some(BucketSlot::Known(known.clone()))
     }
 
-    pub(super) fn count(&self, place: &Place, operation: &'static str, outcome: &Outcome) {
+    pub(super) fn count(
+        &self,
+        place: &BucketSlot,
+        operation: &'static str,
+        outcome: &RequestOutcome,
+    ) {
         let counters = match place {
-            Place::Known(counters) => {
+            BucketSlot::Known(counters) => {
                 counters.in_flight.fetch_sub(1, Relaxed);
                 Some(counters.clone())
             }
-            Place::New(bucket) => self.enter(bucket, operation, outcome.status < 400),
+            BucketSlot::New(bucket) => self.enter(bucket, operation, outcome.status < 400),
         };
         let Some(counters) = counters else { return };
         counters.requests.fetch_add(1, Relaxed);
@@ -152,13 +157,18 @@ mod tests {
     /// before and after one that succeeds; a deletion; too many buckets.
     #[test]
     fn what_is_no_bucket_is_not_counted() {
-        let buckets = Buckets::default();
+        let buckets = CountedBuckets::default();
         let ask = |bucket: &str, operation, status| {
             let Some(place) = buckets.place(bucket, operation) else { return };
             let (received_bytes, sent_bytes) = (10, 1);
             let (first_byte_micros, duration_micros) = (None, 0);
-            let outcome =
-                Outcome { status, received_bytes, sent_bytes, first_byte_micros, duration_micros };
+            let outcome = RequestOutcome {
+                status,
+                received_bytes,
+                sent_bytes,
+                first_byte_micros,
+                duration_micros,
+            };
             buckets.count(&place, operation, &outcome);
         };
         let counted = || {
@@ -186,11 +196,16 @@ mod tests {
     /// Goal: requests under way and the times of their answers. Method: one that makes its bucket known, then two at once.
     #[test]
     fn requests_are_under_way_until_they_end() {
-        let buckets = Buckets::default();
-        let end = |place: &Place, first_byte_micros| {
+        let buckets = CountedBuckets::default();
+        let end = |place: &BucketSlot, first_byte_micros| {
             let (status, received_bytes, sent_bytes, duration_micros) = (200, 0, 0, 0);
-            let outcome =
-                Outcome { status, received_bytes, sent_bytes, first_byte_micros, duration_micros };
+            let outcome = RequestOutcome {
+                status,
+                received_bytes,
+                sent_bytes,
+                first_byte_micros,
+                duration_micros,
+            };
             buckets.count(place, "GetObject", &outcome);
         };
         let begin = || buckets.place("there", "GetObject").expect("there is room");

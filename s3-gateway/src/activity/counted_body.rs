@@ -13,13 +13,13 @@ use s3s::{
     stream::{ByteStream, RemainingLength},
 };
 
-use crate::activity::{RequestActivity, timers::Wait};
+use crate::activity::{RequestActivity, timers::WaitTimer};
 
 /// A body whose bytes are counted as they come.
 pub(crate) struct CountedBody<B> {
     pub(crate) inner: B,
     pub(crate) activity: Arc<RequestActivity>,
-    pub(crate) wait: Wait,
+    pub(crate) wait: WaitTimer,
 }
 
 impl<B> Stream for CountedBody<B>

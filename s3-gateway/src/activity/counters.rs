@@ -39,7 +39,7 @@ impl TimeHistogram {
 }
 
 /// How a request ended.
-pub(crate) struct Outcome {
+pub(crate) struct RequestOutcome {
     pub(crate) status: u16,
     pub(crate) received_bytes: u64,
     pub(crate) sent_bytes: u64,
@@ -76,7 +76,7 @@ impl RequestCounters {
         self.in_flight.fetch_add(1, Relaxed);
     }
 
-    pub(crate) fn leave(&self, outcome: &Outcome) {
+    pub(crate) fn leave(&self, outcome: &RequestOutcome) {
         let of_status = match outcome.status {
             super::CLIENT_LEFT => &self.canceled,
             500.. => &self.server_errors,

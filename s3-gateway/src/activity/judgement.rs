@@ -9,7 +9,7 @@ use super::{RequestActivity, beginning, shown};
 
 /// One decision, as texts.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Judgement {
+pub(crate) struct JudgementTexts {
     /// What was asked for, as policies name it; empty when it was refused before that was known.
     pub(crate) action: String,
     /// To what.
@@ -31,19 +31,19 @@ pub(crate) enum Weight {
 
 /// The decisions that a request is told with.
 #[derive(Default)]
-pub(super) struct Judgements(Mutex<Heard>);
+pub(super) struct Judgements(Mutex<JudgementLog>);
 
 #[derive(Default)]
-struct Heard {
+struct JudgementLog {
     /// The first of each weight.
-    first: [Option<Box<Judgement>>; 3],
+    first: [Option<Box<JudgementTexts>>; 3],
     /// Whether each thing, by its action and resource, was refused by the last decision about it. A bulk delete has up to a thousand.
     parts: BTreeMap<(String, String), bool>,
 }
 
 impl Judgements {
     /// Whether the request was refused, and the decision that says most.
-    pub(super) fn last_word(&self) -> Option<(bool, Judgement)> {
+    pub(super) fn last_word(&self) -> Option<(bool, JudgementTexts)> {
         let heard = self.0.lock();
         let weight = heard.first.iter().rposition(Option::is_some)?;
         let judgement = heard.first[weight].as_deref().cloned().unwrap_or_default();
@@ -89,14 +89,14 @@ impl Witness {
     }
 
     /// Hears a decision.
-    pub(crate) fn hear(&self, weight: Weight, judgement: impl FnOnce() -> Judgement) {
+    pub(crate) fn hear(&self, weight: Weight, judgement: impl FnOnce() -> JudgementTexts) {
         if let Some(activity) = &self.activity {
-            let Judgement { action, resource, why } = judgement();
+            let JudgementTexts { action, resource, why } = judgement();
             let resource = self.about.as_deref().map_or(resource, str::to_owned);
             let mut heard = activity.judgements.0.lock();
             let part = (action.clone(), beginning(&shown::path(&resource)));
             heard.parts.insert(part, matches!(weight, Weight::Refusal));
-            let named = || Box::new(Judgement { action, resource, why });
+            let named = || Box::new(JudgementTexts { action, resource, why });
             heard.first[weight as usize].get_or_insert_with(named);
         }
     }
@@ -123,7 +123,10 @@ mod tests {
         let activity = Activity::new(Arc::new(ManualClock::at(1)), String::new());
         let (parts, ()) = http::Request::new(()).into_parts();
         let judge = |weight: Weight, why: &str, witness: &Witness| {
-            witness.hear(weight, || Judgement { why: why.to_owned(), ..Judgement::default() });
+            witness.hear(weight, || JudgementTexts {
+                why: why.to_owned(),
+                ..JudgementTexts::default()
+            });
         };
         let told = |witness: &Witness, request: &RequestActivity| {
             judge(Weight::Part, "part", witness);

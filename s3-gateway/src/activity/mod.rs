@@ -30,11 +30,11 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::broadcast;
 
 use crate::activity::{
-    buckets::{BucketRow, Buckets, Place},
-    counters::{Outcome, RequestCounters},
-    judgement::{Judgement, Judgements, Witness},
+    buckets::{BucketRow, BucketSlot, CountedBuckets},
+    counters::{RequestCounters, RequestOutcome},
+    judgement::{JudgementTexts, Judgements, Witness},
     memory::RequestMemory,
-    timers::{RequestTimers, Wait},
+    timers::{RequestTimers, WaitTimer},
 };
 
 /// The operation of requests to administrative paths.
@@ -74,7 +74,7 @@ pub struct Activity {
     operations: RwLock<BTreeMap<&'static str, Arc<RequestCounters>>>,
     listeners: broadcast::Sender<Arc<RequestView>>,
     slowed_down: AtomicU64,
-    buckets: Buckets,
+    buckets: CountedBuckets,
     /// The slow and failed requests of the last minutes.
     pub memory: RequestMemory,
 }
@@ -175,7 +175,7 @@ fn beginning(text: &str) -> String {
 }
 
 /// Who sends a request.
-pub(crate) struct Signer {
+pub(crate) struct Requester {
     /// By what he is known: `user`, `session`.
     pub(crate) identity: &'static str,
     /// His name; empty for strangers.
@@ -188,9 +188,9 @@ pub(crate) struct RequestActivity {
     began_at: u64,
     began: u64,
     operation: OnceLock<(&'static str, Arc<RequestCounters>)>,
-    bucket: OnceLock<Place>,
+    bucket: OnceLock<BucketSlot>,
     access_key: OnceLock<String>,
-    signer: OnceLock<Signer>,
+    signer: OnceLock<Requester>,
     judgements: Judgements,
     /// Bucket and key.
     resource: Mutex<(String, String)>,
@@ -246,7 +246,7 @@ impl RequestActivity {
     }
 
     /// Who it is from. What only a listener wants to know may then be left out.
-    pub(crate) fn introduce(&self, signer: Signer) {
+    pub(crate) fn introduce(&self, signer: Requester) {
         let _ = self.signer.set(signer);
     }
 
@@ -270,16 +270,16 @@ impl RequestActivity {
     }
 
     /// Whether it was allowed, as far as that was decided, and by what.
-    fn decision(&self, status: u16) -> (&'static str, Judgement) {
+    fn decision(&self, status: u16) -> (&'static str, JudgementTexts) {
         let is_known = self.access_key.get().is_some();
         let is_refused = status == 403 || (!is_known && (400..CLIENT_LEFT).contains(&status));
         match self.judgements.last_word() {
             Some((true, judgement)) => ("refused", judgement),
             // By something else than rights, such as a clock that is wrong.
-            _ if is_refused => ("refused", Judgement::default()),
+            _ if is_refused => ("refused", JudgementTexts::default()),
             Some((false, judgement)) => ("allowed", judgement),
-            None if status < 400 => ("allowed", Judgement::default()),
-            None => ("", Judgement::default()),
+            None if status < 400 => ("allowed", JudgementTexts::default()),
+            None => ("", JudgementTexts::default()),
         }
     }
 
@@ -293,17 +293,17 @@ impl RequestActivity {
 }
 
 /// Tells the end of a request when dropped.
-pub(crate) struct Completion {
+pub(crate) struct RequestEnd {
     activity: Arc<RequestActivity>,
     status: u16,
     first_byte_micros: Option<u64>,
     sent_bytes: u64,
     is_complete: bool,
-    reading: Wait,
+    reading: WaitTimer,
     reading_micros: u64,
 }
 
-impl Completion {
+impl RequestEnd {
     /// A request without response.
     pub(crate) fn new(activity: Arc<RequestActivity>) -> Self {
         Self {
@@ -312,7 +312,7 @@ impl Completion {
             first_byte_micros: None,
             sent_bytes: 0,
             is_complete: false,
-            reading: Wait::default(),
+            reading: WaitTimer::default(),
             reading_micros: 0,
         }
     }
@@ -382,14 +382,14 @@ fn remembered(view: &Arc<RequestView>) -> Arc<RequestView> {
     }
 }
 
-impl Drop for Completion {
+impl Drop for RequestEnd {
     fn drop(&mut self) {
         let activity = &self.activity;
         activity.name(REJECTED);
         let Some((operation, counters)) = activity.operation.get() else { return };
         let now = activity.all.clock.monotonic_micros();
         let duration_micros = now.saturating_sub(activity.began);
-        let outcome = Outcome {
+        let outcome = RequestOutcome {
             status: self.status,
             received_bytes: activity.received_bytes.load(Relaxed),
             sent_bytes: self.sent_bytes,

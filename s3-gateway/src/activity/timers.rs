@@ -35,7 +35,7 @@ impl RequestTimers {
     }
 
     /// Notes whether there were bytes of the request's body.
-    pub(crate) fn receive<T>(&self, wait: &mut Wait, polled: &Poll<T>) {
+    pub(crate) fn receive<T>(&self, wait: &mut WaitTimer, polled: &Poll<T>) {
         if let Some(micros) = wait.note(polled, &*self.clock) {
             self.receiving.fetch_add(micros, Relaxed);
         }
@@ -60,11 +60,11 @@ impl RequestTimers {
 
 /// How long something that is polled lets its reader wait.
 #[derive(Default)]
-pub(crate) struct Wait {
+pub(crate) struct WaitTimer {
     since: Option<u64>,
 }
 
-impl Wait {
+impl WaitTimer {
     /// The wait that ends with this, if one does.
     pub(crate) fn note<T>(&mut self, polled: &Poll<T>, clock: &dyn Clock) -> Option<u64> {
         if polled.is_pending() {

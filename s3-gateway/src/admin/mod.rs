@@ -198,7 +198,7 @@ fn summary(view: &ScrubView) -> Result<String, StoreError> {
 pub(crate) type SizesSource = Arc<dyn Fn() -> SizesView + Send + Sync>;
 
 /// What a POST is.
-enum Order {
+enum AdminPost {
     /// All nodes measure something.
     Measure(NodeQuestion),
     /// Something is changed.
@@ -223,15 +223,15 @@ impl S3Route for AdminRoute {
         let Some(view) = &self.view else { return Err(not_implemented("administration here")) };
         if request.method == Method::POST {
             let order = match questions::ordered(&request.uri)? {
-                Some(question) => Order::Measure(question),
-                None => Order::Act(action(&request.uri)?),
+                Some(question) => AdminPost::Measure(question),
+                None => AdminPost::Act(action(&request.uri)?),
             };
             let ticket = named(&request.uri, "ticket").ok();
             let S3Request { headers, extensions, .. } = &request;
             self.replay_guard.admit_request(headers, extensions, ticket.as_deref()).await?;
             let action = match order {
-                Order::Measure(question) => return self.ask_all(&question).await,
-                Order::Act(action) => action,
+                AdminPost::Measure(question) => return self.ask_all(&question).await,
+                AdminPost::Act(action) => action,
             };
             let done = view.act(action).await.map_err(error::s3_error)?;
             return Ok(S3Response::new(Body::from(done)));

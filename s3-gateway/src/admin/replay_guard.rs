@@ -41,7 +41,7 @@ const KNOWN_MAX: usize = 65_536;
 const OF_USERS_MAX: usize = KNOWN_MAX / 2;
 
 /// Texts that are remembered, each for some time.
-struct Memory {
+struct ReplayMemory {
     clock: Arc<dyn Clock>,
     /// The time until which each is remembered.
     known: Mutex<HashMap<String, u64>>,
@@ -49,31 +49,31 @@ struct Memory {
 
 /// What became of a text that was to be remembered.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Remembered {
+enum ReplayVerdict {
     New,
     Known,
     NoRoom,
 }
 
-impl Memory {
+impl ReplayMemory {
     fn new(clock: Arc<dyn Clock>) -> Self {
         Self { clock, known: Mutex::default() }
     }
 
     /// Remembers `text` for `micros`, if it is not known already, and there are fewer than `room`.
-    fn add(&self, text: &str, micros: u64, room: usize) -> Remembered {
+    fn add(&self, text: &str, micros: u64, room: usize) -> ReplayVerdict {
         let (now, mut known) = (self.clock.monotonic_micros(), self.known.lock());
         if known.len() >= room {
             known.retain(|_, until| now < *until);
         }
         if known.get(text).is_some_and(|until| now < *until) {
-            return Remembered::Known;
+            return ReplayVerdict::Known;
         }
         if known.len() >= room {
-            return Remembered::NoRoom;
+            return ReplayVerdict::NoRoom;
         }
         known.insert(text.to_owned(), now + micros);
-        Remembered::New
+        ReplayVerdict::New
     }
 
     /// Forgets `text`; whether it was known.
@@ -84,20 +84,20 @@ impl Memory {
 }
 
 /// The orders that this node has carried out or was told of.
-pub struct KnownOrders(Memory);
+pub struct KnownOrders(ReplayMemory);
 
 impl KnownOrders {
     /// No orders yet.
     #[must_use]
     pub fn new(clock: Arc<dyn Clock>) -> Arc<Self> {
-        Arc::new(Self(Memory::new(clock)))
+        Arc::new(Self(ReplayMemory::new(clock)))
     }
 
     /// Remembers an order that another node is about to carry out. Returns whether it may not do so: the order is known
     /// here, or there is no room to remember it.
     #[must_use]
     pub fn witness(&self, order: &str) -> bool {
-        self.0.add(order, SIGNATURE_MICROS, KNOWN_MAX) != Remembered::New
+        self.0.add(order, SIGNATURE_MICROS, KNOWN_MAX) != ReplayVerdict::New
     }
 }
 
@@ -116,7 +116,7 @@ pub(crate) struct ReplayGuard {
     began: String,
     /// Hosts and ports of the cluster's other nodes.
     others: Vec<String>,
-    tickets: Memory,
+    tickets: ReplayMemory,
     orders: Arc<KnownOrders>,
     witnesses: Vec<Arc<dyn OrderWitness>>,
 }
@@ -129,7 +129,7 @@ impl ReplayGuard {
         orders: Arc<KnownOrders>,
         witnesses: Vec<Arc<dyn OrderWitness>>,
     ) -> Self {
-        let (began, tickets) = (dated(clock.wall_micros()), Memory::new(clock.clone()));
+        let (began, tickets) = (dated(clock.wall_micros()), ReplayMemory::new(clock.clone()));
         Self { clock, random, began, others, tickets, orders, witnesses }
     }
 
@@ -198,7 +198,7 @@ impl ReplayGuard {
         // or one.
         let asked = self.witnesses.iter().map(|witness| witness.knows(order));
         let is_known = join_all(asked).await.contains(&true);
-        new_only(if is_known { Remembered::Known } else { Remembered::New })
+        new_only(if is_known { ReplayVerdict::Known } else { ReplayVerdict::New })
     }
 }
 
@@ -208,13 +208,13 @@ fn room_of(extensions: &Extensions) -> usize {
     if is_root { KNOWN_MAX } else { OF_USERS_MAX }
 }
 
-fn new_only(remembered: Remembered) -> S3Result<()> {
+fn new_only(remembered: ReplayVerdict) -> S3Result<()> {
     match remembered {
-        Remembered::New => Ok(()),
-        Remembered::Known => {
+        ReplayVerdict::New => Ok(()),
+        ReplayVerdict::Known => {
             Err(refused("AccessDenied", "the order was sent before: sign it again"))
         }
-        Remembered::NoRoom => {
+        ReplayVerdict::NoRoom => {
             let message = "too many orders in a short time: try again later";
             Err(coded("SlowDown", StatusCode::SERVICE_UNAVAILABLE, message))
         }

@@ -54,7 +54,7 @@ const _: () = assert!(BACKLOG_BYTES_MIN <= BACKLOG_BYTES_MAX);
 
 /// The hashing thread ended early.
 #[derive(Debug)]
-pub(crate) struct Lost;
+pub(crate) struct HasherGone;
 
 /// A body's hashes and the bytes that they have not seen.
 #[derive(Default)]
@@ -140,10 +140,10 @@ impl PooledBody {
     }
 
     /// Ready when more bytes may be pushed.
-    pub(crate) fn poll_room(&self, context: &Context<'_>) -> Poll<Result<(), Lost>> {
+    pub(crate) fn poll_room(&self, context: &Context<'_>) -> Poll<Result<(), HasherGone>> {
         let mut inner = self.inner.lock();
         if inner.lost {
-            return Poll::Ready(Err(Lost));
+            return Poll::Ready(Err(HasherGone));
         }
         if inner.waiting_bytes + inner.away_bytes <= self.pool.backlog_bytes() {
             inner.waker = None;
@@ -169,10 +169,13 @@ impl PooledBody {
     }
 
     /// The hashes of everything pushed. Must not be called again once it was ready.
-    pub(crate) fn poll_finish(&self, context: &Context<'_>) -> Poll<Result<Box<Digester>, Lost>> {
+    pub(crate) fn poll_finish(
+        &self,
+        context: &Context<'_>,
+    ) -> Poll<Result<Box<Digester>, HasherGone>> {
         let mut inner = self.inner.lock();
         if inner.lost {
-            return Poll::Ready(Err(Lost));
+            return Poll::Ready(Err(HasherGone));
         }
         if inner.waiting_bytes <= LAST_BYTES
             && let Some(mut hashes) = inner.hashes.take()

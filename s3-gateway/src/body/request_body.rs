@@ -70,7 +70,7 @@ impl RequestBody {
         Self(BodyFraming::Plain(s3s::Body::empty()))
     }
 
-    /// Puts the body where [`Self::of`] finds it.
+    /// Puts the body where [`Self::of`] finds it. Through s3s it would be a stream of bytes alone: its errors boxed, its trailers gone.
     pub(crate) fn detach(self, extensions: &mut http::Extensions) {
         extensions.insert(DetachedBody(Arc::new(Mutex::new(Some(self)))));
     }

@@ -33,7 +33,7 @@ const NOT_ALLOWED: &str = "CORSResponse: This CORS request is not allowed. This 
                            whitelisted by the resource's CORS spec.";
 
 /// What a browser wants to know.
-struct Question<'r> {
+struct CorsQuestion<'r> {
     origin: &'r str,
     method: &'r str,
     headers: Vec<&'r str>,
@@ -51,7 +51,7 @@ impl CorsRules {
         // S3 judges by the method that a preflight request names when another request names one.
         let method = text(headers, &ACCESS_CONTROL_REQUEST_METHOD).unwrap_or(method.as_str());
         let allowed = text(headers, &ORIGIN)
-            .and_then(|origin| self.allowed(&Question::new(origin, method, headers)));
+            .and_then(|origin| self.allowed(&CorsQuestion::new(origin, method, headers)));
         Some(allowed.unwrap_or_else(varying))
     }
 
@@ -74,7 +74,7 @@ impl CorsRules {
             let message = "CORSResponse: CORS is not enabled for this bucket.";
             return Err(denied("AccessForbidden", Some(message), &[]));
         }
-        let question = Question::new(origin, method, headers);
+        let question = CorsQuestion::new(origin, method, headers);
         self.allowed(&question).ok_or_else(|| {
             let detail = self.obstacle(&question);
             denied("AccessForbidden", Some(NOT_ALLOWED), &[("Detail", detail)])
@@ -82,7 +82,7 @@ impl CorsRules {
     }
 
     /// What the first rule that fits allows.
-    fn allowed(&self, question: &Question<'_>) -> Option<HeaderMap> {
+    fn allowed(&self, question: &CorsQuestion<'_>) -> Option<HeaderMap> {
         self.0.iter().find_map(|rule| {
             let origin = rule.origin(question.origin)?;
             let fits = rule.has_method(question.method) && rule.has_headers(&question.headers);
@@ -91,7 +91,7 @@ impl CorsRules {
     }
 
     /// What to change for a question that no rule fits. People look for this for hours.
-    fn obstacle(&self, question: &Question<'_>) -> &'static str {
+    fn obstacle(&self, question: &CorsQuestion<'_>) -> &'static str {
         let of_origin = || self.0.iter().filter(|rule| rule.origin(question.origin).is_some());
         if of_origin().next().is_none() {
             "no CORS rule names this origin"
@@ -146,7 +146,7 @@ impl CorsRule {
     }
 }
 
-impl<'r> Question<'r> {
+impl<'r> CorsQuestion<'r> {
     fn new(origin: &'r str, method: &'r str, headers: &'r HeaderMap) -> Self {
         let requested = headers.get_all(ACCESS_CONTROL_REQUEST_HEADERS).iter();
         let names =

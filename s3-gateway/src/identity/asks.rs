@@ -14,7 +14,7 @@ use crate::{
 
 /// One action on one bucket or object.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Asked {
+pub(crate) struct AskedAction {
     pub(crate) action: &'static str,
     pub(crate) bucket: String,
     /// Empty for the bucket itself.
@@ -25,7 +25,7 @@ pub(crate) struct Asked {
     pub(crate) if_match: Option<String>,
 }
 
-impl Asked {
+impl AskedAction {
     pub(crate) fn new(action: &'static str, bucket: &str, key: &str) -> Self {
         let (bucket, key) = (bucket.to_owned(), key.to_owned());
         Self { action, bucket, key, prefix: None, if_match: None }
@@ -79,30 +79,30 @@ pub(crate) fn of(
     resource: &Resource,
     query: &[Pair<'_>],
     headers: &HeaderMap,
-) -> Vec<Asked> {
+) -> Vec<AskedAction> {
     let (bucket, key) = (resource.bucket().unwrap_or_default(), resource.key().unwrap_or_default());
     let version = value(query, "versionId").is_some_and(|version| !version.is_empty());
-    let mut asked = vec![Asked::new(versioned(action, version), bucket, key)];
+    let mut asked = vec![AskedAction::new(versioned(action, version), bucket, key)];
     if action == "s3:PutObject" {
         asked.extend(of_new_object(headers, bucket, key));
     }
     if action == "s3:CreateBucket" && gives_list(headers) {
-        asked.push(Asked::new("s3:PutBucketAcl", bucket, ""));
+        asked.push(AskedAction::new("s3:PutBucketAcl", bucket, ""));
     }
     if action == "s3:CreateBucket" && headers.contains_key("x-amz-object-ownership") {
-        asked.push(Asked::new("s3:PutBucketOwnershipControls", bucket, ""));
+        asked.push(AskedAction::new("s3:PutBucketOwnershipControls", bucket, ""));
     }
     if action == "s3:DeleteObject" && headers.contains_key(header::IF_MATCH) {
         // The answer tells as much as that to a PUT.
-        asked.push(Asked::new(versioned("s3:GetObject", version), bucket, key));
+        asked.push(AskedAction::new(versioned("s3:GetObject", version), bucket, key));
     }
     if action == "s3:GetObjectAttributes" {
         // They tell of the object as HEAD does (S3 API, GetObjectAttributes, "Permissions").
-        asked.push(Asked::new(versioned("s3:GetObject", version), bucket, key));
+        asked.push(AskedAction::new(versioned("s3:GetObject", version), bucket, key));
     }
     let deletes = matches!(action, "s3:DeleteBucket" | "s3:DeleteObject");
     if deletes && minio_extensions::is_forced(headers) {
-        asked.push(Asked::new("s3:ForceDeleteBucket", bucket, ""));
+        asked.push(AskedAction::new("s3:ForceDeleteBucket", bucket, ""));
     }
     asked.extend(copied(headers).filter(|_| action == "s3:PutObject"));
     asked
@@ -113,11 +113,11 @@ pub(crate) fn of_new_object(
     headers: &HeaderMap,
     bucket: &str,
     key: &str,
-) -> impl Iterator<Item = Asked> {
+) -> impl Iterator<Item = AskedAction> {
     let says = move |name: &str| headers.get(name).is_some_and(|value| !value.is_empty());
     let more = MORE.iter().filter(move |(name, _)| says(name)).map(|(_, action)| *action);
     let list = gives_list(headers).then_some("s3:PutObjectAcl");
-    more.chain(list).map(move |action| Asked::new(action, bucket, key))
+    more.chain(list).map(move |action| AskedAction::new(action, bucket, key))
 }
 
 /// Whether headers give an access control list that lets anybody in.
@@ -128,7 +128,7 @@ fn gives_list(headers: &HeaderMap) -> bool {
 }
 
 /// What a copy reads.
-pub(crate) fn copied(headers: &HeaderMap) -> Option<Asked> {
+pub(crate) fn copied(headers: &HeaderMap) -> Option<AskedAction> {
     let text = headers.get("x-amz-copy-source")?.to_str().ok()?;
     let (path, version) = match text.split_once("?versionId=") {
         Some((path, version)) => (path, !version.is_empty()),
@@ -136,7 +136,7 @@ pub(crate) fn copied(headers: &HeaderMap) -> Option<Asked> {
     };
     let path = String::from_utf8(text::decode_path(path).into_owned()).ok()?;
     let (bucket, key) = path.trim_start_matches('/').split_once('/')?;
-    Some(Asked::new(versioned("s3:GetObject", version), bucket, key))
+    Some(AskedAction::new(versioned("s3:GetObject", version), bucket, key))
 }
 
 pub(crate) fn versioned(action: &'static str, has_version: bool) -> &'static str {

@@ -19,18 +19,20 @@ use holdfast_engine::{
     meta::ObjectMeta,
     settings::{BucketSettings, Terms},
 };
-use holdfast_iam::{Ask, Decision, Effect, Named, Policies, Principal, directory::Directory};
+use holdfast_iam::{
+    Ask, Effect, ExplainedPolicy, Policies, PolicyDecision, Principal, directory::Directory,
+};
 
 pub(crate) use self::grounds::Grounds;
-use self::{found::Found, last_allowed::LastAllowed};
+use self::{found::FoundObject, last_allowed::LastAllowed};
 use crate::{
-    activity::judgement::{Judgement, Weight, Witness},
+    activity::judgement::{JudgementTexts, Weight, Witness},
     identity::{
         Caller,
-        asks::Asked,
+        asks::AskedAction,
         facts::{InBucket, RequestFacts, Sender},
         rules::{Acl, BucketRules, PublicAccessBlock},
-        verdict::{Verdict, Why},
+        verdict::{AccessVerdict, Why},
     },
 };
 
@@ -38,7 +40,7 @@ use crate::{
 pub(crate) struct Authority {
     pub(crate) grounds: Arc<Grounds>,
     pub(crate) caller: Caller,
-    pub(crate) asked: Vec<Asked>,
+    pub(crate) asked: Vec<AskedAction>,
     pub(crate) facts: Arc<RequestFacts>,
     /// Who is told of each decision that counts.
     pub(crate) witness: Witness,
@@ -50,7 +52,7 @@ impl Authority {
     pub(crate) fn new(
         grounds: Arc<Grounds>,
         caller: Caller,
-        asked: Vec<Asked>,
+        asked: Vec<AskedAction>,
         facts: Arc<RequestFacts>,
         witness: Witness,
     ) -> Self {
@@ -65,7 +67,7 @@ impl Authority {
     /// Whether the request may do one more thing in a bucket with these settings.
     pub(crate) async fn may(
         &self,
-        asked: &Asked,
+        asked: &AskedAction,
         settings: &BucketSettings,
     ) -> Result<bool, StoreError> {
         match self.judge(asked, settings).await {
@@ -89,7 +91,7 @@ impl Authority {
 
     /// Whether it may do something that concerns no bucket. Who may not is not refused: he sees less.
     pub(crate) async fn may_in_service(&self, action: &'static str) -> Result<bool, StoreError> {
-        let asked = Asked::new(action, "*", "");
+        let asked = AskedAction::new(action, "*", "");
         let (verdict, _) = self.explain(&asked, &BucketSettings::default()).await?;
         match verdict.is_allowed() {
             true => self.tell(&asked, true, &verdict.why),
@@ -99,7 +101,7 @@ impl Authority {
     }
 
     /// Tells what was decided, and why.
-    pub(crate) fn tell(&self, asked: &Asked, is_allowed: bool, why: &dyn fmt::Display) {
+    pub(crate) fn tell(&self, asked: &AskedAction, is_allowed: bool, why: &dyn fmt::Display) {
         if !self.witness.listens() {
             return;
         }
@@ -108,7 +110,7 @@ impl Authority {
             Some(first) if first != asked => Weight::Part,
             _ => Weight::Whole,
         };
-        self.witness.hear(weight, || Judgement {
+        self.witness.hear(weight, || JudgementTexts {
             action: asked.action.to_owned(),
             resource: asked.resource(),
             why: why.to_string(),
@@ -116,7 +118,7 @@ impl Authority {
     }
 
     /// Makes a decision the request's own: it is told, and fails with what whoever asked is told.
-    fn pronounce(&self, asked: &Asked, verdict: &Verdict) -> Result<(), StoreError> {
+    fn pronounce(&self, asked: &AskedAction, verdict: &AccessVerdict) -> Result<(), StoreError> {
         self.tell(asked, verdict.is_allowed(), &verdict.why);
         verdict.result(asked, &self.caller)
     }
@@ -129,12 +131,12 @@ impl Authority {
         }
     }
 
-    async fn check_found(&self, asked: &Asked, meta: &ObjectMeta) -> Result<(), StoreError> {
+    async fn check_found(&self, asked: &AskedAction, meta: &ObjectMeta) -> Result<(), StoreError> {
         if self.caller.is_root() {
             return Ok(());
         }
         let settings = self.grounds.store.known_settings(&asked.bucket).await?;
-        let verdict = self.decide(asked, &settings, Some(&Found::of(meta))).await?;
+        let verdict = self.decide(asked, &settings, Some(&FoundObject::of(meta))).await?;
         self.pronounce(asked, &verdict)
     }
 
@@ -145,7 +147,7 @@ impl Authority {
         let Some(asked) = self.asked.first().filter(|_| is_absent && !self.caller.is_root()) else {
             return error;
         };
-        let list = Asked::list(&asked.bucket, &asked.key);
+        let list = AskedAction::list(&asked.bucket, &asked.key);
         let settings = match self.grounds.store.known_settings(&asked.bucket).await {
             Ok(settings) => settings,
             Err(error) => return error,
@@ -166,13 +168,13 @@ impl Authority {
     /// Fails when the request may not do one thing in a bucket with these settings.
     pub(crate) async fn judge(
         &self,
-        asked: &Asked,
+        asked: &AskedAction,
         settings: &BucketSettings,
     ) -> Result<(), StoreError> {
         let (mut verdict, is_absent) = self.explain(asked, settings).await?;
         if is_absent && asked.reads_object() {
             // That there is no such object is told to those who may list.
-            let list = Asked::list(&asked.bucket, &asked.key);
+            let list = AskedAction::list(&asked.bucket, &asked.key);
             let listing = self.decide(&list, settings, None).await?;
             if listing.is_allowed() {
                 self.tell(&list, true, &listing.why);
@@ -180,7 +182,7 @@ impl Authority {
             }
             // Who is refused anyway hears the same of an object that is there.
             if verdict.is_allowed() {
-                verdict = Verdict::new(Effect::Unmentioned, Why::Nothing);
+                verdict = AccessVerdict::new(Effect::Unmentioned, Why::Nothing);
             }
         }
         self.pronounce(asked, &verdict)
@@ -190,22 +192,22 @@ impl Authority {
     /// not there.
     pub(crate) async fn explain(
         &self,
-        asked: &Asked,
+        asked: &AskedAction,
         settings: &BucketSettings,
-    ) -> Result<(Verdict, bool), StoreError> {
+    ) -> Result<(AccessVerdict, bool), StoreError> {
         let (verdict, is_absent) = self.explain_by_rules(asked, settings).await?;
         if verdict.is_open() && self.is_initiator(asked, settings).await? {
             let why = Why::Told("whoever began an upload may end it and see its parts".to_owned());
-            return Ok((Verdict::new(Effect::Allowed, why), is_absent));
+            return Ok((AccessVerdict::new(Effect::Allowed, why), is_absent));
         }
         Ok((verdict, is_absent))
     }
 
     async fn explain_by_rules(
         &self,
-        asked: &Asked,
+        asked: &AskedAction,
         settings: &BucketSettings,
-    ) -> Result<(Verdict, bool), StoreError> {
+    ) -> Result<(AccessVerdict, bool), StoreError> {
         let verdict = self.decide(asked, settings, None).await?;
         // An object's own list may let in whom nothing else does.
         let by_list = !verdict.is_allowed() && asked.reads_object() && !self.caller.is_root();
@@ -215,15 +217,15 @@ impl Authority {
         Ok(match self.look(asked).await? {
             Some(found) => (self.decide(asked, settings, Some(&found)).await?, false),
             None if asked.reads_object() => (verdict, true),
-            None => (self.decide(asked, settings, Some(&Found::default())).await?, true),
+            None => (self.decide(asked, settings, Some(&FoundObject::default())).await?, true),
         })
     }
 
-    async fn look(&self, asked: &Asked) -> Result<Option<Found>, StoreError> {
+    async fn look(&self, asked: &AskedAction) -> Result<Option<FoundObject>, StoreError> {
         let (bucket, key) = (asked.bucket.clone(), Bytes::copy_from_slice(asked.key.as_bytes()));
         let get = GetObject { bucket, key, ..GetObject::default() };
         match self.grounds.store.head_object(get).await {
-            Ok(found) => Ok(Some(Found::of(&found.info.meta))),
+            Ok(found) => Ok(Some(FoundObject::of(&found.info.meta))),
             Err(StoreError::NoSuchKey { .. } | StoreError::NoSuchBucket { .. }) => Ok(None),
             Err(error) => Err(error),
         }
@@ -231,10 +233,10 @@ impl Authority {
 
     async fn decide(
         &self,
-        asked: &Asked,
+        asked: &AskedAction,
         settings: &BucketSettings,
-        object: Option<&Found>,
-    ) -> Result<Verdict, StoreError> {
+        object: Option<&FoundObject>,
+    ) -> Result<AccessVerdict, StoreError> {
         let rules = self.grounds.rules.of(settings);
         if let Some(verdict) = self.of_no_user(asked, &rules, object) {
             return Ok(verdict);
@@ -252,9 +254,9 @@ impl Authority {
     /// what it asked for.
     pub(crate) async fn glance(
         &self,
-        asked: &Asked,
+        asked: &AskedAction,
         settings: &BucketSettings,
-    ) -> Result<Verdict, StoreError> {
+    ) -> Result<AccessVerdict, StoreError> {
         let verdict = self.glance_at(asked, settings, None).await?;
         if asked.key.is_empty() || !verdict.wants_tags {
             return Ok(verdict);
@@ -265,10 +267,10 @@ impl Authority {
 
     async fn glance_at(
         &self,
-        asked: &Asked,
+        asked: &AskedAction,
         settings: &BucketSettings,
-        object: Option<&Found>,
-    ) -> Result<Verdict, StoreError> {
+        object: Option<&FoundObject>,
+    ) -> Result<AccessVerdict, StoreError> {
         let rules = self.grounds.rules.of(settings);
         if let Some(verdict) = self.of_no_user(asked, &rules, object) {
             return Ok(verdict);
@@ -280,11 +282,11 @@ impl Authority {
     /// The decision about a user by the directory at hand. What the request asks for first is decided once.
     fn of_known(
         &self,
-        asked: &Asked,
+        asked: &AskedAction,
         (settings, rules): (&BucketSettings, &BucketRules),
-        object: Option<&Found>,
+        object: Option<&FoundObject>,
         directory: Arc<Directory>,
-    ) -> Verdict {
+    ) -> AccessVerdict {
         let is_first = self.asked.first() == Some(asked);
         if is_first && let Some(verdict) = self.allowed.by(&directory, settings) {
             return verdict;
@@ -302,7 +304,7 @@ impl Authority {
     pub(crate) fn may_by(
         &self,
         directory: &Directory,
-        asked: &Asked,
+        asked: &AskedAction,
         settings: &BucketSettings,
     ) -> bool {
         let rules = self.grounds.rules.of(settings);
@@ -313,19 +315,19 @@ impl Authority {
     /// The decision about those whom the directory does not know.
     fn of_no_user(
         &self,
-        asked: &Asked,
+        asked: &AskedAction,
         rules: &BucketRules,
-        object: Option<&Found>,
-    ) -> Option<Verdict> {
+        object: Option<&FoundObject>,
+    ) -> Option<AccessVerdict> {
         let sender = match &self.caller {
             Caller::Root if rules.policy.is_none() => {
-                return Some(Verdict::new(Effect::Allowed, Why::Root));
+                return Some(AccessVerdict::new(Effect::Allowed, Why::Root));
             }
             Caller::Root => Sender::root(self.grounds.users.root()),
             _ if rules.flaw.is_some() => {
                 let flaw = rules.flaw.as_deref().unwrap_or_default();
                 let why = Why::Told(format!("the bucket is root's alone: {flaw}"));
-                return Some(Verdict::new(Effect::Denied, why));
+                return Some(AccessVerdict::new(Effect::Denied, why));
             }
             Caller::Anonymous => Sender::STRANGER,
             Caller::Key(_) | Caller::Session(_) => return None,
@@ -335,16 +337,16 @@ impl Authority {
 
     fn of_user(
         &self,
-        asked: &Asked,
+        asked: &AskedAction,
         rules: &BucketRules,
-        object: Option<&Found>,
+        object: Option<&FoundObject>,
         directory: &Directory,
-    ) -> Verdict {
+    ) -> AccessVerdict {
         let Some(caller) = self.caller.known_in(directory, self.facts.now_micros()) else {
             let why = self.caller.why_unknown(directory).to_owned();
-            return Verdict::new(Effect::Denied, Why::Told(why));
+            return AccessVerdict::new(Effect::Denied, Why::Told(why));
         };
-        let policies: Vec<Named<'_>> = caller.policies.iter().collect();
+        let policies: Vec<ExplainedPolicy<'_>> = caller.policies.iter().collect();
         // A user who is made under the name of one who left does not get his buckets.
         let made = directory.user(caller.user).map(|user| user.created_micros);
         let is_other =
@@ -363,13 +365,13 @@ impl Authority {
     /// The decision: policies, then access control lists.
     fn of(
         &self,
-        asked: &Asked,
+        asked: &AskedAction,
         rules: &BucketRules,
-        object: Option<&Found>,
+        object: Option<&FoundObject>,
         (sender, owner): (Sender<'_>, &str),
-        identity: &[Named<'_>],
-        limits: &[Named<'_>],
-    ) -> Verdict {
+        identity: &[ExplainedPolicy<'_>],
+        limits: &[ExplainedPolicy<'_>],
+    ) -> AccessVerdict {
         let block = self.block(rules);
         let principal = sender.principal;
         let is_stranger = principal == Principal::Anonymous;
@@ -390,14 +392,14 @@ impl Authority {
         let resource = asked.resource();
         let ask = Ask { principal, action: asked.action, resource: &resource, facts: &facts };
         let bucket = rules.policy.as_ref();
-        let bucket = bucket.map(|policy| Named { name: "the bucket's policy", policy });
+        let bucket = bucket.map(|policy| ExplainedPolicy { name: "the bucket's policy", policy });
         let policies = Policies { identity, limits, bucket };
-        let Decision { effect, by } = holdfast_iam::decide(&ask, &policies);
+        let PolicyDecision { effect, by } = holdfast_iam::decide(&ask, &policies);
         let wants_tags = wants.get();
         let is_restricted = is_stranger && rules.is_policy_public && block.restrict_buckets;
         let why = Why::of(effect, by, identity);
         if effect == Effect::Allowed && !is_restricted {
-            return Verdict { effect, why, wants_tags };
+            return AccessVerdict { effect, why, wants_tags };
         }
         // A limit of a key or a session is none of others' lists.
         let is_limited = effect == Effect::Unmentioned && matches!(why, Why::Policy(_));
@@ -414,18 +416,18 @@ impl Authority {
             _ => None,
         };
         match list.filter(|_| lists_count) {
-            Some(why) => Verdict { effect: Effect::Allowed, why, wants_tags },
+            Some(why) => AccessVerdict { effect: Effect::Allowed, why, wants_tags },
             None if is_restricted => {
                 let why = "public access to the bucket is blocked".to_owned();
-                Verdict { effect: Effect::Unmentioned, why: Why::Told(why), wants_tags }
+                AccessVerdict { effect: Effect::Unmentioned, why: Why::Told(why), wants_tags }
             }
-            None => Verdict { effect, why, wants_tags },
+            None => AccessVerdict { effect, why, wants_tags },
         }
     }
 
     /// Whether a list is set with an object that everybody may write: it is its writer's.
-    fn is_of_upload(&self, asked: &Asked, acl: Acl) -> bool {
-        let uploads = |one: &Asked| one.action == "s3:PutObject" && one.key == asked.key;
+    fn is_of_upload(&self, asked: &AskedAction, acl: Acl) -> bool {
+        let uploads = |one: &AskedAction| one.action == "s3:PutObject" && one.key == asked.key;
         acl == Acl::PublicReadWrite
             && asked.action == "s3:PutObjectAcl"
             && self.asked.iter().any(uploads)
@@ -450,7 +452,7 @@ fn reads(acl: Acl, is_stranger: bool) -> bool {
 }
 
 /// What a bucket's list allows: to list it, and to write to it (S3 user guide, "Mapping of ACL permissions").
-fn allows(acl: Acl, asked: &Asked, is_stranger: bool) -> bool {
+fn allows(acl: Acl, asked: &AskedAction, is_stranger: bool) -> bool {
     match asked.action {
         "s3:ListBucket" | "s3:ListBucketVersions" | "s3:ListBucketMultipartUploads" => {
             reads(acl, is_stranger)
@@ -480,7 +482,7 @@ impl Terms for Authority {
         key: &[u8],
         found: &ObjectMeta,
     ) -> Result<(), StoreError> {
-        let is_it = |asked: &&Asked| {
+        let is_it = |asked: &&AskedAction| {
             asked.reads_object() && asked.bucket == bucket && asked.key.as_bytes() == key
         };
         match self.asked.iter().find(is_it) {

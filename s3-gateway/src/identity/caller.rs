@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use holdfast_iam::directory::{self, Directory, sessions::Session};
 
-use crate::activity::Signer;
+use crate::activity::Requester;
 
 /// Who sends a request. What he may do is looked up anew for each decision.
 #[derive(Clone, Debug, Default)]
@@ -38,7 +38,7 @@ impl Caller {
     }
 
     /// How somebody of the directory is told. One who left it a moment ago has no name.
-    pub(crate) fn introduction(&self, directory: &Directory) -> Option<Signer> {
+    pub(crate) fn introduction(&self, directory: &Directory) -> Option<Requester> {
         let (identity, user) = match self {
             Self::Anonymous | Self::Root => return None,
             Self::Session(session) => ("session", directory.name_of(&session.parent)),
@@ -48,7 +48,7 @@ impl Caller {
                 ("access-key", key.map_or("", |key| directory.name_of(&key.parent)))
             }
         };
-        Some(Signer { identity, user: user.to_owned() })
+        Some(Requester { identity, user: user.to_owned() })
     }
 
     /// What a directory knows of a key or session that holds; `None` also for root and strangers, whom it does not know.
@@ -56,7 +56,7 @@ impl Caller {
         &'a self,
         directory: &'a Directory,
         now_micros: u64,
-    ) -> Option<directory::Caller<'a>> {
+    ) -> Option<directory::DirectoryCaller<'a>> {
         match self {
             Self::Key(access_key) => directory.caller(access_key, now_micros),
             Self::Session(session) => directory.session(session, now_micros),

@@ -4,7 +4,7 @@
 use std::{cell::Cell, sync::Arc};
 
 use holdfast_engine::StoreError;
-use holdfast_iam::{Ask, Effect, Named, Policies, Reason, directory::Directory};
+use holdfast_iam::{Ask, Effect, ExplainedPolicy, Policies, Reason, directory::Directory};
 
 use crate::identity::{
     Caller, Users,
@@ -33,7 +33,7 @@ fn find(
     owner: &str,
 ) -> Option<Reason> {
     let known = caller.known_in(directory, request.now_micros())?;
-    let identity: Vec<Named<'_>> = known.policies.iter().collect();
+    let identity: Vec<ExplainedPolicy<'_>> = known.policies.iter().collect();
     let limit = known.named_limit();
     let sender = Sender::of(caller, &known, directory);
     let wants_tags = &Cell::new(false);

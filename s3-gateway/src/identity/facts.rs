@@ -3,15 +3,15 @@
 use std::{cell::Cell, net::IpAddr, sync::Arc};
 
 use holdfast_iam::{
-    Facts, Principal,
-    directory::{self, Directory, Names, sessions::Session},
+    ConditionFacts, Principal,
+    directory::{self, Directory, SortedNames, sessions::Session},
 };
 use holdfast_sigv4::date;
 use http::{HeaderMap, Uri, header, request::Parts};
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
 use crate::{
-    identity::{Caller, asks::Asked},
+    identity::{Caller, asks::AskedAction},
     request::query,
 };
 
@@ -134,7 +134,7 @@ impl RequestFacts {
     }
 }
 
-impl Facts for RequestFacts {
+impl ConditionFacts for RequestFacts {
     fn values(&self, key: &str) -> Option<Vec<String>> {
         if let Some(name) = key.strip_prefix("s3:requestobjecttag/") {
             let of =
@@ -156,7 +156,7 @@ pub(crate) struct Sender<'a> {
     account: &'a str,
     /// When the user was made: another one may come to have his name.
     pub(crate) made_micros: u64,
-    groups: Option<&'a Names>,
+    groups: Option<&'a SortedNames>,
     session: Option<&'a Session>,
 }
 
@@ -177,7 +177,7 @@ impl<'a> Sender<'a> {
     /// Somebody whom the directory knows.
     pub(crate) fn of(
         caller: &'a Caller,
-        known: &directory::Caller<'a>,
+        known: &directory::DirectoryCaller<'a>,
         directory: &'a Directory,
     ) -> Self {
         let user = directory.user(known.user).filter(|_| !known.is_root_child);
@@ -217,7 +217,7 @@ impl<'a> Sender<'a> {
 pub(crate) struct InBucket<'a> {
     pub(crate) request: &'a Arc<RequestFacts>,
     /// What the request asks for; `None` when that concerns no bucket.
-    pub(crate) asked: Option<&'a Asked>,
+    pub(crate) asked: Option<&'a AskedAction>,
     pub(crate) owner: &'a str,
     pub(crate) sender: Sender<'a>,
     pub(crate) object_tags: Option<&'a [(String, String)]>,
@@ -225,7 +225,7 @@ pub(crate) struct InBucket<'a> {
     pub(crate) wants_tags: &'a Cell<bool>,
 }
 
-impl Facts for InBucket<'_> {
+impl ConditionFacts for InBucket<'_> {
     fn values(&self, key: &str) -> Option<Vec<String>> {
         let own = self.asked.and_then(|asked| match key {
             "s3:prefix" => asked.prefix.clone(),
@@ -281,7 +281,7 @@ pub(crate) fn signature_of(headers: &HeaderMap, uri: &Uri) -> SignatureFacts {
 #[cfg(test)]
 mod tests {
     use holdfast_iam::{
-        Ask, Effect, Kind, Named, Policies, Policy, decide,
+        Ask, Effect, ExplainedPolicy, Policies, Policy, PolicyKind, decide,
         directory::{
             Change, Parent, SealingKey, SealingKeys, Secret,
             sessions::{self, SessionRequest},
@@ -359,8 +359,8 @@ mod tests {
                 r#"{{"Statement": {{"Effect": "Allow", "Action": "s3:GetObject", "Resource": "*",
                     "Condition": {{"Null": {{"{key}": "false"}}}}}}}}"#
             );
-            let policy = Policy::parse(&text, Kind::Identity).expect(key);
-            let identity = [Named { name: "policy", policy: &policy }];
+            let policy = Policy::parse(&text, PolicyKind::Identity).expect(key);
+            let identity = [ExplainedPolicy { name: "policy", policy: &policy }];
             let policies = Policies { identity: &identity, ..Policies::default() };
             assert_eq!(decide(&ask, &policies).effect, Effect::Allowed, "no request has {key}");
         }

@@ -8,12 +8,12 @@ use s3s::{S3Error, S3Result};
 
 use crate::{
     activity::{
-        RequestActivity, Signer,
-        judgement::{Judgement, Weight, Witness},
+        RequestActivity, Requester,
+        judgement::{JudgementTexts, Weight, Witness},
     },
     error::{coded, denied, invalid, not_implemented, s3_error},
     identity::{
-        Authority, Caller, asks::Asked, authority::Grounds, facts::RequestFacts, verdict::Why,
+        Authority, Caller, asks::AskedAction, authority::Grounds, facts::RequestFacts, verdict::Why,
     },
     request::{
         context::Resource,
@@ -172,7 +172,9 @@ impl Grounds {
             return;
         }
         let signer = match caller {
-            Caller::Root => Some(Signer { identity: "root", user: self.users.root().to_owned() }),
+            Caller::Root => {
+                Some(Requester { identity: "root", user: self.users.root().to_owned() })
+            }
             _ => self.users.directory().await.ok().and_then(|known| caller.introduction(&known)),
         };
         signer.into_iter().for_each(|signer| activity.introduce(signer));
@@ -239,7 +241,7 @@ impl Grounds {
     ) -> Result<bool, StoreError> {
         let (grounds, asked, facts) = (self.clone(), Vec::new(), Arc::new(facts));
         let authority = Authority::new(grounds, caller, asked, facts, witness);
-        authority.may(&Asked::new(action, "*", ""), &BucketSettings::default()).await
+        authority.may(&AskedAction::new(action, "*", ""), &BucketSettings::default()).await
     }
 
     async fn check(
@@ -249,10 +251,10 @@ impl Grounds {
         facts: RequestFacts,
         witness: Witness,
     ) -> S3Result<()> {
-        let told = |why: Why| Judgement {
+        let told = |why: Why| JudgementTexts {
             action: action.to_owned(),
             why: why.to_string(),
-            ..Judgement::default()
+            ..JudgementTexts::default()
         };
         let allowed = match caller {
             Caller::Root => {
@@ -334,9 +336,9 @@ fn action_of(call: &str) -> Option<&'static str> {
 
 /// The error for who should have signed.
 fn unsigned(witness: &Witness) -> S3Error {
-    witness.hear(Weight::Refusal, || Judgement {
+    witness.hear(Weight::Refusal, || JudgementTexts {
         why: Why::Nothing.to_string(),
-        ..Judgement::default()
+        ..JudgementTexts::default()
     });
     let detail = "nothing here is public: sign the request";
     denied("AccessDenied", None, &[("Detail", detail)])

@@ -23,7 +23,7 @@ use tokio::sync::OnceCell;
 
 use crate::{
     body::rejected,
-    config::{ClusterSecrets, Credentials, RootCredentials},
+    config::{ClusterSecrets, CredentialSource, RootCredentials},
     identity::Caller,
 };
 
@@ -67,13 +67,13 @@ pub struct Users {
     store: Arc<dyn ObjectStore>,
     clock: Arc<dyn Clock>,
     random: Arc<dyn Random>,
-    known: RwLock<Known>,
+    known: RwLock<KnownDirectory>,
     /// One looks at a time; the others wait for what it finds.
     looking: tokio::sync::Mutex<()>,
 }
 
 #[derive(Clone)]
-struct Known {
+struct KnownDirectory {
     directory: Arc<Directory>,
     document: OperationId,
     /// When the look began that confirmed it.
@@ -92,7 +92,8 @@ impl Users {
         random: Arc<dyn Random>,
     ) -> Arc<Self> {
         let directory = Arc::new(Directory::new(&[root.access_key()]));
-        let known = Known { directory, document: OperationId::NIL, confirmed_micros: None };
+        let known =
+            KnownDirectory { directory, document: OperationId::NIL, confirmed_micros: None };
         let (known, looking) = (RwLock::new(known), tokio::sync::Mutex::default());
         let keys = OnceCell::new();
         Arc::new(Self { root, secrets, keys, store, clock, random, known, looking })
@@ -156,12 +157,12 @@ impl Users {
         Ok(directory)
     }
 
-    async fn look(&self) -> Result<Known, StoreError> {
+    async fn look(&self) -> Result<KnownDirectory, StoreError> {
         let confirmed_micros = Some(self.clock.boottime_micros());
         let known = self.known.read().clone();
         let roots = [self.root.access_key()];
         let (document, directory) = match self.store.document(DOCUMENT, known.document).await? {
-            Document::Unchanged => return Ok(Known { confirmed_micros, ..known }),
+            Document::Unchanged => return Ok(KnownDirectory { confirmed_micros, ..known }),
             Document::Absent => (OperationId::NIL, Directory::new(&roots)),
             Document::Changed(document, bytes) => {
                 let read = Directory::read(&bytes, self.keys().await?, &roots);
@@ -178,7 +179,7 @@ impl Users {
                 (document, directory)
             }
         };
-        Ok(Known { directory: Arc::new(directory), document, confirmed_micros })
+        Ok(KnownDirectory { directory: Arc::new(directory), document, confirmed_micros })
     }
 
     /// Changes the directory. When somebody may do less afterwards, this answers once no gateway goes by the old one.
@@ -302,7 +303,7 @@ impl Users {
 }
 
 #[async_trait]
-impl Credentials for Users {
+impl CredentialSource for Users {
     async fn secret_key(&self, access_key: &str) -> Option<String> {
         self.signer(access_key, None).await.ok().flatten().map(|(_, secret)| secret)
     }

@@ -3,12 +3,12 @@
 use std::fmt;
 
 use holdfast_engine::StoreError;
-use holdfast_iam::{Effect, Named, Reason};
+use holdfast_iam::{Effect, ExplainedPolicy, Reason};
 
-use crate::identity::{Caller, asks::Asked, rules::Acl};
+use crate::identity::{Caller, asks::AskedAction, rules::Acl};
 
 /// What came of a decision.
-pub(crate) struct Verdict {
+pub(crate) struct AccessVerdict {
     pub(crate) effect: Effect,
     pub(crate) why: Why,
     /// Whether the object's tags have a say, and were not known.
@@ -36,7 +36,7 @@ pub(crate) enum Why {
 
 impl Why {
     /// What a decision of policies rests on. `identity` are the user's own.
-    pub(super) fn of(effect: Effect, by: Option<Reason>, identity: &[Named<'_>]) -> Self {
+    pub(super) fn of(effect: Effect, by: Option<Reason>, identity: &[ExplainedPolicy<'_>]) -> Self {
         let is_own = |reason: &Reason| identity.iter().any(|named| named.name == reason.policy);
         match by {
             Some(by) if effect == Effect::Allowed && !is_own(&by) => Self::BucketPolicy(by),
@@ -60,7 +60,7 @@ impl fmt::Display for Why {
     }
 }
 
-impl Verdict {
+impl AccessVerdict {
     pub(super) const fn new(effect: Effect, why: Why) -> Self {
         Self { effect, why, wants_tags: false }
     }
@@ -81,7 +81,7 @@ impl Verdict {
     }
 
     /// Fails with what whoever asked is told.
-    pub(super) fn result(&self, asked: &Asked, caller: &Caller) -> Result<(), StoreError> {
+    pub(super) fn result(&self, asked: &AskedAction, caller: &Caller) -> Result<(), StoreError> {
         if self.is_allowed() {
             return Ok(());
         }

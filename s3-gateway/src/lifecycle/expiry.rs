@@ -5,7 +5,7 @@ use std::time::Duration;
 use holdfast_engine::{meta::ObjectMeta, settings::BucketSettings};
 use percent_encoding::utf8_percent_encode;
 
-use super::schedule::{Facts, Schedule};
+use super::schedule::{ObjectFacts, Schedule};
 use crate::{
     convert::URL, dates::http_date, identity::rules::names, settings_cache::SettingsCache,
 };
@@ -35,7 +35,7 @@ impl Expiries {
         let text = settings.get(names::LIFECYCLE)?;
         let read = || Schedule::read(text, self.day).ok();
         let schedule = self.schedules.of(settings, read);
-        let end = (*schedule).as_ref()?.end_of(&Facts::of(key, meta));
+        let end = (*schedule).as_ref()?.end_of(&ObjectFacts::of(key, meta));
         let (moment, rule) = end.filter(|(moment, _)| *moment < DATES_END)?;
         let rule = utf8_percent_encode(rule, URL);
         Some(format!("expiry-date=\"{}\", rule-id=\"{rule}\"", http_date(moment)))

@@ -17,7 +17,7 @@ enum Age {
 
 /// An enabled rule, as far as there is anything that it can delete.
 #[derive(Debug)]
-struct Rule {
+struct ExpiryRule {
     id: String,
     prefix: String,
     tags: Vec<(String, String)>,
@@ -32,12 +32,12 @@ struct Rule {
 /// The enabled rules of a bucket.
 #[derive(Debug)]
 pub(super) struct Schedule {
-    rules: Vec<Rule>,
+    rules: Vec<ExpiryRule>,
     day_micros: u64,
 }
 
 /// What rules ask of an object.
-pub(super) struct Facts<'a> {
+pub(super) struct ObjectFacts<'a> {
     key: &'a [u8],
     size: u64,
     modified_micros: u64,
@@ -46,7 +46,7 @@ pub(super) struct Facts<'a> {
     tags: OnceCell<Vec<(String, String)>>,
 }
 
-impl<'a> Facts<'a> {
+impl<'a> ObjectFacts<'a> {
     pub(super) fn listed(object: &'a ListedObject) -> Self {
         let headers = object.attributes.as_ref().map(|attributes| &attributes.headers);
         Self::new(&object.key, object.meta.size, object.meta.modified_micros, headers)
@@ -79,7 +79,7 @@ impl Schedule {
     pub(super) fn read(text: &str, day: Duration) -> S3Result<Self> {
         let configuration: BucketLifecycleConfiguration = document::read(text.as_bytes())?;
         let enabled = |rule: &LifecycleRule| rule.status.as_str() == ExpirationStatus::ENABLED;
-        let rules = configuration.rules.into_iter().filter(enabled).map(Rule::from).collect();
+        let rules = configuration.rules.into_iter().filter(enabled).map(ExpiryRule::from).collect();
         let day_micros = u64::try_from(day.as_micros()).unwrap_or(u64::MAX).max(1);
         Ok(Self { rules, day_micros })
     }
@@ -94,7 +94,7 @@ impl Schedule {
         self.prefixes(|rule| rule.uploads.is_some())
     }
 
-    fn prefixes(&self, acts: impl Fn(&Rule) -> bool) -> Vec<&str> {
+    fn prefixes(&self, acts: impl Fn(&ExpiryRule) -> bool) -> Vec<&str> {
         let acting = self.rules.iter().filter(|rule| acts(rule));
         let mut prefixes: Vec<&str> = acting.map(|rule| rule.prefix.as_str()).collect();
         prefixes.sort_unstable();
@@ -112,12 +112,12 @@ impl Schedule {
         self.rules.iter().any(|rule| rule.objects.is_some() && !rule.tags.is_empty())
     }
 
-    pub(super) fn is_due(&self, object: &Facts<'_>, now: u64) -> bool {
+    pub(super) fn is_due(&self, object: &ObjectFacts<'_>, now: u64) -> bool {
         self.end_of(object).is_some_and(|(moment, _)| now >= moment)
     }
 
     /// The first moment at which an object is due, and the id of the rule that says so.
-    pub(super) fn end_of(&self, object: &Facts<'_>) -> Option<(u64, &str)> {
+    pub(super) fn end_of(&self, object: &ObjectFacts<'_>) -> Option<(u64, &str)> {
         let moment = |age| match age {
             Age::Days(days) => self.midnight_after(object.modified_micros, days),
             Age::From(moment) => moment,
@@ -129,7 +129,7 @@ impl Schedule {
 
     pub(super) fn is_upload_due(&self, key: &[u8], created_micros: u64, now: u64) -> bool {
         let is_over = |days| now >= self.midnight_after(created_micros, days);
-        let is_for = |rule: &Rule| key.starts_with(rule.prefix.as_bytes());
+        let is_for = |rule: &ExpiryRule| key.starts_with(rule.prefix.as_bytes());
         self.rules.iter().any(|rule| is_for(rule) && rule.uploads.is_some_and(is_over))
     }
 
@@ -140,8 +140,8 @@ impl Schedule {
     }
 }
 
-impl Rule {
-    fn is_for(&self, object: &Facts<'_>) -> bool {
+impl ExpiryRule {
+    fn is_for(&self, object: &ObjectFacts<'_>) -> bool {
         let has_tags = || self.tags.iter().all(|wanted| object.tags().contains(wanted));
         object.key.starts_with(self.prefix.as_bytes())
             && self.above.is_none_or(|size| object.size > size)
@@ -150,7 +150,7 @@ impl Rule {
     }
 }
 
-impl From<LifecycleRule> for Rule {
+impl From<LifecycleRule> for ExpiryRule {
     fn from(rule: LifecycleRule) -> Self {
         let LifecycleRuleFilter {
             and,
@@ -208,7 +208,8 @@ mod tests {
     /// Goal: nothing goes before S3 says that it does, and everything then. Method: S3's own example, days to the end of time, a date.
     #[test]
     fn days_end_at_midnight() {
-        let at = |key: &'static [u8], modified_micros| Facts::new(key, 1, modified_micros, None);
+        let at =
+            |key: &'static [u8], modified_micros| ObjectFacts::new(key, 1, modified_micros, None);
         let rules = schedule(&rule("", THREE_DAYS));
         // Made at half past ten, kept for three days: gone at the midnight after.
         let object = at(b"k", 100 * DAY + 10 * HOUR + HOUR / 2);
@@ -250,7 +251,7 @@ mod tests {
         ] {
             let rules = schedule(&rule(filter, THREE_DAYS));
             let headers = is_tagged.then_some(&tagged);
-            let object = Facts::new(key.as_bytes(), size, 0, headers);
+            let object = ObjectFacts::new(key.as_bytes(), size, 0, headers);
             assert_eq!(
                 rules.is_due(&object, 9 * DAY),
                 expected,
@@ -280,7 +281,7 @@ mod tests {
             rules.is_upload_due(b"u/1", 1, 3 * DAY) && !rules.is_upload_due(b"u/1", 1, 3 * DAY - 1)
         );
         assert!(!rules.is_upload_due(b"a/1", 1, 99 * DAY));
-        let object = Facts::new(b"u/1", 1, 0, None);
+        let object = ObjectFacts::new(b"u/1", 1, 0, None);
         assert!(!rules.is_due(&object, 99 * DAY));
     }
 }

@@ -27,11 +27,11 @@ use tokio::task::JoinHandle;
 
 use super::{
     calendar,
-    schedule::{Facts, Schedule},
+    schedule::{ObjectFacts, Schedule},
 };
 use crate::{
     identity::rules::names,
-    inventory::{self, Objects},
+    inventory::{self, ObjectPages},
 };
 
 /// Walks a day. The first after midnight finds nearly everything.
@@ -206,16 +206,18 @@ impl Walking {
             with_attributes: schedule.asks_for_tags(),
             ..ListObjects::default()
         };
-        let mut pages = Objects::new(&**store, &*self.clock, list);
+        let mut pages = ObjectPages::new(&**store, &*self.clock, list);
         while let Some(objects) = pages.next().await? {
-            let is_due = |found: &&ListedObject| schedule.is_due(&Facts::listed(found), self.now);
+            let is_due =
+                |found: &&ListedObject| schedule.is_due(&ObjectFacts::listed(found), self.now);
             let due: Vec<&Bytes> = objects.iter().filter(is_due).map(|found| &found.key).collect();
             for some in due.chunks(AT_ONCE) {
                 let delete = |key: &&Bytes| {
                     let (store, key) = (store.clone(), Bytes::clone(key));
                     async move {
-                        let is_due =
-                            |meta: &ObjectMeta| schedule.is_due(&Facts::of(&key, meta), self.now);
+                        let is_due = |meta: &ObjectMeta| {
+                            schedule.is_due(&ObjectFacts::of(&key, meta), self.now)
+                        };
                         store.expire_object(bucket, &key, &is_due).await
                     }
                 };

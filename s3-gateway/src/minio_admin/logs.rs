@@ -42,21 +42,21 @@ pub(super) async fn follow(
         return Err(invalid("InvalidArgument", format!("no node is called {node}")));
     }
     let logs = answered.into_iter().filter_map(|one| one.report.ok());
-    let words = Words { cluster, clock: admin.clock.clone() };
-    Ok(trace::as_they_come(logs.map(|log| words.clone().told(log, last))))
+    let words = LineContext { cluster, clock: admin.clock.clone() };
+    Ok(trace::as_they_come(logs.map(|log| words.clone().follow(log, last))))
 }
 
 /// What MinIO's clients want to know beside a line.
 #[derive(Clone)]
-struct Words {
+struct LineContext {
     /// Without it `mc` prints nothing.
     cluster: String,
     clock: Arc<dyn Clock>,
 }
 
-impl Words {
+impl LineContext {
     /// The `last` lines of a node's log, and then all that come.
-    fn told(self, log: ReportStream, last: usize) -> BoxStream<'static, Bytes> {
+    fn follow(self, log: ReportStream, last: usize) -> BoxStream<'static, Bytes> {
         let told = log.scan(true, move |is_first, document| {
             let view = document.ok().and_then(|text| serde_json::from_slice(&text).ok());
             let view: LogView = view.unwrap_or_default();

@@ -55,7 +55,7 @@ use crate::{
         reports::{self, NodeReports},
     },
     body::{memory_budget::HeldBytes, request_body::RequestBody},
-    config::{Credentials as _, GatewayConfig},
+    config::{CredentialSource as _, GatewayConfig},
     error::{coded, not_implemented, s3_error},
     identity::{Caller, authority::Grounds},
     ops::Operations,
@@ -114,7 +114,7 @@ pub(crate) struct MinioAdmin {
     /// Counts what is in the buckets.
     pub(crate) usage: UsageCounter,
     heals: HealRuns,
-    service_turn: service::Turn,
+    service_turn: service::RestartTurn,
     sealed: SealedBodies,
 }
 
@@ -129,7 +129,7 @@ impl MinioAdmin {
             s3: Operations::new(store.clone(), config),
             usage: UsageCounter::new(store.clone(), config.clock.clone()),
             heals: HealRuns::default(),
-            service_turn: service::Turn::default(),
+            service_turn: service::RestartTurn::default(),
             sealed: SealedBodies::new(),
             view: config.admin.clone(),
             reports: config.reports.clone(),

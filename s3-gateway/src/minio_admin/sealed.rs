@@ -45,13 +45,13 @@ const DERIVED_AT_ONCE: usize = 2;
 
 /// How a body is sealed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Kind {
+enum SealKind {
     ArgonAes,
     ArgonChaCha,
     Pbkdf2Aes,
 }
 
-impl Kind {
+impl SealKind {
     const ALL: [Self; 3] = [Self::ArgonAes, Self::ArgonChaCha, Self::Pbkdf2Aes];
 
     /// The key for one body.
@@ -84,11 +84,13 @@ enum Cipher {
 }
 
 impl PieceCipher {
-    fn new(kind: Kind, password: &[u8], salt: &[u8], nonce: [u8; NONCE_BYTES]) -> Self {
+    fn new(kind: SealKind, password: &[u8], salt: &[u8], nonce: [u8; NONCE_BYTES]) -> Self {
         let key = kind.key(password, salt);
         let cipher = match kind {
-            Kind::ArgonAes | Kind::Pbkdf2Aes => Cipher::Aes(Box::new(Aes256Gcm::new(&key.into()))),
-            Kind::ArgonChaCha => Cipher::ChaCha(ChaCha20Poly1305::new(&key.into())),
+            SealKind::ArgonAes | SealKind::Pbkdf2Aes => {
+                Cipher::Aes(Box::new(Aes256Gcm::new(&key.into())))
+            }
+            SealKind::ArgonChaCha => Cipher::ChaCha(ChaCha20Poly1305::new(&key.into())),
         };
         let mut pieces = Self { cipher, nonce, first_tag: Vec::new() };
         let whole = pieces.nonce_of(0);
@@ -137,7 +139,7 @@ impl PieceCipher {
 }
 
 fn seal(
-    kind: Kind,
+    kind: SealKind,
     password: &[u8],
     salt: [u8; SALT_BYTES],
     nonce: [u8; NONCE_BYTES],
@@ -161,7 +163,7 @@ fn seal(
 fn open(password: &[u8], sealed: &[u8]) -> Option<Vec<u8>> {
     let (head, body) = sealed.split_at_checked(HEAD_BYTES)?;
     let (salt, head) = head.split_at(SALT_BYTES);
-    let kind = Kind::ALL.into_iter().find(|kind| *kind as u8 == head[0])?;
+    let kind = SealKind::ALL.into_iter().find(|kind| *kind as u8 == head[0])?;
     let nonce = head[1..].try_into().expect("the head has this length");
     // Without a tag there is nothing to open. No key is derived for it.
     let count = Some(body.len()).filter(|length| *length >= TAG_BYTES)?;
@@ -193,7 +195,8 @@ impl SealedBodies {
         salt[..16].copy_from_slice(&random.next_u128().to_le_bytes());
         salt[16..].copy_from_slice(&random.next_u128().to_le_bytes());
         let nonce = random.next_u64().to_le_bytes();
-        let work = move || seal(Kind::ArgonAes, secret.as_bytes(), salt, nonce, plain.as_bytes());
+        let work =
+            move || seal(SealKind::ArgonAes, secret.as_bytes(), salt, nonce, plain.as_bytes());
         self.derive(work).await
     }
 
@@ -233,7 +236,7 @@ mod tests {
         std::array::from_fn(|at| at as u8)
     }
 
-    fn sealed(kind: Kind, plain: &[u8]) -> Vec<u8> {
+    fn sealed(kind: SealKind, plain: &[u8]) -> Vec<u8> {
         seal(kind, PASSWORD, salt(), [0, 1, 2, 3, 4, 5, 6, 7], plain)
     }
 
@@ -242,14 +245,20 @@ mod tests {
     #[test]
     fn bodies_are_those_of_minios_clients() {
         let key = "3f9d4613de23c8155f6a4ff74372dfb743492dd24e2131aa2a2ab879f3161a06";
-        assert_eq!(hex::encode(Kind::ArgonAes.key(PASSWORD, &salt())), key);
+        assert_eq!(hex::encode(SealKind::ArgonAes.key(PASSWORD, &salt())), key);
         for (kind, expected) in [
-            (Kind::ArgonAes, "8596c41233feb0a5660e358aed91431abe3467ed21f00fd54aea770e2ac6b7b720"),
             (
-                Kind::ArgonChaCha,
+                SealKind::ArgonAes,
+                "8596c41233feb0a5660e358aed91431abe3467ed21f00fd54aea770e2ac6b7b720",
+            ),
+            (
+                SealKind::ArgonChaCha,
                 "3fac140c298f27f9b25c82164a63132abe34811bd9aac20b2d0c81b7de8b1aabc6",
             ),
-            (Kind::Pbkdf2Aes, "ce37b86a1104b66450bb0473e35eb033f84523089ccc7210057d66c95994b49b94"),
+            (
+                SealKind::Pbkdf2Aes,
+                "ce37b86a1104b66450bb0473e35eb033f84523089ccc7210057d66c95994b49b94",
+            ),
         ] {
             let body = sealed(kind, br#"{"accounts":null}"#);
             assert_eq!(hex::encode(&body[HEAD_BYTES..]), expected, "{kind:?}");
@@ -260,7 +269,7 @@ mod tests {
             (32_768, 32_841, "93be1eca3f236e61d26aa784d74589b1fc534dbfda83375fcfbb1ae5fbebb179"),
         ] {
             let plain = vec![b'a'; length];
-            let body = sealed(Kind::ArgonAes, &plain);
+            let body = sealed(SealKind::ArgonAes, &plain);
             assert_eq!((body.len(), hex::encode(Sha256::digest(&body)).as_str()), (bytes, hash));
             assert_eq!(open(PASSWORD, &body), Some(plain));
         }
@@ -270,7 +279,7 @@ mod tests {
     /// flipped, a piece dropped, and two exchanged.
     #[test]
     fn changed_bodies_are_refused() {
-        let body = sealed(Kind::Pbkdf2Aes, &vec![b'a'; 40_000]);
+        let body = sealed(SealKind::Pbkdf2Aes, &vec![b'a'; 40_000]);
         assert_eq!(open(b"rootpasswore", &body), None);
         let piece = PIECE_BYTES + TAG_BYTES;
         let mut flipped = body.clone();
@@ -284,7 +293,7 @@ mod tests {
         for broken in [&flipped, &exchanged, &shorter, &other_kind, &body[..HEAD_BYTES].to_vec()] {
             assert_eq!(open(PASSWORD, broken), None);
         }
-        assert_eq!(open(PASSWORD, &sealed(Kind::Pbkdf2Aes, b"")), Some(Vec::new()));
+        assert_eq!(open(PASSWORD, &sealed(SealKind::Pbkdf2Aes, b"")), Some(Vec::new()));
         assert_eq!(open(PASSWORD, b""), None);
     }
 }

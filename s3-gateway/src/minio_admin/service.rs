@@ -46,10 +46,10 @@ const LOOK_AGAIN: Duration = Duration::from_millis(250);
 const QUIET_MAX: Duration = Duration::from_secs(5);
 
 /// One restart at a time is under way from here.
-pub(super) type Turn = Arc<Mutex<()>>;
+pub(super) type RestartTurn = Arc<Mutex<()>>;
 
 /// What became of a node: nothing, or why its order is not carried out.
-type Outcome = Result<(), String>;
+type NodeOutcome = Result<(), String>;
 
 /// The nodes that take orders.
 struct Nodes {
@@ -107,7 +107,7 @@ pub(super) async fn order(
 
 impl Nodes {
     /// Whether each node could carry out an order.
-    async fn look(&self, is_restart: bool) -> Vec<(String, Outcome)> {
+    async fn look(&self, is_restart: bool) -> Vec<(String, NodeOutcome)> {
         let question = match is_restart {
             true => NodeQuestion::Order(ProcessOrder::CheckRestart),
             false => NodeQuestion::Process,
@@ -117,7 +117,7 @@ impl Nodes {
     }
 
     /// Gives all nodes an order at once, and then this one.
-    async fn order_all(&self, order: ProcessOrder) -> Vec<(String, Outcome)> {
+    async fn order_all(&self, order: ProcessOrder) -> Vec<(String, NodeOutcome)> {
         let (here, others) = self.names().await;
         let others = join_all(others.into_iter().map(|node| self.give(node, order))).await;
         let here = self.give(here, order).await;
@@ -125,7 +125,7 @@ impl Nodes {
         all.map(|(node, said)| (node, said.map(drop))).collect()
     }
 
-    async fn restart(&self) -> Vec<(String, Outcome)> {
+    async fn restart(&self) -> Vec<(String, NodeOutcome)> {
         let (here, others) = self.names().await;
         let view = self.view.cluster().await;
         let goes_on = |node: &String| view.stopped_sets(false, Some(node)).is_empty();

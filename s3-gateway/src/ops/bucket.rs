@@ -15,7 +15,7 @@ use crate::{
     error::{bucket_name, coded, denied, invalid, not_implemented, s3_error},
     identity::{
         Authority,
-        asks::Asked,
+        asks::AskedAction,
         denial::denial,
         rules::{BucketRules, names},
     },
@@ -236,7 +236,7 @@ async fn visible(
     limit: usize,
 ) -> Result<BucketPage, StoreError> {
     let Gateway { authority, store, .. } = gateway;
-    let asked = Asked::new("s3:ListAllMyBuckets", "*", "");
+    let asked = AskedAction::new("s3:ListAllMyBuckets", "*", "");
     if authority.may_in_service(asked.action).await? {
         return store.list_buckets(prefix, &after, limit).await;
     }
@@ -258,8 +258,8 @@ async fn visible(
                 Err(StoreError::NoSuchBucket { .. }) => continue,
                 settings => settings?,
             };
-            let place = Asked::new("s3:GetBucketLocation", &bucket.name, "");
-            let mut asked = [Asked::list(&bucket.name, ""), place].into_iter();
+            let place = AskedAction::new("s3:GetBucketLocation", &bucket.name, "");
+            let mut asked = [AskedAction::list(&bucket.name, ""), place].into_iter();
             if !asked.any(|asked| authority.may_by(&directory, &asked, &settings)) {
                 continue;
             }

@@ -11,9 +11,9 @@ use crate::{
     error::{invalid, messages, not_implemented, s3_error},
     identity::{
         Authority,
-        asks::{self, Asked},
+        asks::{self, AskedAction},
     },
-    ops::{Gateway, terms::Decided},
+    ops::{Gateway, terms::DecidedTerms},
     request::{conditions, minio_extensions, original_headers::OriginalHeaders},
 };
 
@@ -112,7 +112,7 @@ async fn each(
     keys: Vec<api::DeleteKey>,
 ) -> Result<Vec<Result<api::Deleted, StoreError>>, StoreError> {
     let settings = gateway.store.newest_settings(bucket).await?;
-    let asked: Vec<Vec<Asked>> = keys.iter().map(|key| asked_of(bucket, key)).collect();
+    let asked: Vec<Vec<AskedAction>> = keys.iter().map(|key| asked_of(bucket, key)).collect();
     // All at once: what is refused is looked up once more first, and they share the look.
     let judged = asked.iter().map(|asked| judge(&gateway.authority, asked, &settings));
     let judged = join_all(judged).await.into_iter().collect::<Result<Vec<_>, _>>()?;
@@ -121,7 +121,7 @@ async fn each(
     let deleted = match keys.is_empty() {
         true => Vec::new(),
         false => {
-            let decided = Decided { settings: settings.id, allowed: allowed.concat() };
+            let decided = DecidedTerms { settings: settings.id, allowed: allowed.concat() };
             gateway.decided(decided).store.delete_objects(bucket, keys).await?
         }
     };
@@ -131,15 +131,15 @@ async fn each(
 }
 
 /// What deleting one key asks for: on a condition as DELETE with `If-Match` does.
-fn asked_of(bucket: &str, key: &api::DeleteKey) -> Vec<Asked> {
+fn asked_of(bucket: &str, key: &api::DeleteKey) -> Vec<AskedAction> {
     let if_match = key.conditions.if_match.as_ref().map(|condition| match condition {
         api::EtagCondition::Any => "*".to_owned(),
         api::EtagCondition::Tags(tags) => format!("\"{}\"", tags.join("\", \"")),
     });
     let ask = |action| {
         let action = asks::versioned(action, key.version.is_some());
-        let asked = Asked::new(action, bucket, &String::from_utf8_lossy(&key.key));
-        Asked { if_match: if_match.clone(), ..asked }
+        let asked = AskedAction::new(action, bucket, &String::from_utf8_lossy(&key.key));
+        AskedAction { if_match: if_match.clone(), ..asked }
     };
     let read = if_match.as_ref().map(|_| ask("s3:GetObject"));
     [ask("s3:DeleteObject")].into_iter().chain(read).collect()
@@ -148,7 +148,7 @@ fn asked_of(bucket: &str, key: &api::DeleteKey) -> Vec<Asked> {
 /// Whether the request may do all that one key asks for. The outer error is of the whole request.
 async fn judge(
     authority: &Authority,
-    asked: &[Asked],
+    asked: &[AskedAction],
     settings: &BucketSettings,
 ) -> Result<Result<(), StoreError>, StoreError> {
     for asked in asked {

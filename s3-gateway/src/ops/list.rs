@@ -25,7 +25,7 @@ use crate::{
 };
 
 /// What the three operations have in common.
-struct Asked {
+struct ListParameters {
     bucket: String,
     prefix: Option<String>,
     delimiter: Option<String>,
@@ -39,7 +39,7 @@ struct Asked {
 /// Reads the inputs of all three, whose fields have the same names.
 macro_rules! asked {
     ($request:ident, $input:ident) => {
-        Asked::new(
+        ListParameters::new(
             &$request.uri,
             $input.bucket,
             $input.prefix,
@@ -68,7 +68,7 @@ macro_rules! answer {
     }};
 }
 
-impl Asked {
+impl ListParameters {
     fn new(
         uri: &http::Uri,
         bucket: String,
@@ -151,7 +151,7 @@ async fn hide(gateway: &Gateway, bucket: &str, page: &mut ObjectPage) -> S3Resul
         let headers = object.attributes.as_ref().map(|attributes| attributes.headers.clone());
         let meta = ObjectMeta { headers: headers.unwrap_or_default(), ..ObjectMeta::default() };
         let key = String::from_utf8_lossy(&object.key);
-        let asked = vec![asks::Asked::new("s3:GetObject", bucket, &key)];
+        let asked = vec![asks::AskedAction::new("s3:GetObject", bucket, &key)];
         let Authority { grounds, caller, facts, .. } = &*gateway.authority;
         let (grounds, caller, facts) = (grounds.clone(), caller.clone(), facts.clone());
         // Who may not read one sees less, and is not refused.

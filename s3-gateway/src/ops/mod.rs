@@ -34,12 +34,12 @@ use crate::{
     error::{denied, s3_error},
     identity::{
         Authority,
-        asks::{self, Asked},
+        asks::{self, AskedAction},
         facts::RequestFacts,
         rules::BucketRules,
     },
     lifecycle::Expiries,
-    ops::terms::{Decided, RequestTerms},
+    ops::terms::{DecidedTerms, RequestTerms},
 };
 
 /// What operations need.
@@ -48,12 +48,12 @@ pub(crate) struct Gateway {
     /// The store as the request may use it.
     pub(crate) store: Arc<dyn ObjectStore>,
     pub(crate) authority: Arc<Authority>,
-    pub(crate) names: Arc<Names>,
+    pub(crate) names: Arc<StoreNames>,
     expiries: Arc<Expiries>,
 }
 
 /// How the store is called.
-pub(crate) struct Names {
+pub(crate) struct StoreNames {
     pub(crate) region: String,
     pub(crate) owner: OwnerName,
     /// The scheme of URLs in responses.
@@ -88,9 +88,9 @@ impl Gateway {
     }
 
     /// Whether the request may do one thing more to something that it asked for, by what is known of rights now.
-    pub(crate) async fn may_also(&self, action: &'static str, to: &Asked) -> S3Result<bool> {
+    pub(crate) async fn may_also(&self, action: &'static str, to: &AskedAction) -> S3Result<bool> {
         let settings = self.store.known_settings(&to.bucket).await.map_err(s3_error)?;
-        let asked = Asked { action, ..to.clone() };
+        let asked = AskedAction { action, ..to.clone() };
         let verdict = self.authority.glance(&asked, &settings).await.map_err(s3_error)?;
         Ok(verdict.is_allowed())
     }
@@ -106,9 +106,11 @@ impl Gateway {
             headers.extend(value.map(|value| (Some(HeaderName::from_static(name)), value)));
         }
         let mut asked = asked.clone();
-        if let Some(Asked { action: "s3:PutObject", bucket, key, .. }) = asked.first().cloned() {
+        if let Some(AskedAction { action: "s3:PutObject", bucket, key, .. }) =
+            asked.first().cloned()
+        {
             let more = asks::of_new_object(&headers, &bucket, &key);
-            let more: Vec<Asked> = more.filter(|one| !asked.contains(one)).collect();
+            let more: Vec<AskedAction> = more.filter(|one| !asked.contains(one)).collect();
             asked.extend(more);
         }
         let facts = Arc::new(RequestFacts { headers, ..RequestFacts::clone(facts) });
@@ -118,11 +120,11 @@ impl Gateway {
     }
 
     /// The same for what was decided one by one.
-    pub(crate) fn decided(&self, decided: Decided) -> Self {
+    pub(crate) fn decided(&self, decided: DecidedTerms) -> Self {
         self.under(self.authority.clone(), Some(decided))
     }
 
-    fn under(&self, authority: Arc<Authority>, decided: Option<Decided>) -> Self {
+    fn under(&self, authority: Arc<Authority>, decided: Option<DecidedTerms>) -> Self {
         let terms = Arc::new(RequestTerms { authority: authority.clone(), decided });
         Self { store: self.store.under(terms), authority, ..self.clone() }
     }
@@ -131,13 +133,13 @@ impl Gateway {
 /// The table of operations. None has a store but the one that goes by its request's authority.
 pub(crate) struct Operations {
     store: Arc<dyn ObjectStore>,
-    names: Arc<Names>,
+    names: Arc<StoreNames>,
     expiries: Arc<Expiries>,
 }
 
 impl Operations {
     pub(crate) fn new(store: Arc<dyn ObjectStore>, config: &GatewayConfig) -> Self {
-        let names = Names {
+        let names = StoreNames {
             region: config.region.clone(),
             owner: config.owner.clone(),
             scheme: config.scheme(),

@@ -1,7 +1,7 @@
 //! Policies of buckets, and whether a bucket is public.
 
 use holdfast_engine::StoreError;
-use holdfast_iam::{Kind, Policy};
+use holdfast_iam::{Policy, PolicyKind};
 use http::{HeaderMap, HeaderValue, header};
 use s3s::{S3Request, S3Response, S3Result, dto::*};
 
@@ -16,7 +16,7 @@ pub(crate) async fn put(
     request: S3Request<PutBucketPolicyInput>,
 ) -> S3Result<S3Response<PutBucketPolicyOutput>> {
     let input = request.input;
-    let policy = Policy::parse(&input.policy, Kind::Bucket(&input.bucket));
+    let policy = Policy::parse(&input.policy, PolicyKind::Bucket(&input.bucket));
     let policy = policy.map_err(|error| invalid("MalformedPolicy", error.to_string()))?;
     let is_public = policy.is_public();
     let check = |rules: &BucketRules| match is_public && gateway.authority.block(rules).block_policy

@@ -85,7 +85,8 @@ pub(crate) async fn get(
         ..Default::default()
     };
     described!(output, read, wanted, asked, input.checksum_mode.is_some());
-    output.body = Some(Body::http_body_unsync(Outgoing { source: read.body, left: length }).into());
+    output.body =
+        Some(Body::http_body_unsync(OutgoingBody { source: read.body, left: length }).into());
     Ok(S3Response::with_headers(output, headers))
 }
 
@@ -249,12 +250,12 @@ fn shown_checksum(wanted: Wanted, meta: &ObjectMeta) -> (Option<&Checksum>, Opti
 }
 
 /// The store's bytes as hyper takes them, with their exact length.
-struct Outgoing {
+struct OutgoingBody {
     source: ByteStream,
     left: u64,
 }
 
-impl http_body::Body for Outgoing {
+impl http_body::Body for OutgoingBody {
     type Data = Bytes;
     type Error = StoreError;
 

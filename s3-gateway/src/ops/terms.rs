@@ -12,7 +12,7 @@ use holdfast_engine::{
 use holdfast_types::OperationId;
 
 use crate::{
-    identity::{Authority, asks::Asked},
+    identity::{Authority, asks::AskedAction},
     ops::grants::NamedAcl,
 };
 
@@ -23,15 +23,15 @@ const GIVE_LISTS: [&str; 4] =
 /// The terms of one request.
 pub(crate) struct RequestTerms {
     pub(crate) authority: Arc<Authority>,
-    pub(crate) decided: Option<Decided>,
+    pub(crate) decided: Option<DecidedTerms>,
 }
 
 /// What was decided one by one, beside what the authority asks for.
-pub(crate) struct Decided {
+pub(crate) struct DecidedTerms {
     /// The settings that it was decided by.
     pub(crate) settings: OperationId,
     /// All that is allowed by them.
-    pub(crate) allowed: Vec<Asked>,
+    pub(crate) allowed: Vec<AskedAction>,
 }
 
 #[async_trait]
@@ -77,7 +77,7 @@ impl RequestTerms {
     }
 }
 
-impl Decided {
+impl DecidedTerms {
     /// Under settings that came later all of it is decided anew.
     async fn check(
         &self,

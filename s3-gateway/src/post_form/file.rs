@@ -23,11 +23,11 @@ pub struct PostedFile {
     body: FormBody,
     sizes: RangeInclusive<u64>,
     seen: u64,
-    progress: Progress,
+    progress: FileProgress,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Progress {
+enum FileProgress {
     Data,
     /// Behind the boundary, of which two bytes are still to come.
     Boundary,
@@ -36,7 +36,7 @@ enum Progress {
 
 impl PostedFile {
     pub(super) const fn new(body: FormBody, sizes: RangeInclusive<u64>) -> Self {
-        Self { body, sizes, seen: 0, progress: Progress::Data }
+        Self { body, sizes, seen: 0, progress: FileProgress::Data }
     }
 
     /// Bytes beyond the most that are allowed end the file at once.
@@ -58,7 +58,7 @@ impl PostedFile {
                 &format!("the form's file has {seen} bytes, and must have {least}"),
             ));
         }
-        self.progress = Progress::Ended;
+        self.progress = FileProgress::Ended;
         Ok(())
     }
 }
@@ -68,13 +68,13 @@ impl Stream for PostedFile {
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let this = &mut *self;
-        if this.progress == Progress::Data {
+        if this.progress == FileProgress::Data {
             match ready!(this.body.poll_data(End::Part, context))? {
                 Some(bytes) => return Poll::Ready(Some(this.take_in(bytes))),
-                None => this.progress = Progress::Boundary,
+                None => this.progress = FileProgress::Boundary,
             }
         }
-        if this.progress == Progress::Boundary {
+        if this.progress == FileProgress::Boundary {
             ready!(this.body.poll_more(context))?;
             this.end()?;
         }

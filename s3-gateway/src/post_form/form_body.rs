@@ -24,7 +24,7 @@ use crate::{
     error::s3_error,
     post_form::{
         FIELDS_BYTES_MAX, MALFORMED,
-        splitter::{Splitter, Step},
+        splitter::{FormEvent, Splitter},
         too_large,
     },
 };
@@ -99,9 +99,9 @@ impl FormBody {
     ) -> Poll<Result<Option<Bytes>, StoreError>> {
         loop {
             match self.splitter.next(self.ends.text(end)) {
-                Step::Data(bytes) => return Poll::Ready(Ok(Some(bytes))),
-                Step::Found => return Poll::Ready(Ok(None)),
-                Step::Starved => ready!(self.poll_piece(context))?,
+                FormEvent::Data(bytes) => return Poll::Ready(Ok(Some(bytes))),
+                FormEvent::Found => return Poll::Ready(Ok(None)),
+                FormEvent::Starved => ready!(self.poll_piece(context))?,
             }
         }
     }

@@ -34,11 +34,11 @@ use holdfast_types::limits::CHUNK_BYTES;
 use http::{HeaderMap, Method, header::CONTENT_TYPE};
 use s3s::{S3Error, S3Result};
 
-pub use self::{answer::PostAnswer, file::PostedFile, signature::Signed};
+pub use self::{answer::PostAnswer, file::PostedFile, signature::SignedForm};
 use self::{
     fields::{Fields, argument},
     form_body::FormBody,
-    policy::Policy,
+    policy::FormPolicy,
     signature::PolicySignature,
 };
 use crate::{
@@ -85,7 +85,7 @@ pub struct Signer<'f> {
 /// An upload as its policy allows it: a PUT of this key with these headers and this body.
 pub(crate) struct PostedObject {
     /// Who signed the form; `None` when nobody did. Then the upload is an anonymous one.
-    pub signed: Option<Signed>,
+    pub signed: Option<SignedForm>,
     /// The key: a text, whatever it looks like.
     pub key: String,
     /// The headers of the PUT. Those of the form's own request are not signed, and give no rights.
@@ -134,7 +134,7 @@ impl PostForm {
         if let Some(signature) = &signature {
             let encoded = fields.required("policy")?;
             signature.verify(encoded, secret)?;
-            let policy = Policy::read(encoded)?;
+            let policy = FormPolicy::read(encoded)?;
             policy.check(&fields, bucket, now)?;
             sizes = policy.sizes;
         }

@@ -25,43 +25,43 @@ const FREE_GROUPS: [&str; 2] = ["x-ignore-", "x-amz-checksum-"];
 
 /// A policy. It holds for whoever has a form with it, until its time.
 #[derive(Debug)]
-pub(super) struct Policy {
+pub(super) struct FormPolicy {
     /// Seconds since 1970.
     expires: i64,
-    conditions: Vec<Condition>,
+    conditions: Vec<FormCondition>,
     /// What the file may be long.
     pub(super) sizes: RangeInclusive<u64>,
 }
 
 #[derive(Debug)]
-struct Condition {
-    operator: Operator,
+struct FormCondition {
+    operator: FormOperator,
     /// In lower case.
     field: String,
     value: String,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Operator {
+enum FormOperator {
     Eq,
     StartsWith,
 }
 
 /// One element of a policy's list.
-enum Rule {
-    Field(Condition),
+enum FormRule {
+    Field(FormCondition),
     Sizes(RangeInclusive<u64>),
 }
 
 /// A policy's JSON. What is unknown in it may be meant to forbid something.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Document {
+struct FormPolicyDocument {
     expiration: String,
     conditions: Vec<Value>,
 }
 
-impl Policy {
+impl FormPolicy {
     /// Reads a policy from the form's field.
     pub(super) fn read(encoded: &str) -> S3Result<Self> {
         Self::parse(encoded)
@@ -71,7 +71,7 @@ impl Policy {
     fn parse(encoded: &str) -> Result<Self, String> {
         let json = BASE64_STANDARD.decode(encoded).map_err(|_| "it is not in base64")?;
         let json = String::from_utf8(json).map_err(|_| "it is not UTF-8")?;
-        let document: Document = serde_json::from_str(&without_escaped_dollars(&json))
+        let document: FormPolicyDocument = serde_json::from_str(&without_escaped_dollars(&json))
             .map_err(|error| format!("Invalid JSON. {error}"))?;
         let expiration = &document.expiration;
         let expires = OffsetDateTime::parse(expiration, &Rfc3339).ok();
@@ -81,9 +81,9 @@ impl Policy {
             expires.ok_or_else(|| format!("Invalid 'expiration' value: '{expiration}'"))?;
         let (mut conditions, mut sizes) = (Vec::new(), SIZES);
         for rule in &document.conditions {
-            match Rule::read(rule)? {
-                Rule::Field(condition) => conditions.push(condition),
-                Rule::Sizes(more) => {
+            match FormRule::read(rule)? {
+                FormRule::Field(condition) => conditions.push(condition),
+                FormRule::Sizes(more) => {
                     sizes = *more.start().max(sizes.start())..=*more.end().min(sizes.end());
                 }
             }
@@ -124,27 +124,27 @@ impl Policy {
     }
 }
 
-impl Condition {
+impl FormCondition {
     fn holds(&self, value: &str) -> bool {
         match self.operator {
-            Operator::Eq => value == self.value,
+            FormOperator::Eq => value == self.value,
             // "Content-Type values for a starts-with condition that include commas are interpreted as lists."
-            Operator::StartsWith if self.field == "content-type" => {
+            FormOperator::StartsWith if self.field == "content-type" => {
                 value.split(',').all(|one| one.trim_start().starts_with(&self.value))
             }
-            Operator::StartsWith => value.starts_with(&self.value),
+            FormOperator::StartsWith => value.starts_with(&self.value),
         }
     }
 }
 
-impl fmt::Display for Condition {
+impl fmt::Display for FormCondition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let operator = if self.operator == Operator::Eq { "eq" } else { "starts-with" };
+        let operator = if self.operator == FormOperator::Eq { "eq" } else { "starts-with" };
         write!(f, "[\"{operator}\", \"${}\", \"{}\"]", self.field, self.value)
     }
 }
 
-impl Rule {
+impl FormRule {
     fn read(rule: &Value) -> Result<Self, String> {
         let text = |value: &Value| {
             value.as_str().map(str::to_owned).ok_or_else(|| format!("{value} must be a string"))
@@ -154,15 +154,15 @@ impl Rule {
             let (Some((name, value)), None) = (fields.next(), fields.next()) else {
                 return Err("Invalid Simple-Condition: Simple-Conditions must have exactly one property specified.".to_owned());
             };
-            let (operator, field) = (Operator::Eq, name.to_ascii_lowercase());
-            return Ok(Self::Field(Condition { operator, field, value: text(value)? }));
+            let (operator, field) = (FormOperator::Eq, name.to_ascii_lowercase());
+            return Ok(Self::Field(FormCondition { operator, field, value: text(value)? }));
         }
         let Some([operator, one, other]) = rule.as_array().map(Vec::as_slice) else {
             return Err(format!("{rule} is no condition: it has not three elements"));
         };
         let operator = match text(operator)?.to_ascii_lowercase().as_str() {
-            "eq" => Operator::Eq,
-            "starts-with" => Operator::StartsWith,
+            "eq" => FormOperator::Eq,
+            "starts-with" => FormOperator::StartsWith,
             "content-length-range" => {
                 let sizes = size(one).zip(size(other)).filter(|(min, max)| min <= max);
                 let (min, max) = sizes.ok_or_else(|| format!("{rule} is no range of sizes"))?;
@@ -174,7 +174,7 @@ impl Rule {
         let field = field
             .strip_prefix('$')
             .ok_or_else(|| format!("{rule} names no field: $ is missing"))?;
-        Ok(Self::Field(Condition { operator, field: field.to_owned(), value: text(other)? }))
+        Ok(Self::Field(FormCondition { operator, field: field.to_owned(), value: text(other)? }))
     }
 }
 
@@ -203,11 +203,11 @@ mod tests {
     /// 2030-01-01T00:00:00Z
     const ENDS: i64 = 1_893_456_000;
 
-    fn read(json: &str) -> S3Result<Policy> {
-        Policy::read(&BASE64_STANDARD.encode(json))
+    fn read(json: &str) -> S3Result<FormPolicy> {
+        FormPolicy::read(&BASE64_STANDARD.encode(json))
     }
 
-    fn policy(conditions: &str) -> S3Result<Policy> {
+    fn policy(conditions: &str) -> S3Result<FormPolicy> {
         read(&format!(r#"{{"expiration": "2030-01-01T00:00:00Z", "conditions": [{conditions}]}}"#))
     }
 
@@ -246,7 +246,7 @@ mod tests {
             let error = policy(conditions).expect_err(conditions);
             assert_eq!(error.code().as_str(), "InvalidPolicyDocument", "{conditions}");
         }
-        assert!(Policy::read("{}").is_err(), "not in base64");
+        assert!(FormPolicy::read("{}").is_err(), "not in base64");
     }
 
     /// Goal: a form passes that fulfils all conditions and has no field beside them. Method: one form, and policies that differ

@@ -3,7 +3,7 @@
 //! What is signed is the policy as it was sent, in base64. Besides version 4 there is version 2: boto3 signs so unless it is told
 //! otherwise, and so do many applications.
 
-use holdfast_sigv4::{ALGORITHM, Claim, Flaw, SigningKey, date, version_2};
+use holdfast_sigv4::{ALGORITHM, Claim, ClaimFlaw, SigningKey, date, version_2};
 use s3s::S3Result;
 
 use crate::{
@@ -13,7 +13,7 @@ use crate::{
 
 /// Who signed a form, and how.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Signed {
+pub struct SignedForm {
     /// The signer's access key.
     pub access_key: String,
     /// `AWS4-HMAC-SHA256`, or `AWS` for version 2 (`s3:signatureversion`).
@@ -25,11 +25,11 @@ pub struct Signed {
 /// What a form says of its signature. Nothing of it is known to be true.
 pub(super) struct PolicySignature {
     pub(super) access_key: String,
-    scheme: Scheme,
+    scheme: SignatureVersion,
     signature: String,
 }
 
-enum Scheme {
+enum SignatureVersion {
     /// HMAC-SHA1 under the secret itself.
     Version2,
     /// HMAC-SHA256 under a key of this day and region. The time is in seconds since 1970.
@@ -48,7 +48,7 @@ impl PolicySignature {
         }
         Ok(Some(Self {
             access_key: fields.required("AWSAccessKeyId")?.to_owned(),
-            scheme: Scheme::Version2,
+            scheme: SignatureVersion::Version2,
             signature: fields.required("Signature")?.to_owned(),
         }))
     }
@@ -62,7 +62,7 @@ impl PolicySignature {
         let credential = fields.required("X-Amz-Credential")?;
         let signature = fields.required("X-Amz-Signature")?;
         let date = fields.required("X-Amz-Date")?;
-        let malformed = |flaw: Flaw| {
+        let malformed = |flaw: ClaimFlaw| {
             let message = format!("Error parsing the X-Amz-Credential parameter; {flaw}");
             argument(message, "X-Amz-Credential")
         };
@@ -73,7 +73,7 @@ impl PolicySignature {
             argument(message, "X-Amz-Date")
         })?;
         let (day, region) = (claim.day.to_owned(), claim.region.to_owned());
-        let scheme = Scheme::Version4 { day, region, signed_at };
+        let scheme = SignatureVersion::Version4 { day, region, signed_at };
         let access_key = claim.access_key.to_owned();
         Ok(Self { access_key, scheme, signature: signature.to_owned() })
     }
@@ -85,8 +85,8 @@ impl PolicySignature {
             return Err(denied("InvalidAccessKeyId", None, &[named]));
         };
         let is_right = match &self.scheme {
-            Scheme::Version2 => version_2::verifies(secret, policy, &self.signature),
-            Scheme::Version4 { day, region, .. } => {
+            SignatureVersion::Version2 => version_2::verifies(secret, policy, &self.signature),
+            SignatureVersion::Version4 { day, region, .. } => {
                 SigningKey::new(secret, day, region, "s3").verifies(policy, &self.signature)
             }
         };
@@ -98,12 +98,12 @@ impl PolicySignature {
     }
 
     /// As policies ask for it, when it is known to be true.
-    pub(super) fn signed(self) -> Signed {
+    pub(super) fn signed(self) -> SignedForm {
         let (version, signed_at) = match self.scheme {
-            Scheme::Version2 => ("AWS", None),
-            Scheme::Version4 { signed_at, .. } => (ALGORITHM, Some(signed_at)),
+            SignatureVersion::Version2 => ("AWS", None),
+            SignatureVersion::Version4 { signed_at, .. } => (ALGORITHM, Some(signed_at)),
         };
-        Signed { access_key: self.access_key, version, signed_at }
+        SignedForm { access_key: self.access_key, version, signed_at }
     }
 }
 
@@ -173,7 +173,7 @@ mod tests {
                 assert_eq!(code(forged.verify(&policy, Some(SECRET))), "SignatureDoesNotMatch");
             }
             let access_key = ACCESS_KEY.to_owned();
-            assert_eq!(signature.signed(), Signed { access_key, version, signed_at });
+            assert_eq!(signature.signed(), SignedForm { access_key, version, signed_at });
         }
     }
 

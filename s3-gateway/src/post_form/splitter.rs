@@ -5,7 +5,7 @@ use memchr::memmem::Finder;
 
 /// What comes next in a body.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Step {
+pub(super) enum FormEvent {
     /// Bytes before the text that is sought.
     Data(Bytes),
     /// The text. The next step begins behind it.
@@ -23,14 +23,14 @@ pub(super) struct Splitter {
 }
 
 impl Splitter {
-    /// Takes the next piece, when the last step was [`Step::Starved`].
+    /// Takes the next piece, when the last step was [`FormEvent::Starved`].
     pub(super) fn push(&mut self, piece: Bytes) {
         debug_assert!(self.piece.is_empty(), "one piece after the other");
         self.piece = piece;
     }
 
-    /// The next step on the way to `sought`. Another text may be sought only after [`Step::Found`].
-    pub(super) fn next(&mut self, sought: &Finder<'_>) -> Step {
+    /// The next step on the way to `sought`. Another text may be sought only after [`FormEvent::Found`].
+    pub(super) fn next(&mut self, sought: &Finder<'_>) -> FormEvent {
         let text = sought.needle();
         if !self.begun.is_empty() {
             return self.go_on(text);
@@ -38,9 +38,9 @@ impl Splitter {
         match sought.find(&self.piece) {
             Some(0) => {
                 self.piece.advance(text.len());
-                Step::Found
+                FormEvent::Found
             }
-            Some(at) => Step::Data(self.piece.split_to(at)),
+            Some(at) => FormEvent::Data(self.piece.split_to(at)),
             None => {
                 let mut piece = std::mem::take(&mut self.piece);
                 self.begun.extend_from_slice(&piece.split_off(piece.len() - begun(text, &piece)));
@@ -56,11 +56,11 @@ impl Splitter {
     }
 
     /// With as many bytes as a text that has begun still lacks. Should they be others, then a text that begins later lacks more.
-    fn go_on(&mut self, text: &[u8]) -> Step {
+    fn go_on(&mut self, text: &[u8]) -> FormEvent {
         self.fill(text.len());
         if self.begun == text {
             self.begun.clear();
-            return Step::Found;
+            return FormEvent::Found;
         }
         let kept = begun(text, &self.begun);
         data(self.begun.split_to(self.begun.len() - kept).freeze())
@@ -79,8 +79,8 @@ fn begun(text: &[u8], bytes: &[u8]) -> usize {
     ends.unwrap_or(0)
 }
 
-fn data(bytes: Bytes) -> Step {
-    if bytes.is_empty() { Step::Starved } else { Step::Data(bytes) }
+fn data(bytes: Bytes) -> FormEvent {
+    if bytes.is_empty() { FormEvent::Starved } else { FormEvent::Data(bytes) }
 }
 
 #[cfg(test)]
@@ -95,10 +95,12 @@ mod tests {
         let (mut parts, mut held, mut left) = (vec![Vec::new()], 0, body);
         loop {
             match splitter.next(&sought) {
-                Step::Data(bytes) => parts.last_mut().expect("a part").extend_from_slice(&bytes),
-                Step::Found => parts.push(Vec::new()),
-                Step::Starved if left.is_empty() => break,
-                Step::Starved => {
+                FormEvent::Data(bytes) => {
+                    parts.last_mut().expect("a part").extend_from_slice(&bytes);
+                }
+                FormEvent::Found => parts.push(Vec::new()),
+                FormEvent::Starved if left.is_empty() => break,
+                FormEvent::Starved => {
                     held = held.max(splitter.begun.len());
                     let (piece, rest) = left.split_at(cut().clamp(1, left.len()));
                     splitter.push(Bytes::copy_from_slice(piece));

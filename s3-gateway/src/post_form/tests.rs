@@ -86,7 +86,7 @@ fn body(pieces: Vec<Bytes>) -> (s3s::Body, Arc<AtomicUsize>) {
 /// What would be stored.
 #[derive(Debug, PartialEq, Eq)]
 struct Stored {
-    signed: Option<Signed>,
+    signed: Option<SignedForm>,
     key: String,
     headers: HeaderMap,
     file: Vec<u8>,

@@ -33,14 +33,14 @@ use crate::{
 
 /// Finds out what a request asks for, and leaves its [`Authority`] for the operation. The store goes by it in every bucket;
 /// what concerns no bucket that is there is decided here.
-pub(crate) struct Access {
+pub(crate) struct AccessCheck {
     pub(crate) grounds: Arc<Grounds>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) is_tls: bool,
 }
 
 #[async_trait::async_trait]
-impl S3Access for Access {
+impl S3Access for AccessCheck {
     async fn check(&self, context: &mut S3AccessContext<'_>) -> S3Result<()> {
         let name = context.s3_op().name();
         let operation = allow_list::served(name).unwrap_or(activity::NOT_IMPLEMENTED);

@@ -407,7 +407,7 @@ mod tests {
     /// the newest model.
     #[test]
     fn headers_of_the_newest_model_are_known() {
-        let model = include_str!("../../tests/data/headers.txt");
+        let model = include_str!("../../tests/gateway/data/headers.txt");
         for line in model.lines().filter(|line| !line.starts_with('#')) {
             let mut words = line.split(' ');
             let operation = words.next().expect("a name");

@@ -6,7 +6,9 @@
 
 pub(crate) mod version_2;
 
-use holdfast_sigv4::{ALGORITHM, Chain, Claim, Flaw, Sent, SigningKey, UNSIGNED_PAYLOAD, date};
+use holdfast_sigv4::{
+    ALGORITHM, Chain, Claim, ClaimFlaw, Sent, SigningKey, UNSIGNED_PAYLOAD, date,
+};
 use http::{HeaderMap, StatusCode, header, request::Parts};
 use s3s::{S3Error, S3Result};
 
@@ -58,7 +60,7 @@ impl FromIterator<String> for Covered {
 
 /// What is known of a request whose signature is right.
 #[derive(Debug)]
-pub(crate) struct Identity {
+pub(crate) struct VerifiedRequest {
     pub(crate) access_key: String,
     pub(crate) covered: Covered,
     pub(crate) payload: Payload,
@@ -66,7 +68,7 @@ pub(crate) struct Identity {
     pub(crate) caller: Caller,
 }
 
-impl Identity {
+impl VerifiedRequest {
     /// Nobody's: the body is as the request says, and nothing is signed.
     fn of_nobody(payload: Option<&str>) -> S3Result<Self> {
         check_payload_name(payload)?;
@@ -99,7 +101,7 @@ enum SignatureLocation {
 }
 
 /// A claim and what the request says about it.
-struct Signed<'r> {
+struct SignedRequest<'r> {
     location: SignatureLocation,
     claim: Claim<'r>,
     date: String,
@@ -117,7 +119,7 @@ pub(crate) async fn verify(
     query: &[Pair<'_>],
     users: &Users,
     now: i64,
-) -> S3Result<Identity> {
+) -> S3Result<VerifiedRequest> {
     check_host(&parts.headers, host)?;
     let headers = &parts.headers;
     let is_presigned = ["X-Amz-Signature", "X-Amz-Algorithm", "X-Amz-Credential"]
@@ -128,7 +130,9 @@ pub(crate) async fn verify(
         return version_2::verify(parts, host, query, users, now).await;
     }
     if !is_presigned && !headers.contains_key(header::AUTHORIZATION) {
-        return Identity::of_nobody(headers.get(CONTENT_HASH).and_then(|name| name.to_str().ok()));
+        return VerifiedRequest::of_nobody(
+            headers.get(CONTENT_HASH).and_then(|name| name.to_str().ok()),
+        );
     }
     let signed = match is_presigned {
         true => by_query(&parts.headers, query, now)?,
@@ -141,7 +145,7 @@ pub(crate) async fn verify(
     let access_key = signed.claim.access_key;
     let token = value(query, TOKEN).or_else(|| headers.get(TOKEN)?.to_str().ok());
     let (caller, secret) = signer(users, access_key, token).await?;
-    let Signed { claim, date, .. } = &signed;
+    let SignedRequest { claim, date, .. } = &signed;
     let key = SigningKey::new(&secret, claim.day, claim.region, claim.service);
     if !is_true(parts, host, query, &signed, &key) {
         return Err(mismatch(parts, host, query, &signed, &key));
@@ -151,7 +155,7 @@ pub(crate) async fn verify(
     let signature = Signature(claim.signature.to_ascii_lowercase());
     let access_key = access_key.to_owned();
     let covered = signed.claim.headers.into_iter().collect();
-    Ok(Identity { access_key, covered, payload, signature, caller })
+    Ok(VerifiedRequest { access_key, covered, payload, signature, caller })
 }
 
 /// Whose an access key is, and the secret key that belongs to it.
@@ -210,7 +214,7 @@ pub(crate) fn version_2_refused() -> S3Error {
     with_elements(invalid("InvalidRequest", message), &[("Detail", detail)])
 }
 
-fn by_header(parts: &Parts, now: i64) -> S3Result<Signed<'_>> {
+fn by_header(parts: &Parts, now: i64) -> S3Result<SignedRequest<'_>> {
     let headers = &parts.headers;
     // Region names may hold any UTF-8.
     let text =
@@ -227,7 +231,7 @@ fn by_header(parts: &Parts, now: i64) -> S3Result<Signed<'_>> {
         let named = [("ArgumentName", "Authorization"), ("ArgumentValue", text)];
         return Err(with_elements(invalid("InvalidArgument", message), &named));
     };
-    let malformed = |flaw: Flaw| {
+    let malformed = |flaw: ClaimFlaw| {
         let message = format!("The authorization header is malformed; {flaw}");
         invalid("AuthorizationHeaderMalformed", message)
     };
@@ -246,7 +250,7 @@ fn by_header(parts: &Parts, now: i64) -> S3Result<Signed<'_>> {
         let message = "Missing required header for this request: x-amz-content-sha256";
         return Err(invalid("InvalidRequest", message));
     }
-    Ok(Signed { location: SignatureLocation::Header, claim, date, payload })
+    Ok(SignedRequest { location: SignatureLocation::Header, claim, date, payload })
 }
 
 /// `x-amz-date`, or else `Date` in any of its forms.
@@ -275,7 +279,11 @@ fn check_clock(text: &str, now: i64) -> S3Result<()> {
     Err(denied("RequestTimeTooSkewed", None, &elements))
 }
 
-fn by_query<'r>(headers: &'r HeaderMap, query: &'r [Pair<'_>], now: i64) -> S3Result<Signed<'r>> {
+fn by_query<'r>(
+    headers: &'r HeaderMap,
+    query: &'r [Pair<'_>],
+    now: i64,
+) -> S3Result<SignedRequest<'r>> {
     let bad = |message: String| invalid("AuthorizationQueryParametersError", message);
     let fields = ["Algorithm", "Credential", "Date", "Expires", "SignedHeaders", "Signature"];
     let names = fields.map(|field| format!("X-Amz-{field}"));
@@ -303,7 +311,7 @@ fn by_query<'r>(headers: &'r HeaderMap, query: &'r [Pair<'_>], now: i64) -> S3Re
     let said = value(query, "X-Amz-Content-Sha256");
     let payload =
         headers.get(CONTENT_HASH).map(|value| value.to_str().unwrap_or_default()).or(said);
-    Ok(Signed { location: SignatureLocation::Query, claim, date: day.to_owned(), payload })
+    Ok(SignedRequest { location: SignatureLocation::Query, claim, date: day.to_owned(), payload })
 }
 
 /// Whether a URL that was signed at `day` is valid now.
@@ -378,7 +386,7 @@ fn is_true(
     parts: &Parts,
     host: &str,
     query: &[Pair<'_>],
-    signed: &Signed<'_>,
+    signed: &SignedRequest<'_>,
     key: &SigningKey,
 ) -> bool {
     let Some(headers) = covered(&parts.headers, host, query, &signed.claim) else { return false };
@@ -394,7 +402,7 @@ fn is_true(
             && is_signed(UNSIGNED_PAYLOAD))
 }
 
-type Values<'r> = Vec<(&'r str, Vec<&'r [u8]>)>;
+type HeaderValues<'r> = Vec<(&'r str, Vec<&'r [u8]>)>;
 
 /// Every header that the claim covers; `None` when one did not come. In HTTP/2 the host is no header. Proxies that
 /// answer `Expect` remove it. Signers of URLs move headers that they signed into the query (JavaScript's SDK 2).
@@ -403,7 +411,7 @@ fn covered<'r>(
     host: &'r str,
     query: &'r [Pair<'_>],
     claim: &'r Claim<'_>,
-) -> Option<Values<'r>> {
+) -> Option<HeaderValues<'r>> {
     let moved = |name: &str| query.iter().find(|(moved, _)| moved.eq_ignore_ascii_case(name));
     let values = claim.headers.iter().map(|name| {
         let values: Vec<&[u8]> = match name.as_str() {
@@ -427,7 +435,7 @@ fn signed_query<'q>(query: &'q [Pair<'_>]) -> Vec<Pair<'q>> {
 fn sent<'r>(
     parts: &'r Parts,
     query: &'r [Pair<'r>],
-    headers: Values<'r>,
+    headers: HeaderValues<'r>,
     payload: &'r str,
     date: &'r str,
 ) -> Sent<'r> {
@@ -440,7 +448,7 @@ fn mismatch(
     parts: &Parts,
     host: &str,
     query: &[Pair<'_>],
-    signed: &Signed<'_>,
+    signed: &SignedRequest<'_>,
     key: &SigningKey,
 ) -> S3Error {
     let (claim, path) = (&signed.claim, parts.uri.path());

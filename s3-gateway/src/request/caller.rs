@@ -4,7 +4,7 @@ use holdfast_sigv4::token::{Token, TokenFlaw};
 use http::{header, request::Parts};
 
 use crate::{
-    config::Credentials as _,
+    config::CredentialSource as _,
     identity::Users,
     request::{authentication, context::host_of, query},
 };

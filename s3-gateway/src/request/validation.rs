@@ -16,7 +16,7 @@ use crate::{
     request::{
         address::{Address, AddressingStyle},
         allow_list::is_of_a_store,
-        authentication::{Identity, not_signed, version_2, version_2_refused},
+        authentication::{VerifiedRequest, not_signed, version_2, version_2_refused},
         context::Resource,
         query::{Pair, value},
     },
@@ -47,7 +47,7 @@ pub(crate) fn check(
     parts: &mut Parts,
     address: &Address,
     query: &mut Vec<Pair<'_>>,
-    identity: &Identity,
+    identity: &VerifiedRequest,
 ) -> S3Result<()> {
     if !identity.caller.is_anonymous() {
         refuse_unsigned(&parts.headers, identity)?;
@@ -77,7 +77,7 @@ pub(crate) fn brings_object(method: &Method, resource: &Resource, query: &[Pair<
 }
 
 /// INV-GATE-2.
-fn refuse_unsigned(headers: &HeaderMap, identity: &Identity) -> S3Result<()> {
+fn refuse_unsigned(headers: &HeaderMap, identity: &VerifiedRequest) -> S3Result<()> {
     let mut names = headers.keys().map(HeaderName::as_str);
     let unsigned = names.find(|name| {
         is_of_a_store(name) && !identity.covers(name) && !MAY_BE_UNSIGNED.contains(name)

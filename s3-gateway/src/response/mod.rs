@@ -16,8 +16,8 @@ use s3s::{S3Error, StdError};
 use tracing::Span;
 
 use crate::{
-    activity::Completion,
-    admission::Place,
+    activity::RequestEnd,
+    admission::AdmissionPermit,
     error::{ErrorElements, messages},
     extra_checksums, minio_admin,
     request::context::RequestInfo,
@@ -34,14 +34,14 @@ const ERROR_BYTES_MAX: usize = 14 << 10;
 /// The body of a response. It holds the request's place until its last byte is gone.
 pub struct GatewayBody {
     inner: s3s::Body,
-    place: Option<Place>,
+    place: Option<AdmissionPermit>,
     /// The request's span, which covers the reading of its bytes.
     span: Span,
-    completion: Option<Completion>,
+    completion: Option<RequestEnd>,
 }
 
 impl GatewayBody {
-    pub(crate) fn new(inner: s3s::Body, place: Option<Place>) -> Self {
+    pub(crate) fn new(inner: s3s::Body, place: Option<AdmissionPermit>) -> Self {
         Self { inner, place, span: Span::none(), completion: None }
     }
 
@@ -50,7 +50,7 @@ impl GatewayBody {
     }
 
     /// The same, which notes how much of it went.
-    pub(crate) fn told(mut self, mut completion: Completion) -> Self {
+    pub(crate) fn counted(mut self, mut completion: RequestEnd) -> Self {
         completion.send(0, self.inner.is_end_stream());
         self.completion = Some(completion);
         self

@@ -9,7 +9,7 @@ use s3s::S3Result;
 
 use super::GatewayService;
 use crate::{
-    admission::Place,
+    admission::AdmissionPermit,
     cors::CorsRules,
     error::s3_error,
     identity::Caller,
@@ -43,7 +43,7 @@ pub(super) async fn preflight(
     parts: &Parts,
     resource: &Resource,
     request_info: &RequestInfo,
-) -> S3Result<(Response<s3s::Body>, Place)> {
+) -> S3Result<(Response<s3s::Body>, AdmissionPermit)> {
     let inner = &*gateway.inner;
     request_info.activity.name(PREFLIGHT);
     let timers = &request_info.activity.timers;
@@ -63,7 +63,7 @@ pub(super) async fn preflight(
     };
     answer.headers_mut().extend(told);
     let turn = inner.admission.turn(parts, timers, inner.holder(&Caller::Anonymous)).await?;
-    Ok((answer, Place::new(turn, Some(stranger))))
+    Ok((answer, AdmissionPermit::new(turn, Some(stranger))))
 }
 
 /// Adds to an answer, errors included, what the bucket's rules let browsers do with it. Caches have to know that this depends

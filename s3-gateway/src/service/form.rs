@@ -7,14 +7,14 @@ use s3s::S3Result;
 
 use super::GatewayService;
 use crate::{
-    admission::{Place, read_in},
+    admission::{AdmissionPermit, read_in},
     body::request_body::RequestBody,
     error::{coded, invalid, s3_error},
     identity::{Caller, facts::SignatureFacts},
     post_form::{HELD_BYTES, PostForm, PostedObject},
     request::{
         address::Address,
-        authentication::{Identity, Payload},
+        authentication::{Payload, VerifiedRequest},
         context::{RequestInfo, Resource, Signature},
         validation,
     },
@@ -35,7 +35,7 @@ impl GatewayService {
         body: s3s::Body,
         address: Address,
         request_info: &Arc<RequestInfo>,
-    ) -> S3Result<(Response<s3s::Body>, Place)> {
+    ) -> S3Result<(Response<s3s::Body>, AdmissionPermit)> {
         let inner = &*self.inner;
         let Resource::Bucket(bucket) = &address.resource else {
             return Err(coded("MethodNotAllowed", http::StatusCode::METHOD_NOT_ALLOWED, ""));
@@ -82,7 +82,7 @@ impl GatewayService {
         // The policy, which is signed, has covered every field.
         let covered = put.headers.keys().map(|name| name.as_str().to_owned()).collect();
         let (payload, signature) = (Payload::Plain, Signature(String::new()));
-        let identity = Identity { access_key, covered, payload, signature, caller };
+        let identity = VerifiedRequest { access_key, covered, payload, signature, caller };
         let address = Address { resource, ..address };
         let mut query = Vec::new();
         validation::check(&mut put, &address, &mut query, &identity)?;
@@ -94,7 +94,7 @@ impl GatewayService {
         drop(held);
         let stored = self.answer(put, query, address, RequestBody::posted(file)).await?;
         let url = format!("{}://{}{}", inner.scheme, request_info.host, request_info.path);
-        Ok((answer.of(stored, &url), Place::new(turn, stranger)))
+        Ok((answer.of(stored, &url), AdmissionPermit::new(turn, stranger)))
     }
 
     /// Who says to have signed a form, and his secret key.

@@ -20,7 +20,7 @@ const CODES: [(&str, &str); 6] = [
 ];
 
 /// What was done.
-pub(super) enum Answer {
+pub(super) enum StsResult {
     /// `user`: `None` for root. Each is an account of his own, as policies see them (`aws:PrincipalAccount`).
     Identity {
         user: Option<String>,
@@ -39,9 +39,9 @@ pub(super) enum Answer {
     },
 }
 
-pub(super) fn answer(done: &Answer, request_id: &str) -> Response<Body> {
+pub(super) fn answer(done: &StsResult, request_id: &str) -> Response<Body> {
     let (action, result) = match done {
-        Answer::Identity { user, account, id } => {
+        StsResult::Identity { user, account, id } => {
             let name = user.as_ref().map_or("root".to_owned(), |user| format!("user/{user}"));
             let (name, id, account) = (escape(&name), escape(id), escape(account));
             let result = format!(
@@ -49,11 +49,11 @@ pub(super) fn answer(done: &Answer, request_id: &str) -> Response<Body> {
             );
             ("GetCallerIdentity", result)
         }
-        Answer::Role { keys, expires_micros } => {
+        StsResult::Role { keys, expires_micros } => {
             let user = "<AssumedRoleUser><Arn/><AssumedRoleId/></AssumedRoleUser>";
             ("AssumeRole", format!("{user}{}", credentials(keys, *expires_micros)))
         }
-        Answer::Federated { keys, expires_micros, subject, audience } => {
+        StsResult::Federated { keys, expires_micros, subject, audience } => {
             let credentials = credentials(keys, *expires_micros);
             let (subject, audience) = (escape(subject), escape(audience));
             let of = "SubjectFromWebIdentityToken";

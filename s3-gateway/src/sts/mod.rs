@@ -27,17 +27,17 @@ use s3s::{Body, S3Result};
 use sha2::{Digest as _, Sha256};
 
 pub(crate) use self::answer::refused;
-use self::answer::{Answer, answer};
+use self::answer::{StsResult, answer};
 use crate::{
     activity::{
-        ANONYMOUS, RequestActivity, Signer,
-        judgement::{Judgement, Weight},
+        ANONYMOUS, RequestActivity, Requester,
+        judgement::{JudgementTexts, Weight},
     },
     body::{idle_timeout::IDLE_MAX, request_body::RequestBody},
     error::{denied, detail_of, invalid, not_implemented, s3_error},
     identity::{
         Caller, Users,
-        asks::Asked,
+        asks::AskedAction,
         denial::denial,
         facts::{RequestFacts, SESSION_SECONDS, signature_of},
     },
@@ -184,9 +184,9 @@ impl TokenService {
             "AssumeRole" => self.assume((caller, access_key), &field, request_info).await,
             _ => self.assume_by_token(&field, activity).await,
         };
-        let judged = |why: &str| Judgement {
+        let judged = |why: &str| JudgementTexts {
             action: format!("sts:{action}"),
-            resource: Asked::new("", "*", "").resource(),
+            resource: AskedAction::new("", "*", "").resource(),
             why: why.to_owned(),
         };
         let witness = activity.witness();
@@ -204,14 +204,14 @@ impl TokenService {
         })
     }
 
-    async fn identity(&self, caller: &Caller, access_key: &str) -> S3Result<Answer> {
+    async fn identity(&self, caller: &Caller, access_key: &str) -> S3Result<StsResult> {
         let user = match caller {
             Caller::Anonymous => return Err(unsigned()),
             Caller::Root => None,
             Caller::Key(_) | Caller::Session(_) => self.user_of(caller).await?,
         };
         let account = user.clone().unwrap_or_else(|| self.users.root().to_owned());
-        Ok(Answer::Identity { user, account, id: access_key.to_owned() })
+        Ok(StsResult::Identity { user, account, id: access_key.to_owned() })
     }
 
     /// Whose the key or session is; `None` for root's.
@@ -227,7 +227,7 @@ impl TokenService {
         (caller, access_key): (&Caller, &str),
         field: &(impl Fn(&str) -> Option<&'f str> + Sync),
         request_info: &RequestInfo,
-    ) -> S3Result<Answer> {
+    ) -> S3Result<StsResult> {
         let directory = self.users.directory().await.map_err(s3_error)?;
         let parent = match caller {
             Caller::Root => Parent::Root,
@@ -251,7 +251,7 @@ impl TokenService {
             expires_micros: now + seconds * 1_000_000,
         };
         let (keys, expires) = self.issue(&request).await?;
-        Ok(Answer::Role { keys, expires_micros: expires })
+        Ok(StsResult::Role { keys, expires_micros: expires })
     }
 
     /// Users need no permission for temporary keys of their own, but a policy can deny them.
@@ -278,9 +278,9 @@ impl TokenService {
         });
         let why = denial(&self.users, caller, action, &facts).await.map_err(s3_error)?;
         let Some(why) = why else { return Ok(()) };
-        activity.witness().hear(Weight::Refusal, || Judgement {
+        activity.witness().hear(Weight::Refusal, || JudgementTexts {
             action: action.to_owned(),
-            resource: Asked::new(action, "*", "").resource(),
+            resource: AskedAction::new(action, "*", "").resource(),
             why: why.to_string(),
         });
         Err(denied("AccessDenied", None, &[("Detail", &format!("{action}: {why}"))]))
@@ -290,7 +290,7 @@ impl TokenService {
         &self,
         field: &(impl Fn(&str) -> Option<&'f str> + Sync),
         activity: &RequestActivity,
-    ) -> S3Result<Answer> {
+    ) -> S3Result<StsResult> {
         let provider = self.web.as_ref();
         let provider = provider.ok_or_else(|| {
             not_implemented("AssumeRoleWithWebIdentity without HOLDFAST_OPENID_CONFIG_URL")
@@ -304,7 +304,7 @@ impl TokenService {
         let now = self.clock.wall_micros();
         let asked = now + duration(field)? * 1_000_000;
         let user = format!("{}/{}", said.provider, said.subject);
-        activity.introduce(Signer { identity: ANONYMOUS, user: user.clone() });
+        activity.introduce(Requester { identity: ANONYMOUS, user: user.clone() });
         let request = SessionRequest {
             parent: Parent::Federated(user.into()),
             policy: field("Policy").map(str::to_owned),
@@ -319,7 +319,7 @@ impl TokenService {
         };
         let (keys, expires_micros) = self.issue(&request).await?;
         let (subject, audience) = (said.subject, said.audience);
-        Ok(Answer::Federated { keys, expires_micros, subject, audience })
+        Ok(StsResult::Federated { keys, expires_micros, subject, audience })
     }
 
     /// Refuses a token when none of the policies that it names is here: its keys would do nothing, and nobody would know why.

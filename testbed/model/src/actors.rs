@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use holdfast_register::{
-    Answer, Blind, Candidate, Conditional, Drives, Held, HolderMask, Read, Refusal, Reply, Resolve,
-    Subject, Target,
+    Answer, Blind, Candidate, Conditional, Drives, Held, HolderMask, QuorumRead, Refusal, Reply,
+    Resolve, Subject, Target,
     judge::versions_held,
     rebuild::{self, Indexed},
     resolve::Reach,
@@ -147,13 +147,13 @@ impl World {
     }
 
     /// A read that asks the drives in some order.
-    pub fn reader(&mut self, target: Target, drives: Drives) -> Read {
+    pub fn reader(&mut self, target: Target, drives: Drives) -> QuorumRead {
         let mut order: Vec<u8> = drives.up.iter().collect();
         if self.config.drawn {
             let by = self.rng.below(order.len() as u64) as usize;
             order.rotate_left(by);
         }
-        Read::new(drives, target, &order)
+        QuorumRead::new(drives, target, &order)
     }
 
     /// The register of a written value.
@@ -211,7 +211,7 @@ impl World {
             generation: 0,
             drives,
             epoch,
-            led: false,
+            ahead_of_clock: false,
             heard: epoch,
             calls: Vec::new(),
             grace: false,

@@ -7,7 +7,9 @@ use holdfast_register::{
     judge::{judge, judge_latest_without},
     resolve::Reach,
 };
-use holdfast_types::{Ballot, EntryKind, HybridTime, OperationId, WriterId, limits};
+use holdfast_types::{
+    Ballot, EntryKind, HybridTime, OperationId, WriterId, ballot::AHEAD_OF_CLOCK_MICROS,
+};
 
 use super::{
     bugs::Bug,
@@ -67,7 +69,7 @@ impl World {
         task.epoch = task.epoch.max(heard);
         let wall = self.now_micros.saturating_add_signed(task.skew);
         let time = HybridTime::from_micros(wall).max(above.time.tick());
-        task.led |= time.micros() > wall + limits::CLOCK_SKEW_MICROS_MAX / 4 * 3;
+        task.ahead_of_clock |= time.micros() > wall + AHEAD_OF_CLOCK_MICROS;
         Ballot { generation: 1, time, writer: WriterId(u128::from(task.id)) }
     }
 

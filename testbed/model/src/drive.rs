@@ -1,7 +1,7 @@
 //! A drive of the model: the real decisions on the real state, with restarts and wipes.
 
 use holdfast_register::{
-    AcceptVerdict, DriveView, Held, HolderMask, KeyState, Refusal, Remembered, Reply, Round,
+    AcceptVerdict, DriveContext, Held, HolderMask, KeyState, Refusal, Remembered, Reply, Round,
     SettleVerdict, ShardStatus, Source,
     decide::{raised_ceiling, remembers_since},
     decide_accept, decide_install, decide_prepare, decide_purge, decide_settle,
@@ -14,9 +14,9 @@ use super::{bugs::Bug, rng::Rng};
 #[derive(Clone, PartialEq, Eq, Debug, Hash)]
 pub enum Request {
     /// The machines' Accept.
-    Accept { version: VersionId, entry: Entry, source: Source, led: bool },
+    Accept { version: VersionId, entry: Entry, source: Source, ahead_of_clock: bool },
     /// The machines' Prepare.
-    Prepare { ballot: Ballot, since: HybridTime, led: bool },
+    Prepare { ballot: Ballot, since: HybridTime, ahead_of_clock: bool },
     /// The machines' Read.
     Read,
     /// A coordinator's Settle.
@@ -44,7 +44,7 @@ pub enum Stage {
 #[derive(Clone, Debug, Hash)]
 pub(crate) struct SimDrive {
     pub state: KeyState,
-    pub facts: DriveView,
+    pub facts: DriveContext,
     /// No promise beyond it is given before it is raised, durably.
     pub ceiling: HybridTime,
     pub stage: Stage,
@@ -58,13 +58,13 @@ impl SimDrive {
     pub fn new() -> Self {
         Self {
             state: KeyState::default(),
-            facts: DriveView {
+            facts: DriveContext {
                 now: HybridTime(0),
                 floor: Ballot::ZERO,
                 purge_floor: Ballot::ZERO,
                 set_epoch: SetEpoch(0),
                 memory_since: HybridTime(0),
-                led: false,
+                ahead_of_clock: false,
             },
             ceiling: HybridTime(0),
             stage: Stage::Counting,
@@ -105,12 +105,12 @@ impl SimDrive {
         }
         self.facts.set_epoch = epoch;
         match request {
-            Request::Accept { version, entry, source, led } => {
-                let view = DriveView { led, ..self.facts };
+            Request::Accept { version, entry, source, ahead_of_clock } => {
+                let view = DriveContext { ahead_of_clock, ..self.facts };
                 self.accept(version, entry, source, &view, bug)
             }
-            Request::Prepare { ballot, since, led } => {
-                let view = DriveView { led, ..self.facts };
+            Request::Prepare { ballot, since, ahead_of_clock } => {
+                let view = DriveContext { ahead_of_clock, ..self.facts };
                 self.prepare(ballot, since, &view, bug)
             }
             Request::Read => {
@@ -135,7 +135,7 @@ impl SimDrive {
         version: VersionId,
         entry: Entry,
         source: Source,
-        view: &DriveView,
+        view: &DriveContext,
         bug: Option<Bug>,
     ) -> Reply {
         let held = self.state.registers.get(&version).and_then(|r| r.of_operation(entry.operation));
@@ -174,7 +174,7 @@ impl SimDrive {
         &mut self,
         ballot: Ballot,
         since: HybridTime,
-        view: &DriveView,
+        view: &DriveContext,
         bug: Option<Bug>,
     ) -> Reply {
         if let Err(refusal) = decide_prepare(&self.state, view, ballot) {

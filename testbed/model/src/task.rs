@@ -1,8 +1,8 @@
 //! A coordinator of the model: one of the real machines and the calls it has out.
 
 use holdfast_register::{
-    Blind, Conditional, DecideOutcome, Decision, Drives, HolderMask, Machine, Read, ReadOutcome,
-    Reply, Resolve, ResolveOutcome, Round, Settlement, Step, WriteOutcome,
+    Blind, Conditional, DecideOutcome, Decision, Drives, HolderMask, Machine, QuorumRead,
+    ReadOutcome, Reply, Resolve, ResolveOutcome, Round, Settlement, Step, WriteOutcome,
 };
 use holdfast_types::{Ballot, OperationId, SetEpoch, VersionId};
 
@@ -18,7 +18,7 @@ pub(crate) enum AnyMachine {
     Blind(Blind),
     Conditional(Conditional),
     Resolve(Resolve),
-    Read(Read),
+    Read(QuorumRead),
 }
 
 /// How one of them ended.
@@ -119,7 +119,7 @@ pub struct Task {
     /// The set epoch of all commands under the current ballot.
     pub epoch: SetEpoch,
     /// Whether a ballot of it was led far ahead of its clock.
-    pub led: bool,
+    pub ahead_of_clock: bool,
     /// The newest set epoch it was told of (clients keep their own).
     pub heard: SetEpoch,
     /// Calls without a reply: round and drive.

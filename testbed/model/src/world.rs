@@ -420,7 +420,7 @@ impl World {
                 Some(Request::Read)
             }
             Command::Prepare { ballot, since } => {
-                Some(Request::Prepare { ballot, since, led: task.led })
+                Some(Request::Prepare { ballot, since, ahead_of_clock: task.ahead_of_clock })
             }
             Command::Read => Some(Request::Read),
             Command::Accept { version, mut entry, source } => {
@@ -441,7 +441,12 @@ impl World {
                 if replaced || self.bug == Some(Bug::AdoptionReorders) {
                     entry.order = entry.ballot;
                 }
-                Some(Request::Accept { version, entry, source, led: task.led })
+                Some(Request::Accept {
+                    version,
+                    entry,
+                    source,
+                    ahead_of_clock: task.ahead_of_clock,
+                })
             }
         }
     }

@@ -8,7 +8,7 @@ use std::{
     },
 };
 
-use holdfast_drive::device::{Access, Disk, DiskError, DiskFile, Health, Space};
+use holdfast_drive::device::{Access, DeviceHealth, Disk, DiskError, DiskFile, Space};
 use holdfast_types::DriveIo;
 
 /// Whose fdatasync is left out.
@@ -104,7 +104,7 @@ impl Disk for Forgetful {
         self.inner.space()
     }
 
-    fn health(&self) -> Health {
+    fn health(&self) -> DeviceHealth {
         self.inner.health()
     }
 

@@ -53,7 +53,7 @@ fn options() -> DriveOptions {
 
 fn scope() -> Scope {
     let bucket = BucketStamp { id: BUCKET, epoch: BucketEpoch(1), phase: BucketPhase::Live };
-    Scope { bucket, set: SetIndex(0), set_epoch: SetEpoch(0), led: false }
+    Scope { bucket, set: SetIndex(0), set_epoch: SetEpoch(0), ahead_of_clock: false }
 }
 
 fn register_key(key: u64) -> RegisterKey {

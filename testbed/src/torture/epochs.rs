@@ -9,7 +9,7 @@ use bytes::Bytes;
 use holdfast_drive_api::{
     DriveError, DriveReply, DriveRequest, MemberReply, MemberRequest, Read, Scope, node::Node as _,
 };
-use holdfast_fabric::{LocalNodeInfo, RemoteConfig, RemoteNode, TcpDialer, wire::auth::Key};
+use holdfast_fabric::{LocalNodeInfo, RemoteConfig, RemoteNode, TcpDialer, wire::auth::CallKey};
 use holdfast_register::Refusal;
 use holdfast_types::{
     BucketStamp, DriveId, RegisterKey, SetEpoch, SetIndex,
@@ -35,7 +35,7 @@ pub(crate) async fn former_ones_are_refused(cluster: &Cluster, drives: &[Json]) 
     for url in &cluster.endpoints {
         let node = RemoteNode::start(RemoteConfig {
             url: url.clone(),
-            key: Key::of_secret(secret.as_bytes()),
+            key: CallKey::of_secret(secret.as_bytes()),
             here: here.clone(),
             clock: clock.clone(),
             // Nodes refuse a handshake whose nonce they have seen.
@@ -60,7 +60,7 @@ async fn check(node: &RemoteNode, drive: DriveId) -> Result<()> {
     let Some(former) = epoch.0.checked_sub(1) else { return Ok(()) };
     let key = RegisterKey::object(BucketStamp::REGISTRY.id, Bytes::from_static(b"nobody"));
     let (set, set_epoch) = (SetIndex(0), SetEpoch(former));
-    let scope = Scope { bucket: BucketStamp::REGISTRY, set, set_epoch, led: false };
+    let scope = Scope { bucket: BucketStamp::REGISTRY, set, set_epoch, ahead_of_clock: false };
     let read = Read { scope, key, version: None, inline: false };
     match ask(DriveRequest::Read(read)).await {
         Some(Err(DriveError::Refused { refusal: Refusal::SetOutdated { .. }, .. })) => Ok(()),

@@ -7,6 +7,7 @@
 mod documents;
 mod files;
 mod imports;
+mod names;
 mod shape;
 mod visibility;
 

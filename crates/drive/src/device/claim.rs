@@ -17,15 +17,15 @@ use rustix::fs::FlockOperation;
 
 /// A folder that this process uses. Held by whoever reads or writes in it.
 #[derive(Debug)]
-pub(crate) struct Claim {
+pub(crate) struct FolderLock {
     folder: File,
 }
 
 /// The claims of this process by device and inode: a drive that is opened again while threads of its
 /// former self still end does not lock itself out.
-static HELD: Mutex<BTreeMap<(u64, u64), Weak<Claim>>> = Mutex::new(BTreeMap::new());
+static HELD: Mutex<BTreeMap<(u64, u64), Weak<FolderLock>>> = Mutex::new(BTreeMap::new());
 
-impl Claim {
+impl FolderLock {
     /// # Errors
     /// [`io::ErrorKind::ResourceBusy`] when another process has it; what the system says else.
     pub(crate) fn of(folder: &Path) -> io::Result<Arc<Self>> {
@@ -64,7 +64,7 @@ impl Claim {
 /// Whether another process uses the folder.
 #[must_use]
 pub fn is_taken(folder: &str) -> bool {
-    Claim::of(Path::new(folder)).is_err_and(|e| e.kind() == io::ErrorKind::ResourceBusy)
+    FolderLock::of(Path::new(folder)).is_err_and(|e| e.kind() == io::ErrorKind::ResourceBusy)
 }
 
 #[cfg(test)]
@@ -76,8 +76,8 @@ mod tests {
     #[test]
     fn a_folder_belongs_to_one_process() {
         let folder = tempfile::tempdir().expect("a folder");
-        let one = Claim::of(folder.path()).expect("free");
-        let two = Claim::of(folder.path()).expect("ours");
+        let one = FolderLock::of(folder.path()).expect("free");
+        let two = FolderLock::of(folder.path()).expect("ours");
         let other = File::open(folder.path()).expect("a folder");
         let lock = || rustix::fs::flock(&other, FlockOperation::NonBlockingLockExclusive);
         drop(one);

@@ -38,18 +38,18 @@ pub enum PoolRefusal {
     Closed,
 }
 
-type Job = Box<dyn FnOnce() + Send>;
+type IoWork = Box<dyn FnOnce() + Send>;
 
 #[derive(Default)]
-struct State {
-    queues: [VecDeque<Job>; PRIORITIES],
+struct IoPoolState {
+    queues: [VecDeque<IoWork>; PRIORITIES],
     closed: bool,
     /// Jobs of less than foreground priority that run now.
     background: usize,
 }
 
-struct Shared {
-    state: Mutex<State>,
+struct IoPoolShared {
+    state: Mutex<IoPoolState>,
     woken: Condvar,
     depth: usize,
     /// At most this many threads work in the background, so that one is always free for clients.
@@ -59,7 +59,7 @@ struct Shared {
 /// The pool's handle; clones show the same pool. Threads end with [`IoPool::close`].
 #[derive(Clone)]
 pub struct IoPool {
-    shared: Arc<Shared>,
+    shared: Arc<IoPoolShared>,
     threads: Arc<Mutex<Vec<JoinHandle<()>>>>,
 }
 
@@ -70,7 +70,7 @@ impl IoPool {
     /// When the system gives no threads.
     pub fn start(name: &str, threads: usize, depth: usize) -> io::Result<Self> {
         assert!(threads > 0 && depth > 0);
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(IoPoolShared {
             state: Mutex::default(),
             woken: Condvar::new(),
             depth,
@@ -165,7 +165,7 @@ impl IoPool {
     }
 }
 
-impl Shared {
+impl IoPoolShared {
     fn work(&self) {
         while let Some((job, priority)) = self.next() {
             if catch_unwind(AssertUnwindSafe(job)).is_err() {
@@ -179,7 +179,7 @@ impl Shared {
     }
 
     /// Waits for the next job; `None` when the pool is closed.
-    fn next(&self) -> Option<(Job, usize)> {
+    fn next(&self) -> Option<(IoWork, usize)> {
         let mut state = self.state.lock();
         loop {
             if state.closed {

@@ -113,7 +113,7 @@ impl DiskError {
 
 /// What calls have found out about a device since it was opened.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Health {
+pub struct DeviceHealth {
     /// Why it is of no use any more: nothing of it can be read.
     pub failure: Option<String>,
     /// Sectors that it did not give back, and that were not written anew since.
@@ -280,7 +280,7 @@ pub trait Disk: Send + Sync + 'static {
     fn space(&self) -> Result<Space, DiskError>;
 
     /// What calls have found out about the device. Never waits for it.
-    fn health(&self) -> Health;
+    fn health(&self) -> DeviceHealth;
 
     /// How much was read and written since the folder was opened. Never waits for the device.
     fn io(&self) -> DriveIo;

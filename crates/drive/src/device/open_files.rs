@@ -38,11 +38,11 @@ pub fn open_files_max() -> usize {
 pub(crate) struct OpenFiles {
     disk: Arc<dyn Disk>,
     most: usize,
-    inner: Mutex<Inner>,
+    inner: Mutex<OpenFilesState>,
 }
 
 #[derive(Default)]
-struct Inner {
+struct OpenFilesState {
     open: HashMap<Arc<str>, Arc<Open>>,
     /// The names in `open`, each once; who is first is asked first when one has to go.
     line: VecDeque<Arc<str>>,
@@ -146,7 +146,7 @@ impl OpenFiles {
     }
 }
 
-impl Inner {
+impl OpenFilesState {
     /// Closes files until `most` are open, those first that were not used since they were looked at last.
     fn close_some(&mut self, most: usize, closed: &mut Vec<Arc<Open>>) {
         for _ in 0..2 * self.line.len() {

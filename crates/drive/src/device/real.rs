@@ -26,8 +26,9 @@ use rustix::{
 };
 
 use crate::device::{
-    Access, AlignedBuf, BLOCK, BLOCK_U64, Disk, DiskError, DiskErrorKind, DiskFile, Health, Space,
-    claim::Claim,
+    Access, AlignedBuf, BLOCK, BLOCK_U64, DeviceHealth, Disk, DiskError, DiskErrorKind, DiskFile,
+    Space,
+    claim::FolderLock,
     salvage::{RawFile, Salvaged, Sectors},
     traffic::Traffic,
 };
@@ -61,7 +62,7 @@ struct Device {
     /// The same folder whatever becomes of its name: a drive never writes what it acknowledges below a mount point.
     held: PathBuf,
     /// What `held` goes through, for as long as anybody opens files by it.
-    claim: Arc<Claim>,
+    claim: Arc<FolderLock>,
     sectors: Sectors,
     traffic: Traffic,
 }
@@ -80,7 +81,7 @@ impl RealDisk {
             let message = "not a folder";
             return Err(DiskError::new(DiskErrorKind::Failed, "open", &name, message));
         }
-        let claim = Claim::of(&root).map_err(|e| match e.kind() {
+        let claim = FolderLock::of(&root).map_err(|e| match e.kind() {
             ErrorKind::ResourceBusy => {
                 let message =
                     "another process uses it; find it with `fuser -v` and stop one of them";
@@ -306,7 +307,7 @@ impl Disk for RealDisk {
         })
     }
 
-    fn health(&self) -> Health {
+    fn health(&self) -> DeviceHealth {
         self.device.sectors.health()
     }
 

@@ -24,7 +24,7 @@ use std::{
 use parking_lot::Mutex;
 
 use crate::device::{
-    BLOCK, BLOCK_U64, DiskError, DiskErrorKind, DiskFile, Health, traffic::Traffic,
+    BLOCK, BLOCK_U64, DeviceHealth, DiskError, DiskErrorKind, DiskFile, traffic::Traffic,
 };
 
 /// What stands where the medium gives nothing back. No checksum of ours fits a block of these, and it is not zero: the log
@@ -54,13 +54,13 @@ const NOTED_MAX: usize = 4096;
 /// What is known of a device's bad sectors. Shared by all its files.
 #[derive(Debug, Default)]
 pub struct Sectors {
-    inner: Mutex<Inner>,
+    inner: Mutex<SalvageState>,
     /// How many are on record: without any a write has nothing to look up.
     noted: AtomicUsize,
 }
 
 #[derive(Debug, Default)]
-struct Inner {
+struct SalvageState {
     failure: Option<String>,
     errors: u64,
     /// File and block.
@@ -70,10 +70,10 @@ struct Inner {
 impl Sectors {
     /// What an operator, and the drive, are to know.
     #[must_use]
-    pub fn health(&self) -> Health {
+    pub fn health(&self) -> DeviceHealth {
         let inner = self.inner.lock();
         let (failure, bad_sectors) = (inner.failure.clone(), inner.lost.len());
-        Health { failure, bad_sectors, errors: inner.errors }
+        DeviceHealth { failure, bad_sectors, errors: inner.errors }
     }
 
     /// Counts a call that ended with `error`, if the device is to blame.
@@ -142,7 +142,7 @@ impl Sectors {
 
     /// Another medium, or the same one after its power came back.
     pub fn reset(&self) {
-        *self.inner.lock() = Inner::default();
+        *self.inner.lock() = SalvageState::default();
         self.noted.store(0, Ordering::Relaxed);
     }
 }
@@ -284,7 +284,8 @@ impl<F: RawFile> DiskFile for Salvaged<F> {
 #[cfg(test)]
 mod tests {
     use crate::device::{
-        Access, BLOCK, BLOCK_U64, Disk, DiskError, DiskErrorKind, Health, discard, sim::SimDisk,
+        Access, BLOCK, BLOCK_U64, DeviceHealth, Disk, DiskError, DiskErrorKind, discard,
+        sim::SimDisk,
     };
 
     use super::{LOST, LOST_MAX};
@@ -306,12 +307,16 @@ mod tests {
         assert_eq!(read[..10], [LOST; 10]);
         assert_eq!(lost(&file.read_new(0, right.len()).unwrap()), BLOCK);
         assert_eq!(file.try_read_at(5 * BLOCK_U64, &mut read[..10]), Ok(false));
-        assert_eq!(disk.health(), Health { failure: None, bad_sectors: 1, errors: 3 });
+        assert_eq!(disk.health(), DeviceHealth { failure: None, bad_sectors: 1, errors: 3 });
         let partly = file.write_at(5 * BLOCK_U64 + 1, &[7]).unwrap_err();
         assert_eq!(partly.kind, DiskErrorKind::Failed, "the rest of it would have to be read");
         file.write_at(5 * BLOCK_U64, &right[..BLOCK]).unwrap();
         assert_eq!(file.read_new(0, right.len()).unwrap(), right);
-        assert_eq!(disk.health(), Health { errors: 4, ..Health::default() }, "errors stay counted");
+        assert_eq!(
+            disk.health(),
+            DeviceHealth { errors: 4, ..DeviceHealth::default() },
+            "errors stay counted"
+        );
         (0..40).for_each(|block| disk.spoil("f", block * BLOCK_U64));
         assert_eq!(lost(&file.read_new(0, right.len()).unwrap()), 64 * BLOCK, "given up");
         assert_eq!(disk.health().bad_sectors, LOST_MAX);

@@ -15,7 +15,7 @@ use crate::{
     log::{
         commits::CommitWaiters,
         files::LogFiles,
-        inventory::{Inventory, SegmentMap},
+        inventory::{SegmentInventory, SegmentMap},
         record::{NewShard, Record},
         replay::{Replay, Replayed, replay},
         segment::{LOG_FOLDER, create_segment, segment_path},
@@ -32,7 +32,7 @@ use crate::{
     requests::parked::Parked,
     state::{
         account,
-        core::{Core, Room},
+        core::{Core, DeviceRoom},
         pins::Pins,
         promises::Promises,
         rot_met,
@@ -188,7 +188,7 @@ fn recover(
     Ok(Core {
         uploads: port(&identity, open_count, &volumes, &commits, &clock),
         promises: memory(&table.facts, open_count, now).remembering(options.accepts_max),
-        room: Room { device: disk.space()?, no_segment: None },
+        room: DeviceRoom { device: disk.space()?, no_segment: None },
         disk,
         log_files,
         identity,
@@ -306,7 +306,7 @@ fn manifest_fault(disk: &dyn Disk, error: ManifestError) -> DriveFault {
 fn sort_segments(
     (disk, files): (&dyn Disk, &Arc<OpenFiles>),
     log: &mut LogWriter,
-    segments: &mut Inventory,
+    segments: &mut SegmentInventory,
     start: LogPosition,
     replayed: &Replayed,
 ) -> Result<(), DiskError> {

@@ -16,18 +16,18 @@ use crate::{
         lsm::LsmUpkeep,
         recount::Recount,
         scrub::Scrub,
-        space::Space,
-        verification::{Known, Suspect, Verification},
+        space::SpaceUpkeep,
+        verification::{ComplaintStatus, Suspect, Verification},
     },
     requests::{
         Decide,
-        membership::Membership,
+        membership::DriveMembership,
         parked::{Decider, ShardDone},
         view::{ReadJob, ViewReply},
     },
     state::{
         core::Core,
-        decision::{Basis, Decision, Stop},
+        decision::{BasisBatch, DriveDecision, Rejection},
         notice::notice,
     },
 };
@@ -39,13 +39,13 @@ const JOINING: &str =
 /// Everything that decides. Each component owns its state, and gets the core.
 pub(crate) struct Parts {
     pub core: Core,
-    pub membership: Membership,
+    pub membership: DriveMembership,
     pub erasing: Erasing,
     pub recount: Recount,
     pub lsm: LsmUpkeep,
     pub log_segments: LogSegments,
     pub log_compaction: LogCompaction,
-    pub space: Space,
+    pub space: SpaceUpkeep,
     pub defragmentation: Defragmentation,
     pub verification: Verification,
     pub scrub: Scrub,
@@ -58,7 +58,7 @@ pub(crate) struct Parts {
 }
 
 /// What a decision answers with.
-enum Reply {
+enum DecisionReply {
     /// This, once what it rests on is durable.
     Whole(DriveReply),
     /// This, at once: it rests on nothing.
@@ -73,13 +73,13 @@ impl Parts {
     /// A drive whose core has just been opened: nothing is under way.
     pub fn new(core: Core) -> Self {
         Self {
-            membership: Membership::default(),
+            membership: DriveMembership::default(),
             erasing: Erasing::new(&core.table),
             recount: Recount::default(),
             lsm: LsmUpkeep::new(&core),
             log_segments: LogSegments::default(),
             log_compaction: LogCompaction::default(),
-            space: Space::default(),
+            space: SpaceUpkeep::default(),
             defragmentation: Defragmentation::default(),
             verification: Verification::default(),
             scrub: Scrub::default(),
@@ -90,13 +90,19 @@ impl Parts {
         }
     }
 
-    fn decide(&mut self, request: &DriveRequest, basis: &mut Basis) -> Decision<Reply> {
+    fn decide(
+        &mut self,
+        request: &DriveRequest,
+        basis: &mut BasisBatch,
+    ) -> DriveDecision<DecisionReply> {
         let core = &mut self.core;
         core.check_joined(request)?;
         let reply = match request {
-            DriveRequest::Prepare(prepare) => return prepare.decide(core, basis).map(Reply::View),
-            DriveRequest::Read(read) => return read.decide(core, basis).map(Reply::View),
-            DriveRequest::Facts => return Ok(Reply::Now(DriveReply::Facts(self.facts()))),
+            DriveRequest::Prepare(prepare) => {
+                return prepare.decide(core, basis).map(DecisionReply::View);
+            }
+            DriveRequest::Read(read) => return read.decide(core, basis).map(DecisionReply::View),
+            DriveRequest::Facts => return Ok(DecisionReply::Now(DriveReply::Facts(self.facts()))),
             DriveRequest::Accept(accept) => accept.decide(core, basis),
             DriveRequest::Install(install) => install.decide(core, basis),
             DriveRequest::Settle(settle) => settle.decide(core, basis),
@@ -108,13 +114,13 @@ impl Parts {
             DriveRequest::Scrub(order) => self.scrub.order(core, *order, basis),
             DriveRequest::Verify(verify) => {
                 return Ok(match self.verification.complaint(core, verify, basis)? {
-                    Known::Answer(reply) => Reply::Whole(reply),
-                    Known::Suspect(suspect) => Reply::Suspected(suspect),
+                    ComplaintStatus::Answer(reply) => DecisionReply::Whole(reply),
+                    ComplaintStatus::Suspect(suspect) => DecisionReply::Suspected(suspect),
                 });
             }
             DriveRequest::Member(request) => self.membership.decide(core, request, basis),
         };
-        reply.map(Reply::Whole)
+        reply.map(DecisionReply::Whole)
     }
 
     /// What an operator sees.
@@ -173,26 +179,32 @@ impl Decider for Parts {
         &mut self.core
     }
 
-    fn request(&mut self, request: &DriveRequest, done: Completion) -> Option<(Completion, Stop)> {
+    fn request(
+        &mut self,
+        request: &DriveRequest,
+        done: Completion,
+    ) -> Option<(Completion, Rejection)> {
         let commits = &self.core.commits;
         if let (Some(cause), false) = (commits.fenced(), *request == DriveRequest::Facts) {
             done(Err(commits.fence_error(&cause)));
             return None;
         }
-        let mut basis = Basis::default();
+        let mut basis = BasisBatch::default();
         match self.decide(request, &mut basis) {
             Err(stop) if stop.is_for_now() => return Some((done, stop)),
             Err(stop) => self.core.answer(basis, Err(stop), done),
-            Ok(Reply::View(view)) => self.read_jobs.extend(view.send(&self.core, basis, done)),
-            Ok(Reply::Now(reply)) => done(Ok(reply)),
-            Ok(Reply::Whole(reply)) => self.core.answer(basis, Ok(reply), done),
-            Ok(Reply::Suspected(suspect)) => self.verification.look_at(suspect, done),
+            Ok(DecisionReply::View(view)) => {
+                self.read_jobs.extend(view.send(&self.core, basis, done));
+            }
+            Ok(DecisionReply::Now(reply)) => done(Ok(reply)),
+            Ok(DecisionReply::Whole(reply)) => self.core.answer(basis, Ok(reply), done),
+            Ok(DecisionReply::Suspected(suspect)) => self.verification.look_at(suspect, done),
         }
         None
     }
 
-    fn shard(&mut self, read: &ShardRead, done: ShardDone) -> Option<(ShardDone, Stop)> {
-        let mut basis = Basis::default();
+    fn shard(&mut self, read: &ShardRead, done: ShardDone) -> Option<(ShardDone, Rejection)> {
+        let mut basis = BasisBatch::default();
         match read.decide(&mut self.core, &mut basis) {
             Err(stop) if stop.is_for_now() => return Some((done, stop)),
             opened => {

@@ -8,10 +8,10 @@ use crate::{
         defragmentation,
         job::Job,
         log_compaction, log_segments, lsm,
-        scrub::{self, Next, owners::Named},
+        scrub::{self, ScrubNext, owners::OwningRegister},
         space, verification,
     },
-    state::{decision::Stop, rot_met},
+    state::{decision::Rejection, rot_met},
 };
 
 use super::{Drive, parts::Parts};
@@ -20,24 +20,24 @@ use super::{Drive, parts::Parts};
 pub type BackgroundJob = Job<JobOutcome>;
 
 /// What became of a job.
-pub struct JobOutcome(Outcome);
+pub struct JobOutcome(ComponentOutcome);
 
 /// Whose job it was, and what became of it.
-enum Outcome {
-    Space(space::Outcome),
-    LogSegment(log_segments::Outcome),
-    LogCompaction(log_compaction::Step),
-    Lsm(lsm::Outcome),
-    Defragmentation(defragmentation::Step),
-    Verification(verification::Verified),
-    Scrub(scrub::Step),
-    Owners(Result<Vec<Named>, BaseError>),
+enum ComponentOutcome {
+    Space(space::SpaceOutcome),
+    LogSegment(log_segments::SegmentOutcome),
+    LogCompaction(log_compaction::CompactionStep),
+    Lsm(lsm::LsmOutcome),
+    Defragmentation(defragmentation::DefragmentationStep),
+    Verification(verification::ShardVerdict),
+    Scrub(scrub::ScrubStep),
+    Owners(Result<Vec<OwningRegister>, BaseError>),
 }
 
 /// The jobs of a component as jobs of the drive.
 fn named<T: 'static>(
     jobs: impl IntoIterator<Item = Job<T>>,
-    into: fn(T) -> Outcome,
+    into: fn(T) -> ComponentOutcome,
 ) -> impl Iterator<Item = BackgroundJob> {
     jobs.into_iter().map(move |job| job.map(move |outcome| JobOutcome(into(outcome))))
 }
@@ -54,7 +54,7 @@ impl Drive {
         self.parked.expire(&mut self.parts);
         let Parts { core, space, .. } = &mut self.parts;
         core.heed_device();
-        let mut jobs: Vec<_> = named(space.ask(core), Outcome::Space).collect();
+        let mut jobs: Vec<_> = named(space.ask(core), ComponentOutcome::Space).collect();
         if core.commits.fenced().is_none() {
             self.maintain(&mut jobs);
         }
@@ -69,23 +69,23 @@ impl Drive {
         let Parts { core, lsm, .. } = &mut self.parts;
         core.log.append_idle(core.clock.monotonic_micros());
         core.note_begun();
-        jobs.extend(named(lsm.jobs(core), Outcome::Lsm));
+        jobs.extend(named(lsm.jobs(core), ComponentOutcome::Lsm));
         self.retire_rot();
         let Parts { core, log_segments, space, defragmentation, log_compaction, .. } =
             &mut self.parts;
         core.share_space();
-        jobs.extend(named(log_segments.job(core), Outcome::LogSegment));
-        jobs.extend(named(log_segments.surplus_job(core), Outcome::LogSegment));
-        jobs.extend(named(space.volume_job(core), Outcome::Space));
-        jobs.extend(named(defragmentation.job(core), Outcome::Defragmentation));
+        jobs.extend(named(log_segments.job(core), ComponentOutcome::LogSegment));
+        jobs.extend(named(log_segments.surplus_job(core), ComponentOutcome::LogSegment));
+        jobs.extend(named(space.volume_job(core), ComponentOutcome::Space));
+        jobs.extend(named(defragmentation.job(core), ComponentOutcome::Defragmentation));
         let moving = log_compaction.next_job(core).or_else(|| log_compaction.begin_job(core));
-        jobs.extend(named(moving, Outcome::LogCompaction));
+        jobs.extend(named(moving, ComponentOutcome::LogCompaction));
         let looks = self.parts.verification.jobs(&mut self.parts.core);
-        jobs.extend(named(looks, Outcome::Verification));
+        jobs.extend(named(looks, ComponentOutcome::Verification));
         self.accuse();
         let owners = self.parts.scrub.owners.job(&self.parts.core);
-        jobs.extend(named(owners, Outcome::Owners));
-        jobs.extend(named(self.scrub_step(), Outcome::Scrub));
+        jobs.extend(named(owners, ComponentOutcome::Owners));
+        jobs.extend(named(self.scrub_step(), ComponentOutcome::Scrub));
         self.parts.scrub.keep_book(&mut self.parts.core);
     }
 
@@ -96,22 +96,25 @@ impl Drive {
         if core.commits.fenced().is_some() {
             return None;
         }
-        let segment = named(log_segments.urgent_job(core), Outcome::LogSegment).next();
-        let moving =
-            segment.or_else(|| named(log_compaction.next_job(core), Outcome::LogCompaction).next());
-        moving.or_else(|| named(defragmentation.next_job(core), Outcome::Defragmentation).next())
+        let segment = named(log_segments.urgent_job(core), ComponentOutcome::LogSegment).next();
+        let moving = segment.or_else(|| {
+            named(log_compaction.next_job(core), ComponentOutcome::LogCompaction).next()
+        });
+        moving.or_else(|| {
+            named(defragmentation.next_job(core), ComponentOutcome::Defragmentation).next()
+        })
     }
 
     /// Takes note of what a job did.
     pub fn job_done(&mut self, outcome: JobOutcome) {
         let core = &mut self.parts.core;
         match outcome.0 {
-            Outcome::Space(outcome) => self.parts.space.done(core, outcome),
-            Outcome::LogSegment(outcome) => {
+            ComponentOutcome::Space(outcome) => self.parts.space.done(core, outcome),
+            ComponentOutcome::LogSegment(outcome) => {
                 self.parts.log_segments.done(core, outcome);
                 self.parked.room_may_be(&mut self.parts);
             }
-            Outcome::LogCompaction(step) => {
+            ComponentOutcome::LogCompaction(step) => {
                 if let Some(token) = self.parts.log_compaction.done(core, step) {
                     self.work(move |parts| {
                         let _under_way = &token;
@@ -119,8 +122,8 @@ impl Drive {
                     });
                 }
             }
-            Outcome::Lsm(outcome) => self.parts.lsm.done(core, outcome),
-            Outcome::Defragmentation(step) => {
+            ComponentOutcome::Lsm(outcome) => self.parts.lsm.done(core, outcome),
+            ComponentOutcome::Defragmentation(step) => {
                 if let Some(next) = self.parts.defragmentation.done(core, step) {
                     self.work(move |parts| {
                         let Parts { core, defragmentation, verification, .. } = parts;
@@ -128,18 +131,18 @@ impl Drive {
                     });
                 }
             }
-            Outcome::Verification(verified) => {
+            ComponentOutcome::Verification(verified) => {
                 if let Some(lost) = self.parts.verification.done(core, verified) {
                     self.work(move |parts| parts.verification.record_loss(&mut parts.core, &lost));
                 }
             }
-            Outcome::Scrub(step) => self.parts.scrub.done(core, step),
-            Outcome::Owners(found) => self.parts.scrub.owners.found(core, found),
+            ComponentOutcome::Scrub(step) => self.parts.scrub.done(core, step),
+            ComponentOutcome::Owners(found) => self.parts.scrub.owners.found(core, found),
         }
     }
 
     /// Lets a component do work that may have to look things up, now or when they are there.
-    fn work(&mut self, work: impl FnMut(&mut Parts) -> Result<(), Stop> + Send + 'static) {
+    fn work(&mut self, work: impl FnMut(&mut Parts) -> Result<(), Rejection> + Send + 'static) {
         self.parked.work(&mut self.parts, work);
     }
 
@@ -193,11 +196,11 @@ impl Drive {
     }
 
     /// The next step of the scrub, if it is time.
-    fn scrub_step(&mut self) -> Option<Job<scrub::Step>> {
+    fn scrub_step(&mut self) -> Option<Job<scrub::ScrubStep>> {
         let Parts { core, scrub, .. } = &mut self.parts;
         match scrub.next(core)? {
-            Next::Step(job) => Some(job),
-            Next::Plan(token) => {
+            ScrubNext::Step(job) => Some(job),
+            ScrubNext::Plan(token) => {
                 self.work(move |parts| {
                     let _under_way = &token;
                     parts.scrub.plan(&mut parts.core)

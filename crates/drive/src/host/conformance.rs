@@ -71,7 +71,7 @@ impl Hanging {
 }
 
 /// One version the suite writes.
-struct Sample {
+struct SampleVersion {
     key: RegisterKey,
     entry: Entry,
     shards: Vec<Bytes>,
@@ -98,7 +98,7 @@ impl Rig {
     }
 
     /// A version named `name`, drawn `tick` ticks into this run.
-    fn sample(&self, name: &str, tick: u64, body_len: usize) -> Sample {
+    fn sample(&self, name: &str, tick: u64, body_len: usize) -> SampleVersion {
         let name = format!("conformance/{}/{name}", self.now_micros);
         let key = RegisterKey::object(self.scope.bucket.id, name);
         let time = HybridTime(HybridTime::from_micros(self.now_micros).0 + tick);
@@ -125,10 +125,10 @@ impl Rig {
         } else {
             encode_body(&geometry, &body, &salts)
         };
-        Sample { key, entry, shards, body }
+        SampleVersion { key, entry, shards, body }
     }
 
-    fn accept(&self, sample: &Sample, shard: usize, source: ShardSource) -> DriveRequest {
+    fn accept(&self, sample: &SampleVersion, shard: usize, source: ShardSource) -> DriveRequest {
         DriveRequest::Accept(Box::new(Accept {
             scope: self.scope,
             key: sample.key.clone(),
@@ -140,7 +140,7 @@ impl Rig {
         }))
     }
 
-    fn read(&self, sample: &Sample) -> DriveRequest {
+    fn read(&self, sample: &SampleVersion) -> DriveRequest {
         let (scope, key) = (self.scope, sample.key.clone());
         DriveRequest::Read(Read { scope, key, version: None, inline: true })
     }
@@ -152,7 +152,7 @@ impl Rig {
     }
 
     /// Accepts a sample inline everywhere.
-    async fn put(&self, sample: &Sample) {
+    async fn put(&self, sample: &SampleVersion) {
         let inline = |shard: usize| ShardSource::Inline(sample.shards[shard].clone());
         let request = |shard| (self.drives[shard], self.accept(sample, shard, inline(shard)));
         let batch = (0..sample.shards.len()).map(request).collect();
@@ -208,7 +208,7 @@ impl Rig {
         }
     }
 
-    async fn scan_pages(&self, drive: DriveId, samples: &[Sample]) {
+    async fn scan_pages(&self, drive: DriveId, samples: &[SampleVersion]) {
         let mut start = samples[0].key.name.clone();
         let end = Bytes::from([&samples[2].key.name[..], b"\0"].concat());
         for (at, sample) in samples.iter().enumerate() {
@@ -234,7 +234,7 @@ impl Rig {
         let new = self.sample("refused", 31, 0);
         let mut old = self.sample("refused", 30, 0);
         let drive = self.drives[0];
-        let accept = |sample: &Sample| self.accept(sample, 0, ShardSource::NoData);
+        let accept = |sample: &SampleVersion| self.accept(sample, 0, ShardSource::NoData);
         let done = Ok(DriveReply::Accepted(ShardStatus::NoData));
         assert_eq!(self.one(drive, accept(&new)).await, done);
         assert_eq!(self.one(drive, accept(&new)).await, done, "accept is idempotent");
@@ -276,7 +276,7 @@ impl Rig {
         assert_eq!(settled, 1, "settled entries are flagged");
     }
 
-    fn target(&self, sample: &Sample, shard: usize) -> UploadTarget {
+    fn target(&self, sample: &SampleVersion, shard: usize) -> UploadTarget {
         UploadTarget {
             drive: self.drives[shard],
             scope: self.scope,
@@ -288,7 +288,7 @@ impl Rig {
     }
 
     /// Streams a sample's shards in pieces that do not care for blocks' borders.
-    async fn upload(&self, sample: &Sample, targets: Vec<UploadTarget>) -> Vec<Ended> {
+    async fn upload(&self, sample: &SampleVersion, targets: Vec<UploadTarget>) -> Vec<UploadEnd> {
         let count = targets.len();
         let mut upload = self.node.upload(targets).await.expect("open an upload");
         for at in (0..sample.shards[0].len()).step_by(300_000) {
@@ -305,7 +305,7 @@ impl Rig {
         let sample = self.sample("uploaded", 50, 3_000_000);
         let targets = (0..sample.shards.len()).map(|shard| self.target(&sample, shard)).collect();
         let handles = self.upload(&sample, targets).await;
-        let request = |(shard, handle): (usize, Ended)| {
+        let request = |(shard, handle): (usize, UploadEnd)| {
             let source = ShardSource::Upload(handle.expect("the shard is safe"));
             (self.drives[shard], self.accept(&sample, shard, source))
         };
@@ -327,7 +327,7 @@ impl Rig {
 
     async fn stream(
         &self,
-        sample: &Sample,
+        sample: &SampleVersion,
         shard: usize,
         first_block: u64,
         block_count: u64,
@@ -343,7 +343,7 @@ impl Rig {
 
     fn shard_read(
         &self,
-        sample: &Sample,
+        sample: &SampleVersion,
         shard: usize,
         first_block: u64,
         block_count: u64,
@@ -446,7 +446,7 @@ impl Rig {
     }
 }
 
-type Ended = Result<UploadHandle, DriveError>;
+type UploadEnd = Result<UploadHandle, DriveError>;
 
 /// The entries a view shows.
 fn entries_of(reply: &DriveReply) -> Vec<&Entry> {

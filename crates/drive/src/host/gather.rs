@@ -6,7 +6,7 @@ use std::{sync::Arc, time::Duration};
 use futures::{Stream, stream};
 use holdfast_drive_api::{
     DriveError, DriveResult,
-    node::{Part, SIBLINGS_WAIT, unanswered},
+    node::{AnswerPart, SIBLINGS_WAIT, unanswered},
 };
 use holdfast_types::{DriveId, ErrorClass};
 use parking_lot::Mutex;
@@ -19,10 +19,10 @@ use crate::log::commits::Completion;
 
 /// The answers of one batch.
 pub struct Gather {
-    state: Mutex<State>,
+    state: Mutex<GatherState>,
 }
 
-struct State {
+struct GatherState {
     /// Answers that were not handed out.
     results: Vec<Option<DriveResult>>,
     /// Of each request, given back when it is answered or dropped, all when the caller goes: what a
@@ -40,17 +40,18 @@ impl Gather {
     ) -> (Arc<Self>, oneshot::Receiver<()>) {
         let (complete, told) = oneshot::channel();
         let results = (0..count).map(|_| None).collect();
-        let state = Mutex::new(State { results, permits, left: count, complete: Some(complete) });
+        let state =
+            Mutex::new(GatherState { results, permits, left: count, complete: Some(complete) });
         (Arc::new(Self { state }), told)
     }
 
     /// The place for one answer.
-    pub fn reply(self: &Arc<Self>, index: usize, drive: DriveId) -> Reply {
-        Reply { gather: Some(Arc::clone(self)), index, drive, under_way: None }
+    pub fn reply(self: &Arc<Self>, index: usize, drive: DriveId) -> AnswerSlot {
+        AnswerSlot { gather: Some(Arc::clone(self)), index, drive, under_way: None }
     }
 
     /// What has been answered since this was asked last.
-    fn take(&self) -> Part {
+    fn take(&self) -> AnswerPart {
         let mut state = self.state.lock();
         let mut part = Vec::with_capacity(state.results.len());
         let results = state.results.iter_mut().enumerate();
@@ -113,13 +114,13 @@ impl Gathering {
     }
 
     /// What a carrier answers.
-    pub fn answers(self) -> impl Stream<Item = Part> + Send + 'static {
+    pub fn answers(self) -> impl Stream<Item = AnswerPart> + Send + 'static {
         stream::unfold(self, Self::next)
     }
 
     /// The next answers: all that are left once the last is there, those that are when others are late, and
     /// at the deadline an error for each that is not.
-    async fn next(mut self) -> Option<(Part, Self)> {
+    async fn next(mut self) -> Option<(AnswerPart, Self)> {
         if self.waiting.iter().all(Option::is_none) {
             return None;
         }
@@ -150,7 +151,7 @@ impl Drop for Gathering {
 }
 
 /// The place for one answer. Dropped without one (a drive died, a queue was full), it says so.
-pub struct Reply {
+pub struct AnswerSlot {
     gather: Option<Arc<Gather>>,
     index: usize,
     drive: DriveId,
@@ -158,7 +159,7 @@ pub struct Reply {
     under_way: Option<OwnedSemaphorePermit>,
 }
 
-impl Reply {
+impl AnswerSlot {
     /// Answers.
     pub fn answer(mut self, result: DriveResult) {
         if let Some(gather) = self.gather.take() {
@@ -173,7 +174,7 @@ impl Reply {
     }
 }
 
-impl Drop for Reply {
+impl Drop for AnswerSlot {
     fn drop(&mut self) {
         if let Some(gather) = self.gather.take() {
             let message = "the request was dropped on its way (a late one, a full queue, or a drive that \

@@ -29,12 +29,12 @@ use parking_lot::{Mutex, RwLock};
 use crate::lsm::{
     rot::RotRanges,
     runs::{
-        Merge, MergeIter, Patience, Run, RunContent, RunCursor, RunError, RunItem, RunSet, RunStore,
+        Merge, MergeIter, ReadMode, Run, RunContent, RunCursor, RunError, RunItem, RunSet, RunStore,
     },
 };
 
 use super::{
-    Held, IndexError, IndexPage, MemoryIndex, MemoryMedium, MetaIndex, SledIndex,
+    IndexError, IndexScanPage, IndexValue, MemoryIndex, MemoryMedium, MetaIndex, SledIndex,
     sample::{SAMPLE_RECORDS, Sampler, Stretch, disagreement},
     sled::with_patience,
     span::{self, SPANS},
@@ -94,7 +94,7 @@ impl IndexBackend {
 }
 
 /// Runs that an index lacks while it is opened or built, and the position that each reaches.
-struct Late {
+struct LateRuns {
     /// In order; none are gathered when nobody is going to feed them.
     awaited: Option<Vec<(Arc<Run>, Lsn)>>,
     /// The last that came: it may not answer yet, so that who goes over the runs misses it.
@@ -112,7 +112,7 @@ pub struct IndexKeeper {
     /// Held by whoever feeds the trusted index, or compares it with the runs.
     feeding: Mutex<Sampler>,
     /// Held when it is decided whether a run is fed to the trusted index, or by whoever is to be trusted next.
-    late: Mutex<Late>,
+    late: Mutex<LateRuns>,
     /// How often it was set aside.
     faults: AtomicU64,
 }
@@ -127,7 +127,7 @@ impl IndexKeeper {
             trusted: RwLock::new(None),
             wants_rebuild: AtomicBool::new(is_kept),
             feeding: Mutex::default(),
-            late: Mutex::new(Late { awaited: is_kept.then(Vec::new), last: None }),
+            late: Mutex::new(LateRuns { awaited: is_kept.then(Vec::new), last: None }),
             faults: AtomicU64::new(0),
         }
     }
@@ -256,7 +256,7 @@ impl IndexKeeper {
         self.backend.work("sled-apply", move |progress| {
             for span in SPANS {
                 let (run, end) = (Arc::clone(&run), Some(span.end));
-                let mut cursor = RunCursor::new(run, span.start, end, false, Patience::Waits);
+                let mut cursor = RunCursor::new(run, span.start, end, false, ReadMode::Waits);
                 feed(&*index, || cursor.next_item(), progress)?;
             }
             index.certify(position)
@@ -332,7 +332,7 @@ impl IndexKeeper {
         if passed(hidden) || passed(set.rot()) {
             return Ok(None);
         }
-        let shown = Arc::new(Mutex::new(IndexPage::default()));
+        let shown = Arc::new(Mutex::new(IndexScanPage::default()));
         let (target, index, at) = (Arc::clone(&shown), Arc::clone(index), stretch.clone());
         self.backend.work("sled-sample", move |_| {
             *target.lock() = index.scan(&at.start, Some(at.end), SAMPLE_RECORDS)?;
@@ -379,9 +379,9 @@ impl IndexKeeper {
         for (key, held) in page.items {
             debug_assert!(span::holds(&key), "what was not fed is not there");
             let value = match held {
-                Held::Value { bytes, .. } => Some(bytes),
-                Held::InRuns { .. } => {
-                    runs.get(&key, Patience::Waits)?.and_then(RunItem::into_value)
+                IndexValue::Value { bytes, .. } => Some(bytes),
+                IndexValue::InRuns { .. } => {
+                    runs.get(&key, ReadMode::Waits)?.and_then(RunItem::into_value)
                 }
             };
             found.extend(value.map(|value| (key, value)));
@@ -408,7 +408,7 @@ fn feed_all(index: &dyn MetaIndex, set: &RunSet, progress: &AtomicU64) -> Result
     let rot = Arc::new(set.rot().clone());
     for span in SPANS {
         let (runs, merge) = (set.runs().to_vec(), Merge::DropRemovals);
-        let items = MergeIter::new(runs, span.start, Some(span.end), merge, Patience::Waits);
+        let items = MergeIter::new(runs, span.start, Some(span.end), merge, ReadMode::Waits);
         let mut items = items.around(Arc::clone(&rot));
         feed(index, || items.next_item(), progress)?;
     }

@@ -12,23 +12,23 @@ use bytes::Bytes;
 use holdfast_types::Lsn;
 
 use super::{
-    IndexError, IndexPage, MetaIndex, SCAN_PAGE_MAX,
+    IndexError, IndexScanPage, MetaIndex, SCAN_PAGE_MAX,
     record::{self, Certificate, Digest},
 };
 
 /// What a [`MemoryIndex`] is stored on.
 #[derive(Clone, Debug, Default)]
-pub struct MemoryMedium(Arc<Mutex<Content>>);
+pub struct MemoryMedium(Arc<Mutex<MemoryContent>>);
 
 #[derive(Debug, Default)]
-struct Content {
+struct MemoryContent {
     records: BTreeMap<Vec<u8>, Vec<u8>>,
     certificate: Option<Vec<u8>>,
     /// Changes since the certificate, with what was there before: what a crash may take back.
     unsynced: Vec<(Vec<u8>, Option<Vec<u8>>)>,
 }
 
-impl Content {
+impl MemoryContent {
     fn set(&mut self, key: &[u8], record: Option<Vec<u8>>) {
         let old = match record {
             Some(record) => self.records.insert(key.to_vec(), record),
@@ -45,7 +45,7 @@ impl MemoryMedium {
         Self::default()
     }
 
-    fn lock(&self) -> MutexGuard<'_, Content> {
+    fn lock(&self) -> MutexGuard<'_, MemoryContent> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -66,7 +66,7 @@ impl MemoryMedium {
 
     /// The directory is deleted.
     pub fn wipe(&self) {
-        *self.lock() = Content::default();
+        *self.lock() = MemoryContent::default();
     }
 
     /// One bit flips somewhere in records or certificate, chosen by `seed`. Nothing on a blank medium.
@@ -75,7 +75,7 @@ impl MemoryMedium {
         let mut content = self.lock();
         let count = content.records.len() as u64;
         let at = seed.checked_rem(count + 1).unwrap_or(0) as usize;
-        let Content { records, certificate, .. } = &mut *content;
+        let MemoryContent { records, certificate, .. } = &mut *content;
         let target = records.values_mut().nth(at).or(certificate.as_mut());
         if let Some(bytes) = target.filter(|bytes| !bytes.is_empty()) {
             let bit = (seed >> 17) as usize % (bytes.len() * 8);
@@ -114,11 +114,11 @@ impl MemoryMedium {
 #[derive(Debug)]
 pub struct MemoryIndex {
     medium: MemoryMedium,
-    state: Mutex<State>,
+    state: Mutex<MemoryIndexState>,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct MemoryIndexState {
     digest: Digest,
     certified: Option<Lsn>,
 }
@@ -150,11 +150,11 @@ impl MemoryIndex {
             return Err(IndexError::Mismatch { what });
         }
         drop(content);
-        let state = State { digest, certified: Some(certificate.lsn) };
+        let state = MemoryIndexState { digest, certified: Some(certificate.lsn) };
         Ok(Self { medium: medium.clone(), state: Mutex::new(state) })
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, MemoryIndexState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -193,10 +193,10 @@ impl MetaIndex for MemoryIndex {
         start: &[u8],
         end: Option<&[u8]>,
         limit: usize,
-    ) -> Result<IndexPage, IndexError> {
+    ) -> Result<IndexScanPage, IndexError> {
         let content = self.medium.lock();
         if end.is_some_and(|end| end <= start) {
-            return Ok(IndexPage::default());
+            return Ok(IndexScanPage::default());
         }
         let range = (Bound::Included(start), end.map_or(Bound::Unbounded, Bound::Excluded));
         let mut records = content.records.range::<[u8], _>(range);
@@ -204,7 +204,7 @@ impl MetaIndex for MemoryIndex {
         for (key, held) in records.by_ref().take(limit.min(SCAN_PAGE_MAX)) {
             items.push((Bytes::copy_from_slice(key), record::open(key, held)?));
         }
-        Ok(IndexPage { items, more: records.next().is_some() })
+        Ok(IndexScanPage { items, more: records.next().is_some() })
     }
 
     fn certify(&self, lsn: Lsn) -> Result<(), IndexError> {
@@ -224,7 +224,7 @@ impl MetaIndex for MemoryIndex {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::index::Held;
+    use crate::index::IndexValue;
 
     fn filled(medium: &MemoryMedium) -> MemoryIndex {
         let index = MemoryIndex::create(medium);
@@ -242,7 +242,7 @@ mod tests {
         index.put(b"k", Lsn(9), b"new").unwrap();
         index.put(b"k", Lsn(8), b"old").unwrap();
         index.remove(b"k", Lsn(8)).unwrap();
-        let held = Held::Value { lsn: Lsn(9), bytes: Bytes::from_static(b"new") };
+        let held = IndexValue::Value { lsn: Lsn(9), bytes: Bytes::from_static(b"new") };
         let of_k = || index.scan(b"k", None, 9).unwrap().items;
         assert_eq!(of_k(), [(Bytes::from_static(b"k"), held)]);
         index.remove(b"k", Lsn(10)).unwrap();

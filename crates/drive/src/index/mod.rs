@@ -48,7 +48,7 @@ pub(crate) const SCAN_PAGE_MAX: usize = 1024;
 
 /// What an index holds for a key.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Held {
+pub enum IndexValue {
     /// Its value.
     Value {
         /// The log position the value was written at.
@@ -63,7 +63,7 @@ pub enum Held {
     },
 }
 
-impl Held {
+impl IndexValue {
     /// The log position of what is held.
     #[must_use]
     pub(crate) const fn lsn(&self) -> Lsn {
@@ -75,9 +75,9 @@ impl Held {
 
 /// One page of a scan, keys strictly rising.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct IndexPage {
+pub struct IndexScanPage {
     /// Keys and what is held for them.
-    pub items: Vec<(Bytes, Held)>,
+    pub items: Vec<(Bytes, IndexValue)>,
     /// Whether keys of the range may follow the last item.
     pub more: bool,
 }
@@ -129,7 +129,7 @@ impl IndexError {
 pub trait MetaIndex: Send + Sync {
     /// Puts `value`, written at `lsn`. Does nothing when a value of a higher position is held, so
     /// that replaying the log is idempotent. Values beyond [`INDEX_VALUE_BYTES_MAX`] are kept as
-    /// [`Held::InRuns`]: put them only after a run holds them.
+    /// [`IndexValue::InRuns`]: put them only after a run holds them.
     ///
     /// # Errors
     /// [`IndexError`]: the index is to be set aside.
@@ -146,8 +146,12 @@ pub trait MetaIndex: Send + Sync {
     ///
     /// # Errors
     /// As [`Self::put`], also when the store returns keys out of order or out of range.
-    fn scan(&self, start: &[u8], end: Option<&[u8]>, limit: usize)
-    -> Result<IndexPage, IndexError>;
+    fn scan(
+        &self,
+        start: &[u8],
+        end: Option<&[u8]>,
+        limit: usize,
+    ) -> Result<IndexScanPage, IndexError>;
 
     /// States that everything up to `lsn` has been put and removed, and makes the content durable.
     /// Only a certified index can be opened again. A crash between two certificates leaves an index

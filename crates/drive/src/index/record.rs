@@ -12,7 +12,7 @@ use holdfast_types::{
 };
 use xxhash_rust::xxh3::Xxh3;
 
-use super::{Held, INDEX_VALUE_BYTES_MAX, IndexError};
+use super::{INDEX_VALUE_BYTES_MAX, IndexError, IndexValue};
 
 const FORMAT: u8 = 1;
 const FORM_VALUE: u8 = 1;
@@ -41,7 +41,7 @@ pub fn seal(key: &[u8], lsn: Lsn, value: &[u8]) -> Vec<u8> {
 ///
 /// # Errors
 /// [`IndexError::Damaged`] when the record is not one sealed under `key`.
-pub fn open(key: &[u8], record: &[u8]) -> Result<Held, IndexError> {
+pub fn open(key: &[u8], record: &[u8]) -> Result<IndexValue, IndexError> {
     let split = record.len().checked_sub(CHECKSUM_BYTES).filter(|at| *at >= HEADER_BYTES);
     let Some(split) = split else {
         return Err(IndexError::damaged(format!("a record of {} bytes", record.len())));
@@ -53,7 +53,7 @@ pub fn open(key: &[u8], record: &[u8]) -> Result<Held, IndexError> {
     parse(body).map_err(|error| IndexError::damaged(error.to_string()))
 }
 
-fn parse(body: &[u8]) -> Result<Held, CodecError> {
+fn parse(body: &[u8]) -> Result<IndexValue, CodecError> {
     let mut input = Reader::new(body);
     if input.u8()? != FORMAT {
         return Err(CodecError::Unknown("index record format"));
@@ -63,9 +63,9 @@ fn parse(body: &[u8]) -> Result<Held, CodecError> {
     match form {
         FORM_VALUE => {
             let bytes = Bytes::copy_from_slice(input.raw(input.remaining())?);
-            Ok(Held::Value { lsn, bytes })
+            Ok(IndexValue::Value { lsn, bytes })
         }
-        FORM_IN_RUNS => input.finish().map(|()| Held::InRuns { lsn }),
+        FORM_IN_RUNS => input.finish().map(|()| IndexValue::InRuns { lsn }),
         _ => Err(CodecError::Unknown("index record form")),
     }
 }
@@ -177,7 +177,7 @@ mod tests {
     #[test]
     fn only_the_record_sealed_under_the_key_opens() {
         let record = seal(b"key", Lsn(7), b"value");
-        let value = Held::Value { lsn: Lsn(7), bytes: Bytes::from_static(b"value") };
+        let value = IndexValue::Value { lsn: Lsn(7), bytes: Bytes::from_static(b"value") };
         assert_eq!(open(b"key", &record), Ok(value));
         assert!(open(b"kez", &record).is_err());
         for cut in 0..record.len() {
@@ -194,10 +194,10 @@ mod tests {
     #[test]
     fn values_beyond_the_limit_are_pointers() {
         let long = vec![9; INDEX_VALUE_BYTES_MAX + 1];
-        assert_eq!(open(b"k", &seal(b"k", Lsn(3), &long)), Ok(Held::InRuns { lsn: Lsn(3) }));
+        assert_eq!(open(b"k", &seal(b"k", Lsn(3), &long)), Ok(IndexValue::InRuns { lsn: Lsn(3) }));
         let fits = &long[..INDEX_VALUE_BYTES_MAX];
         let opened = open(b"k", &seal(b"k", Lsn(3), fits)).unwrap();
-        assert!(matches!(opened, Held::Value { bytes, .. } if bytes == fits));
+        assert!(matches!(opened, IndexValue::Value { bytes, .. } if bytes == fits));
     }
 
     /// Goal: a certificate is read back whole or not at all. Method: round trip, every cut and bit.

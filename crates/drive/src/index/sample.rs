@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use crate::lsm::runs::{RunContent, RunItem};
 
-use super::{Held, INDEX_VALUE_BYTES_MAX, IndexPage, span::SPANS};
+use super::{INDEX_VALUE_BYTES_MAX, IndexScanPage, IndexValue, span::SPANS};
 
 /// Records compared at a time: some milliseconds beside a merge that takes seconds.
 pub(crate) const SAMPLE_RECORDS: usize = 512;
@@ -62,7 +62,7 @@ impl Sampler {
 /// pages reach. Both begin at the same key and have the same limit.
 #[must_use]
 pub(crate) fn disagreement<'a>(
-    index: &'a IndexPage,
+    index: &'a IndexScanPage,
     (runs, runs_more): (&'a [RunItem], bool),
 ) -> Option<&'a Bytes> {
     let mut held = index.items.iter();
@@ -86,11 +86,11 @@ pub(crate) fn disagreement<'a>(
 }
 
 /// Whether a record says what the runs say.
-fn says(held: &Held, item: &RunItem) -> bool {
+fn says(held: &IndexValue, item: &RunItem) -> bool {
     let RunContent::Value { bytes: right, .. } = &item.content else { return false };
     let same = match held {
-        Held::Value { bytes, .. } => bytes == right,
-        Held::InRuns { .. } => right.len() > INDEX_VALUE_BYTES_MAX,
+        IndexValue::Value { bytes, .. } => bytes == right,
+        IndexValue::InRuns { .. } => right.len() > INDEX_VALUE_BYTES_MAX,
     };
     same && held.lsn() == item.lsn
 }
@@ -109,13 +109,13 @@ mod tests {
 
     type Model = BTreeMap<Vec<u8>, (u64, Vec<u8>)>;
 
-    fn index_page(model: &Model, limit: usize) -> IndexPage {
+    fn index_page(model: &Model, limit: usize) -> IndexScanPage {
         let items = model.iter().take(limit).map(|(key, (lsn, value))| {
             let (lsn, long) = (Lsn(*lsn), value.len() > INDEX_VALUE_BYTES_MAX);
-            let value = || Held::Value { lsn, bytes: value.clone().into() };
-            (key.clone().into(), if long { Held::InRuns { lsn } } else { value() })
+            let value = || IndexValue::Value { lsn, bytes: value.clone().into() };
+            (key.clone().into(), if long { IndexValue::InRuns { lsn } } else { value() })
         });
-        IndexPage { items: items.collect(), more: model.len() > limit }
+        IndexScanPage { items: items.collect(), more: model.len() > limit }
     }
 
     fn run_page(model: &Model, limit: usize) -> (Vec<RunItem>, bool) {

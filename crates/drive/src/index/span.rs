@@ -7,7 +7,7 @@ use crate::value::REPAIR_SPACE;
 
 /// Keys from a first one (inclusive) to another (exclusive).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Span {
+pub struct KeySpan {
     /// The first.
     pub start: &'static [u8],
     /// The first that is not held.
@@ -15,8 +15,10 @@ pub struct Span {
 }
 
 /// All keyspaces behind that of objects, and the repair records: in order.
-pub(crate) const SPANS: [Span; 2] =
-    [Span { start: &[2], end: &[6] }, Span { start: &[REPAIR_SPACE], end: &[REPAIR_SPACE + 1] }];
+pub(crate) const SPANS: [KeySpan; 2] = [
+    KeySpan { start: &[2], end: &[6] },
+    KeySpan { start: &[REPAIR_SPACE], end: &[REPAIR_SPACE + 1] },
+];
 
 /// Whether `key` is held, and so keys that begin like it.
 #[must_use]

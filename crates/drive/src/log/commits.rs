@@ -16,7 +16,7 @@ pub type Completion = Box<dyn FnOnce(DriveResult) + Send>;
 type Waiter = Box<dyn FnOnce(Result<(), DriveError>) + Send>;
 
 #[derive(Default)]
-struct Inner {
+struct CommitsState {
     durable: u64,
     fenced: Option<String>,
     waiting: BTreeMap<u64, Vec<Waiter>>,
@@ -25,14 +25,14 @@ struct Inner {
 /// Answers waiting for their batches.
 pub(crate) struct CommitWaiters {
     drive: DriveId,
-    inner: Mutex<Inner>,
+    inner: Mutex<CommitsState>,
 }
 
 impl CommitWaiters {
     /// Nobody waits; everything up to batch `durable` is durable.
     #[must_use]
     pub fn new(drive: DriveId, durable: u64) -> Self {
-        Self { drive, inner: Mutex::new(Inner { durable, ..Inner::default() }) }
+        Self { drive, inner: Mutex::new(CommitsState { durable, ..CommitsState::default() }) }
     }
 
     /// The last durable batch.

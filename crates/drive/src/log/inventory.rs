@@ -1,11 +1,11 @@
-//! [`Inventory`]: the segments that were written, what lives in them, and which are free.
+//! [`SegmentInventory`]: the segments that were written, what lives in them, and which are free.
 //!
 //! ```text
 //! begun -> written -> sealed -> no live shard in it -> recycled: free -> taken: used again under a new number, or removed
 //!                        `----> sparse: its shards are moved elsewhere --^
 //! ```
 //!
-//! A drive may have a million of them. Nothing here walks over all but [`Inventory::restore`]: what is asked is kept in order.
+//! A drive may have a million of them. Nothing here walks over all but [`SegmentInventory::restore`]: what is asked is kept in order.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -42,12 +42,12 @@ impl SegmentUse {
 }
 
 /// A group of segments, by number.
-pub type Group = BTreeMap<u32, SegmentUse>;
+pub type SegmentGroup = BTreeMap<u32, SegmentUse>;
 
 /// Segments by number, in groups: a copy shares what does not change afterwards, and takes a step for a thousand of them.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct SegmentMap {
-    groups: BTreeMap<u32, Arc<Group>>,
+    groups: BTreeMap<u32, Arc<SegmentGroup>>,
 }
 
 impl SegmentMap {
@@ -74,13 +74,13 @@ impl SegmentMap {
 
     /// The groups, by what their numbers divided by 1024 are.
     #[must_use]
-    pub const fn groups(&self) -> &BTreeMap<u32, Arc<Group>> {
+    pub const fn groups(&self) -> &BTreeMap<u32, Arc<SegmentGroup>> {
         &self.groups
     }
 
     /// Whether a group is the one here, unchanged since one map was copied from the other.
     #[must_use]
-    pub fn shares(&self, number: u32, group: &Arc<Group>) -> bool {
+    pub fn shares(&self, number: u32, group: &Arc<SegmentGroup>) -> bool {
         self.groups.get(&number).is_some_and(|known| Arc::ptr_eq(known, group))
     }
 
@@ -123,7 +123,7 @@ impl FromIterator<(u32, SegmentUse)> for SegmentMap {
 
 /// The written segments of a drive.
 #[derive(Default)]
-pub(crate) struct Inventory {
+pub(crate) struct SegmentInventory {
     map: SegmentMap,
     count: usize,
     /// Without a live shard, and the last batch that dropped one: the next to be free.
@@ -139,7 +139,7 @@ pub(crate) struct Inventory {
     free_bytes: u64,
 }
 
-impl Inventory {
+impl SegmentInventory {
     /// What a manifest says.
     #[must_use]
     pub fn restore(map: &SegmentMap) -> Self {
@@ -341,7 +341,7 @@ mod tests {
     /// it was. Method: shards come and go at random over some segments; after each step all is compared with plain counts.
     #[test]
     fn the_order_is_that_of_a_walk() {
-        let mut inventory = Inventory::default();
+        let mut inventory = SegmentInventory::default();
         let mut plain: BTreeMap<u32, (u64, u64, u64)> = BTreeMap::new();
         let mut shards: Vec<(u32, u64)> = Vec::new();
         let mut seed = 7_u64;
@@ -378,7 +378,8 @@ mod tests {
             assert_eq!(inventory.sparsest_below(below, WHOLE / 2), expected);
             assert_eq!((inventory.len(), inventory.map().len()), (plain.len(), plain.len()));
         }
-        let (copy, restored) = (inventory.map().clone(), Inventory::restore(inventory.map()));
+        let (copy, restored) =
+            (inventory.map().clone(), SegmentInventory::restore(inventory.map()));
         assert_eq!(restored.sparsest_below(2000, WHOLE), inventory.sparsest_below(2000, WHOLE));
         inventory.begin(3000, 1);
         assert!(copy.get(3000).is_none() && copy.iter().count() == plain.len());
@@ -388,7 +389,7 @@ mod tests {
     /// Goal: free segments are counted, and the shortest that is long enough is taken. Method: three lengths.
     #[test]
     fn free_segments_are_taken_by_length() {
-        let mut inventory = Inventory::default();
+        let mut inventory = SegmentInventory::default();
         for (id, bytes) in [(1, 30), (2, 10), (3, 20)] {
             inventory.begin(id, bytes);
             inventory.recycle(id);
@@ -405,7 +406,7 @@ mod tests {
     /// dropped. Method: one with a shard, one without.
     #[test]
     fn what_is_gone_is_never_free() {
-        let mut inventory = Inventory::default();
+        let mut inventory = SegmentInventory::default();
         (1..4).for_each(|id| inventory.begin(id, 1 << 20));
         inventory.count(2, 100, true, 1);
         inventory.retain(|id| id == 3);
@@ -421,7 +422,7 @@ mod tests {
     /// Goal: what was read out is not offered again until it is told to be. Method: a sparse segment.
     #[test]
     fn what_was_read_out_is_left_alone() {
-        let mut inventory = Inventory::default();
+        let mut inventory = SegmentInventory::default();
         inventory.begin(1, 1 << 20);
         inventory.count(1, 100, true, 1);
         inventory.count(1, 200, true, 1);

@@ -34,7 +34,7 @@ use holdfast_types::{
 };
 
 use crate::{
-    lsm::checkpoint::Counted,
+    lsm::checkpoint::Recounted,
     value::{Note, Place, decode_held, encode_held, scrub_book::Book},
 };
 
@@ -175,7 +175,7 @@ pub enum Record {
         register: Bytes,
     },
     /// What a walk over all that is held came to, exact as of this record.
-    Tally(Counted),
+    Tally(Recounted),
     /// So many entries name an operation.
     References {
         /// The operation.
@@ -401,7 +401,7 @@ impl Record {
             SCRUB => Self::Scrub(Box::new(Book::decode(body)?)),
             RECOUNT => Self::Recount { pending: body.u8()? != 0 },
             NAMED => Self::Named { register: body.blob_bytes()? },
-            TALLY => Self::Tally(Counted::decode(body)?),
+            TALLY => Self::Tally(Recounted::decode(body)?),
             REFERENCES => Self::References {
                 operation: OperationId::from_bytes(body.array()?),
                 count: body.varint()?,

@@ -62,7 +62,7 @@ pub fn replay(
     start: LogPosition,
     mut apply: impl FnMut(Replay<'_>) -> Result<(), DriveFault>,
 ) -> Result<Replayed, DriveFault> {
-    let mut walk = Walk::new((disk, files), drive, start)?;
+    let mut walk = ReplayWalk::new((disk, files), drive, start)?;
     while let Some(batch) = walk.next_batch()? {
         apply_batch(disk, &batch, &mut apply)?;
     }
@@ -93,7 +93,7 @@ fn apply_batch(
     input.finish().map_err(unreadable)
 }
 
-struct Walk {
+struct ReplayWalk {
     drive: DriveId,
     there: Vec<u32>,
     files: BTreeMap<u32, SegmentReader>,
@@ -106,7 +106,7 @@ struct Walk {
     start: u64,
 }
 
-impl Walk {
+impl ReplayWalk {
     fn new(
         (disk, files): (&dyn Disk, &Arc<OpenFiles>),
         drive: DriveId,

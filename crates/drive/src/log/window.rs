@@ -19,7 +19,7 @@ const WINDOW_BYTES: u64 = 4 << 20;
 
 /// A shard found in a segment, live or not.
 #[derive(Clone)]
-pub struct Found {
+pub struct WindowShard {
     /// Whose it is.
     pub operation: OperationId,
     /// Where it lies.
@@ -32,7 +32,7 @@ pub struct Found {
 #[derive(Default)]
 pub struct Window {
     /// Its shards.
-    pub found: Vec<Found>,
+    pub found: Vec<WindowShard>,
     /// Where the next one begins; `None` at the end.
     pub next: Option<u64>,
     /// The segment is lost, and all that lives in it.
@@ -101,7 +101,7 @@ fn read_shards(
 }
 
 /// The shards among the records of a batch, which begin at `offset` of their segment.
-fn find_shards(body: &[u8], records: u32, segment: u32, offset: u64, found: &mut Vec<Found>) {
+fn find_shards(body: &[u8], records: u32, segment: u32, offset: u64, found: &mut Vec<WindowShard>) {
     let end = offset + body.len() as u64;
     let mut input = Reader::new(body);
     for _ in 0..records {
@@ -109,6 +109,6 @@ fn find_shards(body: &[u8], records: u32, segment: u32, offset: u64, found: &mut
         let Some((operation, bytes)) = record.inline() else { continue };
         let len = bytes.len() as u32;
         let place = Place::Inline { segment, offset: inline_end - u64::from(len), len };
-        found.push(Found { operation, place, bytes: bytes.clone() });
+        found.push(WindowShard { operation, place, bytes: bytes.clone() });
     }
 }

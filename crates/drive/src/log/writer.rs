@@ -66,7 +66,7 @@ pub struct Begun {
 }
 
 /// A batch that is filling, or waits for its turn.
-struct Pending {
+struct PendingBatch {
     number: u64,
     segment: u32,
     file: Arc<dyn DiskFile>,
@@ -96,7 +96,7 @@ pub(crate) struct LogWriter {
     /// The highest number that a segment had in this open.
     highest: u32,
     next: LogPosition,
-    pending: VecDeque<Pending>,
+    pending: VecDeque<PendingBatch>,
     /// Bytes in `pending`, for admission.
     pending_bytes: usize,
     in_flight: bool,
@@ -204,7 +204,7 @@ impl LogWriter {
         }
         let mut buf = self.pool.take(BUFFER_BYTES.max(needed));
         buf[..HEADER_BYTES].fill(0);
-        self.pending.push_back(Pending {
+        self.pending.push_back(PendingBatch {
             number: next.batch,
             segment: current.id,
             file: current.file.clone(),
@@ -311,7 +311,7 @@ impl LogWriter {
     /// Whether the next batch may be written: its time has come, and the one before it is done.
     #[must_use]
     pub fn is_due(&self, now: u64) -> bool {
-        let due = |front: &Pending| {
+        let due = |front: &PendingBatch| {
             front.urgent
                 || self.pending.len() > 1
                 || now.saturating_sub(front.opened_at) >= IDLE_BATCH_MICROS
@@ -357,7 +357,7 @@ impl LogWriter {
     }
 }
 
-impl Pending {
+impl PendingBatch {
     fn push(&mut self, pool: &BufPool, bytes: &[u8]) {
         let end = self.used + bytes.len();
         if end > self.buf.capacity() {
@@ -380,7 +380,7 @@ pub struct BatchJob {
     commits: Arc<CommitWaiters>,
     syncs: Arc<AtomicU64>,
     pool: Arc<BufPool>,
-    pending: Pending,
+    pending: PendingBatch,
 }
 
 /// What became of a batch.

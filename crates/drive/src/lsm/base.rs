@@ -9,7 +9,7 @@ use crate::{
     lsm::{
         prefetched::Missing,
         rot::RotRanges,
-        runs::{Patience, RottenRange, RunError, RunItem, RunStore, set},
+        runs::{ReadMode, RottenRange, RunError, RunItem, RunStore, set},
     },
 };
 
@@ -112,7 +112,7 @@ impl RunsBase {
 
 impl Base for RunsBase {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, BaseError> {
-        Ok(self.runs.set().get(key, Patience::Waits)?.and_then(RunItem::into_value))
+        Ok(self.runs.set().get(key, ReadMode::Waits)?.and_then(RunItem::into_value))
     }
 
     fn scan(&self, start: &[u8], end: Option<&[u8]>, limit: usize) -> Result<BasePage, BaseError> {
@@ -127,18 +127,18 @@ impl Base for RunsBase {
     }
 
     fn key(&self, prefix: &[u8]) -> Result<Vec<(Bytes, Bytes)>, BaseError> {
-        let found = self.runs.set().get_key(prefix, Patience::Waits)?;
+        let found = self.runs.set().get_key(prefix, ReadMode::Waits)?;
         Ok(found.into_iter().filter_map(pair).collect())
     }
 
     fn try_get(&self, key: &[u8]) -> Result<Option<Option<Bytes>>, BaseError> {
-        in_memory(self.runs.set().get(key, Patience::InMemory), |item| {
+        in_memory(self.runs.set().get(key, ReadMode::InMemory), |item| {
             item.and_then(RunItem::into_value)
         })
     }
 
     fn try_key(&self, prefix: &[u8]) -> Result<Option<Vec<(Bytes, Bytes)>>, BaseError> {
-        in_memory(self.runs.set().get_key(prefix, Patience::InMemory), |items| {
+        in_memory(self.runs.set().get_key(prefix, ReadMode::InMemory), |items| {
             items.into_iter().filter_map(pair).collect()
         })
     }

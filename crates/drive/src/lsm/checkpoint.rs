@@ -117,7 +117,7 @@ pub struct Checkpoint {
 
 /// Counters that are found out anew.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Counted {
+pub struct Recounted {
     /// Registers.
     pub registers: u64,
     /// Repair records.
@@ -128,7 +128,7 @@ pub struct Counted {
     pub used_bytes: u64,
 }
 
-impl Counted {
+impl Recounted {
     /// Takes the place of the counters.
     pub fn tell(&self, facts: &mut DurableFacts) {
         let Self { registers, repairs, shards, used_bytes } = *self;

@@ -27,10 +27,10 @@ const OVERHEAD_BYTES: usize = 128;
 const VERSION_BYTES: usize = 16;
 
 /// Raw keys and values.
-pub type Records = Vec<(Bytes, Bytes)>;
+pub type RawRecords = Vec<(Bytes, Bytes)>;
 
 /// The registers of one key.
-pub type Registers = Vec<(Bytes, Arc<Value>)>;
+pub type KeyRegisters = Vec<(Bytes, Arc<Value>)>;
 
 /// What a decision lacks.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -54,7 +54,7 @@ pub enum Missing {
 #[derive(Default, Debug)]
 pub(crate) struct Prefetched {
     keys: HashMap<Bytes, Option<Bytes>>,
-    prefixes: HashMap<Bytes, Records>,
+    prefixes: HashMap<Bytes, RawRecords>,
     pages: HashMap<(Bytes, Option<Bytes>), BasePage>,
 }
 
@@ -99,7 +99,7 @@ impl Prefetched {
 
     /// The registers of a key, if they were asked for.
     #[must_use]
-    pub fn prefix(&self, prefix: &[u8]) -> Option<&Records> {
+    pub fn prefix(&self, prefix: &[u8]) -> Option<&RawRecords> {
         self.prefixes.get(prefix)
     }
 
@@ -117,34 +117,34 @@ impl Prefetched {
 /// What came from the device of late, decoded, for the requests that follow: Accept, Settle, Purge. The oldest goes first.
 #[derive(Default, Debug)]
 pub(crate) struct Recent {
-    answers: HashMap<Bytes, Answer>,
+    answers: HashMap<Bytes, LookupResult>,
     queue: VecDeque<Bytes>,
     bytes: usize,
 }
 
 #[derive(Clone, Debug)]
-enum Answer {
+enum LookupResult {
     /// What is held for a single key.
     Single(Option<Arc<Value>>),
     /// The registers of the key that encodes as the prefix.
-    Registers(Registers),
+    Registers(KeyRegisters),
 }
 
 impl Recent {
     /// Takes note of what is held for a key in this generation.
     pub fn note(&mut self, key: &[u8], value: Option<&Arc<Value>>) {
-        self.keep(key, Answer::Single(value.cloned()));
+        self.keep(key, LookupResult::Single(value.cloned()));
     }
 
     /// Takes note of the registers of a key in this generation.
-    pub(crate) fn note_registers(&mut self, prefix: &[u8], registers: &Registers) {
+    pub(crate) fn note_registers(&mut self, prefix: &[u8], registers: &KeyRegisters) {
         // Copies: a key may be a slice that keeps a whole block.
         let copy =
             |(key, value): &(Bytes, Arc<Value>)| (Bytes::copy_from_slice(key), value.clone());
-        self.keep(prefix, Answer::Registers(registers.iter().map(copy).collect()));
+        self.keep(prefix, LookupResult::Registers(registers.iter().map(copy).collect()));
     }
 
-    fn keep(&mut self, key: &[u8], answer: Answer) {
+    fn keep(&mut self, key: &[u8], answer: LookupResult) {
         let cost = cost(key, &answer);
         if cost > RECENT_BYTES_MAX / 16 || self.answers.contains_key(key) {
             return;
@@ -166,7 +166,7 @@ impl Recent {
         if self.answers.is_empty() {
             return None;
         }
-        if let Some(Answer::Single(value)) = self.answers.get(key) {
+        if let Some(LookupResult::Single(value)) = self.answers.get(key) {
             return Some(value.clone());
         }
         let prefix = key.get(..key.len().checked_sub(VERSION_BYTES)?)?;
@@ -177,10 +177,10 @@ impl Recent {
 
     /// The registers of a key, if they are known.
     #[must_use]
-    pub fn registers(&self, prefix: &[u8]) -> Option<&Registers> {
+    pub fn registers(&self, prefix: &[u8]) -> Option<&KeyRegisters> {
         match self.answers.get(prefix)? {
-            Answer::Registers(registers) => Some(registers),
-            Answer::Single(_) => None,
+            LookupResult::Registers(registers) => Some(registers),
+            LookupResult::Single(_) => None,
         }
     }
 
@@ -190,11 +190,11 @@ impl Recent {
     }
 }
 
-fn cost(key: &[u8], answer: &Answer) -> usize {
+fn cost(key: &[u8], answer: &LookupResult) -> usize {
     let weight = |value: &Arc<Value>| value.weight() as usize + OVERHEAD_BYTES;
     let answer = match answer {
-        Answer::Single(value) => value.as_ref().map_or(0, weight),
-        Answer::Registers(registers) => {
+        LookupResult::Single(value) => value.as_ref().map_or(0, weight),
+        LookupResult::Registers(registers) => {
             registers.iter().map(|(key, value)| key.len() + weight(value)).sum()
         }
     };
@@ -258,7 +258,7 @@ mod tests {
             unreachable!("answers come from memory")
         }
 
-        fn key(&self, _: &[u8]) -> Result<Records, BaseError> {
+        fn key(&self, _: &[u8]) -> Result<RawRecords, BaseError> {
             unreachable!("answers come from memory")
         }
 
@@ -267,7 +267,7 @@ mod tests {
             Ok(Some(None))
         }
 
-        fn try_key(&self, _: &[u8]) -> Result<Option<Records>, BaseError> {
+        fn try_key(&self, _: &[u8]) -> Result<Option<RawRecords>, BaseError> {
             self.0.fetch_add(1, Ordering::Relaxed);
             Ok(Some(Vec::new()))
         }

@@ -23,17 +23,17 @@ use holdfast_types::{DriveId, ErrorClass, OperationId, RegisterKey};
 use crate::{
     device::{BLOCK, BLOCK_U64, DiskError, DiskFile},
     log::record::{NewShard, Record},
-    state::{core::Core, decision::Stop},
+    state::{core::Core, decision::Rejection},
     value::{Extent, Place},
     volume::{
         extent::ExtentHeader,
-        read::{ShardReader, Source, unread},
-        upload::{Upload, UploadPort},
+        read::{HeldPlace, ShardReader, unread},
+        upload::{UploadPort, VolumeUpload},
     },
 };
 
 use super::{
-    job::{Job, Token, Turn},
+    job::{Job, Turn, TurnToken},
     pace::Pace,
     verification::Verification,
 };
@@ -63,7 +63,7 @@ pub(crate) struct Defragmentation {
     not_before: u64,
     pace: Pace,
     /// A copy that is to begin.
-    ready: Option<Job<Step>>,
+    ready: Option<Job<DefragmentationStep>>,
     step: Turn,
     /// Shards moved since the drive was opened.
     pub moved: u64,
@@ -71,12 +71,12 @@ pub(crate) struct Defragmentation {
 
 impl Defragmentation {
     /// The next step with the volume that is being emptied.
-    pub(crate) fn next_job(&mut self, core: &Core) -> Option<Job<Step>> {
+    pub(crate) fn next_job(&mut self, core: &Core) -> Option<Job<DefragmentationStep>> {
         if self.victim.is_some() || self.ready.is_some() { self.job(core) } else { None }
     }
 
     /// The next step, if it is time.
-    pub fn job(&mut self, core: &Core) -> Option<Job<Step>> {
+    pub fn job(&mut self, core: &Core) -> Option<Job<DefragmentationStep>> {
         if let Some(ready) = self.ready.take() {
             return Some(ready);
         }
@@ -99,7 +99,7 @@ impl Defragmentation {
         };
         let file = core.volumes.file(volume).ok()?;
         let (token, drive) = (self.step.token(), core.id());
-        Some(Job::new("find the owner of an extent", move || Step::Owner {
+        Some(Job::new("find the owner of an extent", move || DefragmentationStep::Owner {
             run,
             found: first_header(&*file, drive, run),
             token,
@@ -141,25 +141,25 @@ impl Defragmentation {
     }
 
     /// Takes note of a step.
-    pub fn done(&mut self, core: &Core, step: Step) -> Option<Next> {
+    pub fn done(&mut self, core: &Core, step: DefragmentationStep) -> Option<DefragmentationNext> {
         match step {
-            Step::Owner { run, found: Ok(Some(owner)), token } => {
-                Some(Next::Copy { run, owner, token })
+            DefragmentationStep::Owner { run, found: Ok(Some(owner)), token } => {
+                Some(DefragmentationNext::Copy { run, owner, token })
             }
             // Nothing tells whose the run is: a rotten header, or a device that cannot be read.
-            Step::Owner { run, .. } => {
+            DefragmentationStep::Owner { run, .. } => {
                 self.pass(run.block + run.blocks, true);
                 None
             }
-            Step::Copied { shard, copied: Ok(handle), token } => {
-                Some(Next::Name { shard, handle, _token: token })
+            DefragmentationStep::Copied { shard, copied: Ok(handle), token } => {
+                Some(DefragmentationNext::Name { shard, handle, _token: token })
             }
-            Step::Copied { shard, copied: Err(error), token }
+            DefragmentationStep::Copied { shard, copied: Err(error), token }
                 if error.class() == ErrorClass::Damaged =>
             {
-                Some(Next::Condemn { shard, _token: token })
+                Some(DefragmentationNext::Condemn { shard, _token: token })
             }
-            Step::Copied { copied: Err(error), .. } => {
+            DefragmentationStep::Copied { copied: Err(error), .. } => {
                 tracing::info!(drive = %core.id(), %error, "a shard stays where it is");
                 self.bar_victim(core);
                 None
@@ -175,12 +175,14 @@ impl Defragmentation {
         &mut self,
         core: &mut Core,
         verification: &mut Verification,
-        next: &Next,
-    ) -> Result<(), Stop> {
+        next: &DefragmentationNext,
+    ) -> Result<(), Rejection> {
         match next {
-            Next::Copy { run, owner, token } => self.copy_shard(core, *run, owner, token),
-            Next::Name { shard, handle, .. } => self.name_copy(core, shard, *handle),
-            Next::Condemn { shard, .. } => self.condemn(core, verification, shard),
+            DefragmentationNext::Copy { run, owner, token } => {
+                self.copy_shard(core, *run, owner, token)
+            }
+            DefragmentationNext::Name { shard, handle, .. } => self.name_copy(core, shard, *handle),
+            DefragmentationNext::Condemn { shard, .. } => self.condemn(core, verification, shard),
         }
     }
 
@@ -190,11 +192,11 @@ impl Defragmentation {
         core: &mut Core,
         run: Extent,
         owner: &Owner,
-        token: &Token,
-    ) -> Result<(), Stop> {
+        token: &TurnToken,
+    ) -> Result<(), Rejection> {
         let Owner { block, header } = owner;
         let operation = header.operation;
-        let known = core.table.place(operation).map_err(Stop::from);
+        let known = core.table.place(operation).map_err(Rejection::from);
         if known.as_ref().is_err_and(|stop| !stop.is_for_now()) {
             // Rot hides it.
             self.pass(block + 1, true);
@@ -233,7 +235,7 @@ impl Defragmentation {
             let copied = copy(&source, len, upload, &port);
             // What was dropped meanwhile is free from here on.
             drop(source);
-            Step::Copied { shard, copied, token }
+            DefragmentationStep::Copied { shard, copied, token }
         }));
         Ok(())
     }
@@ -244,9 +246,9 @@ impl Defragmentation {
         core: &mut Core,
         shard: &Shard,
         handle: UploadHandle,
-    ) -> Result<(), Stop> {
+    ) -> Result<(), Rejection> {
         let operation = shard.operation;
-        let known = core.table.place(operation).map_err(Stop::from);
+        let known = core.table.place(operation).map_err(Rejection::from);
         if known.as_ref().is_err_and(|stop| !stop.is_for_now()) {
             core.uploads.discard(handle);
             self.bar_victim(core);
@@ -284,7 +286,7 @@ impl Defragmentation {
         core: &Core,
         verification: &mut Verification,
         shard: &Shard,
-    ) -> Result<(), Stop> {
+    ) -> Result<(), Rejection> {
         let volume = self.victim.as_ref().map(|victim| victim.volume);
         if let Place::Extents { extents, .. } = &shard.place {
             let here = extents.iter().filter(|extent| Some(extent.volume) == volume);
@@ -318,21 +320,21 @@ struct Victim {
 }
 
 /// What a step found out.
-pub(crate) enum Step {
+pub(crate) enum DefragmentationStep {
     /// Whose the first extent of a run is.
-    Owner { run: Extent, found: Result<Option<Owner>, DiskError>, token: Token },
+    Owner { run: Extent, found: Result<Option<Owner>, DiskError>, token: TurnToken },
     /// What became of a copy.
-    Copied { shard: Shard, copied: Result<UploadHandle, DriveError>, token: Token },
+    Copied { shard: Shard, copied: Result<UploadHandle, DriveError>, token: TurnToken },
 }
 
 /// What a step leaves to be done with the table, by [`Defragmentation::go_on`].
-pub(crate) enum Next {
+pub(crate) enum DefragmentationNext {
     /// The shard that the first extent of a run belongs to is to be copied.
-    Copy { run: Extent, owner: Owner, token: Token },
+    Copy { run: Extent, owner: Owner, token: TurnToken },
     /// The table is to name the copy.
-    Name { shard: Shard, handle: UploadHandle, _token: Token },
+    Name { shard: Shard, handle: UploadHandle, _token: TurnToken },
     /// The shard did not verify.
-    Condemn { shard: Shard, _token: Token },
+    Condemn { shard: Shard, _token: TurnToken },
 }
 
 /// The header of an extent, and where it is.
@@ -382,7 +384,7 @@ fn first_header(
 fn copy(
     source: &ShardReader,
     len: u64,
-    mut upload: Upload,
+    mut upload: VolumeUpload,
     port: &UploadPort,
 ) -> Result<UploadHandle, DriveError> {
     let drive = source.drive;
@@ -395,7 +397,7 @@ fn copy(
     }
     let handle = upload.finish()?;
     let Some(uploaded) = port.find(handle) else { return Ok(handle) };
-    let copy = Source::hold_extents(port.volumes(), uploaded.len, uploaded.extents);
+    let copy = HeldPlace::hold_extents(port.volumes(), uploaded.len, uploaded.extents);
     let copy = source.elsewhere(copy);
     let verified = copy.verify_all().and_then(|()| copy.headers());
     let verified = verified.map_err(|error| error.to_string()).and_then(|found| match found {

@@ -15,13 +15,13 @@ use crate::{
     lsm::layers::prefix_end,
     state::{
         core::Core,
-        decision::Stop,
+        decision::Rejection,
         table::{KnownBucket, Table},
     },
     value::{PlaceRecord, Value},
 };
 
-use super::job::{Token, Turn};
+use super::job::{Turn, TurnToken};
 
 /// Registers erased at one tick: some ms of work beside the requests of the drive.
 const ERASED_AT_ONCE: usize = 256;
@@ -61,7 +61,7 @@ impl Erasing {
 
     /// Whether registers of a deleted bucket are to go now: what was begun before is done, and the log and the
     /// memtable have room.
-    pub fn begin(&mut self, core: &mut Core) -> Option<(BucketId, Token)> {
+    pub fn begin(&mut self, core: &mut Core) -> Option<(BucketId, TurnToken)> {
         self.take_deleted(core);
         let bucket = self.buckets.front().copied().filter(|_| !self.turn.is_taken())?;
         core.check_room().is_ok().then(|| (bucket, self.turn.token()))
@@ -71,9 +71,9 @@ impl Erasing {
     ///
     /// # Errors
     /// When it has to wait. It is called again then; what was erased is not there any more.
-    pub fn erase(&mut self, core: &mut Core, bucket: BucketId) -> Result<(), Stop> {
+    pub fn erase(&mut self, core: &mut Core, bucket: BucketId) -> Result<(), Rejection> {
         match self.erase_page(core, bucket) {
-            Err(Stop::Failed(_, cause)) => {
+            Err(Rejection::Failed(_, cause)) => {
                 tracing::warn!(drive = %core.id(), %bucket, cause, "deleted bucket left for later");
                 // The others have their turn; the next open comes back to this one.
                 self.next_bucket();
@@ -83,7 +83,7 @@ impl Erasing {
         }
     }
 
-    fn erase_page(&mut self, core: &mut Core, bucket: BucketId) -> Result<(), Stop> {
+    fn erase_page(&mut self, core: &mut Core, bucket: BucketId) -> Result<(), Rejection> {
         assert_eq!(self.buckets.front(), Some(&bucket), "the first of the queue is erased");
         let (space, start) = self.at.clone();
         let key = RegisterKey { space: SPACES[space], bucket, name: Bytes::new() };

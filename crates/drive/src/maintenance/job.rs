@@ -48,7 +48,7 @@ pub(crate) struct Turn(Arc<()>);
 
 /// Held by the work under way.
 #[derive(Clone)]
-pub(crate) struct Token(#[expect(dead_code, reason = "it counts")] Arc<()>);
+pub(crate) struct TurnToken(#[expect(dead_code, reason = "it counts")] Arc<()>);
 
 impl Turn {
     /// Whether work is under way.
@@ -57,8 +57,8 @@ impl Turn {
     }
 
     /// The token of work that begins now, or goes on.
-    pub fn token(&self) -> Token {
-        Token(self.0.clone())
+    pub fn token(&self) -> TurnToken {
+        TurnToken(self.0.clone())
     }
 }
 

@@ -23,15 +23,15 @@ use crate::{
         inventory::WHOLE,
         record::{NewShard, Record},
         segment::segment_path,
-        window::{Found, Window, read_window},
+        window::{Window, WindowShard, read_window},
     },
     lsm::layers::Base,
-    state::{core::Core, decision::Stop},
+    state::{core::Core, decision::Rejection},
     value::{Place, PlaceRecord},
 };
 
 use super::{
-    job::{Job, Token, Turn},
+    job::{Job, Turn, TurnToken},
     pace::{self, Pace},
 };
 
@@ -68,7 +68,7 @@ pub(crate) struct LogCompaction {
 
 impl LogCompaction {
     /// The next step of what is under way.
-    pub(crate) fn next_job(&mut self, core: &mut Core) -> Option<Job<Step>> {
+    pub(crate) fn next_job(&mut self, core: &mut Core) -> Option<Job<CompactionStep>> {
         let now = core.micros();
         let emptying = self.emptying.as_mut()?;
         if emptying.step.is_taken() || now < emptying.not_before {
@@ -79,7 +79,7 @@ impl LogCompaction {
         }
         let token = emptying.step.token();
         if !emptying.left.is_empty() {
-            return Some(Job::new("move shards", move || Step::Rest(token)));
+            return Some(Job::new("move shards", move || CompactionStep::Rest(token)));
         }
         if let Some(last) = emptying.copies.last() {
             if last.batch > core.commits.durable() {
@@ -88,7 +88,7 @@ impl LogCompaction {
             }
             let (files, copies) = (core.log_files.open_files().clone(), emptying.copies.clone());
             return Some(Job::new("read moved shards back", move || {
-                Step::Checked(wrong_of(&files, &copies), token)
+                CompactionStep::Checked(wrong_of(&files, &copies), token)
             }));
         }
         if let Some(next) = emptying.next {
@@ -101,7 +101,7 @@ impl LogCompaction {
     }
 
     /// Begins with the sparsest old segment, when there are more than there should be.
-    pub(crate) fn begin_job(&mut self, core: &mut Core) -> Option<Job<Step>> {
+    pub(crate) fn begin_job(&mut self, core: &mut Core) -> Option<Job<CompactionStep>> {
         let count = core.table.usage.segments.len() + core.log.ready(0);
         let is_few = count <= core.options.segments_soft_max;
         let waits = core.micros() < self.after;
@@ -134,10 +134,10 @@ impl LogCompaction {
     }
 
     /// Takes note of a step. Returns its token when shards are to be moved next, by [`Self::move_part`].
-    pub fn done(&mut self, core: &mut Core, step: Step) -> Option<Token> {
+    pub fn done(&mut self, core: &mut Core, step: CompactionStep) -> Option<TurnToken> {
         let token = match step {
-            Step::Rest(token) => token,
-            Step::Window(window, token) => {
+            CompactionStep::Rest(token) => token,
+            CompactionStep::Window(window, token) => {
                 let window = core.noted(window);
                 let emptying = self.emptying.as_mut()?;
                 match window {
@@ -149,7 +149,7 @@ impl LogCompaction {
                 }
                 token
             }
-            Step::Checked(wrong, token) => {
+            CompactionStep::Checked(wrong, token) => {
                 self.copies_checked(core, wrong);
                 token
             }
@@ -163,7 +163,7 @@ impl LogCompaction {
     }
 
     /// Copies that are not what was written are moved once more: what they were made of is at hand.
-    fn copies_checked(&mut self, core: &mut Core, wrong: Result<Vec<Found>, DiskError>) {
+    fn copies_checked(&mut self, core: &mut Core, wrong: Result<Vec<WindowShard>, DiskError>) {
         let again_at = core.micros() + AGAIN_MICROS;
         let wrong = core.noted(wrong);
         let Some(emptying) = &mut self.emptying else { return };
@@ -200,12 +200,12 @@ impl LogCompaction {
     ///
     /// # Errors
     /// When it has to wait. It is called again then; what was moved is passed over, for its place changed.
-    pub(crate) fn move_part(&mut self, core: &mut Core) -> Result<(), Stop> {
+    pub(crate) fn move_part(&mut self, core: &mut Core) -> Result<(), Rejection> {
         let Some(emptying) = &self.emptying else { return Ok(()) };
         let part = &emptying.left[..emptying.left.len().min(MOVED_AT_ONCE)];
         let part = part.to_vec();
         let moved = self.move_shards(core, &part);
-        if moved.as_ref().is_err_and(Stop::is_for_now) {
+        if moved.as_ref().is_err_and(Rejection::is_for_now) {
             return moved;
         }
         let Some(emptying) = &mut self.emptying else { return Ok(()) };
@@ -217,13 +217,14 @@ impl LogCompaction {
         moved
     }
 
-    fn move_shards(&mut self, core: &mut Core, found: &[Found]) -> Result<(), Stop> {
+    fn move_shards(&mut self, core: &mut Core, found: &[WindowShard]) -> Result<(), Rejection> {
         // What rot hides may live and cannot be moved: this segment is not given back.
         let hidden = |operation| core.table.layers.is_hidden(&PlaceRecord::key(operation));
-        let shown: Vec<&Found> = found.iter().filter(|found| !hidden(found.operation)).collect();
+        let shown: Vec<&WindowShard> =
+            found.iter().filter(|found| !hidden(found.operation)).collect();
         let keys = shown.iter().map(|found| PlaceRecord::key(found.operation).into());
         core.table.layers.ready(keys)?;
-        for Found { operation, place, bytes } in shown {
+        for WindowShard { operation, place, bytes } in shown {
             let (known, _) = core.table.place(*operation)?;
             // A rotten one is the healer's: its copy elsewhere would pass for a whole one.
             if known.place != *place || known.rotten {
@@ -260,7 +261,7 @@ fn share_max(core: &Core) -> u16 {
     (u64::from(WHOLE) * percent / 100) as u16
 }
 
-fn window_job(core: &Core, segment: u32, from: u64, token: Token) -> Job<Step> {
+fn window_job(core: &Core, segment: u32, from: u64, token: TurnToken) -> Job<CompactionStep> {
     let file = core.log_files.file(segment);
     let (drive, (base, _)) = (core.id(), core.table.layers.base());
     Job::new("read sparse segment", move || {
@@ -268,7 +269,7 @@ fn window_job(core: &Core, segment: u32, from: u64, token: Token) -> Job<Step> {
             window.found.retain(|found| may_live(found, &*base));
             window
         });
-        Step::Window(window, token)
+        CompactionStep::Window(window, token)
     })
 }
 
@@ -281,7 +282,7 @@ struct Emptying {
     /// Where the next window begins; `None`: there is none.
     next: Option<u64>,
     /// What of the last window was not moved yet.
-    left: Vec<Found>,
+    left: Vec<WindowShard>,
     /// A part of that is being moved. If it is not any more, and this still stands, it was given up.
     is_moving: bool,
     /// Copies that were not read back yet.
@@ -311,21 +312,21 @@ impl Copied {
     }
 
     /// What was read at its place is something else: the shard is to be moved once more, from there.
-    fn lost(&self) -> Found {
+    fn lost(&self) -> WindowShard {
         let len = self.bytes.len() as u32;
         let place = Place::Inline { segment: self.segment, offset: self.offset, len };
-        Found { operation: self.operation, place, bytes: self.bytes.clone() }
+        WindowShard { operation: self.operation, place, bytes: self.bytes.clone() }
     }
 }
 
 /// What a step did.
-pub(crate) enum Step {
+pub(crate) enum CompactionStep {
     /// A window was read.
-    Window(Result<Window, DiskError>, Token),
+    Window(Result<Window, DiskError>, TurnToken),
     /// Others had their turn.
-    Rest(Token),
+    Rest(TurnToken),
     /// Copies were read back; those that are not what was written.
-    Checked(Result<Vec<Found>, DiskError>, Token),
+    Checked(Result<Vec<WindowShard>, DiskError>, TurnToken),
 }
 
 impl Emptying {
@@ -338,7 +339,7 @@ impl Emptying {
 
 /// False when what lies below the memtable says that the shard is gone, or elsewhere. All records of an old segment are
 /// in there, and what left it never comes back to the same place: no later word can make it live.
-fn may_live(found: &Found, base: &dyn Base) -> bool {
+fn may_live(found: &WindowShard, base: &dyn Base) -> bool {
     match base.get(&PlaceRecord::key(found.operation)) {
         Ok(held) => held
             .and_then(|bytes| PlaceRecord::decode(&bytes).ok())
@@ -349,7 +350,7 @@ fn may_live(found: &Found, base: &dyn Base) -> bool {
 }
 
 /// The copies that are not on the medium as they were written. They lie in the order in which they were moved, and side by side.
-fn wrong_of(files: &Arc<OpenFiles>, copies: &[Copied]) -> Result<Vec<Found>, DiskError> {
+fn wrong_of(files: &Arc<OpenFiles>, copies: &[Copied]) -> Result<Vec<WindowShard>, DiskError> {
     let (mut wrong, mut rest) = (Vec::new(), copies);
     while let Some(first) = rest.first() {
         let is_near = |copy: &&Copied| {

@@ -30,7 +30,7 @@ pub(crate) struct LogSegments {
 }
 
 /// What became of a job.
-pub(crate) enum Outcome {
+pub(crate) enum SegmentOutcome {
     Made(Made),
     /// One of so many bytes was removed.
     Removed(u64, Result<(), DiskError>),
@@ -93,10 +93,10 @@ impl LogSegments {
     }
 
     /// A segment for the log to go on in: a free one under a new number, or a new one.
-    pub fn job(&mut self, core: &mut Core) -> Option<Job<Outcome>> {
+    pub fn job(&mut self, core: &mut Core) -> Option<Job<SegmentOutcome>> {
         let making = self.begin(core)?;
         let name = if making.free.is_some() { "ready log segment" } else { "write log segment" };
-        Some(Job::new(name, move || Outcome::Made(making.run())))
+        Some(Job::new(name, move || SegmentOutcome::Made(making.run())))
     }
 
     fn begin(&mut self, core: &mut Core) -> Option<Making> {
@@ -120,13 +120,13 @@ impl LogSegments {
 
     /// As [`Self::job`], unless the last one was refused: a fast writer fills a segment in less time than lies between two ticks,
     /// but on a full disk a tick is soon enough.
-    pub(crate) fn urgent_job(&mut self, core: &mut Core) -> Option<Job<Outcome>> {
+    pub(crate) fn urgent_job(&mut self, core: &mut Core) -> Option<Job<SegmentOutcome>> {
         if core.room.no_segment.is_some() { None } else { self.job(core) }
     }
 
     /// A segment beyond what the log keeps: it is free already, so that a crash on the way leaves it
     /// free (INV-LOG-5). Never while one is made, which might get its number.
-    pub(crate) fn surplus_job(&mut self, core: &mut Core) -> Option<Job<Outcome>> {
+    pub(crate) fn surplus_job(&mut self, core: &mut Core) -> Option<Job<SegmentOutcome>> {
         let spare = core.options.segments_spare.max(1);
         let keep = if core.is_tight() { spare } else { spare.max(core.options.segments_soft_max) };
         let segments = &mut core.table.usage.segments;
@@ -146,17 +146,17 @@ impl LogSegments {
             drop(ready);
             files.let_go(&path);
             let removed = discard(&*disk, &path).and_then(|()| disk.sync_dir(LOG_FOLDER));
-            Outcome::Removed(bytes, removed)
+            SegmentOutcome::Removed(bytes, removed)
         }))
     }
 
     /// Takes note of a job.
-    pub fn done(&mut self, core: &mut Core, outcome: Outcome) {
+    pub fn done(&mut self, core: &mut Core, outcome: SegmentOutcome) {
         assert!(self.is_coming, "one segment comes or goes at a time");
         self.is_coming = false;
         match outcome {
-            Outcome::Made(made) => self.made(core, made),
-            Outcome::Removed(bytes, removed) => {
+            SegmentOutcome::Made(made) => self.made(core, made),
+            SegmentOutcome::Removed(bytes, removed) => {
                 if core.noted(removed).is_some() {
                     core.room.device.free_bytes += bytes;
                     self.given_back += 1;
@@ -204,7 +204,7 @@ impl LogSegments {
             let Some(making) = self.begin(core) else { return Ok(()) };
             let made = making.run();
             let (is_lost, failed) = (made.is_lost(), made.file.as_ref().err().cloned());
-            self.done(core, Outcome::Made(made));
+            self.done(core, SegmentOutcome::Made(made));
             match failed {
                 None => return Ok(()),
                 Some(_) if is_lost || (core.room.is_refused() && !was_refused) => {}

@@ -20,13 +20,13 @@ use holdfast_types::OperationId;
 
 use crate::{
     log::record::Record,
-    lsm::checkpoint::Counted,
+    lsm::checkpoint::Recounted,
     state::{
         core::Core,
-        decision::Stop,
+        decision::Rejection,
         table::{
-            census::Census,
-            tally::{END, Tally},
+            census::CensusWalk,
+            tally::{END, TallyWalk},
         },
     },
     value::{Extent, PLACE_SPACE, PlaceRecord, RegisterRecord, Value},
@@ -34,7 +34,7 @@ use crate::{
 
 use super::{
     erasing::Erasing,
-    job::{Token, Turn},
+    job::{Turn, TurnToken},
     pace::{self, Pace},
 };
 
@@ -50,7 +50,7 @@ const RECORDS_AT_ONCE: usize = 24 * PAGE;
 /// What is under way.
 #[derive(Default)]
 pub(crate) struct Recount {
-    walk: Option<Walk>,
+    walk: Option<RecountWalk>,
     /// Filled ranges of registers since whose pending items were counted anew; in this open.
     pending_of: Vec<RotRange>,
     /// Blocks that nothing names, and the batch that says so.
@@ -64,14 +64,14 @@ pub(crate) struct Recount {
 }
 
 /// A walk over all registers, for ranges that are counted anew.
-struct Walk {
+struct RecountWalk {
     at: Bytes,
     ranges: Vec<RotRange>,
 }
 
 impl Recount {
     /// Whether what rot left to be counted goes on now: the log and the memtable have room.
-    pub fn begin(&mut self, core: &Core) -> Option<Token> {
+    pub fn begin(&mut self, core: &Core) -> Option<TurnToken> {
         self.reclaim(core);
         let is_due = !self.turn.is_taken() && !core.table.layers.rot().is_empty();
         let may = is_due && !self.pace.is_ahead(core.micros()) && core.check_room().is_ok();
@@ -90,7 +90,7 @@ impl Recount {
     ///
     /// # Errors
     /// When it has to wait. It is called again then: each step stands for itself.
-    pub fn go_on(&mut self, core: &mut Core, erasing: &mut Erasing) -> Result<(), Stop> {
+    pub fn go_on(&mut self, core: &mut Core, erasing: &mut Erasing) -> Result<(), Rejection> {
         while self.left > 0 {
             let looked_at = if self.walk.is_some() {
                 self.ask_registers(core, erasing)?
@@ -110,7 +110,7 @@ impl Recount {
     }
 
     /// Begins what is due. `None`: nothing is, or not yet.
-    fn begin_walk(&mut self, core: &mut Core) -> Result<Option<usize>, Stop> {
+    fn begin_walk(&mut self, core: &mut Core) -> Result<Option<usize>, Rejection> {
         let rot = core.table.layers.rot();
         let filled = |range: &&RotRange| matches!(range.standing, RotStanding::Filled(_));
         let filled: Vec<RotRange> = rot.all().iter().filter(filled).cloned().collect();
@@ -127,7 +127,7 @@ impl Recount {
             let ranges: Vec<RotRange> = core.table.layers.rot().to_recount().cloned().collect();
             let count = ranges.len();
             tracing::info!(drive = %core.id(), ranges = count, "places and pending items that rot hid are counted anew");
-            self.walk = Some(Walk { at: Bytes::from_static(&[1]), ranges });
+            self.walk = Some(RecountWalk { at: Bytes::from_static(&[1]), ranges });
             self.pending_of = filled;
             return Ok(Some(0));
         }
@@ -138,10 +138,10 @@ impl Recount {
             // What may come back finds its shards here, and is who keeps them until then.
             let rot = core.table.layers.rot().all().iter();
             let is_whole = !rot.clone().any(|range| range.is_of_registers() && range.is_unfilled());
-            core.table.census = is_whole.then(|| Census::new(core.table.facts.shards));
+            core.table.census = is_whole.then(|| CensusWalk::new(core.table.facts.shards));
             return Ok(is_whole.then_some(0));
         }
-        core.table.usage.tally = Some(Tally::default());
+        core.table.usage.tally = Some(TallyWalk::default());
         Ok(Some(0))
     }
 
@@ -150,7 +150,7 @@ impl Recount {
         &mut self,
         core: &mut Core,
         erasing: &mut Erasing,
-    ) -> Result<Option<usize>, Stop> {
+    ) -> Result<Option<usize>, Rejection> {
         let Some(at) = self.walk.as_ref().map(|walk| walk.at.clone()) else {
             return Ok(None);
         };
@@ -187,7 +187,7 @@ impl Recount {
     }
 
     /// All registers were asked: the ranges, as far as they stand as they did, are answered again.
-    fn end_walk(&mut self, core: &mut Core, erasing: &mut Erasing) -> Result<(), Stop> {
+    fn end_walk(&mut self, core: &mut Core, erasing: &mut Erasing) -> Result<(), Rejection> {
         let Some(walk) = self.walk.take() else { return Ok(()) };
         let count = walk.ranges.len();
         if let Err(stop) = core.record(&Record::Filled(walk.ranges.clone()), true) {
@@ -203,7 +203,7 @@ impl Recount {
     }
 
     /// A page of all there is: how much. Behind the last one, a part of the comparison, which takes as long.
-    fn tally_page(&mut self, core: &mut Core) -> Result<Option<usize>, Stop> {
+    fn tally_page(&mut self, core: &mut Core) -> Result<Option<usize>, Rejection> {
         let Some(at) = core.table.usage.tally.as_ref().map(|tally| tally.at().clone()) else {
             return Ok(None);
         };
@@ -221,7 +221,7 @@ impl Recount {
         Ok(Some(page.items.len()))
     }
 
-    fn end_tally(&mut self, core: &mut Core) -> Result<Option<usize>, Stop> {
+    fn end_tally(&mut self, core: &mut Core) -> Result<Option<usize>, Rejection> {
         let Some(counted) = core.table.usage.tally.as_ref().map(|tally| *tally.counted()) else {
             return Ok(None);
         };
@@ -229,7 +229,7 @@ impl Recount {
         let batch = core.record(&Record::Tally(counted), true)?.batch;
         let leaked = core.table.end_tally();
         let blocks: u64 = leaked.iter().map(|run| u64::from(run.blocks)).sum();
-        let Counted { registers, repairs, shards, used_bytes } = counted;
+        let Recounted { registers, repairs, shards, used_bytes } = counted;
         tracing::info!(
             drive = %core.id(), blocks, registers, repairs, shards, used_bytes, ?before,
             "all that is held was counted anew: blocks that nothing names are free"
@@ -251,7 +251,7 @@ impl Recount {
 }
 
 /// A page of registers, or of the places that these name: how many.
-fn census_page(core: &mut Core) -> Result<Option<usize>, Stop> {
+fn census_page(core: &mut Core) -> Result<Option<usize>, Rejection> {
     let Some(census) = core.table.census.as_ref() else { return Ok(None) };
     if !census.is_asked() {
         let page = core.table.layers.scan(census.at(), Some(&[PLACE_SPACE]), PAGE)?;

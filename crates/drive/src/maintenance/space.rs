@@ -1,4 +1,4 @@
-//! [`Space`]: what is known of the device's room, and volumes that come and go with it.
+//! [`SpaceUpkeep`]: what is known of the device's room, and volumes that come and go with it.
 
 use crate::{
     device::{self, DiskError},
@@ -12,7 +12,7 @@ pub(crate) const SPACE_MICROS: u64 = 1_000_000;
 
 /// Asks for space, and lets volumes grow and shrink.
 #[derive(Default)]
-pub(crate) struct Space {
+pub(crate) struct SpaceUpkeep {
     is_asking: bool,
     /// Space was asked for at this time on the monotonic clock.
     asked_at: u64,
@@ -25,15 +25,15 @@ pub(crate) struct Space {
 }
 
 /// What became of a job.
-pub(crate) enum Outcome {
+pub(crate) enum SpaceOutcome {
     Space(Result<device::Space, DiskError>),
     Volume(Result<(), DiskError>),
 }
 
-impl Space {
+impl SpaceUpkeep {
     /// Asks for the file system's space. Not here: on a hung device even that hangs, and the thread
     /// of a tick serves other drives, too (INV-ACTOR-1).
-    pub fn ask(&mut self, core: &Core) -> Option<Job<Outcome>> {
+    pub fn ask(&mut self, core: &Core) -> Option<Job<SpaceOutcome>> {
         let now = core.micros();
         let is_due = now.saturating_sub(self.asked_at) >= SPACE_MICROS;
         if self.is_asking || !is_due {
@@ -41,12 +41,12 @@ impl Space {
         }
         (self.is_asking, self.asked_at) = (true, now);
         let disk = core.disk.clone();
-        Some(Job::new("ask for space", move || Outcome::Space(disk.space())))
+        Some(Job::new("ask for space", move || SpaceOutcome::Space(disk.space())))
     }
 
     /// A volume ahead of need, or one that holds nothing back, or what the last checkpoint leaves to be tidied; one of these is
     /// out at a time.
-    pub(crate) fn volume_job(&mut self, core: &Core) -> Option<Job<Outcome>> {
+    pub(crate) fn volume_job(&mut self, core: &Core) -> Option<Job<SpaceOutcome>> {
         if self.volume_coming {
             return None;
         }
@@ -54,7 +54,7 @@ impl Space {
         let waits = core.micros() < self.volume_after;
         if volumes.wants_more() && !core.is_tight() && !waits {
             self.volume_coming = true;
-            return Some(Job::new("write volume", move || Outcome::Volume(volumes.grow())));
+            return Some(Job::new("write volume", move || SpaceOutcome::Volume(volumes.grow())));
         }
         let Some(surplus) = volumes.surplus(core.is_tight()) else { return self.share_job(core) };
         if !volumes.take_out(surplus) {
@@ -62,13 +62,13 @@ impl Space {
         }
         self.volume_coming = true;
         self.volumes_given_back += 1;
-        let remove = move || Outcome::Volume(volumes.remove_file(surplus));
+        let remove = move || SpaceOutcome::Volume(volumes.remove_file(surplus));
         Some(Job::new("give volume back", remove))
     }
 
     /// The maps of what is recorded and of what is taken are the same but for what is under way. Each change parts a leaf of
     /// them; once a checkpoint they are brought together again.
-    fn share_job(&mut self, core: &Core) -> Option<Job<Outcome>> {
+    fn share_job(&mut self, core: &Core) -> Option<Job<SpaceOutcome>> {
         let last = &core.saved.last;
         if core.volumes.is_shared(last.sequence) {
             return None;
@@ -77,20 +77,20 @@ impl Space {
         self.volume_coming = true;
         Some(Job::new("share maps of volumes", move || {
             volumes.share(&recorded);
-            Outcome::Volume(Ok(()))
+            SpaceOutcome::Volume(Ok(()))
         }))
     }
 
     /// Takes note of a job.
-    pub fn done(&mut self, core: &mut Core, outcome: Outcome) {
+    pub fn done(&mut self, core: &mut Core, outcome: SpaceOutcome) {
         match outcome {
-            Outcome::Space(space) => {
+            SpaceOutcome::Space(space) => {
                 assert!(self.is_asking, "space is told when it was asked for");
                 self.is_asking = false;
                 // What was known stands: a device that cannot tell fails its writes, too.
                 core.room.device = space.unwrap_or(core.room.device);
             }
-            Outcome::Volume(changed) => {
+            SpaceOutcome::Volume(changed) => {
                 assert!(self.volume_coming, "one volume changes at a time");
                 self.volume_coming = false;
                 if core.noted(changed).is_none() {

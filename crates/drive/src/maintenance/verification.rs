@@ -23,13 +23,13 @@ use crate::{
     log::{commits::Completion, record::Record},
     state::{
         core::Core,
-        decision::{Basis, Decision, Stop},
+        decision::{BasisBatch, DriveDecision, Rejection},
     },
     value::{Place, PlaceRecord},
     volume::read::ShardReader,
 };
 
-use super::job::{Job, Token};
+use super::job::{Job, TurnToken};
 
 /// Shards that wait to be looked at. Who comes when it is full is told so; the next reader tells again.
 const SUSPECTS_MAX: usize = 1024;
@@ -58,7 +58,7 @@ pub(crate) struct Suspect {
 }
 
 /// What is known of a shard that somebody complains of.
-pub(crate) enum Known {
+pub(crate) enum ComplaintStatus {
     /// Enough to answer.
     Answer(DriveReply),
     /// Where to look.
@@ -66,14 +66,14 @@ pub(crate) enum Known {
 }
 
 /// What a look at a shard found.
-pub(crate) struct Verified {
+pub(crate) struct ShardVerdict {
     operation: OperationId,
     /// That it is right, or what is the matter.
     found: Result<(), DriveError>,
 }
 
 /// A shard that did not verify, where it lay.
-pub(crate) struct Lost {
+pub(crate) struct LostShard {
     register: Bytes,
     operation: OperationId,
     place: Place,
@@ -98,19 +98,19 @@ impl Verification {
         &self,
         core: &mut Core,
         verify: &Verify,
-        basis: &mut Basis,
-    ) -> Decision<Known> {
+        basis: &mut BasisBatch,
+    ) -> DriveDecision<ComplaintStatus> {
         core.admit(&verify.scope, false, basis)?;
         let operation = verify.operation;
         let register = Bytes::from(verify.key.encode_register(verify.version));
         let (held, register_basis) = core.table.register(&register)?;
         basis.add(register_basis);
         let Some(geometry) = shape_of(&held.state.entries, operation) else {
-            return Ok(Known::Answer(DriveReply::Done));
+            return Ok(ComplaintStatus::Answer(DriveReply::Done));
         };
         let (record, place_basis) = core.table.place(operation)?;
         basis.add(place_basis);
-        let missing = Known::Answer(DriveReply::Accepted(ShardStatus::Missing));
+        let missing = ComplaintStatus::Answer(DriveReply::Accepted(ShardStatus::Missing));
         if !record.is_whole() && held.takes_loss_of_part(operation) {
             // Found while the entry was open, or by way of the part's own register.
             let lost = Record::Lost { register, operation, place: record.place };
@@ -122,10 +122,10 @@ impl Verification {
         }
         if self.is_full() {
             let message = "verify: too many shards wait to be looked at";
-            return Err(Stop::Failed(ErrorClass::Overloaded, message.to_owned()));
+            return Err(Rejection::Failed(ErrorClass::Overloaded, message.to_owned()));
         }
         let batch = basis.batch();
-        Ok(Known::Suspect(Suspect { operation, register, geometry, record, batch }))
+        Ok(ComplaintStatus::Suspect(Suspect { operation, register, geometry, record, batch }))
     }
 
     /// A shard that was found rotten on the way, to be looked at as if a reader had complained: `None`
@@ -138,7 +138,7 @@ impl Verification {
         core: &Core,
         keys: &[RegisterKey],
         operation: OperationId,
-    ) -> Result<Option<Suspect>, Stop> {
+    ) -> Result<Option<Suspect>, Rejection> {
         for key in keys {
             let found = core.table.key(key)?;
             for (version, state) in &found.state.registers {
@@ -157,7 +157,7 @@ impl Verification {
         core: &Core,
         (register, entries, batch): (Bytes, &[Held], u64),
         operation: OperationId,
-    ) -> Result<Option<Suspect>, Stop> {
+    ) -> Result<Option<Suspect>, Rejection> {
         let Some(geometry) = shape_of(entries, operation) else { return Ok(None) };
         let (record, place_basis) = core.table.place(operation)?;
         let batch = batch.max(place_basis);
@@ -175,8 +175,8 @@ impl Verification {
         core: &mut Core,
         register: &Bytes,
         operation: OperationId,
-        look: &Token,
-    ) -> Result<(), Stop> {
+        look: &TurnToken,
+    ) -> Result<(), Rejection> {
         let (held, batch) = core.table.register(register)?;
         let (record, _) = core.table.place(operation)?;
         if !record.is_whole() {
@@ -204,7 +204,7 @@ impl Verification {
     }
 
     /// Looks at the shards that wait, a few at a time.
-    pub fn jobs(&mut self, core: &mut Core) -> Vec<Job<Verified>> {
+    pub fn jobs(&mut self, core: &mut Core) -> Vec<Job<ShardVerdict>> {
         let mut jobs = Vec::new();
         for _ in 0..self.queue.len() {
             if self.running >= LOOKS_MAX {
@@ -219,7 +219,7 @@ impl Verification {
             let key = RegisterKey::decode_register(&suspect.register).ok().map(|(key, _)| key);
             let Some(reader) = core.reader(operation, &suspect.record, suspect.geometry) else {
                 // Moved or dropped since it was queued.
-                self.conclude(core, operation, Basis::default(), &Ok(DriveReply::Done));
+                self.conclude(core, operation, BasisBatch::default(), &Ok(DriveReply::Done));
                 continue;
             };
             self.running += 1;
@@ -228,31 +228,31 @@ impl Verification {
                 if let (Ok(()), Some(key)) = (&found, key) {
                     restore_headers(&reader, &key);
                 }
-                Verified { operation, found }
+                ShardVerdict { operation, found }
             }));
         }
         jobs
     }
 
     /// Takes note of a look. Returns a shard that did not verify, for [`Self::record_loss`].
-    pub fn done(&mut self, core: &Core, verified: Verified) -> Option<Lost> {
+    pub fn done(&mut self, core: &Core, verified: ShardVerdict) -> Option<LostShard> {
         assert!(self.running > 0, "what was found was looked for");
         self.running -= 1;
         // A device that reads nothing takes no shard's good name: a fenced drive records nothing.
         core.heed_device();
-        let Verified { operation, found } = verified;
+        let ShardVerdict { operation, found } = verified;
         let verdict = match found {
             Err(error) if error.class() == ErrorClass::Damaged => {
                 let (suspect, _) = self.known.get(&operation)?;
                 tracing::warn!(drive = %core.id(), %operation, rot = error.to_string(), "a shard is rotten: missing from now on");
                 let (register, place) = (suspect.register.clone(), suspect.record.place.clone());
-                return Some(Lost { register, operation, place });
+                return Some(LostShard { register, operation, place });
             }
             Ok(()) => Ok(DriveReply::Accepted(ShardStatus::Present)),
             // It was not looked at, for want of a descriptor perhaps: nothing is known of it.
             Err(error) => Err((error.class(), error.to_string())),
         };
-        self.conclude(core, operation, Basis::default(), &verdict);
+        self.conclude(core, operation, BasisBatch::default(), &verdict);
         None
     }
 
@@ -261,16 +261,20 @@ impl Verification {
     ///
     /// # Errors
     /// When it has to wait: it is called again then.
-    pub(crate) fn record_loss(&mut self, core: &mut Core, lost: &Lost) -> Result<(), Stop> {
-        let Lost { register, operation, place } = lost;
+    pub(crate) fn record_loss(
+        &mut self,
+        core: &mut Core,
+        lost: &LostShard,
+    ) -> Result<(), Rejection> {
+        let LostShard { register, operation, place } = lost;
         let (register, place) = (register.clone(), place.clone());
         let forgotten = core.forget_open(&register, *operation);
         let record = Record::Lost { register, operation: *operation, place };
-        let mut basis = Basis::default();
+        let mut basis = BasisBatch::default();
         let verdict = match forgotten.and_then(|()| core.record(&record, true)) {
-            Err(stop @ (Stop::Waits(_) | Stop::NoRoom)) => return Err(stop),
-            Err(Stop::Failed(class, message)) => Err((class, message)),
-            Err(Stop::Refused(_)) => Ok(DriveReply::Done),
+            Err(stop @ (Rejection::Waits(_) | Rejection::NoRoom)) => return Err(stop),
+            Err(Rejection::Failed(class, message)) => Err((class, message)),
+            Err(Rejection::Refused(_)) => Ok(DriveReply::Done),
             Ok(appended) => {
                 basis.add(appended.batch);
                 Ok(DriveReply::Accepted(ShardStatus::Missing))
@@ -285,13 +289,13 @@ impl Verification {
         &mut self,
         core: &Core,
         operation: OperationId,
-        basis: Basis,
+        basis: BasisBatch,
         verdict: &Result<DriveReply, (ErrorClass, String)>,
     ) {
         let Some((_, waiting)) = self.known.remove(&operation) else { return };
         for done in waiting {
-            let decision: Decision =
-                verdict.clone().map_err(|(class, message)| Stop::Failed(class, message));
+            let decision: DriveDecision =
+                verdict.clone().map_err(|(class, message)| Rejection::Failed(class, message));
             core.answer(basis, decision, done);
         }
     }

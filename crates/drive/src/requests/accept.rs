@@ -12,19 +12,19 @@ use crate::{
     log::record::Record,
     state::{
         core::Core,
-        decision::{Basis, Decision, Stop},
+        decision::{BasisBatch, DriveDecision, Rejection},
         table::status,
     },
     value::Note,
 };
 
-use super::{Decide, incoming::Incoming};
+use super::{Decide, incoming::IncomingShard};
 
 /// Bytes of an object key, escaped upload and part names included.
 const NAME_BYTES_MAX: usize = 2 * limits::KEY_BYTES_MAX + 64;
 
 impl Decide for Accept {
-    fn decide(&self, core: &mut Core, basis: &mut Basis) -> Decision {
+    fn decide(&self, core: &mut Core, basis: &mut BasisBatch) -> DriveDecision {
         core.admit(&self.scope, true, basis)?;
         let (version, entry) = (self.version, &self.entry);
         check_entry(&self.key, entry, self.shard)?;
@@ -36,7 +36,7 @@ impl Decide for Accept {
         basis.add(found.basis);
         core.promises.complete_at(&key, entry.ballot, &mut found.state);
         let register = found.state.registers.get(&version);
-        let incoming = Incoming::of(core, entry, self.shard, &self.source)?;
+        let incoming = IncomingShard::of(core, entry, self.shard, &self.source)?;
         let incoming = incoming.with_parts(core, register, entry)?;
         if self.source == ShardSource::Held && incoming.status == ShardStatus::Missing {
             // The shard was here when the sender looked, and a Settle has dropped it since. Taken as
@@ -66,14 +66,14 @@ impl Decide for Accept {
 }
 
 impl Decide for Install {
-    fn decide(&self, core: &mut Core, basis: &mut Basis) -> Decision {
+    fn decide(&self, core: &mut Core, basis: &mut BasisBatch) -> DriveDecision {
         core.admit(&self.scope, false, basis)?;
         let (version, entry) = (self.version, &self.entry);
         check_entry(&self.key, entry, self.shard)?;
         let found = core.table.key(&self.key)?;
         basis.add(found.basis);
         let register = found.state.registers.get(&version);
-        let incoming = Incoming::of(core, entry, self.shard, &self.source)?;
+        let incoming = IncomingShard::of(core, entry, self.shard, &self.source)?;
         let incoming = incoming.with_parts(core, register, entry)?;
         let view = core.view(&self.scope);
         let verdict = decide_install(&found.state, &view, version, entry, incoming.status)?;
@@ -97,10 +97,10 @@ impl Decide for Install {
 
 /// The answer does not wait for the log: settling again is harmless.
 impl Decide for Settle {
-    fn decide(&self, core: &mut Core, _: &mut Basis) -> Decision {
-        core.admit(&self.scope, false, &mut Basis::default())?;
+    fn decide(&self, core: &mut Core, _: &mut BasisBatch) -> DriveDecision {
+        core.admit(&self.scope, false, &mut BasisBatch::default())?;
         if !(1..=16).contains(&self.set_size) {
-            return Err(Stop::invalid("settle: a set has 1 to 16 drives"));
+            return Err(Rejection::invalid("settle: a set has 1 to 16 drives"));
         }
         let register = Bytes::from(self.key.encode_register(self.version));
         let (record, _) = core.table.register(&register)?;
@@ -124,8 +124,8 @@ impl Decide for Settle {
 
 /// Removes a settled tombstone. The answer does not wait for the log: purging again is harmless.
 impl Decide for Purge {
-    fn decide(&self, core: &mut Core, _: &mut Basis) -> Decision {
-        core.admit(&self.scope, false, &mut Basis::default())?;
+    fn decide(&self, core: &mut Core, _: &mut BasisBatch) -> DriveDecision {
+        core.admit(&self.scope, false, &mut BasisBatch::default())?;
         let register = Bytes::from(self.key.encode_register(self.version));
         let (record, _) = core.table.register(&register)?;
         let held = (!record.notes.is_empty()).then_some(&record.state);
@@ -138,10 +138,10 @@ impl Decide for Purge {
 
 /// Installs a bucket's stamp.
 impl Decide for Scope {
-    fn decide(&self, core: &mut Core, basis: &mut Basis) -> Decision {
+    fn decide(&self, core: &mut Core, basis: &mut BasisBatch) -> DriveDecision {
         match core.admit(self, false, basis) {
             // A deleted bucket takes no requests, but that it is deleted is what was asked for.
-            Err(Stop::Refused(Refusal::BucketNotLive { current }))
+            Err(Rejection::Refused(Refusal::BucketNotLive { current }))
                 if current == self.bucket && current.phase == BucketPhase::Deleted =>
             {
                 Ok(DriveReply::Done)
@@ -152,7 +152,7 @@ impl Decide for Scope {
 }
 
 /// The guarded register's head begins with what the guard says.
-fn check_guard(core: &Core, guard: &Guard, basis: &mut Basis) -> Result<(), Stop> {
+fn check_guard(core: &Core, guard: &Guard, basis: &mut BasisBatch) -> Result<(), Rejection> {
     let register = guard.key.encode_register(VersionId::NULL);
     let (record, batch) = core.table.register(&register)?;
     basis.add(batch);
@@ -172,17 +172,17 @@ fn held_status(state: &KeyState, version: VersionId, entry: &Entry) -> ShardStat
 }
 
 /// Limits that the drive relies on, whoever sent the entry.
-fn check_entry(key: &RegisterKey, entry: &Entry, shard: ShardIndex) -> Result<(), Stop> {
+fn check_entry(key: &RegisterKey, entry: &Entry, shard: ShardIndex) -> Result<(), Rejection> {
     let geometry = &entry.geometry;
     let blocks_fit = !geometry.has_data()
         || (geometry.data_shards >= 1
             && geometry.block_bytes > 16
             && geometry.block_bytes <= limits::BLOCK_BYTES_MAX);
     if key.name.len() > NAME_BYTES_MAX || shard.0 >= 16 || !blocks_fit {
-        return Err(Stop::invalid("accept: name, shard or geometry beyond its limit"));
+        return Err(Rejection::invalid("accept: name, shard or geometry beyond its limit"));
     }
     if entry.metadata.len() > limits::METADATA_BYTES_MAX || entry.parts.len() > limits::PARTS_MAX {
-        return Err(Stop::invalid("accept: metadata or part list beyond its limit"));
+        return Err(Rejection::invalid("accept: metadata or part list beyond its limit"));
     }
     Ok(())
 }

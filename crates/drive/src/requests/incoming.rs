@@ -1,4 +1,4 @@
-//! [`Incoming`]: the shard that comes with an entry.
+//! [`IncomingShard`]: the shard that comes with an entry.
 
 use bytes::Bytes;
 use holdfast_drive_api::{ShardSource, UploadHandle};
@@ -10,21 +10,21 @@ use crate::{
     log::record::{NewShard, Record},
     state::{
         core::Core,
-        decision::{Basis, Stop},
+        decision::{BasisBatch, Rejection},
         table::status,
     },
     value::{Note, Place, PlaceRecord},
-    volume::upload::{Uploaded, fits},
+    volume::upload::{UploadedShard, fits},
 };
 
 /// The shard that comes with an entry, as far as it is known before the decision.
-pub(crate) struct Incoming {
+pub(crate) struct IncomingShard {
     pub status: ShardStatus,
     pub shard: NewShard,
     pub upload: Option<UploadHandle>,
 }
 
-impl Incoming {
+impl IncomingShard {
     const fn nothing(status: ShardStatus) -> Self {
         Self { status, shard: NewShard::None, upload: None }
     }
@@ -35,7 +35,7 @@ impl Incoming {
         entry: &Entry,
         shard: ShardIndex,
         source: &ShardSource,
-    ) -> Result<Self, Stop> {
+    ) -> Result<Self, Rejection> {
         if !entry.geometry.has_data() {
             return Ok(Self::nothing(ShardStatus::NoData));
         }
@@ -48,7 +48,7 @@ impl Incoming {
         }
         match source {
             ShardSource::NoData => {
-                Err(Stop::invalid("accept: the entry has data, the source none"))
+                Err(Rejection::invalid("accept: the entry has data, the source none"))
             }
             ShardSource::Held | ShardSource::Missing => Ok(Self::nothing(status(true, false))),
             ShardSource::Inline(bytes) => {
@@ -58,7 +58,8 @@ impl Incoming {
             }
             ShardSource::Upload(handle) => {
                 let uploaded = core.uploads.find(*handle);
-                let is_right = |up: &Uploaded| fits(up, entry.operation, shard, &entry.geometry);
+                let is_right =
+                    |up: &UploadedShard| fits(up, entry.operation, shard, &entry.geometry);
                 let uploaded = uploaded.filter(is_right).ok_or(Refusal::UploadLost)?;
                 let place = Place::Extents { len: uploaded.len, extents: uploaded.extents };
                 let shard = NewShard::At(place);
@@ -73,7 +74,7 @@ impl Incoming {
         core: &Core,
         register: Option<&RegisterState>,
         entry: &Entry,
-    ) -> Result<Self, Stop> {
+    ) -> Result<Self, Rejection> {
         let held = register.and_then(|register| register.of_operation(entry.operation));
         if entry.parts.is_empty() || held.is_none_or(Held::is_whole) {
             return Ok(self);
@@ -95,8 +96,8 @@ impl Incoming {
         core: &mut Core,
         (key, version): (&RegisterKey, VersionId),
         (held, note): (Held, Note),
-        basis: &mut Basis,
-    ) -> Result<ShardStatus, Stop> {
+        basis: &mut BasisBatch,
+    ) -> Result<ShardStatus, Rejection> {
         assert_eq!(held.shard, self.status, "an entry is held as its shard was found");
         let register = Bytes::from(key.encode_register(version));
         let record = Record::Accept { register, held, note, shard: self.shard };
@@ -116,12 +117,12 @@ fn check_inline(
     entry: &Entry,
     shard: ShardIndex,
     bytes: &Bytes,
-) -> Result<(), Stop> {
+) -> Result<(), Rejection> {
     let geometry = &entry.geometry;
     let max = limits::INLINE_SHARD_BYTES_MAX + u64::from(geometry.block_bytes.min(4096));
     if bytes.len() as u64 != geometry.shard_len() || bytes.len() as u64 > max {
         let (have, want) = (bytes.len(), geometry.shard_len());
-        return Err(Stop::invalid(format!(
+        return Err(Rejection::invalid(format!(
             "accept: {have} bytes inline, the shard has {want}, at most {max} may ride inline"
         )));
     }
@@ -130,7 +131,7 @@ fn check_inline(
         let at = geometry.block_offset(block) as usize;
         let end = at + geometry.block_len(block) as usize;
         open_block(&salt, block, &bytes[at..end])
-            .map_err(|e| Stop::Failed(e.class(), e.to_string()))?;
+            .map_err(|e| Rejection::Failed(e.class(), e.to_string()))?;
     }
     Ok(())
 }

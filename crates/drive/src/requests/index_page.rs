@@ -1,7 +1,7 @@
 //! The index that drives of a set compare, and parts brought back: how a drive finds out what it lacks.
 
 use holdfast_drive_api::{
-    DriveReply, Gap, IndexEntry, IndexLine, IndexPage, ListIndex, MemberReply, Restock,
+    DriveReply, Gap, IndexEntry, IndexLine, IndexPage, ListIndex, MemberReply, RepairPart,
     member::INDEX_LINES_MAX,
 };
 use holdfast_register::ShardStatus;
@@ -11,13 +11,13 @@ use crate::{
     log::record::{NewShard, Record},
     state::{
         core::Core,
-        decision::{Basis, Decision, Stop},
+        decision::{BasisBatch, DriveDecision, Rejection},
         table::Table,
     },
     value::{PLACE_SPACE, PlaceRecord, Value},
 };
 
-use super::{Decide, incoming::Incoming};
+use super::{Decide, incoming::IncomingShard};
 
 /// Parts of one entry that an index line looks for.
 const PARTS_LOOKED_AT: usize = 32;
@@ -26,7 +26,7 @@ const PARTS_LOOKED_AT: usize = 32;
 const PARTS_LOOKED_MAX: usize = 128;
 
 impl Decide for ListIndex {
-    fn decide(&self, core: &mut Core, basis: &mut Basis) -> Decision {
+    fn decide(&self, core: &mut Core, basis: &mut BasisBatch) -> DriveDecision {
         core.admit(&self.scope, false, basis)?;
         let limit = self.limit.clamp(1, INDEX_LINES_MAX) as usize;
         // The drive's own records lie behind the registers'.
@@ -57,8 +57,8 @@ impl Decide for ListIndex {
                 break;
             }
             let decoded = RegisterKey::decode_register(&register);
-            let (key, version) =
-                decoded.map_err(|error| Stop::Failed(ErrorClass::Damaged, error.to_string()))?;
+            let (key, version) = decoded
+                .map_err(|error| Rejection::Failed(ErrorClass::Damaged, error.to_string()))?;
             let mut entries = Vec::with_capacity(record.state.entries.len());
             for held in &record.state.entries {
                 looked += held.entry.parts.len().min(PARTS_LOOKED_AT);
@@ -78,8 +78,8 @@ impl Decide for ListIndex {
 }
 
 /// Takes the shard of a part that an entry held here names.
-impl Decide for Restock {
-    fn decide(&self, core: &mut Core, basis: &mut Basis) -> Decision {
+impl Decide for RepairPart {
+    fn decide(&self, core: &mut Core, basis: &mut BasisBatch) -> DriveDecision {
         core.admit(&self.scope, false, basis)?;
         let register = self.key.encode_register(self.version);
         let (record, register_basis) = core.table.register(&register)?;
@@ -91,7 +91,7 @@ impl Decide for Restock {
                 .any(|part| part.operation == self.operation && part.geometry == self.geometry)
         };
         if !record.state.entries.iter().any(|held| names(&held.entry)) {
-            return Err(Stop::invalid("restock: nothing held here names the part"));
+            return Err(Rejection::invalid("repair part: nothing held here names the part"));
         }
         // The part as an entry of its own, as far as its shard goes.
         let part = Entry {
@@ -103,8 +103,8 @@ impl Decide for Restock {
             metadata: bytes::Bytes::new(),
             parts: Vec::new(),
         };
-        let Incoming { status, shard, upload } =
-            Incoming::of(core, &part, self.shard, &self.source)?;
+        let IncomingShard { status, shard, upload } =
+            IncomingShard::of(core, &part, self.shard, &self.source)?;
         if status != ShardStatus::Present || matches!(shard, NewShard::None) {
             // Here already, or nothing came.
             return Ok(DriveReply::Accepted(status));
@@ -126,7 +126,7 @@ impl Decide for Restock {
 
 /// Parts that an entry names and whose shard is not here: of the first [`PARTS_LOOKED_AT`], for a
 /// page must be decided with what the cache of blocks holds. Who brings parts brings the last first.
-fn parts_missing(table: &Table, entry: &Entry) -> Result<u32, Stop> {
+fn parts_missing(table: &Table, entry: &Entry) -> Result<u32, Rejection> {
     let mut missing = 0;
     for part in entry.parts.iter().take(PARTS_LOOKED_AT).filter(|p| p.geometry.has_data()) {
         let (record, _) = table.place(part.operation)?;

@@ -1,4 +1,4 @@
-//! [`Membership`]: the drive as a member of its set. Set epochs and their documents, the way from joining to counting, and ranges
+//! [`DriveMembership`]: the drive as a member of its set. Set epochs and their documents, the way from joining to counting, and ranges
 //! that rot hid, which the other drives fill (INV-MEMBER-1, INV-FILL-1).
 //!
 //! ```text
@@ -15,7 +15,7 @@ use crate::{
     log::record::Record,
     state::{
         core::Core,
-        decision::{Basis, Decision, Stop},
+        decision::{BasisBatch, DriveDecision, Rejection},
     },
 };
 
@@ -26,20 +26,20 @@ const MEMBERSHIP_BYTES_MAX: usize = 256 << 10;
 
 /// What the drive keeps of its membership beside its table.
 #[derive(Default)]
-pub(crate) struct Membership {
+pub(crate) struct DriveMembership {
     /// The epoch of the document adopted in this open: another document of the same epoch is
     /// refused, for two deciders may have met.
     document_epoch: SetEpoch,
 }
 
-impl Membership {
+impl DriveMembership {
     /// Decides a request about how drives come and go.
     pub fn decide(
         &mut self,
         core: &mut Core,
         request: &MemberRequest,
-        basis: &mut Basis,
-    ) -> Decision {
+        basis: &mut BasisBatch,
+    ) -> DriveDecision {
         match request {
             MemberRequest::Issue(issue) => self.issue(core, issue, basis),
             MemberRequest::Membership => {
@@ -60,15 +60,20 @@ impl Membership {
             MemberRequest::Fill(issue) => self.fill(core, issue, basis),
             MemberRequest::Filled(ranges) => filled(core, ranges, basis),
             MemberRequest::ListIndex(list) => list.decide(core, basis),
-            MemberRequest::Restock(restock) => restock.decide(core, basis),
+            MemberRequest::RepairPart(repair) => repair.decide(core, basis),
         }
     }
 
     /// Adopts a membership. A newer epoch than the drive's, or the document of the one it has by
     /// number only.
-    fn adopt(&mut self, core: &mut Core, issue: &Issue, basis: &mut Basis) -> Result<(), Stop> {
+    fn adopt(
+        &mut self,
+        core: &mut Core,
+        issue: &Issue,
+        basis: &mut BasisBatch,
+    ) -> Result<(), Rejection> {
         if issue.membership.len() > MEMBERSHIP_BYTES_MAX {
-            return Err(Stop::invalid("issue: the membership document is too long"));
+            return Err(Rejection::invalid("issue: the membership document is too long"));
         }
         let current = core.table.facts.set_epoch;
         let differs = core.table.membership != issue.membership;
@@ -84,7 +89,7 @@ impl Membership {
     }
 
     /// One step: the epoch, and the highest ballots as of it. The answer waits for its record.
-    fn issue(&mut self, core: &mut Core, issue: &Issue, basis: &mut Basis) -> Decision {
+    fn issue(&mut self, core: &mut Core, issue: &Issue, basis: &mut BasisBatch) -> DriveDecision {
         self.adopt(core, issue, basis)?;
         let (table, facts) = (&core.table, &core.table.facts);
         Ok(DriveReply::Member(MemberReply::Issued(Issued {
@@ -95,7 +100,12 @@ impl Membership {
     }
 
     /// The standing comes last: a crash before it leaves a joining drive, which begins again.
-    fn begin_rebuild(&mut self, core: &mut Core, begin: &Begin, basis: &mut Basis) -> Decision {
+    fn begin_rebuild(
+        &mut self,
+        core: &mut Core,
+        begin: &Begin,
+        basis: &mut BasisBatch,
+    ) -> DriveDecision {
         self.adopt(core, &begin.issue, basis)?;
         if core.table.facts.standing != Standing::Joining {
             return Ok(DriveReply::Done);
@@ -115,7 +125,7 @@ impl Membership {
 
     /// Opens hidden ranges of registers (INV-FILL-1). One record: with the floor at which all is refused that
     /// was ever accepted or promised here, and with the position below which all is void.
-    fn fill(&mut self, core: &mut Core, issue: &Issue, basis: &mut Basis) -> Decision {
+    fn fill(&mut self, core: &mut Core, issue: &Issue, basis: &mut BasisBatch) -> DriveDecision {
         self.adopt(core, issue, basis)?;
         if core.table.layers.rot().to_open(issue.epoch).next().is_none() {
             return Ok(DriveReply::Done);
@@ -123,7 +133,7 @@ impl Membership {
         if core.table.layers.is_flushing() {
             // It holds slots of before, which are read without their position.
             let message = "fill: a memtable is being written; ask again";
-            return Err(Stop::Failed(ErrorClass::Overloaded, message.to_owned()));
+            return Err(Rejection::Failed(ErrorClass::Overloaded, message.to_owned()));
         }
         let known = core.table.highest.max(core.table.facts.floor);
         let floor = core.promises.highest().max(known);
@@ -142,12 +152,12 @@ fn unfilled(core: &Core) -> usize {
 }
 
 /// The set has changed since the proof was begun: it may have missed something.
-fn check_proof(core: &Core, epoch: SetEpoch) -> Result<(), Stop> {
+fn check_proof(core: &Core, epoch: SetEpoch) -> Result<(), Rejection> {
     let current = core.table.facts.set_epoch;
     if epoch < current { Err(Refusal::SetOutdated { current }.into()) } else { Ok(()) }
 }
 
-fn rebuilt(core: &mut Core, epoch: SetEpoch, basis: &mut Basis) -> Decision {
+fn rebuilt(core: &mut Core, epoch: SetEpoch, basis: &mut BasisBatch) -> DriveDecision {
     check_proof(core, epoch)?;
     let facts = core.table.facts;
     if facts.standing == Standing::Rebuilding {
@@ -159,10 +169,10 @@ fn rebuilt(core: &mut Core, epoch: SetEpoch, basis: &mut Basis) -> Decision {
 }
 
 /// Open ranges count from now on.
-fn filled(core: &mut Core, filled: &Filled, basis: &mut Basis) -> Decision {
+fn filled(core: &mut Core, filled: &Filled, basis: &mut BasisBatch) -> DriveDecision {
     check_proof(core, filled.epoch)?;
     if filled.ranges.len() > RANGES_MAX {
-        return Err(Stop::invalid("filled: there are not so many ranges"));
+        return Err(Rejection::invalid("filled: there are not so many ranges"));
     }
     // Of the others the drive finds out by itself.
     let ranges = filled.ranges.iter().filter(|range| range.is_of_registers()).cloned().collect();

@@ -15,7 +15,7 @@ use holdfast_drive_api::DriveReply;
 
 use crate::state::{
     core::Core,
-    decision::{Basis, Decision},
+    decision::{BasisBatch, DriveDecision},
 };
 
 /// A request that the core alone decides.
@@ -24,5 +24,5 @@ pub(crate) trait Decide<T = DriveReply> {
     ///
     /// # Errors
     /// Why it is refused, or what has to come first: it is decided anew then, from the beginning.
-    fn decide(&self, core: &mut Core, basis: &mut Basis) -> Decision<T>;
+    fn decide(&self, core: &mut Core, basis: &mut BasisBatch) -> DriveDecision<T>;
 }

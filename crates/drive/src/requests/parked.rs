@@ -36,7 +36,7 @@ use crate::{
     },
     state::{
         core::Core,
-        decision::{Basis, Stop},
+        decision::{BasisBatch, Rejection},
     },
     volume::read::ShardReader,
 };
@@ -52,7 +52,7 @@ const LATE: &str = "what it looks at could not be read within the deadline; its 
 pub type ShardDone = Box<dyn FnOnce(Result<ShardReader, DriveError>) + Send>;
 
 /// Background work of `D` that looks things up; called again when they are there.
-pub(crate) type Work<D> = Box<dyn FnMut(&mut D) -> Result<(), Stop> + Send>;
+pub(crate) type Work<D> = Box<dyn FnMut(&mut D) -> Result<(), Rejection> + Send>;
 
 /// Who decides what is parked.
 pub(crate) trait Decider {
@@ -60,10 +60,14 @@ pub(crate) trait Decider {
     fn core(&mut self) -> &mut Core;
 
     /// Decides a request and answers it; gives `done` back when it cannot be decided yet.
-    fn request(&mut self, request: &DriveRequest, done: Completion) -> Option<(Completion, Stop)>;
+    fn request(
+        &mut self,
+        request: &DriveRequest,
+        done: Completion,
+    ) -> Option<(Completion, Rejection)>;
 
     /// Opens a shard; gives `done` back when that has to wait.
-    fn shard(&mut self, read: &ShardRead, done: ShardDone) -> Option<(ShardDone, Stop)>;
+    fn shard(&mut self, read: &ShardRead, done: ShardDone) -> Option<(ShardDone, Rejection)>;
 }
 
 /// What waits.
@@ -74,7 +78,7 @@ pub(crate) enum Task<D> {
 }
 
 /// A task, and what was brought up for it.
-struct Waiting<D> {
+struct ParkedTask<D> {
     task: Task<D>,
     deadline: u64,
     loaded: Prefetched,
@@ -86,7 +90,7 @@ struct Waiting<D> {
 pub(crate) struct Parked<D> {
     next: u64,
     /// By number, and so in the order they came.
-    waiting: BTreeMap<u64, Waiting<D>>,
+    waiting: BTreeMap<u64, ParkedTask<D>>,
     bytes: usize,
     /// Tasks for each key, by number; the first is at work, the others wait behind it.
     lines: HashMap<Vec<u8>, VecDeque<u64>>,
@@ -150,26 +154,26 @@ impl<D> Task<D> {
     }
 
     /// Tells whoever waits for it that it was not carried out.
-    fn fail(self, core: &Core, stop: Stop) {
+    fn fail(self, core: &Core, stop: Rejection) {
         match self {
-            Self::Request(_, done) => core.answer(Basis::default(), Err(stop), done),
+            Self::Request(_, done) => core.answer(BasisBatch::default(), Err(stop), done),
             Self::Shard(_, done) => done(core.named(Err(stop))),
             Self::Work(_) => tracing::warn!(drive = %core.id(), "background work is given up"),
         }
     }
 
     fn give_up(self, core: &Core, class: ErrorClass, message: &str) {
-        self.fail(core, Stop::Failed(class, message.to_owned()));
+        self.fail(core, Rejection::Failed(class, message.to_owned()));
     }
 }
 
-impl<D: Decider> Waiting<D> {
+impl<D: Decider> ParkedTask<D> {
     fn new(task: Task<D>, deadline: u64) -> Self {
         Self { task, deadline, loaded: Prefetched::default(), generation: 0, rounds: 0 }
     }
 
     /// Decides it; gives it back when it lacks something.
-    fn decide(self, decider: &mut D) -> Option<(Self, Stop)> {
+    fn decide(self, decider: &mut D) -> Option<(Self, Rejection)> {
         let Self { task, deadline, loaded, generation, rounds } = self;
         let (task, stop) = match task {
             Task::Request(request, done) => {
@@ -181,7 +185,7 @@ impl<D: Decider> Waiting<D> {
                 (Task::Shard(read, done), stop)
             }
             Task::Work(mut work) => {
-                let stop = work(decider).err().filter(Stop::is_for_now)?;
+                let stop = work(decider).err().filter(Rejection::is_for_now)?;
                 (Task::Work(work), stop)
             }
         };
@@ -220,7 +224,7 @@ impl<D: Decider> Parked<D> {
     pub fn begin(&mut self, decider: &mut D, task: Task<D>, deadline: u64) {
         // The common case: nobody waits, and everything is in memory.
         let line = if self.waiting.is_empty() { None } else { task.line() };
-        let waiting = Waiting::new(task, deadline);
+        let waiting = ParkedTask::new(task, deadline);
         if let Some(line) = line.filter(|line| self.lines.contains_key(line)) {
             if let Some(number) = self.park(decider, waiting) {
                 self.lines.entry(line).or_default().push_back(number);
@@ -234,13 +238,18 @@ impl<D: Decider> Parked<D> {
     pub fn work(
         &mut self,
         decider: &mut D,
-        work: impl FnMut(&mut D) -> Result<(), Stop> + Send + 'static,
+        work: impl FnMut(&mut D) -> Result<(), Rejection> + Send + 'static,
     ) {
         self.begin(decider, Task::Work(Box::new(work)), u64::MAX);
     }
 
     /// Decides a task; parks it (again) when something is lacking. `true` when it is done with.
-    fn attempt(&mut self, decider: &mut D, number: Option<u64>, mut waiting: Waiting<D>) -> bool {
+    fn attempt(
+        &mut self,
+        decider: &mut D,
+        number: Option<u64>,
+        mut waiting: ParkedTask<D>,
+    ) -> bool {
         let layers = &mut decider.core().table.layers;
         let (_, generation) = layers.base();
         if waiting.generation != generation {
@@ -269,7 +278,7 @@ impl<D: Decider> Parked<D> {
             },
         };
         match stop {
-            Stop::Waits(want) => {
+            Rejection::Waits(want) => {
                 let (base, generation) = decider.core().table.layers.base();
                 self.jobs.push(LoadJob { number, generation, base, want });
             }
@@ -279,7 +288,7 @@ impl<D: Decider> Parked<D> {
     }
 
     /// Parks a task that is the first of its key.
-    fn park_first(&mut self, decider: &mut D, waiting: Waiting<D>) -> Option<u64> {
+    fn park_first(&mut self, decider: &mut D, waiting: ParkedTask<D>) -> Option<u64> {
         let line = waiting.task.line();
         let number = self.park(decider, waiting)?;
         if let Some(line) = line {
@@ -289,7 +298,7 @@ impl<D: Decider> Parked<D> {
     }
 
     /// Parks a task; `None` when there are too many, and it has been told so.
-    fn park(&mut self, decider: &mut D, waiting: Waiting<D>) -> Option<u64> {
+    fn park(&mut self, decider: &mut D, waiting: ParkedTask<D>) -> Option<u64> {
         let (core, bytes) = (decider.core(), waiting.task.bytes());
         let is_full = self.waiting.len() >= core.options.waiting_max
             || self.bytes + bytes > core.options.pending_bytes_max;
@@ -323,7 +332,7 @@ impl<D: Decider> Parked<D> {
                     layers.meet(met.clone());
                 }
                 self.forget(number, &waiting);
-                waiting.task.fail(decider.core(), Stop::from(error));
+                waiting.task.fail(decider.core(), Rejection::from(error));
                 self.next_in_line(decider);
             }
         }
@@ -346,7 +355,7 @@ impl<D: Decider> Parked<D> {
     }
 
     /// Decides a parked task anew, which was taken out.
-    fn resume(&mut self, decider: &mut D, number: u64, waiting: Waiting<D>) {
+    fn resume(&mut self, decider: &mut D, number: u64, waiting: ParkedTask<D>) {
         let (line, bytes) = (waiting.task.line(), waiting.task.bytes());
         if waiting.deadline < decider.core().micros() {
             self.forget(number, &waiting);
@@ -358,7 +367,7 @@ impl<D: Decider> Parked<D> {
     }
 
     /// A parked task that was taken out will not come back.
-    fn forget(&mut self, number: u64, waiting: &Waiting<D>) {
+    fn forget(&mut self, number: u64, waiting: &ParkedTask<D>) {
         self.leave(number, waiting.task.bytes(), waiting.task.line());
     }
 

@@ -9,7 +9,7 @@ use crate::{
     lsm::layers::Page,
     state::{
         core::Core,
-        decision::{Basis, Decision, Stop},
+        decision::{BasisBatch, DriveDecision, Rejection},
         table::Table,
     },
     value::{REPAIR_SPACE, RegisterRecord, TOMBSTONE_SPACE, UNSETTLED_SPACE},
@@ -19,7 +19,7 @@ use super::Decide;
 
 /// Work of one kind in cursor order. Looks at a bounded number of records.
 impl Decide for ListPending {
-    fn decide(&self, core: &mut Core, _: &mut Basis) -> Decision {
+    fn decide(&self, core: &mut Core, _: &mut BasisBatch) -> DriveDecision {
         let space = match self.kind {
             PendingKind::Buckets => {
                 return Ok(DriveReply::Pending(known_buckets(&core.table, self)));
@@ -31,7 +31,7 @@ impl Decide for ListPending {
         let newest = core.clock.wall_micros().saturating_sub(self.age_micros);
         let mut start = match &self.after {
             Some(cursor) if cursor.first() == Some(&space) => [cursor, &[0_u8][..]].concat(),
-            Some(_) => return Err(Stop::invalid("list pending items: foreign cursor")),
+            Some(_) => return Err(Rejection::invalid("list pending items: foreign cursor")),
             None => core.table.first_pending.of(space).to_vec(),
         };
         let end = [space + 1];

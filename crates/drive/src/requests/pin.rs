@@ -4,7 +4,7 @@ use holdfast_drive_api::{DriveReply, Pin};
 
 use crate::state::{
     core::Core,
-    decision::{Basis, Decision, Stop},
+    decision::{BasisBatch, DriveDecision, Rejection},
 };
 
 use super::Decide;
@@ -16,9 +16,9 @@ const PIN_OPERATIONS_MAX: usize = holdfast_types::limits::PARTS_MAX;
 const PIN_TTL_MICROS_MAX: u64 = 10 * holdfast_types::limits::REQUEST_MICROS_MAX;
 
 impl Decide for Pin {
-    fn decide(&self, core: &mut Core, _: &mut Basis) -> Decision {
+    fn decide(&self, core: &mut Core, _: &mut BasisBatch) -> DriveDecision {
         if self.operations.len() > PIN_OPERATIONS_MAX {
-            return Err(Stop::invalid("pin: too many operations"));
+            return Err(Rejection::invalid("pin: too many operations"));
         }
         let free = if self.ttl_micros > 0 {
             let expires = core.micros() + self.ttl_micros.min(PIN_TTL_MICROS_MAX);

@@ -15,7 +15,7 @@ use crate::{
     lsm::layers::prefix_end,
     state::{
         core::Core,
-        decision::{Basis, Decision, Stop},
+        decision::{BasisBatch, DriveDecision, Rejection},
     },
     value::Value,
 };
@@ -33,7 +33,7 @@ const SCAN_BYTES_MAX: usize = limits::CONTROL_MESSAGE_BYTES_MAX / 32;
 const VERSION_BYTES: usize = 16;
 
 impl Decide for Scan {
-    fn decide(&self, core: &mut Core, basis: &mut Basis) -> Decision {
+    fn decide(&self, core: &mut Core, basis: &mut BasisBatch) -> DriveDecision {
         core.admit(&self.scope, false, basis)?;
         let limit = self.limit.clamp(1, SCAN_KEYS_MAX) as usize;
         let key =
@@ -148,8 +148,8 @@ fn scanned(
     mut state: KeyState,
     (floor, counts): (Ballot, bool),
     metadata: bool,
-) -> Result<ScannedKey, Stop> {
-    let unreadable = |e: CodecError| Stop::Failed(ErrorClass::Damaged, e.to_string());
+) -> Result<ScannedKey, Rejection> {
+    let unreadable = |e: CodecError| Rejection::Failed(ErrorClass::Damaged, e.to_string());
     let name = RegisterKey::name_in(register).map_err(unreadable)?;
     for held in entries_mut(&mut state.registers) {
         held.entry.parts = Vec::new();

@@ -12,7 +12,7 @@ use crate::{
     lsm::layers::BaseError,
     state::{
         core::Core,
-        decision::{Basis, Decision, Stop},
+        decision::{BasisBatch, DriveDecision, Rejection},
         table::KeyFound,
     },
     value::Place,
@@ -39,7 +39,7 @@ struct InlineShards {
 /// A view whose inline shards have to be read from the log first: on an I/O thread.
 pub struct ReadJob {
     commits: Arc<CommitWaiters>,
-    basis: Basis,
+    basis: BasisBatch,
     reply: ViewReply,
     done: Completion,
 }
@@ -77,7 +77,7 @@ impl WantedShard {
 
 impl ViewReply {
     /// Answers at once when the inline shards are in memory; else the job that reads them first does.
-    pub fn send(self, core: &Core, basis: Basis, done: Completion) -> Option<ReadJob> {
+    pub fn send(self, core: &Core, basis: BasisBatch, done: Completion) -> Option<ReadJob> {
         if self.shards.wanted.is_empty() {
             let reply = DriveReply::View { view: self.view, inline: self.shards.ready };
             core.answer(basis, Ok(reply), done);
@@ -88,7 +88,7 @@ impl ViewReply {
 }
 
 impl Decide<ViewReply> for Prepare {
-    fn decide(&self, core: &mut Core, basis: &mut Basis) -> Decision<ViewReply> {
+    fn decide(&self, core: &mut Core, basis: &mut BasisBatch) -> DriveDecision<ViewReply> {
         core.admit(&self.scope, true, basis)?;
         let key = self.key.encode();
         let mut found = core.table.encoded_key(&key)?;
@@ -108,7 +108,7 @@ impl Decide<ViewReply> for Prepare {
 }
 
 impl Decide<ViewReply> for Read {
-    fn decide(&self, core: &mut Core, basis: &mut Basis) -> Decision<ViewReply> {
+    fn decide(&self, core: &mut Core, basis: &mut BasisBatch) -> DriveDecision<ViewReply> {
         core.admit(&self.scope, false, basis)?;
         let key = self.key.encode();
         let mut found = core.table.encoded_key(&key)?;
@@ -125,7 +125,7 @@ impl Decide<ViewReply> for Read {
 
 /// Opens a shard for reading.
 impl Decide<ShardReader> for ShardRead {
-    fn decide(&self, core: &mut Core, basis: &mut Basis) -> Decision<ShardReader> {
+    fn decide(&self, core: &mut Core, basis: &mut BasisBatch) -> DriveDecision<ShardReader> {
         core.admit(&self.scope, false, basis)?;
         let (mut record, batch) = core.table.place(self.operation)?;
         basis.add(batch);
@@ -138,14 +138,19 @@ impl Decide<ShardReader> for ShardRead {
         reader.ok_or_else(|| {
             let (operation, shard) = (self.operation, self.shard);
             let message = format!("read shard {shard} of operation {operation}: it is not here");
-            Stop::Failed(ErrorClass::Damaged, message)
+            Rejection::Failed(ErrorClass::Damaged, message)
         })
     }
 }
 
 impl InlineShards {
     /// The inline shards of the entries found, when they are asked for: those in memory, and readers for the others.
-    fn of(core: &mut Core, found: &KeyFound, asked: bool, basis: &mut Basis) -> Result<Self, Stop> {
+    fn of(
+        core: &mut Core,
+        found: &KeyFound,
+        asked: bool,
+        basis: &mut BasisBatch,
+    ) -> Result<Self, Rejection> {
         let registers = found.state.registers.values().flat_map(|register| &register.entries);
         let shapes: Vec<(OperationId, Geometry)> = registers
             .filter(|held| asked && held.entry.geometry.has_data())
@@ -155,7 +160,7 @@ impl InlineShards {
         for (operation, geometry) in shapes {
             let (record, batch) = match core.table.place(operation) {
                 Ok(found) => found,
-                Err(BaseError::Waits(want)) => return Err(Stop::Waits(want)),
+                Err(BaseError::Waits(want)) => return Err(Rejection::Waits(want)),
                 Err(_) => continue,
             };
             // A rotten inline shard is one rotten block: there is nothing to send.

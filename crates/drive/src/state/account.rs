@@ -24,7 +24,7 @@ use crate::{
 
 /// What places take.
 #[derive(Default)]
-struct Account {
+struct SpaceAccount {
     blocks: RecordedBlocks,
     /// Live inline shards, and their bytes, by segment.
     segments: BTreeMap<u32, (u64, u64)>,
@@ -48,7 +48,7 @@ pub(crate) fn complete(
         let path = disk.name().to_owned();
         DriveFault::Unread { path, cause, is_log: false }
     };
-    let account = Account::of(&layers).map_err(|error| untold(error.to_string()))?;
+    let account = SpaceAccount::of(&layers).map_err(|error| untold(error.to_string()))?;
     // What is hidden on record is never answered as it was, and names nothing.
     if let Some(met) = layers.take_met().pop() {
         let cause = "neither its manifests nor its runs say which blocks are taken";
@@ -73,7 +73,7 @@ pub(crate) fn complete(
     Ok(())
 }
 
-impl Account {
+impl SpaceAccount {
     fn of(layers: &Layers) -> Result<Self, BaseError> {
         let mut account = Self::default();
         let mut start = Bytes::from_static(&[PLACE_SPACE]);

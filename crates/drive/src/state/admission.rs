@@ -1,14 +1,14 @@
 //! Whether a request may be decided at all: its set epoch, its bucket, and how the drive stands in its set.
 
 use holdfast_drive_api::{DriveRequest, MemberRequest, Scope, Standing};
-use holdfast_register::{DriveView, decide};
+use holdfast_register::{DriveContext, decide};
 use holdfast_types::{Ballot, BucketPhase, ErrorClass, HybridTime, SetEpoch, limits};
 
 use crate::{log::record::Record, lsm::layers::prefix_end};
 
 use super::{
     core::Core,
-    decision::{Basis, Stop},
+    decision::{BasisBatch, Rejection},
 };
 
 /// How far the promise ceiling leads the clock: half the skew bound, so that after a restart writers
@@ -17,19 +17,24 @@ const CEILING_LEAD_MICROS: u64 = limits::CLOCK_SKEW_MICROS_MAX / 2;
 
 impl Core {
     /// The facts that decisions on a request rest on.
-    pub fn view(&self, scope: &Scope) -> DriveView {
-        DriveView {
+    pub fn view(&self, scope: &Scope) -> DriveContext {
+        DriveContext {
             now: self.now(),
             floor: self.promises.floor,
             purge_floor: self.table.facts.purge_floor,
             set_epoch: self.table.facts.set_epoch,
             memory_since: self.promises.since,
-            led: scope.led,
+            ahead_of_clock: scope.ahead_of_clock,
         }
     }
 
     /// Checks the scope of a request, and installs its bucket stamp first when it is newer.
-    pub fn admit(&mut self, scope: &Scope, write: bool, basis: &mut Basis) -> Result<(), Stop> {
+    pub fn admit(
+        &mut self,
+        scope: &Scope,
+        write: bool,
+        basis: &mut BasisBatch,
+    ) -> Result<(), Rejection> {
         self.meet_epoch(scope.set_epoch, basis)?;
         let known = self.table.buckets.get(&scope.bucket.id).copied();
         basis.add(known.map_or(0, |known| known.basis));
@@ -47,7 +52,7 @@ impl Core {
 
     /// Adopts the epoch of a request that is ahead: from here on older ones are refused. Without it
     /// what one drive refuses could still be chosen by others (INV-MEMBER-1).
-    fn meet_epoch(&mut self, asked: SetEpoch, basis: &mut Basis) -> Result<(), Stop> {
+    fn meet_epoch(&mut self, asked: SetEpoch, basis: &mut BasisBatch) -> Result<(), Rejection> {
         if asked > self.table.facts.set_epoch {
             self.adopt_epoch(asked, bytes::Bytes::new())?;
         }
@@ -60,14 +65,14 @@ impl Core {
         &mut self,
         epoch: SetEpoch,
         membership: bytes::Bytes,
-    ) -> Result<(), Stop> {
+    ) -> Result<(), Rejection> {
         assert!(epoch >= self.table.facts.set_epoch, "epochs only rise (INV-MEMBER-1)");
         self.record(&Record::Member { epoch, membership }, true)?;
         Ok(())
     }
 
     /// Makes sure that the ceiling covers a promise; returns the batch that the promise waits for.
-    pub(crate) fn raise_ceiling(&mut self, ballot: Ballot) -> Result<u64, Stop> {
+    pub(crate) fn raise_ceiling(&mut self, ballot: Ballot) -> Result<u64, Rejection> {
         if ballot > self.table.facts.ceiling {
             let lead = self.clock.wall_micros() + CEILING_LEAD_MICROS;
             let time = HybridTime::from_micros(lead).max(ballot.time);
@@ -94,7 +99,7 @@ impl Core {
     }
 
     /// A joining drive has no floor: whatever it said could contradict what it forgot.
-    pub fn check_joined(&self, request: &DriveRequest) -> Result<(), Stop> {
+    pub fn check_joined(&self, request: &DriveRequest) -> Result<(), Rejection> {
         use DriveRequest::{Facts, Member};
         let may =
             matches!(request, Facts | Member(MemberRequest::Membership | MemberRequest::Begin(_)));
@@ -102,6 +107,6 @@ impl Core {
             return Ok(());
         }
         let message = "it is new in its set, and the others have not taken it in yet";
-        Err(Stop::Failed(ErrorClass::Unavailable, message.to_owned()))
+        Err(Rejection::Failed(ErrorClass::Unavailable, message.to_owned()))
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_drive_api::scrub::Phase;
+use holdfast_drive_api::scrub::ScrubPhase;
 use holdfast_types::OperationId;
 
 use crate::{
@@ -14,7 +14,7 @@ use crate::{
 
 /// What a walk over all records counts.
 #[derive(Default)]
-struct Count {
+struct AuditCount {
     registers: u64,
     references: BTreeMap<OperationId, u64>,
     pending: BTreeSet<Vec<u8>>,
@@ -30,7 +30,7 @@ struct Count {
 /// # Errors
 /// The first disagreement, in words.
 pub(crate) fn records(table: &Table) -> Result<(), String> {
-    let mut count = Count::default();
+    let mut count = AuditCount::default();
     walk(table, &[1], &[PLACE_SPACE], |key, value| count.register(key, value))?;
     walk(table, &[PLACE_SPACE], &[REPAIR_SPACE], |key, value| count.place(key, value))?;
     let mut pending = BTreeSet::new();
@@ -73,7 +73,7 @@ pub(crate) fn taken_blocks(table: &Table, volumes: &VolumeSet) -> Result<(), Str
 /// # Errors
 /// The first that does, or that there is rot that no merge has passed by yet.
 pub(crate) fn claims(table: &Table) -> Result<(), String> {
-    let mut count = Count::default();
+    let mut count = AuditCount::default();
     walk(table, &[PLACE_SPACE], &[REPAIR_SPACE], |key, value| count.place(key, value))
 }
 
@@ -99,17 +99,17 @@ fn walk(
     }
 }
 
-impl Count {
+impl AuditCount {
     /// What the scrub owes is what lies ahead of it.
     fn compare_ledger(&self, table: &Table) -> Result<(), String> {
-        if table.usage.scrub.phase != Phase::Shards {
+        if table.usage.scrub.phase != ScrubPhase::Shards {
             return Ok(());
         }
         let ledger = &table.usage.scrub.ledger;
         let ahead = |(op, _): &(&OperationId, _)| PlaceRecord::key(**op)[..] >= ledger.from()[..];
-        let mut owed = holdfast_drive_api::scrub::Count::default();
+        let mut owed = holdfast_drive_api::scrub::ShardCount::default();
         for (_, record) in self.places.iter().filter(ahead).filter(|(_, r)| !r.place.is_none()) {
-            owed.add(holdfast_drive_api::scrub::Count::one(record.place.len()));
+            owed.add(holdfast_drive_api::scrub::ShardCount::one(record.place.len()));
         }
         same("what the scrub owes", &ledger.owed(), &owed)
     }

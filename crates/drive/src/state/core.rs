@@ -29,13 +29,13 @@ use crate::{
     value::{Place, PlaceRecord},
     volume::{
         VolumeSet,
-        read::{ShardReader, Source},
+        read::{HeldPlace, ShardReader},
         upload::UploadPort,
     },
 };
 
 use super::{
-    decision::{Basis, Decision, Stop},
+    decision::{BasisBatch, DriveDecision, Rejection},
     pins::Pins,
     promises::Promises,
     saved::Saved,
@@ -50,14 +50,14 @@ pub(crate) const NO_DESCRIPTOR: &str =
     "the process has no descriptor left; raise its limit of open files (`ulimit -n`, LimitNOFILE)";
 
 /// What is known of the device.
-pub(crate) struct Room {
+pub(crate) struct DeviceRoom {
     /// Its bytes.
     pub device: Space,
     /// Why there is no other segment for the log: the disk is full, or no descriptor is left.
     pub no_segment: Option<DiskErrorKind>,
 }
 
-impl Room {
+impl DeviceRoom {
     /// Whether the device had no room for the last segment.
     pub fn is_refused(&self) -> bool {
         self.no_segment == Some(DiskErrorKind::Full)
@@ -82,7 +82,7 @@ pub(crate) struct Core {
     pub pins: Pins,
     pub volumes: Arc<VolumeSet>,
     pub uploads: UploadPort,
-    pub room: Room,
+    pub room: DeviceRoom,
     /// Buckets that were deleted since their registers were looked at last.
     pub deleted_buckets: Vec<BucketId>,
     pub unsynced: Unsynced,
@@ -109,7 +109,7 @@ impl Core {
     }
 
     /// Logs an event and applies it. What applying it looks at is in memory, or nothing is logged.
-    pub fn record(&mut self, record: &Record, urgent: bool) -> Result<Appended, Stop> {
+    pub fn record(&mut self, record: &Record, urgent: bool) -> Result<Appended, Rejection> {
         self.table.ready_for(record)?;
         let appended = self.append(record, urgent)?;
         debug_assert!(appended.batch > self.commits.durable(), "a durable batch is never changed");
@@ -128,20 +128,20 @@ impl Core {
             Err(error) => {
                 // The log is ahead of the state now: only a restart brings them together.
                 self.commits.fence(&error.to_string());
-                Err(Stop::Failed(ErrorClass::Damaged, error.to_string()))
+                Err(Rejection::Failed(ErrorClass::Damaged, error.to_string()))
             }
         }
     }
 
     /// As [`Self::record`], for work that nobody waits for: it is left when it fails, and tried again while it has to wait.
-    pub(crate) fn record_or_leave(&mut self, record: &Record) -> Result<(), Stop> {
+    pub(crate) fn record_or_leave(&mut self, record: &Record) -> Result<(), Rejection> {
         match self.record(record, true) {
             Err(stop) if stop.is_for_now() => Err(stop),
             _ => Ok(()),
         }
     }
 
-    fn append(&mut self, record: &Record, urgent: bool) -> Result<Appended, Stop> {
+    fn append(&mut self, record: &Record, urgent: bool) -> Result<Appended, Rejection> {
         let now = self.micros();
         let appended = self.log.append(record, urgent, now).map_err(|_| self.no_room(record))?;
         self.note_begun();
@@ -150,19 +150,20 @@ impl Core {
 
     /// Why a record has nowhere to go: who asked waits for the segment that is being written, unless
     /// that is vain.
-    fn no_room(&self, record: &Record) -> Stop {
+    fn no_room(&self, record: &Record) -> Rejection {
         let bytes = record.encoded_bytes() as u64 + BLOCK_U64;
         if bytes > self.options.segment_bytes {
-            return Stop::invalid("the record is longer than a log segment");
+            return Rejection::invalid("the record is longer than a log segment");
         }
         match self.room.no_segment {
-            None => Stop::NoRoom,
-            Some(DiskErrorKind::Exhausted) => {
-                Stop::Failed(ErrorClass::Unavailable, format!("write to the log: {NO_DESCRIPTOR}"))
-            }
+            None => Rejection::NoRoom,
+            Some(DiskErrorKind::Exhausted) => Rejection::Failed(
+                ErrorClass::Unavailable,
+                format!("write to the log: {NO_DESCRIPTOR}"),
+            ),
             Some(_) => {
                 let message = "no room for another log segment (the node's log says why)";
-                Stop::Failed(ErrorClass::Full, message.to_owned())
+                Rejection::Failed(ErrorClass::Full, message.to_owned())
             }
         }
     }
@@ -225,14 +226,14 @@ impl Core {
         }
         let source = match &record.place {
             Place::None => return None,
-            Place::Inline { segment, offset, len } => Source::Inline {
+            Place::Inline { segment, offset, len } => HeldPlace::Inline {
                 // One that is lost shows when it is read.
                 file: self.log_files.file(*segment),
                 offset: *offset,
                 len: u64::from(*len),
                 lease: self.log_files.lease(*segment),
             },
-            place @ Place::Extents { .. } => Source::hold(&self.volumes, place)?,
+            place @ Place::Extents { .. } => HeldPlace::hold(&self.volumes, place)?,
         };
         let salt = Salt { operation, drive: self.id(), shard: record.shard };
         Some(ShardReader { drive: self.id(), salt, geometry, source })
@@ -244,7 +245,7 @@ impl Core {
         &mut self,
         register: &Bytes,
         operation: OperationId,
-    ) -> Result<(), Stop> {
+    ) -> Result<(), Rejection> {
         let (held, _) = self.table.register(register)?;
         let is_open = held.state.of_operation(operation).is_some_and(|entry| !entry.settled);
         if let (true, Ok((key, _))) = (is_open, RegisterKey::decode_register(register)) {
@@ -254,19 +255,19 @@ impl Core {
     }
 
     /// Lets a decision out once what it rests on is durable.
-    pub fn answer(&self, basis: Basis, decision: Decision, done: Completion) {
+    pub fn answer(&self, basis: BasisBatch, decision: DriveDecision, done: Completion) {
         // A failure says nothing about what is stored, so it need not wait.
-        let batch = if matches!(decision, Err(Stop::Failed(..))) { 0 } else { basis.batch() };
+        let batch = if matches!(decision, Err(Rejection::Failed(..))) { 0 } else { basis.batch() };
         self.commits.answer(batch, done, self.named(decision));
     }
 
     /// Gives an error the drive's name.
-    pub fn named<T>(&self, decision: Decision<T>) -> Result<T, DriveError> {
+    pub fn named<T>(&self, decision: DriveDecision<T>) -> Result<T, DriveError> {
         decision.map_err(|stop| match stop {
-            Stop::Refused(refusal) => DriveError::Refused { drive: self.id(), refusal },
-            Stop::Failed(class, message) => DriveError::failed(self.id(), class, message),
+            Rejection::Refused(refusal) => DriveError::Refused { drive: self.id(), refusal },
+            Rejection::Failed(class, message) => DriveError::failed(self.id(), class, message),
             // Both are parked, not answered; should one slip through, the caller repeats.
-            Stop::Waits(_) | Stop::NoRoom => {
+            Rejection::Waits(_) | Rejection::NoRoom => {
                 debug_assert!(false, "a decision that waits is not answered");
                 let message = "it waits for its device";
                 DriveError::failed(self.id(), ErrorClass::Overloaded, message)

@@ -1,4 +1,4 @@
-//! [`Decision`]: what comes of a request, [`Stop`]: why nothing comes of it yet, and [`Basis`]: what the answer rests on.
+//! [`DriveDecision`]: what comes of a request, [`Rejection`]: why nothing comes of it yet, and [`BasisBatch`]: what the answer rests on.
 
 use holdfast_drive_api::DriveReply;
 use holdfast_register::Refusal;
@@ -7,10 +7,10 @@ use holdfast_types::ErrorClass;
 use crate::lsm::{layers::BaseError, prefetched::Missing};
 
 /// What was decided.
-pub(crate) type Decision<T = DriveReply> = Result<T, Stop>;
+pub(crate) type DriveDecision<T = DriveReply> = Result<T, Rejection>;
 
 /// Why a request is not carried out, before it becomes an error with the drive's name.
-pub(crate) enum Stop {
+pub(crate) enum Rejection {
     Refused(Refusal),
     Failed(ErrorClass, String),
     /// Not yet: this has to be brought up first.
@@ -19,7 +19,7 @@ pub(crate) enum Stop {
     NoRoom,
 }
 
-impl Stop {
+impl Rejection {
     /// The request is wrong.
     pub fn invalid(message: impl Into<String>) -> Self {
         Self::Failed(ErrorClass::Invalid, message.into())
@@ -31,13 +31,13 @@ impl Stop {
     }
 }
 
-impl From<Refusal> for Stop {
+impl From<Refusal> for Rejection {
     fn from(refusal: Refusal) -> Self {
         Self::Refused(refusal)
     }
 }
 
-impl From<BaseError> for Stop {
+impl From<BaseError> for Rejection {
     fn from(error: BaseError) -> Self {
         match error {
             BaseError::Waits(want) => Self::Waits(want),
@@ -51,9 +51,9 @@ impl From<BaseError> for Stop {
 /// The batch of the log that an answer rests on: the answer leaves once it is durable (INV-DRIVE-GATE). A refusal rests on what
 /// it looked at, as every other answer does.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Basis(u64);
+pub(crate) struct BasisBatch(u64);
 
-impl Basis {
+impl BasisBatch {
     /// The answer rests on `batch`, too.
     pub fn add(&mut self, batch: u64) {
         self.0 = self.0.max(batch);

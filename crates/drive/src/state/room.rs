@@ -17,7 +17,7 @@ use holdfast_types::{EntryKind, ErrorClass};
 
 use crate::device::BLOCK_U64;
 
-use super::{core::Core, decision::Stop};
+use super::{core::Core, decision::Rejection};
 
 impl Core {
     /// What volumes leave free.
@@ -50,21 +50,21 @@ impl Core {
 
     /// On a full drive only entries that take nothing away from the reserve pass: those without data,
     /// deletes first of all.
-    pub(crate) fn check_space(&self, kind: EntryKind) -> Result<(), Stop> {
+    pub(crate) fn check_space(&self, kind: EntryKind) -> Result<(), Rejection> {
         if kind == EntryKind::Put && self.is_full() {
             let message = "accept: only the drive's reserve is left";
-            return Err(Stop::Failed(ErrorClass::Full, message.to_owned()));
+            return Err(Rejection::Failed(ErrorClass::Full, message.to_owned()));
         }
         Ok(())
     }
 
     /// Bounded admission: what waits for the log or for a run has its limit.
-    pub(crate) fn check_room(&self) -> Result<(), Stop> {
+    pub(crate) fn check_room(&self) -> Result<(), Rejection> {
         let is_crowded = self.log.pending_bytes() > self.options.pending_bytes_max
             || self.table.layers.memtable().weight() > 2 * self.options.memtable_bytes_max;
         if is_crowded {
             let message = "too much waits for the log, or for a run";
-            return Err(Stop::Failed(ErrorClass::Overloaded, message.to_owned()));
+            return Err(Rejection::Failed(ErrorClass::Overloaded, message.to_owned()));
         }
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! [`Saved`]: what the manifests say of a drive, and the files they name. Jobs on I/O threads write these by a [`Store`].
+//! [`Saved`]: what the manifests say of a drive, and the files they name. Jobs on I/O threads write these by a [`StateFiles`].
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ const ALL_KEPT: u8 = 2;
 
 /// What a job on runs and manifests takes along.
 #[derive(Clone)]
-pub(crate) struct Store {
+pub(crate) struct StateFiles {
     pub manifests: Arc<Mutex<ManifestStore>>,
     pub runs: Arc<RunStore>,
     pub keeper: Arc<IndexKeeper>,
@@ -31,12 +31,12 @@ pub(crate) enum Stored {
     /// It says this now; segments below the number are not needed for replay.
     Yes(Checkpoint, u32),
     /// Nothing has changed.
-    No(Failure),
+    No(SaveFailure),
 }
 
 /// Why nothing was stored.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Failure {
+pub(crate) enum SaveFailure {
     #[error(transparent)]
     Disk(DiskError),
     #[error(transparent)]
@@ -46,13 +46,13 @@ pub(crate) enum Failure {
     Manifest(ManifestError),
 }
 
-impl From<RunError> for Failure {
+impl From<RunError> for SaveFailure {
     fn from(error: RunError) -> Self {
         if let RunError::Disk(error) = error { Self::Disk(error) } else { Self::Runs(error) }
     }
 }
 
-impl From<ManifestError> for Failure {
+impl From<ManifestError> for SaveFailure {
     fn from(error: ManifestError) -> Self {
         match error {
             ManifestError::Disk(error) => Self::Disk(error),
@@ -65,7 +65,7 @@ impl From<ManifestError> for Failure {
     }
 }
 
-impl Store {
+impl StateFiles {
     /// Stores the last manifest once more, so that the one before it goes.
     pub fn again(&self, last: Checkpoint) -> Stored {
         match self.put(Checkpoint { runs: self.runs.set().metas(), ..last }, |_| ()) {
@@ -79,7 +79,7 @@ impl Store {
         &self,
         checkpoint: Checkpoint,
         install: impl FnOnce(&RunStore),
-    ) -> Result<(Checkpoint, u32), Failure> {
+    ) -> Result<(Checkpoint, u32), SaveFailure> {
         let mut manifests = self.manifests.lock();
         let checkpoint = Checkpoint { sequence: manifests.next_sequence(), ..checkpoint };
         manifests.store(&checkpoint)?;
@@ -87,7 +87,9 @@ impl Store {
         let named = |id| manifests.names(id);
         // The manifest stands: a file that a full device does not let go is swept when the drive opens the next time.
         match self.runs.collect(named) {
-            Err(error) if error.kind != DiskErrorKind::Full => return Err(Failure::Disk(error)),
+            Err(error) if error.kind != DiskErrorKind::Full => {
+                return Err(SaveFailure::Disk(error));
+            }
             _ => {}
         }
         Ok((checkpoint, manifests.first_segment()))
@@ -97,7 +99,7 @@ impl Store {
 /// What the manifests say.
 pub(crate) struct Saved {
     /// Where they are.
-    pub store: Store,
+    pub store: StateFiles,
     /// What the last one says.
     pub last: Checkpoint,
     /// Segments below this number are needed for replay by neither manifest.
@@ -121,7 +123,7 @@ impl Saved {
             first_segment: manifests.first_segment(),
             run_bytes: bytes_of(&last),
             last,
-            store: Store { manifests: Arc::new(Mutex::new(manifests)), runs, keeper },
+            store: StateFiles { manifests: Arc::new(Mutex::new(manifests)), runs, keeper },
             due: if is_whole { 0 } else { ALL_KEPT },
         }
     }

@@ -1,7 +1,7 @@
 //! [`VolumeBlocks`] and [`RecordedBlocks`]: which blocks are taken, of one volume and of all.
 //!
 //! ```text
-//! RecordedBlocks -> shelves of 64 volumes -> VolumeBlocks -> leaves of 65,536 blocks
+//! RecordedBlocks -> groups of 64 volumes -> VolumeBlocks -> leaves of 65,536 blocks
 //!                   shared                   shared          shared
 //! ```
 //!
@@ -13,8 +13,8 @@ use std::{collections::BTreeMap, ops::Range, sync::Arc};
 use super::leaf::{LEAF_BLOCKS, Leaf};
 use crate::value::Extent;
 
-/// Volumes of a shelf.
-const SHELF_VOLUMES: u32 = 64;
+/// Volumes of a group.
+const GROUP_VOLUMES: u32 = 64;
 
 /// The parts of a range of blocks, by leaf.
 pub(crate) fn by_leaf(range: Range<u32>) -> impl Iterator<Item = (usize, Range<u32>)> {
@@ -122,25 +122,25 @@ impl VolumeBlocks {
     }
 }
 
-type Shelf = BTreeMap<u32, Arc<VolumeBlocks>>;
+type VolumeGroup = BTreeMap<u32, Arc<VolumeBlocks>>;
 
 /// Which blocks the state of a drive says are taken, by volume: kept by the drive's tables alone, so
 /// that a checkpoint never holds an upload that no record names. Volumes that hold nothing are not in it.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct RecordedBlocks {
-    shelves: BTreeMap<u32, Arc<Shelf>>,
+    groups: BTreeMap<u32, Arc<VolumeGroup>>,
 }
 
 impl RecordedBlocks {
     /// What is taken of a volume.
     #[must_use]
     pub fn volume(&self, volume: u32) -> Option<&Arc<VolumeBlocks>> {
-        self.shelves.get(&(volume / SHELF_VOLUMES))?.get(&volume)
+        self.groups.get(&(volume / GROUP_VOLUMES))?.get(&volume)
     }
 
     /// The volumes that hold something, by number.
     pub fn volumes(&self) -> impl Iterator<Item = (u32, &Arc<VolumeBlocks>)> {
-        self.shelves.values().flat_map(|shelf| shelf.iter().map(|(id, blocks)| (*id, blocks)))
+        self.groups.values().flat_map(|group| group.iter().map(|(id, blocks)| (*id, blocks)))
     }
 
     /// Says what is taken of a volume.
@@ -148,16 +148,16 @@ impl RecordedBlocks {
         if blocks.taken() == 0 {
             return self.forget(volume);
         }
-        let shelf = self.shelves.entry(volume / SHELF_VOLUMES).or_default();
-        Arc::make_mut(shelf).insert(volume, Arc::new(blocks));
+        let group = self.groups.entry(volume / GROUP_VOLUMES).or_default();
+        Arc::make_mut(group).insert(volume, Arc::new(blocks));
     }
 
     /// A record names the extent from now on. `false` when a block of it was taken already, or lies
     /// beyond what a volume can hold.
     pub fn take(&mut self, extent: Extent) -> bool {
         let Some(range) = range_of(&extent) else { return false };
-        let shelf = self.shelves.entry(extent.volume / SHELF_VOLUMES).or_default();
-        let blocks = Arc::make_mut(shelf).entry(extent.volume).or_default();
+        let group = self.groups.entry(extent.volume / GROUP_VOLUMES).or_default();
+        let blocks = Arc::make_mut(group).entry(extent.volume).or_default();
         Arc::make_mut(blocks).take(range) == extent.blocks
     }
 
@@ -173,8 +173,8 @@ impl RecordedBlocks {
         let (Some(range), Some(_)) = (range_of(&extent), self.volume(extent.volume)) else {
             return;
         };
-        let shelf = self.shelves.entry(extent.volume / SHELF_VOLUMES).or_default();
-        let blocks = Arc::make_mut(shelf).entry(extent.volume).or_default();
+        let group = self.groups.entry(extent.volume / GROUP_VOLUMES).or_default();
+        let blocks = Arc::make_mut(group).entry(extent.volume).or_default();
         Arc::make_mut(blocks).give(range);
         if blocks.taken() == 0 {
             self.forget(extent.volume);
@@ -196,11 +196,11 @@ impl RecordedBlocks {
 
     /// A volume is not there any more.
     pub fn forget(&mut self, volume: u32) {
-        let number = volume / SHELF_VOLUMES;
-        let Some(shelf) = self.shelves.get_mut(&number) else { return };
-        Arc::make_mut(shelf).remove(&volume);
-        if shelf.is_empty() {
-            self.shelves.remove(&number);
+        let number = volume / GROUP_VOLUMES;
+        let Some(group) = self.groups.get_mut(&number) else { return };
+        Arc::make_mut(group).remove(&volume);
+        if group.is_empty() {
+            self.groups.remove(&number);
         }
     }
 
@@ -237,8 +237,8 @@ impl RecordedBlocks {
     }
 
     fn runs_from(&self, (first, block): (u32, u32)) -> impl Iterator<Item = Extent> + '_ {
-        let shelves = self.shelves.range(first / SHELF_VOLUMES..).map(|(_, shelf)| shelf);
-        let volumes = shelves.flat_map(move |shelf| shelf.range(first..).map(|(id, _)| *id));
+        let groups = self.groups.range(first / GROUP_VOLUMES..).map(|(_, group)| group);
+        let volumes = groups.flat_map(move |group| group.range(first..).map(|(id, _)| *id));
         volumes.flat_map(move |volume| {
             let from = if volume == first { block } else { 0 };
             let behind = move |run: &Extent| self.next_run(volume, run.block + run.blocks);

@@ -14,19 +14,19 @@ pub(crate) const LEAF_BYTES: usize = LEAF_BLOCKS as usize / 8;
 const WORDS: usize = LEAF_BYTES / 8;
 
 /// With more runs than these, bits are shorter.
-const RUNS_MAX: usize = LEAF_BYTES / size_of::<Run>();
+const RUNS_MAX: usize = LEAF_BYTES / size_of::<TakenRange>();
 
 /// With fewer runs than these, bits become runs again; half of [`RUNS_MAX`], so that it is not done over and over.
 const RUNS_FEW: u32 = RUNS_MAX as u32 / 2;
 
 /// Taken blocks from the first to the last.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Run {
+struct TakenRange {
     first: u16,
     last: u16,
 }
 
-impl Run {
+impl TakenRange {
     const fn new(first: u32, end: u32) -> Self {
         debug_assert!(first < end && end <= LEAF_BLOCKS);
         Self { first: first as u16, last: (end - 1) as u16 }
@@ -41,26 +41,26 @@ impl Run {
     }
 }
 
-type Words = [u64; WORDS];
+type BitmapWords = [u64; WORDS];
 
 #[derive(Clone, Debug)]
-enum Form {
+enum LeafForm {
     /// Rising, with free blocks between them.
-    Runs(Vec<Run>),
+    Runs(Vec<TakenRange>),
     /// Bit `b % 64` of word `b / 64`, and how many runs that makes.
-    Bits(Box<Words>, u32),
+    Bits(Box<BitmapWords>, u32),
 }
 
 /// Which of a stretch of [`LEAF_BLOCKS`] blocks are taken.
 #[derive(Clone, Debug)]
 pub struct Leaf {
-    form: Form,
+    form: LeafForm,
     taken: u32,
 }
 
 impl Default for Leaf {
     fn default() -> Self {
-        Self { form: Form::Runs(Vec::new()), taken: 0 }
+        Self { form: LeafForm::Runs(Vec::new()), taken: 0 }
     }
 }
 
@@ -69,8 +69,8 @@ impl PartialEq for Leaf {
     fn eq(&self, other: &Self) -> bool {
         self.taken == other.taken
             && match (&self.form, &other.form) {
-                (Form::Runs(one), Form::Runs(two)) => one == two,
-                (Form::Bits(one, _), Form::Bits(two, _)) => one == two,
+                (LeafForm::Runs(one), LeafForm::Runs(two)) => one == two,
+                (LeafForm::Bits(one, _), LeafForm::Bits(two, _)) => one == two,
                 _ => self.words() == other.words(),
             }
     }
@@ -90,7 +90,7 @@ impl Leaf {
         }
         let taken = words.iter().map(|word| word.count_ones()).sum();
         let runs = starts(&words, 0..LEAF_BLOCKS);
-        let mut leaf = Self { form: Form::Bits(words, runs), taken };
+        let mut leaf = Self { form: LeafForm::Bits(words, runs), taken };
         leaf.settle();
         leaf
     }
@@ -102,10 +102,10 @@ impl Leaf {
         }
     }
 
-    fn words(&self) -> Box<Words> {
+    fn words(&self) -> Box<BitmapWords> {
         match &self.form {
-            Form::Bits(words, _) => words.clone(),
-            Form::Runs(runs) => {
+            LeafForm::Bits(words, _) => words.clone(),
+            LeafForm::Runs(runs) => {
                 let mut words = Box::new([0; WORDS]);
                 for run in runs {
                     masks(run.first()..run.end()).for_each(|(at, mask)| words[at] |= mask);
@@ -134,10 +134,10 @@ impl Leaf {
     pub fn taken_in(&self, range: Range<u32>) -> u32 {
         match &self.form {
             _ if range.is_empty() => 0,
-            Form::Bits(words, _) => {
+            LeafForm::Bits(words, _) => {
                 masks(range).map(|(at, mask)| (words[at] & mask).count_ones()).sum()
             }
-            Form::Runs(runs) => {
+            LeafForm::Runs(runs) => {
                 let from = runs.partition_point(|run| run.end() <= range.start);
                 let met = runs[from..].iter().take_while(|run| run.first() < range.end);
                 met.map(|run| run.end().min(range.end) - run.first().max(range.start)).sum()
@@ -153,16 +153,16 @@ impl Leaf {
         }
         self.taken += came;
         match &mut self.form {
-            Form::Runs(runs) => {
+            LeafForm::Runs(runs) => {
                 // Whatever the range meets or touches becomes one run with it.
                 let from = runs.partition_point(|run| run.end() < range.start);
                 let to = runs.partition_point(|run| run.first() <= range.end);
                 let met = &runs[from..to];
                 let first = met.first().map_or(range.start, |run| run.first().min(range.start));
                 let end = met.last().map_or(range.end, |run| run.end().max(range.end));
-                runs.splice(from..to, [Run::new(first, end)]);
+                runs.splice(from..to, [TakenRange::new(first, end)]);
             }
-            Form::Bits(words, runs) => {
+            LeafForm::Bits(words, runs) => {
                 let around = around(&range);
                 let before = starts(words, around.clone());
                 masks(range).for_each(|(at, mask)| words[at] |= mask);
@@ -181,15 +181,15 @@ impl Leaf {
         }
         self.taken -= went;
         match &mut self.form {
-            Form::Runs(runs) => {
+            LeafForm::Runs(runs) => {
                 let from = runs.partition_point(|run| run.end() <= range.start);
                 let to = runs.partition_point(|run| run.first() < range.end);
                 let (first, end) = (runs[from].first(), runs[to - 1].end());
-                let before = (first < range.start).then(|| Run::new(first, range.start));
-                let behind = (range.end < end).then(|| Run::new(range.end, end));
+                let before = (first < range.start).then(|| TakenRange::new(first, range.start));
+                let behind = (range.end < end).then(|| TakenRange::new(range.end, end));
                 runs.splice(from..to, before.into_iter().chain(behind));
             }
-            Form::Bits(words, runs) => {
+            LeafForm::Bits(words, runs) => {
                 let around = around(&range);
                 let before = starts(words, around.clone());
                 masks(range).for_each(|(at, mask)| words[at] &= !mask);
@@ -203,14 +203,14 @@ impl Leaf {
     /// Changes the form when the other one is much shorter.
     fn settle(&mut self) {
         match &self.form {
-            Form::Runs(runs) if runs.len() > RUNS_MAX => {
+            LeafForm::Runs(runs) if runs.len() > RUNS_MAX => {
                 let count = runs.len() as u32;
-                self.form = Form::Bits(self.words(), count);
+                self.form = LeafForm::Bits(self.words(), count);
             }
-            Form::Bits(words, count) if *count < RUNS_FEW => {
+            LeafForm::Bits(words, count) if *count < RUNS_FEW => {
                 let mut runs = Vec::with_capacity(*count as usize);
-                runs.extend(runs_of(words).map(|run| Run::new(run.start, run.end)));
-                self.form = Form::Runs(runs);
+                runs.extend(runs_of(words).map(|run| TakenRange::new(run.start, run.end)));
+                self.form = LeafForm::Runs(runs);
             }
             _ => {}
         }
@@ -220,8 +220,8 @@ impl Leaf {
     #[must_use]
     pub(crate) fn next_taken(&self, from: u32) -> u32 {
         match &self.form {
-            Form::Bits(words, _) => next(words, from, TAKEN),
-            Form::Runs(runs) => {
+            LeafForm::Bits(words, _) => next(words, from, TAKEN),
+            LeafForm::Runs(runs) => {
                 let at = runs.partition_point(|run| run.end() <= from);
                 runs.get(at).map_or(LEAF_BLOCKS, |run| run.first().max(from))
             }
@@ -232,8 +232,8 @@ impl Leaf {
     #[must_use]
     pub(crate) fn next_free(&self, from: u32) -> u32 {
         match &self.form {
-            Form::Bits(words, _) => next(words, from, FREE),
-            Form::Runs(runs) => {
+            LeafForm::Bits(words, _) => next(words, from, FREE),
+            LeafForm::Runs(runs) => {
                 let at = runs.partition_point(|run| run.end() <= from);
                 runs.get(at).filter(|run| run.first() <= from).map_or(from, |run| run.end())
             }
@@ -244,8 +244,8 @@ impl Leaf {
     #[must_use]
     pub(crate) fn free_around(&self, block: u32, len: u32) -> Range<u32> {
         let first = match &self.form {
-            Form::Bits(words, _) => behind_taken(words, block),
-            Form::Runs(runs) => {
+            LeafForm::Bits(words, _) => behind_taken(words, block),
+            LeafForm::Runs(runs) => {
                 let at = runs.partition_point(|run| run.end() <= block);
                 at.checked_sub(1).map_or(0, |before| runs[before].end())
             }
@@ -259,13 +259,13 @@ impl Leaf {
         std::iter::from_fn(move || {
             while at < len {
                 let (first, end) = match &self.form {
-                    Form::Bits(words, _) => {
+                    LeafForm::Bits(words, _) => {
                         let first = next(words, at, FREE);
                         let end = next(words, first, TAKEN);
                         at = end;
                         (first, end)
                     }
-                    Form::Runs(runs) => {
+                    LeafForm::Runs(runs) => {
                         let (first, taken) = (at, runs.get(number));
                         number += 1;
                         at = taken.map_or(LEAF_BLOCKS, |run| run.end());
@@ -292,7 +292,7 @@ const TAKEN: u64 = 0;
 const FREE: u64 = u64::MAX;
 
 /// The first block of a kind at or behind `from`.
-fn next(words: &Words, from: u32, kind: u64) -> u32 {
+fn next(words: &BitmapWords, from: u32, kind: u64) -> u32 {
     let mut at = from;
     while at < LEAF_BLOCKS {
         let word = (words[(at / 64) as usize] ^ kind) >> (at % 64);
@@ -305,7 +305,7 @@ fn next(words: &Words, from: u32, kind: u64) -> u32 {
 }
 
 /// The runs of ones.
-fn runs_of(words: &Words) -> impl Iterator<Item = Range<u32>> + '_ {
+fn runs_of(words: &BitmapWords) -> impl Iterator<Item = Range<u32>> + '_ {
     let run_from = |at: u32| {
         let first = next(words, at, TAKEN);
         (first < LEAF_BLOCKS).then(|| first..next(words, first, FREE))
@@ -314,7 +314,7 @@ fn runs_of(words: &Words) -> impl Iterator<Item = Range<u32>> + '_ {
 }
 
 /// The block behind the last taken one before `block`.
-fn behind_taken(words: &Words, block: u32) -> u32 {
+fn behind_taken(words: &BitmapWords, block: u32) -> u32 {
     let mut at = (block / 64) as usize;
     let mut word = words[at] & ((1 << (block % 64)) - 1);
     while word == 0 {
@@ -340,7 +340,7 @@ fn around(range: &Range<u32>) -> Range<u32> {
 }
 
 /// How many runs of taken blocks begin in a range.
-fn starts(words: &Words, range: Range<u32>) -> u32 {
+fn starts(words: &BitmapWords, range: Range<u32>) -> u32 {
     let begin = |(at, mask): (usize, u64)| {
         let before = at.checked_sub(1).map_or(0, |before| words[before] >> 63);
         (words[at] & !(words[at] << 1 | before) & mask).count_ones()
@@ -371,7 +371,7 @@ mod tests {
             row.fill(takes);
             let found = if takes { leaf.take(first..end) } else { leaf.give(first..end) };
             assert_eq!(found, changed, "{round}");
-            forms[usize::from(matches!(leaf.form, Form::Bits(..)))] += 1;
+            forms[usize::from(matches!(leaf.form, LeafForm::Bits(..)))] += 1;
             if round % 97 == 0 {
                 agrees(&leaf, &plain, first, LEAF_BLOCKS - round);
             }

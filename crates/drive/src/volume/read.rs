@@ -21,7 +21,7 @@ pub struct ShardReader {
     pub(crate) drive: DriveId,
     pub(crate) salt: Salt,
     pub(crate) geometry: Geometry,
-    pub(crate) source: Source,
+    pub(crate) source: HeldPlace,
 }
 
 /// Where bytes are read from.
@@ -48,14 +48,14 @@ impl Medium {
 }
 
 /// Where a shard lies, held against reuse.
-pub(crate) enum Source {
+pub(crate) enum HeldPlace {
     /// In a segment of the log; the lease counts in the drive's table.
     Inline { file: Arc<dyn DiskFile>, offset: u64, len: u64, lease: Arc<()> },
     /// In volumes.
     Extents { volumes: Arc<VolumeSet>, extents: Vec<Extent>, len: u64 },
 }
 
-impl Source {
+impl HeldPlace {
     /// Holds the extents of a place.
     pub(crate) fn hold(volumes: &Arc<VolumeSet>, place: &Place) -> Option<Self> {
         let Place::Extents { len, extents } = place else { return None };
@@ -121,7 +121,7 @@ impl Source {
     }
 }
 
-impl Source {
+impl HeldPlace {
     /// Fills `buf` from the beginning, if that needs no wait for the device.
     fn try_read(&self, buf: &mut [u8]) -> bool {
         match self {
@@ -222,7 +222,7 @@ impl ShardReader {
     }
 
     /// Reads the same shard where a copy of it lies.
-    pub(crate) const fn elsewhere(&self, source: Source) -> Self {
+    pub(crate) const fn elsewhere(&self, source: HeldPlace) -> Self {
         Self { drive: self.drive, salt: self.salt, geometry: self.geometry, source }
     }
 
@@ -326,8 +326,8 @@ pub(crate) fn unread(drive: DriveId, error: &DiskError) -> DriveError {
 impl Drop for ShardReader {
     fn drop(&mut self) {
         match &self.source {
-            Source::Extents { volumes, extents, .. } => volumes.unhold(extents),
-            Source::Inline { lease, .. } => debug_assert!(Arc::strong_count(lease) > 0),
+            HeldPlace::Extents { volumes, extents, .. } => volumes.unhold(extents),
+            HeldPlace::Inline { lease, .. } => debug_assert!(Arc::strong_count(lease) > 0),
         }
     }
 }

@@ -47,7 +47,7 @@ pub(crate) const UPLOAD_TTL_MICROS: u64 = 10 * holdfast_types::limits::REQUEST_M
 
 /// A shard that is wholly written and synced, and that no record names yet.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Uploaded {
+pub struct UploadedShard {
     /// Whose bytes.
     pub operation: OperationId,
     /// Which shard.
@@ -77,7 +77,7 @@ pub(crate) struct PortShared {
     pub(crate) clock: Arc<dyn holdfast_types::seam::Clock>,
     pub(crate) pool: BufPool,
     pub(crate) next: AtomicU64,
-    pub(crate) finished: Mutex<HashMap<u64, Uploaded>>,
+    pub(crate) finished: Mutex<HashMap<u64, UploadedShard>>,
 }
 
 impl PortShared {
@@ -126,7 +126,7 @@ impl UploadPort {
     ///
     /// # Errors
     /// When the drive is fenced or the target's shape is none.
-    pub fn begin(&self, target: &UploadTarget) -> Result<Upload, DriveError> {
+    pub fn begin(&self, target: &UploadTarget) -> Result<VolumeUpload, DriveError> {
         if let Some(cause) = self.shared.commits.fenced() {
             return Err(self.shared.commits.fence_error(&cause));
         }
@@ -147,12 +147,12 @@ impl UploadPort {
             geometry,
             key: target.key.clone(),
         };
-        Ok(Upload::new(self.shared.clone(), header, geometry.shard_len(), true))
+        Ok(VolumeUpload::new(self.shared.clone(), header, geometry.shard_len(), true))
     }
 
     /// Begins a copy of a shard of `len` bytes that is here: into what is free, never into a new volume.
-    pub(crate) fn begin_copy(&self, header: ExtentHeader, len: u64) -> Upload {
-        Upload::new(self.shared.clone(), header, len, false)
+    pub(crate) fn begin_copy(&self, header: ExtentHeader, len: u64) -> VolumeUpload {
+        VolumeUpload::new(self.shared.clone(), header, len, false)
     }
 
     /// Where shards go.
@@ -175,13 +175,13 @@ impl UploadPort {
 
     /// Looks a finished upload up.
     #[must_use]
-    pub(crate) fn find(&self, handle: UploadHandle) -> Option<Uploaded> {
+    pub(crate) fn find(&self, handle: UploadHandle) -> Option<UploadedShard> {
         let shared = &self.shared;
         (handle.open == shared.open).then(|| shared.finished.lock().get(&handle.upload).cloned())?
     }
 
     /// Takes a finished upload out: its extents are the caller's.
-    pub(crate) fn take(&self, handle: UploadHandle) -> Option<Uploaded> {
+    pub(crate) fn take(&self, handle: UploadHandle) -> Option<UploadedShard> {
         assert_eq!(handle.open, self.shared.open, "an upload ends with the open it began in");
         self.shared.finished.lock().remove(&handle.upload)
     }
@@ -201,7 +201,7 @@ impl UploadPort {
 }
 
 /// One shard being written. Dropped unfinished, it leaves nothing.
-pub struct Upload {
+pub struct VolumeUpload {
     shared: Arc<PortShared>,
     header: ExtentHeader,
     extents: Vec<Extent>,
@@ -222,7 +222,7 @@ pub struct Upload {
     grows: bool,
 }
 
-impl Upload {
+impl VolumeUpload {
     const fn new(
         shared: Arc<PortShared>,
         header: ExtentHeader,
@@ -287,7 +287,7 @@ impl Upload {
             synced.map_err(|e| self.shared.report_of(volume, &e, true))?;
         }
         let upload = self.shared.next.fetch_add(1, Ordering::Relaxed);
-        let uploaded = Uploaded {
+        let uploaded = UploadedShard {
             operation: self.header.operation,
             shard: self.header.shard,
             len: self.len,
@@ -412,7 +412,7 @@ impl Upload {
     }
 }
 
-impl Drop for Upload {
+impl Drop for VolumeUpload {
     fn drop(&mut self) {
         for extent in self.extents.drain(..) {
             self.shared.volumes.free(extent);
@@ -426,7 +426,7 @@ impl Drop for Upload {
 /// Whether an upload is the shard that an entry of this shape needs.
 #[must_use]
 pub(crate) fn fits(
-    uploaded: &Uploaded,
+    uploaded: &UploadedShard,
     operation: OperationId,
     shard: ShardIndex,
     geometry: &Geometry,

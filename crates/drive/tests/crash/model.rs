@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use holdfast_drive_api::{Accept, Install, Prepare, Purge, Settle, ShardSource};
 use holdfast_register::{
-    AcceptVerdict, DriveView, Held, HolderMask, KeyState, Refusal, Remembered, SettleVerdict,
+    AcceptVerdict, DriveContext, Held, HolderMask, KeyState, Refusal, Remembered, SettleVerdict,
     ShardStatus, decide_accept, decide_install, decide_prepare, decide_purge, decide_settle,
 };
 use holdfast_types::{Ballot, Entry, HybridTime, OperationId, Quorum, RegisterKey};
@@ -25,14 +25,14 @@ pub struct Model {
 pub type Predicted = Result<Option<ShardStatus>, Refusal>;
 
 impl Model {
-    fn view(&self, now: HybridTime) -> DriveView {
-        DriveView {
+    fn view(&self, now: HybridTime) -> DriveContext {
+        DriveContext {
             now,
             floor: self.floor,
             purge_floor: self.purge_floor,
             set_epoch: holdfast_types::SetEpoch(0),
             memory_since: self.since,
-            led: false,
+            ahead_of_clock: false,
         }
     }
 

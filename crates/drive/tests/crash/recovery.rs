@@ -13,7 +13,7 @@ use holdfast_drive::{
 };
 use holdfast_drive_api::{
     DriveReply, DriveRequest, DriveResult, Filled, Issue, MemberReply, MemberRequest, Read,
-    RotRange, ShardRead, ShardSource, scrub::Phase,
+    RotRange, ShardRead, ShardSource, scrub::ScrubPhase,
 };
 use holdfast_register::ShardStatus;
 use holdfast_types::{DriveState, Geometry, OperationId, RegisterKey, SetEpoch, SetIndex};
@@ -122,7 +122,7 @@ impl World {
         let scrub = drive.scrub_status();
         let whole = scrub.last.is_none_or(|last| last.is_complete());
         assert!(whole && scrub.pass.found == 0, "seed {seed}: nothing is rotten: {scrub:?}");
-        SCRUBS.fetch_add(u64::from(scrub.phase != Phase::Idle), Ordering::Relaxed);
+        SCRUBS.fetch_add(u64::from(scrub.phase != ScrubPhase::Idle), Ordering::Relaxed);
         let view = self.call_read(&RegisterKey::object(BUCKET, &b"untouched"[..]));
         let now = self.now();
         self.states[0].restart(view.expect("the epoch is the drive's").promise, now);

@@ -231,7 +231,7 @@ impl World {
     pub fn scope(&self, epoch: u64) -> Scope {
         let bucket =
             BucketStamp { id: BUCKET, epoch: BucketEpoch(epoch), phase: BucketPhase::Live };
-        Scope { bucket, set: SetIndex(0), set_epoch: SetEpoch(0), led: false }
+        Scope { bucket, set: SetIndex(0), set_epoch: SetEpoch(0), ahead_of_clock: false }
     }
 
     pub fn current_scope(&self) -> Scope {

@@ -1,11 +1,16 @@
 //! A drive end to end on the simulated disk and on a real folder: answers, survival, cost in syncs.
 
 mod descriptors;
+mod erase;
 mod handle;
 mod idle;
 mod index;
 mod manifests;
+mod member;
 mod merges;
+mod node;
+mod node_faults;
+mod one_shape;
 mod recycling;
 mod rig;
 mod size;

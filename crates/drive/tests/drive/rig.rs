@@ -41,7 +41,7 @@ pub fn options() -> DriveOptions {
 }
 
 pub fn scope() -> Scope {
-    Scope { bucket: BUCKET, set: SetIndex(0), set_epoch: SetEpoch(0), led: false }
+    Scope { bucket: BUCKET, set: SetIndex(0), set_epoch: SetEpoch(0), ahead_of_clock: false }
 }
 
 pub fn ballot(n: u64) -> Ballot {

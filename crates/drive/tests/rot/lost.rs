@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use holdfast_drive::value::scrub_book::RATE_MAX;
-use holdfast_drive_api::scrub::Phase;
+use holdfast_drive_api::scrub::ScrubPhase;
 use holdfast_types::{DriveState, ScrubOrder};
 
 use super::*;
@@ -39,7 +39,7 @@ impl Rig {
         assert!(!lost.is_empty());
         (0..20).for_each(|_| self.pass_a_tick());
         let scrub = self.drive.scrub_status();
-        assert!(scrub.phase != Phase::Idle || scrub.last.is_some(), "nobody told it to look");
+        assert!(scrub.phase != ScrubPhase::Idle || scrub.last.is_some(), "nobody told it to look");
         self.scrub(ScrubOrder::Rate(RATE_MAX));
         self.scrub_through();
         for (at, object) in objects.iter().enumerate() {

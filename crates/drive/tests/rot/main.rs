@@ -25,7 +25,7 @@ use holdfast_drive::{
 };
 use holdfast_drive_api::{
     Accept, DriveError, DriveReply, DriveRequest, DriveResult, Install, ListPending, MemberRequest,
-    PendingKind, Read, Restock, Scope, Settle, ShardRead, ShardSource, UploadTarget, Verify,
+    PendingKind, Read, RepairPart, Scope, Settle, ShardRead, ShardSource, UploadTarget, Verify,
 };
 use holdfast_erasure::{Salt, encode_body};
 use holdfast_register::{HolderMask, ShardStatus};
@@ -93,7 +93,12 @@ thread_local! {
 }
 
 fn scope() -> Scope {
-    Scope { bucket: BUCKET, set: SetIndex(0), set_epoch: SetEpoch(EPOCH.get()), led: false }
+    Scope {
+        bucket: BUCKET,
+        set: SetIndex(0),
+        set_epoch: SetEpoch(EPOCH.get()),
+        ahead_of_clock: false,
+    }
 }
 
 fn options() -> DriveOptions {
@@ -219,8 +224,8 @@ impl Rig {
     }
 
     /// Brings the shard of a part that the object names.
-    fn restock(&mut self, object: &Object, part: &Object, source: ShardSource) -> DriveResult {
-        self.call(DriveRequest::Member(MemberRequest::Restock(Restock {
+    fn repair_part(&mut self, object: &Object, part: &Object, source: ShardSource) -> DriveResult {
+        self.call(DriveRequest::Member(MemberRequest::RepairPart(RepairPart {
             scope: scope(),
             key: object.key.clone(),
             version: VersionId::NULL,
@@ -418,9 +423,9 @@ fn rot_in_a_part_makes_its_object_short_until_all_parts_are_here() {
     let sources = [rig.source(second), rig.source(first)];
     for (part, source) in [second, first].into_iter().zip(sources) {
         assert_eq!(rig.install(&whole, ShardSource::NoData), missing);
-        assert_eq!(rig.restock(&whole, part, ShardSource::Held), missing);
+        assert_eq!(rig.repair_part(&whole, part, ShardSource::Held), missing);
         let present = Ok(DriveReply::Accepted(ShardStatus::Present));
-        assert_eq!(rig.restock(&whole, part, source), present);
+        assert_eq!(rig.repair_part(&whole, part, source), present);
     }
     let healed = Ok(DriveReply::Accepted(ShardStatus::NoData));
     assert_eq!(rig.install(&whole, ShardSource::NoData), healed);

@@ -167,7 +167,7 @@ fn heal(rig: &mut Rig, lost: &BTreeSet<OperationId>) {
         assert_eq!(rig.shown(&whole).0, expected, "{n}");
         for part in parts_of(n).iter().filter(|part| is_lost(part)) {
             let source = rig.source(part);
-            let brought = rig.restock(&whole, part, source);
+            let brought = rig.repair_part(&whole, part, source);
             assert_eq!(brought, Ok(DriveReply::Accepted(ShardStatus::Present)));
         }
         if short {

@@ -5,7 +5,7 @@ use holdfast_drive::{
     value::scrub_book::{RATE_DEFAULT, RATE_MAX},
     volume::extent::ExtentHeader,
 };
-use holdfast_drive_api::scrub::{Count, Phase, ScrubStatus};
+use holdfast_drive_api::scrub::{ScrubPhase, ScrubStatus, ShardCount};
 use holdfast_types::ScrubOrder;
 
 use super::*;
@@ -37,16 +37,16 @@ impl Rig {
         self.scrub(ScrubOrder::Start);
         for _ in 0..10_000 {
             self.pass_a_tick();
-            if self.drive.scrub_status().phase == Phase::Idle {
+            if self.drive.scrub_status().phase == ScrubPhase::Idle {
                 return self.drive.scrub_status();
             }
         }
         panic!("no end: {:?}", self.drive.scrub_status());
     }
 
-    fn live(&self) -> Count {
+    fn live(&self) -> ShardCount {
         let facts = self.drive.durable_facts();
-        Count { shards: facts.shards, bytes: facts.used_bytes }
+        ShardCount { shards: facts.shards, bytes: facts.used_bytes }
     }
 }
 
@@ -85,7 +85,7 @@ fn every_shard_that_rots_is_found() {
         }
         let live = rig.live();
         let clean = rig.scrub_through().last.unwrap();
-        assert_eq!((clean.read, clean.found, clean.missed), (live, 0, Count::default()));
+        assert_eq!((clean.read, clean.found, clean.missed), (live, 0, ShardCount::default()));
         assert!(clean.is_complete() && rig.repairs().is_empty());
         for (n, object) in objects.iter().enumerate() {
             // In the checksum of some block: bodies repeat themselves, checksums do not.
@@ -133,7 +133,7 @@ fn a_pass_is_exact_whatever_goes_on_meanwhile() {
         rig.pass_a_tick();
         rig.drive.audit().unwrap();
         let status = rig.drive.scrub_status();
-        if status.phase == Phase::Idle {
+        if status.phase == ScrubPhase::Idle {
             break;
         }
         assert!(round < 1_000, "no end: {status:?}");
@@ -185,7 +185,9 @@ fn a_pass_keeps_its_rate_and_is_held() {
     }
     assert_eq!(read(&rig), held);
     rig.reopen();
-    assert!(rig.drive.scrub_status().paused && rig.drive.scrub_status().phase == Phase::Shards);
+    assert!(
+        rig.drive.scrub_status().paused && rig.drive.scrub_status().phase == ScrubPhase::Shards
+    );
     assert_eq!(rig.scrub(ScrubOrder::Rate(RATE_MAX)).rate, RATE_MAX);
     rig.scrub(ScrubOrder::Resume);
     (0..40).for_each(|_| rig.pass_a_tick());

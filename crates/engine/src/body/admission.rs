@@ -23,7 +23,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use crate::{
     error::StoreError,
     knobs::Knobs,
-    line::{Counted, Crowded, Line},
+    line::{Crowded, InLine, Line},
 };
 
 /// Clients that pause while others wait for room have one part in so many beside it.
@@ -68,7 +68,7 @@ pub(crate) enum Length {
 
 /// For whose sake lost shards are made anew.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Purpose {
+pub(crate) enum RestorePurpose {
     /// Somebody's write is finished, by a request that waits for it.
     Adoption,
     /// A drive gets what it lacks.
@@ -99,7 +99,7 @@ pub(crate) struct StragglerPermit {
 /// What is in flight.
 #[cfg(test)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Load {
+pub(crate) struct InFlight {
     /// Writes that were answered and still wait for some drives.
     pub(crate) stragglers: usize,
     /// Bytes of shards on their way to those drives.
@@ -127,8 +127,8 @@ impl Admission {
     }
 
     /// A client's operation, under way for as long as this lives.
-    pub(crate) fn operation(&self) -> Counted<'_> {
-        Counted::of(&self.operations)
+    pub(crate) fn operation(&self) -> InLine<'_> {
+        InLine::of(&self.operations)
     }
 
     /// Room for `bytes` of a body in memory; a request larger than all there is waits for all of it.
@@ -176,14 +176,14 @@ impl Admission {
     /// Room for `bytes` of a body whose lost shards are made anew.
     pub(crate) async fn restored(
         &self,
-        purpose: Purpose,
+        purpose: RestorePurpose,
         bytes: usize,
     ) -> Result<Permit, StoreError> {
         let units = units(bytes);
         let line = match purpose {
-            Purpose::Repair => &self.repaired,
+            RestorePurpose::Repair => &self.repaired,
             // Their own room is for when repairs have taken the rest.
-            Purpose::Adoption => match self.repaired.try_enter(units) {
+            RestorePurpose::Adoption => match self.repaired.try_enter(units) {
                 Some(room) => return Ok(Permit::of(room)),
                 None => &self.adopted,
             },
@@ -209,9 +209,9 @@ impl Admission {
 
     /// What of the bounds is taken.
     #[cfg(test)]
-    pub(crate) fn load(&self, knobs: &Knobs) -> Load {
+    pub(crate) fn load(&self, knobs: &Knobs) -> InFlight {
         let bytes_max = straggler_bytes_max(knobs);
-        Load {
+        InFlight {
             stragglers: knobs.stragglers_max - self.stragglers.available_permits(),
             straggler_bytes: bytes_max - self.straggler_bytes.available_permits(),
         }
@@ -311,11 +311,11 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn adoptions_do_not_wait_for_repairs() {
         let admission = Admission::new(&Knobs { restored_bytes_max: 16 << 20, ..Knobs::default() });
-        let all = admission.restored(Purpose::Repair, usize::MAX).await;
-        let waiting = admission.restored(Purpose::Repair, 3 << 20);
+        let all = admission.restored(RestorePurpose::Repair, usize::MAX).await;
+        let waiting = admission.restored(RestorePurpose::Repair, 3 << 20);
         let adoption = async {
             let began = tokio::time::Instant::now();
-            assert!(admission.restored(Purpose::Adoption, 3 << 20).await.is_ok());
+            assert!(admission.restored(RestorePurpose::Adoption, 3 << 20).await.is_ok());
             assert_eq!(began.elapsed(), Duration::ZERO);
         };
         let (waited, ()) = tokio::join!(waiting, adoption);
@@ -328,8 +328,8 @@ mod tests {
     async fn a_large_adoption_takes_the_room_of_repairs() {
         let admission = Admission::new(&Knobs { restored_bytes_max: 16 << 20, ..Knobs::default() });
         let began = tokio::time::Instant::now();
-        let large = admission.restored(Purpose::Adoption, 12 << 20).await;
-        let small = admission.restored(Purpose::Adoption, 1 << 20).await;
+        let large = admission.restored(RestorePurpose::Adoption, 12 << 20).await;
+        let small = admission.restored(RestorePurpose::Adoption, 1 << 20).await;
         assert!(large.is_ok() && small.is_ok());
         assert_eq!(began.elapsed(), Duration::ZERO);
     }

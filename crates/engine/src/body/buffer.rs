@@ -17,13 +17,13 @@ use tokio::sync::Notify;
 use crate::error::StoreError;
 
 /// The reader's side.
-pub(super) struct Buffer(Arc<Shared>);
+pub(super) struct Buffer(Arc<BufferShared>);
 
 /// The client's side: ends after the body's last byte, or with the error that its reader met.
-pub(super) struct BufferedBody(Arc<Shared>);
+pub(super) struct BufferedBody(Arc<BufferShared>);
 
-struct Shared {
-    state: Mutex<State>,
+struct BufferShared {
+    state: Mutex<BufferState>,
     /// The client waits, or has taken what the reader waits for.
     moved: Notify,
     /// The client is gone.
@@ -31,7 +31,7 @@ struct Shared {
 }
 
 #[derive(Default)]
-struct State {
+struct BufferState {
     chunks: VecDeque<Bytes>,
     /// Bytes of them.
     lying: u64,
@@ -45,7 +45,7 @@ struct State {
     failed: Option<StoreError>,
 }
 
-impl State {
+impl BufferState {
     const fn is_done(&self) -> bool {
         self.taken == self.size
     }
@@ -53,8 +53,8 @@ impl State {
 
 /// A buffer for a body of `size` bytes.
 pub(super) fn buffer(size: u64) -> (Buffer, BufferedBody) {
-    let state = Mutex::new(State { size, ..State::default() });
-    let shared = Arc::new(Shared { state, moved: Notify::new(), gone: Notify::new() });
+    let state = Mutex::new(BufferState { size, ..BufferState::default() });
+    let shared = Arc::new(BufferShared { state, moved: Notify::new(), gone: Notify::new() });
     (Buffer(shared.clone()), BufferedBody(shared))
 }
 

@@ -23,28 +23,28 @@ pub(crate) enum Data {
     /// The whole body; its shards travel inside Accept.
     Inline(Bytes),
     /// Streamed to the drives and fsynced there under the entry's operation id.
-    Uploaded(Uploaded),
+    Uploaded(UploadedShards),
 }
 
 /// Shards that wait on their drives to be named by an entry.
 #[derive(Clone, Debug)]
-pub(crate) struct Uploaded {
+pub(crate) struct UploadedShards {
     /// The shape; its size is what came.
     pub(crate) geometry: Geometry,
     /// By shard index: the handle, `None` where the shard could not be stored.
     pub(crate) handles: Vec<Option<UploadHandle>>,
     /// The body, if it was kept.
-    pub(crate) body: Option<Arc<Kept>>,
+    pub(crate) body: Option<Arc<KeptBody>>,
 }
 
 /// A body that is on its drives, and still here: in pieces, with the room that they take.
 #[derive(Debug)]
-pub(crate) struct Kept {
+pub(crate) struct KeptBody {
     pub(crate) pieces: Vec<Bytes>,
     pub(super) _room: Permit,
 }
 
-impl Kept {
+impl KeptBody {
     /// Bytes of it.
     pub(crate) fn size(&self) -> u64 {
         self.pieces.iter().map(|piece| piece.len() as u64).sum()

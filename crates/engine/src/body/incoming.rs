@@ -14,7 +14,7 @@ use super::intake::Intake;
 const HEAVY_BYTES: usize = 256 << 10;
 
 /// A body on its way in, cut and encoded stripe by stripe.
-pub(super) struct Incoming<'a> {
+pub(super) struct IncomingBody<'a> {
     /// `None` once the rest was taken.
     cutter: Option<StripeCutter>,
     rest: Option<Intake<'a>>,
@@ -24,7 +24,7 @@ pub(super) struct Incoming<'a> {
     total: u64,
 }
 
-impl<'a> Incoming<'a> {
+impl<'a> IncomingBody<'a> {
     /// A body that begins with `head` and goes on with what comes in, if anything does.
     pub(super) fn new(
         geometry: Geometry,

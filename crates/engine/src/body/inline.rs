@@ -10,7 +10,7 @@ use holdfast_register::{Candidate, HolderMask};
 use crate::{
     drives::{
         SetDrives, describe,
-        health::{Kind, Wait},
+        health::{AnswerKind, Wait},
         messages::{Calls, ShardResults},
         preference,
         question::{Question, check_scope},
@@ -78,7 +78,7 @@ impl<'a> InlineBody<'a> {
             awaited += self.ask(next, &mut calls);
             let heard = match others.len() {
                 0 => calls.next().await,
-                _ => calls.next_within(self.drives.deadline(Wait::Spare(Kind::Look))).await,
+                _ => calls.next_within(self.drives.deadline(Wait::Spare(AnswerKind::Look))).await,
             };
             match heard {
                 Some((_, results)) => {

@@ -19,12 +19,12 @@ use crate::{api::BoxBody, error::StoreError};
 use super::{
     Bodies,
     admission::{Admission, Length, Permit},
-    data::Kept,
+    data::KeptBody,
 };
 
 /// What a body needs of the engine's memory.
 #[derive(Clone, Copy)]
-pub(super) struct Room {
+pub(super) struct BodyRoom {
     pub(super) length: Length,
     /// Bytes that may be in memory while all goes on,
     pub(super) bytes: usize,
@@ -36,10 +36,10 @@ pub(super) struct Room {
 pub(super) struct Intake<'a> {
     body: &'a mut BoxBody,
     bodies: &'a Bodies,
-    needs: Room,
+    needs: BodyRoom,
     room: Permit,
     is_apart: bool,
-    kept: Option<Kept>,
+    kept: Option<KeptBody>,
 }
 
 impl<'a> Intake<'a> {
@@ -50,14 +50,14 @@ impl<'a> Intake<'a> {
     pub(super) async fn open(
         bodies: &'a Bodies,
         body: &'a mut BoxBody,
-        needs: Room,
+        needs: BodyRoom,
         length: Option<u64>,
     ) -> Result<Self, StoreError> {
         assert!(needs.coming <= needs.bytes, "what comes in is a part of what is in memory");
         let admission = &bodies.admission;
         let room = admission.bytes(needs.length, needs.bytes).await?;
         let streamed = length.filter(|_| needs.length == Length::Long);
-        let kept = streamed.and_then(|length| Kept::begin(admission, length));
+        let kept = streamed.and_then(|length| KeptBody::begin(admission, length));
         Ok(Self { body, bodies, needs, room, is_apart: false, kept })
     }
 
@@ -84,7 +84,7 @@ impl<'a> Intake<'a> {
     }
 
     /// All that came, if it was kept.
-    pub(super) fn take_kept(&mut self) -> Option<Kept> {
+    pub(super) fn take_kept(&mut self) -> Option<KeptBody> {
         self.kept.take()
     }
 

@@ -28,7 +28,7 @@ use holdfast_types::{Geometry, limits};
 
 use crate::drives::SetDrives;
 
-use self::admission::{Admission, Purpose};
+use self::admission::{Admission, RestorePurpose};
 
 /// The way of bodies to and from the drives of one set.
 #[derive(Clone)]
@@ -36,7 +36,7 @@ pub(crate) struct Bodies {
     pub(crate) drives: Arc<SetDrives>,
     pub(crate) admission: Arc<Admission>,
     /// For whose sake lost shards are made anew.
-    pub(crate) purpose: Purpose,
+    pub(crate) purpose: RestorePurpose,
 }
 
 /// Whether shards of this shape ride inside Accept, and lie in the drives' logs.

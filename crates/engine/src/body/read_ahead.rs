@@ -62,7 +62,7 @@ impl Bodies {
         let route = drives.route(key)?;
         let register = RegisterAt { drives, route, scope, version: candidate.version };
         let (bodies, candidate) = (self.clone(), candidate.clone());
-        let reader = Reader { bodies, register, range, candidate, lease };
+        let reader = BodyReader { bodies, register, range, candidate, lease };
         task::detach(reader.run(buffer));
         match buffered.next().await {
             Some(first) => {
@@ -75,7 +75,7 @@ impl Bodies {
 }
 
 /// Reads one body for one client.
-struct Reader {
+struct BodyReader {
     bodies: Bodies,
     register: RegisterAt,
     /// What of the body is wanted.
@@ -84,7 +84,7 @@ struct Reader {
     lease: OperationId,
 }
 
-impl Reader {
+impl BodyReader {
     fn drives(&self) -> &Arc<SetDrives> {
         &self.register.drives
     }

@@ -10,10 +10,10 @@ use crate::{api::BoxBody, error::StoreError};
 use super::{
     Bodies,
     admission::Length,
-    data::{Data, Received, Uploaded},
+    data::{Data, Received, UploadedShards},
     inline_max,
-    intake::{Intake, Room},
-    upload::Upload,
+    intake::{BodyRoom, Intake},
+    upload::BodyUpload,
 };
 
 /// Stripes of one request in memory at most: one coming in, one being encoded, one on its way, and
@@ -46,14 +46,14 @@ impl Bodies {
         let inline_width = self.drives.quorum.data_shards(self.drives.health.down_count());
         let inline_max = inline_max(inline_width);
         let room = match length.and_then(|length| usize::try_from(length).ok()) {
-            Some(length) if length <= inline_max => Room::of_short(length),
-            _ => Room::of_long(&self.streamed(length, inline_width)),
+            Some(length) if length <= inline_max => BodyRoom::of_short(length),
+            _ => BodyRoom::of_long(&self.streamed(length, inline_width)),
         };
         // Before the first byte is taken: a request that waits for room holds none.
         let mut intake = Intake::open(self, &mut body, room, length).await?;
         let pieces = match gather(&mut intake, inline_max).await? {
-            Head::More(pieces) => pieces,
-            Head::Whole(bytes) => {
+            BodyHead::More(pieces) => pieces,
+            BodyHead::Whole(bytes) => {
                 let permit = intake.into_room().await;
                 let size = bytes.len() as u64;
                 let digest = body.digest();
@@ -62,7 +62,7 @@ impl Bodies {
         };
         let geometry = self.streamed(length, inline_width);
         let route = self.drives.route(key)?;
-        let mut upload = Upload::open(self, scope, &route, operation, geometry).await?;
+        let mut upload = BodyUpload::open(self, scope, &route, operation, geometry).await?;
         let incoming = upload.incoming(pieces, Some(intake));
         let (size, intake) = upload.send_body(incoming).await?;
         let mut intake = intake.expect("it was given");
@@ -73,7 +73,7 @@ impl Bodies {
         );
         let permit = intake.into_room().await;
         let digest = body.digest();
-        let uploaded = Uploaded { body: kept, ..upload.finish(size).await? };
+        let uploaded = UploadedShards { body: kept, ..upload.finish(size).await? };
         debug_assert_eq!(uploaded.geometry.size, size, "what came is what is stored");
         Ok(Received { data: Data::Uploaded(uploaded), size, digest, permit })
     }
@@ -86,7 +86,7 @@ impl Bodies {
     }
 }
 
-impl Room {
+impl BodyRoom {
     /// The body itself, its shards and their parity.
     const fn of_short(bytes: usize) -> Self {
         Self { length: Length::Short, bytes: bytes * 3, coming: bytes }
@@ -101,7 +101,7 @@ impl Room {
 }
 
 /// The beginning of a body.
-enum Head {
+enum BodyHead {
     /// It ended within the bound.
     Whole(Bytes),
     /// It goes on behind these pieces.
@@ -109,15 +109,17 @@ enum Head {
 }
 
 /// Takes bytes until the body ends or there are more than `most`.
-async fn gather(body: &mut Intake<'_>, most: usize) -> Result<Head, StoreError> {
+async fn gather(body: &mut Intake<'_>, most: usize) -> Result<BodyHead, StoreError> {
     let mut pieces: Vec<Bytes> = Vec::new();
     let mut total = 0;
     while total <= most {
-        let Some(chunk) = body.next().await? else { return Ok(Head::Whole(join(pieces, total))) };
+        let Some(chunk) = body.next().await? else {
+            return Ok(BodyHead::Whole(join(pieces, total)));
+        };
         total += chunk.len();
         pieces.push(chunk);
     }
-    Ok(Head::More(pieces))
+    Ok(BodyHead::More(pieces))
 }
 
 /// One buffer of all pieces; a single piece is not copied.

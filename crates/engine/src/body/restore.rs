@@ -52,7 +52,7 @@ impl Bodies {
         assert!(!shards.is_empty(), "shards are made anew for drives that lack them");
         let room = geometry.stripe_bytes().min(geometry.size) * 2;
         let _permit = self.admission.restored(self.purpose, room as usize).await?;
-        let mut sources = Sources::open(body, shards).await?;
+        let mut sources = RestoreSources::open(body, shards).await?;
         let mut sinks = Sinks::open(body, shards).await;
         for stripe in 0..geometry.stripe_count() {
             let payloads = sources.next(stripe).await?;
@@ -80,7 +80,7 @@ impl Bodies {
 
 /// k shards that can be read. A rotten block costs a shard that block alone: it comes behind all other
 /// spares from the next stripe on, for shards that are rotten in different stripes restore each other.
-struct Sources<'a> {
+struct RestoreSources<'a> {
     body: &'a StoredBody,
     open: Vec<(u8, BlockStream)>,
     /// The next is the last.
@@ -89,7 +89,7 @@ struct Sources<'a> {
     resting: Vec<u8>,
 }
 
-impl<'a> Sources<'a> {
+impl<'a> RestoreSources<'a> {
     async fn open(body: &'a StoredBody, wanted: &[u8]) -> Result<Self, StoreError> {
         let drives = body.drives();
         // What is left of the wanted ones comes last (INV-ROT-1).

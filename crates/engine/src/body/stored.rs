@@ -5,7 +5,7 @@ use std::{sync::Arc, task::Poll};
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 use holdfast_drive_api::{
-    DriveError, DriveRequest, MemberRequest, Restock, ShardRead, ShardSource,
+    DriveError, DriveRequest, MemberRequest, RepairPart, ShardRead, ShardSource,
     node::{BlockStream, Blocks},
 };
 use holdfast_erasure::open_block;
@@ -78,8 +78,8 @@ impl StoredBody {
 
     /// A part's shard for its drive, with the drive's slot; with [`ShardSource::Held`] the question whether the drive
     /// has it.
-    pub(crate) fn restock(&self, shard: u8, source: ShardSource) -> (usize, DriveRequest) {
-        let restock = Restock {
+    pub(crate) fn repair_part(&self, shard: u8, source: ShardSource) -> (usize, DriveRequest) {
+        let repair = RepairPart {
             scope: self.drives().scope(self.register.scope),
             key: self.register.route.key.clone(),
             version: self.register.version,
@@ -88,7 +88,7 @@ impl StoredBody {
             shard: ShardIndex(shard),
             source,
         };
-        (self.slot_of(shard), DriveRequest::Member(MemberRequest::Restock(restock)))
+        (self.slot_of(shard), DriveRequest::Member(MemberRequest::RepairPart(repair)))
     }
 
     /// Opens a stream of single blocks of a shard, from the `first` up to and with the `last`.

@@ -31,7 +31,7 @@ use tokio::sync::oneshot;
 use crate::{
     drives::{
         describe,
-        health::{Kind, Wait},
+        health::{AnswerKind, Wait},
         preference,
     },
     error::StoreError,
@@ -73,35 +73,35 @@ pub(super) fn pieces(candidate: &Candidate, range: &Range<u64>) -> Vec<Piece> {
 }
 
 /// One shard's stream of blocks.
-struct Source {
+struct ShardStream {
     shard: u8,
     /// Opened at the first fetch.
-    stream: Option<Opened>,
+    stream: Option<OpenStream>,
 }
 
 /// An open stream of blocks.
-struct Opened {
+struct OpenStream {
     /// The block that comes next, and the last one.
     next: u64,
     last: u64,
     blocks: BlockStream,
 }
 
-impl Source {
+impl ShardStream {
     const fn of(shard: u8) -> Self {
         Self { shard, stream: None }
     }
 }
 
-type Fetched = (u8, Duration, Result<(Source, Bytes), DriveError>);
+type Fetched = (u8, Duration, Result<(ShardStream, Bytes), DriveError>);
 
 /// A block on its way.
-struct Fetch {
+struct BlockFetch {
     shard: u8,
     fetched: BoxFuture<'static, Fetched>,
 }
 
-impl Future for Fetch {
+impl Future for BlockFetch {
     type Output = Fetched;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Fetched> {
@@ -110,8 +110,8 @@ impl Future for Fetch {
 }
 
 /// A source whose block was late.
-struct Late {
-    fetch: Fetch,
+struct LateSource {
+    fetch: BlockFetch,
     /// The first stripe that it may be read for again.
     back_at: u64,
 }
@@ -125,13 +125,13 @@ pub(super) struct StripeReader {
     stripe: u64,
     last: u64,
     /// The k sources of the next stripe.
-    ready: Vec<Source>,
+    ready: Vec<ShardStream>,
     spares: VecDeque<u8>,
     /// Shards of which a block of this stripe is rotten. From the next one on they are spares again,
     /// behind all others: as long as every stripe has k good blocks, whosever they are, it is read.
     resting: Vec<u8>,
     /// Sources that were late for an earlier stripe.
-    late: Vec<Late>,
+    late: Vec<LateSource>,
     /// How often each shard was late.
     lateness: [u8; 16],
     failures: Vec<(usize, String)>,
@@ -146,7 +146,7 @@ impl StripeReader {
         let shards = preference::for_body(&register.drives, &register.route, candidate, k);
         let mut spares: VecDeque<u8> = shards.into();
         let chosen = spares.drain(..usize::from(k).min(spares.len()));
-        let ready = chosen.map(Source::of).collect();
+        let ready = chosen.map(ShardStream::of).collect();
         Self {
             body: Arc::new(StoredBody { register: register.clone(), operation, geometry }),
             stripe: range.start / geometry.stripe_bytes(),
@@ -232,8 +232,8 @@ impl StripeReader {
 
     /// A source that is late for `stripe` goes on by itself: others may wait for what it holds, and must not wait for this body's
     /// client. Each time it rests twice as long, or a drive that is always late would hold up every other stripe.
-    fn put_off(&mut self, stripe: u64, running: FuturesUnordered<Fetch>) {
-        for Fetch { shard, fetched } in running {
+    fn put_off(&mut self, stripe: u64, running: FuturesUnordered<BlockFetch>) {
+        for BlockFetch { shard, fetched } in running {
             let times = &mut self.lateness[usize::from(shard)];
             let back_at = stripe + (1 << *times);
             *times = (*times + 1).min(32);
@@ -247,7 +247,7 @@ impl StripeReader {
             let body = self.body.clone();
             let gone = move |_| (shard, Duration::ZERO, Err(body.late(shard)));
             let fetched = answered.map(move |fetched| fetched.unwrap_or_else(gone)).boxed();
-            self.late.push(Late { fetch: Fetch { shard, fetched }, back_at });
+            self.late.push(LateSource { fetch: BlockFetch { shard, fetched }, back_at });
         }
     }
 
@@ -285,7 +285,7 @@ impl StripeReader {
         self.failures.retain(|(slot, _)| !rested.contains(slot));
         self.spares.extend(self.resting.drain(..));
         let mut payloads: Vec<Option<Bytes>> = vec![None; usize::from(self.body.drives().n())];
-        let mut running: FuturesUnordered<Fetch> = FuturesUnordered::new();
+        let mut running: FuturesUnordered<BlockFetch> = FuturesUnordered::new();
         // Sources whose blocks are not wanted, as long as all is well.
         let mut idle = Vec::new();
         let ready = std::mem::take(&mut self.ready);
@@ -301,13 +301,13 @@ impl StripeReader {
         let (mut enough, mut calm) = (if lean { needed.len() } else { k }, CALM);
         loop {
             if self.ready.len() >= enough {
-                let here = |source: &Source| payloads[usize::from(source.shard)].is_some();
+                let here = |source: &ShardStream| payloads[usize::from(source.shard)].is_some();
                 assert!(self.ready.iter().all(here), "each source has brought its payload");
                 self.ready.append(&mut idle);
                 self.put_off(stripe, running);
                 return Ok(payloads);
             }
-            let patience = self.body.drives().deadline(Wait::Spare(Kind::Block));
+            let patience = self.body.drives().deadline(Wait::Spare(AnswerKind::Block));
             let well = match tokio::time::timeout(patience, running.next()).await {
                 Ok(Some(fetched)) => {
                     calm = CALM;
@@ -343,7 +343,7 @@ impl StripeReader {
         let (drives, slot) = (self.body.drives(), self.body.slot_of(shard));
         match result {
             Ok((source, payload)) => {
-                drives.health.sample(slot, Kind::Block, took);
+                drives.health.sample(slot, AnswerKind::Block, took);
                 // Of an earlier stripe it has no place any more.
                 if let Some(place) = payloads.get_mut(usize::from(shard)) {
                     *place = Some(payload);
@@ -366,10 +366,10 @@ impl StripeReader {
     }
 
     /// Asks one more: a spare, or else a source that was late before and may not be now.
-    fn call_spare(&mut self, stripe: u64, running: &FuturesUnordered<Fetch>) {
+    fn call_spare(&mut self, stripe: u64, running: &FuturesUnordered<BlockFetch>) {
         let late = &mut self.late;
         if let Some(shard) = self.spares.pop_front().or_else(|| Some(late.pop()?.fetch.shard)) {
-            running.push(fetch(self.body.clone(), Source::of(shard), stripe, self.last));
+            running.push(fetch(self.body.clone(), ShardStream::of(shard), stripe, self.last));
         }
     }
 
@@ -387,7 +387,7 @@ const CALM: u8 = 3;
 const HEAVY_BYTES: u64 = 256 << 10;
 
 /// The next block of a source, verified: the one of `stripe`.
-fn fetch(body: Arc<StoredBody>, source: Source, stripe: u64, last: u64) -> Fetch {
+fn fetch(body: Arc<StoredBody>, source: ShardStream, stripe: u64, last: u64) -> BlockFetch {
     let shard = source.shard;
     let fetched = async move {
         let clock = &body.drives().clock;
@@ -398,20 +398,20 @@ fn fetch(body: Arc<StoredBody>, source: Source, stripe: u64, last: u64) -> Fetch
         let fetched = fetched.unwrap_or_else(|_| Err(body.late(shard)));
         (shard, Duration::from_micros(took), fetched)
     };
-    Fetch { shard, fetched: fetched.boxed() }
+    BlockFetch { shard, fetched: fetched.boxed() }
 }
 
 async fn fetch_block(
     body: &StoredBody,
-    mut source: Source,
+    mut source: ShardStream,
     stripe: u64,
     last: u64,
-) -> Result<(Source, Bytes), DriveError> {
+) -> Result<(ShardStream, Bytes), DriveError> {
     let mut opened = match source.stream.take() {
         Some(opened) if opened.next == stripe && stripe <= opened.last => opened,
         _ => {
             let blocks = body.open_blocks(source.shard, stripe, last).await?;
-            Opened { next: stripe, last, blocks }
+            OpenStream { next: stripe, last, blocks }
         }
     };
     let block = body.next_block(source.shard, stripe, &mut opened.blocks).await?;

@@ -20,29 +20,29 @@ use crate::{
 
 use super::{
     Bodies,
-    data::{Kept, Uploaded},
-    incoming::Incoming,
+    data::{KeptBody, UploadedShards},
+    incoming::IncomingBody,
     intake::Intake,
 };
 
 /// The stream to one node, with the shards it carries.
-struct Lane {
+struct NodeStream {
     shards: Vec<u8>,
     stream: Option<Box<dyn ShardUpload>>,
 }
 
 /// Shards of one body on their way to their drives.
-pub(crate) struct Upload {
+pub(crate) struct BodyUpload {
     bodies: Bodies,
     route: Route,
     geometry: Geometry,
     salts: Arc<[Salt]>,
-    lanes: Vec<Lane>,
+    lanes: Vec<NodeStream>,
     failures: Vec<(usize, String)>,
     reasons: Reasons,
 }
 
-impl Upload {
+impl BodyUpload {
     /// Opens one stream a node for the shards whose drives are up.
     pub(crate) async fn open(
         bodies: &Bodies,
@@ -88,7 +88,7 @@ impl Upload {
         };
         for (shards, opened) in join_all(opens).await {
             let stream = opened.map_err(|error| upload.lost(&shards, &error)).ok();
-            upload.lanes.push(Lane { shards, stream });
+            upload.lanes.push(NodeStream { shards, stream });
         }
         upload.check_enough()?;
         Ok(upload)
@@ -97,7 +97,7 @@ impl Upload {
     /// Streams a body; answers its size, and gives back where it came from.
     pub(super) async fn send_body<'a>(
         &mut self,
-        mut body: Incoming<'a>,
+        mut body: IncomingBody<'a>,
     ) -> Result<(u64, Option<Intake<'a>>), StoreError> {
         let mut next = body.next_blocks().await?;
         while let Some(blocks) = next {
@@ -121,21 +121,25 @@ impl Upload {
     }
 
     /// A body in this upload's shape: `head`, and what still comes in.
-    pub(super) fn incoming<'a>(&self, head: Vec<Bytes>, rest: Option<Intake<'a>>) -> Incoming<'a> {
-        Incoming::new(self.geometry, self.salts.clone(), head, rest)
+    pub(super) fn incoming<'a>(
+        &self,
+        head: Vec<Bytes>,
+        rest: Option<Intake<'a>>,
+    ) -> IncomingBody<'a> {
+        IncomingBody::new(self.geometry, self.salts.clone(), head, rest)
     }
 
     /// Streams a body that is in memory.
-    pub(crate) async fn send_whole(mut self, body: &Bytes) -> Result<Uploaded, StoreError> {
+    pub(crate) async fn send_whole(mut self, body: &Bytes) -> Result<UploadedShards, StoreError> {
         let incoming = self.incoming(vec![body.clone()], None);
         let (size, _) = self.send_body(incoming).await?;
-        let kept = Kept::begin(&self.bodies.admission, size);
-        let kept = kept.map(|kept| Arc::new(Kept { pieces: vec![body.clone()], ..kept }));
-        Ok(Uploaded { body: kept, ..self.finish(size).await? })
+        let kept = KeptBody::begin(&self.bodies.admission, size);
+        let kept = kept.map(|kept| Arc::new(KeptBody { pieces: vec![body.clone()], ..kept }));
+        Ok(UploadedShards { body: kept, ..self.finish(size).await? })
     }
 
     /// Ends all streams and gathers the handles.
-    pub(super) async fn finish(mut self, size: u64) -> Result<Uploaded, StoreError> {
+    pub(super) async fn finish(mut self, size: u64) -> Result<UploadedShards, StoreError> {
         self.geometry.size = size;
         let mut handles: Vec<Option<UploadHandle>> = vec![None; usize::from(self.drives().n())];
         let lanes = std::mem::take(&mut self.lanes);
@@ -172,7 +176,7 @@ impl Upload {
             return Err(self.short(need, have));
         }
         assert!(self.geometry.has_data(), "a body that is streamed has bytes");
-        Ok(Uploaded { geometry: self.geometry, handles, body: None })
+        Ok(UploadedShards { geometry: self.geometry, handles, body: None })
     }
 
     fn drives(&self) -> &Arc<SetDrives> {
@@ -223,7 +227,7 @@ async fn send(
     drives: &SetDrives,
     route: &Route,
     need: u8,
-    lanes: &mut [Lane],
+    lanes: &mut [NodeStream],
     blocks: &[Bytes],
 ) -> Vec<(Vec<u8>, DriveError)> {
     assert_eq!(blocks.len(), usize::from(drives.n()), "each drive has its block");

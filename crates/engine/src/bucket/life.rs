@@ -21,7 +21,7 @@ use crate::{
     error::StoreError,
     set::{
         Set,
-        draft::{Decision, Draft},
+        draft::{Draft, DraftDecision},
         scan::prefix_end,
     },
     settings::{Edit, SETTINGS_BYTES_MAX},
@@ -45,7 +45,7 @@ const EMPTY_SCAN_NAMES: usize = 1_000;
 const GONE_CHECKS: usize = 32;
 
 /// What a change writes to the registry beside the registration.
-pub(super) enum Contents<'a> {
+pub(super) enum RegistryWrites<'a> {
     /// What was there.
     Kept,
     /// The same, for a client who deletes the bucket.
@@ -56,7 +56,7 @@ pub(super) enum Contents<'a> {
     Edited(&'a Edit<'a>),
 }
 
-impl Contents<'_> {
+impl RegistryWrites<'_> {
     fn of(
         &self,
         met: Option<BucketRecord>,
@@ -103,7 +103,7 @@ impl Buckets {
         let (id, now) = (BucketId::draw(self.sets.seams.random.as_ref()), self.sets.now_micros());
         let fresh = BucketRecord { settings, ..BucketRecord::creating(id, location, now) };
         check_size(&fresh)?;
-        let contents = Contents::Fresh(&fresh);
+        let contents = RegistryWrites::Fresh(&fresh);
         self.change(name, BucketChange::create(id, now), &contents).await?;
         Ok(fresh.info(name))
     }
@@ -120,7 +120,7 @@ impl Buckets {
 
     /// S3: DeleteBucket.
     pub(crate) async fn delete(&self, name: &str) -> Result<(), StoreError> {
-        self.change(name, BucketChange::delete(), &Contents::Deleted).await.map(|_| ())
+        self.change(name, BucketChange::delete(), &RegistryWrites::Deleted).await.map(|_| ())
     }
 
     /// Does what a change asks for until it ends. Answers what the registry says when the change was to settle that.
@@ -128,7 +128,7 @@ impl Buckets {
         &self,
         name: &str,
         mut change: BucketChange<StoreError>,
-        contents: &Contents<'_>,
+        contents: &RegistryWrites<'_>,
     ) -> Result<Option<Registration>, StoreError> {
         let outcome = loop {
             let reply = self.carry_out(name, change.command(), contents).await;
@@ -157,13 +157,14 @@ impl Buckets {
         &self,
         name: &str,
         command: BucketCommand,
-        contents: &Contents<'_>,
+        contents: &RegistryWrites<'_>,
     ) -> Result<BucketReply<StoreError>, StoreError> {
         Ok(match command {
             BucketCommand::Read => {
                 let found = self.record(name).await?;
                 // What a client may do is decided on the very record that the change then starts from.
-                if let (Some(record), Contents::Deleted | Contents::Edited(_)) = (&found, contents)
+                if let (Some(record), RegistryWrites::Deleted | RegistryWrites::Edited(_)) =
+                    (&found, contents)
                 {
                     self.check(name, &Arc::new(record.settings())).await?;
                 }
@@ -191,7 +192,7 @@ impl Buckets {
         &self,
         name: &str,
         replacement: Replacement,
-        contents: &Contents<'_>,
+        contents: &RegistryWrites<'_>,
     ) -> Result<BucketReply<StoreError>, StoreError> {
         let Replacement { from, to } = &replacement;
         debug_assert!(
@@ -211,10 +212,10 @@ impl Buckets {
                 Ruling::Write => {
                     let record = contents.of(met, &replacement)?.with(replacement.to);
                     let draft = Draft { kind, ..Draft::record(operation, record.to_bytes()) };
-                    Decision::Write(draft, BucketReply::Replaced)
+                    DraftDecision::Write(draft, BucketReply::Replaced)
                 }
-                Ruling::Stands => Decision::Keep(BucketReply::Replaced),
-                Ruling::Overtaken => Decision::Keep(BucketReply::Registered(registered)),
+                Ruling::Stands => DraftDecision::Keep(BucketReply::Replaced),
+                Ruling::Overtaken => DraftDecision::Keep(BucketReply::Registered(registered)),
             })
         };
         let set = self.sets.first();
@@ -253,7 +254,7 @@ impl Buckets {
         let busy = "others change the bucket's settings, one after the other: try again";
         let _turn = lock.ok_or_else(|| StoreError::Overloaded { message: busy.to_owned() })?;
         let change = BucketChange::configure(self.sets.draw_operation());
-        self.change(name, change, &Contents::Edited(edit)).await.map(|_| ())
+        self.change(name, change, &RegistryWrites::Edited(edit)).await.map(|_| ())
     }
 
     /// S3: HeadBucket, GetBucketLocation.

@@ -24,16 +24,16 @@ use crate::{
 };
 
 use super::{
-    life::Contents,
+    life::RegistryWrites,
     record::{BucketRecord, damaged},
-    remembered::{LiveBucket, Remembered},
+    remembered::{LiveBucket, RememberedBuckets},
 };
 
 /// The buckets of all sets, as one request sees them or as upkeep does.
 #[derive(Clone)]
 pub(crate) struct Buckets {
     pub(super) sets: Arc<Sets>,
-    pub(super) remembered: Arc<Remembered>,
+    pub(super) remembered: Arc<RememberedBuckets>,
     /// Who changes a bucket's settings, one after the other.
     pub(super) configuring: Arc<KeyLocks>,
     /// What the request goes by; upkeep goes by none.
@@ -187,7 +187,7 @@ impl Buckets {
     /// What the registry says once nothing is under way that another request would have to wait for: a bucket is
     /// live, or being created by somebody who may yet complete it.
     pub(super) async fn settled(&self, name: &str) -> Result<Option<Registration>, StoreError> {
-        self.change(name, BucketChange::settle(), &Contents::Kept).await
+        self.change(name, BucketChange::settle(), &RegistryWrites::Kept).await
     }
 
     /// Installs a stamp on at least W drives of every set, durably.

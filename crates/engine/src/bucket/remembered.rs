@@ -22,15 +22,15 @@ pub(crate) struct LiveBucket {
 
 /// Live buckets by name.
 #[derive(Default)]
-pub(super) struct Remembered(RwLock<Known>);
+pub(super) struct RememberedBuckets(RwLock<BucketsByName>);
 
 #[derive(Default)]
-struct Known {
+struct BucketsByName {
     by_name: HashMap<String, LiveBucket>,
     settings_bytes: usize,
 }
 
-impl Remembered {
+impl RememberedBuckets {
     pub(super) fn get(&self, name: &str) -> Option<LiveBucket> {
         self.0.read().by_name.get(name).cloned()
     }
@@ -47,7 +47,7 @@ impl Remembered {
         known.remove(name);
         let bytes = bucket.settings.bytes();
         if known.by_name.len() >= BUCKETS_MAX || known.settings_bytes + bytes > SETTINGS_BYTES_MAX {
-            *known = Known::default();
+            *known = BucketsByName::default();
         }
         known.settings_bytes += bytes;
         known.by_name.insert(name.to_owned(), bucket);
@@ -62,7 +62,7 @@ impl Remembered {
     }
 }
 
-impl Known {
+impl BucketsByName {
     fn remove(&mut self, name: &str) {
         if let Some(bucket) = self.by_name.remove(name) {
             self.settings_bytes -= bucket.settings.bytes();
@@ -89,7 +89,7 @@ mod tests {
     /// more settings than there is room for.
     #[test]
     fn the_newest_within_a_bound() {
-        let remembered = Remembered::default();
+        let remembered = RememberedBuckets::default();
         remembered.put("b", bucket(3, 10));
         remembered.put("b", bucket(2, 10));
         assert_eq!(remembered.get("b").map(|known| known.stamp.epoch), Some(BucketEpoch(3)));

@@ -20,7 +20,7 @@ use futures::{
 };
 use holdfast_drive_api::{
     DriveRequest,
-    node::{Answers, Node, Part},
+    node::{AnswerPart, Answers, Node},
 };
 use holdfast_types::{DriveId, limits};
 use parking_lot::Mutex;
@@ -29,26 +29,26 @@ use tokio::sync::Notify;
 use crate::task;
 
 /// Which message a call may travel in: its node, and whether its drives are kept apart.
-type Lane = (u16, Option<DriveId>);
+type CorkLane = (u16, Option<DriveId>);
 
 /// A call that waits for others.
-struct Held {
+struct CorkedCall {
     batch: Vec<(DriveId, DriveRequest)>,
     /// At most a part a request.
-    answers: mpsc::UnboundedSender<Part>,
+    answers: mpsc::UnboundedSender<AnswerPart>,
 }
 
 /// Calls held for one node.
-struct Queue {
+struct CorkQueue {
     node: Arc<dyn Node>,
     deadline: Duration,
-    held: Vec<Held>,
+    held: Vec<CorkedCall>,
 }
 
 /// Holds calls back until all operations under it wait.
 #[derive(Default)]
 pub(crate) struct Cork {
-    queues: Mutex<BTreeMap<Lane, Queue>>,
+    queues: Mutex<BTreeMap<CorkLane, CorkQueue>>,
     filled: Notify,
 }
 
@@ -73,7 +73,7 @@ pub(crate) async fn gathered<T>(work: impl Future<Output = T>) -> T {
 /// Asks a node, together with others when there is a cork.
 pub(crate) fn ask(
     node: Arc<dyn Node>,
-    lane: Lane,
+    lane: CorkLane,
     deadline: Duration,
     batch: Vec<(DriveId, DriveRequest)>,
 ) -> Answers {
@@ -83,8 +83,8 @@ pub(crate) fn ask(
     {
         let mut queues = cork.queues.lock();
         let queue =
-            queues.entry(lane).or_insert_with(|| Queue { node, deadline, held: Vec::new() });
-        queue.held.push(Held { batch, answers });
+            queues.entry(lane).or_insert_with(|| CorkQueue { node, deadline, held: Vec::new() });
+        queue.held.push(CorkedCall { batch, answers });
     }
     cork.filled.notify_one();
     // A pump that is gone leaves the call unmade: no answers, which is silence.
@@ -94,7 +94,7 @@ pub(crate) fn ask(
 impl Cork {
     /// Lets held calls leave whenever nothing more joins them.
     async fn pump(self: Arc<Self>) -> std::convert::Infallible {
-        let mut leaving = Leaving::default();
+        let mut leaving = LeavingMessages::default();
         loop {
             tokio::select! {
                 () = self.filled.notified() => {}
@@ -118,30 +118,30 @@ impl Cork {
 
 /// Messages on their way. Dropped early, they run to their end in the background, as calls do.
 #[derive(Default)]
-struct Leaving(FuturesUnordered<BoxFuture<'static, ()>>);
+struct LeavingMessages(FuturesUnordered<BoxFuture<'static, ()>>);
 
-impl Drop for Leaving {
+impl Drop for LeavingMessages {
     fn drop(&mut self) {
         task::drain(std::mem::take(&mut self.0));
     }
 }
 
 /// One message: the calls in it.
-struct Message {
+struct CorkedMessage {
     node: Arc<dyn Node>,
     deadline: Duration,
-    held: Vec<Held>,
+    held: Vec<CorkedCall>,
 }
 
-impl Queue {
+impl CorkQueue {
     /// One message, or as few as the bound on requests allows.
-    fn messages(self) -> Vec<Message> {
-        let mut messages: Vec<Message> = Vec::new();
+    fn messages(self) -> Vec<CorkedMessage> {
+        let mut messages: Vec<CorkedMessage> = Vec::new();
         let mut room = 0;
         for held in self.held {
             if held.batch.len() > room || messages.is_empty() {
                 let (node, deadline) = (self.node.clone(), self.deadline);
-                messages.push(Message { node, deadline, held: Vec::new() });
+                messages.push(CorkedMessage { node, deadline, held: Vec::new() });
                 room = limits::BATCH_REQUESTS_MAX;
             }
             room = room.saturating_sub(held.batch.len());
@@ -152,15 +152,15 @@ impl Queue {
 }
 
 /// Sends a message and gives each call its own answers.
-async fn send(message: Message) {
-    let Message { node, deadline, held } = message;
+async fn send(message: CorkedMessage) {
+    let CorkedMessage { node, deadline, held } = message;
     let mut batch = Vec::new();
     // By call: the place of its first request.
     let mut firsts = Vec::with_capacity(held.len());
     let mut waiting = Vec::with_capacity(held.len());
     for call in held {
         firsts.push(batch.len());
-        waiting.push((Part::new(), call.answers));
+        waiting.push((AnswerPart::new(), call.answers));
         batch.extend(call.batch);
     }
     assert!(

@@ -44,7 +44,7 @@ const SPREAD: u32 = 4;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Wait {
     /// Until an answer of this kind is late: then a spare is asked as well.
-    Spare(Kind),
+    Spare(AnswerKind),
     /// Until its node is asked for a sign of life.
     Sign,
     /// Until the drive counts as down for whoever comes later.
@@ -58,7 +58,7 @@ pub(crate) enum Wait {
 }
 
 /// The health of the drives of one set, by slot.
-pub(crate) struct Health {
+pub(crate) struct SetHealth {
     slots: Vec<SlotHealth>,
     knobs: Arc<Knobs>,
     /// Told when drives are taken for stuck, come back, or are known to be away.
@@ -77,13 +77,13 @@ struct SlotHealth {
     slow: AtomicBool,
     /// Its node is being asked for a word.
     asking: AtomicBool,
-    /// By [`Kind`].
+    /// By [`AnswerKind`].
     latencies: [Mutex<Latencies>; 3],
 }
 
 /// Kinds of answers that readers wait for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Kind {
+pub(crate) enum AnswerKind {
     /// What is held for a key.
     Look = 0,
     /// A block of a shard.
@@ -92,7 +92,7 @@ pub(crate) enum Kind {
     Page = 2,
 }
 
-impl Kind {
+impl AnswerKind {
     /// What the answer to a request is, if readers wait for it.
     pub(crate) const fn of(request: &DriveRequest) -> Option<Self> {
         match request {
@@ -103,7 +103,7 @@ impl Kind {
     }
 }
 
-impl Health {
+impl SetHealth {
     pub(super) fn new(slots: usize, knobs: Arc<Knobs>) -> Self {
         // A node is asked for a sign before its drives are given up, and they are before the call is.
         debug_assert!(knobs.silent_after <= knobs.stuck_after && knobs.stuck_after <= knobs.call);
@@ -126,7 +126,7 @@ impl Health {
     /// When an answer is late, by what was seen of the drives that are up: when one of another node would be, and one of
     /// this node. Either may take longer: others are further away, and this node is asked for more at once. But a few slow
     /// drives make nobody patient, though they be all that a node has.
-    fn spare_after(&self, kind: Kind, is_near: impl Fn(usize) -> bool) -> Duration {
+    fn spare_after(&self, kind: AnswerKind, is_near: impl Fn(usize) -> bool) -> Duration {
         let up = (0..self.slots.len()).filter(|slot| !self.is_down(*slot));
         let (near, away): (Vec<usize>, Vec<usize>) = up.partition(|slot| is_near(*slot));
         let unknown = self.knobs.hedge_unknown;
@@ -253,7 +253,7 @@ impl Health {
 
     /// When an answer of `kind` is late among drives `slots`: the median of what is late for each of
     /// them, the lower one of two, which a slow one cannot raise. `None` while too little was seen.
-    fn late(&self, kind: Kind, slots: &[usize]) -> Option<Duration> {
+    fn late(&self, kind: AnswerKind, slots: &[usize]) -> Option<Duration> {
         let of = |slot: &usize| self.slots[*slot].latencies[kind as usize].lock().late();
         let mut seen: Vec<Duration> = slots.iter().filter_map(of).collect();
         seen.sort_unstable();
@@ -261,7 +261,7 @@ impl Health {
     }
 
     /// Learns how long an answer took.
-    pub(crate) fn sample(&self, slot: usize, kind: Kind, took: Duration) {
+    pub(crate) fn sample(&self, slot: usize, kind: AnswerKind, took: Duration) {
         self.slots[slot].latencies[kind as usize].lock().sample(took);
     }
 }
@@ -276,7 +276,7 @@ mod tests {
     #[test]
     fn a_drive_goes_down_by_refusal_to_serve_or_repeated_silence_and_comes_back_by_an_answer() {
         let failed = |class| Err(DriveError::failed(DriveId(1), class, "test"));
-        let health = Health::new(2, Arc::default());
+        let health = SetHealth::new(2, Arc::default());
         assert!(!health.observe(0, &failed(ErrorClass::TimedOut)));
         assert!(health.is_slow(0) && !health.is_down(0));
         assert!(health.observe(0, &failed(ErrorClass::TimedOut)));

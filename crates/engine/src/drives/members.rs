@@ -26,15 +26,15 @@ pub(crate) const SET_CHANGES_MAX: u32 = 4;
 
 /// Counts the changes of all sets' memberships, for whoever keeps copies.
 #[derive(Clone)]
-pub(crate) struct Changes(Arc<watch::Sender<u64>>);
+pub(crate) struct MembershipChanges(Arc<watch::Sender<u64>>);
 
-impl Default for Changes {
+impl Default for MembershipChanges {
     fn default() -> Self {
         Self(Arc::new(watch::Sender::new(0)))
     }
 }
 
-impl Changes {
+impl MembershipChanges {
     pub(crate) fn subscribe(&self) -> watch::Receiver<u64> {
         self.0.subscribe()
     }
@@ -92,13 +92,13 @@ impl Roll {
 /// The newest membership of a set.
 pub(crate) struct Members {
     roll: RwLock<Arc<Roll>>,
-    changes: Changes,
+    changes: MembershipChanges,
     /// Held while drives are asked: many requests learn at once that they are outdated.
     asking: Mutex<()>,
 }
 
 impl Members {
-    pub(crate) fn new(set: SetLayout, changes: Changes) -> Self {
+    pub(crate) fn new(set: SetLayout, changes: MembershipChanges) -> Self {
         assert!(!set.drives.is_empty(), "a set has drives");
         let roll = RwLock::new(Arc::new(Roll::of(set, &[])));
         Self { roll, changes, asking: Mutex::default() }

@@ -15,7 +15,7 @@ use futures::{
 };
 use holdfast_drive_api::{
     DriveError, DriveRequest, DriveResult, MemberRequest, Scope,
-    node::{Answers, Part},
+    node::{AnswerPart, Answers},
 };
 use holdfast_register::Refusal;
 use holdfast_types::{DriveId, ErrorClass, SetEpoch};
@@ -24,7 +24,7 @@ use crate::task;
 
 use super::{
     SetDrives, cork,
-    health::{Kind, Wait},
+    health::{AnswerKind, Wait},
     liveness,
     placement::Route,
 };
@@ -70,12 +70,12 @@ const fn scope_of(request: &mut DriveRequest) -> Option<&mut Scope> {
 }
 
 /// What came of a message so far, and what will come.
-struct Heard {
+struct MessageReplies {
     results: ShardResults,
     more: Vec<Hearing>,
 }
 
-type Hearing = BoxFuture<'static, (u32, Heard)>;
+type Hearing = BoxFuture<'static, (u32, MessageReplies)>;
 
 /// Calls under way. Dropped early, they run to their end in the background.
 #[derive(Default)]
@@ -185,7 +185,7 @@ impl SetDrives {
             let group = (members.slots[slot].node.0, alone);
             groups.entry(group).or_default().push((tag, slot, request));
         }
-        let send = |group| Message::send(self.clone(), round, group, is_first).hear();
+        let send = |group| SentMessage::send(self.clone(), round, group, is_first).hear();
         groups.into_values().map(send).collect()
     }
 
@@ -221,7 +221,7 @@ impl SetDrives {
 }
 
 /// A request that was sent and not answered.
-struct Asked {
+struct SentRequest {
     tag: u8,
     slot: usize,
     /// To be asked again if it is refused for an older set epoch.
@@ -239,19 +239,19 @@ enum Waited {
 }
 
 /// One message to one node, while its answers come.
-struct Message {
+struct SentMessage {
     drives: Arc<SetDrives>,
     round: u32,
     answers: Answers,
     /// By place in the message; `None` when it was answered.
-    asked: Vec<Option<Asked>>,
+    asked: Vec<Option<SentRequest>>,
     /// Of answers whose latency is learnt: what it asks of all drives.
-    kind: Option<Kind>,
+    kind: Option<AnswerKind>,
     begun: u64,
     waited: Waited,
 }
 
-impl Message {
+impl SentMessage {
     fn send(drives: Arc<SetDrives>, round: u32, group: Vec<Tagged>, is_first: bool) -> Self {
         assert!(!group.is_empty(), "a message asks something");
         let members = drives.members.now();
@@ -259,13 +259,13 @@ impl Message {
         let alone = drives.health.is_slow(group[0].1).then_some(first.drive);
         let lane = (first.node.0, alone);
         let node = drives.nodes[first.node.get()].clone();
-        let kind = Kind::of(&group[0].2);
-        let kind = kind.filter(|kind| group.iter().all(|(.., r)| Kind::of(r) == Some(*kind)));
+        let kind = AnswerKind::of(&group[0].2);
+        let kind = kind.filter(|kind| group.iter().all(|(.., r)| AnswerKind::of(r) == Some(*kind)));
         let mut asked = Vec::with_capacity(group.len());
         let mut batch: Vec<(DriveId, DriveRequest)> = Vec::with_capacity(group.len());
         for (tag, slot, request) in group {
             let again = if is_first { unbound(&request) } else { None };
-            asked.push(Some(Asked { tag, slot, again }));
+            asked.push(Some(SentRequest { tag, slot, again }));
             batch.push((members.slots[slot].drive, request));
         }
         let begun = drives.clock.monotonic_micros();
@@ -287,17 +287,17 @@ impl Message {
             if self.asked.iter().any(Option::is_some) {
                 more.push(self.hear());
             }
-            (round, Heard { results, more })
+            (round, MessageReplies { results, more })
         })
     }
 
     /// Learns from answers: results by tag, and what is to be asked again.
-    fn take(&mut self, part: Part, took: Duration) -> (ShardResults, Vec<Tagged>) {
+    fn take(&mut self, part: AnswerPart, took: Duration) -> (ShardResults, Vec<Tagged>) {
         let mut results = Vec::with_capacity(part.len());
         let mut again = Vec::new();
         for (place, result) in part {
             let Some(asked) = self.asked[place].take() else { continue };
-            let Asked { tag, slot, again: request } = asked;
+            let SentRequest { tag, slot, again: request } = asked;
             if let Some(kind) = self.kind.filter(|_| result.is_ok()) {
                 self.drives.health.sample(slot, kind, took);
             }
@@ -322,7 +322,7 @@ impl Message {
     /// The next answers; silence for all that are left when none will come. Drives that take very long count
     /// as down from then on, for those who come later; this caller still waits for them. The carrier keeps
     /// the deadline; twice that bounds one that does not.
-    async fn next(&mut self) -> Part {
+    async fn next(&mut self) -> AnswerPart {
         let drives = self.drives.clone();
         if self.waited == Waited::Fresh {
             if let Some(part) = self.next_by(drives.deadline(Wait::Sign)).await {
@@ -347,7 +347,7 @@ impl Message {
     }
 
     /// The next answers; `None` when `wait` since the message was sent is over.
-    async fn next_by(&mut self, wait: Duration) -> Option<Part> {
+    async fn next_by(&mut self, wait: Duration) -> Option<AnswerPart> {
         let spent = self.drives.clock.monotonic_micros().saturating_sub(self.begun);
         let wait = wait.saturating_sub(Duration::from_micros(spent));
         let part = tokio::time::timeout(wait, self.answers.next()).await.ok()?;
@@ -358,7 +358,7 @@ impl Message {
         self.asked.iter().all(Option::is_some)
     }
 
-    fn silence(&self) -> Part {
+    fn silence(&self) -> AnswerPart {
         let waiting = self.asked.iter().enumerate();
         let waiting = waiting.filter_map(|(place, asked)| Some((place, asked.as_ref()?.slot)));
         waiting.map(|(place, slot)| (place, self.drives.silence(slot))).collect()

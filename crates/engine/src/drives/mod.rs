@@ -45,8 +45,8 @@ use holdfast_types::{
 use crate::{error::StoreError, knobs::Knobs, seams::Seams, task};
 
 use self::{
-    health::{Health, Wait},
-    members::{Changes, Members, Slot},
+    health::{SetHealth, Wait},
+    members::{Members, MembershipChanges, Slot},
     placement::{Placement, Route},
     rot_reports::RotReports,
 };
@@ -56,7 +56,7 @@ pub(crate) struct SetDrives {
     pub(crate) index: SetIndex,
     pub(crate) quorum: Quorum,
     pub(crate) members: Members,
-    pub(crate) health: Health,
+    pub(crate) health: SetHealth,
     pub(crate) nodes: Arc<[Arc<dyn Node>]>,
     pub(crate) local: Option<NodeIndex>,
     pub(crate) clock: Arc<dyn Clock>,
@@ -76,14 +76,14 @@ impl SetDrives {
         seams: &Seams,
         layout: &Arc<Layout>,
         set: &SetLayout,
-        changes: &Changes,
+        changes: &MembershipChanges,
     ) -> Arc<Self> {
         let Seams { nodes, local, clock, random, knobs } = seams.clone();
         let drives = Arc::new(Self {
             index: set.index,
             quorum: Quorum::of(set.drives.len() as u8),
             members: Members::new(set.clone(), changes.clone()),
-            health: Health::new(set.drives.len(), knobs.clone()),
+            health: SetHealth::new(set.drives.len(), knobs.clone()),
             nodes,
             local,
             clock,
@@ -111,7 +111,7 @@ impl SetDrives {
     /// The scope of a request that rests on what was asked under `set_epoch`.
     pub(crate) fn scope_at(&self, bucket: BucketStamp, set_epoch: SetEpoch) -> Scope {
         debug_assert!(set_epoch <= self.members.epoch(), "a set's epoch only rises");
-        Scope { bucket, set: self.index, set_epoch, led: false }
+        Scope { bucket, set: self.index, set_epoch, ahead_of_clock: false }
     }
 
     /// The drive that holds a slot now.

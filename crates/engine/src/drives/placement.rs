@@ -34,7 +34,7 @@ pub(crate) struct Route {
 /// What a completion has frozen of its upload: the drives whose word on its parts is final, and the
 /// condition under which it may change them.
 #[derive(Clone, Debug)]
-pub(crate) struct Frozen {
+pub(crate) struct FrozenUpload {
     pub(crate) guard: Guard,
     /// By slot.
     pub(crate) slots: HolderMask,
@@ -84,7 +84,7 @@ impl Route {
     /// The same for the completion that has frozen the key's upload: it alone may change parts, and it
     /// hears only drives that let nobody else do so. A drive that missed the freeze may take a part that
     /// others took before it, and so make the part chosen after it was judged.
-    pub(crate) fn of_completion(self, frozen: &Frozen) -> Self {
+    pub(crate) fn of_completion(self, frozen: &FrozenUpload) -> Self {
         assert!(self.is_guarded(), "a completion freezes parts, whose changes are conditional");
         Self { guard: Some(frozen.guard.clone()), heard: Some(frozen.slots), ..self }
     }

@@ -13,7 +13,7 @@ use crate::{
     api::PutObject,
     body::data::Data,
     meta::ObjectMeta,
-    set::draft::{Decision, Draft},
+    set::draft::{Draft, DraftDecision},
     testing::{body_from, bucket_stamp, pattern},
 };
 
@@ -168,7 +168,7 @@ async fn a_node_that_vanishes_costs_no_conditional_write_its_answer() {
                 return Err(StoreError::PreconditionFailed { condition: "If-None-Match" });
             }
             let draft = Draft::record(first, meta.to_bytes());
-            Ok(Decision::Write(draft.with_data(Data::Inline(bytes.clone())), ()))
+            Ok(DraftDecision::Write(draft.with_data(Data::Inline(bytes.clone())), ()))
         };
         let (scope, version) = (bucket_stamp(), VersionId::NULL);
         let created = set.update(scope, key.clone(), version, &mut create).await;
@@ -262,7 +262,7 @@ async fn a_hung_node_holds_bounded_room() {
     let (engine, nodes) = crate::testing::cluster_with(4, 4, knobs);
     let world = World { engine, nodes };
     Vanishing::Hangs.apply(&world, 3);
-    let mut most = crate::body::admission::Load::default();
+    let mut most = crate::body::admission::InFlight::default();
     for at in 0..100 {
         let keys: Vec<String> = (0..20).map(|n| format!("{at}/{n}")).collect();
         let body = pattern(at, 10_240);
@@ -279,7 +279,7 @@ async fn a_hung_node_holds_bounded_room() {
     println!("{most:?}");
     assert!(most.stragglers >= 20 && most.stragglers <= 50 && most.straggler_bytes <= 200_000);
     tokio::time::sleep(Duration::from_secs(60)).await;
-    assert_eq!(world.engine.load(), crate::body::admission::Load::default());
+    assert_eq!(world.engine.load(), crate::body::admission::InFlight::default());
 }
 
 /// Goal: a body is read the way it was written, whatever drives come back while it comes in. It happened

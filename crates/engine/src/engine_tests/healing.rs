@@ -7,7 +7,7 @@ use holdfast_types::{EntryKind, NodeIndex, ScrubOrder, VersionId};
 use super::{World, register};
 use crate::{
     Knobs,
-    body::{admission::Purpose, data::Data},
+    body::{admission::RestorePurpose, data::Data},
     drives::{preference, rot_reports::Suspected},
     set::draft::Draft,
     testing::{Cluster, bucket_stamp, pattern},
@@ -201,7 +201,7 @@ async fn a_read_that_finishes_a_write_does_not_wait_for_repairs() {
     drives[3].0.set_down(drives[3].1, false);
     drives[0].0.set_down(drives[0].1, true);
     tokio::time::sleep(Duration::from_secs(60)).await;
-    let repairs = world.engine.store.admission.restored(Purpose::Repair, usize::MAX).await;
+    let repairs = world.engine.store.admission.restored(RestorePurpose::Repair, usize::MAX).await;
     let begun = crate::task::after(Duration::ZERO);
     assert!(world.get("k").await.unwrap() == bytes);
     assert!(begun.elapsed() < Duration::from_secs(5), "{:?}", begun.elapsed());

@@ -117,7 +117,10 @@ async fn coordinators_of_an_older_epoch_start_again() {
     let decide = |current: Option<&holdfast_register::Candidate>| {
         let operation = third.sets().draw_operation();
         assert!(current.is_some());
-        Ok(crate::set::draft::Decision::Write(crate::set::draft::Draft::tombstone(operation), ()))
+        Ok(crate::set::draft::DraftDecision::Write(
+            crate::set::draft::Draft::tombstone(operation),
+            (),
+        ))
     };
     set.update(scope, key, holdfast_types::VersionId::NULL, decide).await.unwrap();
     assert!(get(&here, "k", Wanted::Whole).await.is_err());
@@ -253,7 +256,7 @@ async fn the_others_adopt_the_epoch_before_the_drive_accepts() {
                 bucket: crate::testing::bucket_stamp(),
                 set: SET,
                 set_epoch: SetEpoch(1),
-                led: false,
+                ahead_of_clock: false,
             },
             key: super::register("k/0/0"),
             version: None,

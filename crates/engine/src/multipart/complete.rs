@@ -6,7 +6,7 @@ use bytes::Bytes;
 use holdfast_register::{
     Candidate, HolderMask, Judgement,
     upload::{
-        Frozen as FrozenBy, UploadChange, UploadCommand, UploadOutcome, UploadReply, UploadRuling,
+        Frozen, UploadChange, UploadCommand, UploadOutcome, UploadReply, UploadRuling,
         UploadTransition, written_by,
     },
 };
@@ -15,11 +15,11 @@ use holdfast_types::{OperationId, VersionId, limits};
 use crate::{
     api::{CompleteUpload, ObjectInfo},
     conditions::check_write,
-    drives::placement::Frozen,
+    drives::placement::FrozenUpload,
     error::{StoreError, damaged},
     meta::ObjectMeta,
     set::{
-        draft::{Decision, Draft, Reconsider},
+        draft::{Draft, DraftDecision, Reconsider},
         scan::OpenOnes,
     },
 };
@@ -35,7 +35,7 @@ use super::{
 const OUTCOME_POLL: Duration = Duration::from_millis(50);
 
 /// What the change of an upload is going to write beside the upload's own register.
-pub(super) enum Content<'a> {
+pub(super) enum UploadWrites<'a> {
     None,
     /// The part of this number.
     Part(u16, &'a Draft),
@@ -45,7 +45,7 @@ pub(super) enum Content<'a> {
     End(&'a str),
 }
 
-impl Content<'_> {
+impl UploadWrites<'_> {
     /// The bucket of a client whose change this is.
     const fn bucket(&self) -> Option<&str> {
         match self {
@@ -92,7 +92,7 @@ impl Uploads {
         request: Bytes,
     ) -> Result<ObjectMeta, StoreError> {
         let change = UploadChange::complete(operation, request);
-        match self.change(&at, change, Content::Object(complete, operation)).await? {
+        match self.change(&at, change, UploadWrites::Object(complete, operation)).await? {
             UploadOutcome::Completed(meta) => Ok(meta),
             outcome => Err(unexpected(&outcome)),
         }
@@ -103,7 +103,7 @@ impl Uploads {
         &self,
         at: &UploadAt,
         mut change: UploadChange<ObjectMeta, StoreError>,
-        content: Content<'_>,
+        content: UploadWrites<'_>,
     ) -> Result<UploadOutcome<ObjectMeta, StoreError>, StoreError> {
         let mut at = at.clone();
         let outcome = loop {
@@ -134,7 +134,7 @@ impl Uploads {
         &self,
         at: &UploadAt,
         command: UploadCommand<ObjectMeta>,
-        content: &Content<'_>,
+        content: &UploadWrites<'_>,
     ) -> Result<UploadReply<ObjectMeta, StoreError>, StoreError> {
         match (command, content) {
             (UploadCommand::Read, _) => {
@@ -160,7 +160,7 @@ impl Uploads {
                 tokio::time::sleep(OUTCOME_POLL).await;
                 Ok(UploadReply::Waited)
             }
-            (UploadCommand::WritePart, Content::Part(number, draft)) => {
+            (UploadCommand::WritePart, UploadWrites::Part(number, draft)) => {
                 let register = at.part(*number);
                 let set = self.sets.of(&register);
                 let draft = Draft::clone(draft);
@@ -169,9 +169,10 @@ impl Uploads {
                     written => written.map(|_| UploadReply::PartWritten),
                 }
             }
-            (UploadCommand::WriteObject { until_micros }, Content::Object(complete, operation)) => {
-                Ok(self.write_in_time(at, complete, *operation, until_micros).await)
-            }
+            (
+                UploadCommand::WriteObject { until_micros },
+                UploadWrites::Object(complete, operation),
+            ) => Ok(self.write_in_time(at, complete, *operation, until_micros).await),
             (UploadCommand::WritePart | UploadCommand::WriteObject { .. }, _) => {
                 let message = "write what an upload's change does not have".to_owned();
                 Err(StoreError::Internal { message })
@@ -193,7 +194,7 @@ impl Uploads {
         let tombstone = Draft { client: client.clone(), ..tombstone };
         let decide = |current: Option<&Candidate>| {
             if current.is_some_and(|found| found.entry.operation == tombstone.operation) {
-                return Ok(Decision::Keep(UploadReply::Changed(None)));
+                return Ok(DraftDecision::Keep(UploadReply::Changed(None)));
             }
             let state = UploadState::of(current).map_err(|e| damaged(&register, &e))?;
             let ruling = transition.decide(state.as_ref().map(|state| &state.status), now);
@@ -204,13 +205,13 @@ impl Uploads {
                     // What is written depends on what is shown: each writing is its own operation.
                     let draft = Draft::record(self.sets.draw_operation(), next.to_bytes());
                     let draft = Draft { client: client.clone(), ..draft };
-                    Decision::Write(draft, UploadReply::Changed(Some(next.status)))
+                    DraftDecision::Write(draft, UploadReply::Changed(Some(next.status)))
                 }
                 (UploadRuling::Write(_), _) => {
-                    Decision::Write(tombstone.clone(), UploadReply::Changed(None))
+                    DraftDecision::Write(tombstone.clone(), UploadReply::Changed(None))
                 }
-                (UploadRuling::Stands, _) => Decision::Keep(UploadReply::Changed(status())),
-                (UploadRuling::Refused, _) => Decision::Keep(UploadReply::Status(status())),
+                (UploadRuling::Stands, _) => DraftDecision::Keep(UploadReply::Changed(status())),
+                (UploadRuling::Refused, _) => DraftDecision::Keep(UploadReply::Status(status())),
             })
         };
         let reply = set.update(at.stamp, register.clone(), VersionId::NULL, decide).await;
@@ -286,11 +287,11 @@ impl Uploads {
         }
         let decide = |current: Option<&Candidate>| {
             if current.is_some_and(|found| found.entry.operation == operation) {
-                return Ok(Decision::Keep(()));
+                return Ok(DraftDecision::Keep(()));
             }
             let meta = ObjectMeta::of(current)?;
             check_write(&complete.conditions, meta.as_ref())?;
-            Ok(Decision::Write(draft.clone(), ()))
+            Ok(DraftDecision::Write(draft.clone(), ()))
         };
         set.update(at.stamp, object.clone(), VersionId::NULL, decide).await?;
         Ok(made)
@@ -323,13 +324,13 @@ impl UploadParts<'_> {
     pub(crate) async fn frozen(
         &self,
         operation: OperationId,
-    ) -> Result<(Frozen, UploadState), StoreError> {
+    ) -> Result<(FrozenUpload, UploadState), StoreError> {
         let register = self.at.register();
         let judgement = self.set.judged_by_all(self.at.stamp, &register).await?;
-        let holders = match FrozenBy::of(&judgement, operation) {
-            FrozenBy::By(holders) => holders,
-            FrozenBy::Not => return Err(StoreError::UploadNotOpen),
-            FrozenBy::Unheard { have, need } => {
+        let holders = match Frozen::of(&judgement, operation) {
+            Frozen::By(holders) => holders,
+            Frozen::Not => return Err(StoreError::UploadNotOpen),
+            Frozen::Unheard { have, need } => {
                 return Err(self.set.drives.below_quorum(need, have, &[]));
             }
         };
@@ -339,7 +340,10 @@ impl UploadParts<'_> {
         let route = self.set.drives.route(&register)?;
         let slot = |shard: u8| route.slot_of(shard) as u8;
         let slots = holders.iter().map(slot).fold(HolderMask::default(), HolderMask::with);
-        Ok((Frozen { guard: guard(register, UploadPhase::Completing(operation)), slots }, upload))
+        Ok((
+            FrozenUpload { guard: guard(register, UploadPhase::Completing(operation)), slots },
+            upload,
+        ))
     }
 }
 

@@ -16,7 +16,7 @@ use crate::{
 
 use super::{
     Uploads,
-    complete::{Content, unexpected},
+    complete::{UploadWrites, unexpected},
     judge::PartRecord,
     parts::{UploadAt, UploadParts},
     record::{UploadPhase, UploadRecord, UploadState},
@@ -91,7 +91,7 @@ impl Uploads {
     /// Where an upload is in its life once no completion is under way: its outcome is waited for, and
     /// settled when it is overdue.
     pub(crate) async fn settled(&self, at: &UploadAt) -> Result<Option<UploadPhase>, StoreError> {
-        match self.change(at, UploadChange::settle(), Content::None).await? {
+        match self.change(at, UploadChange::settle(), UploadWrites::None).await? {
             UploadOutcome::Settled(phase) => Ok(phase),
             outcome => Err(unexpected(&outcome)),
         }
@@ -131,7 +131,7 @@ impl Uploads {
                 if stamp.id != id {
                     return Err(StoreError::NoSuchUpload);
                 }
-                let content = Content::Part(put.number, &draft);
+                let content = UploadWrites::Part(put.number, &draft);
                 self.change(&at, UploadChange::part(), content).await
             }
         };
@@ -193,7 +193,7 @@ impl Uploads {
     }
 
     async fn abort_under(&self, at: UploadAt, bucket: &str) -> Result<(), StoreError> {
-        self.change(&at, UploadChange::abort(), Content::End(bucket)).await?;
+        self.change(&at, UploadChange::abort(), UploadWrites::End(bucket)).await?;
         let parts = UploadParts { set: self.sets.of(&at.register()), at: &at };
         parts.free(parts.numbers().await?).await;
         Ok(())

@@ -14,7 +14,7 @@ use crate::{
     drives::cork,
     error::StoreError,
     meta::ObjectMeta,
-    set::draft::{Decision, Draft, Reconsider},
+    set::draft::{Draft, DraftDecision, Reconsider},
 };
 
 use super::{Objects, check_key};
@@ -54,8 +54,8 @@ impl Objects {
                 let decide = |current: Option<&Candidate>| {
                     let found = ObjectMeta::of(current)?;
                     Ok(match found.is_some_and(|meta| is_due(&meta)) {
-                        true => Decision::Write(draft.clone(), true),
-                        false => Decision::Keep(false),
+                        true => DraftDecision::Write(draft.clone(), true),
+                        false => DraftDecision::Keep(false),
                     })
                 };
                 self.sets.of(&key).update(stamp, key, VersionId::NULL, decide).await
@@ -149,7 +149,7 @@ impl Objects {
         let decide = |current: Option<&Candidate>| {
             let meta = ObjectMeta::of(current)?;
             check_write(&delete.conditions, meta.as_ref())?;
-            Ok(Decision::Write(draft.clone(), deleted.clone()))
+            Ok(DraftDecision::Write(draft.clone(), deleted.clone()))
         };
         set.update(stamp, key, VersionId::NULL, decide).await
     }

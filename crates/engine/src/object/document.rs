@@ -9,7 +9,7 @@ use crate::{
     api::Document,
     drives::question::Question,
     error::StoreError,
-    set::draft::{Decision, Draft},
+    set::draft::{Draft, DraftDecision},
 };
 
 use super::{Objects, digested::digested};
@@ -79,8 +79,8 @@ pub(super) async fn replace(
         let there = current.filter(|found| found.entry.kind == EntryKind::Put);
         let met = there.map_or(OperationId::NIL, |found| found.entry.operation);
         Ok(match met {
-            met if met == from => Decision::Write(draft.clone(), true),
-            met => Decision::Keep(met == operation),
+            met if met == from => DraftDecision::Write(draft.clone(), true),
+            met => DraftDecision::Keep(met == operation),
         })
     };
     set.update(SCOPE, key.clone(), VersionId::NULL, decide).await

@@ -13,7 +13,7 @@ use crate::{
     drives::question::Question,
     error::StoreError,
     meta::ObjectMeta,
-    set::read::Found,
+    set::read::FoundValue,
 };
 
 use super::{Objects, check_key, range::resolve_range};
@@ -23,7 +23,7 @@ const LOOKS_MAX: u32 = 4;
 
 /// Whether a GET's bytes are wanted.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Want {
+enum BodyOrHead {
     Bytes,
     Head,
 }
@@ -31,7 +31,7 @@ enum Want {
 impl Objects {
     /// S3: HeadObject.
     pub(super) async fn head(&self, get: &GetObject) -> Result<ObjectRead, StoreError> {
-        let head = |stamp| self.read_under(stamp, get, Want::Head);
+        let head = |stamp| self.read_under(stamp, get, BodyOrHead::Head);
         self.buckets.with_bucket(&get.bucket, head).await
     }
 
@@ -46,14 +46,14 @@ impl Objects {
         stamp: BucketStamp,
         get: &GetObject,
     ) -> Result<ObjectRead, StoreError> {
-        self.read_under(stamp, get, Want::Bytes).await
+        self.read_under(stamp, get, BodyOrHead::Bytes).await
     }
 
     async fn read_under(
         &self,
         stamp: BucketStamp,
         get: &GetObject,
-        want: Want,
+        want: BodyOrHead,
     ) -> Result<ObjectRead, StoreError> {
         check_key(&get.key)?;
         if get.version.is_some_and(|version| version != VersionId::NULL) {
@@ -62,7 +62,7 @@ impl Objects {
         let key = RegisterKey::object(stamp.id, get.key.clone());
         let set = self.sets.of(&key);
         let route = set.drives.route(&key)?;
-        let inline = want == Want::Bytes;
+        let inline = want == BodyOrHead::Bytes;
         let question = Question { scope: stamp, route, version: get.version, inline };
         let mut failed = None;
         for _ in 0..LOOKS_MAX {
@@ -79,8 +79,8 @@ impl Objects {
             let range = resolve_range(get.wanted, &meta)?;
             let version = found.candidate.version;
             let body = match want {
-                Want::Head => Ok(stream::empty().boxed()),
-                Want::Bytes => self.open_found(&question, found, range.clone()).await,
+                BodyOrHead::Head => Ok(stream::empty().boxed()),
+                BodyOrHead::Bytes => self.open_found(&question, found, range.clone()).await,
             };
             match body {
                 Ok(body) => {
@@ -97,7 +97,7 @@ impl Objects {
     pub(super) async fn open_found(
         &self,
         question: &Question,
-        found: Found,
+        found: FoundValue,
         range: Range<u64>,
     ) -> Result<ByteStream, StoreError> {
         let set = self.sets.of(&question.route.key);
@@ -121,7 +121,7 @@ impl Objects {
 }
 
 /// What can be read of what was found.
-fn live(found: Option<Found>, version: Option<VersionId>) -> Result<Found, StoreError> {
+fn live(found: Option<FoundValue>, version: Option<VersionId>) -> Result<FoundValue, StoreError> {
     let absent = || match version {
         Some(_) => StoreError::NoSuchVersion,
         None => StoreError::NoSuchKey { delete_marker: false },

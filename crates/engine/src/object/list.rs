@@ -16,7 +16,7 @@ use crate::{
     set::{draft::ScanResult, sets::Sets},
 };
 
-use super::list_merge::{Fetch, Merger, Names, Page, Query, Step};
+use super::list_merge::{MergeStep, MergedPage, Merger, NameMapping, Query, ScanFetch};
 
 /// Lists over all sets.
 pub(super) struct Lists {
@@ -28,7 +28,7 @@ impl Lists {
     /// S3: ListObjects, `ListObjectsV2`, `ListObjectVersions` of an unversioned bucket.
     pub(super) async fn objects(&self, list: &ListObjects) -> Result<ObjectPage, StoreError> {
         let query = Query {
-            names: Names::Objects,
+            names: NameMapping::Objects,
             prefix: list.prefix.clone(),
             delimiter: list.delimiter.clone(),
             after: list.after.clone(),
@@ -49,7 +49,7 @@ impl Lists {
     pub(super) async fn uploads(&self, list: &ListUploads) -> Result<UploadPage, StoreError> {
         let marker = |upload: OperationId| RegisterKey::upload_name(&list.after_key, upload);
         let query = Query {
-            names: Names::Uploads,
+            names: NameMapping::Uploads,
             prefix: list.prefix.clone(),
             delimiter: list.delimiter.clone(),
             after: list.after_key.clone(),
@@ -76,9 +76,9 @@ impl Lists {
         space: Keyspace,
         query: Query,
         look: impl Fn(&RegisterKey, &Candidate) -> Result<Option<T>, StoreError> + Send,
-    ) -> Result<Page<T>, StoreError> {
+    ) -> Result<MergedPage<T>, StoreError> {
         let mut merger = Merger::new(query, self.sets.all().len());
-        while let Step::Fetch(fetches) = merger.step() {
+        while let MergeStep::Fetch(fetches) = merger.step() {
             let scans = fetches.iter().map(|fetch| {
                 let (start, end) = (fetch.start.clone(), fetch.end.clone());
                 self.sets.all()[fetch.source].scan(stamp, space, start, end, fetch.limit)
@@ -99,7 +99,7 @@ impl Lists {
 }
 
 /// Whether a page is an answer to its request: it comes from drives, which may be wrong.
-fn check_page(fetch: &Fetch, page: &ScanResult) -> Result<(), StoreError> {
+fn check_page(fetch: &ScanFetch, page: &ScanResult) -> Result<(), StoreError> {
     let names = || page.entries.iter().map(|(key, _)| &key.name);
     let in_order = names().zip(names().skip(1)).all(|(one, next)| one < next);
     let begins = names().next().is_none_or(|first| *first >= fetch.start);

@@ -26,14 +26,14 @@ const FETCH_NAMES_ROLLUP_MAX: usize = 256;
 
 /// How scanned names relate to the object keys that prefix, delimiter and markers are about.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Names {
+pub(super) enum NameMapping {
     /// A name is the key.
     Objects,
     /// A name is [`RegisterKey::upload_name`].
     Uploads,
 }
 
-impl Names {
+impl NameMapping {
     /// The first name that any key at or behind `key` can have.
     pub(super) fn position(self, key: &[u8]) -> Bytes {
         match self {
@@ -77,7 +77,7 @@ pub(super) fn roll_up<'k>(key: &'k [u8], prefix: &[u8], delimiter: &[u8]) -> Opt
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Query {
     /// How names and keys relate.
-    pub(super) names: Names,
+    pub(super) names: NameMapping,
     /// Only keys that begin with it.
     pub(super) prefix: Bytes,
     /// Roll-up; none when empty.
@@ -120,7 +120,7 @@ fn successor(bytes: &[u8]) -> Bytes {
 
 /// A scan that the merger needs.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Fetch {
+pub(super) struct ScanFetch {
     /// Which source.
     pub(super) source: usize,
     /// First name, inclusive.
@@ -133,16 +133,16 @@ pub(super) struct Fetch {
 
 /// What the merger needs next.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum Step {
+pub(super) enum MergeStep {
     /// These scans, each answered by [`Merger::feed`]; they may run at the same time.
-    Fetch(Vec<Fetch>),
+    Fetch(Vec<ScanFetch>),
     /// Nothing: the page is complete.
     Done,
 }
 
 /// A page of a list.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Page<T> {
+pub(super) struct MergedPage<T> {
     /// Names and what was found there, in order.
     pub(super) items: Vec<(Bytes, T)>,
     /// Rolled-up prefixes, in order.
@@ -154,7 +154,7 @@ pub(super) struct Page<T> {
 }
 
 /// One set's scan.
-struct Source<T> {
+struct SetScan<T> {
     ready: VecDeque<(Bytes, T)>,
     /// Where the scan continues; `None` when it is exhausted.
     next: Option<Bytes>,
@@ -164,8 +164,8 @@ struct Source<T> {
 pub(super) struct Merger<T> {
     query: Query,
     end: Option<Bytes>,
-    sources: Vec<Source<T>>,
-    page: Page<T>,
+    sources: Vec<SetScan<T>>,
+    page: MergedPage<T>,
 }
 
 impl<T> Merger<T> {
@@ -176,31 +176,32 @@ impl<T> Merger<T> {
         let end = query.end_position();
         let first = first.filter(|first| end.as_ref().is_none_or(|end| first < end));
         let sources =
-            (0..sources).map(|_| Source { ready: VecDeque::new(), next: first.clone() }).collect();
-        let page = Page { items: Vec::new(), prefixes: Vec::new(), truncated: false, last: None };
+            (0..sources).map(|_| SetScan { ready: VecDeque::new(), next: first.clone() }).collect();
+        let page =
+            MergedPage { items: Vec::new(), prefixes: Vec::new(), truncated: false, last: None };
         Self { query, end, sources, page }
     }
 
     /// Emits what can be emitted, then says what is missing.
-    pub(super) fn step(&mut self) -> Step {
+    pub(super) fn step(&mut self) -> MergeStep {
         loop {
             let fetches = self.fetches();
             if !fetches.is_empty() {
-                return Step::Fetch(fetches);
+                return MergeStep::Fetch(fetches);
             }
             let heads = self.sources.iter().filter_map(|source| source.ready.front());
             let Some(name) = heads.map(|(name, _)| name).min().cloned() else {
-                return Step::Done;
+                return MergeStep::Done;
             };
             if self.emitted() == self.query.limit {
                 self.page.truncated = true;
-                return Step::Done;
+                return MergeStep::Done;
             }
             self.emit(&name);
         }
     }
 
-    /// Takes the answer to a [`Fetch`]: live names in rising order, and where the scan continues.
+    /// Takes the answer to a [`ScanFetch`]: live names in rising order, and where the scan continues.
     ///
     /// # Panics
     /// When the source was not asked, or the names are not in order: the caller's mistake.
@@ -218,8 +219,8 @@ impl<T> Merger<T> {
         slot.next = next.filter(|next| self.end.as_ref().is_none_or(|end| next < end));
     }
 
-    /// The page, once [`Step::Done`] was said.
-    pub(super) fn into_page(self) -> Page<T> {
+    /// The page, once [`MergeStep::Done`] was said.
+    pub(super) fn into_page(self) -> MergedPage<T> {
         self.page
     }
 
@@ -228,7 +229,7 @@ impl<T> Merger<T> {
     }
 
     /// Scans whose next name is unknown.
-    fn fetches(&self) -> Vec<Fetch> {
+    fn fetches(&self) -> Vec<ScanFetch> {
         let missing = self.query.limit - self.emitted() + 1;
         // Keys spread evenly over the sets; an eighth more saves most second rounds.
         let share = missing.div_ceil(self.sources.len().max(1));
@@ -238,9 +239,9 @@ impl<T> Merger<T> {
             FETCH_NAMES_ROLLUP_MAX
         };
         let limit = (share + share / 8).clamp(FETCH_NAMES_MIN, most);
-        let wanting = |(source, slot): (usize, &Source<T>)| {
+        let wanting = |(source, slot): (usize, &SetScan<T>)| {
             let start = slot.next.clone().filter(|_| slot.ready.is_empty())?;
-            Some(Fetch { source, start, end: self.end.clone(), limit })
+            Some(ScanFetch { source, start, end: self.end.clone(), limit })
         };
         self.sources.iter().enumerate().filter_map(wanting).collect()
     }
@@ -318,11 +319,11 @@ mod tests {
         query: &Query,
         sets: usize,
         page: usize,
-    ) -> Page<()> {
+    ) -> MergedPage<()> {
         let set_of = |key: &Bytes| key.iter().map(|b| usize::from(*b)).sum::<usize>() % sets;
         let raw: BTreeSet<Bytes> = keys.union(dead).cloned().collect();
         let mut merger = Merger::new(query.clone(), sets);
-        while let Step::Fetch(fetches) = merger.step() {
+        while let MergeStep::Fetch(fetches) = merger.step() {
             for fetch in fetches {
                 let within = |key: &&Bytes| {
                     set_of(key) == fetch.source
@@ -370,7 +371,7 @@ mod tests {
         ) {
             let dead: BTreeSet<Bytes> = dead.difference(&keys).cloned().collect();
             let after = after.unwrap_or_default();
-            let names = Names::Objects;
+            let names = NameMapping::Objects;
             let mut query = Query { names, prefix, delimiter, after, after_name: None, limit };
             let whole = naive_page(&keys, &Query { limit: usize::MAX, ..query.clone() });
             let (mut all_keys, mut all_prefixes) = (Vec::new(), Vec::new());
@@ -399,7 +400,7 @@ mod tests {
         fn upload_positions_keep_the_order_of_keys(a in key(), b in key()) {
             let lowest = RegisterKey::upload_name(&a, OperationId(0));
             let highest = RegisterKey::upload_name(&a, OperationId(u128::MAX));
-            let bound = Names::Uploads.position(&b);
+            let bound = NameMapping::Uploads.position(&b);
             prop_assert_eq!(lowest >= bound, a >= b);
             prop_assert_eq!(highest >= bound, a >= b);
         }
@@ -412,7 +413,7 @@ mod tests {
             (0..5_000).map(|i| Bytes::from(format!("dir/{i:05}"))).collect();
         keys.insert(Bytes::from_static(b"zz"));
         let query = Query {
-            names: Names::Objects,
+            names: NameMapping::Objects,
             prefix: Bytes::new(),
             delimiter: Bytes::from_static(b"/"),
             after: Bytes::new(),
@@ -421,7 +422,7 @@ mod tests {
         };
         let mut merger = Merger::new(query, 1);
         let mut fetches = 0;
-        while let Step::Fetch(wanted) = merger.step() {
+        while let MergeStep::Fetch(wanted) = merger.step() {
             fetches += 1;
             let start = wanted[0].start.clone();
             let found: Vec<_> = keys.range(start..).take(20).map(|key| (key.clone(), ())).collect();
@@ -440,7 +441,7 @@ mod tests {
         let name = |key: &[u8], id| RegisterKey::upload_name(key, OperationId(id));
         let all = [(name(b"a", 1), ()), (name(b"a", 2), ()), (name(b"b", 1), ())];
         let query = |after_name| Query {
-            names: Names::Uploads,
+            names: NameMapping::Uploads,
             prefix: Bytes::new(),
             delimiter: Bytes::new(),
             after: Bytes::from_static(b"a"),
@@ -449,7 +450,7 @@ mod tests {
         };
         for (after_name, expected) in [(None, 1), (Some(name(b"a", 1)), 2)] {
             let mut merger = Merger::new(query(after_name), 1);
-            while let Step::Fetch(wanted) = merger.step() {
+            while let MergeStep::Fetch(wanted) = merger.step() {
                 let found = all.iter().filter(|item| item.0 >= wanted[0].start).cloned().collect();
                 merger.feed(0, found, None);
             }

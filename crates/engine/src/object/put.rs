@@ -10,7 +10,7 @@ use crate::{
     conditions::check_write,
     error::StoreError,
     meta::ObjectMeta,
-    set::draft::{Decision, Draft},
+    set::draft::{Draft, DraftDecision},
 };
 
 use super::{Objects, check_key};
@@ -66,7 +66,7 @@ impl Objects {
                 let decide = |held: Option<&Candidate>| {
                     let held = ObjectMeta::of(held)?;
                     check_write(conditions, held.as_ref())?;
-                    Ok(Decision::Write(draft.clone(), ()))
+                    Ok(DraftDecision::Write(draft.clone(), ()))
                 };
                 set.update(current, key, VersionId::NULL, decide).await
             }

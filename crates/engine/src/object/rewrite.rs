@@ -31,8 +31,8 @@ use crate::{
     meta::ObjectMeta,
     set::{
         Set,
-        draft::{Decision, Draft},
-        read::Found,
+        draft::{Draft, DraftDecision},
+        read::FoundValue,
     },
 };
 
@@ -128,9 +128,9 @@ impl Rewriting<'_> {
             let decide = |current: Option<&Candidate>| {
                 let holds = |operation| current.is_some_and(|c| c.entry.operation == operation);
                 Ok(if holds(read) {
-                    Decision::Write(draft.clone(), true)
+                    DraftDecision::Write(draft.clone(), true)
                 } else {
-                    Decision::Keep(holds(draft.operation))
+                    DraftDecision::Keep(holds(draft.operation))
                 })
             };
             if set.update(stamp, key.clone(), VersionId::NULL, decide).await? {
@@ -145,7 +145,7 @@ impl Rewriting<'_> {
         &self,
         set: &Set,
         question: &Question,
-        found: Found,
+        found: FoundValue,
         (old, Revision { meta, sums }): (&ObjectMeta, Revision),
     ) -> Result<(Draft, ObjectMeta), StoreError> {
         let operation = self.objects.sets.draw_operation();
@@ -217,7 +217,7 @@ async fn are_everywhere(register: &RegisterAt, parts: &[PartRef]) -> bool {
 
 async fn is_everywhere(part: StoredBody) -> bool {
     let drives = part.drives();
-    let ask = (0..drives.n()).map(|shard| part.restock(shard, ShardSource::Held));
+    let ask = (0..drives.n()).map(|shard| part.repair_part(shard, ShardSource::Held));
     let answers = drives.ask_slots(ask.collect()).await;
     let is_there = |(_, answer): &(usize, DriveResult)| {
         matches!(answer, Ok(DriveReply::Accepted(ShardStatus::Present)))

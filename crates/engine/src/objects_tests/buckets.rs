@@ -9,7 +9,7 @@ use crate::{
     Engine, ObjectStore, StoreError,
     api::BucketInfo,
     bucket::{life::is_gone, record::BucketRecord},
-    set::draft::{Decision, Draft},
+    set::draft::{Draft, DraftDecision},
     testing::Cluster,
 };
 
@@ -30,7 +30,7 @@ fn marked(live: BucketRecord, now_micros: u64) -> BucketRecord {
 /// Writes a registry record as a process would that then died.
 async fn leave_record(engine: &Engine, record: &BucketRecord) {
     let draft = Draft::record(engine.sets().draw_operation(), record.to_bytes());
-    let decide = |_: Option<&_>| Ok(Decision::Write(draft.clone(), ()));
+    let decide = |_: Option<&_>| Ok(DraftDecision::Write(draft.clone(), ()));
     let (key, scope) = (RegisterKey::bucket("b"), BucketStamp::REGISTRY);
     engine.sets().first().update(scope, key, VersionId::NULL, decide).await.expect("all drives up");
 }

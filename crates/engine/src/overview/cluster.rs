@@ -13,15 +13,15 @@ use crate::{
     drives::members::{Roll, Slot},
     set::{
         Set,
-        sets::{Answers, Sets},
+        sets::{DriveResults, Sets},
     },
 };
 
-type Facts = BTreeMap<DriveId, Result<DriveFacts, String>>;
+type FactsByDrive = BTreeMap<DriveId, Result<DriveFacts, String>>;
 
 /// The cluster, by what every drive said of itself.
-pub(super) fn view(sets: &Sets, answers: Answers) -> ClusterView {
-    let facts: Facts =
+pub(super) fn view(sets: &Sets, answers: DriveResults) -> ClusterView {
+    let facts: FactsByDrive =
         answers.into_iter().map(|(drive, answer)| (drive, facts_of(answer))).collect();
     let mut drives: Vec<DriveView> =
         sets.all().iter().flat_map(|s| drive_views(s, &facts)).collect();
@@ -51,7 +51,7 @@ pub(super) fn view(sets: &Sets, answers: Answers) -> ClusterView {
     }
 }
 
-fn node_views(sets: &Sets, facts: &Facts) -> Vec<NodeView> {
+fn node_views(sets: &Sets, facts: &FactsByDrive) -> Vec<NodeView> {
     let rolls: Vec<_> = sets.all().iter().map(|set| set.drives.members.now()).collect();
     let view = |(index, spec): (usize, &holdfast_placement::NodeSpec)| {
         let slots = rolls.iter().flat_map(|roll| &roll.slots);
@@ -71,7 +71,7 @@ fn facts_of(answer: Result<DriveReply, String>) -> Result<DriveFacts, String> {
 }
 
 /// A set's drives with what they said of themselves; one that said nothing is offline.
-fn drive_views(set: &Set, facts: &Facts) -> Vec<DriveView> {
+fn drive_views(set: &Set, facts: &FactsByDrive) -> Vec<DriveView> {
     let drives = &set.drives;
     let members = drives.members.now();
     let url = |node: NodeIndex| drives.nodes[node.get()].name();

@@ -107,7 +107,7 @@ impl Census {
         let questions: Vec<_> = parts
             .map(|part| {
                 let body = register.clone().part(part);
-                let request = |shard| body.restock(shard, ShardSource::Held);
+                let request = |shard| body.repair_part(shard, ShardSource::Held);
                 (part.geometry.data_shards, holders.iter().map(request).collect::<Vec<_>>())
             })
             .collect();

@@ -77,7 +77,7 @@ impl Compared {
 }
 
 /// One drive's index as it comes in.
-struct Source {
+struct IndexStream {
     slot: usize,
     lines: VecDeque<IndexLine>,
     /// Where the next page starts; `None` when the index is exhausted.
@@ -91,7 +91,7 @@ struct Source {
 /// The indexes of all drives of a set, merged.
 pub(crate) struct Comparison {
     set: Set,
-    sources: Vec<Source>,
+    sources: Vec<IndexStream>,
     /// The first register, and the first that is not compared any more.
     over: Gap,
 }
@@ -100,7 +100,7 @@ impl Comparison {
     /// Of all registers in `over`.
     pub(crate) fn new(set: &Set, over: Gap) -> Self {
         let (next, lines) = (Some(over.first.clone()), VecDeque::new);
-        let source = |slot| Source {
+        let source = |slot| IndexStream {
             slot,
             lines: lines(),
             next: next.clone(),
@@ -137,7 +137,7 @@ impl Comparison {
     fn check_at(&self, slot: usize, register: &[u8]) -> Result<(), StoreError> {
         let shared = &self.set.drives;
         let members = shared.members.now();
-        let counts = |source: &&Source| {
+        let counts = |source: &&IndexStream| {
             let silent = source.silence(register).is_some();
             source.slot != slot && !silent && !members.slots[source.slot].rebuilding
         };
@@ -156,7 +156,7 @@ impl Comparison {
         loop {
             self.fill().await;
             let batch = self.take();
-            if !batch.is_empty() || self.sources.iter().all(Source::is_over) {
+            if !batch.is_empty() || self.sources.iter().all(IndexStream::is_over) {
                 return batch;
             }
         }
@@ -166,7 +166,7 @@ impl Comparison {
     async fn fill(&mut self) {
         let shared = &self.set.drives;
         let empty = self.sources.iter().filter(|s| s.lines.is_empty() && s.next.is_some());
-        let request = |source: &Source| {
+        let request = |source: &IndexStream| {
             let start = source.next.clone().unwrap_or_default();
             let scope = shared.scope(BucketStamp::REGISTRY);
             let list = ListIndex { scope, start, end: self.over.end.clone(), limit: LINES };
@@ -216,7 +216,7 @@ impl Comparison {
     }
 }
 
-impl Source {
+impl IndexStream {
     fn fail(&mut self, why: String) {
         self.failed = Some(why);
         self.next = None;

@@ -77,14 +77,14 @@ impl PartRepair<'_> {
         sources: Vec<(u8, ShardSource)>,
     ) -> Result<(Vec<u8>, Option<StoreError>), StoreError> {
         let drives = &self.bodies.drives;
-        let requests = sources.into_iter().map(|(shard, source)| part.restock(shard, source));
+        let requests = sources.into_iter().map(|(shard, source)| part.repair_part(shard, source));
         let (mut lacking, mut failed) = (Vec::new(), None);
         for (slot, result) in drives.ask_slots(requests.collect()).await {
             match result {
                 Ok(DriveReply::Accepted(ShardStatus::Present)) => {}
                 Ok(DriveReply::Accepted(_)) => lacking.push(part.register.route.shard_of(slot)),
                 Ok(_) => {
-                    let message = "restock: unexpected reply".to_owned();
+                    let message = "repair part: unexpected reply".to_owned();
                     failed = Some(StoreError::Internal { message });
                 }
                 Err(error) => {

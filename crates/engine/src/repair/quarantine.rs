@@ -54,12 +54,12 @@ const MICROS: u64 = 1_000_000;
 pub struct Quarantine {
     sets: Arc<Sets>,
     buckets: Arc<Buckets>,
-    records: Mutex<Records>,
+    records: Mutex<QuarantineRecords>,
 }
 
 #[derive(Default)]
-struct Records {
-    entries: BTreeMap<(RegisterKey, VersionId), Entry>,
+struct QuarantineRecords {
+    entries: BTreeMap<(RegisterKey, VersionId), QuarantinedVersion>,
     refused: u64,
     /// Raised by every change, so that whoever writes it down knows.
     changes: u64,
@@ -67,7 +67,7 @@ struct Records {
 
 /// A version on record.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Entry {
+pub(crate) struct QuarantinedVersion {
     pub(crate) operation: OperationId,
     pub(crate) since_micros: u64,
     pub(crate) good: u8,
@@ -75,7 +75,7 @@ pub(crate) struct Entry {
     pub(crate) why: String,
 }
 
-impl Entry {
+impl QuarantinedVersion {
     /// A version that is short as counted.
     pub(crate) const fn new(
         operation: OperationId,
@@ -98,9 +98,9 @@ pub(crate) enum Retried {
     Short(String),
 }
 
-impl Records {
+impl QuarantineRecords {
     /// Enters a version, or what is known of it now: since when it is short stays.
-    fn enter(&mut self, key: RegisterKey, version: VersionId, mut entry: Entry) {
+    fn enter(&mut self, key: RegisterKey, version: VersionId, mut entry: QuarantinedVersion) {
         if let Some((end, _)) = entry.why.char_indices().nth(WHY_CHARS) {
             entry.why.truncate(end);
         }
@@ -131,7 +131,7 @@ impl Records {
         }
     }
 
-    fn all(&self) -> Vec<((RegisterKey, VersionId), Entry)> {
+    fn all(&self) -> Vec<((RegisterKey, VersionId), QuarantinedVersion)> {
         self.entries.iter().map(|(place, entry)| (place.clone(), entry.clone())).collect()
     }
 }
@@ -142,7 +142,7 @@ impl Quarantine {
     }
 
     /// Enters a version, or what is known of it now.
-    pub(super) fn enter(&self, key: RegisterKey, version: VersionId, entry: Entry) {
+    pub(super) fn enter(&self, key: RegisterKey, version: VersionId, entry: QuarantinedVersion) {
         self.records.lock().enter(key, version, entry);
     }
 
@@ -171,7 +171,7 @@ impl Quarantine {
         for row in rows {
             let Some((key, version)) = self.register(&row.register) else { continue };
             let Ok(operation) = row.operation.parse() else { continue };
-            let entry = Entry {
+            let entry = QuarantinedVersion {
                 operation,
                 since_micros: row.since.saturating_mul(MICROS),
                 good: row.good.try_into().unwrap_or(u8::MAX),
@@ -204,7 +204,7 @@ impl Quarantine {
     fn row(
         &self,
         (key, version): &(RegisterKey, VersionId),
-        entry: &Entry,
+        entry: &QuarantinedVersion,
         names: &BTreeMap<BucketId, String>,
     ) -> QuarantineRow {
         let (name, part) = match key.upload_parts() {
@@ -240,7 +240,7 @@ impl Quarantine {
         let Ok(census) = counted else { return };
         if census.is_lost() {
             let now = self.sets.now_micros();
-            let entry = Entry::new(operation, now, &census, error.to_string());
+            let entry = QuarantinedVersion::new(operation, now, &census, error.to_string());
             self.enter(key.clone(), version, entry);
         }
     }
@@ -272,7 +272,12 @@ impl Quarantine {
         })
     }
 
-    async fn retry(&self, key: &RegisterKey, version: VersionId, entry: Entry) -> Retried {
+    async fn retry(
+        &self,
+        key: &RegisterKey,
+        version: VersionId,
+        entry: QuarantinedVersion,
+    ) -> Retried {
         let set = &self.sets.of(key).for_repair();
         let stamps = Stamps::default();
         let mut retried = Err(StoreError::Internal { message: "not tried".to_owned() });
@@ -301,7 +306,7 @@ impl Quarantine {
         set: &Set,
         scope: BucketStamp,
         (key, version): (&RegisterKey, VersionId),
-        entry: &Entry,
+        entry: &QuarantinedVersion,
     ) -> Result<Retried, StoreError> {
         let census = Census::take(set, scope, (key, version), entry.operation).await?;
         let full = HolderMask::full(set.drives.n());
@@ -323,7 +328,7 @@ impl Quarantine {
         let Census { good, need, silent, .. } = after;
         let why = tried.err().map_or_else(String::new, |error| format!("; {error}"));
         let why = format!("{good} good shards of the {need} it needs, {silent} drives silent{why}");
-        let now = Entry::new(entry.operation, entry.since_micros, &after, why.clone());
+        let now = QuarantinedVersion::new(entry.operation, entry.since_micros, &after, why.clone());
         self.enter(key.clone(), version, now);
         Ok(Retried::Short(why))
     }
@@ -348,16 +353,16 @@ async fn bring(
 mod tests {
     use super::*;
 
-    fn entry(operation: u128, since_micros: u64, why: &str) -> Entry {
+    fn entry(operation: u128, since_micros: u64, why: &str) -> QuarantinedVersion {
         let operation = OperationId(operation);
-        Entry { operation, since_micros, good: 3, need: 12, why: why.to_owned() }
+        QuarantinedVersion { operation, since_micros, good: 3, need: 12, why: why.to_owned() }
     }
 
     /// Goal: what is known longest stays so, another write of the key begins anew, and there is a bound. Method: enter
     /// the same, another operation, and too many.
     #[test]
     fn the_record_is_bounded_and_remembers_since_when() {
-        let mut records = Records::default();
+        let mut records = QuarantineRecords::default();
         let key = |n: usize| RegisterKey::object(BucketId(1), format!("k{n}").into_bytes());
         records.enter(key(0), VersionId::NULL, entry(1, 50, "first"));
         records.enter(key(0), VersionId::NULL, entry(1, 90, "again"));

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use holdfast_drive_api::{
     DriveReply, DriveRequest,
-    scrub::{Pass, Phase, ScrubStatus},
+    scrub::{ScrubPass, ScrubPhase, ScrubStatus},
 };
 use holdfast_types::{
     ScrubOrder,
@@ -59,11 +59,11 @@ fn row(status: &ScrubStatus, seat: ScrubRow) -> ScrubRow {
     let left = status.owed.bytes + status.runs_left;
     let state = match status.phase {
         _ if status.paused => "paused",
-        Phase::Idle => "idle",
-        Phase::Shards => "shards",
-        Phase::Runs => "runs",
+        ScrubPhase::Idle => "idle",
+        ScrubPhase::Shards => "shards",
+        ScrubPhase::Runs => "runs",
     };
-    let runs = status.phase != Phase::Idle && !status.paused;
+    let runs = status.phase != ScrubPhase::Idle && !status.paused;
     ScrubRow {
         state: state.to_owned(),
         bytes_per_second: status.rate,
@@ -81,7 +81,7 @@ fn row(status: &ScrubStatus, seat: ScrubRow) -> ScrubRow {
     }
 }
 
-fn pass(pass: &Pass) -> ScrubPassView {
+fn pass(pass: &ScrubPass) -> ScrubPassView {
     ScrubPassView {
         pass: pass.pass,
         started_at: pass.started_at / MICROS,

@@ -48,9 +48,9 @@ struct Bounds {
 }
 
 /// One register that is worked on, for as long as this lives.
-pub(super) struct Turn<'a>(&'a AtomicUsize);
+pub(super) struct RepairTurn<'a>(&'a AtomicUsize);
 
-impl Drop for Turn<'_> {
+impl Drop for RepairTurn<'_> {
     fn drop(&mut self) {
         let before = self.0.fetch_sub(1, Ordering::Relaxed);
         debug_assert!(before > 0, "a turn is given back once");
@@ -96,13 +96,13 @@ impl Throttle {
     }
 
     /// Waits until fewer registers are worked on than clients leave room for.
-    pub(super) async fn turn(&self) -> Turn<'_> {
+    pub(super) async fn turn(&self) -> RepairTurn<'_> {
         loop {
             let width = self.width();
             let free = |now: usize| (now < width).then_some(now + 1);
             let taken = self.under_way.fetch_update(Ordering::Relaxed, Ordering::Relaxed, free);
             if taken.is_ok() {
-                return Turn(&self.under_way);
+                return RepairTurn(&self.under_way);
             }
             tokio::time::sleep(TURN_POLL).await;
         }

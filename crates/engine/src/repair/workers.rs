@@ -91,13 +91,13 @@ pub struct Workers {
 
 /// One worker.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Job {
+enum WorkerKind {
     Resolve,
     Heal,
     Purge,
 }
 
-impl Job {
+impl WorkerKind {
     const ALL: [Self; 3] = [Self::Resolve, Self::Heal, Self::Purge];
 
     const fn name(self) -> &'static str {
@@ -119,7 +119,7 @@ impl Job {
 
 /// What one pass over a node's drives came to.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Pass {
+pub struct WorkerPass {
     /// Items worked off.
     pub done: u64,
     /// Items left for later.
@@ -146,7 +146,7 @@ impl Workers {
     /// Starts them for a node with drives. They end with the engine.
     pub(crate) fn start(self: &Arc<Self>, node: NodeIndex) {
         let every = self.sets.seams.knobs.pending_every;
-        for job in Job::ALL {
+        for job in WorkerKind::ALL {
             task::detach(work(Arc::downgrade(self), job, node, every));
         }
     }
@@ -159,9 +159,9 @@ impl Workers {
     }
 
     /// One pass of all workers over the drives of `node`: for tests, and for an operator in a hurry.
-    pub(crate) async fn work_off(&self, node: NodeIndex) -> Pass {
-        let mut sum = Pass::default();
-        for job in Job::ALL {
+    pub(crate) async fn work_off(&self, node: NodeIndex) -> WorkerPass {
+        let mut sum = WorkerPass::default();
+        for job in WorkerKind::ALL {
             let pass = self.pass(job, node, true).await;
             sum.done += pass.done;
             sum.left += pass.left;
@@ -173,13 +173,13 @@ impl Workers {
         sum
     }
 
-    async fn pass(&self, job: Job, node: NodeIndex, sweep: bool) -> Pass {
-        let mut pass = Pass::default();
+    async fn pass(&self, job: WorkerKind, node: NodeIndex, sweep: bool) -> WorkerPass {
+        let mut pass = WorkerPass::default();
         let mut seen = HashSet::new();
         let stamps = Stamps::default();
         for set in self.sets.all() {
             let set = &set.for_repair();
-            if job == Job::Purge && set.drives.health.down_count() > 0 {
+            if job == WorkerKind::Purge && set.drives.health.down_count() > 0 {
                 // It takes the word of every drive.
                 continue;
             }
@@ -196,7 +196,7 @@ impl Workers {
                     let due = page.into_iter().filter(is_due).collect();
                     let begun = set.drives.clock.monotonic_micros();
                     self.do_all(job, set, due, &stamps, &mut pass).await;
-                    if job == Job::Purge {
+                    if job == WorkerKind::Purge {
                         // Nobody waits for it: others have the drives for as long.
                         let took = set.drives.clock.monotonic_micros().saturating_sub(begun);
                         tokio::time::sleep(Duration::from_micros(took)).await;
@@ -212,21 +212,21 @@ impl Workers {
 
     async fn list(
         &self,
-        job: Job,
+        job: WorkerKind,
         set: &Set,
         slot: usize,
         after: Option<Bytes>,
         sweep: bool,
     ) -> Option<Vec<PendingItem>> {
-        if job == Job::Heal && planted(Bug::RepairsDropped) {
+        if job == WorkerKind::Heal && planted(Bug::RepairsDropped) {
             return None;
         }
         let knobs = &self.sets.seams.knobs;
         let age = match job {
-            Job::Resolve if sweep => knobs.resolve_after * PATIENCE,
-            Job::Resolve => knobs.resolve_after,
-            Job::Heal => Duration::ZERO,
-            Job::Purge => knobs.tombstone_age,
+            WorkerKind::Resolve if sweep => knobs.resolve_after * PATIENCE,
+            WorkerKind::Resolve => knobs.resolve_after,
+            WorkerKind::Heal => Duration::ZERO,
+            WorkerKind::Purge => knobs.tombstone_age,
         };
         let age_micros = age.as_micros() as u64;
         let list = ListPending { kind: job.kind(), age_micros, after, limit: PAGE };
@@ -240,13 +240,13 @@ impl Workers {
     /// Several at once, their calls gathered into one message a node wherever they are made at the same time.
     async fn do_all(
         &self,
-        job: Job,
+        job: WorkerKind,
         set: &Set,
         items: Vec<PendingItem>,
         stamps: &Stamps,
-        pass: &mut Pass,
+        pass: &mut WorkerPass,
     ) {
-        let at_once = if job == Job::Heal { self.throttle.width() } else { SMALL_AT_ONCE };
+        let at_once = if job == WorkerKind::Heal { self.throttle.width() } else { SMALL_AT_ONCE };
         assert!(at_once > 0, "somebody works off what is due");
         let work = stream::iter(items)
             .map(|item| async move { self.do_one(job, set, &item, stamps).await });
@@ -265,7 +265,7 @@ impl Workers {
 
     async fn do_one(
         &self,
-        job: Job,
+        job: WorkerKind,
         set: &Set,
         item: &PendingItem,
         stamps: &Stamps,
@@ -280,9 +280,9 @@ impl Workers {
             }
             let work = WorkItem { set, scope: stamp, item };
             outcome = match job {
-                Job::Resolve => work.roll_forward().await,
-                Job::Heal => work.heal().await,
-                Job::Purge => work.purge().await,
+                WorkerKind::Resolve => work.roll_forward().await,
+                WorkerKind::Heal => work.heal().await,
+                WorkerKind::Purge => work.purge().await,
             };
             match &outcome {
                 Err(StoreError::SetChanged { .. }) => {}
@@ -290,7 +290,7 @@ impl Workers {
                 _ => break,
             }
         }
-        if let (Job::Heal, Err(error @ StoreError::BelowQuorum { .. })) = (job, &outcome) {
+        if let (WorkerKind::Heal, Err(error @ StoreError::BelowQuorum { .. })) = (job, &outcome) {
             let (stamp, place) = (stamps.of(&item.key), (&item.key, item.version));
             self.quarantine.suspect(set, stamp, place, item.operation, error).await;
         }
@@ -302,21 +302,21 @@ impl Workers {
 }
 
 /// Whether the first drive that can do the work is on `node`.
-fn is_of_node(job: Job, set: &Set, item: &PendingItem, node: NodeIndex) -> bool {
+fn is_of_node(job: WorkerKind, set: &Set, item: &PendingItem, node: NodeIndex) -> bool {
     let Ok(route) = set.drives.route(&item.key) else { return false };
     let up = set.drives.up(&route).into_iter();
-    let mut able = up.filter(|shard| job != Job::Heal || !item.missing.has(*shard));
+    let mut able = up.filter(|shard| job != WorkerKind::Heal || !item.missing.has(*shard));
     able.next().is_some_and(|first| set.drives.slot(route.slot_of(first)).node == node)
 }
 
 /// Whether the item is about the shard of the very drive that lists it: it found that it lacks it, and
 /// no other drive may know.
-fn is_of_slot(job: Job, set: &Set, item: &PendingItem, slot: usize) -> bool {
-    let route = (job == Job::Heal).then(|| set.drives.route(&item.key)).and_then(Result::ok);
+fn is_of_slot(job: WorkerKind, set: &Set, item: &PendingItem, slot: usize) -> bool {
+    let route = (job == WorkerKind::Heal).then(|| set.drives.route(&item.key)).and_then(Result::ok);
     route.is_some_and(|route| item.missing.has(route.shard_of(slot)))
 }
 
-async fn work(workers: Weak<Workers>, job: Job, node: NodeIndex, every: Duration) {
+async fn work(workers: Weak<Workers>, job: WorkerKind, node: NodeIndex, every: Duration) {
     let mut passes = 0_u64;
     let mut done = 0;
     let mut wait = every;
@@ -325,19 +325,19 @@ async fn work(workers: Weak<Workers>, job: Job, node: NodeIndex, every: Duration
         let Some(workers) = workers.upgrade() else { return };
         passes += 1;
         let sweep = passes.is_multiple_of(SWEEP_EVERY);
-        let report = |state, pass: &Pass, done| {
+        let report = |state, pass: &WorkerPass, done| {
             let (left, error) = (pass.left, pass.error.clone());
             let status = WorkerStatus { name: job.name(), state, done, left, error };
             workers.statuses.lock().insert(job.name(), status);
         };
-        report(WorkerState::Busy, &Pass::default(), done);
+        report(WorkerState::Busy, &WorkerPass::default(), done);
         let pass = workers.pass(job, node, sweep).await;
-        if job == Job::Heal && sweep {
+        if job == WorkerKind::Heal && sweep {
             workers.quarantine.retry_all().await;
         }
         done += pass.done;
         // What cannot be purged yet costs a question to every drive each time.
-        let in_vain = job == Job::Purge && pass.done == 0 && pass.left > 0;
+        let in_vain = job == WorkerKind::Purge && pass.done == 0 && pass.left > 0;
         wait = if in_vain { (wait * 2).min(PURGE_WAIT_MAX) } else { every };
         let state = if pass.left > 0 { WorkerState::Throttled } else { WorkerState::Idle };
         report(state, &pass, done);

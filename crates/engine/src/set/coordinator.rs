@@ -68,7 +68,7 @@ pub(crate) struct QuorumCoordinator<M: Machine> {
     drawn_at: u64,
     /// Whether a ballot was led ahead of the clock, now or before: the drives' memory is asked with more care
     /// then.
-    led: bool,
+    ahead_of_clock: bool,
     pub(super) route: Route,
     /// What a Read is about; all registers when `None`.
     version: Option<VersionId>,
@@ -104,7 +104,7 @@ impl<M: Machine> QuorumCoordinator<M> {
             epoch: set.drives.members.epoch(),
             outdated: None,
             drawn_at: 0,
-            led: false,
+            ahead_of_clock: false,
             route: route.clone(),
             version: None,
             wants_inline: false,
@@ -218,8 +218,8 @@ impl<M: Machine> QuorumCoordinator<M> {
         }
         self.epoch = self.drives().members.epoch();
         self.drawn_at = self.drives().clock.monotonic_micros();
-        let Drawn { ballot, led } = self.set.draw_above(above.time);
-        self.led |= led;
+        let Drawn { ballot, ahead_of_clock } = self.set.draw_above(above.time);
+        self.ahead_of_clock |= ahead_of_clock;
         assert!(ballot > above, "a ballot drawn above another is above it");
         ballot
     }
@@ -290,8 +290,10 @@ impl<M: Machine> QuorumCoordinator<M> {
     }
 
     fn request(&self, shard: u8, command: Command, restored: &Restored) -> Option<DriveRequest> {
-        let scope =
-            Scope { led: self.led, ..self.drives().scope_at(self.bucket.stamp(), self.epoch) };
+        let scope = Scope {
+            ahead_of_clock: self.ahead_of_clock,
+            ..self.drives().scope_at(self.bucket.stamp(), self.epoch)
+        };
         let key = self.route.key.clone();
         Some(match command {
             Command::Accept { version, entry, source } => {

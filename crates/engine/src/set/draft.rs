@@ -9,7 +9,7 @@ use holdfast_register::Candidate;
 use holdfast_types::{BucketStamp, EntryKind, OperationId, PartRef, RegisterKey, seam::Random};
 
 use crate::{
-    body::data::{Data, Uploaded},
+    body::data::{Data, UploadedShards},
     error::StoreError,
 };
 
@@ -78,14 +78,14 @@ impl Draft {
 
     /// Whether its bytes are here, so that it can be written once more.
     pub(crate) const fn is_at_hand(&self) -> bool {
-        !matches!(self.data, Data::Uploaded(Uploaded { body: None, .. }))
+        !matches!(self.data, Data::Uploaded(UploadedShards { body: None, .. }))
     }
 
     /// The same to be written once more. Shards that were uploaded may be gone with the entry that named them, when another write
     /// overtook it: they are sent again, under another operation.
     pub(crate) fn once_more(&self, random: &dyn Random) -> Self {
         match &self.data {
-            Data::Uploaded(Uploaded { body: Some(kept), geometry, .. }) => {
+            Data::Uploaded(UploadedShards { body: Some(kept), geometry, .. }) => {
                 assert_eq!(kept.size(), geometry.size, "what is sent once more is what was sent");
                 let data = Data::Inline(kept.pieces.concat().into());
                 Self { operation: OperationId::draw(random), data, ..self.clone() }
@@ -103,7 +103,7 @@ impl Draft {
 
 /// What a conditional write's caller decides on the current value.
 #[derive(Debug)]
-pub(crate) enum Decision<T> {
+pub(crate) enum DraftDecision<T> {
     /// Write this; once it is acknowledged the update answers `T`.
     Write(Draft, T),
     /// Write nothing and answer this.

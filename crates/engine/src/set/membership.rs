@@ -30,7 +30,7 @@ use crate::{
 
 use super::{
     Set,
-    draft::{Decision, Draft},
+    draft::{Draft, DraftDecision},
     lacking,
     sets::Sets,
 };
@@ -61,7 +61,7 @@ pub(crate) struct Stands {
 }
 
 /// What changes a membership, given the newest.
-type Change<'a> = &'a (dyn Fn(&SetLayout) -> Result<SetLayout, StoreError> + Sync);
+type MembershipChange<'a> = &'a (dyn Fn(&SetLayout) -> Result<SetLayout, StoreError> + Sync);
 
 /// One set, to change its membership.
 pub(crate) struct MembersOf<'a>(pub(crate) &'a Set);
@@ -72,7 +72,10 @@ impl MembersOf<'_> {
     }
 
     /// Changes the membership, and issues the outcome. Answers what the others told.
-    async fn change(&self, change: Change<'_>) -> Result<(SetLayout, Issued), StoreError> {
+    async fn change(
+        &self,
+        change: MembershipChange<'_>,
+    ) -> Result<(SetLayout, Issued), StoreError> {
         self.change_beside(change, None).await
     }
 
@@ -94,7 +97,7 @@ impl MembersOf<'_> {
 
     async fn change_beside(
         &self,
-        change: Change<'_>,
+        change: MembershipChange<'_>,
         beside: Option<usize>,
     ) -> Result<(SetLayout, Issued), StoreError> {
         let drives = self.drives();
@@ -121,17 +124,17 @@ impl MembersOf<'_> {
     }
 
     /// Step 1: the register.
-    async fn decide(&self, change: Change<'_>) -> Result<SetLayout, StoreError> {
+    async fn decide(&self, change: MembershipChange<'_>) -> Result<SetLayout, StoreError> {
         let decide = |current: Option<&Candidate>| {
             let known = self.newest(current)?;
             let next = change(&known)?;
             let stored = current.and_then(|c| SetLayout::from_bytes(&c.entry.metadata).ok());
             if stored.as_ref() == Some(&next) {
-                return Ok(Decision::Keep(next));
+                return Ok(DraftDecision::Keep(next));
             }
             let operation = OperationId::draw(self.drives().random.as_ref());
             let draft = Draft::record(operation, next.to_bytes().into());
-            Ok(Decision::Write(draft, next))
+            Ok(DraftDecision::Write(draft, next))
         };
         let key = SetLayout::register(self.0.index());
         self.0.update(BucketStamp::REGISTRY, key, VersionId::NULL, decide).await
@@ -416,14 +419,14 @@ impl Membership {
             if let Some(stored) = current.and_then(|c| Layout::from_bytes(&c.entry.metadata).ok()) {
                 layout = layout.merged(&stored);
                 if layout == stored {
-                    return Ok(Decision::Keep(()));
+                    return Ok(DraftDecision::Keep(()));
                 }
             }
             let bytes = layout.to_bytes();
             if bytes.len() > limits::METADATA_BYTES_MAX.min(DOCUMENT_BYTES_MAX) {
-                return Ok(Decision::Keep(()));
+                return Ok(DraftDecision::Keep(()));
             }
-            Ok(Decision::Write(Draft::record(self.sets.draw_operation(), bytes.into()), ()))
+            Ok(DraftDecision::Write(Draft::record(self.sets.draw_operation(), bytes.into()), ()))
         };
         let key = RegisterKey::document("layout");
         let first = self.sets.first();

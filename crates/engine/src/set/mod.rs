@@ -41,18 +41,18 @@ use holdfast_types::{
 use crate::{
     body::{
         Bodies,
-        admission::{Admission, Purpose},
+        admission::{Admission, RestorePurpose},
     },
     drives::{SetDrives, placement::Route, question::Question},
     error::StoreError,
 };
 
 use self::{
-    draft::{Decision, Draft, ScanResult},
+    draft::{Draft, DraftDecision, ScanResult},
     key_locks::KeyLocks,
-    read::{Found, Look},
+    read::{FoundValue, KeyLookup},
     resolve::Resolving,
-    scan::{OpenOnes, Range, Scanning},
+    scan::{OpenOnes, ScanRange, Scanning},
     seal::Sealing,
     settler::{Chosen, Settler},
     update::Updating,
@@ -86,13 +86,14 @@ impl Set {
         let settler = Settler::start(&drives);
         let locks = KeyLocks::default();
         let coordination = Arc::new(Coordination { ballots, generation, settler, locks });
-        let bodies = Bodies { drives: drives.clone(), admission, purpose: Purpose::Adoption };
+        let bodies =
+            Bodies { drives: drives.clone(), admission, purpose: RestorePurpose::Adoption };
         Self { drives, bodies, coordination }
     }
 
     /// The same way for the background: shards are made anew behind those that clients wait for.
     pub(crate) fn for_repair(&self) -> Self {
-        let bodies = Bodies { purpose: Purpose::Repair, ..self.bodies.clone() };
+        let bodies = Bodies { purpose: RestorePurpose::Repair, ..self.bodies.clone() };
         Self { bodies, ..self.clone() }
     }
 
@@ -134,8 +135,8 @@ impl Set {
         skip_all,
         fields(set = %self.index(), key = ?question.route.key)
     )]
-    pub(crate) async fn look(&self, question: &Question) -> Result<Option<Found>, StoreError> {
-        Look { set: self, question }.run().await
+    pub(crate) async fn look(&self, question: &Question) -> Result<Option<FoundValue>, StoreError> {
+        KeyLookup { set: self, question }.run().await
     }
 
     /// Brings an open register to a conclusion and answers its value.
@@ -197,7 +198,7 @@ impl Set {
         scope: BucketStamp,
         key: RegisterKey,
         version: VersionId,
-        decide: impl FnMut(Option<&Candidate>) -> Result<Decision<T>, StoreError> + Send,
+        decide: impl FnMut(Option<&Candidate>) -> Result<DraftDecision<T>, StoreError> + Send,
     ) -> Result<T, StoreError> {
         Updating { set: self, scope, key: &key, version, decide }.run().await
     }
@@ -234,7 +235,7 @@ impl Set {
         open: OpenOnes,
     ) -> Result<ScanResult, StoreError> {
         let (start, end) = names;
-        let range = Range { scope, space, start, end, limit: limit.max(1), open };
+        let range = ScanRange { scope, space, start, end, limit: limit.max(1), open };
         Scanning { set: self, range }.run().await
     }
 

@@ -12,11 +12,11 @@
 use std::time::Duration;
 
 use holdfast_drive_api::InlineShard;
-use holdfast_register::{Candidate, Drives, HolderMask, Machine, Reach, Read, Seen};
+use holdfast_register::{Candidate, Drives, HolderMask, Machine, QuorumRead, Reach, Seen};
 
 use crate::{
     drives::{
-        health::{Kind, Wait},
+        health::{AnswerKind, Wait},
         preference,
         question::Question,
     },
@@ -29,7 +29,7 @@ use super::{
 };
 
 /// A key's value, with what the drives sent along.
-pub(crate) struct Found {
+pub(crate) struct FoundValue {
     pub(crate) candidate: Candidate,
     pub(crate) inline: Vec<InlineShard>,
 }
@@ -44,13 +44,13 @@ enum Manner {
 }
 
 /// One look at a key.
-pub(super) struct Look<'a> {
+pub(super) struct KeyLookup<'a> {
     pub(super) set: &'a Set,
     pub(super) question: &'a Question,
 }
 
-impl Look<'_> {
-    pub(super) async fn run(self) -> Result<Option<Found>, StoreError> {
+impl KeyLookup<'_> {
+    pub(super) async fn run(self) -> Result<Option<FoundValue>, StoreError> {
         match self.ask(Manner::Quick).await {
             Ok((Seen::Found(found), inline)) => return Ok(found.map(|c| with_inline(c, inline))),
             Ok((Seen::Open(_), _)) => {
@@ -62,7 +62,7 @@ impl Look<'_> {
         Box::pin(self.run_thoroughly()).await
     }
 
-    async fn run_thoroughly(self) -> Result<Option<Found>, StoreError> {
+    async fn run_thoroughly(self) -> Result<Option<FoundValue>, StoreError> {
         match self.ask(Manner::Thorough).await? {
             (Seen::Found(found), inline) => Ok(found.map(|c| with_inline(c, inline))),
             (Seen::Open(open), _) => {
@@ -81,13 +81,13 @@ impl Look<'_> {
         let drives = &self.set.drives;
         let (order, patience): (Vec<u8>, Duration) = match manner {
             Manner::Quick => {
-                (preference::for_key(drives, route), drives.deadline(Wait::Spare(Kind::Look)))
+                (preference::for_key(drives, route), drives.deadline(Wait::Spare(AnswerKind::Look)))
             }
             Manner::Thorough => (drives.asked(route).collect(), drives.deadline(Wait::Carrier)),
         };
         let up = order.iter().fold(HolderMask::default(), |mask, shard| mask.with(*shard));
         let seen = Drives { quorum: drives.quorum, up };
-        let machine = Read::new(seen, self.question.target(), &order);
+        let machine = QuorumRead::new(seen, self.question.target(), &order);
         let coordinator = QuorumCoordinator::new(self.set, *scope, route, machine);
         let mut coordinator = coordinator.reading(*version, *inline, patience);
         let first = coordinator.machine.start();
@@ -103,7 +103,7 @@ impl Look<'_> {
     }
 }
 
-fn with_inline(candidate: Candidate, mut inline: Vec<InlineShard>) -> Found {
+fn with_inline(candidate: Candidate, mut inline: Vec<InlineShard>) -> FoundValue {
     inline.retain(|shard| shard.operation == candidate.entry.operation);
-    Found { candidate, inline }
+    FoundValue { candidate, inline }
 }

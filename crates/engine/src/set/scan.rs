@@ -13,9 +13,9 @@ use holdfast_types::{BucketStamp, EntryKind, Keyspace, RegisterKey};
 use crate::{
     drives::{
         HIDDEN, SetDrives, describe,
-        health::{Kind, Wait},
+        health::{AnswerKind, Wait},
         messages::Calls,
-        placement::{Frozen, shard_in},
+        placement::{FrozenUpload, shard_in},
         preference,
         question::{Question, check_scope},
     },
@@ -31,14 +31,14 @@ pub(crate) enum OpenOnes {
     Resolve,
     /// They are resolved by the completion that has frozen them, and only drives that are frozen are
     /// heard.
-    Frozen(Frozen),
+    Frozen(FrozenUpload),
     /// They are returned as they are, open tombstones included.
     Leave,
 }
 
 /// What is scanned.
 #[derive(Clone, Debug)]
-pub(super) struct Range {
+pub(super) struct ScanRange {
     pub(super) scope: BucketStamp,
     pub(super) space: Keyspace,
     pub(super) start: Bytes,
@@ -50,18 +50,18 @@ pub(super) struct Range {
 /// One page being scanned.
 pub(super) struct Scanning<'a> {
     pub(super) set: &'a Set,
-    pub(super) range: Range,
+    pub(super) range: ScanRange,
 }
 
 /// A drive whose page came: what it says of names that its page covers and does not show.
-struct Asked {
+struct CoveringDrive {
     slot: usize,
     counts: bool,
     gaps: Vec<Gap>,
 }
 
 /// Pages of several drives being merged, each in the order of its names.
-struct Pages {
+struct PageMerge {
     rest: Vec<vec::IntoIter<ScannedKey>>,
     /// Nothing beyond this name is known of every drive; `None` when the range is exhausted.
     end: Option<Bytes>,
@@ -72,13 +72,13 @@ impl Scanning<'_> {
         let (drives, range) = (&self.set.drives, &self.range);
         assert!(range.limit > 0, "a page has room for a name");
         let pages = self.pages().await?;
-        let asked = |(slot, page): &(usize, ScanPage)| Asked {
+        let asked = |(slot, page): &(usize, ScanPage)| CoveringDrive {
             slot: *slot,
             counts: page.counts,
             gaps: page.gaps.clone(),
         };
-        let asked: Vec<Asked> = pages.iter().map(asked).collect();
-        let mut pages = Pages::of(pages);
+        let asked: Vec<CoveringDrive> = pages.iter().map(asked).collect();
+        let mut pages = PageMerge::of(pages);
         let longest = pages.rest.iter().map(vec::IntoIter::len).max();
         let mut entries = Vec::with_capacity(longest.unwrap_or(0));
         let mut shown = Vec::with_capacity(asked.len());
@@ -117,7 +117,7 @@ impl Scanning<'_> {
         loop {
             let heard = match spares[..] {
                 [] => calls.next().await,
-                _ => calls.next_within(drives.deadline(Wait::Spare(Kind::Page))).await,
+                _ => calls.next_within(drives.deadline(Wait::Spare(AnswerKind::Page))).await,
             };
             let Some((_, results)) = heard else {
                 if spares.is_empty() {
@@ -180,7 +180,7 @@ impl Scanning<'_> {
     }
 }
 
-impl Range {
+impl ScanRange {
     fn request(&self, drives: &SetDrives) -> DriveRequest {
         DriveRequest::Scan(Scan {
             scope: drives.scope(self.scope),
@@ -228,11 +228,11 @@ fn is_in_order(page: &ScanPage) -> bool {
 fn views<'a>(
     key: &'a RegisterKey,
     order: &'a [usize],
-    asked: &'a [Asked],
+    asked: &'a [CoveringDrive],
     shown: &'a mut Vec<Option<KeyView>>,
 ) -> impl Iterator<Item = (u8, KeyView)> + 'a {
     asked.iter().zip(shown.drain(..)).filter_map(|(asked, view)| {
-        let Asked { slot, counts, gaps } = asked;
+        let CoveringDrive { slot, counts, gaps } = asked;
         // A drive whose page covers the name and does not show it holds nothing; in a gap it is silent.
         let is_silent = || gaps.iter().any(|gap| gap.holds(&key.name));
         let nothing = || (!is_silent()).then(|| KeyView { counts: *counts, ..KeyView::default() });
@@ -240,7 +240,7 @@ fn views<'a>(
     })
 }
 
-impl Pages {
+impl PageMerge {
     /// A page that has more covers names up to its last one: nothing beyond the smallest such end is
     /// known of every drive, so nothing beyond it is returned.
     fn of(pages: Vec<(usize, ScanPage)>) -> Self {

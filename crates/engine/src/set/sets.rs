@@ -11,7 +11,7 @@ use holdfast_types::{
 
 use crate::{
     body::admission::Admission,
-    drives::{SetDrives, describe, members::Changes},
+    drives::{SetDrives, describe, members::MembershipChanges},
     error::StoreError,
     seams::Seams,
 };
@@ -22,13 +22,13 @@ use super::Set;
 pub(crate) const FACTS_WAIT: Duration = Duration::from_secs(3);
 
 /// What each drive answered, or why it did not.
-pub(crate) type Answers = BTreeMap<DriveId, Result<DriveReply, String>>;
+pub(crate) type DriveResults = BTreeMap<DriveId, Result<DriveReply, String>>;
 
 /// All sets of a layout.
 pub(crate) struct Sets {
     pub(crate) seams: Seams,
     pub(crate) layout: Arc<Layout>,
-    pub(crate) changes: Changes,
+    pub(crate) changes: MembershipChanges,
     all: Vec<Set>,
 }
 
@@ -37,7 +37,7 @@ impl Sets {
     pub(crate) fn new(seams: Seams, layout: Arc<Layout>, admission: &Arc<Admission>) -> Self {
         let writer = WriterId::draw(seams.random.as_ref());
         let ballots = Arc::new(BallotClock::new(writer, seams.clock.clone()));
-        let changes = Changes::default();
+        let changes = MembershipChanges::default();
         let make = |set| {
             let drives = SetDrives::new(&seams, &layout, set, &changes);
             Set::new(drives, admission.clone(), ballots.clone(), layout.generation)
@@ -99,7 +99,7 @@ impl Sets {
     }
 
     /// Asks every drive, one message a node, however ill it is thought to be.
-    pub(crate) async fn ask_every_drive(&self, request: &DriveRequest) -> Answers {
+    pub(crate) async fn ask_every_drive(&self, request: &DriveRequest) -> DriveResults {
         let mut by_node: BTreeMap<NodeIndex, Vec<DriveId>> = BTreeMap::new();
         for set in &self.all {
             for slot in &set.drives.members.now().slots {

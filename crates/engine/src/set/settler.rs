@@ -47,7 +47,7 @@ impl Settler {
     /// Starts the queue of a set. It ends when the last handle of the set is gone.
     pub(super) fn start(drives: &Arc<SetDrives>) -> Self {
         let (notes, coming) = mpsc::channel(NOTES_MAX);
-        let queue = Queue {
+        let queue = SettleQueue {
             drives: Arc::downgrade(drives),
             coming,
             waiting: Vec::new(),
@@ -87,7 +87,7 @@ pub(crate) async fn settle(drives: &Arc<SetDrives>, notes: Vec<Chosen>) {
     drives.ask_slots(requests).await;
 }
 
-struct Queue {
+struct SettleQueue {
     drives: Weak<SetDrives>,
     coming: mpsc::Receiver<Chosen>,
     waiting: Vec<Chosen>,
@@ -95,7 +95,7 @@ struct Queue {
     every: Duration,
 }
 
-impl Queue {
+impl SettleQueue {
     async fn run(mut self) {
         loop {
             let flush_at = self.flush_at;

@@ -7,7 +7,7 @@ use holdfast_register::HolderMask;
 use holdfast_types::{Ballot, BucketStamp, Entry, Geometry};
 
 use crate::{
-    body::{Bodies, data::Data, rides_inline, upload::Upload},
+    body::{Bodies, data::Data, rides_inline, upload::BodyUpload},
     drives::{SetDrives, placement::Route},
     error::StoreError,
 };
@@ -51,7 +51,7 @@ impl Staged {
             return Ok(Self { draft, geometry, inline });
         }
         let uploaded = Box::pin(async {
-            let upload = Upload::open(bodies, scope, route, draft.operation, geometry).await?;
+            let upload = BodyUpload::open(bodies, scope, route, draft.operation, geometry).await?;
             upload.send_whole(&body).await
         });
         let uploaded = uploaded.await?;

@@ -3,8 +3,7 @@
 use std::sync::Arc;
 
 use holdfast_register::{
-    Answers, Candidate, Conditional, Decision as Ruling, Failure, Machine, Subject,
-    WRITE_ATTEMPTS_MAX,
+    Candidate, Conditional, DecidedAnswers, Decision, Failure, Machine, Subject, WRITE_ATTEMPTS_MAX,
 };
 use holdfast_types::{Ballot, BucketStamp, OperationId, RegisterKey, VersionId};
 
@@ -18,7 +17,7 @@ use crate::{
 use super::{
     Set,
     coordinator::{Pause, QuorumCoordinator},
-    draft::{Decision, Draft},
+    draft::{Draft, DraftDecision},
     staged::Staged,
     write::pause,
 };
@@ -36,7 +35,7 @@ pub(super) struct Updating<'a, D> {
 impl<D> Updating<'_, D> {
     pub(super) async fn run<T: Send>(mut self) -> Result<T, StoreError>
     where
-        D: FnMut(Option<&Candidate>) -> Result<Decision<T>, StoreError> + Send,
+        D: FnMut(Option<&Candidate>) -> Result<DraftDecision<T>, StoreError> + Send,
     {
         let drives = &self.set.drives;
         // Who waits for drives keeps nobody else from the key.
@@ -59,7 +58,7 @@ impl<D> Updating<'_, D> {
     /// All attempts under one membership of the set.
     async fn under_membership<T: Send>(&mut self) -> Result<T, StoreError>
     where
-        D: FnMut(Option<&Candidate>) -> Result<Decision<T>, StoreError> + Send,
+        D: FnMut(Option<&Candidate>) -> Result<DraftDecision<T>, StoreError> + Send,
     {
         let (set, scope) = (self.set, self.scope);
         let drives: &Arc<SetDrives> = &set.drives;
@@ -103,12 +102,12 @@ impl<D> Updating<'_, D> {
             }
             let ruling = match (self.decide)(current.as_ref()) {
                 Err(error) => drafts.answers.keep(Err(error)),
-                Ok(Decision::Keep(answer)) => drafts.answers.keep(Ok(answer)),
-                Ok(Decision::Write(draft, answer)) => {
+                Ok(DraftDecision::Keep(answer)) => drafts.answers.keep(Ok(answer)),
+                Ok(DraftDecision::Write(draft, answer)) => {
                     let staged = drafts.stage(draft, answer).await?;
                     let (entry, own) = (staged.entry(Ballot::ZERO), staged.own(seen.up));
                     coordinator.stage(staged, attempt < WRITE_ATTEMPTS_MAX);
-                    Ruling::Write { entry, own, keeps_order: false }
+                    Decision::Write { entry, own, keeps_order: false }
                 }
             };
             step = coordinator.machine.on_decision(ruling);
@@ -129,14 +128,14 @@ struct Drafts<'a, T> {
     bodies: &'a Bodies,
     scope: BucketStamp,
     route: &'a Route,
-    answers: Answers<T, StoreError>,
+    answers: DecidedAnswers<T, StoreError>,
     /// The last one to write, in its last shape.
     staged: Option<Arc<Staged>>,
 }
 
 impl<'a, T> Drafts<'a, T> {
     fn new(bodies: &'a Bodies, scope: BucketStamp, route: &'a Route) -> Self {
-        Self { bodies, scope, route, answers: Answers::default(), staged: None }
+        Self { bodies, scope, route, answers: DecidedAnswers::default(), staged: None }
     }
 
     /// What to write, ready for its drives. One operation has one shape: drives that took the first attempt

@@ -50,7 +50,7 @@ pub(super) async fn pause(attempt: u32) {
 }
 
 /// How an attempt to write came out.
-enum Outcome {
+enum AttemptOutcome {
     Written(Ballot),
     /// To be attempted again with this.
     Again(Draft),
@@ -86,8 +86,8 @@ impl<'a> Writing<'a> {
             let is_over = self.end.is_some_and(|end| task::until(end).is_zero());
             let last = attempt >= WRITE_ATTEMPTS_MAX || is_over;
             match self.attempt(draft, last).await? {
-                Outcome::Written(order) => return Ok(order),
-                Outcome::Again(same) => draft = same,
+                AttemptOutcome::Written(order) => return Ok(order),
+                AttemptOutcome::Again(same) => draft = same,
             }
         }
         unreachable!("the last attempt ends the write")
@@ -97,7 +97,7 @@ impl<'a> Writing<'a> {
         &self.set.drives
     }
 
-    async fn attempt(&mut self, draft: Draft, last: bool) -> Result<Outcome, StoreError> {
+    async fn attempt(&mut self, draft: Draft, last: bool) -> Result<AttemptOutcome, StoreError> {
         let unknown = self.unknown.take();
         if let Err(below) = self.drives().writable().await {
             return Err(unknown.map_or(below, |(_, _, error)| error));
@@ -132,17 +132,17 @@ impl<'a> Writing<'a> {
         match outcome {
             Ok(Written { entry }) => {
                 coordinator.settle();
-                Ok(Outcome::Written(entry.order))
+                Ok(AttemptOutcome::Written(entry.order))
             }
             // Nothing was written. The set may be narrower than thought: shape the body for it.
             Err(Failure::Unavailable { .. }) if again && staged.is_misshaped(self.drives()) => {
-                Ok(Outcome::Again(staged.draft.once_more(self.drives().random.as_ref())))
+                Ok(AttemptOutcome::Again(staged.draft.once_more(self.drives().random.as_ref())))
             }
             Err(failure @ Failure::Unknown { .. }) if again => {
                 let error = coordinator.explain(failure);
                 tracing::debug!(set = %self.set.index(), %error, "attempted again");
                 self.unknown = Some((coordinator.machine.clone(), staged.clone(), error));
-                Ok(Outcome::Again(staged.draft.once_more(self.drives().random.as_ref())))
+                Ok(AttemptOutcome::Again(staged.draft.once_more(self.drives().random.as_ref())))
             }
             Err(failure) => match Box::pin(coordinator.ended(failure, self.version)).await {
                 // Nothing was written: again, under the set's newer membership.
@@ -151,7 +151,7 @@ impl<'a> Writing<'a> {
                 {
                     self.set_changes += 1;
                     self.drives().refresh(current).await;
-                    Ok(Outcome::Again(draft))
+                    Ok(AttemptOutcome::Again(draft))
                 }
                 error => Err(error),
             },

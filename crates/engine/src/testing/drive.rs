@@ -13,7 +13,7 @@ use holdfast_drive_api::{
     Install, Pin, Prepare, Purge, Read, RotRange, Scope, Settle, ShardSource, Standing,
 };
 use holdfast_register::{
-    AcceptVerdict, DriveView, Held, HolderMask, KeyState, KeyView, Refusal, RegisterState,
+    AcceptVerdict, DriveContext, Held, HolderMask, KeyState, KeyView, Refusal, RegisterState,
     Remembered, SettleVerdict, ShardStatus, decide,
 };
 use holdfast_types::{
@@ -154,14 +154,14 @@ impl MemoryDrive {
         self.floor = self.floor.max(self.ceiling);
     }
 
-    fn view(&self, now: HybridTime, scope: &Scope) -> DriveView {
-        DriveView {
+    fn view(&self, now: HybridTime, scope: &Scope) -> DriveContext {
+        DriveContext {
             now,
             floor: self.floor,
             purge_floor: self.purge_floor,
             set_epoch: self.set_epoch,
             memory_since: self.memory_since,
-            led: scope.led,
+            ahead_of_clock: scope.ahead_of_clock,
         }
     }
 

@@ -12,7 +12,7 @@ use std::{
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
 use futures::{FutureExt, StreamExt, stream};
-use holdfast_drive::host::gather::{Gathering, Reply};
+use holdfast_drive::host::gather::{AnswerSlot, Gathering};
 use holdfast_drive_api::{
     DriveError, DriveFacts, DriveReply, DriveRequest, ShardRead, UploadHandle, UploadTarget,
     node::{Answers, BlockStream, Blocks, Node, ShardUpload},
@@ -257,14 +257,15 @@ impl MemoryNode {
     async fn run(
         cell: Arc<Cell>,
         clock: Arc<dyn Clock>,
-        requests: Vec<(Reply, DriveRequest)>,
+        requests: Vec<(AnswerSlot, DriveRequest)>,
         is_heard: bool,
     ) {
         let delay = cell.faults.delay.load(SeqCst);
         let mut requests = requests;
         if delay >= HANGS_MICROS {
             // As a real one it tells from memory what it knows of itself.
-            let told = |(_, request): &mut (Reply, DriveRequest)| *request == DriveRequest::Facts;
+            let told =
+                |(_, request): &mut (AnswerSlot, DriveRequest)| *request == DriveRequest::Facts;
             for (reply, _) in requests.extract_if(.., told) {
                 let facts = cell.drive.lock().facts();
                 let facts = DriveFacts { state: DriveState::Suspect, ..facts };
@@ -301,7 +302,7 @@ impl Node for MemoryNode {
         self.calls.fetch_add(1, SeqCst);
         let drives: Vec<DriveId> = batch.iter().map(|(drive, _)| *drive).collect();
         let (gathering, gather) = Gathering::new(drives, Vec::new(), task::after(deadline));
-        let mut groups: BTreeMap<DriveId, Vec<(Reply, DriveRequest)>> = BTreeMap::new();
+        let mut groups: BTreeMap<DriveId, Vec<(AnswerSlot, DriveRequest)>> = BTreeMap::new();
         for (at, (drive, request)) in batch.into_iter().enumerate() {
             groups.entry(drive).or_default().push((gather.reply(at, drive), request));
         }

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use holdfast_drive_api::{DriveRequest, node::Part};
+use holdfast_drive_api::{DriveRequest, node::AnswerPart};
 use holdfast_proto::v1;
 use holdfast_types::DriveId;
 
@@ -46,7 +46,7 @@ impl CallInProgress {
     }
 
     /// The next answers; `None` when there were all.
-    pub async fn next(mut self) -> Option<(Part, Self)> {
+    pub async fn next(mut self) -> Option<(AnswerPart, Self)> {
         while self.done < self.batch.len() {
             let part = self.hear().await;
             if !part.is_empty() {
@@ -57,7 +57,7 @@ impl CallInProgress {
     }
 
     /// Sends the next message, or receives the next part of the reply to the last one.
-    async fn hear(&mut self) -> Part {
+    async fn hear(&mut self) -> AnswerPart {
         let left = self.left();
         let (waiting, said) = match self.message.take() {
             Some(MessageInProgress { waiting, more }) => {
@@ -82,7 +82,11 @@ impl CallInProgress {
     }
 
     /// Takes the answers out of a reply. Requests that have none when the reply is complete get an error.
-    fn take(&mut self, mut waiting: Vec<bool>, said: Result<PartialReply, CallFault>) -> Part {
+    fn take(
+        &mut self,
+        mut waiting: Vec<bool>,
+        said: Result<PartialReply, CallFault>,
+    ) -> AnswerPart {
         let first = self.done;
         let mut part = Vec::new();
         let (more, fault) = match said {
@@ -110,7 +114,7 @@ fn read(
     reply: v1::CallReply,
     waiting: &mut [bool],
     first: usize,
-    part: &mut Part,
+    part: &mut AnswerPart,
 ) -> Result<(), CallFault> {
     let v1::CallReply { results, places, .. } = reply;
     let expected = if places.is_empty() { waiting.len() } else { places.len() };

@@ -34,11 +34,11 @@ use crate::{
         auth::{Direction, FrameMac},
         fault::CallFault,
         frame::{HEADER_BYTES, MessageReader},
-        sealed::{self, FrameBody, Leaving, Part, PartKind, Queued, Sealer},
+        sealed::{self, FrameBody, FramePart, PartKind, PartMaker, QueuedPart, Sealer},
     },
 };
 
-use super::signer::{Signer, accepted, end_of, signed};
+use super::signer::{CallSigner, accepted, end_of, signed};
 
 /// The method of an exchange.
 pub(crate) const EXCHANGE_PATH: &str = "/holdfast.fabric.v1.Control/Exchange";
@@ -57,7 +57,7 @@ pub struct PartialReply {
 pub struct RemainingReply {
     next: oneshot::Receiver<CallOutcome>,
     /// The pending call, until the next part is there. From then on it belongs to the next [`RemainingReply`].
-    call: Option<(Pending, u64)>,
+    call: Option<(PendingCalls, u64)>,
 }
 
 impl RemainingReply {
@@ -100,21 +100,21 @@ impl Drop for ReplySender {
 
 /// A call on its way to the stream.
 pub(crate) struct QueuedCall {
-    part: Part,
+    part: FramePart,
     number: u64,
     answer: ReplySender,
 }
 
 /// Calls that were sent and not answered; `None` once the stream is lost.
-type Pending = Arc<Mutex<Option<HashMap<u64, ReplySender>>>>;
+type PendingCalls = Arc<Mutex<Option<HashMap<u64, ReplySender>>>>;
 
 /// Marks a call as sent at the moment when it leaves.
-struct Sending(Pending);
+struct Sending(PendingCalls);
 
-impl Leaving for Sending {
+impl PartMaker for Sending {
     type Item = QueuedCall;
 
-    fn part(&mut self, asked: QueuedCall) -> Option<Part> {
+    fn part(&mut self, asked: QueuedCall) -> Option<FramePart> {
         let caller_waits = asked.answer.0.as_ref().is_some_and(|caller| !caller.is_closed());
         if !caller_waits {
             return None;
@@ -127,8 +127,8 @@ impl Leaving for Sending {
 
 /// One stream of calls to a peer.
 pub struct Exchange {
-    queue: mpsc::Sender<Queued<QueuedCall>>,
-    pending: Pending,
+    queue: mpsc::Sender<QueuedPart<QueuedCall>>,
+    pending: PendingCalls,
     next: AtomicU64,
     reader: JoinHandle<()>,
 }
@@ -141,7 +141,7 @@ impl Drop for Exchange {
 }
 
 /// Forgets a call whose caller has gone.
-struct ForgetCall<'a>(&'a Pending, u64);
+struct ForgetCall<'a>(&'a PendingCalls, u64);
 
 impl Drop for ForgetCall<'_> {
     fn drop(&mut self) {
@@ -159,13 +159,13 @@ impl Exchange {
     /// The peer's refusal, or what the transport said.
     pub async fn open(
         channel: Channel,
-        signer: &Signer,
+        signer: &CallSigner,
         broken: watch::Sender<bool>,
     ) -> Result<Self, Status> {
         // The message is empty, because the signature says everything.
         let opening = Bytes::from_static(&[0; HEADER_BYTES]);
         let (queue, waiting) = mpsc::channel(CALLS_QUEUED);
-        let pending: Pending = Arc::new(Mutex::new(Some(HashMap::new())));
+        let pending: PendingCalls = Arc::new(Mutex::new(Some(HashMap::new())));
         let stamped = signer.stamp();
         let mac = |direction| FrameMac::new(signer.key(), direction, stamped.number);
         let sealer = Sealer::new(mac(Direction::Ask), signer.clock());
@@ -185,7 +185,7 @@ impl Exchange {
     /// Calls the peer. Waits as long as the caller does.
     pub async fn call(&self, call: &v1::CallRequest) -> CallOutcome {
         let number = self.next.fetch_add(1, Ordering::Relaxed);
-        let part = Part::new(number, PartKind::Call, call);
+        let part = FramePart::new(number, PartKind::Call, call);
         let (told, answer) = oneshot::channel();
         let forget = ForgetCall(&self.pending, number);
         // A closed queue drops what is sent to it, which reports the call as not sent.
@@ -202,7 +202,7 @@ fn lost() -> CallFault {
 }
 
 /// Reports all sent calls as lost. No call is sent from now on.
-fn lose(pending: &Pending, why: &str) {
+fn lose(pending: &PendingCalls, why: &str) {
     let lost = pending.lock().take();
     for answer in lost.into_iter().flatten().map(|(_, answer)| answer) {
         answer.tell(Err(CallFault::Lost(why.to_owned())));
@@ -213,7 +213,7 @@ fn lose(pending: &Pending, why: &str) {
 async fn read(
     mut messages: MessageReader<Body>,
     mut mac: FrameMac,
-    pending: Pending,
+    pending: PendingCalls,
     broken: watch::Sender<bool>,
 ) {
     let mut watched = broken.subscribe();
@@ -241,7 +241,7 @@ async fn read(
     broken.send_replace(true);
 }
 
-fn deliver(pending: &Pending, part: v1::ExchangePart) {
+fn deliver(pending: &PendingCalls, part: v1::ExchangePart) {
     use v1::exchange_part::Content;
     let mut calls = pending.lock();
     let answer = calls.as_mut().and_then(|calls| calls.remove(&part.number));
@@ -271,12 +271,12 @@ fn deliver(pending: &Pending, part: v1::ExchangePart) {
 const _: () = assert!(EXCHANGE_MESSAGE_BYTES_MAX > limits::CONTROL_MESSAGE_BYTES_MAX);
 
 /// A refusal as a part of the stream.
-pub fn refused(number: u64, status: &Status) -> Part {
+pub fn refused(number: u64, status: &Status) -> FramePart {
     let class = holdfast_proto::status::class_named(status).unwrap_or(ErrorClass::Internal);
     let error = holdfast_drive_api::DriveError::failed(
         holdfast_types::DriveId::NIL,
         class,
         status.message().to_owned(),
     );
-    Part::new(number, PartKind::Refused, &wire::drive_error(&error))
+    FramePart::new(number, PartKind::Refused, &wire::drive_error(&error))
 }

@@ -21,13 +21,13 @@ use crate::{
     wire::fault::{CallFault, describe},
 };
 
-use super::{dial::PeerActivity, session::Session};
+use super::{dial::PeerActivity, session::ClientSession};
 
 /// The state of a link.
 #[derive(Clone)]
 enum LinkState {
     Connecting,
-    Up(Arc<Session>),
+    Up(Arc<ClientSession>),
     Down(String),
 }
 
@@ -59,7 +59,7 @@ impl Link {
 
     /// The session, when one is open.
     #[must_use]
-    pub fn current(&self) -> Option<Arc<Session>> {
+    pub fn current(&self) -> Option<Arc<ClientSession>> {
         match &*self.state.borrow() {
             LinkState::Up(session) => Some(session.clone()),
             _ => None,
@@ -79,7 +79,7 @@ impl Link {
     ///
     /// # Errors
     /// [`CallFault::NotSent`] when the peer is away.
-    pub async fn session(&self) -> Result<Arc<Session>, CallFault> {
+    pub async fn session(&self) -> Result<Arc<ClientSession>, CallFault> {
         self.wait(|state| !matches!(state, LinkState::Connecting)).await
     }
 
@@ -89,8 +89,8 @@ impl Link {
     /// [`CallFault::NotSent`] when the peer is away.
     pub(crate) async fn session_after(
         &self,
-        session: &Arc<Session>,
-    ) -> Result<Arc<Session>, CallFault> {
+        session: &Arc<ClientSession>,
+    ) -> Result<Arc<ClientSession>, CallFault> {
         session.give_up();
         self.wait(|state| match state {
             LinkState::Connecting => false,
@@ -103,7 +103,7 @@ impl Link {
     async fn wait(
         &self,
         settled: impl FnMut(&LinkState) -> bool,
-    ) -> Result<Arc<Session>, CallFault> {
+    ) -> Result<Arc<ClientSession>, CallFault> {
         let mut state = self.state.clone();
         let settled = state.wait_for(settled);
         match tokio::time::timeout(2 * settings::CONNECT_TIMEOUT, settled).await {
@@ -149,9 +149,9 @@ async fn keep(config: Arc<RemoteConfig>, heard: PeerActivity, publish: watch::Se
     }
 }
 
-async fn open(config: &Arc<RemoteConfig>, heard: &PeerActivity) -> Result<Session, String> {
+async fn open(config: &Arc<RemoteConfig>, heard: &PeerActivity) -> Result<ClientSession, String> {
     let opened =
-        tokio::time::timeout(settings::CONNECT_TIMEOUT, Session::open(config.clone(), heard));
+        tokio::time::timeout(settings::CONNECT_TIMEOUT, ClientSession::open(config.clone(), heard));
     match opened.await {
         Ok(Ok(session)) => Ok(session),
         Ok(Err(status)) => Err(why(&describe(&status))),
@@ -172,7 +172,7 @@ fn why(said: &str) -> String {
 }
 
 /// Returns when the session is over: given up by a caller, or a probe went unanswered.
-async fn tend(session: &Session, config: &RemoteConfig) {
+async fn tend(session: &ClientSession, config: &RemoteConfig) {
     loop {
         let pause = tokio::time::sleep(settings::PROBE_INTERVAL);
         tokio::select! {

@@ -31,12 +31,12 @@ use crate::{
         dial::{Dialer, PeerActivity},
         exchange::PartialReply,
         link::Link,
-        session::{PeerInfo, Session},
+        session::{ClientSession, PeerInfo},
         signer::SignedChannel,
     },
     settings,
     shared_settings::SharedSettings,
-    wire::{self, auth::Key, fault::CallFault},
+    wire::{self, auth::CallKey, fault::CallFault},
 };
 
 /// What this process tells its peers in handshakes.
@@ -57,7 +57,7 @@ pub struct RemoteConfig {
     /// `http://host:port`.
     pub url: String,
     /// The cluster secret's key.
-    pub key: Key,
+    pub key: CallKey,
     /// What this process tells about itself, read at each handshake.
     pub here: watch::Receiver<LocalNodeInfo>,
     /// The clock.
@@ -222,7 +222,7 @@ impl RemoteNode {
         deadline: Duration,
         batch: &[(DriveId, DriveRequest)],
     ) -> Result<PartialReply, CallFault> {
-        let call = |session: Arc<Session>| async move {
+        let call = |session: Arc<ClientSession>| async move {
             let mut message = wire::call(deadline, batch);
             message.parts = true;
             if let Some(context) = holdfast_trace::outgoing() {
@@ -235,7 +235,7 @@ impl RemoteNode {
 
     /// Calls the node under the open session. A node that was restarted does not know the session and refuses the call,
     /// which is then certain not to be carried out. The session is renewed once, and the call sent again.
-    async fn renewing<T, F>(&self, ask: impl Fn(Arc<Session>) -> F) -> Result<T, CallFault>
+    async fn renewing<T, F>(&self, ask: impl Fn(Arc<ClientSession>) -> F) -> Result<T, CallFault>
     where
         F: Future<Output = Result<T, CallFault>>,
     {
@@ -249,7 +249,7 @@ impl RemoteNode {
 
 /// Waits for a call until the deadline or the end of the session.
 async fn within<T>(
-    session: &Session,
+    session: &ClientSession,
     deadline: Duration,
     call: impl Future<Output = Result<tonic::Response<T>, Status>>,
 ) -> Result<T, CallFault> {
@@ -289,7 +289,7 @@ impl Node for RemoteNode {
 
     async fn upload(&self, targets: Vec<UploadTarget>) -> Result<Box<dyn ShardUpload>, DriveError> {
         let targets = &targets;
-        let open = |session: Arc<Session>| async move {
+        let open = |session: Arc<ClientSession>| async move {
             streams::upload(&self.config.url, &session, targets).await
         };
         self.renewing(open).await.map_err(|fault| self.failed(&fault))
@@ -297,7 +297,7 @@ impl Node for RemoteNode {
 
     async fn read_shard(&self, read: ShardRead) -> Result<BlockStream, DriveError> {
         let wanted = &read;
-        let open = |session: Arc<Session>| async move {
+        let open = |session: Arc<ClientSession>| async move {
             streams::read_shard(&self.config.url, &session, wanted).await
         };
         self.renewing(open).await.map_err(|fault| fault.error(&self.config.url, read.drive))
@@ -360,7 +360,7 @@ fn weight(request: &DriveRequest) -> usize {
                 begin.issue.membership.len() + 40 * begin.collected.buckets.len()
             }
             MemberRequest::ListIndex(list) => list.start.len(),
-            MemberRequest::Restock(r) => 2 * r.key.name.len() + source(&r.source),
+            MemberRequest::RepairPart(r) => 2 * r.key.name.len() + source(&r.source),
             MemberRequest::Fill(issue) => issue.membership.len(),
             MemberRequest::Filled(filled) => {
                 filled.ranges.iter().map(|r| r.start.len() + r.end.len() + 80).sum()

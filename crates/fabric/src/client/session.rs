@@ -25,7 +25,7 @@ use crate::{
 use super::{
     dial::{PeerActivity, channel},
     exchange::Exchange,
-    signer::{SignedChannel, Signer},
+    signer::{CallSigner, SignedChannel},
 };
 
 /// A bulk connection and the number of its streams.
@@ -71,18 +71,18 @@ impl PeerInfo {
 }
 
 /// An open session.
-pub struct Session {
+pub struct ClientSession {
     control: SignedChannel,
     exchanges: Vec<Exchange>,
     bulk: Vec<BulkConnection>,
     broken: watch::Sender<bool>,
     /// What signs its streams.
-    pub signer: Signer,
+    pub signer: CallSigner,
     /// The peer.
     pub peer: PeerInfo,
 }
 
-impl Session {
+impl ClientSession {
     /// Connects and shakes hands.
     ///
     /// # Errors
@@ -165,7 +165,7 @@ fn endpoint(url: &str) -> Result<Endpoint, Status> {
 async fn shake_hands(
     channel: Channel,
     config: &Arc<RemoteConfig>,
-) -> Result<(PeerInfo, Signer), Status> {
+) -> Result<(PeerInfo, CallSigner), Status> {
     let nonce = config.random.next_u128().to_be_bytes();
     let here = config.here.borrow().clone();
     let cluster =
@@ -179,7 +179,7 @@ async fn shake_hands(
         nonce: Bytes::copy_from_slice(&nonce),
         name: here.name,
     };
-    let opener = Signer::new(config.key.clone(), 0, 0, config.clone());
+    let opener = CallSigner::new(config.key.clone(), 0, 0, config.clone());
     let channel = SignedChannel::new(channel, opener);
     let reply = ControlClient::new(channel).handshake(asked).await?.into_inner();
     if !config.key.proves(&nonce, &reply.nonce, &reply.proof) {
@@ -198,7 +198,7 @@ async fn shake_hands(
     };
     let key = config.key.of_session(&nonce, &reply.nonce);
     let session = u128::from_be_bytes(known(&reply.session, "session")?);
-    let signer = Signer::new(key, session, 1, config.clone());
+    let signer = CallSigner::new(key, session, 1, config.clone());
     let peer = PeerInfo {
         name: reply.name,
         cluster,

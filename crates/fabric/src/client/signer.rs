@@ -18,23 +18,23 @@ use tower::{Service, ServiceExt};
 use crate::{
     RemoteConfig,
     wire::{
-        auth::{self, Key, Stamp},
+        auth::{self, CallKey, Stamp},
         frame::MessageReader,
     },
 };
 
 /// Signs the calls of one session, or the handshake that opens it.
 #[derive(Clone)]
-pub struct Signer {
-    key: Key,
+pub struct CallSigner {
+    key: CallKey,
     session: u128,
     next: Arc<AtomicU64>,
     config: Arc<RemoteConfig>,
 }
 
-impl Signer {
+impl CallSigner {
     /// A signer for the calls of a session, numbered from `first` on.
-    pub fn new(key: Key, session: u128, first: u64, config: Arc<RemoteConfig>) -> Self {
+    pub fn new(key: CallKey, session: u128, first: u64, config: Arc<RemoteConfig>) -> Self {
         Self { key, session, next: Arc::new(AtomicU64::new(first)), config }
     }
 
@@ -57,7 +57,7 @@ impl Signer {
     }
 
     /// The session's key.
-    pub const fn key(&self) -> &Key {
+    pub const fn key(&self) -> &CallKey {
         &self.key
     }
 
@@ -71,12 +71,12 @@ impl Signer {
 #[derive(Clone)]
 pub struct SignedChannel {
     channel: Channel,
-    signer: Signer,
+    signer: CallSigner,
 }
 
 impl SignedChannel {
     /// A channel whose calls `signer` signs.
-    pub const fn new(channel: Channel, signer: Signer) -> Self {
+    pub const fn new(channel: Channel, signer: CallSigner) -> Self {
         Self { channel, signer }
     }
 }
@@ -105,7 +105,7 @@ impl Service<http::Request<Body>> for SignedChannel {
 
 /// A request whose first message is signed and whose body is a stream.
 pub(crate) fn signed(
-    signer: &Signer,
+    signer: &CallSigner,
     stamp: Stamp,
     path: &str,
     first: &[u8],

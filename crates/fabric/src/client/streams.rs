@@ -19,13 +19,13 @@ use crate::{
     wire::{
         self,
         fault::CallFault,
-        frame::{MessageReader, Outgoing, QueueBody, blocks_head, message_frame},
+        frame::{MessageReader, OutgoingFrame, QueueBody, blocks_head, message_frame},
     },
 };
 
 use super::{
     broken_stream,
-    session::{Session, StreamPlace},
+    session::{ClientSession, StreamPlace},
     signer::{accepted, end_of, signed},
     stream_error,
 };
@@ -38,7 +38,7 @@ pub(crate) const READ_SHARD_PATH: &str = "/holdfast.fabric.v1.Bulk/ReadShard";
 struct RemoteUpload {
     url: String,
     targets: Vec<UploadTarget>,
-    queue: mpsc::Sender<Outgoing>,
+    queue: mpsc::Sender<OutgoingFrame>,
     answer: MessageReader<Body>,
     /// The error that ended the stream early. Every later call returns it.
     ended: Option<DriveError>,
@@ -51,14 +51,14 @@ struct RemoteUpload {
 /// The node's refusal, or why it could not be asked.
 pub async fn upload(
     url: &str,
-    session: &Session,
+    session: &ClientSession,
     targets: &[UploadTarget],
 ) -> Result<Box<dyn ShardUpload>, CallFault> {
     let open = v1::UploadMessage { open: Some(wire::open_upload(targets)), ..Default::default() };
     let first = message_frame(&open);
     let (queue, outgoing) = mpsc::channel(MESSAGES_IN_FLIGHT);
     queue
-        .try_send(Outgoing::Message(first.clone(), Bytes::new()))
+        .try_send(OutgoingFrame::Message(first.clone(), Bytes::new()))
         .expect("a new queue has room for the opening");
     let (channel, place) = session.bulk();
     let (signer, body) = (&session.signer, Body::new(QueueBody::new(outgoing)));
@@ -72,7 +72,7 @@ pub async fn upload(
 async fn open_stream(
     channel: Channel,
     request: http::Request<Body>,
-    session: &Session,
+    session: &ClientSession,
 ) -> Result<MessageReader<Body>, CallFault> {
     let asked = tokio::time::timeout(STREAM_IDLE, accepted(channel, request));
     let accepted = tokio::select! {
@@ -106,18 +106,18 @@ impl ShardUpload for RemoteUpload {
         while !rest.is_empty() {
             let piece = rest.split_to(step.min(rest.len()));
             let head = blocks_head(4, index, piece.len());
-            self.push(Outgoing::Message(head, piece)).await?;
+            self.push(OutgoingFrame::Message(head, piece)).await?;
         }
         Ok(())
     }
 
     async fn finish(mut self: Box<Self>) -> Vec<Result<UploadHandle, DriveError>> {
         let last = message_frame(&v1::UploadMessage { finish: true, ..Default::default() });
-        if let Err(error) = self.push(Outgoing::Message(last, Bytes::new())).await {
+        if let Err(error) = self.push(OutgoingFrame::Message(last, Bytes::new())).await {
             return self.all(&error);
         }
         // A quick node has answered already, and takes nothing more.
-        let _ = tokio::time::timeout(STREAM_IDLE, self.queue.send(Outgoing::End(None))).await;
+        let _ = tokio::time::timeout(STREAM_IDLE, self.queue.send(OutgoingFrame::End(None))).await;
         let results = self.results().await;
         results.unwrap_or_else(|error| self.all(&error))
     }
@@ -125,7 +125,7 @@ impl ShardUpload for RemoteUpload {
 
 impl RemoteUpload {
     /// Queues bytes. If the node has given the stream up, the error has its reason.
-    async fn push(&mut self, outgoing: Outgoing) -> Result<(), DriveError> {
+    async fn push(&mut self, outgoing: OutgoingFrame) -> Result<(), DriveError> {
         let sent = tokio::time::timeout(STREAM_IDLE, self.queue.send(outgoing)).await;
         let error = match sent {
             Ok(Ok(())) => return Ok(()),
@@ -187,7 +187,7 @@ impl RemoteUpload {
 /// The drive's error, or why the node could not be asked.
 pub async fn read_shard(
     url: &str,
-    session: &Session,
+    session: &ClientSession,
     read: &ShardRead,
 ) -> Result<BlockStream, CallFault> {
     let drive = read.drive;
@@ -243,7 +243,7 @@ mod tests {
                 bucket: BucketStamp::REGISTRY,
                 set: SetIndex(0),
                 set_epoch: SetEpoch(0),
-                led: false,
+                ahead_of_clock: false,
             },
             key: RegisterKey::object(BucketId(1), vec![b'k']),
             operation: OperationId(1),
@@ -262,7 +262,7 @@ mod tests {
             _place: StreamPlace::default(),
         });
         let node = async move {
-            assert!(matches!(outgoing.recv().await, Some(Outgoing::Message(..))));
+            assert!(matches!(outgoing.recv().await, Some(OutgoingFrame::Message(..))));
         };
         let (results, ()) = tokio::join!(upload.finish(), node);
         assert_eq!(results, [done]);

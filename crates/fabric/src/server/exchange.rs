@@ -29,7 +29,7 @@ use crate::{
         auth::{Direction, FrameMac, check_clock},
         fault::malformed,
         frame::MessageReader,
-        sealed::{self, FrameBody, Leaving, Part, PartKind, Queued, Sealer},
+        sealed::{self, FrameBody, FramePart, PartKind, PartMaker, QueuedPart, Sealer},
     },
 };
 
@@ -41,10 +41,10 @@ use super::{
 /// Replies are encoded as parts already.
 struct Answering;
 
-impl Leaving for Answering {
-    type Item = Part;
+impl PartMaker for Answering {
+    type Item = FramePart;
 
-    fn part(&mut self, part: Part) -> Option<Part> {
+    fn part(&mut self, part: FramePart) -> Option<FramePart> {
         Some(part)
     }
 }
@@ -70,12 +70,12 @@ where
 
 /// A part of a reply, and the work that yields the rest.
 struct ReplyPart {
-    part: Part,
+    part: FramePart,
     more: Option<BoxFuture<'static, ReplyPart>>,
 }
 
 impl ReplyPart {
-    fn last(part: Part) -> BoxFuture<'static, Self> {
+    fn last(part: FramePart) -> BoxFuture<'static, Self> {
         Box::pin(std::future::ready(Self { part, more: None }))
     }
 }
@@ -83,7 +83,7 @@ impl ReplyPart {
 /// One stream that is being served.
 struct Serving {
     host: Arc<Host>,
-    queue: mpsc::Sender<Queued<Part>>,
+    queue: mpsc::Sender<QueuedPart<FramePart>>,
     mac: FrameMac,
     _permit: OwnedSemaphorePermit,
 }
@@ -163,7 +163,7 @@ impl Serving {
         let number = part.number;
         if batch.is_empty() {
             // An empty call is a probe: it asks whether the node answers and knows the session.
-            let answer = Part::new(number, PartKind::Reply, &v1::CallReply::default());
+            let answer = FramePart::new(number, PartKind::Reply, &v1::CallReply::default());
             return Ok(ReplyPart::last(answer));
         }
         let node = self.host.node()?.clone();
@@ -209,7 +209,7 @@ impl Called {
             if said.len() == self.asked && said.iter().is_sorted_by_key(|(place, _)| *place) {
                 reply.places.clear();
             }
-            let part = Part::new(self.number, PartKind::Reply, &reply);
+            let part = FramePart::new(self.number, PartKind::Reply, &reply);
             ReplyPart { part, more: reply.more.then(|| self.next()) }
         };
         Box::pin(answer.instrument(span))
@@ -217,7 +217,7 @@ impl Called {
 }
 
 /// Results as a message within its limit. Results that do not fit are replaced by an error.
-fn reply(said: &node::Part) -> v1::CallReply {
+fn reply(said: &node::AnswerPart) -> v1::CallReply {
     /// The tag and length of a result, and room for the error that may replace it.
     const OVERHEAD_BYTES: usize = 256;
     let mut left = limits::CONTROL_MESSAGE_BYTES_MAX;

@@ -21,7 +21,7 @@ use crate::{
     client::LocalNodeInfo,
     settings,
     wire::{
-        auth::{self, Key, Stamp, check_clock},
+        auth::{self, CallKey, Stamp, check_clock},
         fault::{malformed, refusal},
     },
 };
@@ -59,7 +59,7 @@ pub trait Startup: Send + Sync + 'static {
 /// The parts of a node that its fabric server works with.
 pub struct HostConfig {
     /// The cluster secret's key.
-    pub key: Key,
+    pub key: CallKey,
     /// What this process tells about itself.
     pub here: watch::Receiver<LocalNodeInfo>,
     /// Its work before there is a layout.
@@ -94,15 +94,15 @@ impl Default for PeerLimits {
 }
 
 /// The sender of a call or stream, as the head names it. It is believed once the signature holds.
-pub(crate) struct Claim {
-    key: Key,
+pub(crate) struct ClaimedSender {
+    key: CallKey,
     stamp: Stamp,
 }
 
 /// Who was let in.
 pub(crate) struct Admitted {
     /// The session's key.
-    pub key: Key,
+    pub key: CallKey,
     /// The call's number within the session.
     pub number: u64,
 }
@@ -197,11 +197,11 @@ impl Host {
     }
 
     /// Checks the head of a call or stream before its body is read. Senders without a session get no memory here.
-    pub(crate) fn claim(&self, headers: &HeaderMap) -> Result<Claim, Status> {
+    pub(crate) fn claim(&self, headers: &HeaderMap) -> Result<ClaimedSender, Status> {
         let stamp = auth::stamp_of(headers)?;
         let key = self.sessions.lock().key(stamp.session, stamp.number)?;
         check_clock(self.config.clock.wall_micros(), stamp.time_micros)?;
-        Ok(Claim { key, stamp })
+        Ok(ClaimedSender { key, stamp })
     }
 
     /// Admits a call or stream of a session once.
@@ -210,9 +210,9 @@ impl Host {
         path: &str,
         headers: &HeaderMap,
         first_message: &[u8],
-        claim: Claim,
+        claim: ClaimedSender,
     ) -> Result<Admitted, Status> {
-        let Claim { key, stamp } = claim;
+        let ClaimedSender { key, stamp } = claim;
         auth::verify(&key, path, headers, first_message)?;
         self.sessions.lock().admit_call(stamp.session, stamp.number)?;
         Ok(Admitted { key, number: stamp.number })

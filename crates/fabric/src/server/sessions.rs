@@ -5,7 +5,7 @@ use std::collections::HashMap;
 
 use holdfast_types::limits;
 
-use crate::wire::auth::{AuthError, Key, check_clock};
+use crate::wire::auth::{AuthError, CallKey, check_clock};
 
 /// The most sessions. Beyond it the one that has been unused for longest is dropped. Hundreds of nodes with several
 /// processes each fit.
@@ -20,8 +20,8 @@ const HANDSHAKES_MAX: usize = 65_536;
 const WINDOW_CALLS: u64 = 65_536;
 
 /// The calls of one session.
-struct Session {
-    key: Key,
+struct ServerSession {
+    key: CallKey,
     /// The highest number seen.
     highest: u64,
     /// Bit `n % WINDOW_CALLS` for the numbers in (highest - window, highest]. Grows on use: most
@@ -33,7 +33,7 @@ struct Session {
 /// All sessions of this process.
 #[derive(Default)]
 pub struct Sessions {
-    open: HashMap<u128, Session>,
+    open: HashMap<u128, ServerSession>,
     /// Nonces of handshakes, with the sender's time.
     handshakes: HashMap<[u8; 16], u64>,
     uses: u64,
@@ -63,7 +63,7 @@ impl Sessions {
     }
 
     /// Opens a session.
-    pub fn open(&mut self, session: u128, key: Key) {
+    pub fn open(&mut self, session: u128, key: CallKey) {
         if self.open.len() >= SESSIONS_MAX {
             let stalest = self.open.iter().min_by_key(|(_, s)| s.last_used).map(|(id, _)| *id);
             if let Some(stalest) = stalest {
@@ -71,7 +71,8 @@ impl Sessions {
             }
         }
         self.uses += 1;
-        let session_state = Session { key, highest: 0, seen: Vec::new(), last_used: self.uses };
+        let session_state =
+            ServerSession { key, highest: 0, seen: Vec::new(), last_used: self.uses };
         self.open.insert(session, session_state);
     }
 
@@ -79,7 +80,7 @@ impl Sessions {
     ///
     /// # Errors
     /// [`AuthError::UnknownSession`]; [`AuthError::Replayed`] for a call that was admitted.
-    pub fn key(&self, session: u128, number: u64) -> Result<Key, AuthError> {
+    pub fn key(&self, session: u128, number: u64) -> Result<CallKey, AuthError> {
         let state = self.open.get(&session).ok_or(AuthError::UnknownSession)?;
         if state.may_admit(number) { Ok(state.key.clone()) } else { Err(AuthError::Replayed) }
     }
@@ -96,7 +97,7 @@ impl Sessions {
     }
 }
 
-impl Session {
+impl ServerSession {
     fn may_admit(&self, number: u64) -> bool {
         if number == 0 || number.saturating_add(WINDOW_CALLS) <= self.highest {
             return false;
@@ -145,7 +146,7 @@ mod tests {
 
     fn sessions() -> Sessions {
         let mut sessions = Sessions::default();
-        sessions.open(7, Key::of_secret(b"secret"));
+        sessions.open(7, CallKey::of_secret(b"secret"));
         sessions
     }
 
@@ -197,10 +198,10 @@ mod tests {
     fn the_session_unused_for_longest_makes_room() {
         let mut sessions = sessions();
         for id in 100..100 + SESSIONS_MAX as u128 - 1 {
-            sessions.open(id, Key::of_secret(b"secret"));
+            sessions.open(id, CallKey::of_secret(b"secret"));
         }
         assert_eq!(sessions.admit_call(7, 1), Ok(()));
-        sessions.open(1, Key::of_secret(b"secret"));
+        sessions.open(1, CallKey::of_secret(b"secret"));
         assert_eq!(sessions.open.len(), SESSIONS_MAX);
         assert!(sessions.key(7, 2).is_ok() && sessions.key(100, 2).is_err());
     }

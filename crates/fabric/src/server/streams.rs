@@ -16,7 +16,7 @@ use crate::{
     wire::{
         self,
         fault::{malformed, refusal, status_of},
-        frame::{MessageReader, Outgoing, QueueBody, blocks_head, message_frame, trailers},
+        frame::{MessageReader, OutgoingFrame, QueueBody, blocks_head, message_frame, trailers},
     },
 };
 
@@ -46,13 +46,13 @@ where
         let status = match reply {
             Ok(reply) => {
                 let reply = message_frame(&reply);
-                let _ = queue.send(Outgoing::Message(reply, Bytes::new())).await;
+                let _ = queue.send(OutgoingFrame::Message(reply, Bytes::new())).await;
                 Status::ok("")
             }
             Err(status) => status,
         };
         // A peer that has gone needs no answer.
-        let _ = queue.send(Outgoing::End(Some(trailers(&status)))).await;
+        let _ = queue.send(OutgoingFrame::End(Some(trailers(&status)))).await;
     };
     tokio::spawn(taking.in_current_span());
     Ok(streaming(outgoing))
@@ -100,7 +100,7 @@ pub(crate) async fn read_shard(host: &Host, first: &Bytes) -> Result<http::Respo
 /// Sends blocks until they end or the reader has gone.
 async fn give(
     mut blocks: BlockStream,
-    queue: mpsc::Sender<Outgoing>,
+    queue: mpsc::Sender<OutgoingFrame>,
     _permit: OwnedSemaphorePermit,
 ) {
     let status = loop {
@@ -108,7 +108,7 @@ async fn give(
             None => break Status::ok(""),
             Some(Err(error)) => break status_of(&error),
             Some(Ok(Blocks { bytes, .. })) => {
-                let message = Outgoing::Message(blocks_head(1, 0, bytes.len()), bytes);
+                let message = OutgoingFrame::Message(blocks_head(1, 0, bytes.len()), bytes);
                 let sent = tokio::time::timeout(STREAM_IDLE, queue.send(message)).await;
                 if !matches!(sent, Ok(Ok(()))) {
                     // The reader has gone or takes nothing. Closing the queue resets the stream.
@@ -117,7 +117,7 @@ async fn give(
             }
         }
     };
-    let _ = queue.send(Outgoing::End(Some(trailers(&status)))).await;
+    let _ = queue.send(OutgoingFrame::End(Some(trailers(&status)))).await;
 }
 
 fn read<M: Message + Default>(message: impl bytes::Buf) -> Result<M, Status> {
@@ -125,7 +125,7 @@ fn read<M: Message + Default>(message: impl bytes::Buf) -> Result<M, Status> {
     M::decode(message).map_err(wrong)
 }
 
-fn streaming(outgoing: mpsc::Receiver<Outgoing>) -> http::Response<Body> {
+fn streaming(outgoing: mpsc::Receiver<OutgoingFrame>) -> http::Response<Body> {
     grpc_answer(Body::new(QueueBody::new(outgoing)))
 }
 

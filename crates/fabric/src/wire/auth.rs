@@ -31,9 +31,9 @@ pub const SECRET_BYTES_MIN: usize = 16;
 
 /// A key under which calls are signed. Never printed.
 #[derive(Clone)]
-pub struct Key([u8; 32]);
+pub struct CallKey([u8; 32]);
 
-impl std::fmt::Debug for Key {
+impl std::fmt::Debug for CallKey {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Key(..)")
     }
@@ -75,7 +75,7 @@ pub enum AuthError {
     UnknownSession,
 }
 
-impl Key {
+impl CallKey {
     /// The key that nodes with this cluster secret share.
     #[must_use]
     pub fn of_secret(secret: &[u8]) -> Self {
@@ -119,7 +119,13 @@ pub struct Stamp {
 }
 
 /// Signs a call: adds the headers that go with `first_message` to `path`.
-pub fn sign(key: &Key, path: &str, stamp: Stamp, first_message: &[u8], headers: &mut HeaderMap) {
+pub fn sign(
+    key: &CallKey,
+    path: &str,
+    stamp: Stamp,
+    first_message: &[u8],
+    headers: &mut HeaderMap,
+) {
     let session = format!("{:032x}-{}", stamp.session, stamp.number);
     let code = call_mac(key, path, &stamp.time_micros.to_string(), &session, first_message);
     let mut put = |name: &'static str, value: String| {
@@ -148,7 +154,7 @@ pub fn stamp_of(headers: &HeaderMap) -> Result<Stamp, AuthError> {
 /// # Errors
 /// [`AuthError::WrongSecret`] when it is not of this key, path and message.
 pub fn verify(
-    key: &Key,
+    key: &CallKey,
     path: &str,
     headers: &HeaderMap,
     first_message: &[u8],
@@ -183,7 +189,7 @@ pub struct FrameMac {
 impl FrameMac {
     /// For the exchange that was opened as call `number` of the session with this key.
     #[must_use]
-    pub fn new(session: &Key, direction: Direction, number: u64) -> Self {
+    pub fn new(session: &CallKey, direction: Direction, number: u64) -> Self {
         let way: &[u8] = match direction {
             Direction::Ask => b"ask",
             Direction::Answer => b"answer",
@@ -221,7 +227,13 @@ pub const fn check_clock(ours_micros: u64, theirs_micros: u64) -> Result<(), Aut
     }
 }
 
-fn call_mac(key: &Key, path: &str, time: &str, session: &str, first_message: &[u8]) -> [u8; 32] {
+fn call_mac(
+    key: &CallKey,
+    path: &str,
+    time: &str,
+    session: &str,
+    first_message: &[u8],
+) -> [u8; 32] {
     let digest = Sha256::digest(first_message);
     let fields: [&[u8]; 5] =
         [b"call", path.as_bytes(), time.as_bytes(), session.as_bytes(), &digest];
@@ -254,7 +266,7 @@ mod tests {
 
     const STAMP: Stamp = Stamp { time_micros: 5_000_000, session: 7, number: 3 };
 
-    fn signed(key: &Key) -> HeaderMap {
+    fn signed(key: &CallKey) -> HeaderMap {
         let mut headers = HeaderMap::new();
         sign(key, "/a/Call", STAMP, b"body", &mut headers);
         headers
@@ -264,14 +276,14 @@ mod tests {
     /// changed in turn.
     #[test]
     fn a_signature_covers_key_method_stamp_and_message() {
-        let key = Key::of_secret(b"the secret of this cluster");
+        let key = CallKey::of_secret(b"the secret of this cluster");
         let headers = signed(&key);
         assert_eq!(stamp_of(&headers), Ok(STAMP));
         assert_eq!(verify(&key, "/a/Call", &headers, b"body"), Ok(()));
         let wrong = Err(AuthError::WrongSecret);
         assert_eq!(verify(&key, "/a/Upload", &headers, b"body"), wrong);
         assert_eq!(verify(&key, "/a/Call", &headers, b"bodY"), wrong);
-        let other = Key::of_secret(b"the secret of that cluster");
+        let other = CallKey::of_secret(b"the secret of that cluster");
         assert_eq!(verify(&other, "/a/Call", &headers, b"body"), wrong);
         for (name, value) in [(TIME, "5000001"), (SESSION, "7-3")] {
             let mut changed = headers.clone();
@@ -287,7 +299,7 @@ mod tests {
 
     #[test]
     fn session_keys_and_proofs_depend_on_both_nonces() {
-        let key = Key::of_secret(b"the secret of this cluster");
+        let key = CallKey::of_secret(b"the secret of this cluster");
         let proof = key.proof(b"client", b"server");
         assert!(key.proves(b"client", b"server", &proof));
         assert!(!key.proves(b"clients", b"erver", &proof));

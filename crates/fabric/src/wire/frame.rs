@@ -61,18 +61,18 @@ pub(crate) fn put_header(frame: &mut BytesMut, length: usize) {
 
 /// What a stream's task sends to its body.
 #[derive(Debug)]
-pub enum Outgoing {
+pub enum OutgoingFrame {
     /// A frame's head and the bytes that follow it.
     Message(Bytes, Bytes),
     /// The end of the stream, with trailers in a response.
     End(Option<HeaderMap>),
 }
 
-/// A body that is fed by a queue. A queue that closes without [`Outgoing::End`] resets the stream, so that the other
+/// A body that is fed by a queue. A queue that closes without [`OutgoingFrame::End`] resets the stream, so that the other
 /// side never takes a cut stream for a whole one.
 #[derive(Debug)]
 pub(crate) struct QueueBody {
-    queue: mpsc::Receiver<Outgoing>,
+    queue: mpsc::Receiver<OutgoingFrame>,
     payload: Option<Bytes>,
     ended: bool,
 }
@@ -81,7 +81,7 @@ impl QueueBody {
     /// A body that `queue` feeds. The queue is bounded, so that a slow peer holds its sender back. A tokio queue takes
     /// part in tokio's budget, so that a busy body does not starve its connection.
     #[must_use]
-    pub const fn new(queue: mpsc::Receiver<Outgoing>) -> Self {
+    pub const fn new(queue: mpsc::Receiver<OutgoingFrame>) -> Self {
         Self { queue, payload: None, ended: false }
     }
 }
@@ -101,11 +101,11 @@ impl Body for QueueBody {
             return Poll::Ready(None);
         }
         match ready!(self.queue.poll_recv(cx)) {
-            Some(Outgoing::Message(head, payload)) => {
+            Some(OutgoingFrame::Message(head, payload)) => {
                 self.payload = (!payload.is_empty()).then_some(payload);
                 Poll::Ready(Some(Ok(Frame::data(head))))
             }
-            Some(Outgoing::End(trailers)) => {
+            Some(OutgoingFrame::End(trailers)) => {
                 self.ended = true;
                 Poll::Ready(trailers.map(|trailers| Ok(Frame::trailers(trailers))))
             }
@@ -119,12 +119,12 @@ impl Body for QueueBody {
 
 /// Received bytes in their original pieces.
 #[derive(Debug, Default)]
-pub struct Pieces {
+pub struct ReceivedPieces {
     pieces: VecDeque<Bytes>,
     remaining: usize,
 }
 
-impl Pieces {
+impl ReceivedPieces {
     fn push(&mut self, piece: Bytes) {
         if !piece.is_empty() {
             self.remaining += piece.len();
@@ -157,7 +157,7 @@ impl Pieces {
     }
 }
 
-impl Buf for Pieces {
+impl Buf for ReceivedPieces {
     fn remaining(&self) -> usize {
         self.remaining
     }
@@ -184,7 +184,7 @@ impl Buf for Pieces {
 /// Reads the messages of a body.
 pub struct MessageReader<B> {
     body: B,
-    received: Pieces,
+    received: ReceivedPieces,
     /// The length of the message whose header has been read.
     expected: Option<usize>,
     trailers: Option<HeaderMap>,
@@ -197,14 +197,14 @@ where
 {
     /// The messages of `body`.
     pub fn new(body: B) -> Self {
-        Self { body, received: Pieces::default(), expected: None, trailers: None }
+        Self { body, received: ReceivedPieces::default(), expected: None, trailers: None }
     }
 
     /// The next message; `None` at the end. Each piece of it has to come within the progress deadline.
     ///
     /// # Errors
     /// A status without a class when the stream broke, and one with a class when the peer broke the format.
-    pub async fn next(&mut self, bytes_max: usize) -> Result<Option<Pieces>, Status> {
+    pub async fn next(&mut self, bytes_max: usize) -> Result<Option<ReceivedPieces>, Status> {
         self.next_within(bytes_max, Some(STREAM_IDLE)).await
     }
 
@@ -216,7 +216,7 @@ where
         &mut self,
         bytes_max: usize,
         silence: Duration,
-    ) -> Result<Option<Pieces>, Status> {
+    ) -> Result<Option<ReceivedPieces>, Status> {
         self.next_within(bytes_max, Some(silence)).await
     }
 
@@ -228,7 +228,7 @@ where
     pub(crate) async fn next_whenever(
         &mut self,
         bytes_max: usize,
-    ) -> Result<Option<Pieces>, Status> {
+    ) -> Result<Option<ReceivedPieces>, Status> {
         self.next_within(bytes_max, None).await
     }
 
@@ -236,7 +236,7 @@ where
         &mut self,
         bytes_max: usize,
         silence: Option<Duration>,
-    ) -> Result<Option<Pieces>, Status> {
+    ) -> Result<Option<ReceivedPieces>, Status> {
         let length = match self.expected {
             Some(length) => length,
             None => {
@@ -483,7 +483,9 @@ mod tests {
     async fn a_queue_that_closes_without_an_end_is_an_error() {
         let (sender, queue) = mpsc::channel(4);
         let mut body = QueueBody::new(queue);
-        sender.try_send(Outgoing::Message(Bytes::from_static(b"h"), Bytes::new())).expect("room");
+        sender
+            .try_send(OutgoingFrame::Message(Bytes::from_static(b"h"), Bytes::new()))
+            .expect("room");
         drop(sender);
         assert!(body.frame().await.expect("a frame").is_ok());
         assert!(body.frame().await.expect("an error").is_err());

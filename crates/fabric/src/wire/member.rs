@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use holdfast_drive_api::{
     Begin, Filled, Gap, IndexEntry, IndexLine, IndexPage, Issue, Issued, ListIndex, MemberReply,
-    MemberRequest, Restock, RotRange, Standing, rot::RANGES_MAX,
+    MemberRequest, RepairPart, RotRange, Standing, rot::RANGES_MAX,
 };
 use holdfast_proto::{WireError, v1, value};
 use holdfast_types::{
@@ -26,7 +26,7 @@ pub(crate) fn request(asked: &MemberRequest) -> v1::MemberRequest {
         MemberRequest::Membership => Kind::Membership(true),
         MemberRequest::Begin(begin) => Kind::Begin(v1::Begin {
             issue: Some(issue(&begin.issue)),
-            collected: Some(told(&begin.collected)),
+            collected: Some(issued_message(&begin.collected)),
         }),
         MemberRequest::Rebuilt(epoch) => Kind::Rebuilt(epoch.0),
         MemberRequest::Ranges => Kind::Ranges(true),
@@ -41,13 +41,13 @@ pub(crate) fn request(asked: &MemberRequest) -> v1::MemberRequest {
             end: list.end.clone(),
             limit: list.limit,
         }),
-        MemberRequest::Restock(restock) => Kind::Restock(v1::Restock {
-            scope: Some(scope(&restock.scope)),
-            register: restock.key.encode_register(restock.version).into(),
-            operation: value::id(restock.operation.to_bytes()),
-            geometry: value::geometry(&restock.geometry),
-            shard: restock.shard.0.into(),
-            source: Some(source(&restock.source)),
+        MemberRequest::RepairPart(repair) => Kind::RepairPart(v1::RepairPart {
+            scope: Some(scope(&repair.scope)),
+            register: repair.key.encode_register(repair.version).into(),
+            operation: value::id(repair.operation.to_bytes()),
+            geometry: value::geometry(&repair.geometry),
+            shard: repair.shard.0.into(),
+            source: Some(source(&repair.source)),
         }),
     };
     v1::MemberRequest { request: Some(kind) }
@@ -75,16 +75,16 @@ pub(crate) fn read_request(message: v1::MemberRequest) -> Result<MemberRequest, 
             end: list.end,
             limit: list.limit,
         }),
-        Kind::Restock(restock) => {
-            let (key, version) = read_register(&restock.register)?;
-            MemberRequest::Restock(Restock {
-                scope: read_scope(restock.scope.as_ref())?,
+        Kind::RepairPart(repair) => {
+            let (key, version) = read_register(&repair.register)?;
+            MemberRequest::RepairPart(RepairPart {
+                scope: read_scope(repair.scope.as_ref())?,
                 key,
                 version,
-                operation: operation(&restock.operation)?,
-                geometry: value::read_geometry(&restock.geometry)?,
-                shard: ShardIndex(value::narrow(restock.shard, "shard")?),
-                source: read_source(restock.source)?,
+                operation: operation(&repair.operation)?,
+                geometry: value::read_geometry(&repair.geometry)?,
+                shard: ShardIndex(value::narrow(repair.shard, "shard")?),
+                source: read_source(repair.source)?,
             })
         }
     })
@@ -100,7 +100,7 @@ fn read_issue(message: v1::Issue) -> Result<Issue, WireError> {
     Ok(Issue { set, epoch: SetEpoch(message.epoch), membership: message.membership })
 }
 
-fn told(issued: &Issued) -> v1::Issued {
+fn issued_message(issued: &Issued) -> v1::Issued {
     v1::Issued {
         floor: value::ballot(&issued.floor),
         purge_floor: value::ballot(&issued.purge_floor),
@@ -128,7 +128,7 @@ fn read_register(bytes: &[u8]) -> Result<(RegisterKey, VersionId), WireError> {
 pub(crate) fn reply(told_by: &MemberReply) -> v1::MemberReply {
     use v1::member_reply::Reply as Kind;
     let kind = match told_by {
-        MemberReply::Issued(issued) => Kind::Issued(told(issued)),
+        MemberReply::Issued(issued) => Kind::Issued(issued_message(issued)),
         MemberReply::Membership { epoch, document, standing, unfilled } => {
             let (epoch, document, standing) = (epoch.0, document.clone(), *standing as u32);
             Kind::Membership(v1::Membership { epoch, document, standing, unfilled: *unfilled })

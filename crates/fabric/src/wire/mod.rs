@@ -72,7 +72,7 @@ fn scope(scope: &Scope) -> v1::Scope {
         bucket: value::stamp(&scope.bucket),
         set: scope.set.0.into(),
         set_epoch: scope.set_epoch.0,
-        led: scope.led,
+        ahead_of_clock: scope.ahead_of_clock,
     }
 }
 
@@ -82,7 +82,7 @@ fn read_scope(message: Option<&v1::Scope>) -> Result<Scope, WireError> {
         bucket: value::read_stamp(&message.bucket)?,
         set: SetIndex(value::narrow(message.set, "set")?),
         set_epoch: SetEpoch(message.set_epoch),
-        led: message.led,
+        ahead_of_clock: message.ahead_of_clock,
     })
 }
 

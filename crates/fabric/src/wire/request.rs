@@ -46,7 +46,7 @@ pub fn read_call(message: v1::CallRequest) -> Result<CallParts, WireError> {
     if message.requests.len() > limits::BATCH_REQUESTS_MAX {
         return Err(WireError::TooLong("batch"));
     }
-    let read = Records::new(&message.keys, &message.entries)?;
+    let read = DecodedRecords::new(&message.keys, &message.entries)?;
     let one = |request: v1::DriveRequest| {
         let drive = DriveId::from_bytes(value::read_id(&request.drive, "drive")?);
         let command = request.request.ok_or(WireError::Missing("request"))?;
@@ -81,7 +81,7 @@ pub fn read_open_upload(message: &v1::OpenUpload) -> Result<Vec<UploadTarget>, W
     if message.targets.len() > TARGETS_MAX {
         return Err(WireError::TooLong("upload targets"));
     }
-    let read = Records::new(&message.keys, &[])?;
+    let read = DecodedRecords::new(&message.keys, &[])?;
     let target = |target: &v1::UploadTarget| {
         Ok(UploadTarget {
             drive: DriveId::from_bytes(value::read_id(&target.drive, "drive")?),
@@ -232,12 +232,12 @@ fn read_pending_kind(number: u32) -> Result<PendingKind, WireError> {
 }
 
 /// The keys and entries that the requests of one message name, each decoded once.
-struct Records {
+struct DecodedRecords {
     keys: Vec<RegisterKey>,
     entries: Vec<Entry>,
 }
 
-impl Records {
+impl DecodedRecords {
     fn new(keys: &[bytes::Bytes], entries: &[bytes::Bytes]) -> Result<Self, WireError> {
         // A request names at most two keys (its own and a guard's) and one entry.
         let most = limits::BATCH_REQUESTS_MAX;

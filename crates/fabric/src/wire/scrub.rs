@@ -1,6 +1,6 @@
 //! Orders to the scrub, and its status, as messages and back.
 
-use holdfast_drive_api::scrub::{Count, Pass, Phase, ScrubStatus};
+use holdfast_drive_api::scrub::{ScrubPass, ScrubPhase, ScrubStatus, ShardCount};
 use holdfast_proto::{WireError, v1, value};
 use holdfast_types::ScrubOrder;
 
@@ -43,7 +43,7 @@ pub(crate) fn read_status(message: &v1::ScrubStatus) -> Result<ScrubStatus, Wire
     let phase = value::narrow::<u8>(message.phase, "scrub phase")?;
     let wrong = |source| WireError::Record { field: "scrub phase", source };
     Ok(ScrubStatus {
-        phase: Phase::from_number(phase).map_err(wrong)?,
+        phase: ScrubPhase::from_number(phase).map_err(wrong)?,
         paused: message.paused,
         rate: message.rate,
         pass: message.pass.as_ref().map(read_pass).unwrap_or_default(),
@@ -54,7 +54,7 @@ pub(crate) fn read_status(message: &v1::ScrubStatus) -> Result<ScrubStatus, Wire
     })
 }
 
-fn pass(pass: &Pass) -> v1::ScrubPass {
+fn pass(pass: &ScrubPass) -> v1::ScrubPass {
     v1::ScrubPass {
         pass: pass.pass,
         started_at: pass.started_at,
@@ -67,8 +67,8 @@ fn pass(pass: &Pass) -> v1::ScrubPass {
     }
 }
 
-fn read_pass(message: &v1::ScrubPass) -> Pass {
-    Pass {
+fn read_pass(message: &v1::ScrubPass) -> ScrubPass {
+    ScrubPass {
         pass: message.pass,
         started_at: message.started_at,
         finished_at: message.finished_at,
@@ -80,10 +80,10 @@ fn read_pass(message: &v1::ScrubPass) -> Pass {
     }
 }
 
-const fn count(count: Count) -> v1::ScrubCount {
+const fn count(count: ShardCount) -> v1::ScrubCount {
     v1::ScrubCount { shards: count.shards, bytes: count.bytes }
 }
 
-fn read_count(message: Option<&v1::ScrubCount>) -> Count {
-    message.map_or_else(Count::default, |m| Count { shards: m.shards, bytes: m.bytes })
+fn read_count(message: Option<&v1::ScrubCount>) -> ShardCount {
+    message.map_or_else(ShardCount::default, |m| ShardCount { shards: m.shards, bytes: m.bytes })
 }

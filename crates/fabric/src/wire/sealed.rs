@@ -48,13 +48,13 @@ pub enum PartKind {
 
 /// One call or reply on its way into a frame.
 #[derive(Debug)]
-pub struct Part {
+pub struct FramePart {
     number: u64,
     kind: PartKind,
     content: Vec<u8>,
 }
 
-impl Part {
+impl FramePart {
     /// A message as a part.
     pub fn new(number: u64, kind: PartKind, message: &impl Message) -> Self {
         Self { number, kind, content: message.encode_to_vec() }
@@ -95,8 +95,8 @@ impl Sealer {
     }
 
     /// One frame of `parts`.
-    pub fn seal(&mut self, parts: &[Part]) -> Bytes {
-        let content: usize = parts.iter().map(Part::len).sum();
+    pub fn seal(&mut self, parts: &[FramePart]) -> Bytes {
+        let content: usize = parts.iter().map(FramePart::len).sum();
         let message = SEAL_BYTES + 1 + encoded_len_varint(content as u64) + content;
         let mut frame = BytesMut::with_capacity(HEADER_BYTES + message);
         put_header(&mut frame, message);
@@ -133,32 +133,32 @@ pub fn open(mac: &mut FrameMac, message: Bytes) -> Result<(u64, Vec<v1::Exchange
 }
 
 /// An element of a body's queue: something that becomes a part when it leaves, or the stream's end.
-pub type Queued<T> = Result<T, Status>;
+pub type QueuedPart<T> = Result<T, Status>;
 
 /// Turns a queued element into a part at the moment when it leaves; `None` when it need not leave any more.
-pub trait Leaving: Send + 'static {
+pub trait PartMaker: Send + 'static {
     /// What is queued.
     type Item: Send + 'static;
 
     /// The part.
-    fn part(&mut self, item: Self::Item) -> Option<Part>;
+    fn part(&mut self, item: Self::Item) -> Option<FramePart>;
 }
 
 /// A body of frames, fed by a queue. A queue that closes resets the stream.
-pub(crate) struct FrameBody<L: Leaving> {
+pub(crate) struct FrameBody<L: PartMaker> {
     opening: Option<Bytes>,
-    queue: mpsc::Receiver<Queued<L::Item>>,
+    queue: mpsc::Receiver<QueuedPart<L::Item>>,
     leaving: L,
     sealer: Sealer,
     end: Option<Status>,
     ended: bool,
 }
 
-impl<L: Leaving> FrameBody<L> {
+impl<L: PartMaker> FrameBody<L> {
     /// The body of `queue`, after `opening`.
     pub const fn new(
         opening: Option<Bytes>,
-        queue: mpsc::Receiver<Queued<L::Item>>,
+        queue: mpsc::Receiver<QueuedPart<L::Item>>,
         leaving: L,
         sealer: Sealer,
     ) -> Self {
@@ -166,7 +166,7 @@ impl<L: Leaving> FrameBody<L> {
     }
 
     /// The waiting parts, up to a frame's size; pending when there are none. An end that follows them is kept.
-    fn poll_parts(&mut self, cx: &mut Context<'_>) -> Poll<Vec<Part>> {
+    fn poll_parts(&mut self, cx: &mut Context<'_>) -> Poll<Vec<FramePart>> {
         let (mut parts, mut bytes) = (Vec::new(), 0);
         while bytes < EXCHANGE_FRAME_BYTES && self.end.is_none() {
             match self.queue.poll_recv(cx) {
@@ -187,7 +187,7 @@ impl<L: Leaving> FrameBody<L> {
     }
 }
 
-impl<L: Leaving + Unpin> Body for FrameBody<L> {
+impl<L: PartMaker + Unpin> Body for FrameBody<L> {
     type Data = Bytes;
     type Error = Status;
 
@@ -219,17 +219,17 @@ mod tests {
     use holdfast_types::seam::ManualClock;
 
     use super::*;
-    use crate::wire::auth::{Direction, Key};
+    use crate::wire::auth::{CallKey, Direction};
 
     fn macs() -> (FrameMac, FrameMac) {
-        let key = Key::of_secret(b"the secret of this cluster");
+        let key = CallKey::of_secret(b"the secret of this cluster");
         let mac = || FrameMac::new(&key, Direction::Ask, 7);
         (mac(), mac())
     }
 
-    fn call(number: u64) -> (Part, v1::ExchangePart) {
+    fn call(number: u64) -> (FramePart, v1::ExchangePart) {
         let call = v1::CallRequest { deadline_micros: number * 1000, ..Default::default() };
-        let part = Part::new(number, PartKind::Call, &call);
+        let part = FramePart::new(number, PartKind::Call, &call);
         let content = Some(v1::exchange_part::Content::Call(call));
         (part, v1::ExchangePart { number, content })
     }
@@ -258,7 +258,7 @@ mod tests {
         let mut again = macs().1;
         assert!(open(&mut again, frames[0].clone()).is_ok());
         assert!(open(&mut again, frames[0].clone()).is_err(), "it was opened before");
-        let key = Key::of_secret(b"the secret of this cluster");
+        let key = CallKey::of_secret(b"the secret of this cluster");
         for mut other in
             [FrameMac::new(&key, Direction::Answer, 7), FrameMac::new(&key, Direction::Ask, 8)]
         {
@@ -268,10 +268,10 @@ mod tests {
 
     struct Plain;
 
-    impl Leaving for Plain {
+    impl PartMaker for Plain {
         type Item = u64;
 
-        fn part(&mut self, number: u64) -> Option<Part> {
+        fn part(&mut self, number: u64) -> Option<FramePart> {
             (number != 0).then(|| call(number).0)
         }
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_drive_api::{
-    scrub::{Count, Pass, Phase, ScrubStatus},
+    scrub::{ScrubPass, ScrubPhase, ScrubStatus, ShardCount},
     *,
 };
 use holdfast_proto::v1;
@@ -30,7 +30,12 @@ fn stamp() -> BucketStamp {
 }
 
 fn scope() -> Scope {
-    Scope { bucket: stamp(), set: SetIndex(300), set_epoch: SetEpoch(1 << 40), led: true }
+    Scope {
+        bucket: stamp(),
+        set: SetIndex(300),
+        set_epoch: SetEpoch(1 << 40),
+        ahead_of_clock: true,
+    }
 }
 
 fn entry(n: u64) -> Entry {
@@ -149,7 +154,7 @@ fn members() -> Vec<MemberRequest> {
             end: Some(Bytes::from_static(b"e")),
             limit: 7,
         }),
-        MemberRequest::Restock(Restock {
+        MemberRequest::RepairPart(RepairPart {
             scope: scope(),
             key: part,
             version: VersionId(5),
@@ -315,18 +320,18 @@ fn results() -> Vec<DriveResult> {
         Ok(DriveReply::Pending(vec![item])),
         Ok(DriveReply::Done),
     ];
-    let pass = Pass {
+    let pass = ScrubPass {
         pass: 1,
         started_at: 2,
         finished_at: 3,
-        read: Count { shards: 4, bytes: 5 },
-        missed: Count { shards: 6, bytes: 7 },
+        read: ShardCount { shards: 4, bytes: 5 },
+        missed: ShardCount { shards: 6, bytes: 7 },
         found: 8,
         run_bytes: 9,
         run_missed: 10,
     };
-    for phase in [Phase::Idle, Phase::Shards, Phase::Runs] {
-        let owed = Count { shards: 11, bytes: 12 };
+    for phase in [ScrubPhase::Idle, ScrubPhase::Shards, ScrubPhase::Runs] {
+        let owed = ShardCount { shards: 11, bytes: 12 };
         let (rate, runs_left, last, complete) = (13, 14, Some(pass), None);
         let paused = true;
         let status = ScrubStatus { phase, paused, rate, pass, owed, runs_left, last, complete };

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures::StreamExt as _;
 use holdfast_drive_api::{Accept, DriveReply, DriveRequest, Scope, ShardSource, node::Node};
 use holdfast_fabric::{
-    client::{dial::PeerActivity, session::Session},
+    client::{dial::PeerActivity, session::ClientSession},
     wire,
 };
 use holdfast_types::{
@@ -23,7 +23,7 @@ use crate::{
 fn accept(n: u8, bytes: usize) -> DriveRequest {
     let bucket = BucketStamp::REGISTRY;
     DriveRequest::Accept(Box::new(Accept {
-        scope: Scope { bucket, set: SetIndex(0), set_epoch: SetEpoch(0), led: false },
+        scope: Scope { bucket, set: SetIndex(0), set_epoch: SetEpoch(0), ahead_of_clock: false },
         key: RegisterKey::object(BucketId(7), &b"key"[..]),
         version: VersionId::NULL,
         entry: Entry {
@@ -77,7 +77,8 @@ async fn a_late_drive_holds_up_no_answers_but_its_own() {
     assert_eq!(late, [2, 1], "the deadline holds for the late one, too");
 
     let config = config(server.address, 101);
-    let session = Session::open(Arc::new(config), &PeerActivity::default()).await.expect("let in");
+    let session =
+        ClientSession::open(Arc::new(config), &PeerActivity::default()).await.expect("let in");
     let message = wire::call(SECOND, &batch);
     assert!(!message.parts, "as before there were parts");
     let told = session.exchange(false).call(&message).await.expect("answered");

@@ -68,7 +68,7 @@ async fn a_remote_node_is_a_node() {
     let rig = Rig {
         node: Arc::new(server.client()),
         drives: (1..=DRIVES).map(DriveId).collect(),
-        scope: Scope { bucket, set: SetIndex(0), set_epoch: SetEpoch(0), led: false },
+        scope: Scope { bucket, set: SetIndex(0), set_epoch: SetEpoch(0), ahead_of_clock: false },
         now_micros: NOW_MICROS,
         hanging,
     };

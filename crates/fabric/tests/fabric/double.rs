@@ -13,7 +13,7 @@ use bytes::{Bytes, BytesMut};
 use futures::{StreamExt, stream};
 use holdfast_drive_api::{
     DriveError, DriveFacts, DriveReply, DriveRequest, ShardRead, UploadHandle, UploadTarget,
-    node::{Answers, BlockStream, Blocks, Node, Part, ShardUpload},
+    node::{AnswerPart, Answers, BlockStream, Blocks, Node, ShardUpload},
 };
 use holdfast_types::{DriveId, DriveState, ErrorClass};
 use parking_lot::Mutex;
@@ -82,9 +82,9 @@ impl Node for Double {
             _ => Ok(DriveReply::Done),
         };
         let results = batch.iter().map(answer).enumerate();
-        let mut here: Part = results.collect();
+        let mut here: AnswerPart = results.collect();
         let mut of =
-            |slow| -> Part { here.extract_if(.., |(at, _)| batch[*at].0 == slow).collect() };
+            |slow| -> AnswerPart { here.extract_if(.., |(at, _)| batch[*at].0 == slow).collect() };
         let late = [of(SLOW), of(SLOWEST)];
         self.seen.lock().extend(batch);
         let late = stream::iter(late).then(|part| async {

@@ -8,7 +8,7 @@ use futures::{StreamExt as _, stream, stream::BoxStream};
 use holdfast_drive_api::{DriveError, node::Node};
 use holdfast_fabric::{
     FabricService, Host, HostConfig, LocalNodeInfo, PeerLimits, RemoteConfig, RemoteNode, Startup,
-    TcpDialer, settings, wire::auth::Key,
+    TcpDialer, settings, wire::auth::CallKey,
 };
 use holdfast_proto::v1;
 use holdfast_types::{
@@ -112,7 +112,7 @@ impl Server {
         let papers = Arc::new(Papers::default());
         let clock = ManualClock::at(NOW_MICROS);
         let host = Host::new(HostConfig {
-            key: Key::of_secret(SECRET),
+            key: CallKey::of_secret(SECRET),
             here: here(),
             startup: papers.clone(),
             clock: Arc::new(clock.clone()),
@@ -180,7 +180,7 @@ pub fn client(
 pub fn config(address: SocketAddr, seed: u64) -> RemoteConfig {
     RemoteConfig {
         url: format!("http://{address}"),
-        key: Key::of_secret(SECRET),
+        key: CallKey::of_secret(SECRET),
         here: here(),
         clock: Arc::new(ManualClock::at(NOW_MICROS)) as Arc<dyn Clock>,
         random: Arc::new(SeededRandom::new(seed)) as Arc<dyn Random>,

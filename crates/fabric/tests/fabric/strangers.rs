@@ -9,7 +9,7 @@ use holdfast_fabric::{
     LocalNodeInfo, RemoteConfig,
     server::AskedByPeer,
     wire::{
-        auth::{Key, Stamp, sign},
+        auth::{CallKey, Stamp, sign},
         frame::message_frame,
     },
 };
@@ -41,7 +41,7 @@ async fn told(change: impl FnOnce(&mut RemoteConfig)) -> String {
 
 #[tokio::test]
 async fn another_secret_is_refused() {
-    let why = told(|config| config.key = Key::of_secret(b"the secret of that cluster")).await;
+    let why = told(|config| config.key = CallKey::of_secret(b"the secret of that cluster")).await;
     assert!(why.contains("HOLDFAST_CLUSTER_SECRET"), "{why}");
 }
 
@@ -73,7 +73,7 @@ async fn another_cluster_is_refused_and_none_is_not() {
 }
 
 /// A raw call to the server: what a captured or made-up request would be.
-async fn raw(server: &Server, path: &str, stamp: Stamp, key: &Key, frame: &Bytes) -> Status {
+async fn raw(server: &Server, path: &str, stamp: Stamp, key: &CallKey, frame: &Bytes) -> Status {
     let endpoint = Endpoint::from_shared(format!("http://{}", server.address)).expect("a URL");
     let mut channel = endpoint.connect_lazy();
     let mut request = http::Request::new(Body::new(Full::new(frame.clone())));
@@ -103,7 +103,7 @@ fn handshake(protocol: u32) -> Bytes {
 async fn other_protocol_versions_are_refused_by_name() {
     let server = Server::start().await;
     let stamp = Stamp { time_micros: NOW_MICROS, session: 0, number: 0 };
-    let refused = raw(&server, HANDSHAKE, stamp, &Key::of_secret(SECRET), &handshake(99)).await;
+    let refused = raw(&server, HANDSHAKE, stamp, &CallKey::of_secret(SECRET), &handshake(99)).await;
     assert_eq!(refused.code(), tonic::Code::Unimplemented);
     assert!(refused.message().contains("old node"), "{}", refused.message());
     assert!(refused.message().contains("99"), "{}", refused.message());
@@ -112,7 +112,7 @@ async fn other_protocol_versions_are_refused_by_name() {
 #[tokio::test]
 async fn a_replayed_handshake_is_refused() {
     let server = Server::start().await;
-    let key = Key::of_secret(SECRET);
+    let key = CallKey::of_secret(SECRET);
     let stamp = Stamp { time_micros: NOW_MICROS, session: 0, number: 0 };
     let first = raw(&server, HANDSHAKE, stamp, &key, &handshake(PROTOCOL_MAX)).await;
     assert_eq!(first.code(), tonic::Code::Ok);
@@ -127,8 +127,8 @@ async fn a_replayed_handshake_is_refused() {
 #[tokio::test]
 async fn a_handshake_alone_makes_no_peer() {
     let server = Server::start().await;
-    let secret = Key::of_secret(SECRET);
-    let ask = async |path: &str, stamp: Stamp, key: &Key, frame: Bytes| {
+    let secret = CallKey::of_secret(SECRET);
+    let ask = async |path: &str, stamp: Stamp, key: &CallKey, frame: Bytes| {
         let mut request = http::Request::post(path).body(Full::new(frame.clone())).expect("valid");
         sign(key, path, stamp, &frame[5..], request.headers_mut());
         let answer = server.service.clone().oneshot(request).await.expect("answered");
@@ -159,14 +159,14 @@ async fn calls_and_streams_without_a_session_are_refused() {
         ["Control/Exchange", "Bulk/Upload", "Bulk/ReadShard", "Startup/Commit", "Startup/No"]
     {
         let path = format!("/holdfast.fabric.v1.{method}");
-        let refused = raw(&server, &path, stamp, &Key::of_secret(SECRET), &frame).await;
+        let refused = raw(&server, &path, stamp, &CallKey::of_secret(SECRET), &frame).await;
         assert_eq!(refused.code(), tonic::Code::PermissionDenied, "{method}");
     }
     assert_eq!(server.node.calls.load(Ordering::SeqCst), 0);
 }
 
 /// A request of a stranger whose body comes byte by byte and never ends. The channel has to live as long as it is to be held.
-async fn held_open(channel: &mut Channel, path: &str, key: &Key, bytes: usize) -> Held {
+async fn held_open(channel: &mut Channel, path: &str, key: &CallKey, bytes: usize) -> Held {
     let begun = Bytes::from_static(&[0, 0, 0, 0x0f, 0]).into_iter().chain([7; 1000]).take(bytes);
     let pieces = begun.map(|byte| Ok::<_, Status>(Frame::data(Bytes::from(vec![byte]))));
     let body = StreamBody::new(stream::iter(pieces.collect::<Vec<_>>()).chain(stream::pending()));
@@ -191,7 +191,7 @@ fn connect(server: &Server) -> Channel {
 #[tokio::test]
 async fn a_stranger_is_refused_before_its_body_comes() {
     let server = Server::start().await;
-    let (mut channel, key) = (connect(&server), Key::of_secret(b"a guess"));
+    let (mut channel, key) = (connect(&server), CallKey::of_secret(b"a guess"));
     for method in ["Control/Exchange", "Bulk/Upload", "Bulk/ReadShard", "Startup/Propose"] {
         let path = format!("/holdfast.fabric.v1.{method}");
         let answer = held_open(&mut channel, &path, &key, 0).await;
@@ -207,7 +207,7 @@ async fn a_stranger_is_refused_before_its_body_comes() {
 #[tokio::test]
 async fn handshakes_held_open_keep_no_peer_out() {
     let server = Server::start().await;
-    let key = Key::of_secret(b"a guess");
+    let key = CallKey::of_secret(b"a guess");
     let mut channels: Vec<_> = (0..5).map(|_| connect(&server)).collect();
     let mut held = Vec::new();
     for channel in &mut channels {

@@ -19,7 +19,12 @@ use crate::{
 };
 
 fn scope() -> Scope {
-    Scope { bucket: BucketStamp::REGISTRY, set: SetIndex(0), set_epoch: SetEpoch(0), led: false }
+    Scope {
+        bucket: BucketStamp::REGISTRY,
+        set: SetIndex(0),
+        set_epoch: SetEpoch(0),
+        ahead_of_clock: false,
+    }
 }
 
 pub fn target(drive: DriveId, shard: u8) -> UploadTarget {

@@ -15,7 +15,7 @@ use crate::{
     lanes::BLOCK_BYTES,
 };
 
-type Block = [u8; BLOCK_BYTES];
+type MessageBlock = [u8; BLOCK_BYTES];
 
 const LANES: usize = 8;
 
@@ -27,7 +27,7 @@ const BLOCKS_MIN: usize = 3;
 
 /// Takes blocks of one stream in.
 #[target_feature(enable = "avx2,bmi1,bmi2")]
-pub fn compress(chain: &mut Sha256Chain, blocks: &[Block]) {
+pub fn compress(chain: &mut Sha256Chain, blocks: &[MessageBlock]) {
     let rest = blocks.len() % LANES;
     let alone = if rest < BLOCKS_MIN { rest } else { 0 };
     let (together, alone) = blocks.split_at(blocks.len() - alone);
@@ -41,7 +41,7 @@ pub fn compress(chain: &mut Sha256Chain, blocks: &[Block]) {
 
 /// Takes blocks in whose schedules are computed together.
 #[target_feature(enable = "avx2,bmi1,bmi2")]
-fn compress_together(chain: &mut Sha256Chain, blocks: &[Block]) {
+fn compress_together(chain: &mut Sha256Chain, blocks: &[MessageBlock]) {
     let mut schedules = [[0; LANES]; 64];
     for group in blocks.chunks(LANES) {
         schedule_together(group, &mut schedules);
@@ -53,7 +53,7 @@ fn compress_together(chain: &mut Sha256Chain, blocks: &[Block]) {
 
 /// Writes the schedule of each block into its lane. Lanes without a block repeat the last one.
 #[target_feature(enable = "avx2")]
-fn schedule_together(blocks: &[Block], schedules: &mut Schedules<LANES>) {
+fn schedule_together(blocks: &[MessageBlock], schedules: &mut Schedules<LANES>) {
     assert!((1..=LANES).contains(&blocks.len()));
     let lanes: [&[u8]; LANES] = std::array::from_fn(|lane| &blocks[lane.min(blocks.len() - 1)][..]);
     let halves = [octets(&lanes, 0), octets(&lanes, BLOCK_BYTES / 2)];
@@ -102,7 +102,7 @@ fn sigma<const A: i32, const LEFT_A: i32, const B: i32, const LEFT_B: i32, const
 /// The schedule of one block.
 #[inline]
 #[target_feature(enable = "bmi2")]
-fn schedule_alone(block: &Block) -> Schedules<1> {
+fn schedule_alone(block: &MessageBlock) -> Schedules<1> {
     let mut words = [0; 64];
     for (word, bytes) in words.iter_mut().zip(block.as_chunks().0) {
         *word = u32::from_be_bytes(*bytes);

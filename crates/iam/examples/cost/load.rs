@@ -6,7 +6,7 @@ use std::{
 };
 
 use holdfast_iam::{
-    Ask, Effect, Facts, Named, Policies, decide,
+    Ask, ConditionFacts, Effect, ExplainedPolicy, Policies, decide,
     directory::{Change, Directory, Holder, Secret},
 };
 
@@ -16,7 +16,7 @@ pub const HOME: &str = "arn:aws:s3:::team-9/home/alice/photos/2030/01/31.jpg";
 /// A request over TLS by somebody in a known network.
 pub struct Request;
 
-impl Facts for Request {
+impl ConditionFacts for Request {
     fn values(&self, key: &str) -> Option<Vec<String>> {
         match key {
             "aws:securetransport" => Some(vec!["true".to_owned()]),
@@ -61,7 +61,7 @@ pub fn directory() -> Directory {
 pub fn request(directory: &Directory, action: &str) {
     black_box(directory.caller("alice", 1)).expect("she is there");
     let caller = directory.caller("alice", 1).expect("she is there");
-    let identity: Vec<Named<'_>> = caller.policies.iter().collect();
+    let identity: Vec<ExplainedPolicy<'_>> = caller.policies.iter().collect();
     let policies = Policies { identity: &identity, ..Policies::default() };
     let ask = Ask { principal: caller.principal(), action, resource: HOME, facts: &Request };
     assert_eq!(black_box(decide(&ask, &policies)).effect, Effect::Allowed);

@@ -6,7 +6,8 @@ mod load;
 use std::{process::ExitCode, time::Duration};
 
 use holdfast_iam::{
-    Ask, IDENTITY_POLICY_BYTES_MAX, Kind, Named, Policies, Policy, Principal, decide,
+    Ask, ExplainedPolicy, IDENTITY_POLICY_BYTES_MAX, Policies, Policy, PolicyKind, Principal,
+    decide,
 };
 use load::{HOME, Request, directory, quickest, request, usual};
 
@@ -14,7 +15,7 @@ use load::{HOME, Request, directory, quickest, request, usual};
 const REQUEST_MAX: Duration = Duration::from_micros(2);
 
 fn read(text: &str) -> Policy {
-    Policy::parse(text, Kind::Identity).expect("it is faultless")
+    Policy::parse(text, PolicyKind::Identity).expect("it is faultless")
 }
 
 fn print<T>(what: &str, rounds: u32, run: impl Fn() -> T) -> Duration {
@@ -27,7 +28,7 @@ fn main() -> ExitCode {
     let ten: Vec<Policy> = (0..10).map(|number| read(&usual(number))).collect();
     let ask = |policies: &[Policy], resource: &str| {
         let named: Vec<_> =
-            policies.iter().map(|policy| Named { name: "policy", policy }).collect();
+            policies.iter().map(|policy| ExplainedPolicy { name: "policy", policy }).collect();
         let policies = Policies { identity: &named, ..Policies::default() };
         let principal = Principal::User("alice");
         decide(&Ask { principal, action: "s3:GetObject", resource, facts: &Request }, &policies)

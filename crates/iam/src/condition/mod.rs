@@ -9,8 +9,8 @@ mod values;
 use crate::{ask::Ask, error::PolicyError, json::Json, keys};
 
 pub(crate) use operator::{Operator, Quantity};
-pub use values::Network;
-pub(crate) use values::Values;
+pub(crate) use values::ConditionValues;
+pub use values::IpNetwork;
 
 /// One operator on one key.
 #[derive(Debug, Clone)]
@@ -18,7 +18,7 @@ pub(crate) struct Condition {
     /// In lower case.
     pub key: String,
     pub operator: Operator,
-    pub values: Values,
+    pub values: ConditionValues,
 }
 
 impl Condition {
@@ -33,7 +33,7 @@ impl Condition {
         keys::check(key)?;
         let is_user = key.eq_ignore_ascii_case("aws:PrincipalArn");
         let accountless = if is_user { accountless(values) } else { None };
-        let values = Values::new(form, accountless.as_ref().unwrap_or(values), variables)
+        let values = ConditionValues::new(form, accountless.as_ref().unwrap_or(values), variables)
             .map_err(|error| error.at(key))?;
         Ok(Self { key: key.to_ascii_lowercase(), operator, values })
     }
@@ -56,7 +56,7 @@ impl Condition {
     pub fn is_met(&self, ask: &Ask<'_>, denies: bool) -> bool {
         let Operator { quantity, is_negated, if_exists } = self.operator;
         let found = ask.values(&self.key);
-        if let Values::Absent(expected) = &self.values {
+        if let ConditionValues::Absent(expected) = &self.values {
             return expected.contains(&found.is_none());
         }
         let Some(found) = found else {

@@ -2,7 +2,7 @@
 
 use std::cmp::Ordering;
 
-use crate::error::{Flaw, PolicyError, hint};
+use crate::error::{PolicyError, PolicyFlaw, hint};
 
 /// How an operator looks at the values of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,12 +27,12 @@ pub(crate) enum Quantity {
 
 /// How one value is compared.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Form {
+pub(crate) enum ValueTest {
     Text { wild: bool },
     TextOfAnyCase,
     Arn,
-    Number(Order),
-    Date(Order),
+    Number(OrderTest),
+    Date(OrderTest),
     Bool,
     Binary,
     Address,
@@ -40,42 +40,42 @@ pub(crate) enum Form {
 }
 
 /// Which orders of the request's value and the policy's are right.
-pub(crate) type Order = fn(Ordering) -> bool;
+pub(crate) type OrderTest = fn(Ordering) -> bool;
 
 /// Names, whether they are negations, and what they compare.
-const OPERATORS: [(&str, bool, Form); 27] = [
-    ("StringEquals", false, Form::Text { wild: false }),
-    ("StringNotEquals", true, Form::Text { wild: false }),
-    ("StringEqualsIgnoreCase", false, Form::TextOfAnyCase),
-    ("StringNotEqualsIgnoreCase", true, Form::TextOfAnyCase),
-    ("StringLike", false, Form::Text { wild: true }),
-    ("StringNotLike", true, Form::Text { wild: true }),
-    ("NumericEquals", false, Form::Number(Ordering::is_eq)),
-    ("NumericNotEquals", true, Form::Number(Ordering::is_eq)),
-    ("NumericLessThan", false, Form::Number(Ordering::is_lt)),
-    ("NumericLessThanEquals", false, Form::Number(Ordering::is_le)),
-    ("NumericGreaterThan", false, Form::Number(Ordering::is_gt)),
-    ("NumericGreaterThanEquals", false, Form::Number(Ordering::is_ge)),
-    ("DateEquals", false, Form::Date(Ordering::is_eq)),
-    ("DateNotEquals", true, Form::Date(Ordering::is_eq)),
-    ("DateLessThan", false, Form::Date(Ordering::is_lt)),
-    ("DateLessThanEquals", false, Form::Date(Ordering::is_le)),
-    ("DateGreaterThan", false, Form::Date(Ordering::is_gt)),
-    ("DateGreaterThanEquals", false, Form::Date(Ordering::is_ge)),
-    ("Bool", false, Form::Bool),
-    ("BinaryEquals", false, Form::Binary),
-    ("IpAddress", false, Form::Address),
-    ("NotIpAddress", true, Form::Address),
-    ("ArnEquals", false, Form::Arn),
-    ("ArnNotEquals", true, Form::Arn),
-    ("ArnLike", false, Form::Arn),
-    ("ArnNotLike", true, Form::Arn),
-    ("Null", false, Form::Absent),
+const OPERATORS: [(&str, bool, ValueTest); 27] = [
+    ("StringEquals", false, ValueTest::Text { wild: false }),
+    ("StringNotEquals", true, ValueTest::Text { wild: false }),
+    ("StringEqualsIgnoreCase", false, ValueTest::TextOfAnyCase),
+    ("StringNotEqualsIgnoreCase", true, ValueTest::TextOfAnyCase),
+    ("StringLike", false, ValueTest::Text { wild: true }),
+    ("StringNotLike", true, ValueTest::Text { wild: true }),
+    ("NumericEquals", false, ValueTest::Number(Ordering::is_eq)),
+    ("NumericNotEquals", true, ValueTest::Number(Ordering::is_eq)),
+    ("NumericLessThan", false, ValueTest::Number(Ordering::is_lt)),
+    ("NumericLessThanEquals", false, ValueTest::Number(Ordering::is_le)),
+    ("NumericGreaterThan", false, ValueTest::Number(Ordering::is_gt)),
+    ("NumericGreaterThanEquals", false, ValueTest::Number(Ordering::is_ge)),
+    ("DateEquals", false, ValueTest::Date(Ordering::is_eq)),
+    ("DateNotEquals", true, ValueTest::Date(Ordering::is_eq)),
+    ("DateLessThan", false, ValueTest::Date(Ordering::is_lt)),
+    ("DateLessThanEquals", false, ValueTest::Date(Ordering::is_le)),
+    ("DateGreaterThan", false, ValueTest::Date(Ordering::is_gt)),
+    ("DateGreaterThanEquals", false, ValueTest::Date(Ordering::is_ge)),
+    ("Bool", false, ValueTest::Bool),
+    ("BinaryEquals", false, ValueTest::Binary),
+    ("IpAddress", false, ValueTest::Address),
+    ("NotIpAddress", true, ValueTest::Address),
+    ("ArnEquals", false, ValueTest::Arn),
+    ("ArnNotEquals", true, ValueTest::Arn),
+    ("ArnLike", false, ValueTest::Arn),
+    ("ArnNotLike", true, ValueTest::Arn),
+    ("Null", false, ValueTest::Absent),
 ];
 
 impl Operator {
     /// Reads a name as a policy has it.
-    pub fn new(name: &str) -> Result<(Self, Form), PolicyError> {
+    pub fn new(name: &str) -> Result<(Self, ValueTest), PolicyError> {
         let (quantity, rest) = match name.split_once(':') {
             Some(("ForAllValues", rest)) => (Quantity::All, rest),
             Some(("ForAnyValue", rest)) => (Quantity::Any, rest),
@@ -86,11 +86,11 @@ impl Operator {
         let row = OPERATORS.iter().find(|(known, ..)| *known == rest);
         let is_plain = quantity == Quantity::One && !if_exists;
         // "Null" asks whether the key is there, and leaves nothing for the others to ask.
-        let row = row.filter(|(.., form)| is_plain || !matches!(form, Form::Absent));
+        let row = row.filter(|(.., form)| is_plain || !matches!(form, ValueTest::Absent));
         let Some(&(_, is_negated, form)) = row else {
             let nearest = hint(rest, OPERATORS.iter().map(|(known, ..)| *known));
             return Err(PolicyError::new(
-                Flaw::Operator,
+                PolicyFlaw::Operator,
                 format!("no operator is {name:?}{nearest}"),
             ));
         };

@@ -5,10 +5,10 @@ use std::{fmt, net::IpAddr};
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
-use super::operator::{Form, Order};
+use super::operator::{OrderTest, ValueTest};
 use crate::{
     ask::Ask,
-    error::{Flaw, PolicyError},
+    error::{PolicyError, PolicyFlaw},
     json::Json,
     keys,
     pattern::{Pattern, Signs},
@@ -16,16 +16,16 @@ use crate::{
 
 /// The values of a policy, any of which will do.
 #[derive(Debug, Clone)]
-pub(crate) enum Values {
+pub(crate) enum ConditionValues {
     Texts(Vec<Pattern>),
     TextsOfAnyCase(Vec<Pattern>),
     /// By field. What stands between colons is compared by itself, so no star reaches into the next field.
     Arns(Vec<[Pattern; ARN_FIELDS]>),
-    Numbers(Order, Vec<f64>),
+    Numbers(OrderTest, Vec<f64>),
     /// Nanoseconds since 1970.
-    Dates(Order, Vec<i128>),
+    Dates(OrderTest, Vec<i128>),
     Bytes(Vec<Vec<u8>>),
-    Networks(Vec<Network>),
+    Networks(Vec<IpNetwork>),
     /// Whether the key must be absent.
     Absent(Vec<bool>),
 }
@@ -35,37 +35,37 @@ const ARN_FIELDS: usize = 6;
 /// Which field of an ARN is the account's number.
 const ACCOUNT: usize = 4;
 
-impl Values {
+impl ConditionValues {
     /// Reads one value or a list.
-    pub fn new(form: Form, values: &Json, variables: bool) -> Result<Self, PolicyError> {
+    pub fn new(form: ValueTest, values: &Json, variables: bool) -> Result<Self, PolicyError> {
         let texts = values.texts().filter(|texts| !texts.is_empty());
         let texts = texts.ok_or_else(|| wrong("its values must be one text or a list of them"))?;
         let all = |wild| texts.iter().map(move |text| pattern(text, Signs { wild, variables }));
         Ok(match form {
-            Form::Text { wild } => Self::Texts(all(wild).collect::<Result<_, _>>()?),
-            Form::TextOfAnyCase => Self::TextsOfAnyCase(all(false).collect::<Result<_, _>>()?),
-            Form::Bool => {
+            ValueTest::Text { wild } => Self::Texts(all(wild).collect::<Result<_, _>>()?),
+            ValueTest::TextOfAnyCase => Self::TextsOfAnyCase(all(false).collect::<Result<_, _>>()?),
+            ValueTest::Bool => {
                 each(&texts, "true or false", |text| {
                     boolean(text).or(text.contains("${").then_some(true))
                 })?;
                 Self::TextsOfAnyCase(all(false).collect::<Result<_, _>>()?)
             }
-            Form::Arn => {
+            ValueTest::Arn => {
                 Self::Arns(texts.iter().map(|text| arn(text, variables)).collect::<Result<_, _>>()?)
             }
-            Form::Number(order) => Self::Numbers(order, each(&texts, "a number", number)?),
-            Form::Date(order) => {
+            ValueTest::Number(order) => Self::Numbers(order, each(&texts, "a number", number)?),
+            ValueTest::Date(order) => {
                 Self::Dates(order, each(&texts, "a date such as 2030-01-31T12:00:00Z", date)?)
             }
-            Form::Binary => Self::Bytes(each(&texts, "text in Base64", |text| {
+            ValueTest::Binary => Self::Bytes(each(&texts, "text in Base64", |text| {
                 BASE64_STANDARD.decode(text).ok()
             })?),
-            Form::Address => Self::Networks(each(
+            ValueTest::Address => Self::Networks(each(
                 &texts,
                 "an address such as 10.0.0.0/8 or 2001:db8::/32",
-                Network::read,
+                IpNetwork::read,
             )?),
-            Form::Absent => Self::Absent(each(&texts, "true or false", boolean)?),
+            ValueTest::Absent => Self::Absent(each(&texts, "true or false", boolean)?),
         })
     }
 
@@ -125,12 +125,12 @@ impl Values {
 
 /// Addresses that begin alike.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Network {
+pub struct IpNetwork {
     pub(crate) start: IpAddr,
     pub(crate) prefix_bits: u32,
 }
 
-impl Network {
+impl IpNetwork {
     /// Reads `10.0.0.0/8`, or one address.
     #[must_use]
     pub fn read(text: &str) -> Option<Self> {
@@ -163,7 +163,7 @@ impl Network {
     }
 }
 
-impl fmt::Display for Network {
+impl fmt::Display for IpNetwork {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}/{}", self.start, self.prefix_bits)
     }
@@ -180,7 +180,7 @@ pub(crate) fn pattern(text: &str, signs: Signs) -> Result<Pattern, PolicyError> 
 }
 
 fn wrong(detail: impl Into<String>) -> PolicyError {
-    PolicyError::new(Flaw::Syntax, detail)
+    PolicyError::new(PolicyFlaw::Syntax, detail)
 }
 
 /// Reads each text, or says what it should have been.
@@ -194,7 +194,7 @@ fn each<T>(
 }
 
 /// Whether the order of a value and one of the policy's is right.
-fn has<T: PartialOrd>(order: Order, value: &T, all: &[T]) -> bool {
+fn has<T: PartialOrd>(order: OrderTest, value: &T, all: &[T]) -> bool {
     all.iter().any(|own| value.partial_cmp(own).is_some_and(order))
 }
 
@@ -281,7 +281,7 @@ mod tests {
     #[test]
     fn networks_end_where_they_should() {
         let has = |network: &str, address: &str| {
-            Network::read(network).expect(network).has(address.parse().expect(address))
+            IpNetwork::read(network).expect(network).has(address.parse().expect(address))
         };
         for (network, inside, outside) in [
             ("10.0.0.0/8", "10.255.255.255", "11.0.0.0"),
@@ -305,7 +305,7 @@ mod tests {
             "::ffff:10.0.0.0/95",
             "*",
         ] {
-            assert_eq!(Network::read(text), None, "{text}");
+            assert_eq!(IpNetwork::read(text), None, "{text}");
         }
     }
 }

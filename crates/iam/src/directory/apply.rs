@@ -6,22 +6,22 @@ use super::{
     Account, Directory,
     change::{Change, ChangeError, Changed, KeyUpdate, NewKey},
     limits,
-    records::{AccessKey, Group, Holder, KeptSecret, NamedPolicy, Names, Parent, User},
+    records::{AccessKey, Group, Holder, KeptSecret, NamedPolicy, Parent, SortedNames, User},
     sealing::Secret,
 };
-use crate::{Kind, Policy};
+use crate::{Policy, PolicyKind};
 
 type Result<T = Changed> = std::result::Result<T, ChangeError>;
 
 /// A directory that is changed at a certain time.
-pub(super) struct Edit<'a> {
+pub(super) struct DirectoryEdit<'a> {
     pub(super) directory: &'a mut Directory,
     pub(super) now: u64,
     /// Whether policies have held elsewhere: what this release does not know in them is no mistake then.
     pub(super) takes_stored: bool,
 }
 
-impl Edit<'_> {
+impl DirectoryEdit<'_> {
     pub(super) fn apply(&mut self, change: Change) -> Result {
         match change {
             Change::PutUser { user, secret, is_enabled } => self.put_user(user, secret, is_enabled),
@@ -85,8 +85,8 @@ impl Edit<'_> {
         self.check_new(&name)?;
         let user = User {
             is_enabled,
-            policies: Names::new(),
-            groups: Names::new(),
+            policies: SortedNames::new(),
+            groups: SortedNames::new(),
             created_micros: self.now,
             updated_micros: self.now,
             secret: KeptSecret::new(secret),
@@ -124,7 +124,7 @@ impl Edit<'_> {
         if self.directory.group(&name).is_none() {
             check_name(&name)?;
             let group =
-                Group { is_enabled: true, policies: Names::new(), updated_micros: self.now };
+                Group { is_enabled: true, policies: SortedNames::new(), updated_micros: self.now };
             self.directory.groups.insert(name.as_str().into(), Arc::new(group));
         }
         self.edit_group(&name, |_| ())?;
@@ -197,14 +197,14 @@ impl Edit<'_> {
         &mut self,
         holder: Holder,
         named: &[String],
-        wanted: impl FnOnce(&Names, &Names) -> Names,
+        wanted: impl FnOnce(&SortedNames, &SortedNames) -> SortedNames,
     ) -> Result {
         let known = &self.directory.policies;
         let named = named.iter().map(|name| {
             let known = known.get_key_value(name.as_str());
             known.map(|(name, _)| name.clone()).ok_or_else(|| no_policy(name))
         });
-        let named = named.collect::<Result<Names>>()?;
+        let named = named.collect::<Result<SortedNames>>()?;
         let held = match &holder {
             Holder::User(user) => self.directory.user(user).map(|user| &user.policies),
             Holder::Group(group) => self.directory.group(group).map(|group| &group.policies),
@@ -286,7 +286,7 @@ impl Edit<'_> {
 }
 
 /// Looking and writing, in small.
-impl Edit<'_> {
+impl DirectoryEdit<'_> {
     fn accounts(&mut self) -> &mut HashMap<Arc<str>, Account> {
         Arc::make_mut(&mut self.directory.accounts)
     }
@@ -318,7 +318,7 @@ impl Edit<'_> {
         let policy = if self.takes_stored {
             Policy::stored(text)
         } else {
-            Policy::parse(text, Kind::Identity)
+            Policy::parse(text, PolicyKind::Identity)
         };
         policy.map(Arc::new).map_err(|cause| ChangeError::MalformedPolicy { cause })
     }

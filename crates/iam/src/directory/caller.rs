@@ -3,13 +3,13 @@
 use std::fmt;
 
 use super::{Account, Directory, Parent, User, sessions::Session};
-use crate::{Named, Policy, Principal};
+use crate::{ExplainedPolicy, Policy, Principal};
 
 /// Somebody who may sign now.
 ///
 /// Root is none: nodes know him without the directory. A child of root may do whatever [`Self::limit`] allows.
 #[derive(Clone, Copy)]
-pub struct Caller<'a> {
+pub struct DirectoryCaller<'a> {
     /// Who is responsible: the user, or whose the key or session is.
     pub user: &'a str,
     /// What the request is signed with.
@@ -37,7 +37,7 @@ pub enum CallerKind {
     Session,
 }
 
-impl<'a> Caller<'a> {
+impl<'a> DirectoryCaller<'a> {
     /// As whom [`crate::decide`] knows him.
     #[must_use]
     pub const fn principal(&self) -> Principal<'a> {
@@ -46,12 +46,12 @@ impl<'a> Caller<'a> {
 
     /// [`Self::limit`] as [`crate::decide`] takes it.
     #[must_use]
-    pub fn named_limit(&self) -> Option<Named<'a>> {
+    pub fn named_limit(&self) -> Option<ExplainedPolicy<'a>> {
         let name = match self.kind {
             CallerKind::Session => "the session's policy",
             CallerKind::User | CallerKind::AccessKey => "the access key's policy",
         };
-        self.limit.map(|policy| Named { name, policy })
+        self.limit.map(|policy| ExplainedPolicy { name, policy })
     }
 
     /// Whether he may make and change access keys of his own. Whoever is limited, in time or in rights, could make himself one that is not.
@@ -67,7 +67,7 @@ impl<'a> Caller<'a> {
     }
 }
 
-impl fmt::Debug for Caller<'_> {
+impl fmt::Debug for DirectoryCaller<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Caller({}, {:?}, ..)", self.user, self.kind)
     }
@@ -85,7 +85,7 @@ pub struct Rights<'a> {
 
 impl<'a> Rights<'a> {
     /// One by one, as [`crate::decide`] takes them. One that the user has from two sides comes twice.
-    pub fn iter(self) -> impl Iterator<Item = Named<'a>> {
+    pub fn iter(self) -> impl Iterator<Item = ExplainedPolicy<'a>> {
         let Self { directory, user, named } = self;
         let groups = user.into_iter().flat_map(|user| &user.groups);
         let groups = groups.filter_map(|group| directory.groups.get(group));
@@ -93,7 +93,9 @@ impl<'a> Rights<'a> {
         let of_user = user.into_iter().flat_map(|user| &user.policies);
         let names = of_user.chain(of_groups).map(|name| &**name);
         let all = names.chain(named.iter().map(String::as_str));
-        all.filter_map(|name| Some(Named { name, policy: &directory.policies.get(name)?.policy }))
+        all.filter_map(|name| {
+            Some(ExplainedPolicy { name, policy: &directory.policies.get(name)?.policy })
+        })
     }
 }
 
@@ -107,7 +109,7 @@ impl Directory {
     /// Who an access key is now. `None`: nobody has it, it is disabled or has expired, or whose it is is gone or
     /// disabled. Root's own key is nobody's here.
     #[must_use]
-    pub fn caller(&self, access_key: &str, now_micros: u64) -> Option<Caller<'_>> {
+    pub fn caller(&self, access_key: &str, now_micros: u64) -> Option<DirectoryCaller<'_>> {
         // Root may have been renamed to what a user was called before.
         if self.is_root(access_key) {
             return None;
@@ -115,7 +117,7 @@ impl Directory {
         let (name, account) = self.accounts.get_key_value(access_key)?;
         let key = match account {
             Account::User(user) => {
-                return user.is_enabled.then(|| Caller {
+                return user.is_enabled.then(|| DirectoryCaller {
                     user: name,
                     secret: user.secret.reveal(),
                     kind: CallerKind::User,
@@ -128,7 +130,7 @@ impl Directory {
             Account::Key(key) => key,
         };
         let has_expired = key.expires_micros != 0 && key.expires_micros <= now_micros;
-        let child = Caller {
+        let child = DirectoryCaller {
             user: self.name_of(&key.parent),
             secret: key.secret.reveal(),
             kind: CallerKind::AccessKey,
@@ -142,12 +144,16 @@ impl Directory {
 
     /// Who signs by a session now. `None`: it has expired, was ended, or whose it is is gone or disabled.
     #[must_use]
-    pub fn session<'a>(&'a self, session: &'a Session, now_micros: u64) -> Option<Caller<'a>> {
+    pub fn session<'a>(
+        &'a self,
+        session: &'a Session,
+        now_micros: u64,
+    ) -> Option<DirectoryCaller<'a>> {
         let policies = self.rights_of(&session.parent, &session.policies)?;
         let is_current = session.expires_micros > now_micros
             && session.issued_micros >= self.sessions_since(&session.parent)
             && session.parent_created_micros == self.created(&session.parent);
-        is_current.then(|| Caller {
+        is_current.then(|| DirectoryCaller {
             user: self.name_of(&session.parent),
             secret: session.secret.reveal(),
             kind: CallerKind::Session,

@@ -2,7 +2,7 @@
 //!
 //! Owns one document, which is read whole, changed by [`Directory::change`], and written whole. Knows no clock, no
 //! chance and no store: times and random bytes come in as values. Never decides whether a request is allowed: it names
-//! the [`Caller`] and his policies.
+//! the [`DirectoryCaller`] and his policies.
 //!
 //! ```text
 //! stored bytes -- read --> Directory -- clone, change --> Directory -- to_bytes --> stored bytes
@@ -45,10 +45,10 @@ use std::{
     sync::Arc,
 };
 
-pub use caller::{Caller, CallerKind, Rights};
+pub use caller::{CallerKind, DirectoryCaller, Rights};
 pub use change::{Change, ChangeError, Changed, KeyUpdate, NewKey};
 pub use exchange::{Import, Imported};
-pub use records::{AccessKey, Group, Holder, NamedPolicy, Names, Parent, User};
+pub use records::{AccessKey, Group, Holder, NamedPolicy, Parent, SortedNames, User};
 pub use sealing::{SealingKey, SealingKeys, Secret};
 pub use stored::DirectoryError;
 
@@ -130,10 +130,10 @@ impl Directory {
         &mut self,
         now: u64,
         takes_stored: bool,
-        edit: impl FnOnce(&mut apply::Edit<'_>) -> Result<T, ChangeError>,
+        edit: impl FnOnce(&mut apply::DirectoryEdit<'_>) -> Result<T, ChangeError>,
     ) -> Result<T, ChangeError> {
         let mut next = self.clone();
-        let changed = edit(&mut apply::Edit { directory: &mut next, now, takes_stored })?;
+        let changed = edit(&mut apply::DirectoryEdit { directory: &mut next, now, takes_stored })?;
         room::check(&next)?;
         *self = next;
         Ok(changed)

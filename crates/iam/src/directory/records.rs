@@ -4,11 +4,11 @@
 
 use std::{borrow::Cow, collections::BTreeSet, fmt, sync::Arc};
 
-use super::sealing::{Random, SealingKey, Secret, open, seal};
+use super::sealing::{FillRandom, SealingKey, Secret, open, seal};
 use crate::Policy;
 
 /// Names, each once, in order.
-pub type Names = BTreeSet<Arc<str>>;
+pub type SortedNames = BTreeSet<Arc<str>>;
 
 /// Somebody with a name and a secret key. The name is his access key.
 #[derive(Clone, Debug)]
@@ -16,9 +16,9 @@ pub struct User {
     /// Whether he may sign, and his keys with him.
     pub is_enabled: bool,
     /// Policies attached to him.
-    pub policies: Names,
+    pub policies: SortedNames,
     /// Groups that he is in.
-    pub groups: Names,
+    pub groups: SortedNames,
     /// When he was made. Another user who later has the name is told from him by it.
     pub created_micros: u64,
     /// When he was changed last.
@@ -32,7 +32,7 @@ pub struct Group {
     /// Whether members have the group's policies.
     pub is_enabled: bool,
     /// Policies attached to it.
-    pub policies: Names,
+    pub policies: SortedNames,
     /// When it was changed last, members included.
     pub updated_micros: u64,
 }
@@ -131,7 +131,7 @@ impl KeptSecret {
         &self,
         access_key: &str,
         key: &SealingKey,
-        random: Random<'_>,
+        random: FillRandom<'_>,
     ) -> Cow<'_, [u8]> {
         match &self.sealed {
             Some((number, sealed)) if *number == key.number => sealed.into(),

@@ -7,7 +7,7 @@ use super::{
     Account, Directory,
     change::ChangeError,
     limits::{DOCUMENT_BYTES_MAX, KEYS_OF_A_USER_BYTES_MAX},
-    records::{AccessKey, Names, Parent, User},
+    records::{AccessKey, Parent, SortedNames, User},
 };
 
 /// What a stored record takes besides its texts, at most: nonce, tag, four times, lengths and flags.
@@ -66,7 +66,7 @@ const fn record(texts: usize) -> usize {
 }
 
 /// A name's length takes up to two bytes.
-fn names(names: &Names) -> usize {
+fn names(names: &SortedNames) -> usize {
     names.iter().map(|name| name.len() + 2).sum()
 }
 

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use sha2::Sha256;
 
 /// Fills a buffer with random bytes that nobody can guess.
-pub type Random<'a> = &'a mut dyn FnMut(&mut [u8]);
+pub type FillRandom<'a> = &'a mut dyn FnMut(&mut [u8]);
 
 const NONCE_BYTES: usize = 12;
 
@@ -98,7 +98,12 @@ impl SealingKeys {
 }
 
 /// Seals `plain` for whoever shows the same `context`: a nonce, then the ciphertext with its tag.
-pub(super) fn seal(key: &Aes256Gcm, context: &str, plain: &[u8], random: Random<'_>) -> Vec<u8> {
+pub(super) fn seal(
+    key: &Aes256Gcm,
+    context: &str,
+    plain: &[u8],
+    random: FillRandom<'_>,
+) -> Vec<u8> {
     let mut nonce = [0; NONCE_BYTES];
     random(&mut nonce);
     let payload = Payload { msg: plain, aad: context.as_bytes() };

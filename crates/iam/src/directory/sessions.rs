@@ -18,9 +18,9 @@ use super::{
     fields::{read_all, read_parent, read_text, write_all, write_parent, write_text},
     limits,
     records::Parent,
-    sealing::{Random, SealingKey, SealingKeys, Secret, mac, open as unseal, seal},
+    sealing::{FillRandom, SealingKey, SealingKeys, Secret, mac, open as unseal, seal},
 };
-use crate::{Kind, Policy, PolicyError};
+use crate::{Policy, PolicyError, PolicyKind};
 
 const VERSION: u8 = 1;
 
@@ -122,7 +122,7 @@ pub fn issue(
     directory: &Directory,
     keys: &SealingKeys,
     request: &SessionRequest,
-    random: Random<'_>,
+    random: FillRandom<'_>,
 ) -> Result<SessionKeys> {
     check(directory, request)?;
     let content = write(directory, request);
@@ -173,12 +173,12 @@ fn check(directory: &Directory, request: &SessionRequest) -> Result<()> {
     if policy.chars().count() > limits::SESSION_POLICY_CHARS_MAX {
         return Err(SessionError::TooLarge);
     }
-    Policy::parse(policy, Kind::Identity)?;
+    Policy::parse(policy, PolicyKind::Identity)?;
     Ok(())
 }
 
 /// Characters that every signature and URL takes as they are.
-fn access_key(random: Random<'_>) -> String {
+fn access_key(random: FillRandom<'_>) -> String {
     const CHARS: &[u8; 32] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567";
     let mut bytes = [0; KEY_CHARS];
     random(&mut bytes);

@@ -8,8 +8,8 @@ use xxhash_rust::xxh3::xxh3_128;
 use super::{
     Account, Directory,
     fields::{read_parent, read_text, write_all, write_parent, write_text},
-    records::{AccessKey, Group, KeptSecret, NamedPolicy, Names, Parent, User},
-    sealing::{Random, SealingKey, SealingKeys},
+    records::{AccessKey, Group, KeptSecret, NamedPolicy, Parent, SortedNames, User},
+    sealing::{FillRandom, SealingKey, SealingKeys},
 };
 use crate::Policy;
 
@@ -54,7 +54,7 @@ impl From<CodecError> for DirectoryError {
 type Result<T> = std::result::Result<T, DirectoryError>;
 
 /// Writes `directory` with the current key.
-pub(super) fn write(directory: &Directory, keys: &SealingKeys, random: Random<'_>) -> Vec<u8> {
+pub(super) fn write(directory: &Directory, keys: &SealingKeys, random: FillRandom<'_>) -> Vec<u8> {
     let key = &keys.current;
     // What most users and keys take.
     let mut out = Writer::with_capacity(1024 + directory.accounts.len() * 192);
@@ -119,7 +119,7 @@ fn write_key(out: &mut Writer, name: &str, key: &AccessKey, secret: &[u8]) {
     out.varint(key.updated_micros);
 }
 
-fn write_names(out: &mut Writer, names: &Names) {
+fn write_names(out: &mut Writer, names: &SortedNames) {
     write_all(out, names.iter(), |out, name| write_text(out, name));
 }
 
@@ -239,7 +239,10 @@ impl<'a> Reading<'a> {
     }
 
     /// Names of what was read before.
-    fn names(&mut self, known: impl Fn(&Directory, &str) -> Option<Arc<str>>) -> Result<Names> {
+    fn names(
+        &mut self,
+        known: impl Fn(&Directory, &str) -> Option<Arc<str>>,
+    ) -> Result<SortedNames> {
         let count = self.from.varint()?;
         let name = |_| {
             let name = read_text(&mut self.from)?;

@@ -2,28 +2,28 @@
 //! nobody would notice.
 
 use super::{
-    Kind,
+    PolicyKind,
     reading::{Element, is_elsewhere, is_of_keys},
 };
 use crate::{
-    actions::{self, Scope},
+    actions::{self, ResourceKind},
     condition::Condition,
-    error::{Flaw, PolicyError, hint},
+    error::{PolicyError, PolicyFlaw, hint},
     keys,
     pattern::{Pattern, Signs},
 };
 
 /// Looks at actions and resources, and at whether they belong together.
 pub(super) fn check(
-    kind: Kind<'_>,
+    kind: PolicyKind<'_>,
     action: &Element,
     resource: Option<&Element>,
     variables: bool,
 ) -> Result<(), PolicyError> {
     action.texts.iter().try_for_each(|text| check_action(kind, text))?;
     let Some(resource) = resource else { return Ok(()) };
-    let has_others =
-        kind == Kind::Identity && action.texts.iter().any(|text| actions::are_elsewhere(text));
+    let has_others = kind == PolicyKind::Identity
+        && action.texts.iter().any(|text| actions::are_elsewhere(text));
     for text in &resource.texts {
         // Who names actions of another service may name what they are done to.
         if !(has_others && is_elsewhere(text)) {
@@ -48,28 +48,31 @@ pub(super) fn check_conditions(conditions: &[Condition]) -> Result<(), PolicyErr
         let detail = format!(
             "accounts are users here, and none is called {number}, so that nothing would come of it: write the user's name"
         );
-        Err(PolicyError::new(Flaw::ConditionKey, detail))
+        Err(PolicyError::new(PolicyFlaw::ConditionKey, detail))
     })
 }
 
 /// A user's policy may name actions of other services: AWS's own do. They allow nothing here.
-fn check_action(kind: Kind<'_>, text: &str) -> Result<(), PolicyError> {
-    if kind == Kind::Identity && actions::are_elsewhere(text) {
+fn check_action(kind: PolicyKind<'_>, text: &str) -> Result<(), PolicyError> {
+    if kind == PolicyKind::Identity && actions::are_elsewhere(text) {
         return Ok(());
     }
-    let is_right = |name: &str| matches!(kind, Kind::Identity) || name.starts_with("s3:");
+    let is_right = |name: &str| matches!(kind, PolicyKind::Identity) || name.starts_with("s3:");
     if actions::meant_by(text).any(|action| is_right(&action.name)) {
         return Ok(());
     }
     let names = actions::all().iter().map(|action| action.name.as_str());
     let nearest = hint(text, names.filter(|name| is_right(name)));
-    let where_ = if matches!(kind, Kind::Identity) { "" } else { " of buckets" };
-    Err(PolicyError::new(Flaw::Action, format!("no action{where_} is called {text:?}{nearest}")))
+    let where_ = if matches!(kind, PolicyKind::Identity) { "" } else { " of buckets" };
+    Err(PolicyError::new(
+        PolicyFlaw::Action,
+        format!("no action{where_} is called {text:?}{nearest}"),
+    ))
 }
 
-fn check_resource(kind: Kind<'_>, text: &str) -> Result<(), PolicyError> {
+fn check_resource(kind: PolicyKind<'_>, text: &str) -> Result<(), PolicyError> {
     let detail = match kind {
-        Kind::Bucket(bucket) => {
+        PolicyKind::Bucket(bucket) => {
             // One that covers other buckets as well counts for this one.
             let name = text.strip_prefix("arn:aws:s3:::").map(|rest| rest.split('/').next());
             let covers = |name: &str| {
@@ -80,7 +83,7 @@ fn check_resource(kind: Kind<'_>, text: &str) -> Result<(), PolicyError> {
             }
             format!("{text:?} does not lie in this bucket, arn:aws:s3:::{bucket}")
         }
-        Kind::Identity => {
+        PolicyKind::Identity => {
             let fields: Vec<&str> = text.splitn(6, ':').collect();
             let is_right = match fields[..] {
                 ["*"] | ["arn", "aws" | "minio" | "*", "kms", _, _, _] => true,
@@ -95,13 +98,17 @@ fn check_resource(kind: Kind<'_>, text: &str) -> Result<(), PolicyError> {
             format!("{text:?} is neither \"*\" nor arn:aws:s3:::BUCKET nor arn:aws:s3:::BUCKET/KEY")
         }
     };
-    Err(PolicyError::new(Flaw::Resource, detail))
+    Err(PolicyError::new(PolicyFlaw::Resource, detail))
 }
 
 /// Refuses what is done to buckets on objects alone. The other way round, a bucket's policy may name an action of objects
 /// for the bucket, which allows nothing: tests of S3's clients rest on that. In an identity's one action that fits is
 /// enough, as in IAM.
-fn check_fit(kind: Kind<'_>, action: &Element, resource: &Element) -> Result<(), PolicyError> {
+fn check_fit(
+    kind: PolicyKind<'_>,
+    action: &Element,
+    resource: &Element,
+) -> Result<(), PolicyError> {
     let of_s3 = resource.texts.iter().filter(|text| !is_of_keys(text));
     let names: Vec<&str> = of_s3.map(|text| text.splitn(6, ':').nth(5).unwrap_or(text)).collect();
     let has_bucket = names.iter().any(|name| !name.contains('/'));
@@ -109,16 +116,16 @@ fn check_fit(kind: Kind<'_>, action: &Element, resource: &Element) -> Result<(),
     let fits = |text: &&String| {
         actions::are_elsewhere(text)
             || actions::meant_by(text).any(|action| match action.scope {
-                Scope::Object => has_object,
-                Scope::Bucket => has_bucket,
-                Scope::Service | Scope::Key | Scope::Cluster => true,
+                ResourceKind::Object => has_object,
+                ResourceKind::Bucket => has_bucket,
+                ResourceKind::Service | ResourceKind::Key | ResourceKind::Cluster => true,
             })
     };
     let misfit = match kind {
-        Kind::Bucket(_) if has_bucket => None,
-        Kind::Bucket(_) => action.texts.iter().find(|text| !fits(text)),
-        Kind::Identity if action.texts.iter().any(|text| fits(&text)) => None,
-        Kind::Identity => action.texts.first(),
+        PolicyKind::Bucket(_) if has_bucket => None,
+        PolicyKind::Bucket(_) => action.texts.iter().find(|text| !fits(text)),
+        PolicyKind::Identity if action.texts.iter().any(|text| fits(&text)) => None,
+        PolicyKind::Identity => action.texts.first(),
     };
     let Some(misfit) = misfit else { return Ok(()) };
     let detail = if has_bucket {
@@ -126,5 +133,5 @@ fn check_fit(kind: Kind<'_>, action: &Element, resource: &Element) -> Result<(),
     } else {
         format!("{misfit:?} is done to buckets, arn:aws:s3:::BUCKET")
     };
-    Err(PolicyError::new(Flaw::Misfit, detail))
+    Err(PolicyError::new(PolicyFlaw::Misfit, detail))
 }

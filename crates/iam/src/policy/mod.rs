@@ -15,13 +15,13 @@ mod reading;
 mod statement;
 
 use crate::{
-    error::{Flaw, PolicyError},
+    error::{PolicyError, PolicyFlaw},
     json::Json,
 };
 use reading::{Doubt, take_text, wrong};
 use statement::Language;
 
-pub(crate) use statement::{Question, Statement};
+pub(crate) use statement::{PolicyQuestion, Statement};
 
 /// Bytes of a bucket's policy, as at S3.
 pub const BUCKET_POLICY_BYTES_MAX: usize = 20 << 10;
@@ -31,7 +31,7 @@ pub const IDENTITY_POLICY_BYTES_MAX: usize = 256 << 10;
 
 /// What a document is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind<'a> {
+pub enum PolicyKind<'a> {
     /// For users, groups, access keys or sessions: it concerns whom it is attached to.
     Identity,
     /// For the bucket of this name: it names principals, and resources in that bucket.
@@ -50,7 +50,7 @@ impl Policy {
     ///
     /// # Errors
     /// What is wrong, where, and the nearest name that is known.
-    pub fn parse(text: &str, kind: Kind<'_>) -> Result<Self, PolicyError> {
+    pub fn parse(text: &str, kind: PolicyKind<'_>) -> Result<Self, PolicyError> {
         Self::read(text, Some(kind))
     }
 
@@ -83,18 +83,18 @@ impl Policy {
     }
 
     /// The first statement that applies, of those that deny or of those that allow.
-    pub(crate) fn find(&self, question: &Question<'_>, denies: bool) -> Option<&Statement> {
+    pub(crate) fn find(&self, question: &PolicyQuestion<'_>, denies: bool) -> Option<&Statement> {
         let mut statements = self.statements.iter().filter(|statement| statement.denies == denies);
         statements.find(|statement| statement.applies(question))
     }
 
-    fn read(text: &str, kind: Option<Kind<'_>>) -> Result<Self, PolicyError> {
-        let is_of_bucket = matches!(kind, Some(Kind::Bucket(_)));
+    fn read(text: &str, kind: Option<PolicyKind<'_>>) -> Result<Self, PolicyError> {
+        let is_of_bucket = matches!(kind, Some(PolicyKind::Bucket(_)));
         let bytes_max =
             if is_of_bucket { BUCKET_POLICY_BYTES_MAX } else { IDENTITY_POLICY_BYTES_MAX };
         if text.len() > bytes_max {
             let detail = format!("it has {} bytes, and {bytes_max} are allowed", text.len());
-            return Err(PolicyError::new(Flaw::Size, detail));
+            return Err(PolicyError::new(PolicyFlaw::Size, detail));
         }
         let document = serde_json::from_str(text).map_err(|error| wrong(error.to_string()))?;
         let Json::Object(mut members) = document else {
@@ -113,13 +113,13 @@ impl Policy {
             Some(_) => return Err(wrong("Statement must be an object or a list of them")),
             None => {
                 return Err(PolicyError::new(
-                    Flaw::Missing("Statement"),
+                    PolicyFlaw::Missing("Statement"),
                     "a policy has statements",
                 ));
             }
         };
         if statements.is_empty() && kind.is_some() {
-            return Err(PolicyError::new(Flaw::Missing("Statement"), "the list is empty"));
+            return Err(PolicyError::new(PolicyFlaw::Missing("Statement"), "the list is empty"));
         }
         doubt.clear_rest(&members)?;
         let language = Language { kind, variables: variables.unwrap_or(true), doubt };
@@ -138,7 +138,7 @@ fn has_variables(version: Option<&str>, is_strict: bool) -> Result<bool, PolicyE
         Some("") if !is_strict => Ok(true),
         Some(other) => {
             let detail = format!("{other:?} is neither 2012-10-17 nor 2008-10-17");
-            Err(PolicyError::new(Flaw::Version, detail))
+            Err(PolicyError::new(PolicyFlaw::Version, detail))
         }
     }
 }

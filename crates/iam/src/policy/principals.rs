@@ -6,7 +6,7 @@
 
 use crate::{
     ask::Principal,
-    error::{Flaw, PolicyError},
+    error::{PolicyError, PolicyFlaw},
     json::Json,
 };
 
@@ -99,5 +99,5 @@ impl Principals {
 }
 
 fn wrong(detail: impl Into<String>) -> PolicyError {
-    PolicyError::new(Flaw::Principal, detail)
+    PolicyError::new(PolicyFlaw::Principal, detail)
 }

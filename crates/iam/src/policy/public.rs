@@ -5,7 +5,7 @@
 //! that somebody owns.
 
 use super::statement::Statement;
-use crate::condition::{Condition, Network, Quantity, Values};
+use crate::condition::{Condition, ConditionValues, IpNetwork, Quantity};
 
 /// Keys whose values belong to somebody. Everybody may call himself what he likes in the others.
 const OWNED: [&str; 19] = [
@@ -47,16 +47,20 @@ fn is_fixed(condition: &Condition) -> bool {
     }
     let is_owned = OWNED.contains(&condition.key.as_str());
     match &condition.values {
-        Values::Texts(all) | Values::TextsOfAnyCase(all) => {
+        ConditionValues::Texts(all) | ConditionValues::TextsOfAnyCase(all) => {
             is_owned && all.iter().all(|text| text.fixed().is_some())
         }
-        Values::Arns(all) => is_owned && all.iter().flatten().all(|text| text.fixed().is_some()),
-        Values::Networks(all) => condition.key == "aws:sourceip" && all.iter().all(is_narrow),
+        ConditionValues::Arns(all) => {
+            is_owned && all.iter().flatten().all(|text| text.fixed().is_some())
+        }
+        ConditionValues::Networks(all) => {
+            condition.key == "aws:sourceip" && all.iter().all(is_narrow)
+        }
         _ => false,
     }
 }
 
 /// Wider ones hold half the world. Private networks are no wider.
-const fn is_narrow(network: &Network) -> bool {
+const fn is_narrow(network: &IpNetwork) -> bool {
     network.prefix_bits >= if network.start.is_ipv4() { 8 } else { 32 }
 }

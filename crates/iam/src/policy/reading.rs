@@ -1,9 +1,9 @@
 //! How documents are read: strictly as clients send them, with doubts as they were stored.
 
 use crate::{
-    actions::{self, Scope},
-    error::{Flaw, PolicyError},
-    json::{Json, Members},
+    actions::{self, ResourceKind},
+    error::{PolicyError, PolicyFlaw},
+    json::{Json, JsonMembers},
 };
 
 /// What a reader does with a part that it does not understand.
@@ -30,9 +30,10 @@ impl Doubt {
     }
 
     /// Looks at what is left of an object, after all that is known was taken out.
-    pub(crate) fn clear_rest(&mut self, rest: &Members) -> Result<(), PolicyError> {
+    pub(crate) fn clear_rest(&mut self, rest: &JsonMembers) -> Result<(), PolicyError> {
         let Some(name) = rest.keys().next() else { return Ok(()) };
-        let unknown = PolicyError::new(Flaw::Syntax, format!("no element is called {name:?}"));
+        let unknown =
+            PolicyError::new(PolicyFlaw::Syntax, format!("no element is called {name:?}"));
         self.clear::<()>(Err(unknown)).map(|_| ())
     }
 }
@@ -46,25 +47,27 @@ pub(super) struct Element {
 
 impl Element {
     /// Takes the element or its negation out of a statement.
-    pub fn take(from: &mut Members, name: &'static str) -> Result<Self, PolicyError> {
+    pub fn take(from: &mut JsonMembers, name: &'static str) -> Result<Self, PolicyError> {
         let (plain, negated) = (from.remove(name), from.remove(&format!("Not{name}")));
         let (values, is_negated) = match (plain, negated) {
             (Some(values), None) => (values, false),
             (None, Some(values)) => (values, true),
-            (None, None) => return Err(PolicyError::new(Flaw::Missing(name), "")),
+            (None, None) => return Err(PolicyError::new(PolicyFlaw::Missing(name), "")),
             _ => return Err(wrong(format!("{name} and Not{name} exclude each other"))),
         };
         let texts =
             values.texts().ok_or_else(|| wrong(format!("{name} must be a text or texts")))?;
         if texts.is_empty() {
-            return Err(PolicyError::new(Flaw::Missing(name), "the list is empty"));
+            return Err(PolicyError::new(PolicyFlaw::Missing(name), "the list is empty"));
         }
         Ok(Self { texts: texts.into_iter().map(str::to_owned).collect(), is_negated })
     }
 
     /// Whether these actions are done to something that a statement must name.
     pub(crate) fn needs_resource(&self) -> bool {
-        let is_named = |scope| matches!(scope, Scope::Object | Scope::Bucket | Scope::Service);
+        let is_named = |scope| {
+            matches!(scope, ResourceKind::Object | ResourceKind::Bucket | ResourceKind::Service)
+        };
         let mut texts = self.texts.iter();
         self.is_negated || texts.any(|text| actions::meant_by(text).any(|row| is_named(row.scope)))
     }
@@ -83,11 +86,11 @@ pub(super) fn is_elsewhere(arn: &str) -> bool {
 
 /// What has not the shape of a policy.
 pub(super) fn wrong(detail: impl Into<String>) -> PolicyError {
-    PolicyError::new(Flaw::Syntax, detail)
+    PolicyError::new(PolicyFlaw::Syntax, detail)
 }
 
 /// A member that is a text.
-pub(super) fn take_text(from: &mut Members, name: &str) -> Result<Option<String>, PolicyError> {
+pub(super) fn take_text(from: &mut JsonMembers, name: &str) -> Result<Option<String>, PolicyError> {
     match from.remove(name) {
         None => Ok(None),
         Some(Json::Text(text)) => Ok(Some(text)),

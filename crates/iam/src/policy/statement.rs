@@ -1,36 +1,36 @@
 //! One statement: whom it concerns, which actions on what, and under which conditions.
 
 use super::{
-    Kind,
+    PolicyKind,
     check::{check, check_conditions},
     principals::Principals,
     reading::{Doubt, Element, is_of_keys, take_text, wrong},
 };
 use crate::{
-    actions::{self, Action, Scope, Set},
+    actions::{self, Action, ActionSet, ResourceKind},
     ask::{Ask, Principal},
     condition::Condition,
-    error::{Flaw, PolicyError},
-    json::{Json, Members},
+    error::{PolicyError, PolicyFlaw},
+    json::{Json, JsonMembers},
     pattern::{Pattern, Signs},
 };
 
 /// A question whose action is known.
-pub(crate) struct Question<'a> {
+pub(crate) struct PolicyQuestion<'a> {
     pub ask: &'a Ask<'a>,
     pub action: &'static Action,
     /// What patterns are compared with. `*` alone covers the resource of an action that has none.
     resource: &'a str,
 }
 
-impl<'a> Question<'a> {
+impl<'a> PolicyQuestion<'a> {
     /// `None` when there is no such action.
     pub fn new(ask: &'a Ask<'a>) -> Option<Self> {
         let action = actions::find(ask.action)?;
         let has_resource = match action.scope {
-            Scope::Object | Scope::Bucket | Scope::Service => true,
-            Scope::Key => is_of_keys(ask.resource),
-            Scope::Cluster => false,
+            ResourceKind::Object | ResourceKind::Bucket | ResourceKind::Service => true,
+            ResourceKind::Key => is_of_keys(ask.resource),
+            ResourceKind::Cluster => false,
         };
         Some(Self { ask, action, resource: if has_resource { ask.resource } else { "" } })
     }
@@ -54,7 +54,7 @@ pub(crate) struct Statement {
 #[derive(Clone, Copy)]
 pub(super) struct Language<'a> {
     /// `None` for one that was stored already.
-    pub kind: Option<Kind<'a>>,
+    pub kind: Option<PolicyKind<'a>>,
     /// Whether `${...}` means something.
     pub variables: bool,
     pub doubt: Doubt,
@@ -77,7 +77,11 @@ impl Statement {
         Self::read(&name, members, language).map_err(|error| error.at(&name))
     }
 
-    fn read(name: &str, mut from: Members, language: Language<'_>) -> Result<Self, PolicyError> {
+    fn read(
+        name: &str,
+        mut from: JsonMembers,
+        language: Language<'_>,
+    ) -> Result<Self, PolicyError> {
         let Language { kind, variables, mut doubt } = language;
         let denies = match take_text(&mut from, "Effect")?.as_deref() {
             Some("Allow") => false,
@@ -85,7 +89,7 @@ impl Statement {
             Some(other) => {
                 return Err(wrong(format!("Effect is {other:?}, neither Allow nor Deny")));
             }
-            None => return Err(PolicyError::new(Flaw::Missing("Effect"), "")),
+            None => return Err(PolicyError::new(PolicyFlaw::Missing("Effect"), "")),
         };
         let principals = doubt.clear(take_principals(&mut from, kind, denies))?.flatten();
         let action = doubt.clear(Element::take(&mut from, "Action"))?;
@@ -116,7 +120,7 @@ impl Statement {
     }
 
     /// Whether it has its effect on what is asked.
-    pub fn applies(&self, question: &Question<'_>) -> bool {
+    pub fn applies(&self, question: &PolicyQuestion<'_>) -> bool {
         let (ask, denies) = (question.ask, self.denies);
         (denies || !self.has_doubt)
             && self.reaches(question)
@@ -128,7 +132,7 @@ impl Statement {
             && self.conditions.iter().all(|condition| condition.is_met(ask, denies))
     }
 
-    fn reaches(&self, question: &Question<'_>) -> bool {
+    fn reaches(&self, question: &PolicyQuestion<'_>) -> bool {
         let here = self.actions.as_ref().is_none_or(|actions| actions.here.has(question.action));
         let anywhere = self.actions.as_ref().is_some_and(|all| all.anywhere.has(question.action));
         let is_here = || {
@@ -143,9 +147,9 @@ impl Statement {
 #[derive(Debug, Clone, Default)]
 struct Actions {
     /// On the resources of the statement.
-    here: Set,
+    here: ActionSet,
     /// Whatever its resources are: `admin:ServerInfo` has none. Who writes `*` on one bucket means no such action.
-    anywhere: Set,
+    anywhere: ActionSet,
 }
 
 impl Actions {
@@ -187,7 +191,7 @@ impl Resources {
         }
     }
 
-    fn cover(&self, question: &Question<'_>, denies: bool) -> bool {
+    fn cover(&self, question: &PolicyQuestion<'_>, denies: bool) -> bool {
         let ask = question.ask;
         // "All but the own folder" allows nothing to somebody without one.
         if self.is_negated && !denies && !self.patterns.iter().all(|pattern| pattern.is_clear(ask))
@@ -200,16 +204,16 @@ impl Resources {
 }
 
 fn take_principals(
-    from: &mut Members,
-    kind: Option<Kind<'_>>,
+    from: &mut JsonMembers,
+    kind: Option<PolicyKind<'_>>,
     denies: bool,
 ) -> Result<Option<Principals>, PolicyError> {
     let found = match (from.remove("Principal"), from.remove("NotPrincipal")) {
-        (None, None) if matches!(kind, Some(Kind::Bucket(_))) => {
-            return Err(PolicyError::new(Flaw::Missing("Principal"), ""));
+        (None, None) if matches!(kind, Some(PolicyKind::Bucket(_))) => {
+            return Err(PolicyError::new(PolicyFlaw::Missing("Principal"), ""));
         }
         (None, None) => return Ok(None),
-        _ if matches!(kind, Some(Kind::Identity)) => {
+        _ if matches!(kind, Some(PolicyKind::Identity)) => {
             return Err(wrong("it concerns whom it is attached to, and names no Principal"));
         }
         (Some(element), None) => Principals::new(&element, false, denies),
@@ -220,7 +224,7 @@ fn take_principals(
 }
 
 fn take_conditions(
-    from: &mut Members,
+    from: &mut JsonMembers,
     variables: bool,
     doubt: &mut Doubt,
 ) -> Result<Vec<Condition>, PolicyError> {

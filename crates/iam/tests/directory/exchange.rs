@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use holdfast_iam::directory::{
     Change, Directory, Parent,
-    exchange::{Files, Import, ImportedKind, Outcome, export},
+    exchange::{EntryOutcome, ExportFiles, Import, ImportedKind, export},
 };
 
 use crate::support::*;
@@ -77,15 +77,15 @@ const ARCHIVE: [(&str, &str); 8] = [
     ("iam-assets/later.json", "not even JSON"),
 ];
 
-fn files<'a>(archive: impl IntoIterator<Item = (&'a str, &'a str)>) -> Files {
-    let mut files = Files::default();
+fn files<'a>(archive: impl IntoIterator<Item = (&'a str, &'a str)>) -> ExportFiles {
+    let mut files = ExportFiles::default();
     for (path, text) in archive {
         files.read(path, text.as_bytes()).expect(path);
     }
     files
 }
 
-fn taken_in(directory: &mut Directory) -> BTreeMap<(ImportedKind, String), Vec<Outcome>> {
+fn taken_in(directory: &mut Directory) -> BTreeMap<(ImportedKind, String), Vec<EntryOutcome>> {
     let import = Import { files: files(ARCHIVE), roots: strings(&["old-root"]) };
     let mut report: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for entry in directory.import(&import, NOW).expect("there is room") {
@@ -103,9 +103,9 @@ fn an_archive_of_minio() {
     let is = |kind, name: &str, expected: &[&str]| {
         let outcomes = report.get(&(kind, name.to_owned())).expect(name).iter();
         let told = outcomes.map(|outcome| match outcome {
-            Outcome::Added => "added",
-            Outcome::Skipped(_) => "skipped",
-            Outcome::Failed(_) => "failed",
+            EntryOutcome::Added => "added",
+            EntryOutcome::Skipped(_) => "skipped",
+            EntryOutcome::Failed(_) => "failed",
         });
         assert_eq!(told.collect::<Vec<_>>(), expected, "{name}: {report:#?}");
     };
@@ -160,7 +160,7 @@ fn an_archive_of_minio() {
 /// Goal: a file that is not MinIO's is refused without its secrets. Method: a text where a user should be.
 #[test]
 fn files_of_others() {
-    let error = Files::default().read("iam-assets/users.json", br#"{"anna": "her secret"}"#);
+    let error = ExportFiles::default().read("iam-assets/users.json", br#"{"anna": "her secret"}"#);
     let error = error.expect_err("a user is an object").to_string();
     let expected =
         "read exported file iam-assets/users.json: it is not as MinIO writes it, at line 1";
@@ -174,7 +174,7 @@ fn the_same_archive_again() {
     taken_in(&mut directory);
     let before = export(&directory);
     let report = taken_in(&mut directory);
-    let is_added = report.values().flatten().any(|outcome| *outcome == Outcome::Added);
+    let is_added = report.values().flatten().any(|outcome| *outcome == EntryOutcome::Added);
     assert!(!is_added, "{report:#?}");
     assert!(export(&directory) == before);
 }
@@ -193,7 +193,7 @@ fn out_and_in_again() {
     let mut other = Directory::new(&["new-root"]);
     let report = other.import(&Import { files: read, roots: strings(&[ROOT]) }, NOW);
     let report = report.expect("there is room");
-    assert!(report.iter().all(|entry| entry.outcome == Outcome::Added), "{report:#?}");
+    assert!(report.iter().all(|entry| entry.outcome == EntryOutcome::Added), "{report:#?}");
     for access_key in ["alice", "alice-limited", "bob", "bob-key", "root-key", "ending", "carol"] {
         let there = caller(&directory, access_key, NOW);
         let here = caller(&other, access_key, NOW);

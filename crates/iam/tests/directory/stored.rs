@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use holdfast_iam::directory::{
     Change, Directory, DirectoryError, SealingKey, SealingKeys, Secret,
-    exchange::{ExportedGroup, ExportedKey, ExportedUser, Files, Import, Mapping, export},
+    exchange::{ExportFiles, ExportedGroup, ExportedKey, ExportedUser, Import, Mapping, export},
 };
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -161,8 +161,8 @@ fn ten_thousand_users() {
 }
 
 /// What another cluster with so many users exports.
-fn many(count: usize) -> Files {
-    let mut files = Files::default();
+fn many(count: usize) -> ExportFiles {
+    let mut files = ExportFiles::default();
     let team = ExportedGroup { members: numbered(count, "user-").collect(), ..Default::default() };
     files.groups.insert("team".into(), team);
     for (user, access_key) in numbered(count, "user-").zip(numbered(count, "AKIA000000000000")) {

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_iam::Facts;
+use holdfast_iam::ConditionFacts;
 
 /// Facts by key.
 #[derive(Default)]
 pub struct Known(pub BTreeMap<String, Vec<String>>);
 
-impl Facts for Known {
+impl ConditionFacts for Known {
     fn values(&self, key: &str) -> Option<Vec<String>> {
         assert!(!key.contains(char::is_uppercase), "asked for {key}");
         self.0.get(key).cloned()

@@ -22,7 +22,7 @@ const PREFIX: &[u8] = b"set/";
 
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Document {
+struct MembershipEnvelope {
     format: String,
     version: u64,
     checksum: String,
@@ -46,7 +46,8 @@ impl SetLayout {
     #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {
         let (format, version) = (FORMAT.to_owned(), VERSION);
-        let document = Document { format, version, checksum: self.checksum(), set: self.clone() };
+        let document =
+            MembershipEnvelope { format, version, checksum: self.checksum(), set: self.clone() };
         serde_json::to_vec(&document).expect("numbers, strings and lists always serialize")
     }
 
@@ -59,7 +60,7 @@ impl SetLayout {
         if bytes.len() > BYTES_MAX {
             return Err(syntax(format!("longer than {BYTES_MAX} bytes")));
         }
-        let document: Document =
+        let document: MembershipEnvelope =
             serde_json::from_slice(bytes).map_err(|error| syntax(error.to_string()))?;
         if document.format != FORMAT {
             return Err(syntax(format!("format is not {FORMAT}")));

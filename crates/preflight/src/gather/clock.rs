@@ -5,19 +5,19 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::machine::{Known, Machine};
+use crate::machine::{Computer, Known};
 
 /// The clock.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-pub struct Clock {
+pub struct ClockFacts {
     /// Whether a time server keeps it.
     pub is_kept: Known<bool>,
     /// Seconds that it is off by, as far as its keeper knows.
     pub offset: Option<f64>,
 }
 
-impl Clock {
-    pub(super) fn gather(machine: &Machine) -> Self {
+impl ClockFacts {
+    pub(super) fn gather(machine: &Computer) -> Self {
         let ask = |command: &[&str]| {
             let run = machine.live().run(command)?;
             if run.is_success { Ok(run.output) } else { Err(run.complaint) }
@@ -38,11 +38,11 @@ impl Clock {
 }
 
 /// Fields of `chronyc -c tracking`: the fifth is the clock's offset in seconds, the fourteenth the leap status.
-fn chrony(text: &str) -> Option<Clock> {
+fn chrony(text: &str) -> Option<ClockFacts> {
     let fields: Vec<&str> = text.trim().split(',').collect();
     let offset = fields.get(4)?.parse::<f64>().ok().filter(|offset| offset.is_finite());
     let is_kept = Ok(*fields.get(13)? != "Not synchronised");
-    Some(Clock { is_kept, offset })
+    Some(ClockFacts { is_kept, offset })
 }
 
 /// The line `Offset: +1min 2.345s` of `timedatectl timesync-status`.
@@ -74,7 +74,7 @@ mod tests {
     #[test]
     fn offsets_are_read() {
         let line = "B97DBE38,192.0.2.1,3,1788459803.0,-0.000113,-0.0007,0.0007,19.8,-4.3,1.0,0.02,0.05,64.2,Normal\n";
-        let kept = Clock { is_kept: Ok(true), offset: Some(-0.000_113) };
+        let kept = ClockFacts { is_kept: Ok(true), offset: Some(-0.000_113) };
         assert_eq!(chrony(line), Some(kept));
         let lost = "7F7F0101,,0,0.0,0.0,0,0,0,0,0,1,1,0,Not synchronised";
         assert_eq!(chrony(lost).map(|clock| clock.is_kept), Some(Ok(false)));

@@ -3,8 +3,8 @@
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::{mounts::Mounts, pci::PciDevice};
-use crate::machine::{Known, Machine};
+use super::{mounts::MountTables, pci::PciDevice};
+use crate::machine::{Computer, Known};
 
 /// The most layers of devices on a disk that are followed. An encrypted volume on a logical one on a mirror of partitions
 /// has four.
@@ -18,7 +18,7 @@ const SYSTEM: [&str; 6] = ["/", "/boot", "/boot/efi", "/usr", "/var", "/etc"];
 
 /// What a drive says of its health.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub struct Health {
+pub struct DiskHealth {
     /// Whether it warns that it fails, or has.
     pub is_critical: bool,
     /// Percent of its endurance that is used; may exceed 100.
@@ -29,7 +29,7 @@ pub struct Health {
 
 /// A whole disk.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-pub struct Disk {
+pub struct DiskFacts {
     /// Its name: `nvme0n1`.
     pub name: String,
     /// Its size.
@@ -57,10 +57,10 @@ pub struct Disk {
     /// Whether the machine swaps to it.
     pub has_swap: bool,
     /// What it says of its health.
-    pub health: Known<Health>,
+    pub health: Known<DiskHealth>,
 }
 
-impl Disk {
+impl DiskFacts {
     /// Whether the machine's own system is on it.
     #[must_use]
     pub fn is_system(&self) -> bool {
@@ -76,7 +76,7 @@ impl Disk {
 
 /// All disks that the machine shows.
 #[must_use]
-pub fn gather(machine: &Machine, mounts: &Mounts) -> Vec<Disk> {
+pub fn gather(machine: &Computer, mounts: &MountTables) -> Vec<DiskFacts> {
     let names = machine.names("/sys/block");
     // With several ways to a drive, each has a hidden device of its own.
     let is_shown =
@@ -84,7 +84,7 @@ pub fn gather(machine: &Machine, mounts: &Mounts) -> Vec<Disk> {
     names.into_iter().filter(is_shown).filter_map(|name| disk(machine, mounts, name)).collect()
 }
 
-fn disk(machine: &Machine, mounts: &Mounts, name: String) -> Option<Disk> {
+fn disk(machine: &Computer, mounts: &MountTables, name: String) -> Option<DiskFacts> {
     let home = format!("/sys/block/{name}");
     let real = machine.real(&home)?;
     let flag = |file: &str| machine.text(&format!("{home}/{file}")).as_deref() == Ok("1");
@@ -108,7 +108,7 @@ fn disk(machine: &Machine, mounts: &Mounts, name: String) -> Option<Disk> {
     let (mounted, has_swap) = uses(machine, mounts, &layers);
     let device = device_of(machine, &real);
     let told = |file: &str| machine.text(&format!("{device}/{file}")).ok();
-    Some(Disk {
+    Some(DiskFacts {
         bytes: machine.number(&format!("{home}/size")).unwrap_or_default().saturating_mul(SECTOR),
         is_physical: !device.contains("/virtual/"),
         is_removable: flag("removable"),
@@ -128,7 +128,7 @@ fn disk(machine: &Machine, mounts: &Mounts, name: String) -> Option<Disk> {
 
 /// The folder of the device behind a disk. An NVMe drive with several ways lies below a subsystem, which has links to the
 /// controllers.
-fn device_of(machine: &Machine, real: &str) -> String {
+fn device_of(machine: &Computer, real: &str) -> String {
     let parent = real.rsplit_once('/').map_or(real, |(parent, _)| parent);
     if parent.contains("/nvme-subsystem/") {
         let is_controller = |name: &String| {
@@ -148,7 +148,7 @@ fn device_of(machine: &Machine, real: &str) -> String {
 }
 
 /// Where devices are mounted, and whether one is swapped to.
-fn uses(machine: &Machine, mounts: &Mounts, devices: &[String]) -> (Vec<String>, bool) {
+fn uses(machine: &Computer, mounts: &MountTables, devices: &[String]) -> (Vec<String>, bool) {
     let number = |name: &String| machine.text(&format!("/sys/class/block/{name}/dev")).ok();
     let numbers: Vec<String> = devices.iter().filter_map(number).collect();
     // btrfs has numbers of its own, and logical volumes have names that are links.
@@ -163,22 +163,22 @@ fn uses(machine: &Machine, mounts: &Mounts, devices: &[String]) -> (Vec<String>,
 }
 
 /// Whether data may lie on a disk, so that its health matters.
-pub(super) fn has_health(disk: &Disk) -> bool {
+pub(super) fn has_health(disk: &DiskFacts) -> bool {
     disk.is_physical && !disk.is_removable
 }
 
 /// Asks these disks how they are.
-pub(super) fn ask_health(machine: &Machine, disks: &mut [Disk]) {
+pub(super) fn ask_health(machine: &Computer, disks: &mut [DiskFacts]) {
     for disk in disks.iter_mut().filter(|disk| has_health(disk)) {
         disk.health = health(machine, disk);
     }
 }
 
-fn health(machine: &Machine, disk: &Disk) -> Known<Health> {
+fn health(machine: &Computer, disk: &DiskFacts) -> Known<DiskHealth> {
     let device = format!("/dev/{}", disk.name);
     let nvme = ["nvme", "smart-log", &device, "--output-format=json"];
     let smartctl = ["smartctl", "--json=c", "--all", &device];
-    let ask = |command: &[&str], parse: fn(&Value) -> Option<Health>| {
+    let ask = |command: &[&str], parse: fn(&Value) -> Option<DiskHealth>| {
         let run = machine.live().run(command)?;
         // The code of smartctl has a bit for each thing that it found, so the text counts.
         let value: Value = serde_json::from_str(&run.output).unwrap_or_default();
@@ -195,20 +195,20 @@ fn health(machine: &Machine, disk: &Disk) -> Known<Health> {
 }
 
 /// Older versions of `nvme` print the warning as a number, newer ones as an object with the number in it.
-fn of_nvme(log: &Value) -> Option<Health> {
+fn of_nvme(log: &Value) -> Option<DiskHealth> {
     let warning = &log["critical_warning"];
     let warning = warning.as_u64().or_else(|| warning["value"].as_u64())?;
-    Some(Health {
+    Some(DiskHealth {
         is_critical: warning != 0,
         used_percent: log["percent_used"].as_u64().or_else(|| log["percentage_used"].as_u64())?,
         media_errors: count(&log["media_errors"]),
     })
 }
 
-fn of_smartctl(all: &Value) -> Option<Health> {
+fn of_smartctl(all: &Value) -> Option<DiskHealth> {
     let is_passed = all["smart_status"]["passed"].as_bool()?;
     let log = &all["nvme_smart_health_information_log"];
-    Some(Health {
+    Some(DiskHealth {
         is_critical: !is_passed || count(&log["critical_warning"]) != 0,
         used_percent: count(&log["percentage_used"]),
         media_errors: count(&log["media_errors"]),
@@ -228,10 +228,10 @@ mod tests {
 
     #[test]
     fn health_is_read_from_both_tools() {
-        let read = |text: &str, parse: fn(&Value) -> Option<Health>| {
+        let read = |text: &str, parse: fn(&Value) -> Option<DiskHealth>| {
             parse(&serde_json::from_str(text).expect("JSON"))
         };
-        let worn = Some(Health { is_critical: true, used_percent: 104, media_errors: 3 });
+        let worn = Some(DiskHealth { is_critical: true, used_percent: 104, media_errors: 3 });
         let logs = [
             r#"{"critical_warning":4,"percent_used":104,"media_errors":"3"}"#,
             r#"{"critical_warning":{"value":4},"percentage_used":104,"media_errors":3.0}"#,

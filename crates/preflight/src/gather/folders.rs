@@ -5,16 +5,16 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    disks::Disk,
-    mounts::{Entry, Mount, Mounts},
+    disks::DiskFacts,
+    mounts::{FstabEntry, MountFacts, MountTables},
 };
-use crate::machine::{Known, Machine, Room};
+use crate::machine::{Computer, FreeSpace, Known};
 
 /// Where drives are mounted when nobody says otherwise.
 pub(super) const USUAL: &str = "/mnt/holdfast";
 
 /// What fstab has for a folder.
-pub type Planned = Entry;
+pub type Planned = FstabEntry;
 
 /// A folder that a drive lives in.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
@@ -22,7 +22,7 @@ pub struct Folder {
     /// Its path.
     pub path: String,
     /// The file system that it is on.
-    pub mount: Option<Mount>,
+    pub mount: Option<MountFacts>,
     /// Whether that is on the disk of the machine's own system.
     pub is_on_system: bool,
     /// The disk that it is on, when it has one.
@@ -33,18 +33,18 @@ pub struct Folder {
     /// The line of fstab that mounts it, or the folder above it.
     pub planned: Option<Planned>,
     /// Space and owner.
-    pub room: Known<Room>,
+    pub room: Known<FreeSpace>,
     /// Its owner's name, or number.
     pub owner: String,
 }
 
 /// The machine's users: name, user id and group id.
-pub struct Users(Vec<(String, u32, u32)>);
+pub struct SystemUsers(Vec<(String, u32, u32)>);
 
-impl Users {
+impl SystemUsers {
     /// Reads them.
     #[must_use]
-    pub fn gather(machine: &Machine) -> Self {
+    pub fn gather(machine: &Computer) -> Self {
         let text = machine.text("/etc/passwd").unwrap_or_default();
         let user = |line: &str| {
             let fields: Vec<&str> = line.split(':').collect();
@@ -69,10 +69,10 @@ impl Users {
 }
 
 pub(super) fn gather(
-    machine: &Machine,
-    mounts: &Mounts,
-    disks: &[Disk],
-    users: &Users,
+    machine: &Computer,
+    mounts: &MountTables,
+    disks: &[DiskFacts],
+    users: &SystemUsers,
     paths: &BTreeSet<String>,
 ) -> Vec<Folder> {
     let look = |path: &String| {
@@ -80,7 +80,7 @@ pub(super) fn gather(
         let disk = mount.as_ref().and_then(|mount| {
             disks.iter().find(|disk| disk.is_physical && disk.mounts.contains(&mount.point))
         });
-        let is_on_system = disk.is_some_and(Disk::is_system)
+        let is_on_system = disk.is_some_and(DiskFacts::is_system)
             || mount.as_ref().is_none_or(|mount| mount.point == "/");
         let own = mount.as_ref().filter(|_| !is_on_system);
         let above = path.rsplit_once('/').map(|(above, _)| above).filter(|above| !above.is_empty());
@@ -105,7 +105,7 @@ pub(super) fn gather(
 }
 
 /// The label of a device's file system.
-fn label(machine: &Machine, device: &str) -> Option<String> {
+fn label(machine: &Computer, device: &str) -> Option<String> {
     let run = machine.live().run(&["blkid", "--probe", "--output", "export", device]).ok()?;
     let value = |key: &str| run.output.lines().find_map(|line| line.strip_prefix(key));
     // Signs that a shell would read stand behind a backslash.

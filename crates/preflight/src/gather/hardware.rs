@@ -6,12 +6,12 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    disks::{self, Disk, Health},
-    mounts::Mounts,
+    disks::{self, DiskFacts, DiskHealth},
+    mounts::MountTables,
     network::{self, Interface},
     pci::PciDevice,
 };
-use crate::machine::{Known, Machine};
+use crate::machine::{Computer, Known};
 
 /// Where a node finds the file.
 pub const HARDWARE_FILE: &str = "/run/holdfast/hardware.json";
@@ -32,27 +32,27 @@ pub struct Hardware {
     /// Seconds since the machine was started, which the file does not outlive.
     uptime: u64,
     /// Drives by their names.
-    drives: BTreeMap<String, Drive>,
+    drives: BTreeMap<String, DriveHardware>,
     /// Network cards.
     cards: Vec<PciDevice>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-struct Drive {
+struct DriveHardware {
     /// A name passes on to the next drive in the slot, this number does not. Linux has it from 5.15 on.
     sequence: Option<u64>,
-    health: Known<Health>,
+    health: Known<DiskHealth>,
 }
 
 impl Hardware {
     /// Reads all there is.
     #[must_use]
-    pub fn gather(machine: &Machine) -> Self {
-        let mut disks = disks::gather(machine, &Mounts::gather(machine));
+    pub fn gather(machine: &Computer) -> Self {
+        let mut disks = disks::gather(machine, &MountTables::gather(machine));
         disks::ask_health(machine, &mut disks);
-        let drive = |disk: Disk| {
+        let drive = |disk: DiskFacts| {
             let sequence = sequence(machine, &disk.name);
-            (disk.name, Drive { sequence, health: disk.health })
+            (disk.name, DriveHardware { sequence, health: disk.health })
         };
         Self {
             uptime: uptime(machine).unwrap_or_default(),
@@ -61,7 +61,7 @@ impl Hardware {
         }
     }
 
-    fn read(machine: &Machine) -> Known<Self> {
+    fn read(machine: &Computer) -> Known<Self> {
         let text = machine.text(HARDWARE_FILE).map_err(|_| {
             format!(
                 "for root alone: `adminctl preflight` on that machine tells it, and `{READ_AGAIN}` tells its node"
@@ -72,7 +72,7 @@ impl Hardware {
         known.ok_or_else(|| format!("{HARDWARE_FILE} is not what root writes there: {READ_AGAIN}"))
     }
 
-    fn health(&self, machine: &Machine, name: &str) -> Known<Health> {
+    fn health(&self, machine: &Computer, name: &str) -> Known<DiskHealth> {
         let drive = self.drives.get(name);
         let same = drive.filter(|drive| drive.sequence == sequence(machine, name));
         same.map_or_else(
@@ -85,8 +85,8 @@ impl Hardware {
 /// Adds to drives and cards what only root can read. Returns how many seconds ago root read it; `None` when this process
 /// did.
 pub(super) fn complete(
-    machine: &Machine,
-    disks: &mut [Disk],
+    machine: &Computer,
+    disks: &mut [DiskFacts],
     interfaces: &mut [Interface],
 ) -> Option<u64> {
     if is_admin(machine) {
@@ -119,18 +119,18 @@ pub(super) fn complete(
 }
 
 /// Whether this process may ask drives and cards. Where the kernel does not say, it finds out when it asks.
-fn is_admin(machine: &Machine) -> bool {
+fn is_admin(machine: &Computer) -> bool {
     let status = machine.text("/proc/self/status").unwrap_or_default();
     let capabilities = status.lines().find_map(|line| line.strip_prefix("CapEff:"));
     let capabilities = capabilities.and_then(|digits| u64::from_str_radix(digits.trim(), 16).ok());
     capabilities.is_none_or(|all| all & ADMIN != 0)
 }
 
-fn sequence(machine: &Machine, disk: &str) -> Option<u64> {
+fn sequence(machine: &Computer, disk: &str) -> Option<u64> {
     machine.number(&format!("/sys/block/{disk}/diskseq")).ok()
 }
 
 /// Whole seconds since the machine was started: a clock that nobody sets.
-fn uptime(machine: &Machine) -> Option<u64> {
+fn uptime(machine: &Computer) -> Option<u64> {
     machine.text("/proc/uptime").ok()?.split('.').next()?.parse().ok()
 }

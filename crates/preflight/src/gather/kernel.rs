@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::machine::{Known, Machine};
+use crate::machine::{Computer, Known};
 
 const PROCESSORS: &str = "/sys/devices/system/cpu";
 const GROUPS: &str = "/sys/kernel/iommu_groups";
 
 /// Processors, by what a kernel's parameters depend on.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub enum Family {
+pub enum ProcessorFamily {
     /// 64-bit ARM.
     Arm,
     /// x86-64.
@@ -35,7 +35,7 @@ pub enum Iommu {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Kernel {
     /// Its processors.
-    pub family: Family,
+    pub family: ProcessorFamily,
     /// What it was started with.
     pub command_line: Known<String>,
     /// Processors by their governor.
@@ -55,7 +55,7 @@ pub struct Kernel {
 }
 
 impl Kernel {
-    pub(super) fn gather(machine: &Machine) -> Self {
+    pub(super) fn gather(machine: &Computer) -> Self {
         let pages = machine.text("/sys/kernel/mm/transparent_hugepage/enabled");
         Self {
             family: family(&machine.text("/proc/cpuinfo").unwrap_or_default()),
@@ -73,16 +73,16 @@ impl Kernel {
     }
 }
 
-fn family(cpuinfo: &str) -> Family {
+fn family(cpuinfo: &str) -> ProcessorFamily {
     let has = |key: &str| cpuinfo.lines().any(|line| line.starts_with(key));
     match (has("CPU implementer"), has("vendor_id")) {
-        (true, _) => Family::Arm,
-        (false, true) => Family::X86,
-        _ => Family::Other,
+        (true, _) => ProcessorFamily::Arm,
+        (false, true) => ProcessorFamily::X86,
+        _ => ProcessorFamily::Other,
     }
 }
 
-fn governors(machine: &Machine) -> Known<BTreeMap<String, usize>> {
+fn governors(machine: &Computer) -> Known<BTreeMap<String, usize>> {
     let mut found = BTreeMap::new();
     for name in machine.names(PROCESSORS) {
         let number = name.strip_prefix("cpu").unwrap_or_default();
@@ -99,7 +99,7 @@ fn governors(machine: &Machine) -> Known<BTreeMap<String, usize>> {
     if found.is_empty() { Err(reason.to_owned()) } else { Ok(found) }
 }
 
-fn iommu(machine: &Machine) -> Iommu {
+fn iommu(machine: &Computer) -> Iommu {
     let groups = machine.names(GROUPS);
     let mut kinds = groups.iter().map(|group| machine.text(&format!("{GROUPS}/{group}/type")));
     match groups.len() {
@@ -125,6 +125,6 @@ mod tests {
         for odd in ["", "always madvise", "[always", "]x["] {
             assert_eq!(chosen(odd), None, "{odd}");
         }
-        assert_eq!(family("\0"), Family::Other);
+        assert_eq!(family("\0"), ProcessorFamily::Other);
     }
 }

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use crate::machine::Machine;
+use crate::machine::Computer;
 
 /// A mounted file system.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Mount {
+pub struct MountFacts {
     /// Its device number, `major:minor`.
     pub number: String,
     /// The folder of the file system that is mounted: `/` is all of it.
@@ -25,7 +25,7 @@ pub struct Mount {
 
 /// A line of `/etc/fstab`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Entry {
+pub struct FstabEntry {
     /// Its number, from 1; 0 from nodes that do not tell it.
     #[serde(default)]
     pub line: usize,
@@ -41,19 +41,19 @@ pub struct Entry {
 
 /// What is mounted, and what shall be.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Mounts {
+pub struct MountTables {
     /// What is mounted, later ones over earlier ones.
-    pub mounted: Vec<Mount>,
+    pub mounted: Vec<MountFacts>,
     /// What `/etc/fstab` names.
-    pub planned: Vec<Entry>,
+    pub planned: Vec<FstabEntry>,
     /// What is swapped to.
     pub swaps: Vec<String>,
 }
 
-impl Mounts {
+impl MountTables {
     /// Reads the tables of a machine.
     #[must_use]
-    pub fn gather(machine: &Machine) -> Self {
+    pub fn gather(machine: &Computer) -> Self {
         let text = |path| machine.text(path).unwrap_or_default();
         let swaps = text("/proc/swaps");
         // As it is, for the numbers of its lines.
@@ -73,14 +73,14 @@ impl Mounts {
 
     /// The file system that a folder is on.
     #[must_use]
-    pub fn of(&self, folder: &str) -> Option<&Mount> {
+    pub fn of(&self, folder: &str) -> Option<&MountFacts> {
         let above = self.mounted.iter().filter(|mount| is_below(folder, &mount.point));
         above.max_by_key(|mount| mount.point.len())
     }
 
     /// What fstab has for a mount point. The last line counts, as for `mount`.
     #[must_use]
-    pub fn plan_for(&self, point: &str) -> Option<&Entry> {
+    pub fn plan_for(&self, point: &str) -> Option<&FstabEntry> {
         self.planned.iter().rfind(|entry| entry.point == point)
     }
 
@@ -102,14 +102,14 @@ fn first_word(line: &str) -> Option<String> {
 
 /// Lines as `36 35 98:0 /root /point rw,noatime shared:1 - xfs /dev/sda rw`; between options and dash stand any number of
 /// fields (`Documentation/filesystems/proc.rst`).
-fn parse_mounts(text: &str) -> Vec<Mount> {
+fn parse_mounts(text: &str) -> Vec<MountFacts> {
     let parse = |line: &str| {
         let (before, behind) = line.split_once(" - ")?;
         let before: Vec<&str> = before.split(' ').collect();
         let mut behind = behind.split(' ');
         let (kind, source) = (behind.next()?, behind.next()?);
         let of_file_system = behind.next().unwrap_or_default();
-        Some(Mount {
+        Some(MountFacts {
             number: (*before.get(2)?).to_owned(),
             root: unescape(before.get(3)?),
             point: unescape(before.get(4)?),
@@ -123,7 +123,7 @@ fn parse_mounts(text: &str) -> Vec<Mount> {
 
 /// What a table of file systems names, in its order.
 #[must_use]
-pub fn parse_fstab(text: &str) -> Vec<Entry> {
+pub fn parse_fstab(text: &str) -> Vec<FstabEntry> {
     let parse = |(line, text): (usize, &str)| {
         let mut words = text.split_whitespace();
         let source = words.next().filter(|word| !word.starts_with('#'))?;
@@ -131,7 +131,7 @@ pub fn parse_fstab(text: &str) -> Vec<Entry> {
         let source = unescape(source).replace('"', "");
         let (point, kind) = (unescape(words.next()?), words.next()?.to_owned());
         let options = options(words.next().unwrap_or_default());
-        Some(Entry { line, source, point, kind, options })
+        Some(FstabEntry { line, source, point, kind, options })
     };
     (1..).zip(text.lines()).filter_map(parse).collect()
 }
@@ -167,7 +167,7 @@ mod tests {
              torn\n30 22\n31 22 0:5 / /x rw - \n\
              40 22 259:3 / /mnt/a\\040b rw,noatime shared:9 master:2 - xfs /dev/nvme1n1 rw,noquota\n",
         );
-        let mounts = Mounts { mounted, ..Mounts::default() };
+        let mounts = MountTables { mounted, ..MountTables::default() };
         let point = |folder: &str| mounts.of(folder).map(|mount| mount.point.as_str());
         assert_eq!(point("/mnt/a b"), Some("/mnt/a b"));
         assert_eq!(point("/mnt/a b/c"), Some("/mnt/a b"));
@@ -180,7 +180,7 @@ mod tests {
     fn fstab_is_read() {
         let text = "# LABEL=a /a xfs\n\nLABEL=\"H 1\" /x xfs\nLABEL=H\\0401 /mnt/h xfs noatime,nofail 0 0\nUUID=1\n";
         let planned = parse_fstab(text);
-        let entry = |source: &str, point: &str, options: &[&str]| Entry {
+        let entry = |source: &str, point: &str, options: &[&str]| FstabEntry {
             line: 4,
             source: source.to_owned(),
             point: point.to_owned(),

@@ -7,8 +7,8 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use super::{Node, pci::PciDevice};
-use crate::machine::{Contact, Known, Machine};
+use super::{NamedNode, pci::PciDevice};
+use crate::machine::{Computer, Contact, Known};
 
 const INTERFACES: &str = "/sys/class/net";
 
@@ -67,7 +67,7 @@ pub struct Peer {
 
 /// The network as this machine sees it.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-pub struct Network {
+pub struct NetworkFacts {
     /// This machine's name.
     pub host_name: String,
     /// Its interfaces that have cards.
@@ -76,12 +76,12 @@ pub struct Network {
     pub peers: Vec<Peer>,
 }
 
-impl Network {
-    pub(super) fn gather(machine: &Machine, nodes: &[Node]) -> Self {
+impl NetworkFacts {
+    pub(super) fn gather(machine: &Computer, nodes: &[NamedNode]) -> Self {
         let interfaces = interfaces(machine);
         let own = own_addresses(machine);
-        let routes = Routes::gather(machine);
-        let look = |node: &Node| peer(machine, node, &own, &routes);
+        let routes = IpRoutes::gather(machine);
+        let look = |node: &NamedNode| peer(machine, node, &own, &routes);
         let mut peers = Vec::with_capacity(nodes.len());
         for some in nodes.chunks(ASKED_MAX) {
             thread::scope(|scope| {
@@ -106,12 +106,12 @@ impl Network {
 }
 
 /// All interfaces that have cards.
-pub(super) fn interfaces(machine: &Machine) -> Vec<Interface> {
+pub(super) fn interfaces(machine: &Computer) -> Vec<Interface> {
     let names = machine.names(INTERFACES);
     names.into_iter().filter_map(|name| interface(machine, name)).collect()
 }
 
-fn interface(machine: &Machine, name: String) -> Option<Interface> {
+fn interface(machine: &Computer, name: String) -> Option<Interface> {
     let cards = cards(machine, &name, LAYERS_MAX);
     let number = |file: &str| machine.number(&format!("{INTERFACES}/{name}/{file}"));
     let is_up = machine.text(&format!("{INTERFACES}/{name}/operstate")).as_deref() == Ok("up");
@@ -119,7 +119,7 @@ fn interface(machine: &Machine, name: String) -> Option<Interface> {
     (!cards.is_empty()).then_some(Interface { name, megabits, cards })
 }
 
-fn cards(machine: &Machine, name: &str, layers: usize) -> Vec<PciDevice> {
+fn cards(machine: &Computer, name: &str, layers: usize) -> Vec<PciDevice> {
     let home = format!("{INTERFACES}/{name}");
     let Some(real) = machine.real(&home).filter(|_| layers > 0) else { return Vec::new() };
     if !real.contains("/virtual/") {
@@ -130,7 +130,7 @@ fn cards(machine: &Machine, name: &str, layers: usize) -> Vec<PciDevice> {
     below.flat_map(|lower| cards(machine, lower, layers - 1)).collect()
 }
 
-fn peer(machine: &Machine, node: &Node, own: &[IpAddr], routes: &Routes) -> Peer {
+fn peer(machine: &Computer, node: &NamedNode, own: &[IpAddr], routes: &IpRoutes) -> Peer {
     let addresses = match node.host.parse::<IpAddr>() {
         Ok(address) => Ok(vec![address]),
         Err(_) => machine.live().resolve(&node.host),
@@ -154,7 +154,7 @@ fn peer(machine: &Machine, node: &Node, own: &[IpAddr], routes: &Routes) -> Peer
 }
 
 /// Sends one echo request as large as the interface allows, not to be cut on the way, and a small one when it is lost.
-fn full_packets(machine: &Machine, address: IpAddr, mtu: u64) -> FullPackets {
+fn full_packets(machine: &Computer, address: IpAddr, mtu: u64) -> FullPackets {
     let headers = if address.is_ipv4() { HEADERS_V4 } else { HEADERS_V6 };
     let arrives = |size: u64| {
         let (size, address) = (size.to_string(), address.to_string());
@@ -171,7 +171,7 @@ fn full_packets(machine: &Machine, address: IpAddr, mtu: u64) -> FullPackets {
 }
 
 /// This machine's addresses: those that have a route which ends here.
-fn own_addresses(machine: &Machine) -> Vec<IpAddr> {
+fn own_addresses(machine: &Computer) -> Vec<IpAddr> {
     let mut own = Vec::new();
     let mut last = None;
     for line in machine.text("/proc/net/fib_trie").unwrap_or_default().lines().map(str::trim) {
@@ -193,10 +193,10 @@ fn parse_v6(digits: &str) -> Option<IpAddr> {
 }
 
 /// Routes of the main table: network, length of its prefix, metric, interface.
-struct Routes(Vec<(IpAddr, u32, u64, String)>);
+struct IpRoutes(Vec<(IpAddr, u32, u64, String)>);
 
-impl Routes {
-    fn gather(machine: &Machine) -> Self {
+impl IpRoutes {
+    fn gather(machine: &Computer) -> Self {
         let four = machine.text("/proc/net/route").unwrap_or_default();
         let six = machine.text("/proc/net/ipv6_route").unwrap_or_default();
         let four = four.lines().skip(1).filter_map(route_v4);
@@ -262,7 +262,7 @@ mod tests {
             "00 ff",
         ];
         let found = four.iter().filter_map(|line| route_v4(line));
-        let routes = Routes(found.chain(six.iter().filter_map(|line| route_v6(line))).collect());
+        let routes = IpRoutes(found.chain(six.iter().filter_map(|line| route_v6(line))).collect());
         assert_eq!(routes.0.len(), 4);
         let to = |address: &str| routes.interface_to(address.parse().expect("an address"));
         assert_eq!(to("10.0.2.7").as_deref(), Some("ens1"));

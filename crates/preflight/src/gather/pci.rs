@@ -6,7 +6,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::machine::{Known, Machine};
+use crate::machine::{Computer, Known};
 
 /// Where the list of capabilities begins.
 const CAPABILITY_LIST: usize = 0x34;
@@ -17,7 +17,7 @@ const CAPABILITIES_MAX: usize = 48;
 
 /// Speed and width of a link.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Link {
+pub struct PciLink {
     /// Megatransfers a second of each lane.
     pub megatransfers: u32,
     /// Lanes.
@@ -41,11 +41,11 @@ pub struct PciDevice {
     /// Its address, `0000:01:00.0`.
     pub address: String,
     /// Its link as it is.
-    pub link: Known<Link>,
+    pub link: Known<PciLink>,
     /// What the device can do.
-    pub link_max: Known<Link>,
+    pub link_max: Known<PciLink>,
     /// What the port that it is plugged into can do.
-    pub port_max: Option<Link>,
+    pub port_max: Option<PciLink>,
     /// The sizes of its transfers.
     pub transfers: Known<Transfers>,
     /// What a packet of the port may carry.
@@ -54,7 +54,7 @@ pub struct PciDevice {
 
 impl PciDevice {
     /// The device that a path of `/sys/devices` leads through, the last one of several.
-    pub(super) fn of_path(machine: &Machine, path: &str) -> Option<Self> {
+    pub(super) fn of_path(machine: &Computer, path: &str) -> Option<Self> {
         let parts: Vec<&str> = path.split('/').collect();
         let place = parts.iter().rposition(|part| is_address(part))?;
         let folder = parts[..=place].join("/");
@@ -84,18 +84,18 @@ fn is_address(part: &str) -> bool {
         && fields.iter().all(is_hex)
 }
 
-fn link(machine: &Machine, folder: &str, which: &str) -> Known<Link> {
+fn link(machine: &Computer, folder: &str, which: &str) -> Known<PciLink> {
     let speed = machine.text(&format!("{folder}/{which}_link_speed"))?;
     let width = machine.text(&format!("{folder}/{which}_link_width"))?;
     parse_link(&speed, &width).ok_or_else(|| format!("its link is {speed:?} x{width}"))
 }
 
 /// `16.0 GT/s PCIe` and `4`. A link that is down has `Unknown` and 0.
-fn parse_link(speed: &str, width: &str) -> Option<Link> {
+fn parse_link(speed: &str, width: &str) -> Option<PciLink> {
     let speed: f64 = speed.split_whitespace().next()?.parse().ok()?;
     let lanes = width.parse().ok().filter(|lanes| (1..=64).contains(lanes))?;
     let is_possible = (0.1..10_000.0).contains(&speed);
-    is_possible.then(|| Link { megatransfers: (speed * 1_000.0).round() as u32, lanes })
+    is_possible.then(|| PciLink { megatransfers: (speed * 1_000.0).round() as u32, lanes })
 }
 
 fn transfers(config: &[u8]) -> Known<Transfers> {
@@ -133,7 +133,7 @@ mod tests {
 
     #[test]
     fn links_are_read() {
-        let gen4 = Some(Link { megatransfers: 16_000, lanes: 4 });
+        let gen4 = Some(PciLink { megatransfers: 16_000, lanes: 4 });
         assert_eq!(parse_link("16.0 GT/s PCIe", "4"), gen4);
         assert_eq!(parse_link("16 GT/s", "4"), gen4);
         for (speed, width) in

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::machine::{Known, Machine};
+use crate::machine::{Computer, Known};
 
 /// The operating system and the size of the machine.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -18,7 +18,7 @@ pub struct System {
 }
 
 impl System {
-    pub(super) fn gather(machine: &Machine) -> Self {
+    pub(super) fn gather(machine: &Computer) -> Self {
         let about = machine.text("/etc/os-release");
         let lines = machine.text("/proc/cpuinfo").unwrap_or_default();
         let memory = machine.text("/proc/meminfo").unwrap_or_default();

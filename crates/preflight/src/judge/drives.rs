@@ -4,13 +4,17 @@ use std::collections::BTreeMap;
 
 use super::{Finding, as_root_read, check, idle, pcie};
 use crate::{
-    gather::Disk,
-    report::{Check, Verdict},
+    gather::DiskFacts,
+    report::{Check, CheckVerdict},
     text::{counted, decimal},
 };
 
 /// `has_folders` says whether the drives' folders are known.
-pub(super) fn all(data: &[&Disk], has_folders: bool, root_read_ago: Option<u64>) -> Vec<Check> {
+pub(super) fn all(
+    data: &[&DiskFacts],
+    has_folders: bool,
+    root_read_ago: Option<u64>,
+) -> Vec<Check> {
     let nothing = match has_folders {
         true => "the drives' folders are on no disk that can be asked",
         false => "no data drives are known: name the --volumes",
@@ -18,7 +22,7 @@ pub(super) fn all(data: &[&Disk], has_folders: bool, root_read_ago: Option<u64>)
     vec![links(data), alike(data, nothing), as_root_read(health(data, nothing), root_read_ago)]
 }
 
-fn link(disk: &Disk) -> Finding {
+fn link(disk: &DiskFacts) -> Finding {
     let name = &disk.name;
     let Some(pci) = &disk.pci else {
         return Finding::unknown(format!("{name}: no PCI device is known"));
@@ -27,10 +31,10 @@ fn link(disk: &Disk) -> Finding {
         .unwrap_or_else(|reason| Finding::unknown(format!("{name}: {reason}")))
 }
 
-fn links(data: &[&Disk]) -> Check {
+fn links(data: &[&DiskFacts]) -> Check {
     let why =
         "a drive on a slow link holds up its whole set, for an object waits for its slowest shards";
-    let nvme: Vec<&&Disk> = data.iter().filter(|disk| disk.is_nvme()).collect();
+    let nvme: Vec<&&DiskFacts> = data.iter().filter(|disk| disk.is_nvme()).collect();
     if nvme.is_empty() {
         return idle("drive-link", why, "there are no NVMe data drives");
     }
@@ -40,7 +44,7 @@ fn links(data: &[&Disk]) -> Check {
     check("drive-link", why, fine, nvme.into_iter().map(|disk| link(disk)).collect())
 }
 
-fn alike(data: &[&Disk], nothing: &str) -> Check {
+fn alike(data: &[&DiskFacts], nothing: &str) -> Check {
     let why =
         "a set is as large and as fast as its worst drive; mixed firmware fails in mixed ways";
     if data.is_empty() {
@@ -68,37 +72,37 @@ fn alike(data: &[&Disk], nothing: &str) -> Check {
     for (kind, names) in &kinds {
         let is_slow = kind.starts_with("hard disk");
         let (verdict, cure) = match (is_slow, kinds.len()) {
-            (true, _) => (Verdict::Warn, "# replace hard disks by NVMe drives"),
-            (false, 1) => (Verdict::Pass, ""),
-            _ => (Verdict::Warn, "# replace the odd ones, or expect the pace of the slowest"),
+            (true, _) => (CheckVerdict::Warn, "# replace hard disks by NVMe drives"),
+            (false, 1) => (CheckVerdict::Pass, ""),
+            _ => (CheckVerdict::Warn, "# replace the odd ones, or expect the pace of the slowest"),
         };
         findings.push(Finding::new(verdict, format!("{}: {kind}", names.join(" ")), cure));
     }
     check("drives-alike", why, fine, findings)
 }
 
-fn health(data: &[&Disk], nothing: &str) -> Check {
+fn health(data: &[&DiskFacts], nothing: &str) -> Check {
     let why = "a new cluster should not begin with drives that are about to be replaced";
     if data.is_empty() {
         return idle("drive-health", why, nothing);
     }
-    let look = |disk: &&Disk| {
+    let look = |disk: &&DiskFacts| {
         let name = &disk.name;
         let log = format!("smartctl --all /dev/{name}");
         match &disk.health {
             Err(reason) => {
                 let is_missing = reason.contains("smartctl is not installed");
                 let cure = if is_missing { "apt-get install --yes smartmontools" } else { "" };
-                Finding::new(Verdict::Unknown, reason, cure)
+                Finding::new(CheckVerdict::Unknown, reason, cure)
             }
             Ok(health) if health.is_critical => {
                 let text = format!("{name} warns that it fails");
-                Finding::new(Verdict::Fail, text, format!("# replace it\n{log}"))
+                Finding::new(CheckVerdict::Fail, text, format!("# replace it\n{log}"))
             }
             Ok(health) if health.used_percent >= 90 || health.media_errors > 0 => {
                 let (used, errors) = (health.used_percent, health.media_errors);
                 let text = format!("{name}: {used} % of its endurance used, {errors} media errors");
-                Finding::new(Verdict::Warn, text, log)
+                Finding::new(CheckVerdict::Warn, text, log)
             }
             Ok(_) => Finding::pass(),
         }

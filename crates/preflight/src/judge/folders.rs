@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use super::{Finding, check, fstab, idle, on_own};
 use crate::{
-    gather::{Facts, Folder},
-    report::{Check, Verdict},
+    gather::{Folder, MachineFacts},
+    report::{Check, CheckVerdict},
     text::{counted, decimal, word},
 };
 
@@ -15,14 +15,14 @@ const FREE_PARTS: u64 = 10;
 /// A drive has a file for each of its volumes, log segments and runs: some thousands.
 const INODES_FREE_MIN: u64 = 100_000;
 
-type Look<'a> = &'a dyn Fn(&Folder) -> Finding;
+type FolderCheck<'a> = &'a dyn Fn(&Folder) -> Finding;
 
-pub(super) fn all(facts: &Facts, owner: &str) -> Vec<Check> {
+pub(super) fn all(facts: &MachineFacts, owner: &str) -> Vec<Check> {
     let (has_owner, folders) = (facts.has_owner, &facts.folders);
     let (count, new_labels) = (folders.len(), fstab::new_labels(facts));
     let smallest =
         folders.iter().filter_map(|folder| Some(folder.room.as_ref().ok()?.bytes_free)).min();
-    let checks: [(&str, &str, String, Look<'_>); 6] = [
+    let checks: [(&str, &str, String, FolderCheck<'_>); 6] = [
         (
             "drives-mounted",
             "without its own disk a drive would fill the system's, and be lost together with others",
@@ -55,24 +55,27 @@ pub(super) fn all(facts: &Facts, owner: &str) -> Vec<Check> {
             &room,
         ),
     ];
-    let make =
-        |(name, why, fine, look): (&'static str, &'static str, String, Look<'_>)| match folders
-            .is_empty()
-        {
+    let make = |(name, why, fine, look): (&'static str, &'static str, String, FolderCheck<'_>)| {
+        match folders.is_empty() {
             true => idle(name, why, "no folders of drives are known: name the --volumes"),
             false => check(name, why, fine, folders.iter().map(look).collect()),
-        };
+        }
+    };
     let mut checks: Vec<Check> = checks.into_iter().map(make).collect();
     checks.insert(1, named(facts));
     checks
 }
 
 /// Whether the volumes name every drive that was prepared.
-fn named(facts: &Facts) -> Check {
+fn named(facts: &MachineFacts) -> Check {
     let (name, why) = ("drives-named", "a cluster keeps the number of drives that it begins with");
     let left_out = |path: &String| {
         let text = format!("{path} is prepared, and the volumes do not name it");
-        Finding::new(Verdict::Warn, text, "# correct the volumes before the cluster's first start")
+        Finding::new(
+            CheckVerdict::Warn,
+            text,
+            "# correct the volumes before the cluster's first start",
+        )
     };
     if facts.folders.is_empty() {
         return idle(name, why, "no folders of drives are known: name the --volumes");
@@ -97,10 +100,10 @@ fn mounted(folder: &Folder, all: &[Folder], left_out: &BTreeSet<String>) -> Find
             ),
             _ => ("it is on the system's disk", "adminctl drive prepare".to_owned()),
         };
-        return Finding::new(Verdict::Fail, format!("{path}: {text}"), cure);
+        return Finding::new(CheckVerdict::Fail, format!("{path}: {text}"), cure);
     }
     if let Err(reason) = &folder.room {
-        return Finding::new(Verdict::Fail, reason, format!("mkdir -p {}", word(path)));
+        return Finding::new(CheckVerdict::Fail, reason, format!("mkdir -p {}", word(path)));
     }
     // Disks that the kernel makes, as of compressed memory or of ZFS, are not known by name.
     let number = |folder: &Folder| Some(folder.mount.as_ref()?.number.clone());
@@ -111,7 +114,7 @@ fn mounted(folder: &Folder, all: &[Folder], left_out: &BTreeSet<String>) -> Find
     match all.iter().find(|other| other.path != *path && shares(other)) {
         Some(other) => {
             let text = format!("{path} shares its disk with {}", other.path);
-            Finding::new(Verdict::Fail, text, "# name one folder of each disk in the volumes")
+            Finding::new(CheckVerdict::Fail, text, "# name one folder of each disk in the volumes")
         }
         None => Finding::pass(),
     }
@@ -123,7 +126,7 @@ fn kind(folder: &Folder) -> Finding {
         other => {
             let cure =
                 "# it works; for the measured speed give new disks to adminctl drive prepare";
-            Finding::new(Verdict::Warn, format!("{}: {other}", folder.path), cure)
+            Finding::new(CheckVerdict::Warn, format!("{}: {other}", folder.path), cure)
         }
     })
 }
@@ -138,12 +141,12 @@ fn noatime(folder: &Folder) -> Finding {
             }
             let text = format!("{}: without noatime from the next restart on", folder.path);
             let cure = format!("# add noatime to the line of {} in /etc/fstab", folder.path);
-            return Finding::new(Verdict::Warn, text, cure);
+            return Finding::new(CheckVerdict::Warn, text, cure);
         }
         let point = word(&mount.point);
         let cure =
             format!("mount -o remount,noatime {point}\n# add noatime to its line in /etc/fstab");
-        Finding::new(Verdict::Warn, format!("{}: without noatime", folder.path), cure)
+        Finding::new(CheckVerdict::Warn, format!("{}: without noatime", folder.path), cure)
     })
 }
 
@@ -159,7 +162,7 @@ fn owned(folder: &Folder, owner: &str, has_owner: bool) -> Finding {
         format!("useradd --system --no-create-home --shell /usr/sbin/nologin {}\n", word(owner));
     let make = if has_owner { "" } else { &make };
     let cure = format!("{make}chown {}: {}", word(owner), word(path));
-    Finding::new(Verdict::Fail, format!("{path} belongs to {}", folder.owner), cure)
+    Finding::new(CheckVerdict::Fail, format!("{path} belongs to {}", folder.owner), cure)
 }
 
 fn room(folder: &Folder) -> Finding {
@@ -170,11 +173,11 @@ fn room(folder: &Folder) -> Finding {
         Ok(room) if room.bytes_free < room.bytes / FREE_PARTS => {
             let (free, all) = (decimal(room.bytes_free), decimal(room.bytes));
             let text = format!("{path}: {free} of {all} free");
-            Finding::new(Verdict::Warn, text, format!("du -xh --max-depth=1 {}", word(path)))
+            Finding::new(CheckVerdict::Warn, text, format!("du -xh --max-depth=1 {}", word(path)))
         }
         Ok(room) if room.inodes_free < INODES_FREE_MIN => {
             let text = format!("{path}: only {} more files can be made", room.inodes_free);
-            Finding::new(Verdict::Warn, text, format!("df -i {}", word(path)))
+            Finding::new(CheckVerdict::Warn, text, format!("df -i {}", word(path)))
         }
         Ok(_) => Finding::pass(),
     }

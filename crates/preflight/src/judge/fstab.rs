@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{Finding, on_own};
 use crate::{
     fstab::escape,
-    gather::{Facts, Folder, mounts::Mount},
-    report::Verdict,
+    gather::{Folder, MachineFacts, mounts::MountFacts},
+    report::CheckVerdict,
     text::word,
 };
 
@@ -18,8 +18,8 @@ const LABEL_PREFIX: &str = "HOLDFAST";
 pub(super) type NewLabels = BTreeMap<String, String>;
 
 /// Finds a label for each: the one that fstab waits for, the number of the mount point, or the first that is free.
-pub(super) fn new_labels(facts: &Facts) -> NewLabels {
-    let Facts { folders, labels, .. } = facts;
+pub(super) fn new_labels(facts: &MachineFacts) -> NewLabels {
+    let MachineFacts { folders, labels, .. } = facts;
     let waits = |folder: &Folder| {
         let entry = folder.planned.as_ref()?;
         let label = entry.source.strip_prefix("LABEL=").filter(|label| !label.is_empty())?;
@@ -30,7 +30,7 @@ pub(super) fn new_labels(facts: &Facts) -> NewLabels {
     let mut taken: BTreeSet<String> = labels.iter().cloned().chain(has).collect();
     let mut new = NewLabels::new();
     for folder in folders.iter().filter(|folder| folder.label.as_deref() == Some("")) {
-        let Some(Mount { point, .. }) = &folder.mount else { continue };
+        let Some(MountFacts { point, .. }) = &folder.mount else { continue };
         let is_others = |label: &String| {
             taken.contains(label)
                 || waited_for.iter().any(|(other, theirs)| other != point && theirs == label)
@@ -62,7 +62,7 @@ pub(super) fn planned(folder: &Folder, new: &NewLabels) -> Finding {
     let Some(entry) = &folder.planned else {
         return on_own(folder, |mount| match mount.kind.as_str() {
             "zfs" => Finding::unknown(format!("{path}: ZFS mounts it, not /etc/fstab")),
-            _ => finding(Verdict::Fail, format!("{path}: not in /etc/fstab")),
+            _ => finding(CheckVerdict::Fail, format!("{path}: not in /etc/fstab")),
         });
     };
     let source = &entry.source;
@@ -70,22 +70,22 @@ pub(super) fn planned(folder: &Folder, new: &NewLabels) -> Finding {
     let named = source.strip_prefix("LABEL=");
     let other = folder.label.as_deref().filter(|has| named.is_some_and(|named| named != *has));
     if source.ends_with(['=', '/']) {
-        finding(Verdict::Fail, format!("{path}: by {source}, which names no drive"))
+        finding(CheckVerdict::Fail, format!("{path}: by {source}, which names no drive"))
     } else if let Some(label) = other {
         let has = if label.is_empty() { "no label".to_owned() } else { format!("label {label}") };
-        finding(Verdict::Fail, format!("{path}: by {source}, and its file system has {has}"))
+        finding(CheckVerdict::Fail, format!("{path}: by {source}, and its file system has {has}"))
     } else if is_named(&["LABEL=", "/dev/disk/by-label/"]) {
         if entry.options.iter().any(|option| option == "nofail") {
             return Finding::pass();
         }
         let cure = format!("# add nofail to the line of {path} in /etc/fstab");
-        Finding::new(Verdict::Warn, format!("{path}: without nofail"), cure)
+        Finding::new(CheckVerdict::Warn, format!("{path}: without nofail"), cure)
     } else if is_named(&["UUID=", "PARTUUID=", "PARTLABEL=", "/dev/disk/"]) {
         let text = format!("{path}: by {source}; a replaced drive would need another line");
-        finding(Verdict::Warn, text)
+        finding(CheckVerdict::Warn, text)
     } else {
         let text = format!("{path}: by {source}, which is another drive after some restarts");
-        finding(Verdict::Fail, text)
+        finding(CheckVerdict::Fail, text)
     }
 }
 
@@ -121,7 +121,7 @@ fn cure(folder: &Folder, new: &NewLabels) -> String {
 }
 
 /// Gives a mounted file system a label. XFS has to be unmounted for that, which it is not while a node runs on it.
-fn set_label(mount: &Mount, label: &str) -> String {
+fn set_label(mount: &MountFacts, label: &str) -> String {
     let (device, point) = (word(&mount.source), word(&mount.point));
     let label = word(label);
     match mount.kind.as_str() {

@@ -2,9 +2,9 @@
 
 use super::{Finding, OPEN_FILES, single};
 use crate::{
-    gather::{Clock, Family, Kernel},
+    gather::{ClockFacts, Kernel, ProcessorFamily},
     machine::Known,
-    report::{Check, Verdict},
+    report::{Check, CheckVerdict},
 };
 
 /// Above it, Linux swaps out idle memory to keep more file contents.
@@ -37,9 +37,9 @@ fn governor(kernel: &Kernel) -> Check {
             let is_fast = found.keys().all(|name| name == "performance");
             let path = "/sys/devices/system/cpu/cpu*/cpufreq/scaling_governor";
             if is_fast {
-                Finding::new(Verdict::Pass, text, "")
+                Finding::new(CheckVerdict::Pass, text, "")
             } else {
-                Finding::new(Verdict::Warn, text, at_start("governor", path, "performance"))
+                Finding::new(CheckVerdict::Warn, text, at_start("governor", path, "performance"))
             }
         }
     };
@@ -67,7 +67,7 @@ pub(super) fn boot_with(parameter: &str) -> String {
 fn iommu(kernel: &Kernel) -> Check {
     use crate::gather::Iommu;
     let (wanted, also) = match kernel.family {
-        Family::X86 => ("iommu=pt", "iommu.passthrough=1"),
+        ProcessorFamily::X86 => ("iommu=pt", "iommu.passthrough=1"),
         _ => ("iommu.passthrough=1", "iommu.passthrough=on"),
     };
     let has = |line: &str, wanted: &str| line.split_whitespace().any(|word| word == wanted);
@@ -78,12 +78,14 @@ fn iommu(kernel: &Kernel) -> Check {
         .and_then(|line| [wanted, also].into_iter().find(|parameter| has(line, parameter)));
     let finding = match (kernel.iommu, named) {
         (Iommu::Absent, None) => Finding::unknown("no IOMMU is in use here"),
-        (_, Some(parameter)) => Finding::new(Verdict::Pass, parameter, ""),
-        (Iommu::Passing, None) => Finding::new(Verdict::Pass, "it passes transfers by default", ""),
+        (_, Some(parameter)) => Finding::new(CheckVerdict::Pass, parameter, ""),
+        (Iommu::Passing, None) => {
+            Finding::new(CheckVerdict::Pass, "it passes transfers by default", "")
+        }
         (Iommu::Translating, None) => match &kernel.command_line {
             Ok(_) => {
                 let text = format!("{wanted} is not on the kernel's command line");
-                Finding::new(Verdict::Warn, text, boot_with(wanted))
+                Finding::new(CheckVerdict::Warn, text, boot_with(wanted))
             }
             Err(reason) => Finding::unknown(reason),
         },
@@ -97,9 +99,9 @@ fn huge_pages(kernel: &Kernel) -> Check {
         Err(reason) => Finding::unknown(reason),
         Ok("always") => {
             let path = "/sys/kernel/mm/transparent_hugepage/enabled";
-            Finding::new(Verdict::Warn, "always", at_start("huge-pages", path, "madvise"))
+            Finding::new(CheckVerdict::Warn, "always", at_start("huge-pages", path, "madvise"))
         }
-        Ok(other) => Finding::new(Verdict::Pass, other, ""),
+        Ok(other) => Finding::new(CheckVerdict::Pass, other, ""),
     };
     let why = "with `always` threads wait while memory is put in order, and the node holds more than it planned with";
     single("huge-pages", why, finding)
@@ -107,10 +109,12 @@ fn huge_pages(kernel: &Kernel) -> Check {
 
 fn swappiness(kernel: &Kernel) -> Check {
     let finding = match &kernel.swappiness {
-        _ if !kernel.has_swap => Finding::new(Verdict::Pass, "nothing to swap to", ""),
+        _ if !kernel.has_swap => Finding::new(CheckVerdict::Pass, "nothing to swap to", ""),
         Err(reason) => Finding::unknown(reason),
-        Ok(value) if *value <= SWAPPINESS_MAX => Finding::new(Verdict::Pass, value.to_string(), ""),
-        Ok(value) => Finding::new(Verdict::Warn, value.to_string(), set("vm.swappiness", 1)),
+        Ok(value) if *value <= SWAPPINESS_MAX => {
+            Finding::new(CheckVerdict::Pass, value.to_string(), "")
+        }
+        Ok(value) => Finding::new(CheckVerdict::Warn, value.to_string(), set("vm.swappiness", 1)),
     };
     let why = "what a node keeps in memory is what requests need; one that has to be read from swap is late";
     single("swappiness", why, finding)
@@ -122,29 +126,30 @@ fn set(name: &str, value: u64) -> String {
     format!("echo '{name} = {value}' > {file}\nsysctl -p {file}")
 }
 
-fn at_least(value: &Known<u64>, least: u64, otherwise: Verdict, name: &str) -> Finding {
+fn at_least(value: &Known<u64>, least: u64, otherwise: CheckVerdict, name: &str) -> Finding {
     match value {
         Err(reason) => Finding::unknown(reason),
         Ok(value) if *value >= least => {
-            Finding::new(Verdict::Pass, format!("{name} is {value}"), "")
+            Finding::new(CheckVerdict::Pass, format!("{name} is {value}"), "")
         }
         Ok(value) => Finding::new(otherwise, format!("{name} is {value}"), set(name, least)),
     }
 }
 
 fn open_files(kernel: &Kernel) -> Check {
-    let finding = at_least(&kernel.open_files, OPEN_FILES, Verdict::Fail, "fs.nr_open");
+    let finding = at_least(&kernel.open_files, OPEN_FILES, CheckVerdict::Fail, "fs.nr_open");
     let why = "the service asks for 1,048,576 open files, and does not start when the kernel allows fewer";
     single("open-files", why, finding)
 }
 
 fn open_files_of_all(kernel: &Kernel) -> Check {
-    let finding = at_least(&kernel.open_files_of_all, 2 * OPEN_FILES, Verdict::Warn, "fs.file-max");
+    let finding =
+        at_least(&kernel.open_files_of_all, 2 * OPEN_FILES, CheckVerdict::Warn, "fs.file-max");
     let why = "a node with many clients takes the files that the rest of the machine needs";
     single("open-files-of-all", why, finding)
 }
 
-pub(super) fn clock(clock: &Clock) -> Check {
+pub(super) fn clock(clock: &ClockFacts) -> Check {
     let offset = clock.offset.map(|offset| format!("off by {:.3} ms", offset.abs() * 1_000.0));
     let text = |state: &str| match &offset {
         Some(offset) => format!("{state}, {offset}"),
@@ -155,15 +160,15 @@ pub(super) fn clock(clock: &Clock) -> Check {
         Err(reason) => Finding::unknown(reason),
         Ok(false) => {
             let keep = "apt-get install --yes chrony\nchronyc waitsync 30 && chronyc tracking";
-            Finding::new(Verdict::Fail, text("no time server keeps it"), keep)
+            Finding::new(CheckVerdict::Fail, text("no time server keeps it"), keep)
         }
         Ok(true) if off > OFFSET_MAX => {
-            Finding::new(Verdict::Fail, text("synchronised"), SET_CLOCK)
+            Finding::new(CheckVerdict::Fail, text("synchronised"), SET_CLOCK)
         }
         Ok(true) if off > OFFSET_USUAL => {
-            Finding::new(Verdict::Warn, text("synchronised"), SET_CLOCK)
+            Finding::new(CheckVerdict::Warn, text("synchronised"), SET_CLOCK)
         }
-        Ok(true) => Finding::new(Verdict::Pass, text("synchronised"), ""),
+        Ok(true) => Finding::new(CheckVerdict::Pass, text("synchronised"), ""),
     };
     let why = "nodes whose clocks differ by 10 s refuse each other, and clients sign requests by the time";
     single("clock", why, finding)

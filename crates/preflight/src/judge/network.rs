@@ -4,9 +4,9 @@ use std::net::IpAddr;
 
 use super::{Finding, as_root_read, check, idle, kernel::boot_with, pcie, single};
 use crate::{
-    gather::{FullPackets, Interface, Network, PciDevice, Peer},
+    gather::{FullPackets, Interface, NetworkFacts, PciDevice, Peer},
     machine::Contact,
-    report::{Check, Verdict},
+    report::{Check, CheckVerdict},
     text::{counted, word},
 };
 
@@ -15,12 +15,12 @@ const READ_REQUEST: u32 = 4_096;
 
 const NO_NODES: &str = "no nodes are named: give --volumes";
 
-pub(super) fn all(network: &Network, root_read_ago: Option<u64>) -> Vec<Check> {
+pub(super) fn all(network: &NetworkFacts, root_read_ago: Option<u64>) -> Vec<Check> {
     let card = as_root_read(card(network), root_read_ago);
     vec![card, names(network), data_network(network), ports(network), packets(network)]
 }
 
-fn card(network: &Network) -> Check {
+fn card(network: &NetworkFacts) -> Check {
     let why =
         "a card in a slow slot, or one that reads memory in small pieces, does not reach its speed";
     let Some(interface) = network.fastest() else {
@@ -36,7 +36,7 @@ fn card(network: &Network) -> Check {
 fn link_and_transfers(pci: &PciDevice) -> Finding {
     let transfers = transfers(pci);
     match pcie::link(&pci.address, pci, "the card or its riser") {
-        Ok(link) if link.verdict != Verdict::Pass => Finding::new(
+        Ok(link) if link.verdict != CheckVerdict::Pass => Finding::new(
             link.verdict.max(transfers.verdict),
             format!("{}\n{}", link.text, transfers.text),
             format!("{}\n{}", link.cure, transfers.cure),
@@ -68,7 +68,7 @@ fn transfers(pci: &PciDevice) -> Finding {
         texts.push(format!("{address}: MaxPayload {} instead of {payload}", sizes.payload));
         cures.push(boot_with("pci=pcie_bus_safe"));
     }
-    let verdict = if texts.is_empty() { Verdict::Pass } else { Verdict::Warn };
+    let verdict = if texts.is_empty() { CheckVerdict::Pass } else { CheckVerdict::Warn };
     Finding::new(verdict, texts.join("\n"), cures.join("\n"))
 }
 
@@ -76,7 +76,7 @@ fn shown(addresses: &[IpAddr]) -> String {
     addresses.iter().map(IpAddr::to_string).collect::<Vec<_>>().join(" ")
 }
 
-fn names(network: &Network) -> Check {
+fn names(network: &NetworkFacts) -> Check {
     let why = "nodes find each other, and each itself, by the names of the volumes";
     if network.peers.is_empty() {
         return idle("host-names", why, NO_NODES);
@@ -90,7 +90,7 @@ fn names(network: &Network) -> Check {
             Err(reason) => {
                 let cure =
                     format!("# add {host} to DNS or to /etc/hosts of every node\n{}", look_up());
-                Finding::new(Verdict::Fail, format!("{host} has no address: {reason}"), cure)
+                Finding::new(CheckVerdict::Fail, format!("{host} has no address: {reason}"), cure)
             }
             Ok(all) if all.iter().any(IpAddr::is_loopback) && !is_alone => {
                 let text = format!("{host} is {}, which only this machine reaches", shown(all));
@@ -99,7 +99,7 @@ fn names(network: &Network) -> Check {
                      # add {host} with its address in the data network to DNS or to /etc/hosts\n{}",
                     look_up()
                 );
-                Finding::new(Verdict::Fail, text, cure)
+                Finding::new(CheckVerdict::Fail, text, cure)
             }
             Ok(_) => Finding::pass(),
         }
@@ -108,13 +108,13 @@ fn names(network: &Network) -> Check {
     if !network.peers.iter().any(|peer| peer.is_here) {
         let own = &network.host_name;
         let text = format!("none of the volumes' hosts is this machine, {own}");
-        findings.push(Finding::new(Verdict::Fail, text, "ip -brief address"));
+        findings.push(Finding::new(CheckVerdict::Fail, text, "ip -brief address"));
     }
     let fine = format!("{}, one of them this machine", counted(network.peers.len(), "node"));
     check("host-names", why, fine, findings)
 }
 
-fn data_network(network: &Network) -> Check {
+fn data_network(network: &NetworkFacts) -> Check {
     let why = "every object crosses the network; by the management network it would be some hundred times slower";
     if network.peers.is_empty() {
         return idle("data-network", why, NO_NODES);
@@ -151,7 +151,7 @@ fn data_network(network: &Network) -> Check {
                     fastest.name,
                     word(&fastest.name)
                 );
-                Finding::new(Verdict::Fail, text, cure)
+                Finding::new(CheckVerdict::Fail, text, cure)
             }
         }
     };
@@ -160,7 +160,7 @@ fn data_network(network: &Network) -> Check {
     check("data-network", why, fine, network.peers.iter().map(look).collect())
 }
 
-fn ports(network: &Network) -> Check {
+fn ports(network: &NetworkFacts) -> Check {
     let why = "nodes talk to each other at the port that clients use";
     let asked: Vec<(&Peer, &Contact)> =
         network.peers.iter().filter_map(|peer| Some((peer, peer.contact.as_ref()?))).collect();
@@ -183,7 +183,7 @@ fn ports(network: &Network) -> Check {
                         "# see that {host} is up, and open port {port} in its firewall: ufw allow {port}/tcp"
                     ),
                 };
-                Finding::new(Verdict::Fail, format!("{host}:{port}: {reason}"), cure)
+                Finding::new(CheckVerdict::Fail, format!("{host}:{port}: {reason}"), cure)
             }
         }
     };
@@ -192,7 +192,7 @@ fn ports(network: &Network) -> Check {
     check("ports", why, fine, asked.iter().map(look).collect())
 }
 
-fn packets(network: &Network) -> Check {
+fn packets(network: &NetworkFacts) -> Check {
     let why =
         "a switch or node with a smaller MTU drops full packets without a word, and transfers hang";
     let asked: Vec<(&Peer, &FullPackets)> =
@@ -210,7 +210,7 @@ fn packets(network: &Network) -> Check {
                 "# set one MTU on all nodes and switches, then compare on each node\nip -o link show dev {}",
                 word(peer.interface.as_deref().unwrap_or_default())
             );
-            Finding::new(Verdict::Fail, text, cure)
+            Finding::new(CheckVerdict::Fail, text, cure)
         }
     };
     let fine = format!(

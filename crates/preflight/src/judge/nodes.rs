@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     nodes::{NodeFacts, NodeLink, median, percent_below, short_names},
-    report::{Check, Report, Verdict},
+    report::{Check, CheckVerdict, Report},
     text::{counted, decimal, word},
 };
 
@@ -38,7 +38,7 @@ const COPY_SETTINGS: &str = "# copy /etc/default/holdfast from a node where it i
 /// Why machines were not compared.
 const NO_OTHER: &str = "fewer than two nodes answered, so that nothing was compared";
 
-type Names = BTreeMap<String, String>;
+type NodeNames = BTreeMap<String, String>;
 
 /// Judges the nodes of a cluster, and the ways between them.
 #[must_use]
@@ -70,8 +70,8 @@ fn side_by_side(reports: &[(&str, Report)], drives: &[String]) -> Vec<Check> {
 /// One check as several machines have it. Those that found the same share a line. `apart` tells how machines differ that
 /// may each be as they should be.
 fn merged(like: &Check, found: &[(&str, Check)], apart: &[String]) -> Check {
-    let worst = found.iter().map(|(_, check)| check.verdict).max().unwrap_or(Verdict::Unknown);
-    let verdict = if apart.is_empty() { worst } else { worst.max(Verdict::Warn) };
+    let worst = found.iter().map(|(_, check)| check.verdict).max().unwrap_or(CheckVerdict::Unknown);
+    let verdict = if apart.is_empty() { worst } else { worst.max(CheckVerdict::Warn) };
     let mut groups: Vec<(Vec<&str>, &Check)> = Vec::new();
     for (node, check) in found {
         match groups.iter_mut().find(|(_, known)| known == &check) {
@@ -83,7 +83,7 @@ fn merged(like: &Check, found: &[(&str, Check)], apart: &[String]) -> Check {
         return Check { cure: on("every node", &check.cure), ..(*check).clone() };
     }
     let (good, other): (Vec<_>, Vec<_>) =
-        groups.into_iter().partition(|(_, check)| check.verdict == Verdict::Pass);
+        groups.into_iter().partition(|(_, check)| check.verdict == CheckVerdict::Pass);
     let good: usize = good.iter().map(|(nodes, _)| nodes.len()).sum();
     let mut lines: Vec<String> = other
         .iter()
@@ -104,7 +104,7 @@ fn on(nodes: &str, cure: &str) -> String {
     if cure.is_empty() { String::new() } else { format!("# on {nodes}:\n{cure}") }
 }
 
-fn between(nodes: &[NodeFacts], links: &[NodeLink], names: &Names) -> Vec<Check> {
+fn between(nodes: &[NodeFacts], links: &[NodeLink], names: &NodeNames) -> Vec<Check> {
     let known = |value: &Result<String, String>| value.clone().unwrap_or_else(|why| why);
     let system = |node: &NodeFacts| {
         let system = &node.facts.system;
@@ -155,7 +155,7 @@ fn alike(
     why: &'static str,
     cure: &str,
     nodes: &[NodeFacts],
-    names: &Names,
+    names: &NodeNames,
     of: impl Fn(&NodeFacts) -> String,
 ) -> Check {
     if nodes.len() < 2 {
@@ -167,18 +167,18 @@ fn alike(
     }
     if groups.len() < 2 {
         let text = groups.into_keys().next().unwrap_or_default();
-        return single(name, why, Finding::new(Verdict::Pass, text, ""));
+        return single(name, why, Finding::new(CheckVerdict::Pass, text, ""));
     }
     let lines = groups.iter().map(|(value, nodes)| format!("{}: {value}", nodes.join(", ")));
     let text = lines.collect::<Vec<_>>().join("\n");
-    single(name, why, Finding::new(Verdict::Warn, text, cure))
+    single(name, why, Finding::new(CheckVerdict::Warn, text, cure))
 }
 
-fn settings(nodes: &[NodeFacts], names: &Names) -> Check {
+fn settings(nodes: &[NodeFacts], names: &NodeNames) -> Check {
     let why = "clients may reach any node, and have to find the same store there";
     let all: BTreeSet<&String> = nodes.iter().flat_map(|node| node.settings.keys()).collect();
     let mut findings: Vec<Finding> =
-        unlike(nodes).map(|text| Finding::new(Verdict::Fail, text, COPY_SETTINGS)).collect();
+        unlike(nodes).map(|text| Finding::new(CheckVerdict::Fail, text, COPY_SETTINGS)).collect();
     for name in all.into_iter().filter(|name| !OWN_SETTINGS.contains(&name.as_str())) {
         let mut groups: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
         for node in nodes {
@@ -186,7 +186,11 @@ fn settings(nodes: &[NodeFacts], names: &Names) -> Check {
             groups.entry(value).or_default().push(&names[&node.node]);
         }
         if groups.len() > 1 {
-            findings.push(Finding::new(Verdict::Warn, difference(name, &groups), COPY_SETTINGS));
+            findings.push(Finding::new(
+                CheckVerdict::Warn,
+                difference(name, &groups),
+                COPY_SETTINGS,
+            ));
         }
     }
     if findings.is_empty() {
@@ -247,7 +251,7 @@ fn measured(links: &[NodeLink]) -> Result<Vec<&NodeLink>, Finding> {
     }
 }
 
-fn clocks(links: &[NodeLink], names: &Names) -> Check {
+fn clocks(links: &[NodeLink], names: &NodeNames) -> Check {
     let (name, why) = ("clocks", "nodes whose clocks differ by 10 s refuse each other");
     let links = match measured(links) {
         Ok(links) => links,
@@ -259,17 +263,17 @@ fn clocks(links: &[NodeLink], names: &Names) -> Check {
     let (one, other) = (&names[&worst.from], &names[&worst.to]);
     let text = format!("{one} and {other} differ most, by {:.1} ms", seconds * 1e3);
     let verdict = match seconds {
-        _ if seconds > OFFSET_MAX => Verdict::Fail,
-        _ if seconds > OFFSET_USUAL => Verdict::Warn,
-        _ => Verdict::Pass,
+        _ if seconds > OFFSET_MAX => CheckVerdict::Fail,
+        _ if seconds > OFFSET_USUAL => CheckVerdict::Warn,
+        _ => CheckVerdict::Pass,
     };
     let cure = format!("# on the one of them that is wrong:\n{SET_CLOCK}");
-    let cure = if verdict == Verdict::Pass { String::new() } else { cure };
+    let cure = if verdict == CheckVerdict::Pass { String::new() } else { cure };
     single(name, why, Finding::new(verdict, text, cure))
 }
 
 /// Whether host names lead to the same addresses everywhere. What a node calls itself is its own matter.
-fn addresses(nodes: &[NodeFacts], names: &Names) -> Check {
+fn addresses(nodes: &[NodeFacts], names: &NodeNames) -> Check {
     let why = "a name that leads elsewhere on one node takes its data over another network, or to another machine";
     let mut of_host: BTreeMap<&str, BTreeMap<String, Vec<&str>>> = BTreeMap::new();
     for node in nodes {
@@ -293,13 +297,13 @@ fn addresses(nodes: &[NodeFacts], names: &Names) -> Check {
         let each = found.iter().map(|(shown, nodes)| format!("{shown} on {}", nodes.join(", ")));
         let text = format!("{host} is {}", each.collect::<Vec<_>>().join("; "));
         let cure = format!("# give {host} one address on all nodes\ngetent ahosts {}", word(host));
-        Finding::new(Verdict::Fail, text, cure)
+        Finding::new(CheckVerdict::Fail, text, cure)
     };
     let fine = format!("{} alike on all nodes", counted(of_host.len(), "host name"));
     check("same-addresses", why, fine, of_host.iter().map(look).collect())
 }
 
-fn reach(links: &[NodeLink], names: &Names) -> Check {
+fn reach(links: &[NodeLink], names: &NodeNames) -> Check {
     let why =
         "a node that another one does not reach is down for it, and its drives are missing there";
     let look = |link: &NodeLink| match link.error.as_str() {
@@ -307,7 +311,11 @@ fn reach(links: &[NodeLink], names: &Names) -> Check {
         error => {
             let (from, to) = (&names[&link.from], &names[&link.to]);
             let cure = format!("# open the port of {from} for {to} in every firewall between them");
-            Finding::new(Verdict::Fail, format!("{to} gets nothing from {from}: {error}"), cure)
+            Finding::new(
+                CheckVerdict::Fail,
+                format!("{to} gets nothing from {from}: {error}"),
+                cure,
+            )
         }
     };
     if links.is_empty() {
@@ -317,7 +325,7 @@ fn reach(links: &[NodeLink], names: &Names) -> Check {
     check("fabric", why, fine, links.iter().map(look).collect())
 }
 
-fn bandwidth(links: &[NodeLink], names: &Names) -> Check {
+fn bandwidth(links: &[NodeLink], names: &NodeNames) -> Check {
     let (name, why) = ("bandwidth", "every object waits for the slowest way that its shards take");
     let links = match measured(links) {
         Ok(links) => links,
@@ -337,14 +345,14 @@ fn bandwidth(links: &[NodeLink], names: &Names) -> Check {
             let cure = format!(
                 "# look at cables, ports and interfaces of {from} and {to}\nip -statistics link"
             );
-            Finding::new(Verdict::Warn, text, cure)
+            Finding::new(CheckVerdict::Warn, text, cure)
         }
-        false => Finding::new(Verdict::Pass, text, ""),
+        false => Finding::new(CheckVerdict::Pass, text, ""),
     };
     single(name, why, finding)
 }
 
-fn latency(links: &[NodeLink], names: &Names) -> Check {
+fn latency(links: &[NodeLink], names: &NodeNames) -> Check {
     let (name, why) = ("latency", "a small request takes a few round trips, whatever its size");
     let links = match measured(links) {
         Ok(links) => links,
@@ -363,9 +371,9 @@ fn latency(links: &[NodeLink], names: &Names) -> Check {
     let finding = match is_detour {
         true => {
             let cure = format!("# look at the way between them, from {to}:\ntracepath {from}");
-            Finding::new(Verdict::Warn, text, cure)
+            Finding::new(CheckVerdict::Warn, text, cure)
         }
-        false => Finding::new(Verdict::Pass, text, ""),
+        false => Finding::new(CheckVerdict::Pass, text, ""),
     };
     single(name, why, finding)
 }

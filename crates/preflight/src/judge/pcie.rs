@@ -2,12 +2,12 @@
 
 use super::Finding;
 use crate::{
-    gather::{Link, PciDevice},
+    gather::{PciDevice, PciLink},
     machine::Known,
-    report::Verdict,
+    report::CheckVerdict,
 };
 
-pub(super) fn show(link: Link) -> String {
+pub(super) fn show(link: PciLink) -> String {
     format!("{} GT/s x{}", f64::from(link.megatransfers) / 1_000.0, link.lanes)
 }
 
@@ -16,8 +16,8 @@ pub(super) fn show(link: Link) -> String {
 pub(super) fn link(name: &str, pci: &PciDevice, seated: &str) -> Known<Finding> {
     let (link, own) = (pci.link.clone()?, pci.link_max.clone()?);
     let port = pci.port_max.unwrap_or(own);
-    let reached = |max: Link| link.megatransfers >= max.megatransfers && link.lanes >= max.lanes;
-    let common = Link {
+    let reached = |max: PciLink| link.megatransfers >= max.megatransfers && link.lanes >= max.lanes;
+    let common = PciLink {
         megatransfers: own.megatransfers.min(port.megatransfers),
         lanes: own.lanes.min(port.lanes),
     };
@@ -28,9 +28,9 @@ pub(super) fn link(name: &str, pci: &PciDevice, seated: &str) -> Known<Finding> 
     } else if reached(common) {
         let text = format!("{text}; its slot does {}", show(port));
         let cure = format!("# a faster slot, or a setting of the firmware\n{look}");
-        Finding::new(Verdict::Warn, text, cure)
+        Finding::new(CheckVerdict::Warn, text, cure)
     } else {
         let cure = format!("# seat {seated} anew, then look again\n{look}");
-        Finding::new(Verdict::Fail, text, cure)
+        Finding::new(CheckVerdict::Fail, text, cure)
     })
 }

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use super::{Contact, Known, Room, Run, Surroundings};
+use super::{Contact, FreeSpace, Known, ProgramOutput, Surroundings};
 use crate::text::first_line;
 
 /// A port in a data centre answers in a millisecond, or after one packet was sent again.
@@ -28,7 +28,7 @@ const PROGRAMS: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:
 pub struct Here;
 
 impl Surroundings for Here {
-    fn run(&self, command: &[&str]) -> Known<Run> {
+    fn run(&self, command: &[&str]) -> Known<ProgramOutput> {
         let (program, arguments) = command.split_first().expect("a command has a name");
         let mut child = Command::new(program)
             .args(arguments)
@@ -51,7 +51,7 @@ impl Surroundings for Here {
         };
         let (output, complaint) = (text(output), first_line(&text(complaints)));
         let complaint = if complaint.is_empty() { status.to_string() } else { complaint };
-        Ok(Run { is_success: status.success(), output, complaint })
+        Ok(ProgramOutput { is_success: status.success(), output, complaint })
     }
 
     fn resolve(&self, host: &str) -> Known<Vec<IpAddr>> {
@@ -69,11 +69,11 @@ impl Surroundings for Here {
         }
     }
 
-    fn room(&self, folder: &str) -> Known<Room> {
+    fn room(&self, folder: &str) -> Known<FreeSpace> {
         let strange = |error: std::io::Error| format!("look at {folder}: {error}");
         let owner = std::fs::metadata(folder).map_err(strange)?.uid();
         let found = rustix::fs::statvfs(folder).map_err(|error| strange(error.into()))?;
-        Ok(Room {
+        Ok(FreeSpace {
             owner,
             bytes: found.f_blocks.saturating_mul(found.f_frsize),
             bytes_free: found.f_bavail.saturating_mul(found.f_frsize),

@@ -1,17 +1,17 @@
 use super::*;
-use crate::gather::mounts::{Entry, Mount};
+use crate::gather::mounts::{FstabEntry, MountFacts};
 
 const OWNER: u32 = 998;
 
 /// A machine with a system disk, as a plan sees it.
 struct Scene {
-    disks: Vec<(Disk, Known<Contents>)>,
-    mounts: Mounts,
+    disks: Vec<(DiskFacts, Known<DiskContents>)>,
+    mounts: MountTables,
     points: Vec<(String, Point)>,
 }
 
-fn disk(name: &str, contents: Contents) -> (Disk, Known<Contents>) {
-    let disk = Disk {
+fn disk(name: &str, contents: DiskContents) -> (DiskFacts, Known<DiskContents>) {
+    let disk = DiskFacts {
         name: name.to_owned(),
         bytes: 15_360_950_534_144,
         is_physical: !name.starts_with("loop"),
@@ -30,13 +30,13 @@ fn disk(name: &str, contents: Contents) -> (Disk, Known<Contents>) {
     (disk, Ok(contents))
 }
 
-fn labelled(kind: &str, label: &str) -> Contents {
-    Contents::Labelled { kind: kind.to_owned(), label: label.to_owned() }
+fn labelled(kind: &str, label: &str) -> DiskContents {
+    DiskContents::Labelled { kind: kind.to_owned(), label: label.to_owned() }
 }
 
-fn wish(devices: &[&str], erase: &[&str]) -> Wish {
+fn wish(devices: &[&str], erase: &[&str]) -> PrepareRequest {
     let names = |names: &[&str]| names.iter().map(|&name| name.to_owned()).collect();
-    Wish {
+    PrepareRequest {
         devices: names(devices),
         erase: names(erase),
         secure_erase: false,
@@ -48,23 +48,23 @@ fn wish(devices: &[&str], erase: &[&str]) -> Wish {
 }
 
 impl Scene {
-    fn new(data: Vec<(Disk, Known<Contents>)>) -> Self {
-        let mut system = disk("nvme0n1", Contents::Other("gpt".to_owned()));
+    fn new(data: Vec<(DiskFacts, Known<DiskContents>)>) -> Self {
+        let mut system = disk("nvme0n1", DiskContents::Other("gpt".to_owned()));
         system.0.partitions = vec!["nvme0n1p1".to_owned()];
         system.0.mounts = vec!["/boot/efi".to_owned(), "/".to_owned()];
         let disks = [vec![system], data].concat();
-        Self { disks, mounts: Mounts::default(), points: Vec::new() }
+        Self { disks, mounts: MountTables::default(), points: Vec::new() }
     }
 
-    fn plan(&self, wish: &Wish) -> Result<Plan, String> {
-        let label = |(_, contents): &(Disk, Known<Contents>)| match contents {
-            Ok(Contents::Labelled { label, .. }) => Some(label.clone()),
+    fn plan(&self, wish: &PrepareRequest) -> Result<Plan, String> {
+        let label = |(_, contents): &(DiskFacts, Known<DiskContents>)| match contents {
+            Ok(DiskContents::Labelled { label, .. }) => Some(label.clone()),
             _ => None,
         };
         let point = |path: &str| {
             self.points.iter().find(|(known, _)| known == path).map(|(_, point)| *point)
         };
-        let found = Found {
+        let found = ExistingSetup {
             disks: &self.disks,
             mounts: &self.mounts,
             labels: self.disks.iter().filter_map(label).collect(),
@@ -82,7 +82,7 @@ impl Scene {
             disk.partitions.clear();
             disk.mounts = vec![job.point.clone()];
             self.points.push((job.point.clone(), Point { owner: OWNER, has_files: true }));
-            self.mounts.mounted.push(Mount {
+            self.mounts.mounted.push(MountFacts {
                 number: String::new(),
                 root: "/".to_owned(),
                 point: job.point.clone(),
@@ -91,7 +91,7 @@ impl Scene {
                 source: String::new(),
             });
             if job.fstab.is_some() {
-                self.mounts.planned.push(Entry {
+                self.mounts.planned.push(FstabEntry {
                     line: 1,
                     source: format!("LABEL={}", job.label),
                     point: job.point.clone(),
@@ -111,8 +111,8 @@ fn places(plan: &Plan) -> Vec<(&str, &str, bool)> {
 #[test]
 fn a_plan_is_made_once() {
     let names = ["nvme10n1", "nvme2n1", "nvme1n1"];
-    let mut scene = Scene::new(names.map(|name| disk(name, Contents::Nothing)).to_vec());
-    scene.disks.push(disk("loop0", Contents::Nothing));
+    let mut scene = Scene::new(names.map(|name| disk(name, DiskContents::Nothing)).to_vec());
+    scene.disks.push(disk("loop0", DiskContents::Nothing));
     let plan = scene.plan(&wish(&[], &[])).expect("a plan");
     let all = [
         ("nvme1n1", "HOLDFAST1", true),
@@ -125,13 +125,13 @@ fn a_plan_is_made_once() {
     assert_eq!(plan.jobs[0].fstab.as_deref(), Some(line));
     scene.carry_out(&plan);
     let again = scene.plan(&wish(&[], &[])).expect("a plan");
-    assert!(again.jobs.len() == 3 && again.jobs.iter().all(Job::is_done), "{again:?}");
+    assert!(again.jobs.len() == 3 && again.jobs.iter().all(DrivePlan::is_done), "{again:?}");
 
     // The second drive dies, and another one takes its place; its line in fstab is there.
     scene.disks.retain(|(disk, _)| disk.name != "nvme2n1");
     scene.mounts.mounted.retain(|mount| mount.point != "/mnt/holdfast2");
     scene.points.retain(|(path, _)| path != "/mnt/holdfast2");
-    scene.disks.push(disk("nvme11n1", Contents::Nothing));
+    scene.disks.push(disk("nvme11n1", DiskContents::Nothing));
     let repaired = scene.plan(&wish(&[], &[])).expect("a plan");
     let new: Vec<_> = repaired.jobs.iter().filter(|job| !job.is_done()).collect();
     assert_eq!(new.len(), 1);
@@ -145,7 +145,7 @@ fn a_plan_is_made_once() {
 #[test]
 fn a_labelled_drive_keeps_its_place() {
     let drives =
-        vec![disk("nvme1n1", Contents::Nothing), disk("nvme2n1", labelled("xfs", "HOLDFAST1"))];
+        vec![disk("nvme1n1", DiskContents::Nothing), disk("nvme2n1", labelled("xfs", "HOLDFAST1"))];
     let plan = Scene::new(drives).plan(&wish(&[], &[])).expect("a plan");
     assert_eq!(places(&plan), [("nvme2n1", "HOLDFAST1", false), ("nvme1n1", "HOLDFAST2", true)]);
     assert!(plan.jobs[0].mounts && plan.jobs[0].fstab.is_some());
@@ -155,8 +155,8 @@ fn a_labelled_drive_keeps_its_place() {
 /// twice, one in use never. Method: each kind of disk, unnamed, named, and with `--erase`.
 #[test]
 fn data_is_lost_only_on_a_double_order() {
-    let with = |change: &dyn Fn(&mut Disk)| {
-        let mut one = disk("nvme1n1", Contents::Nothing);
+    let with = |change: &dyn Fn(&mut DiskFacts)| {
+        let mut one = disk("nvme1n1", DiskContents::Nothing);
         change(&mut one.0);
         one
     };
@@ -164,14 +164,18 @@ fn data_is_lost_only_on_a_double_order() {
     let cases = [
         ("a file system", disk("nvme1n1", labelled("ext4", "data")), true),
         ("another label", disk("nvme1n1", labelled("xfs", "HOLDFAST01")), true),
-        ("unknown bytes", disk("nvme1n1", Contents::Other("data".to_owned())), true),
+        ("unknown bytes", disk("nvme1n1", DiskContents::Other("data".to_owned())), true),
         ("partitions", with(&|disk| disk.partitions = some("nvme1n1p1")), true),
         ("a mount", with(&|disk| disk.mounts = some("/srv")), false),
         ("a mirror", with(&|disk| disk.holders = some("md0")), false),
         ("swap", with(&|disk| disk.has_swap = true), false),
         ("read-only", with(&|disk| disk.is_read_only = true), false),
         ("no medium", with(&|disk| disk.bytes = 0), false),
-        ("no permission", (disk("nvme1n1", Contents::Nothing).0, Err("sudo".to_owned())), false),
+        (
+            "no permission",
+            (disk("nvme1n1", DiskContents::Nothing).0, Err("sudo".to_owned())),
+            false,
+        ),
     ];
     for (what, drive, is_erasable) in cases {
         let scene = Scene::new(vec![drive]);
@@ -194,13 +198,13 @@ fn data_is_lost_only_on_a_double_order() {
 /// data, ones of other kinds, two on one drive, and one that is prepared already.
 #[test]
 fn only_what_gets_a_file_system_erases_itself() {
-    let plan = |disks: Vec<(Disk, Known<Contents>)>, devices: &[&str], erase: &[&str]| {
-        let secure = Wish { secure_erase: true, ..wish(devices, erase) };
+    let plan = |disks: Vec<(DiskFacts, Known<DiskContents>)>, devices: &[&str], erase: &[&str]| {
+        let secure = PrepareRequest { secure_erase: true, ..wish(devices, erase) };
         Scene::new(disks).plan(&secure)
     };
     let one = |contents| vec![disk("nvme1n1", contents)];
     let full = || one(labelled("ext4", "data"));
-    let asked = plan(one(Contents::Nothing), &[], &[]).expect("a plan");
+    let asked = plan(one(DiskContents::Nothing), &[], &[]).expect("a plan");
     assert!(asked.jobs[0].secure_erase && asked.jobs[0].formats);
     assert_eq!(plan(full(), &[], &[]).map(|plan| plan.jobs), Ok(vec![]), "it holds data");
     plan(full(), &["nvme1n1"], &[]).expect_err("it was named once");
@@ -209,7 +213,7 @@ fn only_what_gets_a_file_system_erases_itself() {
     let ready = plan(one(labelled("xfs", "HOLDFAST1")), &["nvme1n1"], &[]).expect("a plan");
     assert!(!ready.jobs[0].secure_erase, "it is prepared");
     for (names, reason) in [(["sda", "sdb"], "no NVMe drive"), (["nvme1n1", "nvme1n2"], "both")] {
-        let disks = || names.map(|name| disk(name, Contents::Nothing)).to_vec();
+        let disks = || names.map(|name| disk(name, DiskContents::Nothing)).to_vec();
         let left = plan(disks(), &[], &[]).expect("a plan");
         assert_eq!((left.jobs.len(), left.left.len()), (0, 3), "{left:?}");
         let refused = plan(disks(), &names[..1], &[]).expect_err(reason);
@@ -221,12 +225,12 @@ fn only_what_gets_a_file_system_erases_itself() {
 /// device, two drives of one label, a size that does not fit, a label that is too long.
 #[test]
 fn places_that_are_taken_are_refused() {
-    let empty = || vec![disk("nvme1n1", Contents::Nothing)];
+    let empty = || vec![disk("nvme1n1", DiskContents::Nothing)];
     let mut scene = Scene::new(empty());
     scene.points.push(("/mnt/holdfast1".to_owned(), Point { owner: 0, has_files: true }));
     assert!(scene.plan(&wish(&[], &[])).expect_err("files").contains("has files"));
     let mut scene = Scene::new(empty());
-    let entry = |source: &str| Entry {
+    let entry = |source: &str| FstabEntry {
         line: 1,
         source: source.to_owned(),
         point: "/mnt/holdfast1".to_owned(),
@@ -237,12 +241,12 @@ fn places_that_are_taken_are_refused() {
     assert!(scene.plan(&wish(&[], &[])).expect_err("another line").contains("UUID=1"));
     let twins = ["nvme1n1", "nvme2n1"].map(|name| disk(name, labelled("xfs", "HOLDFAST1")));
     assert!(Scene::new(twins.to_vec()).plan(&wish(&[], &[])).expect_err("twins").contains("both"));
-    let size = |bytes| Wish { bytes: Some(bytes), ..wish(&[], &[]) };
+    let size = |bytes| PrepareRequest { bytes: Some(bytes), ..wish(&[], &[]) };
     let sized = |bytes| Scene::new(empty()).plan(&size(bytes)).expect("a plan");
     assert_eq!(sized(15_360_000_000_000).jobs.len(), 1);
     let other = sized(7_680_000_000_000);
     let is_told = other.left.iter().any(|(_, why)| why == "it has 15.36 TB, not 7.68 TB");
     assert!(other.jobs.is_empty() && is_told, "{other:?}");
-    let long = Wish { label_prefix: "HOLDFASTHOLD".to_owned(), ..wish(&[], &[]) };
+    let long = PrepareRequest { label_prefix: "HOLDFASTHOLD".to_owned(), ..wish(&[], &[]) };
     assert!(Scene::new(empty()).plan(&long).expect_err("long").contains("longer"));
 }

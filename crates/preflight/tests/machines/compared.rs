@@ -1,6 +1,6 @@
 //! Several machines side by side, and the ways between them.
 
-use holdfast_preflight::{Check, NodeFacts, NodeLink, Verdict, judge_nodes};
+use holdfast_preflight::{Check, CheckVerdict, NodeFacts, NodeLink, judge_nodes};
 
 use crate::{
     SOUND, on,
@@ -11,18 +11,18 @@ use crate::{
 type Fault = fn(&mut [NodeFacts; 3], &mut [NodeLink; 6]);
 
 /// What differs, and how it is told.
-const DIFFERENCES: [(Fault, &str, Verdict, &str); 13] = [
-    (|nodes, _| nodes[1].release.push('1'), "same-release", Verdict::Warn, "node2: 1.0.01"),
+const DIFFERENCES: [(Fault, &str, CheckVerdict, &str); 13] = [
+    (|nodes, _| nodes[1].release.push('1'), "same-release", CheckVerdict::Warn, "node2: 1.0.01"),
     (
         |nodes, _| nodes[1].facts.system.kernel = Ok("6.1".to_owned()),
         "same-system",
-        Verdict::Warn,
+        CheckVerdict::Warn,
         "storage-node2: ",
     ),
     (
         |nodes, _| nodes[1].facts.system.memory_bytes += 64 << 30,
         "same-size",
-        Verdict::Warn,
+        CheckVerdict::Warn,
         "storage-node2: ",
     ),
     (
@@ -30,25 +30,25 @@ const DIFFERENCES: [(Fault, &str, Verdict, &str); 13] = [
             nodes[2].facts.disks.iter_mut().for_each(|disk| disk.firmware = "new".to_owned());
         },
         "drives-alike",
-        Verdict::Warn,
+        CheckVerdict::Warn,
         " on storage-node1, storage-node2; new on storage-node3\n",
     ),
     (
         |nodes, _| nodes[2].settings.clear(),
         "same-settings",
-        Verdict::Warn,
+        CheckVerdict::Warn,
         "HOLDFAST_MEMORY is 1 on storage-node1, storage-node2; not set on storage-node3\n# copy /etc/default/holdfast from",
     ),
     (
         |nodes, _| set_volumes(nodes, ["/1 /2 /3 /4", "/1 /2 /3 /4", "/1"]),
         "same-settings",
-        Verdict::Warn,
+        CheckVerdict::Warn,
         "HOLDFAST_VOLUMES also has /2 /3 and 1 more on storage-node1, storage-node2; not on storage-node3\n",
     ),
     (
         |nodes, _| set_volumes(nodes, ["/1 /2", "/2 /1", "/1 /2"]),
         "same-settings",
-        Verdict::Warn,
+        CheckVerdict::Warn,
         "another order on storage-node1, storage-node3 than on storage-node2\n",
     ),
     (
@@ -60,37 +60,37 @@ const DIFFERENCES: [(Fault, &str, Verdict, &str); 13] = [
             }
         },
         "same-settings",
-        Verdict::Fail,
+        CheckVerdict::Fail,
         "storage-node1 has another key than other nodes\n# copy",
     ),
     (
         |_, links| links[3].clock_ahead_micros = -11_000_000,
         "clocks",
-        Verdict::Fail,
+        CheckVerdict::Fail,
         "storage-node3 and storage-node1 differ most, by 11000.0 ms",
     ),
     (
         |nodes, _| nodes[2].facts.network.peers[1].addresses = Ok(vec![[10, 9, 9, 9].into()]),
         "same-addresses",
-        Verdict::Fail,
+        CheckVerdict::Fail,
         "10.9.9.9 on storage-node3",
     ),
     (
         |_, links| links[4].error = "refused".to_owned(),
         "fabric",
-        Verdict::Fail,
+        CheckVerdict::Fail,
         "storage-node3 gets nothing from storage-node2: refused",
     ),
     (
         |_, links| links[0].bits_per_second /= 10,
         "bandwidth",
-        Verdict::Warn,
+        CheckVerdict::Warn,
         "slowest from storage-node1 to storage-node2, 9.00 Gbit/s",
     ),
     (
         |_, links| links[5].latency_micros = 9_000,
         "latency",
-        Verdict::Warn,
+        CheckVerdict::Warn,
         "longest from storage-node2 to storage-node3, 9.00 ms",
     ),
 ];
@@ -132,7 +132,7 @@ fn compare(text: &str) {
     };
     let odd = |(nodes, links): ([NodeFacts; 3], [NodeLink; 6])| {
         let report = judge_nodes(&nodes, &links);
-        let odd = report.checks.into_iter().filter(|check| check.verdict != Verdict::Pass);
+        let odd = report.checks.into_iter().filter(|check| check.verdict != CheckVerdict::Pass);
         let told = |check: &Check| format!("{}\n{}", check.found, check.cure);
         odd.map(|check| (check.name, check.verdict, told(&check))).collect::<Vec<_>>()
     };
@@ -162,7 +162,7 @@ fn links_tell_of_full_packets() {
 
 /// `one` is the first node, and knows both by these addresses.
 fn tell_of_packets(one: &str, [first, second]: [&str; 2]) {
-    use Verdict::{Fail, Pass, Unknown};
+    use CheckVerdict::{Fail, Pass, Unknown};
     let one = one.to_owned();
     let hosts = [("host storage-node1", second), ("host storage-node2", first)];
     let two = hosts.iter().fold(one.clone(), |text, (host, address)| but(&text, host, address));

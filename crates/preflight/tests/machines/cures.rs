@@ -1,6 +1,6 @@
 //! The commands that are printed: each can be typed as it stands, and mends what was found.
 
-use holdfast_preflight::{Check, Verdict, judge_nodes};
+use holdfast_preflight::{Check, CheckVerdict, judge_nodes};
 
 use crate::{
     SOUND, on,
@@ -53,7 +53,7 @@ fn a_drive_is_back_after_a_restart() {
             let lines: Vec<String> = text.lines().filter_map(line).collect();
             let text = [lines.join("\n"), told(&on(at, "DISK2"), label)].join("\n");
             let check = check_of(&text, "fstab");
-            assert_eq!(check.verdict, Verdict::Fail, "{source:?} {label}");
+            assert_eq!(check.verdict, CheckVerdict::Fail, "{source:?} {label}");
             let cure: Vec<&str> = check.cure.lines().collect();
             assert_eq!(cure.len(), expected.len(), "{cure:#?}");
             for (line, expected) in cure.iter().zip(expected) {
@@ -92,7 +92,7 @@ fn a_missing_route_is_told() {
 fn volumes_that_were_named_are_not_asked_for() {
     for name in ["drives-alike", "drive-health"] {
         let check = check_of(VIRTUAL, name);
-        assert_eq!(check.verdict, Verdict::Unknown);
+        assert_eq!(check.verdict, CheckVerdict::Unknown);
         assert!(!check.found.contains("--volumes"), "{check:?}");
     }
 }
@@ -101,6 +101,6 @@ fn volumes_that_were_named_are_not_asked_for() {
 #[test]
 fn nobody_is_like_nobody() {
     for check in judge_nodes(&[], &[]).checks {
-        assert_eq!(check.verdict, Verdict::Unknown, "{check:?}");
+        assert_eq!(check.verdict, CheckVerdict::Unknown, "{check:?}");
     }
 }

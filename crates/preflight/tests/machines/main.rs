@@ -4,7 +4,7 @@
 
 use std::fs;
 
-use holdfast_preflight::{Facts, Machine, Verdict, judge};
+use holdfast_preflight::{CheckVerdict, Computer, MachineFacts, judge};
 
 use unpacked::{
     ALTRA, ALTRA_BARE, Answers, EPYC, OWNER, VIRTUAL, but, judged, nodes, odd, unpack, verdicts,
@@ -20,7 +20,7 @@ fn good_machines_pass_every_check() {
     for (name, text) in [("altra", ALTRA), ("epyc", EPYC)] {
         let report = judged(text, &nodes(2));
         let odd: Vec<_> =
-            report.checks.iter().filter(|check| check.verdict != Verdict::Pass).collect();
+            report.checks.iter().filter(|check| check.verdict != CheckVerdict::Pass).collect();
         assert!(odd.is_empty() && report.checks.len() == 22, "{name}: {odd:#?}");
         assert!(report.checks.iter().all(|check| check.cure.is_empty() && !check.found.is_empty()));
     }
@@ -29,7 +29,7 @@ fn good_machines_pass_every_check() {
 /// A node as it comes from its maker, with Ubuntu's installer run: nothing of it is right yet.
 #[test]
 fn a_bare_machine_is_told_what_to_do() {
-    use Verdict::{Fail, Unknown, Warn};
+    use CheckVerdict::{Fail, Unknown, Warn};
     let report = judged(ALTRA_BARE, &nodes(3));
     let expected = [
         ("cpu-governor", Warn),
@@ -43,7 +43,7 @@ fn a_bare_machine_is_told_what_to_do() {
         ("drives-alike", Warn),
         ("drive-health", Fail),
         ("drives-mounted", Fail),
-        ("drives-named", Verdict::Pass),
+        ("drives-named", CheckVerdict::Pass),
         ("file-system", Unknown),
         ("fstab", Unknown),
         ("noatime", Unknown),
@@ -78,7 +78,7 @@ fn a_virtual_machine_is_not_blamed() {
     let told = ["huge-pages", "swappiness", "open-files", "open-files-of-all"];
     for check in &report.checks {
         let is_told = told.contains(&check.name) && check.name != "huge-pages";
-        let expected = if is_told { Verdict::Pass } else { Verdict::Unknown };
+        let expected = if is_told { CheckVerdict::Pass } else { CheckVerdict::Unknown };
         assert_eq!(check.verdict, expected, "{check:?}");
         assert!(!check.found.is_empty() && !check.why.is_empty(), "{check:?}");
     }
@@ -122,37 +122,37 @@ const PAGES: &str = "/sys/kernel/mm/transparent_hugepage/enabled";
 const ROOM: &str = "room /mnt/holdfast2";
 
 /// A file or answer, what it says instead, and the check that sees it.
-const FAULTS: [(&str, &str, Verdict, &str); 19] = [
-    ("/sys/devices/system/cpu/GOVERNOR", "powersave", Verdict::Warn, "cpu-governor"),
-    (PAGES, "[always] never", Verdict::Warn, "huge-pages"),
-    (PAGES, "?", Verdict::Unknown, "huge-pages"),
-    ("/proc/sys/fs/nr_open", "1024", Verdict::Fail, "open-files"),
-    ("/proc/sys/fs/file-max", "1048576", Verdict::Warn, "open-files-of-all"),
-    ("CLOCK", "LATE", Verdict::Fail, "clock"),
-    ("CLOCK", "EARLY", Verdict::Warn, "clock"),
-    ("/sys/devices/DRIVE/current_link_width", "2", Verdict::Fail, "drive-link"),
-    ("/sys/devices/DRIVE/current_link_speed", "Unknown", Verdict::Unknown, "drive-link"),
-    ("/sys/devices/DRIVE/FIRMWARE", "0105", Verdict::Warn, "drives-alike"),
+const FAULTS: [(&str, &str, CheckVerdict, &str); 19] = [
+    ("/sys/devices/system/cpu/GOVERNOR", "powersave", CheckVerdict::Warn, "cpu-governor"),
+    (PAGES, "[always] never", CheckVerdict::Warn, "huge-pages"),
+    (PAGES, "?", CheckVerdict::Unknown, "huge-pages"),
+    ("/proc/sys/fs/nr_open", "1024", CheckVerdict::Fail, "open-files"),
+    ("/proc/sys/fs/file-max", "1048576", CheckVerdict::Warn, "open-files-of-all"),
+    ("CLOCK", "LATE", CheckVerdict::Fail, "clock"),
+    ("CLOCK", "EARLY", CheckVerdict::Warn, "clock"),
+    ("/sys/devices/DRIVE/current_link_width", "2", CheckVerdict::Fail, "drive-link"),
+    ("/sys/devices/DRIVE/current_link_speed", "Unknown", CheckVerdict::Unknown, "drive-link"),
+    ("/sys/devices/DRIVE/FIRMWARE", "0105", CheckVerdict::Warn, "drives-alike"),
     // Each of the tools finds its own warning.
     (
         "run SMART",
         r#"{"critical_warning":1,"percent_used":3,"smart_status":{"passed":false}}"#,
-        Verdict::Fail,
+        CheckVerdict::Fail,
         "drive-health",
     ),
-    ("run SMART", "! not root", Verdict::Unknown, "drive-health"),
-    (ROOM, "0 15353449078784 15246311079936 1500000000", Verdict::Fail, "drive-owner"),
-    (ROOM, "OWNER 15353449078784 153534490787 1500000000", Verdict::Warn, "drive-room"),
-    (ROOM, "OWNER 15353449078784 15246311079936 100", Verdict::Warn, "drive-room"),
+    ("run SMART", "! not root", CheckVerdict::Unknown, "drive-health"),
+    (ROOM, "0 15353449078784 15246311079936 1500000000", CheckVerdict::Fail, "drive-owner"),
+    (ROOM, "OWNER 15353449078784 153534490787 1500000000", CheckVerdict::Warn, "drive-room"),
+    (ROOM, "OWNER 15353449078784 15246311079936 100", CheckVerdict::Warn, "drive-room"),
     (
         "/sys/devices/CARD/config hex",
         "34:60 60:10 64:02 68:50 69:20",
-        Verdict::Warn,
+        CheckVerdict::Warn,
         "network-card",
     ),
-    ("host storage-node2", "", Verdict::Fail, "host-names"),
-    ("port PORT", "", Verdict::Fail, "ports"),
-    ("run ping -c 1 -W 1 -M do -s PING", "! lost", Verdict::Unknown, "mtu"),
+    ("host storage-node2", "", CheckVerdict::Fail, "host-names"),
+    ("port PORT", "", CheckVerdict::Fail, "ports"),
+    ("run ping -c 1 -W 1 -M do -s PING", "! lost", CheckVerdict::Unknown, "mtu"),
 ];
 
 /// Goal: each fault shows in its own check and in no other. Method: sound machines with one answer changed.
@@ -164,23 +164,23 @@ fn one_fault_is_one_verdict() {
             let report = judged(&but(text, &path, &value), &nodes(2));
             let mut odd = odd(&report);
             // Who has no address cannot be asked, so that other checks do not know.
-            odd.retain(|(_, found)| *found != Verdict::Unknown || *found == verdict);
+            odd.retain(|(_, found)| *found != CheckVerdict::Unknown || *found == verdict);
             assert_eq!(odd, [(check, verdict)], "{path} = {value}");
         }
     }
 }
 
 /// Faults that take several files or answers, for each of the sound machines, and the check that sees them.
-const LARGER_FAULTS: [([&str; 2], Verdict, &str); 3] = [
+const LARGER_FAULTS: [([&str; 2], CheckVerdict, &str); 3] = [
     (
         ["/proc/cmdline = ro quiet\n/sys/kernel/iommu_groups/0/type = DMA-FQ"; 2],
-        Verdict::Warn,
+        CheckVerdict::Warn,
         "iommu",
     ),
     (
         ["/proc/sys/vm/swappiness = 60\n/proc/swaps <<\nFilename Type Size\n/dev/dm-1 partition 2097148\n>>";
             2],
-        Verdict::Warn,
+        CheckVerdict::Warn,
         "swappiness",
     ),
     // The other node's name leads over the card for maintenance.
@@ -201,7 +201,7 @@ fd000000000000000000000000000000 40 0 00 0 00000100 00000001 00000000 00000001 b
 fd070000000000000000000000000000 40 0 00 0 00000100 00000001 00000000 00000001 eno1
 >>",
         ],
-        Verdict::Fail,
+        CheckVerdict::Fail,
         "data-network",
     ),
 ];
@@ -221,7 +221,7 @@ fn larger_faults_are_one_verdict_too() {
 /// Method: sound machines whose card has 16 lanes, of which it uses some, in slots with some.
 #[test]
 fn cards_are_held_up_by_narrow_slots() {
-    use Verdict::{Fail, Pass, Warn};
+    use CheckVerdict::{Fail, Pass, Warn};
     for (at, text) in SOUND.into_iter().enumerate() {
         let card = on(at, "/sys/devices/CARD");
         let slot = card.rsplit_once('/').expect("a slot").0;
@@ -243,7 +243,7 @@ fn cards_are_held_up_by_narrow_slots() {
 /// The same for what is mounted, and how. Method: sound machines with other tables.
 #[test]
 fn mounts_are_judged_by_their_lines() {
-    use Verdict::{Fail, Warn};
+    use CheckVerdict::{Fail, Warn};
     for (at, text) in SOUND.into_iter().enumerate() {
         let lines = text.lines().filter(|line| !line.starts_with("LABEL=HOLDFAST2"));
         let forgotten = lines.collect::<Vec<_>>().join("\n");
@@ -281,7 +281,7 @@ fn volumes_name_what_is_prepared() {
         let mut nodes = nodes(2);
         nodes.iter_mut().for_each(|node| drop(node.folders.pop()));
         let report = judged(text, &nodes);
-        assert_eq!(odd(&report), [("drives-named", Verdict::Warn)]);
+        assert_eq!(odd(&report), [("drives-named", CheckVerdict::Warn)]);
         assert!(report.text().contains("/mnt/holdfast2 is prepared"), "{}", report.text());
         nodes.iter_mut().for_each(|node| node.folders = vec!["/mnt/holdfst1".to_owned()]);
         let report = judged(text, &nodes).text();
@@ -304,8 +304,8 @@ fn odd_files_do_no_harm() {
         let odd = [&b"\xff\xfe\x00 - \x1b[2J,,,:::|-- "[..], &b"9".repeat(5_000)];
         for odd in [half, odd[at % 2]] {
             fs::write(&path, odd).expect("a file");
-            let machine = Machine::at(root.path(), Box::new(Answers(answers.clone())));
-            let report = judge(&Facts::gather(&machine, &nodes(2), OWNER), OWNER);
+            let machine = Computer::at(root.path(), Box::new(Answers(answers.clone())));
+            let report = judge(&MachineFacts::gather(&machine, &nodes(2), OWNER), OWNER);
             assert!(!report.text().contains('\u{1b}'), "{name}");
         }
         fs::write(&path, sound).expect("a file");

@@ -9,8 +9,8 @@ use std::{
 };
 
 use holdfast_preflight::{
-    Facts, Machine, Node, Report, Verdict, judge,
-    machine::{Contact, Known, Room, Run, Surroundings},
+    CheckVerdict, Computer, MachineFacts, NamedNode, Report, judge,
+    machine::{Contact, FreeSpace, Known, ProgramOutput, Surroundings},
 };
 
 pub const OWNER: &str = "holdfast";
@@ -25,14 +25,14 @@ impl Answers {
 }
 
 impl Surroundings for Answers {
-    fn run(&self, command: &[&str]) -> Known<Run> {
+    fn run(&self, command: &[&str]) -> Known<ProgramOutput> {
         let missing = format!("{} is not installed", command[0]);
         let output = self.to(&format!("run {}", command.join(" "))).map_err(|_| missing)?;
         let (is_success, output) = match output.strip_prefix("! ") {
             Some(output) => (false, output.to_owned()),
             None => (true, output.to_owned()),
         };
-        Ok(Run { is_success, output, complaint: "it failed".to_owned() })
+        Ok(ProgramOutput { is_success, output, complaint: "it failed".to_owned() })
     }
 
     fn resolve(&self, host: &str) -> Known<Vec<IpAddr>> {
@@ -48,12 +48,12 @@ impl Surroundings for Answers {
         }
     }
 
-    fn room(&self, folder: &str) -> Known<Room> {
+    fn room(&self, folder: &str) -> Known<FreeSpace> {
         let text = self.to(&format!("room {folder}"))?;
         let numbers: Vec<u64> =
             text.split_whitespace().map(|word| word.parse().expect("a number")).collect();
         let [owner, bytes, bytes_free, inodes_free] = numbers[..] else { panic!("{text}") };
-        Ok(Room { owner: owner as u32, bytes, bytes_free, inodes_free })
+        Ok(FreeSpace { owner: owner as u32, bytes, bytes_free, inodes_free })
     }
 }
 
@@ -108,8 +108,8 @@ fn config_space(text: &str) -> Vec<u8> {
     bytes
 }
 
-pub fn nodes(count: u8) -> Vec<Node> {
-    let node = |number| Node {
+pub fn nodes(count: u8) -> Vec<NamedNode> {
+    let node = |number| NamedNode {
         host: format!("storage-node{number}"),
         port: 9000,
         folders: vec!["/mnt/holdfast1".to_owned(), "/mnt/holdfast2".to_owned()],
@@ -117,23 +117,23 @@ pub fn nodes(count: u8) -> Vec<Node> {
     (1..=count).map(node).collect()
 }
 
-pub fn gathered(text: &str, nodes: &[Node]) -> Facts {
+pub fn gathered(text: &str, nodes: &[NamedNode]) -> MachineFacts {
     let root = tempfile::tempdir().expect("a folder");
     let answers = unpack(text, root.path());
-    Facts::gather(&Machine::at(root.path(), Box::new(answers)), nodes, OWNER)
+    MachineFacts::gather(&Computer::at(root.path(), Box::new(answers)), nodes, OWNER)
 }
 
-pub fn judged(text: &str, nodes: &[Node]) -> Report {
+pub fn judged(text: &str, nodes: &[NamedNode]) -> Report {
     judge(&gathered(text, nodes), OWNER)
 }
 
-pub fn verdicts(report: &Report) -> Vec<(&'static str, Verdict)> {
+pub fn verdicts(report: &Report) -> Vec<(&'static str, CheckVerdict)> {
     report.checks.iter().map(|check| (check.name, check.verdict)).collect()
 }
 
 /// What did not pass.
-pub fn odd(report: &Report) -> Vec<(&'static str, Verdict)> {
-    verdicts(report).into_iter().filter(|(_, verdict)| *verdict != Verdict::Pass).collect()
+pub fn odd(report: &Report) -> Vec<(&'static str, CheckVerdict)> {
+    verdicts(report).into_iter().filter(|(_, verdict)| *verdict != CheckVerdict::Pass).collect()
 }
 
 /// A machine with another line for one path or question; without a value, with none.

@@ -4,7 +4,8 @@
 use std::fs;
 
 use holdfast_preflight::{
-    Facts, HARDWARE_FILE, Hardware, Machine, Report, Verdict, gather::READ_AGAIN, judge,
+    CheckVerdict, Computer, HARDWARE_FILE, Hardware, MachineFacts, Report, gather::READ_AGAIN,
+    judge,
 };
 
 use crate::{
@@ -16,7 +17,7 @@ use crate::{
 fn read_by_root(text: &str) -> String {
     let root = tempfile::tempdir().expect("a folder");
     let answers = unpack(&but(text, "/proc/uptime", "1000.25 900.00"), root.path());
-    let hardware = Hardware::gather(&Machine::at(root.path(), Box::new(answers)));
+    let hardware = Hardware::gather(&Computer::at(root.path(), Box::new(answers)));
     serde_json::to_string(&hardware).expect("texts are JSON")
 }
 
@@ -44,8 +45,8 @@ fn judged_by_node(text: &str, uptime: u64, file: Option<&str>) -> Report {
         fs::create_dir_all(path.parent().expect("a folder")).expect("folders");
         fs::write(path, file).expect("written");
     }
-    let machine = Machine::at(root.path(), Box::new(answers));
-    judge(&Facts::gather(&machine, &nodes(2), OWNER), OWNER)
+    let machine = Computer::at(root.path(), Box::new(answers));
+    judge(&MachineFacts::gather(&machine, &nodes(2), OWNER), OWNER)
 }
 
 /// What was found by the checks that need root, with their cures.
@@ -56,9 +57,9 @@ fn told(report: &Report) -> [String; 2] {
     })
 }
 
-const MTU: (&str, Verdict) = ("mtu", Verdict::Unknown);
-const NOTHING: [(&str, Verdict); 3] =
-    [("drive-health", Verdict::Unknown), ("network-card", Verdict::Unknown), MTU];
+const MTU: (&str, CheckVerdict) = ("mtu", CheckVerdict::Unknown);
+const NOTHING: [(&str, CheckVerdict); 3] =
+    [("drive-health", CheckVerdict::Unknown), ("network-card", CheckVerdict::Unknown), MTU];
 
 #[test]
 fn a_node_knows_what_root_read() {
@@ -94,7 +95,8 @@ fn what_root_found_is_judged() {
         let text = but(text, &on(at, "run SMART"), smart);
         let text = but(&text, &on(at, "/sys/devices/CARD/config hex"), card);
         let report = judged_by_node(&text, 1_001, Some(&read_by_root(&text)));
-        let expected = [("drive-health", Verdict::Fail), ("network-card", Verdict::Warn), MTU];
+        let expected =
+            [("drive-health", CheckVerdict::Fail), ("network-card", CheckVerdict::Warn), MTU];
         assert_eq!(odd(&report), expected);
         assert!(told(&report).iter().all(|told| told.ends_with(READ_AGAIN)), "{report:?}");
     }

@@ -105,15 +105,15 @@ pub enum BucketOutcome<E> {
 /// [`Self::on_reply`], until that breaks with the outcome.
 #[derive(Clone, PartialEq, Eq, Debug, Hash)]
 pub struct BucketChange<E> {
-    goal: Goal,
-    state: State<E>,
+    goal: BucketGoal,
+    state: BucketAwaited<E>,
     rounds: u32,
     /// Whether the steps under way bring the bucket to rest, for whatever comes after.
     is_settling: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
-enum Goal {
+enum BucketGoal {
     Create(BucketId),
     Delete,
     Configure(OperationId),
@@ -122,7 +122,7 @@ enum Goal {
 
 /// What the reply is awaited to.
 #[derive(Clone, PartialEq, Eq, Debug, Hash)]
-enum State<E> {
+enum BucketAwaited<E> {
     Reading,
     Waiting,
     Claiming(Registration),
@@ -140,33 +140,43 @@ enum State<E> {
     Enforcing(Registration),
 }
 
-type Next<E> = ControlFlow<BucketOutcome<E>, BucketChange<E>>;
+type BucketFlow<E> = ControlFlow<BucketOutcome<E>, BucketChange<E>>;
 
 impl<E> BucketChange<E> {
     /// Creates a bucket as the incarnation `id`, which is fresh.
     #[must_use]
     pub const fn create(id: BucketId, now_micros: u64) -> Self {
-        let state = State::Claiming(Registration::creating(id, now_micros));
-        Self { goal: Goal::Create(id), state, rounds: 1, is_settling: false }
+        let state = BucketAwaited::Claiming(Registration::creating(id, now_micros));
+        Self { goal: BucketGoal::Create(id), state, rounds: 1, is_settling: false }
     }
 
     /// Deletes a bucket that is empty.
     #[must_use]
     pub const fn delete() -> Self {
-        Self { goal: Goal::Delete, state: State::Reading, rounds: 1, is_settling: true }
+        Self {
+            goal: BucketGoal::Delete,
+            state: BucketAwaited::Reading,
+            rounds: 1,
+            is_settling: true,
+        }
     }
 
     /// Gives a bucket other settings. `settings` is fresh and names what the caller writes with it.
     #[must_use]
     pub const fn configure(settings: OperationId) -> Self {
-        let goal = Goal::Configure(settings);
-        Self { goal, state: State::Reading, rounds: 1, is_settling: true }
+        let goal = BucketGoal::Configure(settings);
+        Self { goal, state: BucketAwaited::Reading, rounds: 1, is_settling: true }
     }
 
     /// Waits for the outcome of a deletion under way, and completes what is overdue.
     #[must_use]
     pub const fn settle() -> Self {
-        Self { goal: Goal::Settle, state: State::Reading, rounds: 1, is_settling: true }
+        Self {
+            goal: BucketGoal::Settle,
+            state: BucketAwaited::Reading,
+            rounds: 1,
+            is_settling: true,
+        }
     }
 
     /// What is to be done now.
@@ -174,90 +184,100 @@ impl<E> BucketChange<E> {
     pub fn command(&self) -> BucketCommand {
         let replace = |from, to| BucketCommand::Replace(Replacement { from, to });
         match &self.state {
-            State::Reading => BucketCommand::Read,
-            State::Waiting => BucketCommand::Wait,
-            State::Claiming(fresh) => replace(None, *fresh),
-            State::Informing(_, live) => BucketCommand::Install(live.stamp),
-            State::Listing(live) => BucketCommand::List(live.stamp),
-            State::Confirming(from, to)
-            | State::Marking(from, to)
-            | State::Setting(from, to)
-            | State::Deciding(from, to, _) => replace(Some(*from), *to),
-            State::Spreading(deleting) => BucketCommand::Install(deleting.stamp),
-            State::Relisting(deleting) => BucketCommand::List(deleting.stamp),
-            State::Closing(outcome) => BucketCommand::Install(outcome.stamp),
-            State::Enforcing(set) => BucketCommand::Install(set.stamp),
+            BucketAwaited::Reading => BucketCommand::Read,
+            BucketAwaited::Waiting => BucketCommand::Wait,
+            BucketAwaited::Claiming(fresh) => replace(None, *fresh),
+            BucketAwaited::Informing(_, live) => BucketCommand::Install(live.stamp),
+            BucketAwaited::Listing(live) => BucketCommand::List(live.stamp),
+            BucketAwaited::Confirming(from, to)
+            | BucketAwaited::Marking(from, to)
+            | BucketAwaited::Setting(from, to)
+            | BucketAwaited::Deciding(from, to, _) => replace(Some(*from), *to),
+            BucketAwaited::Spreading(deleting) => BucketCommand::Install(deleting.stamp),
+            BucketAwaited::Relisting(deleting) => BucketCommand::List(deleting.stamp),
+            BucketAwaited::Closing(outcome) => BucketCommand::Install(outcome.stamp),
+            BucketAwaited::Enforcing(set) => BucketCommand::Install(set.stamp),
         }
     }
 
     /// Goes on with the reply. A reply to something else changes nothing: the same is asked again.
-    pub fn on_reply(self, reply: BucketReply<E>, now_micros: u64) -> Next<E> {
+    pub fn on_reply(self, reply: BucketReply<E>, now_micros: u64) -> BucketFlow<E> {
         let Self { goal, state, rounds, is_settling } = self;
-        let rest = Self { goal, state: State::Reading, rounds, is_settling };
+        let rest = Self { goal, state: BucketAwaited::Reading, rounds, is_settling };
         match (state, reply) {
             (state, BucketReply::Failed(error)) => rest.on_failure(state, error, now_micros),
-            (State::Reading, BucketReply::Registered(found)) => rest.on_read(found, now_micros),
-            (State::Waiting, BucketReply::Waited) => rest.go_on(State::Reading),
-            (State::Claiming(fresh), reply) => rest.on_claim(fresh, reply, now_micros),
-            (State::Informing(from, to), BucketReply::Installed) => {
-                rest.go_on(State::Confirming(from, to))
+            (BucketAwaited::Reading, BucketReply::Registered(found)) => {
+                rest.on_read(found, now_micros)
+            }
+            (BucketAwaited::Waiting, BucketReply::Waited) => rest.go_on(BucketAwaited::Reading),
+            (BucketAwaited::Claiming(fresh), reply) => rest.on_claim(fresh, reply, now_micros),
+            (BucketAwaited::Informing(from, to), BucketReply::Installed) => {
+                rest.go_on(BucketAwaited::Confirming(from, to))
             }
             (
-                State::Confirming(creating, _),
+                BucketAwaited::Confirming(creating, _),
                 BucketReply::Replaced | BucketReply::Registered(_),
             ) => rest.on_created(creating),
-            (State::Listing(live), BucketReply::Listed { is_empty: true }) => {
-                rest.go_on(State::Marking(live, next(live, BucketPhase::Deleting, now_micros)))
-            }
-            (State::Listing(_), BucketReply::Listed { is_empty: false }) => {
+            (BucketAwaited::Listing(live), BucketReply::Listed { is_empty: true }) => rest
+                .go_on(BucketAwaited::Marking(live, next(live, BucketPhase::Deleting, now_micros))),
+            (BucketAwaited::Listing(_), BucketReply::Listed { is_empty: false }) => {
                 ControlFlow::Break(BucketOutcome::NotEmpty)
             }
-            (State::Listing(_), BucketReply::Outdated)
-            | (State::Marking(..), BucketReply::Registered(_)) => rest.once_more(now_micros),
-            (State::Marking(_, deleting), BucketReply::Replaced) => {
-                rest.go_on(State::Spreading(deleting))
+            (BucketAwaited::Listing(_), BucketReply::Outdated)
+            | (BucketAwaited::Marking(..), BucketReply::Registered(_)) => {
+                rest.once_more(now_micros)
             }
-            (State::Setting(_, set), BucketReply::Replaced) => rest.go_on(State::Enforcing(set)),
-            (State::Setting(..), BucketReply::Registered(_)) => rest.once_more(now_micros),
-            (State::Enforcing(set), BucketReply::Installed) => {
+            (BucketAwaited::Marking(_, deleting), BucketReply::Replaced) => {
+                rest.go_on(BucketAwaited::Spreading(deleting))
+            }
+            (BucketAwaited::Setting(_, set), BucketReply::Replaced) => {
+                rest.go_on(BucketAwaited::Enforcing(set))
+            }
+            (BucketAwaited::Setting(..), BucketReply::Registered(_)) => rest.once_more(now_micros),
+            (BucketAwaited::Enforcing(set), BucketReply::Installed) => {
                 ControlFlow::Break(BucketOutcome::Configured(set.stamp))
             }
             (state, reply) => rest.on_marked(state, reply, now_micros),
         }
     }
 
-    fn go_on(self, state: State<E>) -> Next<E> {
+    fn go_on(self, state: BucketAwaited<E>) -> BucketFlow<E> {
         ControlFlow::Continue(Self { state, ..self })
     }
 
     /// The steps of a deletion from its mark on.
-    fn on_marked(self, state: State<E>, reply: BucketReply<E>, now_micros: u64) -> Next<E> {
+    fn on_marked(
+        self,
+        state: BucketAwaited<E>,
+        reply: BucketReply<E>,
+        now_micros: u64,
+    ) -> BucketFlow<E> {
         match (state, reply) {
-            (State::Spreading(deleting), BucketReply::Installed) => {
-                self.go_on(State::Relisting(deleting))
+            (BucketAwaited::Spreading(deleting), BucketReply::Installed) => {
+                self.go_on(BucketAwaited::Relisting(deleting))
             }
-            (State::Relisting(deleting), BucketReply::Listed { is_empty }) => {
+            (BucketAwaited::Relisting(deleting), BucketReply::Listed { is_empty }) => {
                 let phase = if is_empty { BucketPhase::Deleted } else { BucketPhase::Live };
                 let outcome = next(deleting, phase, now_micros);
-                self.go_on(State::Deciding(deleting, outcome, None))
+                self.go_on(BucketAwaited::Deciding(deleting, outcome, None))
             }
             // Another has settled it: the registry is going to say how.
-            (State::Relisting(deleting), BucketReply::Outdated) => {
+            (BucketAwaited::Relisting(deleting), BucketReply::Outdated) => {
                 let outcome = next(deleting, BucketPhase::Live, now_micros);
-                self.go_on(State::Deciding(deleting, outcome, None))
+                self.go_on(BucketAwaited::Deciding(deleting, outcome, None))
             }
             (
-                State::Deciding(_, _, Some(error)),
+                BucketAwaited::Deciding(_, _, Some(error)),
                 BucketReply::Replaced | BucketReply::Registered(_),
             ) => ControlFlow::Break(BucketOutcome::Failed(error)),
-            (State::Deciding(_, outcome, None), BucketReply::Replaced) => {
-                self.go_on(State::Closing(outcome))
+            (BucketAwaited::Deciding(_, outcome, None), BucketReply::Replaced) => {
+                self.go_on(BucketAwaited::Closing(outcome))
             }
-            (State::Deciding(deleting, ..), BucketReply::Registered(met)) => {
+            (BucketAwaited::Deciding(deleting, ..), BucketReply::Registered(met)) => {
                 let id = deleting.stamp.id;
                 self.on_deletion(id, met.is_none_or(|met| met.stamp.id != id))
             }
-            (State::Closing(outcome), BucketReply::Installed) => {
+            (BucketAwaited::Closing(outcome), BucketReply::Installed) => {
                 let is_gone = outcome.stamp.phase == BucketPhase::Deleted;
                 self.on_deletion(outcome.stamp.id, is_gone)
             }
@@ -265,16 +285,16 @@ impl<E> BucketChange<E> {
         }
     }
 
-    fn on_failure(self, state: State<E>, error: E, now_micros: u64) -> Next<E> {
+    fn on_failure(self, state: BucketAwaited<E>, error: E, now_micros: u64) -> BucketFlow<E> {
         match state {
             // Whether it is empty is not known: it lives on, and drives learn that from the next request.
-            State::Spreading(deleting) | State::Relisting(deleting) => {
+            BucketAwaited::Spreading(deleting) | BucketAwaited::Relisting(deleting) => {
                 let outcome = next(deleting, BucketPhase::Live, now_micros);
-                self.go_on(State::Deciding(deleting, outcome, Some(error)))
+                self.go_on(BucketAwaited::Deciding(deleting, outcome, Some(error)))
             }
-            State::Enforcing(_) => ControlFlow::Break(BucketOutcome::Unenforced(error)),
+            BucketAwaited::Enforcing(_) => ControlFlow::Break(BucketOutcome::Unenforced(error)),
             // The mark alone keeps requests of the old epoch out; to be told more only spares them the wait.
-            State::Closing(outcome) if outcome.stamp.phase == BucketPhase::Deleted => {
+            BucketAwaited::Closing(outcome) if outcome.stamp.phase == BucketPhase::Deleted => {
                 self.on_deletion(outcome.stamp.id, true)
             }
             _ => ControlFlow::Break(BucketOutcome::Failed(error)),
@@ -282,7 +302,7 @@ impl<E> BucketChange<E> {
     }
 
     /// What the registry says while the bucket is brought to rest.
-    fn on_read(self, found: Option<Registration>, now_micros: u64) -> Next<E> {
+    fn on_read(self, found: Option<Registration>, now_micros: u64) -> BucketFlow<E> {
         let Some(met) = found else { return self.on_settled(None, now_micros) };
         let is_overdue = met.is_overdue(now_micros);
         let state = match met.stamp.phase {
@@ -290,81 +310,86 @@ impl<E> BucketChange<E> {
             BucketPhase::Live => return self.on_settled(found, now_micros),
             BucketPhase::Creating if !is_overdue => return self.on_settled(found, now_micros),
             BucketPhase::Creating => {
-                State::Informing(met, next(met, BucketPhase::Live, now_micros))
+                BucketAwaited::Informing(met, next(met, BucketPhase::Live, now_micros))
             }
-            BucketPhase::Deleting if is_overdue => State::Spreading(met),
-            BucketPhase::Deleting => State::Waiting,
+            BucketPhase::Deleting if is_overdue => BucketAwaited::Spreading(met),
+            BucketPhase::Deleting => BucketAwaited::Waiting,
         };
         self.go_on(state)
     }
 
-    fn on_settled(self, found: Option<Registration>, now_micros: u64) -> Next<E> {
+    fn on_settled(self, found: Option<Registration>, now_micros: u64) -> BucketFlow<E> {
         let live = found.filter(|found| found.stamp.phase == BucketPhase::Live);
         match (self.goal, live) {
-            (Goal::Settle, _) => ControlFlow::Break(BucketOutcome::Settled(found)),
-            (Goal::Create(_), _) => self.once_more(now_micros),
-            (Goal::Delete, Some(live)) => {
-                Self { is_settling: false, ..self }.go_on(State::Listing(live))
+            (BucketGoal::Settle, _) => ControlFlow::Break(BucketOutcome::Settled(found)),
+            (BucketGoal::Create(_), _) => self.once_more(now_micros),
+            (BucketGoal::Delete, Some(live)) => {
+                Self { is_settling: false, ..self }.go_on(BucketAwaited::Listing(live))
             }
-            (Goal::Configure(settings), Some(live)) => {
+            (BucketGoal::Configure(settings), Some(live)) => {
                 let set = live.with_settings(settings).expect("it is live");
-                Self { is_settling: false, ..self }.go_on(State::Setting(live, set))
+                Self { is_settling: false, ..self }.go_on(BucketAwaited::Setting(live, set))
             }
-            (Goal::Delete | Goal::Configure(_), None) => {
+            (BucketGoal::Delete | BucketGoal::Configure(_), None) => {
                 ControlFlow::Break(BucketOutcome::NoBucket)
             }
         }
     }
 
     /// Another came first.
-    fn once_more(self, now_micros: u64) -> Next<E> {
+    fn once_more(self, now_micros: u64) -> BucketFlow<E> {
         if self.rounds >= ROUNDS_MAX {
             return ControlFlow::Break(BucketOutcome::Contended);
         }
         let rounds = self.rounds + 1;
         match self.goal {
-            Goal::Create(id) => {
+            BucketGoal::Create(id) => {
                 let fresh = Registration::creating(id, now_micros);
-                Self { rounds, is_settling: false, ..self }.go_on(State::Claiming(fresh))
+                Self { rounds, is_settling: false, ..self }.go_on(BucketAwaited::Claiming(fresh))
             }
-            Goal::Delete | Goal::Configure(_) | Goal::Settle => {
-                Self { rounds, is_settling: true, ..self }.go_on(State::Reading)
+            BucketGoal::Delete | BucketGoal::Configure(_) | BucketGoal::Settle => {
+                Self { rounds, is_settling: true, ..self }.go_on(BucketAwaited::Reading)
             }
         }
     }
 
-    fn on_claim(self, fresh: Registration, reply: BucketReply<E>, now_micros: u64) -> Next<E> {
+    fn on_claim(
+        self,
+        fresh: Registration,
+        reply: BucketReply<E>,
+        now_micros: u64,
+    ) -> BucketFlow<E> {
         let met = match reply {
             BucketReply::Replaced => fresh,
             BucketReply::Registered(Some(met)) => met,
-            _ => return self.go_on(State::Claiming(fresh)),
+            _ => return self.go_on(BucketAwaited::Claiming(fresh)),
         };
         match met.stamp.phase {
             // To complete another's creation is idempotent, so there is no need to wait for it.
             BucketPhase::Creating => {
                 let live = next(met, BucketPhase::Live, now_micros);
-                self.go_on(State::Informing(met, live))
+                self.go_on(BucketAwaited::Informing(met, live))
             }
             BucketPhase::Live => ControlFlow::Break(BucketOutcome::Exists),
             BucketPhase::Deleting | BucketPhase::Deleted => {
-                Self { is_settling: true, ..self }.go_on(State::Reading)
+                Self { is_settling: true, ..self }.go_on(BucketAwaited::Reading)
             }
         }
     }
 
-    fn on_created(self, creating: Registration) -> Next<E> {
+    fn on_created(self, creating: Registration) -> BucketFlow<E> {
         match self.goal {
-            _ if self.is_settling => self.go_on(State::Reading),
-            Goal::Create(id) if creating.stamp.id == id => {
+            _ if self.is_settling => self.go_on(BucketAwaited::Reading),
+            BucketGoal::Create(id) if creating.stamp.id == id => {
                 ControlFlow::Break(BucketOutcome::Created)
             }
             _ => ControlFlow::Break(BucketOutcome::Exists),
         }
     }
 
-    fn on_deletion(self, id: BucketId, is_gone: bool) -> Next<E> {
+    fn on_deletion(self, id: BucketId, is_gone: bool) -> BucketFlow<E> {
         match is_gone {
-            _ if self.is_settling => self.go_on(State::Reading),
+            _ if self.is_settling => self.go_on(BucketAwaited::Reading),
             true => ControlFlow::Break(BucketOutcome::Deleted(id)),
             false => ControlFlow::Break(BucketOutcome::NotEmpty),
         }

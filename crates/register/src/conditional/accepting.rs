@@ -2,9 +2,9 @@
 
 use holdfast_types::Ballot;
 
-use super::{Conditional, DecideOutcome, Decided, Phase, Then};
+use super::{Conditional, ConditionalPhase, DecideOutcome, Decided, Then};
 use crate::{
-    adopting::{Adopting, Progress, TooFew},
+    adopting::{Adopting, AdoptionProgress, TooFew},
     command::{Failure, Step},
     round::{AcceptRound, Tail},
 };
@@ -24,7 +24,7 @@ impl Conditional {
                 let tail = Tail::settling(round, self.version, entry.operation);
                 return self.end(tail, Ok(Decided::Written(entry)));
             }
-            self.phase = Phase::Writing(round);
+            self.phase = ConditionalPhase::Writing(round);
             return Step::Grace;
         }
         let traces = self.dirty || !round.accepted.union(round.silent).is_empty();
@@ -33,7 +33,7 @@ impl Conditional {
             return self.ask_ballot(round.winner.max(entry.ballot));
         }
         if !idle {
-            self.phase = Phase::Writing(round);
+            self.phase = ConditionalPhase::Writing(round);
             return Step::Wait;
         }
         match round.refusal {
@@ -56,11 +56,11 @@ impl Conditional {
         grace_over: bool,
     ) -> Step<DecideOutcome> {
         match adopting.progress(grace_over) {
-            Progress::Chosen => self.adopted(adopting, then),
-            Progress::Refused(winner) => self.ask_ballot(winner),
-            Progress::Short(TooFew { need, have }) => self.fail(need, have),
-            Progress::Wait => self.go_on(adopting, then, Step::Wait),
-            Progress::Grace => self.go_on(adopting, then, Step::Grace),
+            AdoptionProgress::Chosen => self.adopted(adopting, then),
+            AdoptionProgress::Refused(winner) => self.ask_ballot(winner),
+            AdoptionProgress::Short(TooFew { need, have }) => self.fail(need, have),
+            AdoptionProgress::Wait => self.go_on(adopting, then, Step::Wait),
+            AdoptionProgress::Grace => self.go_on(adopting, then, Step::Grace),
         }
     }
 
@@ -70,7 +70,7 @@ impl Conditional {
         then: Then,
         step: Step<DecideOutcome>,
     ) -> Step<DecideOutcome> {
-        self.phase = Phase::Adopting { adopting, then };
+        self.phase = ConditionalPhase::Adopting { adopting, then };
         step
     }
 

@@ -2,7 +2,7 @@
 
 use holdfast_types::{Ballot, Entry, OperationId};
 
-use super::{Conditional, DecideOutcome, Phase};
+use super::{Conditional, ConditionalPhase, DecideOutcome};
 use crate::{
     command::{Drives, Step},
     judge::Candidate,
@@ -28,7 +28,7 @@ impl Conditional {
     /// one: an operation has one shape.
     #[must_use]
     pub fn again(self, drives: Drives, entry: Entry, own: HolderMask) -> Self {
-        let mut machine = Self { drives, dirty: true, phase: Phase::Ballot, ..self };
+        let mut machine = Self { drives, dirty: true, phase: ConditionalPhase::Ballot, ..self };
         let own = own.intersection(drives.up);
         let mut earlier = Vec::new();
         if let Some(shape) = machine.shape.take() {

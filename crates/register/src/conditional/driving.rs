@@ -2,7 +2,7 @@
 
 use holdfast_types::Ballot;
 
-use super::{Conditional, DecideOutcome, Phase};
+use super::{Conditional, ConditionalPhase, DecideOutcome};
 use crate::{
     command::{Machine, Reply, Round, Settlement, Step},
     round::{ViewRound, prepare},
@@ -20,13 +20,13 @@ impl Machine for Conditional {
     }
 
     fn on_ballot(&mut self, ballot: Ballot) -> Step<DecideOutcome> {
-        if !matches!(self.phase, Phase::Ballot) {
+        if !matches!(self.phase, ConditionalPhase::Ballot) {
             return Step::Wait;
         }
         let first = *self.first.get_or_insert(ballot);
         let round = ViewRound::new(self.drives.quorum, self.drives.up);
         self.round.0 += 1;
-        self.phase = Phase::Asking { round, ballot };
+        self.phase = ConditionalPhase::Asking { round, ballot };
         Step::Send { round: self.round, commands: prepare(self.drives, ballot, first.time) }
     }
 
@@ -35,11 +35,11 @@ impl Machine for Conditional {
             return Step::Wait;
         }
         let noted = match &mut self.phase {
-            Phase::Writing(accepts) => accepts.note(drive, &reply),
-            Phase::Adopting { adopting, .. } => adopting.note(drive, &reply),
-            Phase::Over(tail) => tail.note(drive, &reply),
-            Phase::Asking { round: views, .. } => views.note(drive, reply),
-            Phase::Ballot | Phase::Deciding { .. } => false,
+            ConditionalPhase::Writing(accepts) => accepts.note(drive, &reply),
+            ConditionalPhase::Adopting { adopting, .. } => adopting.note(drive, &reply),
+            ConditionalPhase::Over(tail) => tail.note(drive, &reply),
+            ConditionalPhase::Asking { round: views, .. } => views.note(drive, reply),
+            ConditionalPhase::Ballot | ConditionalPhase::Deciding { .. } => false,
         };
         if noted { self.advance(false) } else { Step::Wait }
     }
@@ -49,18 +49,18 @@ impl Machine for Conditional {
     }
 
     fn settlement(&self) -> Option<Settlement> {
-        if let Phase::Over(tail) = &self.phase { tail.settlement() } else { None }
+        if let ConditionalPhase::Over(tail) = &self.phase { tail.settlement() } else { None }
     }
 
     fn is_waiting(&self) -> bool {
         match &self.phase {
-            Phase::Writing(round) => !round.waiting.is_empty(),
-            Phase::Adopting { adopting, .. } => adopting.is_waiting(),
-            Phase::Over(tail) => tail.is_waiting(),
-            Phase::Asking { round, .. } | Phase::Deciding { round, .. } => {
+            ConditionalPhase::Writing(round) => !round.waiting.is_empty(),
+            ConditionalPhase::Adopting { adopting, .. } => adopting.is_waiting(),
+            ConditionalPhase::Over(tail) => tail.is_waiting(),
+            ConditionalPhase::Asking { round, .. } | ConditionalPhase::Deciding { round, .. } => {
                 !round.waiting.is_empty()
             }
-            Phase::Ballot => false,
+            ConditionalPhase::Ballot => false,
         }
     }
 }

@@ -115,7 +115,8 @@ fn a_drive_does_not_vouch_for_what_it_lost() {
         let third = Answer::View(KeyView { remembers: true, ..view(&[]) });
         let found =
             effect(Quorum::of(3), &[views[0].clone(), views[1].clone(), third], OperationId(1));
-        let expected = if took { Effect::Took(vec![ballot(10)]) } else { Effect::Unknown };
+        let expected =
+            if took { OperationEffect::Took(vec![ballot(10)]) } else { OperationEffect::Unknown };
         assert_eq!(found, expected, "settled: {settled}");
     }
 }

@@ -111,13 +111,13 @@ pub enum UploadOutcome<T, E> {
 /// [`Self::on_reply`], until that breaks with the outcome.
 #[derive(Clone, PartialEq, Eq, Debug, Hash)]
 pub struct UploadChange<T, E> {
-    goal: Goal,
-    state: State<T, E>,
+    goal: UploadGoal,
+    state: UploadAwaited<T, E>,
     rounds: u32,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Hash)]
-enum Goal {
+enum UploadGoal {
     Settle,
     Part,
     Complete { operation: OperationId, request: Bytes },
@@ -126,7 +126,7 @@ enum Goal {
 
 /// What the reply is awaited to.
 #[derive(Clone, PartialEq, Eq, Debug, Hash)]
-enum State<T, E> {
+enum UploadAwaited<T, E> {
     Reading,
     Waiting,
     WritingPart,
@@ -154,121 +154,127 @@ enum After<E> {
     Unknown(E),
 }
 
-type Next<T, E> = ControlFlow<UploadOutcome<T, E>, UploadChange<T, E>>;
+type UploadFlow<T, E> = ControlFlow<UploadOutcome<T, E>, UploadChange<T, E>>;
 
 impl<T: Clone, E> UploadChange<T, E> {
-    const fn new(goal: Goal, state: State<T, E>) -> Self {
+    const fn new(goal: UploadGoal, state: UploadAwaited<T, E>) -> Self {
         Self { goal, state, rounds: 1 }
     }
 
     /// Waits for the outcome of a completion under way, and settles it when it is overdue.
     #[must_use]
     pub const fn settle() -> Self {
-        Self::new(Goal::Settle, State::Reading)
+        Self::new(UploadGoal::Settle, UploadAwaited::Reading)
     }
 
     /// Writes a part.
     #[must_use]
     pub const fn part() -> Self {
-        Self::new(Goal::Part, State::WritingPart)
+        Self::new(UploadGoal::Part, UploadAwaited::WritingPart)
     }
 
     /// Makes an object of the parts that `request` identifies, as `operation`.
     #[must_use]
     pub const fn complete(operation: OperationId, request: Bytes) -> Self {
-        Self::new(Goal::Complete { operation, request }, State::Freezing)
+        Self::new(UploadGoal::Complete { operation, request }, UploadAwaited::Freezing)
     }
 
     /// Ends the upload without an object.
     #[must_use]
     pub const fn abort() -> Self {
-        Self::new(Goal::Abort, State::Aborting)
+        Self::new(UploadGoal::Abort, UploadAwaited::Aborting)
     }
 
     /// What is to be done now.
     #[must_use]
     pub fn command(&self) -> UploadCommand<T> {
         let (own, request) = match &self.goal {
-            Goal::Complete { operation, request } => (*operation, request.clone()),
+            UploadGoal::Complete { operation, request } => (*operation, request.clone()),
             _ => (OperationId(0), Bytes::new()),
         };
         UploadCommand::Change(match &self.state {
-            State::Reading => return UploadCommand::Read,
-            State::Waiting => return UploadCommand::Wait,
-            State::WritingPart => return UploadCommand::WritePart,
-            State::WritingObject { until_micros } => {
+            UploadAwaited::Reading => return UploadCommand::Read,
+            UploadAwaited::Waiting => return UploadCommand::Wait,
+            UploadAwaited::WritingPart => return UploadCommand::WritePart,
+            UploadAwaited::WritingObject { until_micros } => {
                 return UploadCommand::WriteObject { until_micros: *until_micros };
             }
-            State::Sealing(operation, _) => return UploadCommand::Seal(*operation),
-            State::Freezing => UploadTransition::Freeze { operation: own, request },
-            State::Marking(answer) => {
+            UploadAwaited::Sealing(operation, _) => return UploadCommand::Seal(*operation),
+            UploadAwaited::Freezing => UploadTransition::Freeze { operation: own, request },
+            UploadAwaited::Marking(answer) => {
                 let (answer, own_request) = (answer.clone(), Some(request));
                 UploadTransition::Finish { operation: own, answer, own: own_request }
             }
-            State::Rejecting(_) => UploadTransition::Reopen { operation: own },
-            State::Aborting => UploadTransition::Abort,
-            State::Finishing(operation, answer, _) => {
+            UploadAwaited::Rejecting(_) => UploadTransition::Reopen { operation: own },
+            UploadAwaited::Aborting => UploadTransition::Abort,
+            UploadAwaited::Finishing(operation, answer, _) => {
                 let (operation, answer) = (*operation, answer.clone());
                 UploadTransition::Finish { operation, answer, own: None }
             }
-            State::Reopening(operation, _) => UploadTransition::Reopen { operation: *operation },
+            UploadAwaited::Reopening(operation, _) => {
+                UploadTransition::Reopen { operation: *operation }
+            }
         })
     }
 
     /// Goes on with the reply. A reply to something else changes nothing: the same is asked again.
-    pub fn on_reply(self, reply: UploadReply<T, E>, now_micros: u64) -> Next<T, E> {
+    pub fn on_reply(self, reply: UploadReply<T, E>, now_micros: u64) -> UploadFlow<T, E> {
         use UploadReply::{Changed, Status};
         let Self { goal, state, rounds } = self;
-        let rest = Self { goal, state: State::Reading, rounds };
+        let rest = Self { goal, state: UploadAwaited::Reading, rounds };
         match (state, reply) {
             (state, UploadReply::Failed(error)) => rest.on_failure(state, error),
-            (State::Reading, Status(found)) => rest.on_read(found, now_micros),
-            (State::Waiting, UploadReply::Waited) => rest.go_on(State::Reading),
-            (State::WritingPart, UploadReply::PartWritten) => {
+            (UploadAwaited::Reading, Status(found)) => rest.on_read(found, now_micros),
+            (UploadAwaited::Waiting, UploadReply::Waited) => rest.go_on(UploadAwaited::Reading),
+            (UploadAwaited::WritingPart, UploadReply::PartWritten) => {
                 ControlFlow::Break(UploadOutcome::PartWritten)
             }
-            (State::WritingPart, UploadReply::NotOpen) => rest.go_on(State::Reading),
-            (State::Freezing, Changed(found) | Status(found)) => rest.on_freeze(found),
-            (state @ State::WritingObject { .. }, reply) => rest.on_object(state, reply),
-            (State::Marking(answer), Changed(_) | Status(_)) => {
+            (UploadAwaited::WritingPart, UploadReply::NotOpen) => {
+                rest.go_on(UploadAwaited::Reading)
+            }
+            (UploadAwaited::Freezing, Changed(found) | Status(found)) => rest.on_freeze(found),
+            (state @ UploadAwaited::WritingObject { .. }, reply) => rest.on_object(state, reply),
+            (UploadAwaited::Marking(answer), Changed(_) | Status(_)) => {
                 ControlFlow::Break(UploadOutcome::Completed(answer))
             }
-            (State::Rejecting(error), Changed(_) | Status(_)) => {
+            (UploadAwaited::Rejecting(error), Changed(_) | Status(_)) => {
                 ControlFlow::Break(UploadOutcome::Failed(error))
             }
-            (State::Aborting, Changed(_)) => ControlFlow::Break(UploadOutcome::Aborted),
-            (State::Aborting, Status(Some(UploadStatus::Completing { .. }))) => {
-                rest.go_on(State::Reading)
+            (UploadAwaited::Aborting, Changed(_)) => ControlFlow::Break(UploadOutcome::Aborted),
+            (UploadAwaited::Aborting, Status(Some(UploadStatus::Completing { .. }))) => {
+                rest.go_on(UploadAwaited::Reading)
             }
-            (State::Aborting, Status(_)) => ControlFlow::Break(UploadOutcome::NoUpload),
-            (State::Sealing(operation, after), UploadReply::Sealed(Some(answer))) => {
-                rest.go_on(State::Finishing(operation, answer, after))
+            (UploadAwaited::Aborting, Status(_)) => ControlFlow::Break(UploadOutcome::NoUpload),
+            (UploadAwaited::Sealing(operation, after), UploadReply::Sealed(Some(answer))) => {
+                rest.go_on(UploadAwaited::Finishing(operation, answer, after))
             }
-            (State::Sealing(operation, after), UploadReply::Sealed(None)) => {
-                rest.go_on(State::Reopening(operation, after))
+            (UploadAwaited::Sealing(operation, after), UploadReply::Sealed(None)) => {
+                rest.go_on(UploadAwaited::Reopening(operation, after))
             }
-            (State::Finishing(_, answer, after), Changed(_) | Status(_)) => {
+            (UploadAwaited::Finishing(_, answer, after), Changed(_) | Status(_)) => {
                 rest.on_settled(Some(answer), after)
             }
-            (State::Reopening(_, after), Changed(_) | Status(_)) => rest.on_settled(None, after),
+            (UploadAwaited::Reopening(_, after), Changed(_) | Status(_)) => {
+                rest.on_settled(None, after)
+            }
             (state, _) => rest.go_on(state),
         }
     }
 
-    fn go_on(self, state: State<T, E>) -> Next<T, E> {
+    fn go_on(self, state: UploadAwaited<T, E>) -> UploadFlow<T, E> {
         ControlFlow::Continue(Self { state, ..self })
     }
 
-    fn on_failure(self, state: State<T, E>, error: E) -> Next<T, E> {
+    fn on_failure(self, state: UploadAwaited<T, E>, error: E) -> UploadFlow<T, E> {
         match state {
-            State::WritingObject { .. } => self.settle_own(After::Unknown(error)),
+            UploadAwaited::WritingObject { .. } => self.settle_own(After::Unknown(error)),
             // The object is there, whatever came of its mark.
-            State::Marking(answer)
-            | State::Finishing(_, answer, After::Refused | After::Unknown(_)) => {
+            UploadAwaited::Marking(answer)
+            | UploadAwaited::Finishing(_, answer, After::Refused | After::Unknown(_)) => {
                 ControlFlow::Break(UploadOutcome::Completed(answer))
             }
-            State::Sealing(_, After::Unknown(first))
-            | State::Reopening(_, After::Unknown(first)) => {
+            UploadAwaited::Sealing(_, After::Unknown(first))
+            | UploadAwaited::Reopening(_, After::Unknown(first)) => {
                 ControlFlow::Break(UploadOutcome::Failed(first))
             }
             _ => ControlFlow::Break(UploadOutcome::Failed(error)),
@@ -276,74 +282,78 @@ impl<T: Clone, E> UploadChange<T, E> {
     }
 
     /// What the upload's register says while it is brought to rest.
-    fn on_read(self, found: Option<UploadStatus<T>>, now_micros: u64) -> Next<T, E> {
+    fn on_read(self, found: Option<UploadStatus<T>>, now_micros: u64) -> UploadFlow<T, E> {
         let phase = found.as_ref().map(UploadStatus::phase);
         if let Some(UploadStatus::Completing { operation, deadline_micros, .. }) = found {
             let is_overdue = now_micros > deadline_micros;
             return self.go_on(match is_overdue {
-                true => State::Sealing(operation, After::Read),
-                false => State::Waiting,
+                true => UploadAwaited::Sealing(operation, After::Read),
+                false => UploadAwaited::Waiting,
             });
         }
         match self.goal {
-            Goal::Settle => ControlFlow::Break(UploadOutcome::Settled(phase)),
-            Goal::Part if phase == Some(UploadPhase::Open) => self.go_on(State::WritingPart),
-            Goal::Part => ControlFlow::Break(UploadOutcome::NoUpload),
-            Goal::Abort => self.go_on(State::Aborting),
-            Goal::Complete { .. } if self.rounds >= ROUNDS_MAX => {
+            UploadGoal::Settle => ControlFlow::Break(UploadOutcome::Settled(phase)),
+            UploadGoal::Part if phase == Some(UploadPhase::Open) => {
+                self.go_on(UploadAwaited::WritingPart)
+            }
+            UploadGoal::Part => ControlFlow::Break(UploadOutcome::NoUpload),
+            UploadGoal::Abort => self.go_on(UploadAwaited::Aborting),
+            UploadGoal::Complete { .. } if self.rounds >= ROUNDS_MAX => {
                 ControlFlow::Break(UploadOutcome::Contended)
             }
-            Goal::Complete { .. } => {
-                Self { rounds: self.rounds + 1, ..self }.go_on(State::Freezing)
+            UploadGoal::Complete { .. } => {
+                Self { rounds: self.rounds + 1, ..self }.go_on(UploadAwaited::Freezing)
             }
         }
     }
 
-    fn on_freeze(self, found: Option<UploadStatus<T>>) -> Next<T, E> {
-        let Goal::Complete { operation: own, request: asked } = &self.goal else {
-            return self.go_on(State::Freezing);
+    fn on_freeze(self, found: Option<UploadStatus<T>>) -> UploadFlow<T, E> {
+        let UploadGoal::Complete { operation: own, request: asked } = &self.goal else {
+            return self.go_on(UploadAwaited::Freezing);
         };
         match found {
             Some(UploadStatus::Completing { operation, deadline_micros, .. })
                 if operation == *own =>
             {
                 let begun = deadline_micros.saturating_sub(SETTLE_AFTER_MICROS);
-                self.go_on(State::WritingObject { until_micros: begun + COMPLETE_MICROS })
+                self.go_on(UploadAwaited::WritingObject { until_micros: begun + COMPLETE_MICROS })
             }
-            Some(UploadStatus::Completing { .. }) => self.go_on(State::Reading),
+            Some(UploadStatus::Completing { .. }) => self.go_on(UploadAwaited::Reading),
             Some(UploadStatus::Completed { request, answer, .. }) if request == *asked => {
                 ControlFlow::Break(UploadOutcome::Completed(answer))
             }
             Some(UploadStatus::Completed { .. }) | None => {
                 ControlFlow::Break(UploadOutcome::NoUpload)
             }
-            Some(UploadStatus::Open) => self.go_on(State::Freezing),
+            Some(UploadStatus::Open) => self.go_on(UploadAwaited::Freezing),
         }
     }
 
-    fn on_object(self, writing: State<T, E>, reply: UploadReply<T, E>) -> Next<T, E> {
+    fn on_object(self, writing: UploadAwaited<T, E>, reply: UploadReply<T, E>) -> UploadFlow<T, E> {
         match reply {
-            UploadReply::ObjectWritten(answer) => self.go_on(State::Marking(answer)),
+            UploadReply::ObjectWritten(answer) => self.go_on(UploadAwaited::Marking(answer)),
             // Somebody took it for overdue, or the drives that have it frozen are not heard any more: nothing was
             // written. That there is no such upload would be a guess (INV-UPLOAD-5).
             UploadReply::NotOpen => self.settle_own(After::Refused),
-            UploadReply::Rejected(error) => self.go_on(State::Rejecting(error)),
+            UploadReply::Rejected(error) => self.go_on(UploadAwaited::Rejecting(error)),
             UploadReply::Outdated(error) => ControlFlow::Break(UploadOutcome::Failed(error)),
             _ => self.go_on(writing),
         }
     }
 
-    fn settle_own(self, after: After<E>) -> Next<T, E> {
+    fn settle_own(self, after: After<E>) -> UploadFlow<T, E> {
         match self.goal {
-            Goal::Complete { operation, .. } => self.go_on(State::Sealing(operation, after)),
-            _ => self.go_on(State::Reading),
+            UploadGoal::Complete { operation, .. } => {
+                self.go_on(UploadAwaited::Sealing(operation, after))
+            }
+            _ => self.go_on(UploadAwaited::Reading),
         }
     }
 
     /// A completion left half-way has come to its end, with this answer when the object was written.
-    fn on_settled(self, answer: Option<T>, after: After<E>) -> Next<T, E> {
+    fn on_settled(self, answer: Option<T>, after: After<E>) -> UploadFlow<T, E> {
         match (after, answer) {
-            (After::Read, _) => self.go_on(State::Reading),
+            (After::Read, _) => self.go_on(UploadAwaited::Reading),
             (_, Some(answer)) => ControlFlow::Break(UploadOutcome::Completed(answer)),
             (After::Refused, None) => ControlFlow::Break(UploadOutcome::Contended),
             (After::Unknown(error), None) => ControlFlow::Break(UploadOutcome::Failed(error)),

@@ -72,11 +72,11 @@ pub enum Swept {
 pub struct UploadSweep {
     /// Drives of the set.
     drives: u8,
-    state: State,
+    state: SweepAwaited,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Hash)]
-enum State {
+enum SweepAwaited {
     Reading,
     Listing,
     Asking { held: Vec<u16> },
@@ -88,18 +88,18 @@ impl UploadSweep {
     /// A sweep in a set of so many drives.
     #[must_use]
     pub const fn new(drives: u8) -> Self {
-        Self { drives, state: State::Reading }
+        Self { drives, state: SweepAwaited::Reading }
     }
 
     /// What is to be done now.
     #[must_use]
     pub fn command(&self) -> SweepCommand {
         match &self.state {
-            State::Reading => SweepCommand::Read,
-            State::Listing => SweepCommand::List,
-            State::Asking { .. } => SweepCommand::AskObject,
-            State::Checking { named, .. } => SweepCommand::AskParts(named.clone()),
-            State::Freeing { free, .. } => SweepCommand::Free(free.clone()),
+            SweepAwaited::Reading => SweepCommand::Read,
+            SweepAwaited::Listing => SweepCommand::List,
+            SweepAwaited::Asking { .. } => SweepCommand::AskObject,
+            SweepAwaited::Checking { named, .. } => SweepCommand::AskParts(named.clone()),
+            SweepAwaited::Freeing { free, .. } => SweepCommand::Free(free.clone()),
         }
     }
 
@@ -107,23 +107,25 @@ impl UploadSweep {
     pub fn on_reply(self, reply: SweepReply) -> ControlFlow<Swept, Self> {
         let drives = self.drives;
         let state = match (self.state, reply) {
-            (State::Reading, SweepReply::Phase(None | Some(UploadPhase::Completed))) => {
-                State::Listing
+            (SweepAwaited::Reading, SweepReply::Phase(None | Some(UploadPhase::Completed))) => {
+                SweepAwaited::Listing
             }
-            (State::Reading, SweepReply::Phase(Some(_))) => return ControlFlow::Break(Swept::Kept),
-            (State::Listing, SweepReply::Numbers(held)) => State::Asking { held },
-            (State::Asking { held }, SweepReply::Object(judgement)) => {
+            (SweepAwaited::Reading, SweepReply::Phase(Some(_))) => {
+                return ControlFlow::Break(Swept::Kept);
+            }
+            (SweepAwaited::Listing, SweepReply::Numbers(held)) => SweepAwaited::Asking { held },
+            (SweepAwaited::Asking { held }, SweepReply::Object(judgement)) => {
                 match on_object(drives, held, judgement) {
                     Ok(state) => state,
                     Err(swept) => return ControlFlow::Break(swept),
                 }
             }
-            (State::Checking { mut free, named }, SweepReply::Numbers(whole)) => {
+            (SweepAwaited::Checking { mut free, named }, SweepReply::Numbers(whole)) => {
                 let is_clean = whole.len() == named.len();
                 free.extend(whole);
-                State::Freeing { free, is_clean }
+                SweepAwaited::Freeing { free, is_clean }
             }
-            (State::Freeing { is_clean, .. }, SweepReply::Freed) => {
+            (SweepAwaited::Freeing { is_clean, .. }, SweepReply::Freed) => {
                 return ControlFlow::Break(if is_clean { Swept::Clean } else { Swept::Kept });
             }
             (state, _) => state,
@@ -134,7 +136,7 @@ impl UploadSweep {
 
 /// Tells the parts that the object names from the others. By number: the remains of another operation may head the
 /// register of the part that is named, and a tombstone over them would take that along.
-fn on_object(drives: u8, held: Vec<u16>, judgement: Judgement) -> Result<State, Swept> {
+fn on_object(drives: u8, held: Vec<u16>, judgement: Judgement) -> Result<SweepAwaited, Swept> {
     let (parts, everywhere) = match judgement {
         Judgement::Absent => (Vec::new(), true),
         // What an open write would replace may still be the object.
@@ -149,8 +151,8 @@ fn on_object(drives: u8, held: Vec<u16>, judgement: Judgement) -> Result<State, 
     let named: Vec<_> = held.iter().filter_map(name).collect();
     let free = held.iter().copied().filter(|number| name(number).is_none()).collect();
     Ok(match everywhere || named.is_empty() {
-        true => State::Checking { free, named },
-        false => State::Freeing { free, is_clean: false },
+        true => SweepAwaited::Checking { free, named },
+        false => SweepAwaited::Freeing { free, is_clean: false },
     })
 }
 

@@ -22,7 +22,7 @@ use self::join::join;
 use crate::{
     cluster::layout_document::LayoutDocument,
     drives::folder_contents::{FolderContents, REMAINS, SurveyedFolder},
-    failure::Failure,
+    failure::FatalError,
 };
 
 /// The last of the choices where a cluster is in the way. No message names the command that removes one, for nobody looked
@@ -50,7 +50,7 @@ pub enum BootstrapStep {
     /// Ask again later, and tell people what they have to do: cause and cure.
     Call(String),
     /// Give up.
-    Refuse(Failure),
+    Refuse(FatalError),
 }
 
 /// Decides the next step of node `me`. `fresh` is the layout for a new cluster. An earlier proposal for the same drives
@@ -136,7 +136,7 @@ pub(crate) fn away(nodes: &[NodeSurvey]) -> Option<String> {
 }
 
 /// Why a node's drives can be neither formatted nor used. Waiting does not help.
-fn unusable(node: &NodeSurvey) -> Option<Failure> {
+fn unusable(node: &NodeSurvey) -> Option<FatalError> {
     let why = |surveyed: &SurveyedFolder| match &surveyed.found {
         FolderContents::Unusable(why) => Some(format!("use drive {}: {why}", surveyed.path)),
         FolderContents::Remains => Some(format!("use drive {}: {REMAINS}", surveyed.path)),
@@ -144,10 +144,12 @@ fn unusable(node: &NodeSurvey) -> Option<Failure> {
     };
     let all: Vec<_> = node.drives.iter().flatten().filter_map(why).collect();
     let cure = "look at what is there: a cluster is formatted on blank drives alone";
-    let Failure { cause, cure, .. } = Failure::of_line(all.first()?, cure);
+    let FatalError { cause, cure, .. } = FatalError::of_line(all.first()?, cure);
     Some(match all.len() - 1 {
-        0 => Failure::new(cause, cure),
-        others => Failure::new(cause, format!("{cure}; see to {others} more of its drives, too")),
+        0 => FatalError::new(cause, cure),
+        others => {
+            FatalError::new(cause, format!("{cure}; see to {others} more of its drives, too"))
+        }
     })
 }
 
@@ -162,7 +164,7 @@ fn missing(node: &NodeSurvey) -> Option<String> {
 
 /// The layout that formatted drives carry. Of several clusters the one with the most drives counts, in its newest
 /// layout, with the newest membership of each set.
-pub(crate) fn in_force(nodes: &[NodeSurvey]) -> Result<Option<LayoutDocument>, Failure> {
+pub(crate) fn in_force(nodes: &[NodeSurvey]) -> Result<Option<LayoutDocument>, FatalError> {
     let mut clusters: BTreeMap<ClusterId, (usize, Option<LayoutDocument>)> = BTreeMap::new();
     for surveyed in drives(nodes) {
         let FolderContents::Formatted { cluster, document, .. } = &surveyed.found else { continue };
@@ -179,12 +181,12 @@ pub(crate) fn in_force(nodes: &[NodeSurvey]) -> Result<Option<LayoutDocument>, F
     let mut leading = clusters.iter().filter(|(_, (count, _))| *count == most && most > 0);
     match (leading.next(), leading.next()) {
         (None, _) => Ok(None),
-        (Some((one, _)), Some((other, _))) => Err(Failure::new(
+        (Some((one, _)), Some((other, _))) => Err(FatalError::new(
             format!("read drives: as many belong to cluster {one} as to cluster {other}"),
             "take the drives of one of the two clusters out of the volumes",
         )),
         (Some((_, (_, Some(document)))), None) => Ok(Some(document.clone())),
-        (Some((cluster, _)), None) => Err(Failure::new(
+        (Some((cluster, _)), None) => Err(FatalError::new(
             format!("read drives: no drive of cluster {cluster} has its layout document"),
             "copy the file `layout` from a drive of another node of the cluster into the drives' folders",
         )),
@@ -215,7 +217,7 @@ fn first_unusable(nodes: &[NodeSurvey]) -> Option<String> {
 }
 
 /// The nodes that were started with other volumes than this one.
-fn other_volumes(nodes: &[NodeSurvey], fresh: &Layout) -> Option<Failure> {
+fn other_volumes(nodes: &[NodeSurvey], fresh: &Layout) -> Option<FatalError> {
     let places = places(fresh);
     let differs = |node: &&NodeSurvey| {
         let planned: Vec<_> =
@@ -225,7 +227,7 @@ fn other_volumes(nodes: &[NodeSurvey], fresh: &Layout) -> Option<Failure> {
         has != planned
     };
     let node = nodes.iter().find(differs)?;
-    Some(Failure::new(
+    Some(FatalError::new(
         format!(
             "compare volumes: {} was started with other drives than this node expects",
             node.url
@@ -239,12 +241,12 @@ fn other_volumes(nodes: &[NodeSurvey], fresh: &Layout) -> Option<Failure> {
 /// others in.
 ///
 /// # Errors
-/// [`Failure`] when more drives are named than the layout has.
-pub fn check_volumes(fresh: &Layout, in_force: &Layout) -> Result<(), Failure> {
+/// [`FatalError`] when more drives are named than the layout has.
+pub fn check_volumes(fresh: &Layout, in_force: &Layout) -> Result<(), FatalError> {
     let count = |layout: &Layout| layout.sets().map(|set| set.drives.len()).sum::<usize>();
     let (named, has) = (count(fresh), count(in_force));
     if named > has {
-        let failure = Failure::new(
+        let failure = FatalError::new(
             format!("use {named} drives: the cluster was formatted with {has}"),
             format!(
                 "start it with the volumes it was formatted with, for drives cannot be added yet, or name folders of their own \

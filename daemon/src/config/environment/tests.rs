@@ -1,6 +1,6 @@
 use super::*;
 
-fn settle(variables: &[(&str, &str)]) -> Result<Environment, Failure> {
+fn settle(variables: &[(&str, &str)]) -> Result<Environment, FatalError> {
     let owned = variables.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
     let read = |path: &str| match path {
         "/run/secrets/settings" => Ok("HOLDFAST_ROOT_PASSWORD=long enough".to_owned()),

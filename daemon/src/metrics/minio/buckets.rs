@@ -5,14 +5,14 @@ use std::{collections::BTreeMap, sync::atomic::Ordering::Relaxed};
 use holdfast_s3_gateway::activity::buckets::{BucketCounters, BucketRow, SECONDS_MAX};
 
 use super::{WITHIN, within};
-use crate::metrics::exposition::{Family, Labels, labels};
+use crate::metrics::exposition::{Labels, MetricFamily, labels};
 
 fn of(row: &BucketRow) -> Labels {
     labels([("bucket", &row.bucket), ("api", &row.operation.to_lowercase())])
 }
 
 /// Requests and traffic of each bucket.
-pub fn families(rows: &[BucketRow]) -> Vec<Family> {
+pub fn families(rows: &[BucketRow]) -> Vec<MetricFamily> {
     let requests = |figure: fn(&BucketCounters) -> u64| {
         rows.iter().map(move |row| (of(row), figure(&row.counters)))
     };
@@ -24,18 +24,21 @@ pub fn families(rows: &[BucketRow]) -> Vec<Family> {
         sums.into_iter().map(|(bucket, bytes)| (labels([("bucket", bucket)]), bytes))
     };
     vec![
-        Family::counter("minio_bucket_requests_total", "Requests that have ended.")
+        MetricFamily::counter("minio_bucket_requests_total", "Requests that have ended.")
             .with(requests(|of| of.requests.load(Relaxed))),
-        Family::counter("minio_bucket_requests_4xx_errors_total", "Requests that got a 4xx.")
+        MetricFamily::counter("minio_bucket_requests_4xx_errors_total", "Requests that got a 4xx.")
             .with(requests(|of| of.client_errors.load(Relaxed))),
-        Family::gauge("minio_bucket_requests_inflight_total", "Requests under way.")
+        MetricFamily::gauge("minio_bucket_requests_inflight_total", "Requests under way.")
             .with(requests(|of| of.in_flight.load(Relaxed))),
-        Family::gauge("minio_bucket_requests_ttfb_seconds_distribution", WITHIN).with(
+        MetricFamily::gauge("minio_bucket_requests_ttfb_seconds_distribution", WITHIN).with(
             rows.iter().flat_map(|row| within(&of(row), &SECONDS_MAX, row.counters.first_byte())),
         ),
-        Family::counter("minio_bucket_traffic_received_bytes", "Bytes of the requests' bodies.")
-            .with(traffic(|of| of.received_bytes.load(Relaxed))),
-        Family::counter("minio_bucket_traffic_sent_bytes", "Bytes of the responses' bodies.")
+        MetricFamily::counter(
+            "minio_bucket_traffic_received_bytes",
+            "Bytes of the requests' bodies.",
+        )
+        .with(traffic(|of| of.received_bytes.load(Relaxed))),
+        MetricFamily::counter("minio_bucket_traffic_sent_bytes", "Bytes of the responses' bodies.")
             .with(traffic(|of| of.sent_bytes.load(Relaxed))),
     ]
 }

@@ -5,10 +5,10 @@ use holdfast_types::{
     view::{ClusterView, DriveView, SetView},
 };
 
-use crate::metrics::exposition::{Family, Labels, Number, labels};
+use crate::metrics::exposition::{Labels, MetricFamily, Number, labels};
 
 /// Capacity, nodes, drives and sets. `buckets` is how many there are, when that is known.
-pub fn families(view: &ClusterView, buckets: Option<usize>) -> Vec<Family> {
+pub fn families(view: &ClusterView, buckets: Option<usize>) -> Vec<MetricFamily> {
     let mut all = of_capacity(view);
     all.extend(of_parts(view));
     all.extend(of_sets(view));
@@ -16,15 +16,15 @@ pub fn families(view: &ClusterView, buckets: Option<usize>) -> Vec<Family> {
     all
 }
 
-fn gauge(name: &'static str, help: &'static str, value: impl Number) -> Family {
-    Family::gauge(name, help).alone(value)
+fn gauge(name: &'static str, help: &'static str, value: impl Number) -> MetricFamily {
+    MetricFamily::gauge(name, help).alone(value)
 }
 
 fn quorum(set: &SetView) -> Quorum {
     Quorum::of(u8::try_from(set.drives).expect("a set has few drives"))
 }
 
-fn of_capacity(view: &ClusterView) -> Vec<Family> {
+fn of_capacity(view: &ClusterView) -> Vec<MetricFamily> {
     let sum = |figure: fn(&DriveView) -> u64| view.drives.iter().map(figure).sum::<u64>();
     // What is left of it for objects, beside their parity.
     let usable = |figure: fn(&DriveView) -> u64| {
@@ -64,7 +64,7 @@ fn of_capacity(view: &ClusterView) -> Vec<Family> {
     ]
 }
 
-fn of_parts(view: &ClusterView) -> Vec<Family> {
+fn of_parts(view: &ClusterView) -> Vec<MetricFamily> {
     let nodes = view.nodes.iter().filter(|node| node.answers).count();
     let drives = view.drives.iter().filter(|drive| drive.state.serves()).count();
     let is_healthy = view.sets.iter().all(|set| set.write_failures_left.is_some());
@@ -78,7 +78,7 @@ fn of_parts(view: &ClusterView) -> Vec<Family> {
             view.drives.len() - drives,
         ),
     ];
-    let older = drive_counts.each_ref().map(Family::of_disks);
+    let older = drive_counts.each_ref().map(MetricFamily::of_disks);
     let mut all = vec![
         gauge("minio_cluster_health_status", "1 while every set takes writes.", is_healthy),
         gauge("minio_cluster_nodes_online_total", "Nodes that answer.", nodes),
@@ -97,7 +97,7 @@ fn of_parts(view: &ClusterView) -> Vec<Family> {
     all
 }
 
-fn of_sets(view: &ClusterView) -> Vec<Family> {
+fn of_sets(view: &ClusterView) -> Vec<MetricFamily> {
     fn each<N: Number>(
         view: &ClusterView,
         figure: impl Fn(&SetView) -> N,
@@ -108,15 +108,24 @@ fn of_sets(view: &ClusterView) -> Vec<Family> {
         view.sets.iter().map(move |set| (of(set), figure(set)))
     }
     vec![
-        Family::gauge("minio_cluster_health_erasure_set_status", "1 while the set takes writes.")
-            .with(each(view, |set| set.write_failures_left.is_some())),
-        Family::gauge("minio_cluster_health_erasure_set_online_drives", "Drives that serve.")
+        MetricFamily::gauge(
+            "minio_cluster_health_erasure_set_status",
+            "1 while the set takes writes.",
+        )
+        .with(each(view, |set| set.write_failures_left.is_some())),
+        MetricFamily::gauge("minio_cluster_health_erasure_set_online_drives", "Drives that serve.")
             .with(each(view, |set| set.drives_serving)),
-        Family::gauge("minio_cluster_health_erasure_set_healing_drives", "Drives being rebuilt.")
-            .with(each(view, |set| set.drives_rebuilding)),
-        Family::gauge("minio_cluster_health_erasure_set_read_quorum", "Drives that a read needs.")
-            .with(each(view, |set| u32::from(quorum(set).data()))),
-        Family::gauge(
+        MetricFamily::gauge(
+            "minio_cluster_health_erasure_set_healing_drives",
+            "Drives being rebuilt.",
+        )
+        .with(each(view, |set| set.drives_rebuilding)),
+        MetricFamily::gauge(
+            "minio_cluster_health_erasure_set_read_quorum",
+            "Drives that a read needs.",
+        )
+        .with(each(view, |set| u32::from(quorum(set).data()))),
+        MetricFamily::gauge(
             "minio_cluster_health_erasure_set_write_quorum",
             "Drives that a write needs.",
         )

@@ -15,8 +15,8 @@ use holdfast_s3_gateway::{GatewayService, usage::Usage};
 use holdfast_types::view::{ClusterView, NodeQuestion};
 
 use super::{
-    Measured, PATIENCE, Sources,
-    exposition::{Family, Labels, labels, merged},
+    Measured, MetricSources, PATIENCE,
+    exposition::{Labels, MetricFamily, labels, merged},
 };
 
 /// Buckets that are counted; where there are more, their number is left out.
@@ -37,24 +37,30 @@ fn within<const N: usize>(
     bounds.map(labelled).zip(cumulative).collect()
 }
 
-fn named(sources: &Sources, families: Vec<Family>) -> impl Iterator<Item = Family> {
+fn named(
+    sources: &MetricSources,
+    families: Vec<MetricFamily>,
+) -> impl Iterator<Item = MetricFamily> {
     families.into_iter().map(|family| family.labelled("server", &sources.server))
 }
 
 /// What a node tells in the answer for the cluster.
-pub fn of_node(sources: &Sources, measured: &Measured) -> Vec<Family> {
+pub fn of_node(sources: &MetricSources, measured: &Measured) -> Vec<MetricFamily> {
     named(sources, node::families(sources, measured)).collect()
 }
 
 /// What a node tells of itself alone.
-pub(crate) fn of_node_and_drives(sources: &Sources, measured: &Measured) -> Vec<Family> {
+pub(crate) fn of_node_and_drives(
+    sources: &MetricSources,
+    measured: &Measured,
+) -> Vec<MetricFamily> {
     let mut all = of_node(sources, measured);
     all.extend(named(sources, node::of_drives(&measured.seats)));
     all
 }
 
 /// What all nodes tell, and the cluster as this one knows it.
-pub async fn of_cluster(sources: &Sources, gateway: &GatewayService) -> Vec<Family> {
+pub async fn of_cluster(sources: &MetricSources, gateway: &GatewayService) -> Vec<MetricFamily> {
     let own = async { of_node(sources, &sources.measure().await) };
     let others = of_peers(sources, &NodeQuestion::Metrics);
     let (view, usage) = (gateway.cluster(), usage_of(gateway));
@@ -68,12 +74,15 @@ pub async fn of_cluster(sources: &Sources, gateway: &GatewayService) -> Vec<Fami
 }
 
 /// What this node's clients do, by bucket.
-pub(crate) fn of_buckets(sources: &Sources) -> Vec<Family> {
+pub(crate) fn of_buckets(sources: &MetricSources) -> Vec<MetricFamily> {
     named(sources, buckets::families(&sources.activity.buckets())).collect()
 }
 
 /// What all nodes' clients do, by bucket, and what is in the buckets.
-pub(crate) async fn of_all_buckets(sources: &Sources, gateway: &GatewayService) -> Vec<Family> {
+pub(crate) async fn of_all_buckets(
+    sources: &MetricSources,
+    gateway: &GatewayService,
+) -> Vec<MetricFamily> {
     let others = of_peers(sources, &NodeQuestion::BucketMetrics);
     let (others, usage) = tokio::join!(others, usage_of(gateway));
     let usage = usage.map(|(usage, _)| usage::of_buckets(&usage)).unwrap_or_default();
@@ -87,16 +96,16 @@ async fn usage_of(gateway: &GatewayService) -> Option<(Arc<Usage>, u64)> {
 
 /// What all other nodes answer in time.
 async fn of_peers(
-    sources: &Sources,
+    sources: &MetricSources,
     question: &NodeQuestion,
-) -> impl Iterator<Item = Family> + use<> {
+) -> impl Iterator<Item = MetricFamily> + use<> {
     let question = serde_json::to_string(question).expect("it is a plain value");
     let answers = join_all(sources.peers.iter().map(|peer| of_peer(peer, question.clone())));
     answers.await.into_iter().flatten()
 }
 
 /// What a peer answers in time. One that is away is among the nodes that are offline.
-async fn of_peer(peer: &RemoteNode, question: String) -> Vec<Family> {
+async fn of_peer(peer: &RemoteNode, question: String) -> Vec<MetricFamily> {
     let ask = async {
         let Ok(parts) = peer.report(question).await else { return Vec::new() };
         let family =
@@ -106,7 +115,7 @@ async fn of_peer(peer: &RemoteNode, question: String) -> Vec<Family> {
     tokio::time::timeout(PATIENCE, ask).await.unwrap_or_default()
 }
 
-async fn count_buckets(sources: &Sources) -> Option<usize> {
+async fn count_buckets(sources: &MetricSources) -> Option<usize> {
     let listed = sources.engine.store.list_buckets("", "", BUCKETS_MAX);
     let page = tokio::time::timeout(PATIENCE, listed).await.ok()?.ok()?;
     page.next.is_none().then_some(page.buckets.len())

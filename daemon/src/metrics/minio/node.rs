@@ -11,26 +11,26 @@ use holdfast_s3_gateway::activity::{
 
 use super::{WITHIN, within};
 use crate::metrics::{
-    Measured, Sources,
-    exposition::{Family, Number, labels},
+    Measured, MetricSources,
+    exposition::{MetricFamily, Number, labels},
 };
 
 /// A call to a device that took this power of two of microseconds, two seconds, hung.
 const HANG_POWER: usize = 22;
 
 /// Requests, traffic and the process: every node's in the answer for the cluster.
-pub fn families(sources: &Sources, measured: &Measured) -> Vec<Family> {
+pub fn families(sources: &MetricSources, measured: &Measured) -> Vec<MetricFamily> {
     let mut all = of_requests(&sources.activity);
     let traffic = || sources.peers.iter().map(|peer| peer.traffic());
     let received: u64 = traffic().map(PeerActivity::received_bytes).sum();
     let sent: u64 = traffic().map(PeerActivity::sent_bytes).sum();
     let process = &measured.process;
     let calls = &process.calls;
-    let counter = |name, help, value: f64| Family::counter(name, help).alone(value);
-    let gauge = |name, help, value: f64| Family::gauge(name, help).alone(value);
+    let counter = |name, help, value: f64| MetricFamily::counter(name, help).alone(value);
+    let gauge = |name, help, value: f64| MetricFamily::gauge(name, help).alone(value);
     let healed = sources.engine.overview.healed_ago_micros();
     all.extend([
-        Family::gauge(
+        MetricFamily::gauge(
             "minio_heal_time_last_activity_nano_seconds",
             "The time since the node brought a drive what it lacked; not there before the first.",
         )
@@ -77,7 +77,7 @@ pub fn families(sources: &Sources, measured: &Measured) -> Vec<Family> {
             "Descriptors that it may have.",
             process.open_files_max.number(),
         ),
-        Family::gauge("minio_software_version_info", "1; the label names the version.")
+        MetricFamily::gauge("minio_software_version_info", "1; the label names the version.")
             .with([(labels([("version", env!("CARGO_PKG_VERSION"))]), true)]),
         gauge(
             "minio_node_file_descriptor_open_total",
@@ -88,7 +88,7 @@ pub fn families(sources: &Sources, measured: &Measured) -> Vec<Family> {
     all
 }
 
-fn of_requests(activity: &Activity) -> Vec<Family> {
+fn of_requests(activity: &Activity) -> Vec<MetricFamily> {
     let mut operations = activity.operations();
     operations.retain(|(name, _)| ![ADMIN, REJECTED].contains(name));
     let of = |name: &str| labels([("api", &name.to_lowercase())]);
@@ -102,22 +102,22 @@ fn of_requests(activity: &Activity) -> Vec<Family> {
         operations.iter().map(|(_, counters)| figure(counters)).sum::<u64>()
     };
     vec![
-        Family::counter("minio_s3_requests_total", "Requests that have ended.")
+        MetricFamily::counter("minio_s3_requests_total", "Requests that have ended.")
             .with(each(|of| errors(of) + of.succeeded.load(Relaxed) + of.canceled.load(Relaxed))),
-        Family::counter("minio_s3_requests_errors_total", "Requests that got an error.")
+        MetricFamily::counter("minio_s3_requests_errors_total", "Requests that got an error.")
             .with(each(errors)),
-        Family::counter("minio_s3_requests_4xx_errors_total", "Requests that got a 4xx.")
+        MetricFamily::counter("minio_s3_requests_4xx_errors_total", "Requests that got a 4xx.")
             .with(each(|of| of.client_errors.load(Relaxed))),
-        Family::counter("minio_s3_requests_5xx_errors_total", "Requests that got a 5xx.")
+        MetricFamily::counter("minio_s3_requests_5xx_errors_total", "Requests that got a 5xx.")
             .with(each(|of| of.server_errors.load(Relaxed))),
-        Family::counter("minio_s3_requests_canceled_total", "Requests whose clients left.")
+        MetricFamily::counter("minio_s3_requests_canceled_total", "Requests whose clients left.")
             .with(each(|of| of.canceled.load(Relaxed))),
-        Family::gauge("minio_s3_requests_inflight_total", "Requests under way.")
+        MetricFamily::gauge("minio_s3_requests_inflight_total", "Requests under way.")
             .with(each(|of| of.in_flight.load(Relaxed))),
-        Family::gauge("minio_s3_requests_ttfb_seconds_distribution", WITHIN).with(first_byte),
-        Family::counter("minio_s3_traffic_received_bytes", "Bytes of the requests' bodies.")
+        MetricFamily::gauge("minio_s3_requests_ttfb_seconds_distribution", WITHIN).with(first_byte),
+        MetricFamily::counter("minio_s3_traffic_received_bytes", "Bytes of the requests' bodies.")
             .alone(all(|of| of.received_bytes.load(Relaxed))),
-        Family::counter("minio_s3_traffic_sent_bytes", "Bytes of the responses' bodies.")
+        MetricFamily::counter("minio_s3_traffic_sent_bytes", "Bytes of the responses' bodies.")
             .alone(all(|of| of.sent_bytes.load(Relaxed))),
     ]
 }
@@ -127,13 +127,13 @@ fn errors(of: &RequestCounters) -> u64 {
 }
 
 /// The drives of the node that is asked, by both names that they had.
-pub(crate) fn of_drives(seats: &[SeatFigures]) -> Vec<Family> {
+pub(crate) fn of_drives(seats: &[SeatFigures]) -> Vec<MetricFamily> {
     let mut all = by_drive(seats);
-    all.extend(all.iter().map(Family::of_disks).collect::<Vec<_>>());
+    all.extend(all.iter().map(MetricFamily::of_disks).collect::<Vec<_>>());
     all
 }
 
-fn by_drive(seats: &[SeatFigures]) -> Vec<Family> {
+fn by_drive(seats: &[SeatFigures]) -> Vec<MetricFamily> {
     let each = |figure: fn(&SeatFigures) -> u64| {
         let open = seats.iter().filter(|seat| seat.drive.is_some());
         open.map(move |seat| (labels([("drive", &seat.facts.path)]), figure(seat)))
@@ -147,27 +147,34 @@ fn by_drive(seats: &[SeatFigures]) -> Vec<Family> {
     });
     let online = seats.iter().filter(|seat| seat.facts.state.serves()).count();
     vec![
-        Family::gauge("minio_node_drive_total", "Drives of the node.").alone(seats.len()),
-        Family::gauge("minio_node_drive_online_total", "Those that serve.").alone(online),
-        Family::gauge("minio_node_drive_offline_total", "Those that do not.")
+        MetricFamily::gauge("minio_node_drive_total", "Drives of the node.").alone(seats.len()),
+        MetricFamily::gauge("minio_node_drive_online_total", "Those that serve.").alone(online),
+        MetricFamily::gauge("minio_node_drive_offline_total", "Those that do not.")
             .alone(seats.len() - online),
-        Family::gauge("minio_node_drive_total_bytes", "Bytes of the drive's file system.")
+        MetricFamily::gauge("minio_node_drive_total_bytes", "Bytes of the drive's file system.")
             .with(each(|seat| seat.facts.capacity_bytes)),
-        Family::gauge("minio_node_drive_used_bytes", "Bytes of it that are taken.")
+        MetricFamily::gauge("minio_node_drive_used_bytes", "Bytes of it that are taken.")
             .with(each(|seat| seat.facts.capacity_bytes.saturating_sub(seat.facts.free_bytes))),
-        Family::gauge("minio_node_drive_free_bytes", "Bytes that new objects may take.")
+        MetricFamily::gauge("minio_node_drive_free_bytes", "Bytes that new objects may take.")
             .with(each(|seat| seat.facts.free_bytes)),
-        Family::gauge("minio_node_drive_free_inodes", "Files that can still be made.").with(inodes),
-        Family::gauge("minio_node_drive_latency_us", "What a call to the device took of late.")
-            .with(latency),
-        Family::gauge(
+        MetricFamily::gauge("minio_node_drive_free_inodes", "Files that can still be made.")
+            .with(inodes),
+        MetricFamily::gauge(
+            "minio_node_drive_latency_us",
+            "What a call to the device took of late.",
+        )
+        .with(latency),
+        MetricFamily::gauge(
             "minio_node_drive_io_waiting",
             "Calls under way, and those that wait for it.",
         )
         .with(each(|seat| (seat.calls.under_way + seat.queue) as u64)),
-        Family::counter("minio_node_drive_errors_timeout", "Calls that took over two seconds.")
-            .with(each(|seat| seat.calls.ended.counts[HANG_POWER..].iter().sum())),
-        Family::counter(
+        MetricFamily::counter(
+            "minio_node_drive_errors_timeout",
+            "Calls that took over two seconds.",
+        )
+        .with(each(|seat| seat.calls.ended.counts[HANG_POWER..].iter().sum())),
+        MetricFamily::counter(
             "minio_node_drive_errors_availability",
             "Reads, writes and flushes that the device failed.",
         )

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 
 use holdfast_s3_gateway::usage::{BucketUsage, Usage};
 
-use crate::metrics::exposition::{Family, Labels, Number, labels};
+use crate::metrics::exposition::{Labels, MetricFamily, Number, labels};
 
 /// Buckets that are told apart, the largest. Each has a dozen samples.
 const BUCKETS_MAX: usize = 1_000;
@@ -31,16 +31,16 @@ fn with_range(of: &Labels, range: &str) -> Labels {
 }
 
 /// Objects of the whole store, which was counted `age_micros` ago.
-pub fn of_cluster(usage: &Usage, age_micros: u64) -> Vec<Family> {
+pub fn of_cluster(usage: &Usage, age_micros: u64) -> Vec<MetricFamily> {
     let total = usage.total();
-    let gauge = |name, help, value: u64| Family::gauge(name, help).alone(value);
+    let gauge = |name, help, value: u64| MetricFamily::gauge(name, help).alone(value);
     vec![
         gauge("minio_cluster_usage_object_total", "Objects.", total.objects),
         gauge("minio_cluster_usage_version_total", "Versions, one an object.", total.objects),
         gauge("minio_cluster_usage_deletemarker_total", "Delete markers: there are none.", 0),
-        Family::gauge("minio_cluster_objects_size_distribution", "Objects by their size.")
+        MetricFamily::gauge("minio_cluster_objects_size_distribution", "Objects by their size.")
             .with(by_size(&Vec::new(), &total)),
-        Family::gauge(
+        MetricFamily::gauge(
             "minio_usage_last_activity_nano_seconds",
             "The time since objects were counted.",
         )
@@ -49,7 +49,7 @@ pub fn of_cluster(usage: &Usage, age_micros: u64) -> Vec<Family> {
 }
 
 /// Objects of each bucket.
-pub(crate) fn of_buckets(usage: &Usage) -> Vec<Family> {
+pub(crate) fn of_buckets(usage: &Usage) -> Vec<MetricFamily> {
     let mut buckets: Vec<_> = usage.buckets.iter().collect();
     buckets.sort_by_key(|(_, usage)| Reverse(usage.bytes));
     buckets.truncate(BUCKETS_MAX);
@@ -61,17 +61,24 @@ pub(crate) fn of_buckets(usage: &Usage) -> Vec<Family> {
     let versions = each(|of| of.objects);
     let versions = versions.map(|(of, objects)| (with_range(&of, "SINGLE_VERSION"), objects));
     vec![
-        Family::gauge("minio_bucket_usage_total_bytes", "Bytes of the objects.")
+        MetricFamily::gauge("minio_bucket_usage_total_bytes", "Bytes of the objects.")
             .with(each(|of| of.bytes)),
-        Family::gauge("minio_bucket_usage_object_total", "Objects.").with(each(|of| of.objects)),
-        Family::gauge("minio_bucket_usage_version_total", "Versions, one an object.")
+        MetricFamily::gauge("minio_bucket_usage_object_total", "Objects.")
             .with(each(|of| of.objects)),
-        Family::gauge("minio_bucket_usage_deletemarker_total", "Delete markers: there are none.")
-            .with(each(|_| 0)),
-        Family::gauge("minio_bucket_objects_size_distribution", "Objects by their size.")
+        MetricFamily::gauge("minio_bucket_usage_version_total", "Versions, one an object.")
+            .with(each(|of| of.objects)),
+        MetricFamily::gauge(
+            "minio_bucket_usage_deletemarker_total",
+            "Delete markers: there are none.",
+        )
+        .with(each(|_| 0)),
+        MetricFamily::gauge("minio_bucket_objects_size_distribution", "Objects by their size.")
             .with(sizes),
-        Family::gauge("minio_bucket_objects_version_distribution", "Objects by their versions.")
-            .with(versions),
+        MetricFamily::gauge(
+            "minio_bucket_objects_version_distribution",
+            "Objects by their versions.",
+        )
+        .with(versions),
     ]
 }
 

@@ -10,9 +10,9 @@ use super::{
     signers::{Signer, signers},
 };
 use crate::openid::{
-    claims::{self, Expected},
+    claims::{self, ExpectedClaims},
     key,
-    token::{Signature, Token},
+    token::{IdToken, SignatureCheck},
 };
 
 /// Of all tests of this crate.
@@ -37,8 +37,8 @@ fn tokens() {
     let tokens: Vec<Vec<u8>> = all.iter().map(|signer| token(signer).into_bytes()).collect();
     torment("web tokens", 2_000, &tokens, |bytes| {
         let Ok(text) = std::str::from_utf8(bytes) else { return false };
-        let Ok(token) = Token::read(text) else { return false };
-        let is_right = token.check(&keys) == Signature::Right;
+        let Ok(token) = IdToken::read(text) else { return false };
+        let is_right = token.check(&keys) == SignatureCheck::Right;
         assert!(!is_right || tokens.iter().any(|right| right == bytes), "it was forged");
         token.claims().is_ok() && is_right
     });
@@ -53,8 +53,8 @@ fn sets_of_keys() {
     torment("keys", 2_000, &each, |bytes| {
         let Ok(keys) = key::read_set(bytes) else { return false };
         // Whatever was read is compared with tokens of each algorithm.
-        let tokens = signed.iter().map(|token| Token::read(token).expect("a token"));
-        tokens.filter(|token| token.check(&keys) == Signature::Right).count() == 1
+        let tokens = signed.iter().map(|token| IdToken::read(token).expect("a token"));
+        tokens.filter(|token| token.check(&keys) == SignatureCheck::Right).count() == 1
     });
 }
 
@@ -62,7 +62,8 @@ fn sets_of_keys() {
 fn what_tokens_say() {
     let samples = [json!("store"), json!(["other", "store"])].map(claims_of);
     let samples = samples.map(|claims| claims.to_string().into_bytes());
-    let expected = Expected { issuer: ISSUER, client_id: "store", claim_name: "policy", now: NOW };
+    let expected =
+        ExpectedClaims { issuer: ISSUER, client_id: "store", claim_name: "policy", now: NOW };
     torment("claims", 5_000, &samples, |bytes| {
         let Ok(said) = serde_json::from_slice(bytes) else { return false };
         let Ok(judged) = claims::judge(&said, &expected) else { return false };

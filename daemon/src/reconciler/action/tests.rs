@@ -67,7 +67,7 @@ impl World {
         seat: &SeatReport,
         standing: Option<Standing>,
         desired: Option<DesiredState>,
-    ) -> Action {
+    ) -> SeatAction {
         let inventory = DriveInventory::new(&self.layout, self.surveys(), self.is_patience_over);
         let observed = |inventory| ObservedState {
             layout: &self.layout,
@@ -79,19 +79,19 @@ impl World {
         let folders = self.nodes[0].as_ref().expect("it is this node");
         let found = &folders[usize::from(seat.path == "/d2")];
         match observed(None).next_action(seat, found, standing, desired) {
-            Action::LookAround => {
+            SeatAction::LookAround => {
                 observed(Some(&inventory)).next_action(seat, found, standing, desired)
             }
             action => action,
         }
     }
 
-    fn act(&self, seat: &SeatReport) -> Action {
+    fn act(&self, seat: &SeatReport) -> SeatAction {
         self.act_with(seat, None, None)
     }
 
     /// The action for the first folder when it is not served.
-    fn first(&self) -> Action {
+    fn first(&self) -> SeatAction {
         self.act(&seat(Some(self.planned(0, 1)), false, Trouble::Other))
     }
 }
@@ -110,8 +110,8 @@ fn formatted(drive: DriveId) -> FolderContents {
     FolderContents::Formatted { drive, cluster: ClusterId(7), document: None }
 }
 
-fn explains(action: &Action, part: &str) -> bool {
-    matches!(action, Action::Explain(reason) if reason.contains(part))
+fn explains(action: &SeatAction, part: &str) -> bool {
+    matches!(action, SeatAction::Explain(reason) if reason.contains(part))
 }
 
 /// Goal: the table of the module's drawing, for drives that stay at their node. Method: every kind of folder under a
@@ -122,20 +122,21 @@ fn what_is_done_about_a_seat() {
     let mine = world.planned(0, 1);
     let set = world.layout.slot_of(mine).expect("a member").0.index;
     let up = seat(Some(mine), true, Trouble::Other);
-    let fails = |action: Action| matches!(action, Action::Fail { drive, .. } if drive == mine);
-    assert_eq!(world.act_with(&up, Some(Standing::Counting), None), Action::Nothing);
-    assert_eq!(world.act_with(&up, Some(Standing::Joining), None), Action::TakeIn(set, mine));
+    let fails =
+        |action: SeatAction| matches!(action, SeatAction::Fail { drive, .. } if drive == mine);
+    assert_eq!(world.act_with(&up, Some(Standing::Counting), None), SeatAction::Nothing);
+    assert_eq!(world.act_with(&up, Some(Standing::Joining), None), SeatAction::TakeIn(set, mine));
     for found in [formatted(DriveId(9)), FolderContents::Blank, FolderContents::Remains] {
         assert!(fails(world.put(0, 1, found).act(&up)));
     }
     let unmounted = FolderContents::Missing("nothing is mounted there".to_owned());
     assert!(fails(world.put(0, 1, unmounted.clone()).act(&up)));
     let broken = FolderContents::Unusable("I/O error".to_owned());
-    assert_eq!(world.put(0, 1, broken).act(&up), Action::Nothing);
+    assert_eq!(world.put(0, 1, broken).act(&up), SeatAction::Nothing);
 
     let down = seat(Some(mine), false, Trouble::Other);
-    let replace = |set_aside| Action::Replace { set, gone: mine, set_aside };
-    assert_eq!(world.act(&down), Action::Explain("I/O error".to_owned()), "none can be read");
+    let replace = |set_aside| SeatAction::Replace { set, gone: mine, set_aside };
+    assert_eq!(world.act(&down), SeatAction::Explain("I/O error".to_owned()), "none can be read");
     assert_eq!(world.put(0, 1, FolderContents::Blank).act(&down), replace(false));
     assert_eq!(world.put(0, 1, FolderContents::Remains).act(&down), replace(true));
     assert!(explains(&world.put(0, 1, unmounted).act(&down), "nothing is mounted"));
@@ -146,9 +147,9 @@ fn what_is_done_about_a_seat() {
         FolderContents::Formatted { drive: DriveId(9), cluster: ClusterId(8), document: None };
     let foreign = world.put(0, 1, foreign).act(&down);
     assert!(explains(&foreign, "it belongs to cluster"), "{foreign:?}");
-    assert_eq!(world.put(0, 1, formatted(mine)).act(&down), Action::OpenAgain(mine));
+    assert_eq!(world.put(0, 1, formatted(mine)).act(&down), SeatAction::OpenAgain(mine));
     let given_up = seat(Some(mine), false, Trouble::Lasting);
-    assert_eq!(world.act(&given_up), Action::Nothing, "it would not help");
+    assert_eq!(world.act(&given_up), SeatAction::Nothing, "it would not help");
     assert_eq!(world.act(&amnesic), replace(true));
     let mut alone = World::new();
     let mine_alone = alone.planned(0, 1);
@@ -157,21 +158,18 @@ fn what_is_done_about_a_seat() {
     let forgetful = seat(Some(mine_alone), false, Trouble::Amnesic);
     assert!(explains(&alone.act(&forgetful), "data is nowhere else"), "its files are all there is");
     let wanted = alone.act_with(&forgetful, None, Some(DesiredState::Replace));
-    assert!(matches!(wanted, Action::Replace { set_aside: true, .. }), "a person decides");
+    assert!(matches!(wanted, SeatAction::Replace { set_aside: true, .. }), "a person decides");
     let before = seat(Some(DriveId(9)), false, Trouble::Other);
-    assert_eq!(world.act(&before), Action::Reseat(mine));
+    assert_eq!(world.act(&before), SeatAction::Reseat(mine));
 
     let wanted =
         |seat: &SeatReport, desired| world.act_with(seat, Some(Standing::Counting), Some(desired));
     assert!(fails(wanted(&up, DesiredState::Offline)) && fails(wanted(&up, DesiredState::Renew)));
-    assert_eq!(
-        wanted(&up, DesiredState::Replace),
-        replace(true),
-        "it serves until that is decided"
-    );
-    assert_eq!(wanted(&up, DesiredState::Online), Action::Nothing);
-    assert_eq!(wanted(&down, DesiredState::Offline), Action::Nothing);
-    assert_eq!(wanted(&down, DesiredState::Online), Action::Reseat(mine));
+    // It serves until that is decided.
+    assert_eq!(wanted(&up, DesiredState::Replace), replace(true));
+    assert_eq!(wanted(&up, DesiredState::Online), SeatAction::Nothing);
+    assert_eq!(wanted(&down, DesiredState::Offline), SeatAction::Nothing);
+    assert_eq!(wanted(&down, DesiredState::Online), SeatAction::Reseat(mine));
     assert_eq!(wanted(&down, DesiredState::Replace), replace(true));
     // The decision was made, and the node died before it moved the files: another drive, which is nowhere, has the
     // slot.
@@ -183,7 +181,7 @@ fn what_is_done_about_a_seat() {
 
     world.put(0, 1, FolderContents::Blank);
     let busy = SeatReport { is_busy: true, ..down };
-    assert_eq!(world.act(&busy), Action::Nothing, "its folder is not free");
+    assert_eq!(world.act(&busy), SeatAction::Nothing, "its folder is not free");
     let unnamed = SeatReport { path: "/elsewhere".to_owned(), ..amnesic };
     assert!(explains(&world.act(&unnamed), "no drive is missing for it"));
 }
@@ -201,7 +199,7 @@ fn a_disk_that_was_mounted_late_is_never_set_aside() {
         world.is_covered = is_covered;
         for serves in [true, false] {
             let action = world.act(&seat(Some(mine), serves, Trouble::Other));
-            let (Action::Fail { reason, .. } | Action::Explain(reason)) = action else {
+            let (SeatAction::Fail { reason, .. } | SeatAction::Explain(reason)) = action else {
                 panic!("{action:?}")
             };
             assert_eq!(reason.contains("restart the node"), is_covered, "{reason}");
@@ -220,23 +218,23 @@ fn a_drive_of_another_node_is_served_here_unless_it_is_there_too() {
     world.put(0, 1, formatted(theirs));
     assert!(explains(&world.first(), "http://n2:9000/d1; a copy of a drive must never serve"));
     world.put(1, 1, formatted(mine));
-    assert_eq!(world.first(), Action::TakeOver(theirs, NodeIndex(1)), "they changed places");
+    assert_eq!(world.first(), SeatAction::TakeOver(theirs, NodeIndex(1)), "they changed places");
 
     world.nodes[1] = None;
     assert!(explains(&world.first(), "http://n2:9000, which does not answer"));
     world.is_patience_over = true;
-    assert_eq!(world.first(), Action::TakeOver(theirs, NodeIndex(1)), "its node died");
+    assert_eq!(world.first(), SeatAction::TakeOver(theirs, NodeIndex(1)), "its node died");
     world.opened(theirs, 2, 2);
-    assert_eq!(world.first(), Action::TakeOver(theirs, NodeIndex(2)));
+    assert_eq!(world.first(), SeatAction::TakeOver(theirs, NodeIndex(2)));
     world.put(2, 2, formatted(theirs));
     assert!(explains(&world.first(), "http://n3:9000/d2"), "it moved on, and left a copy");
 
     world.opened(theirs, 0, 1);
-    assert_eq!(world.first(), Action::Reseat(theirs), "where it was last it is opened unasked");
+    assert_eq!(world.first(), SeatAction::Reseat(theirs), "where it was last it is opened unasked");
 
     let world = World::new();
     world.opened(mine, 2, 2);
-    assert_eq!(world.first(), Action::TakeOver(mine, NodeIndex(2)), "back from there");
+    assert_eq!(world.first(), SeatAction::TakeOver(mine, NodeIndex(2)), "back from there");
     let older = seat(Some(mine), false, Trouble::Amnesic);
     assert!(explains(&world.act(&older), "opened at http://n3:9000 since"), "nothing is wiped");
 }
@@ -249,7 +247,7 @@ fn a_free_folder_goes_to_the_drive_that_is_missing() {
     let (mine, theirs, last) = (world.planned(0, 1), world.planned(1, 1), world.planned(2, 2));
     let replace = |world: &World, gone| {
         let set = world.layout.slot_of(gone).expect("a member").0.index;
-        Action::Replace { set, gone, set_aside: false }
+        SeatAction::Replace { set, gone, set_aside: false }
     };
     world.put(0, 1, FolderContents::Blank).put(1, 1, formatted(mine));
     assert_eq!(world.first(), replace(&world, theirs), "whose folder it went to");

@@ -28,7 +28,7 @@ use crate::{
     reports::{
         documents::document,
         parts::NodeParts,
-        speed::{LEFT_PERCENT, Running, rate},
+        speed::{LEFT_PERCENT, RunningTest, rate},
     },
     system::resources::NodeSizes,
 };
@@ -100,7 +100,7 @@ async fn in_time(
     path: String,
     reserve: u64,
     bounds: TestBounds,
-    running: Running,
+    running: RunningTest,
 ) -> Result<Speed, String> {
     let wanted = Arc::new(());
     let watched = Arc::downgrade(&wanted);

@@ -24,7 +24,7 @@ use tokio::time::Instant;
 use crate::reports::{
     documents::{document, one, why},
     parts::NodeParts,
-    speed::{Running, rate},
+    speed::{RunningTest, rate},
 };
 
 /// Bytes of a message, as of a shard's.
@@ -78,7 +78,7 @@ pub fn measure(parts: &NodeParts, node: &str, bounds: TestBounds) -> ReportStrea
     let link = move |(number, peer): (u32, Arc<RemoteNode>)| {
         let (clock, node, running) = (clock.clone(), node.clone(), running.clone());
         async move {
-            let _running: Arc<Running> = running;
+            let _running: Arc<RunningTest> = running;
             tokio::time::sleep_until(began + number * round).await;
             let mut link =
                 NodeLink { from: peer.name().to_owned(), to: node, ..NodeLink::default() };

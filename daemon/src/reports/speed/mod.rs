@@ -21,7 +21,7 @@ const LEFT_PERCENT: u64 = 5;
 pub struct SpeedTests(Arc<Mutex<BTreeSet<String>>>);
 
 /// A test under way, until it is dropped.
-pub struct Running {
+pub struct RunningTest {
     tests: SpeedTests,
     tested: String,
 }
@@ -31,16 +31,16 @@ impl SpeedTests {
     ///
     /// # Errors
     /// When one is under way.
-    pub fn begin(&self, tested: &str) -> Result<Running, String> {
+    pub fn begin(&self, tested: &str) -> Result<RunningTest, String> {
         let mut running = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if !running.insert(tested.to_owned()) {
             return Err("another test is under way, or hangs; try again later".to_owned());
         }
-        Ok(Running { tests: self.clone(), tested: tested.to_owned() })
+        Ok(RunningTest { tests: self.clone(), tested: tested.to_owned() })
     }
 }
 
-impl Drop for Running {
+impl Drop for RunningTest {
     fn drop(&mut self) {
         let mut running = self.tests.0.lock().unwrap_or_else(PoisonError::into_inner);
         running.remove(&self.tested);

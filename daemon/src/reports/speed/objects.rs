@@ -27,7 +27,7 @@ use tokio::{sync::oneshot, time::Instant};
 use crate::reports::{
     documents::one,
     parts::NodeParts,
-    speed::{LEFT_PERCENT, Running, rate},
+    speed::{LEFT_PERCENT, RunningTest, rate},
 };
 
 /// What is tested, for the list of tests under way.
@@ -66,7 +66,7 @@ pub fn measure(parts: &NodeParts, node: &str, bounds: TestBounds) -> ReportStrea
         let mut view =
             ObjectSpeedView { node, object_bytes: bounds.bytes, ..ObjectSpeedView::default() };
         let tested = async {
-            let _running: Running = running?;
+            let _running: RunningTest = running?;
             let room = room(&admin.cluster().await, bounds.bytes)?;
             let test = Test { store, bucket, bounds, room };
             tokio::select! {

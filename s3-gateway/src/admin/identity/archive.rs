@@ -52,7 +52,7 @@ pub(crate) fn read(archive: &[u8]) -> Result<Vec<(String, Vec<u8>)>, &'static st
     let mut at = u32_at(end, 16).ok_or(CUT)? as usize;
     let (mut files, mut room) = (Vec::with_capacity(count), BYTES_MAX);
     for _ in 0..count {
-        let entry = archive.get(at..).and_then(Entry::read).ok_or(CUT)?;
+        let entry = archive.get(at..).and_then(ArchiveEntry::read).ok_or(CUT)?;
         at += entry.bytes;
         let body = entry.body(archive, room)?;
         room -= body.len();
@@ -96,7 +96,7 @@ pub(crate) fn write(files: &[(String, String)]) -> Vec<u8> {
 }
 
 /// What the list at the end of an archive says of a file.
-struct Entry {
+struct ArchiveEntry {
     path: String,
     method: u16,
     crc: u32,
@@ -107,7 +107,7 @@ struct Entry {
     bytes: usize,
 }
 
-impl Entry {
+impl ArchiveEntry {
     fn read(from: &[u8]) -> Option<Self> {
         if u32_at(from, 0)? != ENTRY {
             return None;

@@ -30,7 +30,7 @@ use serde::Serialize;
 use super::{
     UserAdmin,
     decision::decide,
-    order::{Expected, Order},
+    order::{DirectoryOrder, OrderPrecondition},
     parsed,
     rights::{self, Touch},
     views,
@@ -40,7 +40,7 @@ use crate::{
 };
 
 /// An order, and the secret that it makes.
-type WithSecret = (Order, Option<MadeKeyView>);
+type WithSecret = (DirectoryOrder, Option<MadeKeyView>);
 
 impl UserAdmin {
     /// Answers a call of adminctl: `path` is what follows the prefix.
@@ -133,12 +133,18 @@ impl UserAdmin {
                 }
                 let join = |group| Change::AddMembers { group, users: vec![user.clone()] };
                 changes.extend(groups.into_iter().map(join));
-                return Ok((Order::new(changes, vec![Expected::NoAccount(user)]), made));
+                return Ok((
+                    DirectoryOrder::new(changes, vec![OrderPrecondition::NoAccount(user)]),
+                    made,
+                ));
             }
             UserOrder::SetSecretKey { user, secret_key } => {
                 let (secret, made) = self.secret_of(&user, secret_key);
                 let changes = vec![put_user(&user, secret)];
-                return Ok((Order::new(changes, vec![Expected::User(user)]), made));
+                return Ok((
+                    DirectoryOrder::new(changes, vec![OrderPrecondition::User(user)]),
+                    made,
+                ));
             }
             UserOrder::AddAccessKey(key) => return self.new_key(request, key).await,
             UserOrder::EnableUser { user, is_enabled } => Change::EnableUser { user, is_enabled },

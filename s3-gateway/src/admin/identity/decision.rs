@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use holdfast_engine::settings::BucketSettings;
 use holdfast_iam::{
-    actions::{self, Scope},
+    actions::{self, ResourceKind},
     directory::ChangeError,
 };
 use holdfast_sigv4::text;
@@ -18,7 +18,7 @@ use crate::{
     error::{invalid, s3_error},
     identity::{
         Authority, Caller,
-        asks::Asked,
+        asks::AskedAction,
         facts::{RequestFacts, SignatureFacts},
         users::UsersError,
     },
@@ -72,17 +72,21 @@ pub(super) async fn decide(
 }
 
 /// Whether somebody may learn that an object is not there: GET tells it to those who may list it.
-async fn may_know(asker: &Authority, asked: &Asked, settings: &BucketSettings) -> S3Result<bool> {
+async fn may_know(
+    asker: &Authority,
+    asked: &AskedAction,
+    settings: &BucketSettings,
+) -> S3Result<bool> {
     if rights::sees_all(asker, "admin:GetPolicy").await {
         return Ok(true);
     }
-    let list = Asked::list(&asked.bucket, &asked.key);
+    let list = AskedAction::list(&asked.bucket, &asked.key);
     let (verdict, _) = asker.explain(&list, settings).await.map_err(s3_error)?;
     Ok(verdict.is_allowed())
 }
 
 /// What is asked for, by the names that policies have for it.
-fn asked(question: &DecisionQuestion) -> S3Result<Asked> {
+fn asked(question: &DecisionQuestion) -> S3Result<AskedAction> {
     let name = &question.action;
     let action = actions::find(name).ok_or_else(|| {
         invalid(
@@ -93,11 +97,15 @@ fn asked(question: &DecisionQuestion) -> S3Result<Asked> {
     let resource = question.resource.strip_prefix(ARN).unwrap_or(&question.resource);
     let (bucket, key) = resource.split_once('/').unwrap_or((resource, ""));
     let wrong = match action.scope {
-        Scope::Object if bucket.is_empty() || key.is_empty() => "an object: name it as bucket/key",
-        Scope::Bucket if bucket.is_empty() || !key.is_empty() => "a bucket: name it alone",
-        Scope::Object | Scope::Bucket => return Ok(Asked::new(&action.name, bucket, key)),
-        Scope::Service | Scope::Key | Scope::Cluster => {
-            return Ok(Asked::new(&action.name, "*", ""));
+        ResourceKind::Object if bucket.is_empty() || key.is_empty() => {
+            "an object: name it as bucket/key"
+        }
+        ResourceKind::Bucket if bucket.is_empty() || !key.is_empty() => "a bucket: name it alone",
+        ResourceKind::Object | ResourceKind::Bucket => {
+            return Ok(AskedAction::new(&action.name, bucket, key));
+        }
+        ResourceKind::Service | ResourceKind::Key | ResourceKind::Cluster => {
+            return Ok(AskedAction::new(&action.name, "*", ""));
         }
     };
     Err(invalid("InvalidArgument", format!("{} is done to {wrong}", action.name)))

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use holdfast_iam::directory::{
     ChangeError, Directory, Import, Imported, Parent,
-    exchange::{self, Files, ImportedKind, Outcome},
+    exchange::{self, EntryOutcome, ExportFiles, ImportedKind},
 };
 use http::request::Parts;
 use s3s::{S3Error, S3Result};
@@ -68,20 +68,20 @@ fn take_roots(import: &mut Import, directory: &Directory) -> Vec<Imported> {
         keys.into_iter().partition(|(_, key)| directory.parent(&key.parent) == Parent::Root);
     import.files.keys = others;
     let left_out = |(name, _)| {
-        let outcome = Outcome::Failed("root's keys are imported by root alone".to_owned());
+        let outcome = EntryOutcome::Failed("root's keys are imported by root alone".to_owned());
         Imported { kind: ImportedKind::AccessKey, name, outcome }
     };
     std::collections::BTreeMap::into_iter(of_root).map(left_out).collect()
 }
 
-fn read(archive: &[u8]) -> S3Result<Files> {
+fn read(archive: &[u8]) -> S3Result<ExportFiles> {
     let unreadable = |why: String| -> S3Error {
         invalid(
             "InvalidRequest",
             format!("read the archive: {why}; it is made by mc admin cluster iam export"),
         )
     };
-    let mut files = Files::default();
+    let mut files = ExportFiles::default();
     for (path, bytes) in archive::read(archive).map_err(|why| unreadable(why.to_owned()))? {
         files.read(&path, &bytes).map_err(|error| unreadable(error.to_string()))?;
     }

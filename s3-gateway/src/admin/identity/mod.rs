@@ -29,12 +29,13 @@ use http::{StatusCode, request::Parts};
 use s3s::{S3Error, S3Result};
 use serde::de::DeserializeOwned;
 
-use self::order::Order;
+use self::order::DirectoryOrder;
 use crate::{
     admin::replay_guard::ReplayGuard,
     error::{coded, denied, invalid, s3_error},
     identity::{
-        Authority, Caller, asks::Asked, authority::Grounds, facts::RequestFacts, users::UsersError,
+        Authority, Caller, asks::AskedAction, authority::Grounds, facts::RequestFacts,
+        users::UsersError,
     },
     request::{context::RequestInfo, query},
 };
@@ -78,7 +79,11 @@ impl UserAdmin {
 
     /// Carries out an order that a request is, once, when whoever sent it may. What takes rights away is answered when it
     /// holds at every node.
-    pub(crate) async fn carry_out(&self, request: &Parts, order: Order) -> S3Result<Changed> {
+    pub(crate) async fn carry_out(
+        &self,
+        request: &Parts,
+        order: DirectoryOrder,
+    ) -> S3Result<Changed> {
         let (mut authority, directory) = (self.authority(request), self.directory().await?);
         // Listeners hear whom the order is about. What was decided on its way here says less.
         authority.witness.forget();
@@ -131,7 +136,8 @@ pub(crate) fn may_use(
     settings: &BucketSettings,
 ) -> (bool, bool) {
     // Any object will do: most policies make no difference between keys.
-    let may = |action, key| authority.may_by(directory, &Asked::new(action, bucket, key), settings);
+    let may =
+        |action, key| authority.may_by(directory, &AskedAction::new(action, bucket, key), settings);
     let reads = may("s3:ListBucket", "") || may("s3:GetObject", "*");
     (reads, may("s3:PutObject", "*"))
 }

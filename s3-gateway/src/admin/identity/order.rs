@@ -5,13 +5,13 @@ use std::fmt;
 use holdfast_iam::directory::{Change, ChangeError, Changed, Directory, Holder, Parent};
 
 /// Changes, and what must be so when they are carried out.
-pub(crate) struct Order {
+pub(crate) struct DirectoryOrder {
     pub(super) changes: Vec<Change>,
-    pub(super) expected: Vec<Expected>,
+    pub(super) expected: Vec<OrderPrecondition>,
 }
 
 /// What must be so: others may change the directory between the look at it and the order.
-pub(crate) enum Expected {
+pub(crate) enum OrderPrecondition {
     /// Nobody has this name.
     NoAccount(String),
     /// There is a user with this name.
@@ -20,8 +20,8 @@ pub(crate) enum Expected {
     KeyOf(String, Parent),
 }
 
-impl Order {
-    pub(crate) fn new(changes: Vec<Change>, expected: Vec<Expected>) -> Self {
+impl DirectoryOrder {
+    pub(crate) fn new(changes: Vec<Change>, expected: Vec<OrderPrecondition>) -> Self {
         Self { changes, expected }
     }
 
@@ -42,13 +42,13 @@ impl Order {
     }
 }
 
-impl From<Change> for Order {
+impl From<Change> for DirectoryOrder {
     fn from(change: Change) -> Self {
         Self::new(vec![change], Vec::new())
     }
 }
 
-impl Expected {
+impl OrderPrecondition {
     fn check(&self, directory: &Directory) -> Result<(), ChangeError> {
         match self {
             Self::NoAccount(name) => {
@@ -70,7 +70,7 @@ impl Expected {
 }
 
 /// What was done, as a sentence without secrets.
-impl fmt::Display for Order {
+impl fmt::Display for DirectoryOrder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (at, change) in self.changes.iter().enumerate() {
             f.write_str(if at == 0 { "" } else { "; " })?;

@@ -16,12 +16,12 @@ use holdfast_iam::{
 use s3s::{S3Error, S3Result};
 
 use super::{
-    order::{Expected, Order},
+    order::{DirectoryOrder, OrderPrecondition},
     refusal,
 };
 use crate::{
     error::{denied, s3_error},
-    identity::{Authority, Caller, asks::Asked, users::UsersError, verdict::Verdict},
+    identity::{Authority, Caller, asks::AskedAction, users::UsersError, verdict::AccessVerdict},
 };
 
 /// What is done to access keys.
@@ -66,8 +66,8 @@ const fn only_takes(change: &Change) -> bool {
 pub(super) async fn check_order(
     authority: &Authority,
     directory: &Directory,
-    mut order: Order,
-) -> S3Result<Order> {
+    mut order: DirectoryOrder,
+) -> S3Result<DirectoryOrder> {
     for change in &order.changes {
         let action = action_of(change);
         if !only_takes(change) {
@@ -80,13 +80,13 @@ pub(super) async fn check_order(
             Change::UpdateKey { access_key, .. } | Change::RemoveKey { access_key } => {
                 let parent =
                     parent_of(authority, directory, access_key, action, Touch::Change).await?;
-                order.expected.push(Expected::KeyOf(access_key.clone(), parent));
+                order.expected.push(OrderPrecondition::KeyOf(access_key.clone(), parent));
             }
             Change::PutUser { user, secret: Some(_), is_enabled: None | Some(true) } if matches!(&authority.caller, Caller::Key(own) if **own == **user) =>
             {
                 let own = Parent::user(user);
                 check_keys_of(authority, directory, &own, action, Touch::Change).await?;
-                order.expected.push(Expected::User(user.clone()));
+                order.expected.push(OrderPrecondition::User(user.clone()));
             }
             _ => check(authority, action).await?,
         }
@@ -160,7 +160,7 @@ pub(crate) async fn check_keys_of(
         let why = "a limited or temporary key changes no keys of its user: sign with his own";
         return Err(refused(why));
     }
-    let Verdict { effect, why, .. } = verdict(authority, action).await?;
+    let AccessVerdict { effect, why, .. } = verdict(authority, action).await?;
     let told: &(dyn Display + Sync) = match effect {
         Effect::Allowed | Effect::Denied => &why,
         Effect::Unmentioned => &"they are his own keys",
@@ -201,11 +201,11 @@ pub(super) fn name_of<'a>(authority: &'a Authority, directory: &'a Directory) ->
     }
 }
 
-fn asked(action: &'static str) -> Asked {
-    Asked::new(action, "*", "")
+fn asked(action: &'static str) -> AskedAction {
+    AskedAction::new(action, "*", "")
 }
 
-async fn verdict(authority: &Authority, action: &'static str) -> S3Result<Verdict> {
+async fn verdict(authority: &Authority, action: &'static str) -> S3Result<AccessVerdict> {
     let explained = authority.explain(&asked(action), &BucketSettings::default()).await;
     explained.map(|(verdict, _)| verdict).map_err(s3_error)
 }

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use holdfast_iam::directory::{
-    AccessKey, Directory, Names, Parent,
-    exchange::{Imported, ImportedKind, Outcome},
+    AccessKey, Directory, Parent, SortedNames,
+    exchange::{EntryOutcome, Imported, ImportedKind},
 };
 use holdfast_types::view::{AccessKeyView, GroupView, ImportedView, PolicyView, UserView};
 
@@ -57,7 +57,7 @@ pub(crate) fn policies(directory: &Directory) -> Vec<PolicyView> {
 
 /// Who has each policy.
 fn by_policy<'a>(
-    holders: impl Iterator<Item = (&'a str, &'a Names)>,
+    holders: impl Iterator<Item = (&'a str, &'a SortedNames)>,
 ) -> BTreeMap<&'a str, Vec<String>> {
     let mut by_policy = BTreeMap::<&str, Vec<String>>::new();
     for (name, policies) in holders {
@@ -95,15 +95,15 @@ pub(super) fn imported(entry: Imported) -> ImportedView {
         ImportedKind::GroupPolicies => "policies of group",
     };
     let (outcome, why) = match entry.outcome {
-        Outcome::Added => ("added", String::new()),
-        Outcome::Skipped(why) => ("skipped", why),
-        Outcome::Failed(why) => ("failed", why),
+        EntryOutcome::Added => ("added", String::new()),
+        EntryOutcome::Skipped(why) => ("skipped", why),
+        EntryOutcome::Failed(why) => ("failed", why),
     };
     let (kind, outcome) = (kind.to_owned(), outcome.to_owned());
     ImportedView { kind, name: entry.name, outcome, why }
 }
 
-fn texts(names: &Names) -> Vec<String> {
+fn texts(names: &SortedNames) -> Vec<String> {
     names.iter().map(ToString::to_string).collect()
 }
 

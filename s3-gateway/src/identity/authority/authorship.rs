@@ -9,7 +9,7 @@
 use holdfast_engine::{StoreError, meta::INITIATOR, settings::BucketSettings};
 
 use super::Authority;
-use crate::{identity::asks::Asked, request::query};
+use crate::{identity::asks::AskedAction, request::query};
 
 /// What whoever began an upload may do.
 const ACTIONS: [&str; 2] = ["s3:AbortMultipartUpload", "s3:ListMultipartUploadParts"];
@@ -54,7 +54,7 @@ impl Authority {
     /// Whether the request is about an upload that its sender began, and asks for what he may do for that.
     pub(super) async fn is_initiator(
         &self,
-        asked: &Asked,
+        asked: &AskedAction,
         settings: &BucketSettings,
     ) -> Result<bool, StoreError> {
         if !ACTIONS.contains(&asked.action) {
@@ -70,7 +70,7 @@ impl Authority {
             Ok(found) => Ok(found.attributes.headers.get(INITIATOR) == Some(&sender)),
             Err(StoreError::NoSuchUpload) => {
                 // Clients abort again when they did not hear that it was done.
-                let begin = Asked::new("s3:PutObject", &asked.bucket, &asked.key);
+                let begin = AskedAction::new("s3:PutObject", &asked.bucket, &asked.key);
                 match self.decide(&begin, settings, None).await?.is_allowed() {
                     true => Err(StoreError::NoSuchUpload),
                     false => Ok(false),

@@ -4,7 +4,7 @@
 use holdfast_engine::{StoreError, settings::BucketSettings};
 
 use super::{Authority, Grounds};
-use crate::identity::asks::{self, Asked};
+use crate::identity::asks::{self, AskedAction};
 
 /// Fails when the client expects another owner of a bucket, as that which the request is about or as the source of its copy.
 pub(super) fn check(
@@ -26,7 +26,7 @@ pub(super) fn check(
     let why = "the bucket's owner is not the expected one";
     let refused = asked.iter().find(|asked| asked.bucket == bucket).cloned();
     // A bulk delete asks for each key by itself.
-    let bulk = || Asked::new("s3:DeleteObject", bucket, "");
+    let bulk = || AskedAction::new("s3:DeleteObject", bucket, "");
     authority.tell(&refused.unwrap_or_else(bulk), false, &why);
     // Who it is stays unsaid.
     Err(authority.refusal(why))

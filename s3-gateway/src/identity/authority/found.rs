@@ -1,4 +1,4 @@
-//! [`Found`]: what an object has to say about who may do what.
+//! [`FoundObject`]: what an object has to say about who may do what.
 
 use holdfast_engine::meta::ObjectMeta;
 use holdfast_iam::Principal;
@@ -11,14 +11,14 @@ use crate::{
 
 /// What is known of an object that is asked for.
 #[derive(Default)]
-pub(super) struct Found {
+pub(super) struct FoundObject {
     pub(super) acl: Acl,
     pub(super) tags: Vec<(String, String)>,
     /// Whom the bucket alone let write it, by his lasting name.
     writer: Option<String>,
 }
 
-impl Found {
+impl FoundObject {
     pub(super) fn of(meta: &ObjectMeta) -> Self {
         Self {
             acl: object_metadata::acl(meta),

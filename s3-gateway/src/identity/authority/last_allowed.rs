@@ -7,7 +7,7 @@ use holdfast_iam::{Effect, directory::Directory};
 use holdfast_types::OperationId;
 use parking_lot::Mutex;
 
-use crate::identity::verdict::{Verdict, Why};
+use crate::identity::verdict::{AccessVerdict, Why};
 
 /// What the request asks for first is allowed by these users and these settings, whatever the object's tags are. Most requests
 /// look twice, before and after the body or the object, and decide once.
@@ -19,18 +19,18 @@ impl LastAllowed {
         &self,
         directory: &Arc<Directory>,
         settings: &BucketSettings,
-    ) -> Option<Verdict> {
+    ) -> Option<AccessVerdict> {
         let last = self.0.lock();
         let (users, id, why) = last.as_ref()?;
         let is_same = Arc::ptr_eq(users, directory) && *id == settings.id;
-        is_same.then(|| Verdict::new(Effect::Allowed, why.clone()))
+        is_same.then(|| AccessVerdict::new(Effect::Allowed, why.clone()))
     }
 
     pub(super) fn note(
         &self,
         directory: Arc<Directory>,
         settings: &BucketSettings,
-        verdict: &Verdict,
+        verdict: &AccessVerdict,
     ) {
         *self.0.lock() = Some((directory, settings.id, verdict.why.clone()));
     }

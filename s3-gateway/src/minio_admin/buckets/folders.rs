@@ -10,15 +10,15 @@ use crate::{admin::identity::archive, request::address::is_bucket_name};
 const SHOWN_CHARACTERS: usize = 100;
 
 /// Files by their names.
-pub(super) type Files = BTreeMap<String, Vec<u8>>;
+pub(super) type FilesByName = BTreeMap<String, Vec<u8>>;
 
 /// Reads the folders of an archive, by the names of their buckets. It is the data of strangers: whatever is in no bucket's
 /// folder, comes twice, or is longer than all settings of a bucket may be, refuses it as a whole.
 ///
 /// # Errors
 /// What is wrong with it.
-pub(super) fn read(archive: &[u8]) -> Result<BTreeMap<String, Files>, String> {
-    let mut folders = BTreeMap::<String, Files>::new();
+pub(super) fn read(archive: &[u8]) -> Result<BTreeMap<String, FilesByName>, String> {
+    let mut folders = BTreeMap::<String, FilesByName>::new();
     for (path, text) in archive::read(archive)? {
         let shown: String = path.chars().take(SHOWN_CHARACTERS).collect();
         let place = path.split_once('/').filter(|(bucket, _)| is_bucket_name(bucket));

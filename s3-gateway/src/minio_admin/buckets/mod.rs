@@ -14,12 +14,12 @@ use http::{Extensions, HeaderMap, Method, Response, StatusCode, Uri, request::Pa
 use s3s::{Body, S3, S3Error, S3Request, S3Result, dto::*};
 use serde_json::{Map, Value, json};
 
-use self::folders::Files;
+use self::folders::FilesByName;
 use super::{AdminRequest, MinioAdmin, body_of, refusals};
 use crate::{
     admin::identity::archive,
     error::{denied, invalid, s3_error},
-    identity::{Authority, asks::Asked, rules::names},
+    identity::{Authority, asks::AskedAction, rules::names},
     inventory, ops,
     request::access::check_new_bucket,
     xml::{document, schema},
@@ -29,7 +29,7 @@ use crate::{
 const AT_ONCE: usize = 16;
 
 /// A setting that is kept here.
-struct Kept {
+struct KeptSetting {
     /// Its name in the store.
     setting: &'static str,
     file: &'static str,
@@ -38,14 +38,18 @@ struct Kept {
 }
 
 /// All of them. What closes a bucket is set before what opens it. MinIO passes over the files that it does not know.
-const KEPT: [Kept; 7] = [
-    Kept { setting: names::PUBLIC_ACCESS_BLOCK, file: "public-access-block.xml", field: None },
-    Kept { setting: names::OWNERSHIP, file: "ownership-controls.xml", field: None },
-    Kept { setting: names::ACL, file: "acl.xml", field: None },
-    Kept { setting: names::POLICY, file: "policy.json", field: Some("policy") },
-    Kept { setting: names::TAGGING, file: "tagging.xml", field: Some("tagging") },
-    Kept { setting: names::CORS, file: "cors.xml", field: Some("cors") },
-    Kept { setting: names::LIFECYCLE, file: "lifecycle.xml", field: Some("lifecycle") },
+const KEPT: [KeptSetting; 7] = [
+    KeptSetting {
+        setting: names::PUBLIC_ACCESS_BLOCK,
+        file: "public-access-block.xml",
+        field: None,
+    },
+    KeptSetting { setting: names::OWNERSHIP, file: "ownership-controls.xml", field: None },
+    KeptSetting { setting: names::ACL, file: "acl.xml", field: None },
+    KeptSetting { setting: names::POLICY, file: "policy.json", field: Some("policy") },
+    KeptSetting { setting: names::TAGGING, file: "tagging.xml", field: Some("tagging") },
+    KeptSetting { setting: names::CORS, file: "cors.xml", field: Some("cors") },
+    KeptSetting { setting: names::LIFECYCLE, file: "lifecycle.xml", field: Some("lifecycle") },
 ];
 
 /// The file that every bucket has, so that import makes those without settings, too.
@@ -119,7 +123,7 @@ impl Way<'_> {
     fn asking<I>(&self, operation: &str, bucket: &str, input: I) -> S3Result<S3Request<I>> {
         let action = ops::action_of(operation).ok_or_else(|| denied("AccessDenied", None, &[]))?;
         let mut authority = self.admin.users.authority(self.parts);
-        authority.asked = vec![Asked::new(action, bucket, "")];
+        authority.asked = vec![AskedAction::new(action, bucket, "")];
         let mut extensions = Extensions::new();
         extensions.insert(Arc::new(authority));
         Ok(S3Request {
@@ -200,8 +204,8 @@ impl Way<'_> {
     }
 
     /// Sets what a bucket's folder says, and answers what became of each file: MinIO's clients mark those with an error.
-    async fn set_all(&self, bucket: &str, files: &Files) -> Map<String, Value> {
-        let mut report = Report::default();
+    async fn set_all(&self, bucket: &str, files: &FilesByName) -> Map<String, Value> {
+        let mut report = ImportStatus::default();
         if let Err(error) = self.make(bucket).await {
             report.note(None, "the bucket", Err(why(&error)));
             return report.finish();
@@ -306,13 +310,13 @@ impl Way<'_> {
 
 /// What became of a bucket's files.
 #[derive(Default)]
-struct Report {
+struct ImportStatus {
     fields: Map<String, Value>,
     /// Errors for which there is no field.
     others: Vec<String>,
 }
 
-impl Report {
+impl ImportStatus {
     fn note(&mut self, field: Option<&str>, file: &str, outcome: Result<(), String>) {
         match (field, outcome) {
             (Some(field), Ok(())) => {

@@ -24,7 +24,7 @@ use tokio::{sync::mpsc, task::AbortHandle};
 
 pub(super) use self::status::status;
 
-use self::walk::Walk;
+use self::walk::HealWalk;
 use super::{AdminRequest, MinioAdmin, refusals};
 use crate::error::{coded, invalid};
 
@@ -38,7 +38,7 @@ const ITEMS_MAX: usize = 1000;
 const IDLE_MICROS_MAX: u64 = 600_000_000;
 
 /// What a run found.
-enum Found {
+enum HealFindings {
     Item(Value),
     /// The run ended before its end.
     Failure(String),
@@ -53,7 +53,7 @@ struct HealRun {
     asked_at: u64,
     /// Whether the client was told the end.
     is_over: bool,
-    found: mpsc::Receiver<Found>,
+    found: mpsc::Receiver<HealFindings>,
     task: AbortHandle,
 }
 
@@ -133,7 +133,7 @@ pub(super) async fn call(
         admin.look_for(bucket).await?;
     }
     let view = admin.view.clone().ok_or_else(|| refusals::refused("drives are unknown here"))?;
-    let walk = Walk {
+    let walk = HealWalk {
         store: admin.store.clone(),
         view,
         nodes: admin.reports.clone(),
@@ -146,7 +146,13 @@ pub(super) async fn call(
 }
 
 impl HealRuns {
-    fn begin(&self, walk: Walk, target: &str, began: &Value, clock: &dyn Clock) -> S3Result<()> {
+    fn begin(
+        &self,
+        walk: HealWalk,
+        target: &str,
+        began: &Value,
+        clock: &dyn Clock,
+    ) -> S3Result<()> {
         let (now, mut runs) = (clock.monotonic_micros(), self.0.lock());
         runs.retain(|_, run| !run.is_over && now.saturating_sub(run.asked_at) < IDLE_MICROS_MAX);
         if runs.len() >= RUNS_MAX {
@@ -157,7 +163,7 @@ impl HealRuns {
         let text = |name: &str| began[name].as_str().unwrap_or_default().to_owned();
         let task = tokio::spawn(async move {
             if let Err(error) = walk.run(&send).await {
-                let _ = send.send(Found::Failure(error.to_string())).await;
+                let _ = send.send(HealFindings::Failure(error.to_string())).await;
             }
         });
         let run = HealRun {
@@ -184,8 +190,8 @@ impl HealRuns {
         let (mut items, mut summary, mut detail) = (Vec::new(), "running", String::new());
         while items.len() < ITEMS_MAX && summary == "running" {
             match run.found.try_recv() {
-                Ok(Found::Item(item)) => items.push(item),
-                Ok(Found::Failure(why)) => (summary, detail) = ("stopped", why),
+                Ok(HealFindings::Item(item)) => items.push(item),
+                Ok(HealFindings::Failure(why)) => (summary, detail) = ("stopped", why),
                 Err(mpsc::error::TryRecvError::Empty) => break,
                 Err(mpsc::error::TryRecvError::Disconnected) => summary = "finished",
             }

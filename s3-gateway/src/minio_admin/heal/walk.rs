@@ -12,7 +12,7 @@ use holdfast_types::{
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
-use super::{Found, Settings};
+use super::{HealFindings, Settings};
 use crate::{
     admin::{
         AdminView,
@@ -25,7 +25,7 @@ use crate::{
 const LOCATED_AT_ONCE: usize = 8;
 
 /// The work of a run.
-pub(super) struct Walk {
+pub(super) struct HealWalk {
     pub(super) store: Arc<dyn ObjectStore>,
     pub(super) view: Arc<dyn AdminView>,
     pub(super) nodes: Option<Arc<dyn NodeReports>>,
@@ -35,8 +35,8 @@ pub(super) struct Walk {
     pub(super) settings: Settings,
 }
 
-impl Walk {
-    pub(super) async fn run(&self, found: &mpsc::Sender<Found>) -> Result<(), StoreError> {
+impl HealWalk {
+    pub(super) async fn run(&self, found: &mpsc::Sender<HealFindings>) -> Result<(), StoreError> {
         if !self.bucket.is_empty() {
             return self.bucket(&self.bucket, found).await;
         }
@@ -46,7 +46,11 @@ impl Walk {
         Ok(())
     }
 
-    async fn bucket(&self, bucket: &str, found: &mpsc::Sender<Found>) -> Result<(), StoreError> {
+    async fn bucket(
+        &self,
+        bucket: &str,
+        found: &mpsc::Sender<HealFindings>,
+    ) -> Result<(), StoreError> {
         let mut list = ListObjects {
             bucket: bucket.to_owned(),
             prefix: Bytes::from(self.prefix.clone()),
@@ -60,7 +64,7 @@ impl Walk {
             let is_meant = |key: &Bytes| self.settings.is_recursive || *key == list.prefix;
             let keys: Vec<Bytes> = keys.filter(is_meant).collect();
             for item in self.look_and_heal(bucket, keys).await? {
-                if found.send(Found::Item(item)).await.is_err() {
+                if found.send(HealFindings::Item(item)).await.is_err() {
                     return Ok(());
                 }
             }

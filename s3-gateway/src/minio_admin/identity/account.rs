@@ -5,7 +5,7 @@ use holdfast_iam::directory::Directory;
 use s3s::S3Result;
 use serde_json::{Value, json};
 
-use super::{Answer, policy_of};
+use super::{ResponseForm, policy_of};
 use crate::{
     admin::identity::may_use,
     error::s3_error,
@@ -16,7 +16,7 @@ use crate::{
 /// Buckets of one answer.
 const BUCKETS_MAX: usize = 10_000;
 
-pub(super) async fn info(admin: &MinioAdmin, request: &AdminRequest<'_>) -> S3Result<Answer> {
+pub(super) async fn info(admin: &MinioAdmin, request: &AdminRequest<'_>) -> S3Result<ResponseForm> {
     let list = admin.store.list_buckets("", "", BUCKETS_MAX);
     let (page, usage) = tokio::join!(list, admin.usage.look());
     let (authority, directory) =
@@ -46,7 +46,7 @@ pub(super) async fn info(admin: &MinioAdmin, request: &AdminRequest<'_>) -> S3Re
     }
     let own = admin.users.own_parent(request.parts, &directory)?;
     let limit = limit_of(&authority, &directory);
-    Ok(Answer::Plain(json!({
+    Ok(ResponseForm::Plain(json!({
         "AccountName": directory.name_of(&own),
         "Server": {},
         "Policy": limit.unwrap_or_else(|| policy_of(&directory, &own)),

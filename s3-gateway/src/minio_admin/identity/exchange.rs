@@ -1,15 +1,18 @@
 //! All users, groups, policies and keys as an archive, which MinIO exports and imports, too.
 
 use bytes::Bytes;
-use holdfast_iam::directory::exchange::{Imported, ImportedKind, Outcome};
+use holdfast_iam::directory::exchange::{EntryOutcome, Imported, ImportedKind};
 use s3s::S3Result;
 use serde_json::{Value, json};
 
-use super::Answer;
+use super::ResponseForm;
 use crate::minio_admin::{AdminRequest, MinioAdmin};
 
-pub(super) async fn export(admin: &MinioAdmin, request: &AdminRequest<'_>) -> S3Result<Answer> {
-    Ok(Answer::Zip(admin.users.export(request.parts).await?))
+pub(super) async fn export(
+    admin: &MinioAdmin,
+    request: &AdminRequest<'_>,
+) -> S3Result<ResponseForm> {
+    Ok(ResponseForm::Zip(admin.users.export(request.parts).await?))
 }
 
 /// Older clients want no report.
@@ -18,9 +21,13 @@ pub(super) async fn import(
     request: &AdminRequest<'_>,
     call: &str,
     archive: &Bytes,
-) -> S3Result<Answer> {
+) -> S3Result<ResponseForm> {
     let imported = admin.users.import(request.parts, archive.clone(), Vec::new()).await?;
-    Ok(if call == "import-iam-v2" { Answer::Plain(report(imported)) } else { Answer::Done })
+    Ok(if call == "import-iam-v2" {
+        ResponseForm::Plain(report(imported))
+    } else {
+        ResponseForm::Done
+    })
 }
 
 /// Names by what became of them and by kind. Clients show nothing but names, so that the reason of a failure stands there,
@@ -40,9 +47,9 @@ fn report(imported: Vec<Imported>) -> Value {
         // Policies of somebody come with their names, which are not known here.
         let entry = if kind.ends_with("Policies") { json!({ &name: [] }) } else { json!(name) };
         let (became, entry) = match outcome {
-            Outcome::Added => ("added", entry),
-            Outcome::Skipped(_) => ("skipped", entry),
-            Outcome::Failed(why) => ("failed", json!({ "name": format!("{name} ({why})") })),
+            EntryOutcome::Added => ("added", entry),
+            EntryOutcome::Skipped(_) => ("skipped", entry),
+            EntryOutcome::Failed(why) => ("failed", json!({ "name": format!("{name} ({why})") })),
         };
         match &mut report[became][kind] {
             Value::Array(entries) => entries.push(entry),

@@ -6,16 +6,16 @@ use s3s::S3Result;
 use serde::Deserialize;
 use serde_json::json;
 
-use super::{Answer, BAD_JSON, is_enabled, joined, status, time};
+use super::{BAD_JSON, ResponseForm, is_enabled, joined, status, time};
 use crate::{
-    admin::identity::{order::Order, parsed, refusal},
+    admin::identity::{order::DirectoryOrder, parsed, refusal},
     identity::users::UsersError,
     minio_admin::{AdminRequest, MinioAdmin},
 };
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct Members {
+struct GroupUpdate {
     group: String,
     members: Option<Vec<String>>,
     group_status: String,
@@ -27,8 +27,8 @@ pub(super) async fn update(
     admin: &MinioAdmin,
     request: &AdminRequest<'_>,
     body: &Bytes,
-) -> S3Result<Answer> {
-    let Members { group, members, group_status, is_remove } = parsed(body, BAD_JSON)?;
+) -> S3Result<ResponseForm> {
+    let GroupUpdate { group, members, group_status, is_remove } = parsed(body, BAD_JSON)?;
     let users = members.unwrap_or_default();
     let changes = match (is_remove, users.is_empty()) {
         (true, true) => vec![Change::RemoveGroup { group }],
@@ -41,20 +41,20 @@ pub(super) async fn update(
             [added].into_iter().chain(enabled).collect()
         }
     };
-    admin.users.carry_out(request.parts, Order::new(changes, Vec::new())).await?;
-    Ok(Answer::Done)
+    admin.users.carry_out(request.parts, DirectoryOrder::new(changes, Vec::new())).await?;
+    Ok(ResponseForm::Done)
 }
 
-pub(super) async fn list(admin: &MinioAdmin) -> S3Result<Answer> {
+pub(super) async fn list(admin: &MinioAdmin) -> S3Result<ResponseForm> {
     let directory = admin.users.directory().await?;
-    Ok(Answer::Plain(directory.groups().map(|(name, _)| json!(name)).collect()))
+    Ok(ResponseForm::Plain(directory.groups().map(|(name, _)| json!(name)).collect()))
 }
 
-pub(super) async fn info(admin: &MinioAdmin, request: &AdminRequest<'_>) -> S3Result<Answer> {
+pub(super) async fn info(admin: &MinioAdmin, request: &AdminRequest<'_>) -> S3Result<ResponseForm> {
     let (directory, name) = (admin.users.directory().await?, request.value("group"));
     let missing = || ChangeError::NoSuchGroup { group: name.to_owned() };
     let group = directory.group(name).ok_or_else(|| refusal(UsersError::Refused(missing())))?;
-    Ok(Answer::Plain(json!({
+    Ok(ResponseForm::Plain(json!({
         "name": name,
         "status": status(group.is_enabled),
         "members": directory.members().remove(name).unwrap_or_default(),
@@ -63,10 +63,13 @@ pub(super) async fn info(admin: &MinioAdmin, request: &AdminRequest<'_>) -> S3Re
     })))
 }
 
-pub(super) async fn set_status(admin: &MinioAdmin, request: &AdminRequest<'_>) -> S3Result<Answer> {
+pub(super) async fn set_status(
+    admin: &MinioAdmin,
+    request: &AdminRequest<'_>,
+) -> S3Result<ResponseForm> {
     let (group, is_enabled) =
         (request.value("group").to_owned(), is_enabled(request.value("status"))?);
     let change = Change::EnableGroup { group, is_enabled };
     admin.users.carry_out(request.parts, change.into()).await?;
-    Ok(Answer::Done)
+    Ok(ResponseForm::Done)
 }

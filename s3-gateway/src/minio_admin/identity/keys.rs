@@ -12,7 +12,7 @@ use s3s::S3Result;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-use super::{Answer, is_enabled, opened, policy_of, time};
+use super::{ResponseForm, is_enabled, opened, policy_of, time};
 use crate::{
     admin::identity::{
         refusal,
@@ -43,7 +43,7 @@ pub(super) async fn add(
     admin: &MinioAdmin,
     request: &AdminRequest<'_>,
     body: &Bytes,
-) -> S3Result<Answer> {
+) -> S3Result<ResponseForm> {
     let new: New = opened(admin, request, body).await?;
     let directory = admin.users.directory().await?;
     let parent = match new.target_user.as_str() {
@@ -70,7 +70,7 @@ pub(super) async fn add(
         is_enabled: true,
     };
     admin.users.carry_out(request.parts, Change::AddKey(key).into()).await?;
-    Ok(Answer::Sealed(json!({ "credentials": credentials })))
+    Ok(ResponseForm::Sealed(json!({ "credentials": credentials })))
 }
 
 #[derive(Default, Deserialize)]
@@ -89,7 +89,7 @@ pub(super) async fn update(
     admin: &MinioAdmin,
     request: &AdminRequest<'_>,
     body: &Bytes,
-) -> S3Result<Answer> {
+) -> S3Result<ResponseForm> {
     let new: Update = opened(admin, request, body).await?;
     let given = |text: String| Some(text).filter(|text| !text.is_empty());
     let update = KeyUpdate {
@@ -103,7 +103,7 @@ pub(super) async fn update(
     let access_key = request.value("accessKey").to_owned();
     let change = Change::UpdateKey { access_key, update };
     admin.users.carry_out(request.parts, change.into()).await?;
-    Ok(Answer::Gone)
+    Ok(ResponseForm::Gone)
 }
 
 /// The policy that limits a key, if there is one.
@@ -111,10 +111,13 @@ fn text_of(policy: &Value) -> Option<String> {
     (!policy.is_null()).then(|| policy.to_string())
 }
 
-pub(super) async fn remove(admin: &MinioAdmin, request: &AdminRequest<'_>) -> S3Result<Answer> {
+pub(super) async fn remove(
+    admin: &MinioAdmin,
+    request: &AdminRequest<'_>,
+) -> S3Result<ResponseForm> {
     let change = Change::RemoveKey { access_key: request.value("accessKey").to_owned() };
     admin.users.carry_out(request.parts, change.into()).await?;
-    Ok(Answer::Gone)
+    Ok(ResponseForm::Gone)
 }
 
 /// One key. Of users' own and of the caller's temporary one `info-access-key` tells, too.
@@ -122,7 +125,7 @@ pub(super) async fn info(
     admin: &MinioAdmin,
     request: &AdminRequest<'_>,
     call: &str,
-) -> S3Result<Answer> {
+) -> S3Result<ResponseForm> {
     let (authority, directory) =
         (admin.users.authority(request.parts), admin.users.directory().await?);
     let access_key = match request.value("accessKey") {
@@ -158,23 +161,26 @@ pub(super) async fn info(
         shown["userType"] = json!(kind);
         shown["userProvider"] = json!("builtin");
     }
-    Ok(Answer::Sealed(shown))
+    Ok(ResponseForm::Sealed(shown))
 }
 
 /// `temporary-account-info`. Temporary keys are stored nowhere: whoever has one can ask about it.
-pub(super) async fn session(admin: &MinioAdmin, request: &AdminRequest<'_>) -> S3Result<Answer> {
+pub(super) async fn session(
+    admin: &MinioAdmin,
+    request: &AdminRequest<'_>,
+) -> S3Result<ResponseForm> {
     let (authority, directory) =
         (admin.users.authority(request.parts), admin.users.directory().await?);
     match &authority.caller {
         Caller::Session(session) if request.value("accessKey") == request.signer => {
-            Ok(Answer::Sealed(of_session(&directory, session)))
+            Ok(ResponseForm::Sealed(of_session(&directory, session)))
         }
         _ => Err(missing(request.value("accessKey"))),
     }
 }
 
 /// The keys of one user.
-pub(super) async fn list(admin: &MinioAdmin, request: &AdminRequest<'_>) -> S3Result<Answer> {
+pub(super) async fn list(admin: &MinioAdmin, request: &AdminRequest<'_>) -> S3Result<ResponseForm> {
     let (authority, directory) =
         (admin.users.authority(request.parts), admin.users.directory().await?);
     let parent = match request.value("user") {
@@ -182,11 +188,14 @@ pub(super) async fn list(admin: &MinioAdmin, request: &AdminRequest<'_>) -> S3Re
         user => directory.parent(user),
     };
     rights::check_keys_of(&authority, &directory, &parent, LIST, Touch::Look).await?;
-    Ok(Answer::Sealed(json!({ "accounts": keys_of(&directory, &parent) })))
+    Ok(ResponseForm::Sealed(json!({ "accounts": keys_of(&directory, &parent) })))
 }
 
 /// The keys of several users, of all, or of the caller.
-pub(super) async fn list_many(admin: &MinioAdmin, request: &AdminRequest<'_>) -> S3Result<Answer> {
+pub(super) async fn list_many(
+    admin: &MinioAdmin,
+    request: &AdminRequest<'_>,
+) -> S3Result<ResponseForm> {
     let (authority, directory) =
         (admin.users.authority(request.parts), admin.users.directory().await?);
     let named = request.query.iter().filter(|(name, _)| name == "users");
@@ -208,7 +217,7 @@ pub(super) async fn list_many(admin: &MinioAdmin, request: &AdminRequest<'_>) ->
         let name = directory.name_of(parent).to_owned();
         shown.insert(name, json!({ "serviceAccounts": keys, "stsKeys": [] }));
     }
-    Ok(Answer::Sealed(Value::Object(shown)))
+    Ok(ResponseForm::Sealed(Value::Object(shown)))
 }
 
 fn keys_of(directory: &Directory, parent: &Parent) -> Value {

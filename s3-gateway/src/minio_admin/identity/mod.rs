@@ -20,7 +20,7 @@ mod policies;
 mod users;
 
 use bytes::Bytes;
-use holdfast_iam::directory::{Directory, Names, Parent, Rights, exchange::Time};
+use holdfast_iam::directory::{Directory, Parent, Rights, SortedNames, exchange::Time};
 use http::{Response, StatusCode};
 use s3s::{Body, S3Result};
 use serde::de::DeserializeOwned;
@@ -33,7 +33,7 @@ use crate::{admin::identity::parsed, error::invalid};
 const BAD_JSON: &str = "XMinioAdminConfigBadJSON";
 
 /// The form of an answer.
-enum Answer {
+enum ResponseForm {
     /// Status 200 without a body.
     Done,
     /// Status 204.
@@ -94,15 +94,15 @@ pub(super) async fn answer(
         _ => return Ok(None),
     };
     Ok(Some(match answer {
-        Answer::Done => Response::new(Body::empty()),
-        Answer::Gone => {
+        ResponseForm::Done => Response::new(Body::empty()),
+        ResponseForm::Gone => {
             let mut answer = Response::new(Body::empty());
             *answer.status_mut() = StatusCode::NO_CONTENT;
             answer
         }
-        Answer::Plain(value) => json_body(&value),
-        Answer::Sealed(value) => admin.seal(request, value.to_string()).await?,
-        Answer::Zip(archive) => body_of("application/zip", archive.into()),
+        ResponseForm::Plain(value) => json_body(&value),
+        ResponseForm::Sealed(value) => admin.seal(request, value.to_string()).await?,
+        ResponseForm::Zip(archive) => body_of("application/zip", archive.into()),
     }))
 }
 
@@ -132,11 +132,11 @@ fn is_enabled(status: &str) -> S3Result<bool> {
 }
 
 /// Policies as MinIO writes them: one text, with commas.
-fn joined(names: &Names) -> String {
+fn joined(names: &SortedNames) -> String {
     list(names).join(",")
 }
 
-fn list(names: &Names) -> Vec<&str> {
+fn list(names: &SortedNames) -> Vec<&str> {
     names.iter().map(|name| &**name).collect()
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use holdfast_iam::{
-    Ask, Effect, Named, Policies, Policy, Principal,
+    Ask, Effect, ExplainedPolicy, Policies, Policy, Principal,
     directory::{Change, ChangeError, Directory, Holder},
 };
 use holdfast_types::view::PolicyView;
@@ -12,11 +12,11 @@ use s3s::S3Result;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-use super::{Answer, list as names, opened, split, time};
+use super::{ResponseForm, list as names, opened, split, time};
 use crate::{
     admin::identity::{ALREADY_APPLIED, refusal, views},
     error::invalid,
-    identity::{asks::Asked, users::UsersError},
+    identity::{asks::AskedAction, users::UsersError},
     minio_admin::{AdminRequest, MinioAdmin},
 };
 
@@ -24,30 +24,33 @@ pub(super) async fn add(
     admin: &MinioAdmin,
     request: &AdminRequest<'_>,
     body: &Bytes,
-) -> S3Result<Answer> {
+) -> S3Result<ResponseForm> {
     let text = String::from_utf8(body.to_vec());
     let text = text.map_err(|_| invalid("XMinioMalformedIAMPolicy", "a policy is a text"))?;
     let change = Change::PutPolicy { policy: request.value("name").to_owned(), text };
     admin.users.carry_out(request.parts, change.into()).await?;
-    Ok(Answer::Done)
+    Ok(ResponseForm::Done)
 }
 
-pub(super) async fn remove(admin: &MinioAdmin, request: &AdminRequest<'_>) -> S3Result<Answer> {
+pub(super) async fn remove(
+    admin: &MinioAdmin,
+    request: &AdminRequest<'_>,
+) -> S3Result<ResponseForm> {
     let change = Change::RemovePolicy { policy: request.value("name").to_owned() };
     admin.users.carry_out(request.parts, change.into()).await?;
-    Ok(Answer::Done)
+    Ok(ResponseForm::Done)
 }
 
 /// All policies, or those that let somebody use a bucket.
-pub(super) async fn list(admin: &MinioAdmin, request: &AdminRequest<'_>) -> S3Result<Answer> {
+pub(super) async fn list(admin: &MinioAdmin, request: &AdminRequest<'_>) -> S3Result<ResponseForm> {
     let (directory, bucket) = (admin.users.directory().await?, request.value("bucket"));
     let facts = admin.users.authority(request.parts).facts;
     let is_of_bucket = |policy: &Policy| {
         let asked = [("s3:ListBucket", ""), ("s3:GetObject", "*"), ("s3:PutObject", "*")];
-        let named = [Named { name: "", policy }];
+        let named = [ExplainedPolicy { name: "", policy }];
         let policies = Policies { identity: &named, ..Policies::default() };
         asked.iter().any(|(action, key)| {
-            let resource = Asked::new(action, bucket, key).resource();
+            let resource = AskedAction::new(action, bucket, key).resource();
             let principal = Principal::User("");
             let ask = Ask { principal, action, resource: &resource, facts: &*facts };
             holdfast_iam::decide(&ask, &policies).effect == Effect::Allowed
@@ -56,19 +59,19 @@ pub(super) async fn list(admin: &MinioAdmin, request: &AdminRequest<'_>) -> S3Re
     let wanted =
         directory.policies().filter(|(_, known)| bucket.is_empty() || is_of_bucket(&known.policy));
     let documents = wanted.map(|(name, known)| (name.to_owned(), document(&known.policy)));
-    Ok(Answer::Plain(Value::Object(documents.collect::<Map<_, _>>())))
+    Ok(ResponseForm::Plain(Value::Object(documents.collect::<Map<_, _>>())))
 }
 
-pub(super) async fn info(admin: &MinioAdmin, request: &AdminRequest<'_>) -> S3Result<Answer> {
+pub(super) async fn info(admin: &MinioAdmin, request: &AdminRequest<'_>) -> S3Result<ResponseForm> {
     let (directory, name) = (admin.users.directory().await?, request.value("name"));
     let missing = || ChangeError::NoSuchPolicy { policy: name.to_owned() };
     let known = directory.policy(name).ok_or_else(|| refusal(UsersError::Refused(missing())))?;
     let document = document(&known.policy);
     // Clients of earlier years take the document alone.
     if request.value("v") != "2" {
-        return Ok(Answer::Plain(document));
+        return Ok(ResponseForm::Plain(document));
     }
-    Ok(Answer::Plain(json!({
+    Ok(ResponseForm::Plain(json!({
         "PolicyName": name,
         "Policy": document,
         "CreateDate": time(known.created_micros),
@@ -94,7 +97,7 @@ pub(super) async fn attach(
     request: &AdminRequest<'_>,
     body: &Bytes,
     attaches: bool,
-) -> S3Result<Answer> {
+) -> S3Result<ResponseForm> {
     let Association { policies, user, group } = opened(admin, request, body).await?;
     let holder = match (user.is_empty(), group.is_empty()) {
         (false, true) => Holder::User(user),
@@ -110,20 +113,23 @@ pub(super) async fn attach(
         Err(error) if !attaches && error.code().as_str() == ALREADY_APPLIED => Vec::new(),
         changed => changed?.policies,
     };
-    Ok(Answer::Sealed(json!({ told: policies, "updatedAt": admin.now() })))
+    Ok(ResponseForm::Sealed(json!({ told: policies, "updatedAt": admin.now() })))
 }
 
 /// Gives a user or a group these policies alone.
-pub(super) async fn set(admin: &MinioAdmin, request: &AdminRequest<'_>) -> S3Result<Answer> {
+pub(super) async fn set(admin: &MinioAdmin, request: &AdminRequest<'_>) -> S3Result<ResponseForm> {
     let name = request.value("userOrGroup").to_owned();
     let holder = if request.is_true("isGroup") { Holder::Group(name) } else { Holder::User(name) };
     let change = Change::SetPolicies { holder, policies: split(request.value("policyName")) };
     admin.users.carry_out(request.parts, change.into()).await?;
-    Ok(Answer::Done)
+    Ok(ResponseForm::Done)
 }
 
 /// Who has which policies: by user, by group and by policy. Without a name all are told.
-pub(super) async fn entities(admin: &MinioAdmin, request: &AdminRequest<'_>) -> S3Result<Answer> {
+pub(super) async fn entities(
+    admin: &MinioAdmin,
+    request: &AdminRequest<'_>,
+) -> S3Result<ResponseForm> {
     let directory = admin.users.directory().await?;
     let named = |kind: &str| {
         let pairs = request.query.iter().filter(|(name, _)| name == kind);
@@ -145,7 +151,7 @@ pub(super) async fn entities(admin: &MinioAdmin, request: &AdminRequest<'_>) -> 
     if takes_all || !policies.is_empty() {
         answer["policyMappings"] = of_policies(&directory, &policies);
     }
-    Ok(Answer::Sealed(answer))
+    Ok(ResponseForm::Sealed(answer))
 }
 
 /// The policies of these users and of their groups; of all who have any when nobody is named.

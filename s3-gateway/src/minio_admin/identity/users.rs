@@ -7,7 +7,7 @@ use s3s::S3Result;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-use super::{Answer, is_enabled, joined, list as names, opened, status, time};
+use super::{ResponseForm, is_enabled, joined, list as names, opened, status, time};
 use crate::{
     admin::identity::{
         may_use, refusal,
@@ -29,7 +29,7 @@ pub(super) async fn add(
     admin: &MinioAdmin,
     request: &AdminRequest<'_>,
     body: &Bytes,
-) -> S3Result<Answer> {
+) -> S3Result<ResponseForm> {
     let new: NewUser = opened(admin, request, body).await?;
     let is_enabled = Some(&new.status).filter(|status| !status.is_empty());
     let change = Change::PutUser {
@@ -38,11 +38,11 @@ pub(super) async fn add(
         is_enabled: is_enabled.map(|status| self::is_enabled(status)).transpose()?,
     };
     admin.users.carry_out(request.parts, change.into()).await?;
-    Ok(Answer::Done)
+    Ok(ResponseForm::Done)
 }
 
 /// All users, or those who may use a bucket.
-pub(super) async fn list(admin: &MinioAdmin, request: &AdminRequest<'_>) -> S3Result<Answer> {
+pub(super) async fn list(admin: &MinioAdmin, request: &AdminRequest<'_>) -> S3Result<ResponseForm> {
     let (directory, bucket) = (admin.users.directory().await?, request.value("bucket"));
     let settings = match bucket {
         "" => None,
@@ -59,37 +59,43 @@ pub(super) async fn list(admin: &MinioAdmin, request: &AdminRequest<'_>) -> S3Re
     };
     let users = directory.users().into_iter().filter(|(name, _)| is_wanted(name));
     let users = users.map(|(name, user)| (name.to_owned(), shown(user)));
-    Ok(Answer::Sealed(Value::Object(users.collect::<Map<_, _>>())))
+    Ok(ResponseForm::Sealed(Value::Object(users.collect::<Map<_, _>>())))
 }
 
-pub(super) async fn info(admin: &MinioAdmin, request: &AdminRequest<'_>) -> S3Result<Answer> {
+pub(super) async fn info(admin: &MinioAdmin, request: &AdminRequest<'_>) -> S3Result<ResponseForm> {
     let (authority, directory) =
         (admin.users.authority(request.parts), admin.users.directory().await?);
     let (name, action) = (request.value("accessKey"), "admin:GetUser");
     let parent = directory.parent(name);
     rights::check_keys_of(&authority, &directory, &parent, action, Touch::Look).await?;
-    Ok(Answer::Plain(shown(find(&directory, name)?)))
+    Ok(ResponseForm::Plain(shown(find(&directory, name)?)))
 }
 
-pub(super) async fn set_status(admin: &MinioAdmin, request: &AdminRequest<'_>) -> S3Result<Answer> {
+pub(super) async fn set_status(
+    admin: &MinioAdmin,
+    request: &AdminRequest<'_>,
+) -> S3Result<ResponseForm> {
     let (user, is_enabled) =
         (request.value("accessKey").to_owned(), is_enabled(request.value("status"))?);
     let change = Change::EnableUser { user, is_enabled };
     admin.users.carry_out(request.parts, change.into()).await?;
-    Ok(Answer::Done)
+    Ok(ResponseForm::Done)
 }
 
-pub(super) async fn remove(admin: &MinioAdmin, request: &AdminRequest<'_>) -> S3Result<Answer> {
+pub(super) async fn remove(
+    admin: &MinioAdmin,
+    request: &AdminRequest<'_>,
+) -> S3Result<ResponseForm> {
     let change = Change::RemoveUser { user: request.value("accessKey").to_owned() };
     admin.users.carry_out(request.parts, change.into()).await?;
-    Ok(Answer::Done)
+    Ok(ResponseForm::Done)
 }
 
 /// Ends the temporary keys of a user, or those of whoever asks.
 pub(super) async fn end_sessions(
     admin: &MinioAdmin,
     request: &AdminRequest<'_>,
-) -> S3Result<Answer> {
+) -> S3Result<ResponseForm> {
     if !request.is_true("fullRevoke") {
         return Err(refusals::refused("temporary keys are of one type: end all of a user's"));
     }
@@ -99,7 +105,7 @@ pub(super) async fn end_sessions(
         user => directory.parent(user),
     };
     admin.users.carry_out(request.parts, admin.users.end_sessions(parent).into()).await?;
-    Ok(Answer::Gone)
+    Ok(ResponseForm::Gone)
 }
 
 fn find<'d>(directory: &'d Directory, name: &str) -> S3Result<&'d User> {

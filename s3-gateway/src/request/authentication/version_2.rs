@@ -15,7 +15,7 @@ use holdfast_sigv4::{
 use http::{HeaderMap, request::Parts};
 use s3s::{S3Error, S3Result};
 
-use super::{CONTENT_HASH, Covered, Identity, signer, version_2_refused};
+use super::{CONTENT_HASH, Covered, VerifiedRequest, signer, version_2_refused};
 use crate::{
     error::{denied, invalid, refusal_log},
     identity::Users,
@@ -55,7 +55,7 @@ pub(super) async fn verify(
     query: &[Pair<'_>],
     users: &Users,
     now: i64,
-) -> S3Result<Identity> {
+) -> S3Result<VerifiedRequest> {
     if asks_for_keys(parts) {
         return Err(version_2_refused());
     }
@@ -84,12 +84,12 @@ pub(super) async fn verify(
     }
     let payload = parts.headers.get(CONTENT_HASH).and_then(|name| name.to_str().ok());
     let covered = HEADERS.map(str::to_owned).into_iter().chain(of_s3.into_iter().map(|(n, _)| n));
-    Ok(Identity {
+    Ok(VerifiedRequest {
         access_key: access_key.to_owned(),
         covered: Covered { resource: signed, ..covered.collect() },
         signature: Signature(signature.to_owned()),
         caller,
-        ..Identity::of_nobody(payload)?
+        ..VerifiedRequest::of_nobody(payload)?
     })
 }
 

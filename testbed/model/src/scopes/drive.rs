@@ -125,10 +125,10 @@ impl Drive {
     fn carry_out(&mut self, key: Key, request: Request, now: HybridTime, quorum: Quorum) -> Reply {
         let request = match request {
             // Bytes are found by operation, whatever register names them.
-            Request::Accept { version, entry, source: Source::Held, led } => {
+            Request::Accept { version, entry, source: Source::Held, ahead_of_clock } => {
                 let here = self.bytes.contains(&entry.operation);
                 let source = if here { Source::Own } else { Source::Held };
-                Request::Accept { version, entry, source, led }
+                Request::Accept { version, entry, source, ahead_of_clock }
             }
             other => other,
         };

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use holdfast_register::{
-    Answers, Blind, Candidate, Command, Conditional, Decision, Drives, Failure, HolderMask,
-    Machine, Read, Refusal, Reply, Resolve, Round, Seen, Source, Step, Subject, Target,
+    Blind, Candidate, Command, Conditional, DecidedAnswers, Decision, Drives, Failure, HolderMask,
+    Machine, QuorumRead, Refusal, Reply, Resolve, Round, Seen, Source, Step, Subject, Target,
     WRITE_ATTEMPTS_MAX, bucket::FollowedBucket, resolve::Reach,
 };
 use holdfast_types::{
@@ -181,7 +181,7 @@ impl<M: Machine> Talk<'_, M> {
             let request = match command {
                 Command::Prepare { ballot, since } => {
                     self.prepared = true;
-                    Request::Prepare { ballot, since, led: false }
+                    Request::Prepare { ballot, since, ahead_of_clock: false }
                 }
                 Command::Read => Request::Read,
                 Command::Accept { version, entry, source } => {
@@ -192,7 +192,7 @@ impl<M: Machine> Talk<'_, M> {
                     }
                     let bound = !self.prepared || !self.of.has(Bug::AdoptionUnguarded);
                     guard = self.guard.clone().filter(|_| bound);
-                    Request::Accept { version, entry, source, led: false }
+                    Request::Accept { version, entry, source, ahead_of_clock: false }
                 }
             };
             let ask = Ask::Of { key: self.at.key, request, guard };
@@ -298,7 +298,7 @@ impl Coordinator {
         let (mut drives, seal) = (self.drives(), self.operation());
         let machine = Conditional::new(drives, VersionId::NULL, Subject::Register, seal);
         let mut talk = self.talk(at, None, machine);
-        let mut answers = Answers::default();
+        let mut answers = DecidedAnswers::default();
         let mut last: Option<Draft> = None;
         let mut beginnings = 1;
         let mut step = talk.machine.start();
@@ -397,7 +397,7 @@ impl Coordinator {
         let by = self.shared.borrow_mut().rng.below(order.len() as u64) as usize;
         order.rotate_left(by);
         let target = Target::Version(VersionId::NULL);
-        let mut talk = self.talk(at, None, Read::new(drives, target, &order));
+        let mut talk = self.talk(at, None, QuorumRead::new(drives, target, &order));
         let first = talk.machine.start();
         match talk.run(first).await {
             Pause::Done(Ok(_)) if talk.is_outdated() => return Err(Fail::Changed),

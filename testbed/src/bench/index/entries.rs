@@ -29,7 +29,7 @@ const fn scattered(n: u64) -> u64 {
 /// What requests carry.
 pub fn scope() -> Scope {
     let bucket = BucketStamp { id: BUCKET, epoch: BucketEpoch(1), phase: BucketPhase::Live };
-    Scope { bucket, set: SetIndex(0), set_epoch: SetEpoch(0), led: false }
+    Scope { bucket, set: SetIndex(0), set_epoch: SetEpoch(0), ahead_of_clock: false }
 }
 
 /// How objects are named.

@@ -8,7 +8,7 @@ use crate::device::{
     traffic::Traffic,
 };
 
-use super::{SimDisk, State, media::is_unreadable};
+use super::{SimDisk, SimState, media::is_unreadable};
 
 /// One open file of a [`SimDisk`].
 pub(crate) struct SimFile {
@@ -23,7 +23,7 @@ impl SimFile {
         DiskError::new(DiskErrorKind::Failed, call, &self.path, "stale handle")
     }
 
-    fn room(&self, state: &mut State, end: u64) -> Result<(), DiskError> {
+    fn room(&self, state: &mut SimState, end: u64) -> Result<(), DiskError> {
         let len = state.inodes.get(&self.inode).map_or(0, |inode| inode.len);
         let grows = end.next_multiple_of(BLOCK_U64).saturating_sub(len.next_multiple_of(BLOCK_U64));
         if grows > 0 && state.used() + grows > state.capacity {

@@ -14,20 +14,20 @@ use super::below;
 /// Bytes of the unit in which a torn block mixes old and new.
 const SECTOR: usize = 512;
 
-pub(crate) type Block = Arc<[u8; BLOCK]>;
+pub(crate) type MediaBlock = Arc<[u8; BLOCK]>;
 
 /// Stands for every block that the medium does not give back. Whatever changes a block makes another one of it.
-static UNREADABLE: LazyLock<Block> = LazyLock::new(|| Arc::new([0xff; BLOCK]));
+static UNREADABLE: LazyLock<MediaBlock> = LazyLock::new(|| Arc::new([0xff; BLOCK]));
 
-pub(crate) fn is_unreadable(block: &Block) -> bool {
+pub(crate) fn is_unreadable(block: &MediaBlock) -> bool {
     Arc::ptr_eq(block, &UNREADABLE)
 }
 
 /// Bytes of one file.
 #[derive(Debug, Default, Clone)]
 pub(crate) struct Inode {
-    pub seen: BTreeMap<u64, Block>,
-    pub media: BTreeMap<u64, Block>,
+    pub seen: BTreeMap<u64, MediaBlock>,
+    pub media: BTreeMap<u64, MediaBlock>,
     pub dirty: BTreeSet<u64>,
     pub len: u64,
     pub media_len: u64,
@@ -70,7 +70,7 @@ impl Inode {
     pub(crate) fn crash(&mut self, random: &dyn Random) {
         let mut reaches = self.media_len;
         for block in std::mem::take(&mut self.dirty) {
-            let blank: Block = Arc::new([0; BLOCK]);
+            let blank: MediaBlock = Arc::new([0; BLOCK]);
             let new = self.seen.get(&block).unwrap_or(&blank).clone();
             let old = self.media.get(&block).unwrap_or(&blank).clone();
             let kept = match below(random, 8) {
@@ -134,7 +134,7 @@ impl Inode {
 }
 
 /// New sectors up to a random one, or from it on; the old ones elsewhere. Of a bad one nothing is to be had.
-fn torn(old: &Block, new: &Block, random: &dyn Random) -> Block {
+fn torn(old: &MediaBlock, new: &MediaBlock, random: &dyn Random) -> MediaBlock {
     if is_unreadable(old) {
         return old.clone();
     }

@@ -23,7 +23,8 @@ use holdfast_types::{DriveIo, seam::Random};
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use crate::device::{
-    Access, BLOCK, BLOCK_U64, Disk, DiskError, DiskErrorKind, DiskFile, Health, Space, folder_of,
+    Access, BLOCK, BLOCK_U64, DeviceHealth, Disk, DiskError, DiskErrorKind, DiskFile, Space,
+    folder_of,
     salvage::{Salvaged, Sectors},
     traffic::Traffic,
 };
@@ -48,7 +49,7 @@ pub enum Mishap {
 }
 
 #[derive(Debug, Default, Clone)]
-struct State {
+struct SimState {
     inodes: BTreeMap<u64, Inode>,
     next_inode: u64,
     seen: BTreeMap<String, u64>,
@@ -75,8 +76,8 @@ struct State {
 }
 
 #[derive(Debug)]
-struct Shared {
-    state: Mutex<State>,
+struct SimShared {
+    state: Mutex<SimState>,
     woken: Condvar,
     /// Held by each open file.
     open: Arc<()>,
@@ -84,8 +85,8 @@ struct Shared {
     traffic: Traffic,
 }
 
-impl Shared {
-    fn of(state: State) -> Arc<Self> {
+impl SimShared {
+    fn of(state: SimState) -> Arc<Self> {
         let (state, woken) = (Mutex::new(state), Condvar::new());
         let (sectors, traffic) = Default::default();
         Arc::new(Self { state, woken, open: Arc::default(), sectors, traffic })
@@ -95,22 +96,22 @@ impl Shared {
 /// A disk in memory; clones show the same disk.
 #[derive(Debug, Clone)]
 pub struct SimDisk {
-    shared: Arc<Shared>,
+    shared: Arc<SimShared>,
 }
 
 impl SimDisk {
     /// An empty disk of `capacity` bytes.
     #[must_use]
     pub fn new(capacity: u64) -> Self {
-        let state = State { capacity, ..State::default() };
-        Self { shared: Shared::of(state) }
+        let state = SimState { capacity, ..SimState::default() };
+        Self { shared: SimShared::of(state) }
     }
 
     /// A disk of its own with the same content.
     #[must_use]
     pub fn fork(&self) -> Self {
         let state = self.shared.state.lock().clone();
-        Self { shared: Shared::of(state) }
+        Self { shared: SimShared::of(state) }
     }
 
     /// Calls made so far that change something or sync.
@@ -248,7 +249,7 @@ impl SimDisk {
     }
 
     /// Waits while hung, refuses while off.
-    fn enter(&self, call: &'static str, path: &str) -> Result<MutexGuard<'_, State>, DiskError> {
+    fn enter(&self, call: &'static str, path: &str) -> Result<MutexGuard<'_, SimState>, DiskError> {
         let mut state = self.shared.state.lock();
         while state.hung {
             self.shared.woken.wait(&mut state);
@@ -265,7 +266,7 @@ impl SimDisk {
         &self,
         call: &'static str,
         path: &str,
-    ) -> Result<(MutexGuard<'_, State>, Option<DiskError>), DiskError> {
+    ) -> Result<(MutexGuard<'_, SimState>, Option<DiskError>), DiskError> {
         let mut state = self.enter(call, path)?;
         let number = state.calls;
         state.calls += 1;
@@ -300,7 +301,7 @@ fn below(random: &dyn Random, bound: u64) -> u64 {
     random.next_u64() % bound
 }
 
-impl State {
+impl SimState {
     fn used(&self) -> u64 {
         self.inodes.values().map(|inode| inode.len.next_multiple_of(BLOCK_U64)).sum()
     }
@@ -436,7 +437,7 @@ impl Disk for SimDisk {
         Ok(Space { capacity_bytes: state.capacity, free_bytes, free_inodes: None })
     }
 
-    fn health(&self) -> Health {
+    fn health(&self) -> DeviceHealth {
         self.shared.sectors.health()
     }
 

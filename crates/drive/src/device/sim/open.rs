@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::device::{DiskError, DiskErrorKind};
 
-use super::{SimDisk, State};
+use super::{SimDisk, SimState};
 
 impl SimDisk {
     /// Files that are open just now.
@@ -31,7 +31,7 @@ impl SimDisk {
     /// Whether one more may be open.
     pub(super) fn may_open(
         &self,
-        state: &State,
+        state: &SimState,
         call: &'static str,
         path: &str,
     ) -> Result<(), DiskError> {
@@ -43,7 +43,7 @@ impl SimDisk {
     }
 }
 
-impl State {
+impl SimState {
     /// Whether an inode can be read.
     pub(super) fn check_inode(
         &self,

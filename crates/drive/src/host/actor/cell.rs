@@ -24,7 +24,7 @@ use crate::{
     log::writer::{BatchJob, BatchOutcome},
 };
 
-use super::{DriveEvent, Report, Requests, gone, traced};
+use super::{DriveEvent, EventReporter, Requests, gone, traced};
 
 /// A drive and what works for it. Sendable: drives are opened and closed where that may block.
 pub struct DriveParts {
@@ -41,7 +41,7 @@ pub struct DriveParts {
     /// Its log's thread, one: batches are written in order.
     log: IoPool,
     /// Whom to tell when it dies.
-    report: Report,
+    report: EventReporter,
 }
 
 impl DriveParts {
@@ -54,7 +54,7 @@ impl DriveParts {
         clock: Arc<dyn Clock>,
         io_threads: usize,
         io_depth: usize,
-        report: Report,
+        report: EventReporter,
     ) -> io::Result<Self> {
         let id = drive.identity().drive;
         let io = IoPool::start("hf-io", io_threads, io_depth)?;
@@ -108,14 +108,14 @@ pub struct DriveHandle {
 }
 
 /// Requests for a drive's group. While there are any nobody decides in place: who asked first is heard first.
-pub struct Queued {
+pub struct QueuedRequests {
     requests: Requests,
-    turn: Turn,
+    turn: QueueTurn,
 }
 
-struct Turn(Arc<AtomicUsize>);
+struct QueueTurn(Arc<AtomicUsize>);
 
-impl Drop for Turn {
+impl Drop for QueueTurn {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Release);
     }
@@ -133,21 +133,21 @@ impl DriveHandle {
     /// # Errors
     /// Gives them back for the group when somebody else is at work on the drive or waits for it, or when they may
     /// take long.
-    pub fn try_handle(&self, requests: Requests, deadline: u64) -> Result<(), Queued> {
+    pub fn try_handle(&self, requests: Requests, deadline: u64) -> Result<(), QueuedRequests> {
         let is_short = |(request, _): &(DriveRequest, _)| request.key().is_some();
         let may = requests.len() <= IN_PLACE_MAX
             && requests.iter().all(is_short)
             && self.queued.load(Ordering::Acquire) == 0;
         let Some(mut cell) = may.then(|| self.cell.try_lock()).flatten() else {
             self.queued.fetch_add(1, Ordering::Relaxed);
-            return Err(Queued { requests, turn: Turn(self.queued.clone()) });
+            return Err(QueuedRequests { requests, turn: QueueTurn(self.queued.clone()) });
         };
         cell.handle(requests, deadline);
         Ok(())
     }
 
     /// Decides requests when it is their turn: for the group, which may wait.
-    pub fn handle(&self, Queued { requests, turn }: Queued, deadline: u64) {
+    pub fn handle(&self, QueuedRequests { requests, turn }: QueuedRequests, deadline: u64) {
         let mut cell = self.cell.lock();
         drop(turn);
         cell.handle(requests, deadline);

@@ -22,7 +22,7 @@ use actix::prelude::*;
 use holdfast_drive_api::{DriveError, DriveRequest, ShardRead};
 use holdfast_types::{DriveId, seam::Clock};
 
-pub use self::cell::{DriveHandle, DriveParts, Queued, Released};
+pub use self::cell::{DriveHandle, DriveParts, QueuedRequests, Released};
 
 use crate::{drive::ShardDone, log::commits::Completion};
 
@@ -30,7 +30,7 @@ use crate::{drive::ShardDone, log::commits::Completion};
 const TICK: Duration = Duration::from_millis(200);
 
 /// What a drive and its threads report to whoever supervises it.
-pub type Report = Arc<dyn Fn(DriveEvent) + Send + Sync>;
+pub type EventReporter = Arc<dyn Fn(DriveEvent) + Send + Sync>;
 
 /// What happened to a drive.
 #[derive(Debug)]
@@ -44,7 +44,7 @@ pub enum DriveEvent {
 
 /// Where an actor lives: the one start function serves simulation and product.
 #[derive(Debug, Clone)]
-pub enum Place {
+pub enum ActorHome {
     /// In the Arbiter that starts it.
     Here,
     /// In another one.
@@ -57,9 +57,9 @@ pub type Requests = Vec<(DriveRequest, Completion)>;
 /// Requests for drives of one group, by slot.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub(crate) struct Batch {
+pub(crate) struct RequestBatch {
     /// Slots, and what is asked of the drives there.
-    pub drives: Vec<(usize, Queued)>,
+    pub drives: Vec<(usize, QueuedRequests)>,
     /// On the monotonic clock: requests met later than this are dropped, which answers them.
     pub deadline_micros: u64,
     /// What they are traced under.
@@ -107,11 +107,11 @@ pub(crate) struct DriveGroup {
 impl DriveGroup {
     /// Starts a group of `slots` free slots at `place`.
     #[must_use]
-    pub fn start_at(place: &Place, slots: usize, clock: Arc<dyn Clock>) -> Addr<Self> {
+    pub fn start_at(place: &ActorHome, slots: usize, clock: Arc<dyn Clock>) -> Addr<Self> {
         let make = move || Self { clock, slots: (0..slots).map(|_| None).collect() };
         match place {
-            Place::Here => make().start(),
-            Place::On(arbiter) => Self::start_in_arbiter(arbiter, move |_| make()),
+            ActorHome::Here => make().start(),
+            ActorHome::On(arbiter) => Self::start_in_arbiter(arbiter, move |_| make()),
         }
     }
 
@@ -129,10 +129,10 @@ impl Actor for DriveGroup {
     }
 }
 
-impl Handler<Batch> for DriveGroup {
+impl Handler<RequestBatch> for DriveGroup {
     type Result = ();
 
-    fn handle(&mut self, batch: Batch, _: &mut Self::Context) {
+    fn handle(&mut self, batch: RequestBatch, _: &mut Self::Context) {
         if self.clock.monotonic_micros() > batch.deadline_micros {
             return;
         }

@@ -24,9 +24,9 @@ use tokio::{
 };
 
 use crate::host::{
-    actor::{Batch, Requests},
+    actor::{RequestBatch, Requests},
     gather::{Gather, Gathering},
-    supervisor::{NodeShared, Route, Routes},
+    supervisor::{DriveRoute, DriveRoutes, NodeShared},
 };
 
 /// How long a request waits to be admitted: long enough for a burst to pass, short beside the
@@ -111,12 +111,12 @@ impl LocalNode {
     /// message each.
     fn dispatch(
         &self,
-        routes: &Routes,
+        routes: &DriveRoutes,
         deadline_micros: u64,
         batch: Vec<(DriveId, DriveRequest)>,
         gather: &Arc<Gather>,
     ) {
-        let mut asked: Vec<(&Route, Requests)> = Vec::with_capacity(routes.seats.len());
+        let mut asked: Vec<(&DriveRoute, Requests)> = Vec::with_capacity(routes.seats.len());
         for (index, (drive, request)) in batch.into_iter().enumerate() {
             let reply = gather.reply(index, drive);
             match routes.route_to(drive) {
@@ -143,7 +143,7 @@ impl LocalNode {
         for (group, drives) in routes.groups.iter().zip(queued) {
             if !drives.is_empty() {
                 let span = tracing::Span::current();
-                group.do_send(Batch { drives, deadline_micros, span });
+                group.do_send(RequestBatch { drives, deadline_micros, span });
             }
         }
     }
@@ -156,7 +156,12 @@ fn behind(drive: DriveId) -> DriveError {
 }
 
 /// What a drive that does not serve answers: what is known of it, or why it does not.
-fn down(routes: &Routes, drive: DriveId, request: &DriveRequest, error: DriveError) -> DriveResult {
+fn down(
+    routes: &DriveRoutes,
+    drive: DriveId,
+    request: &DriveRequest,
+    error: DriveError,
+) -> DriveResult {
     match (request, routes.seat_of(drive)) {
         (DriveRequest::Facts, Some(seat)) => Ok(DriveReply::Facts(seat.facts())),
         _ => Err(error),
@@ -170,8 +175,8 @@ fn log_bytes(request: &DriveRequest) -> usize {
     let (entry, source) = match request {
         DriveRequest::Accept(accept) => (&accept.entry, &accept.source),
         DriveRequest::Install(install) => (&install.entry, &install.source),
-        DriveRequest::Member(MemberRequest::Restock(restock)) => {
-            return RECORD_BYTES + inline_len(&restock.source);
+        DriveRequest::Member(MemberRequest::RepairPart(repair)) => {
+            return RECORD_BYTES + inline_len(&repair.source);
         }
         _ => return 0,
     };

@@ -51,12 +51,12 @@ pub(crate) async fn open(shared: &NodeShared, read: ShardRead) -> Result<BlockSt
     let bulk = route.bulk.clone();
     let chunk_blocks = u64::from((limits::CHUNK_BYTES as u32 / block_bytes.max(1)).max(1));
     let reader = Arc::new(reader);
-    Ok(chunks(Source { drive, reader, bulk, verify }, first..end, chunk_blocks))
+    Ok(chunks(StreamSource { drive, reader, bulk, verify }, first..end, chunk_blocks))
 }
 
 /// What a stream reads from.
 #[derive(Clone)]
-struct Source {
+struct StreamSource {
     drive: DriveId,
     reader: Arc<ShardReader>,
     bulk: Bulk,
@@ -64,7 +64,7 @@ struct Source {
 }
 
 /// Reads the blocks chunk by chunk, in order. The first error ends the stream.
-fn chunks(source: Source, blocks: std::ops::Range<u64>, chunk_blocks: u64) -> BlockStream {
+fn chunks(source: StreamSource, blocks: std::ops::Range<u64>, chunk_blocks: u64) -> BlockStream {
     let starts = (blocks.start..blocks.end).step_by(chunk_blocks as usize);
     let read = move |start: u64| {
         let count = chunk_blocks.min(blocks.end - start);
@@ -78,8 +78,8 @@ fn chunks(source: Source, blocks: std::ops::Range<u64>, chunk_blocks: u64) -> Bl
     until_error.boxed()
 }
 
-async fn read_chunk(source: Source, first: u64, count: u64) -> Result<Blocks, DriveError> {
-    let Source { drive, reader, bulk, verify } = source;
+async fn read_chunk(source: StreamSource, first: u64, count: u64) -> Result<Blocks, DriveError> {
+    let StreamSource { drive, reader, bulk, verify } = source;
     let (done, chunk) = oneshot::channel();
     let span = holdfast_trace::span!("shard.read", %drive, first, count);
     let meter = bulk.meter;

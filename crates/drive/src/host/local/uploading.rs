@@ -13,7 +13,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use crate::{
     device::io_pool::Priority,
     host::supervisor::{Bulk, NodeShared, TARGET_BYTES},
-    volume::upload::Upload,
+    volume::upload::VolumeUpload,
 };
 
 /// A drive that takes no byte for this long is lost to the upload,
@@ -29,43 +29,43 @@ const PATIENCE: Duration = Duration::from_secs(10);
 
 const _: () = assert!(PATIENCE.as_micros() < PROGRESS.as_micros());
 
-type Ended = Result<UploadHandle, DriveError>;
+type ShardEnd = Result<UploadHandle, DriveError>;
 
 /// An upload to some drives of this process.
 pub(crate) struct LocalUpload {
-    targets: Vec<Target>,
+    targets: Vec<ReceivingDrive>,
 }
 
-struct Target {
+struct ReceivingDrive {
     drive: DriveId,
-    lane: Result<Arc<Lane>, DriveError>,
+    lane: Result<Arc<ShardQueue>, DriveError>,
     window: Arc<Semaphore>,
     share: Arc<Semaphore>,
     bulk: Arc<Semaphore>,
     /// Of all targets of the upload.
-    lanes: Arc<[Arc<Lane>]>,
+    lanes: Arc<[Arc<ShardQueue>]>,
     /// How many of them may be left behind before [`PATIENCE`] is over.
     spare: usize,
 }
 
 /// The chunks of one shard, in order, and who writes them.
-struct Lane {
+struct ShardQueue {
     drive: DriveId,
     bulk: Bulk,
     state: Mutex<LaneState>,
 }
 
 struct LaneState {
-    queue: VecDeque<Step>,
+    queue: VecDeque<UploadStep>,
     /// Taken by the I/O thread that is at work; gone after the end or an error.
-    upload: Option<Box<Upload>>,
+    upload: Option<Box<VolumeUpload>>,
     is_running: bool,
     failed: Option<DriveError>,
 }
 
-enum Step {
+enum UploadStep {
     Write { blocks: Bytes, _permits: [OwnedSemaphorePermit; 3], span: tracing::Span },
-    Finish(oneshot::Sender<Ended>),
+    Finish(oneshot::Sender<ShardEnd>),
 }
 
 impl LocalUpload {
@@ -83,17 +83,17 @@ impl LocalUpload {
                     failed: None,
                 };
                 let bulk = route.bulk.clone();
-                Ok(Arc::new(Lane { drive: target.drive, bulk, state: Mutex::new(state) }))
+                Ok(Arc::new(ShardQueue { drive: target.drive, bulk, state: Mutex::new(state) }))
             });
             (target.drive, lane)
         };
         let opened: Vec<_> = targets.into_iter().map(open).collect();
-        let lanes: Arc<[Arc<Lane>]> =
+        let lanes: Arc<[Arc<ShardQueue>]> =
             opened.iter().filter_map(|(_, lane)| lane.as_ref().ok().cloned()).collect();
-        let target = |(drive, lane): (DriveId, Result<Arc<Lane>, DriveError>)| {
+        let target = |(drive, lane): (DriveId, Result<Arc<ShardQueue>, DriveError>)| {
             let idle = || Arc::new(Semaphore::new(0));
             let share = lane.as_ref().map_or_else(|_| idle(), |lane| lane.bulk.bytes.clone());
-            Target {
+            ReceivingDrive {
                 drive,
                 lane,
                 window: Arc::new(Semaphore::new(TARGET_BYTES)),
@@ -129,7 +129,7 @@ fn are_few(hanging: usize, lost: usize, spare: usize, all: usize, waited: Durati
     if waited < PATIENCE { hanging + lost <= spare } else { hanging * 2 <= all }
 }
 
-impl Target {
+impl ReceivingDrive {
     /// Waits for room and queues a chunk; a target that fails or makes no progress is lost from here
     /// on, and the others go on.
     async fn send(&mut self, mut blocks: Bytes) {
@@ -147,7 +147,7 @@ impl Target {
         }
     }
 
-    async fn queue(&self, lane: &Arc<Lane>, chunk: Bytes) -> Result<(), DriveError> {
+    async fn queue(&self, lane: &Arc<ShardQueue>, chunk: Bytes) -> Result<(), DriveError> {
         let count = u32::try_from(chunk.len()).expect("a chunk is short");
         // The node's last: who waits for a drive that hangs holds nothing that others need.
         let all = async {
@@ -161,11 +161,11 @@ impl Target {
             DriveError::failed(self.drive, ErrorClass::Unavailable, "the node is shutting down")
         })?;
         let span = holdfast_trace::span!("shard.write", drive = %self.drive, bytes = count);
-        lane.push(Step::Write { blocks: chunk, _permits: permits, span })
+        lane.push(UploadStep::Write { blocks: chunk, _permits: permits, span })
     }
 
     /// What comes of `work` at the drive; `None` when it is lost to the upload.
-    async fn in_time<T>(&self, lane: &Lane, work: impl Future<Output = T>) -> Option<T> {
+    async fn in_time<T>(&self, lane: &ShardQueue, work: impl Future<Output = T>) -> Option<T> {
         let mut work = std::pin::pin!(work);
         let mut waited = Duration::ZERO;
         while waited < PROGRESS {
@@ -193,10 +193,10 @@ impl Target {
         DriveError::failed(self.drive, ErrorClass::TimedOut, message)
     }
 
-    async fn finish(self) -> Ended {
+    async fn finish(self) -> ShardEnd {
         let lane = self.lane.clone()?;
         let (ended, end) = oneshot::channel();
-        lane.push(Step::Finish(ended))?;
+        lane.push(UploadStep::Finish(ended))?;
         match self.in_time(&lane, end).await {
             Some(Ok(result)) => result,
             Some(Err(_)) => Err(lane.lost()),
@@ -208,9 +208,9 @@ impl Target {
     }
 }
 
-impl Lane {
+impl ShardQueue {
     /// Queues a step and sees that a thread works on the lane.
-    fn push(self: &Arc<Self>, step: Step) -> Result<(), DriveError> {
+    fn push(self: &Arc<Self>, step: UploadStep) -> Result<(), DriveError> {
         let start = {
             let mut state = self.state.lock();
             if let Some(error) = &state.failed {
@@ -254,7 +254,7 @@ impl Lane {
                 continue;
             };
             match step {
-                Step::Write { blocks, _permits, span } => {
+                UploadStep::Write { blocks, _permits, span } => {
                     let call = self.bulk.meter.begin();
                     let written = span.in_scope(|| upload.write(&blocks));
                     drop(call);
@@ -263,7 +263,7 @@ impl Lane {
                         self.fail(&error);
                     }
                 }
-                Step::Finish(ended) => {
+                UploadStep::Finish(ended) => {
                     // Whoever waited may have gone; then the upload expires.
                     let call = self.bulk.meter.begin();
                     let finished = upload.finish();
@@ -284,7 +284,7 @@ impl Lane {
         };
         let (first, queue, upload) = dropped;
         for step in queue {
-            if let Step::Finish(ended) = step {
+            if let UploadStep::Finish(ended) = step {
                 let _ = ended.send(Err(first.clone()));
             }
         }
@@ -311,8 +311,8 @@ impl ShardUpload for LocalUpload {
         Ok(())
     }
 
-    async fn finish(self: Box<Self>) -> Vec<Ended> {
-        futures::future::join_all(self.targets.into_iter().map(Target::finish)).await
+    async fn finish(self: Box<Self>) -> Vec<ShardEnd> {
+        futures::future::join_all(self.targets.into_iter().map(ReceivingDrive::finish)).await
     }
 }
 

@@ -31,16 +31,16 @@ use holdfast_types::{ClusterId, DriveId, DriveState, limits, seam::Clock};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
-pub(crate) use self::routes::{Bulk, NodeShared, Route, Routes, SeatView};
+pub(crate) use self::routes::{Bulk, DriveRoute, DriveRoutes, NodeShared, SeatView};
 pub use self::{
-    opening::{DiskFactory, OpenRefusal, Opened, OptionsFactory, Trouble},
+    opening::{DiskFactory, OpenRefusal, OpeningNews, OptionsFactory, Trouble},
     reseat::{Fail, Reseat},
     start::{NodeHandle, SeatFigures, SeatReport, StartError, start_supervisor},
 };
 
 use crate::{
     device::suspect::{self, Meter, Suspicion, WINDOW_MICROS},
-    host::actor::{Adopt, DriveEvent, DriveGroup, DriveHandle, DriveParts, Place, Release},
+    host::actor::{ActorHome, Adopt, DriveEvent, DriveGroup, DriveHandle, DriveParts, Release},
     options::DriveOptions,
 };
 
@@ -125,7 +125,7 @@ pub struct NodeConfig {
     /// Sizes of a drive.
     pub options: DriveOptions,
     /// How often a drive was opened by the word of others.
-    pub remembered: Remembered,
+    pub remembered: KnownOpenCount,
     /// Sizes of the node.
     pub limits: NodeLimits,
     /// Arbiters for the drives; one for every four drives when `None`.
@@ -135,10 +135,10 @@ pub struct NodeConfig {
 }
 
 /// How often a drive was opened by the word of others: see [`DriveOptions::opened_before`].
-pub type Remembered = Arc<dyn Fn(DriveId) -> u64 + Send + Sync>;
+pub type KnownOpenCount = Arc<dyn Fn(DriveId) -> u64 + Send + Sync>;
 
 /// Where a seat's drive is in its life.
-enum Status {
+enum SeatStatus {
     Opening,
     Serving { id: DriveId },
     Down,
@@ -148,7 +148,7 @@ struct SeatState {
     seat: Seat,
     group: usize,
     slot: usize,
-    status: Status,
+    status: SeatStatus,
     failures: u32,
     /// Rises whenever the drive is opened; late news of an earlier one is ignored.
     incarnation: u64,
@@ -193,7 +193,7 @@ struct Closing {
 impl NodeSupervisor {
     /// A supervisor whose groups live at `places`; seats are spread over them in order.
     #[must_use]
-    pub fn new(config: NodeConfig, shared: Arc<NodeShared>, places: &[Place]) -> Self {
+    pub fn new(config: NodeConfig, shared: Arc<NodeShared>, places: &[ActorHome]) -> Self {
         let per_group = config.seats.len().div_ceil(places.len().max(1)).max(1);
         let start = |place| DriveGroup::start_at(place, per_group, config.clock.clone());
         let groups: Vec<_> = places.iter().map(start).collect();
@@ -201,7 +201,7 @@ impl NodeSupervisor {
             seat: seat.clone(),
             group: at / per_group,
             slot: at % per_group,
-            status: Status::Opening,
+            status: SeatStatus::Opening,
             failures: 0,
             incarnation: 0,
             holders: Arc::default(),
@@ -214,7 +214,7 @@ impl NodeSupervisor {
 
     /// Compares the drives that serve with each other (docs/drive.md).
     fn judge(&mut self) {
-        let serving = |state: &&mut SeatState| matches!(state.status, Status::Serving { .. });
+        let serving = |state: &&mut SeatState| matches!(state.status, SeatStatus::Serving { .. });
         let mut seats: Vec<_> = self
             .seats
             .iter_mut()
@@ -234,11 +234,11 @@ impl NodeSupervisor {
         }
     }
 
-    /// Opens a seat's drive on a thread of its own; the news comes as [`Opened`].
+    /// Opens a seat's drive on a thread of its own; the news comes as [`OpeningNews`].
     fn open(&mut self, at: usize, ctx: &mut Context<Self>) {
         let state = &mut self.seats[at];
         state.incarnation += 1;
-        state.status = Status::Opening;
+        state.status = SeatStatus::Opening;
         let view = SeatView::opening(&state.seat);
         self.shared.set_seat(at, view);
         let incarnation = state.incarnation;
@@ -252,7 +252,8 @@ impl NodeSupervisor {
             report: Arc::new(report),
         };
         let hold = FolderHold::new(&state.holders);
-        let done = move |result| address.do_send(Opened { seat: at, incarnation, result, hold });
+        let done =
+            move |result| address.do_send(OpeningNews { seat: at, incarnation, result, hold });
         if let Err(cause) = opening::spawn("hf-open", move || done(opening.run())) {
             self.give_up(at, &cause, Trouble::Other);
         }
@@ -262,7 +263,7 @@ impl NodeSupervisor {
     fn give_up(&mut self, at: usize, reason: &str, trouble: Trouble) {
         let state = &mut self.seats[at];
         tracing::error!(path = state.seat.path, reason, "a drive does not serve");
-        state.status = Status::Down;
+        state.status = SeatStatus::Down;
         let view = SeatView::down(&state.seat, DriveState::Faulty, reason);
         self.shared.set_seat(at, view.with_trouble(trouble));
     }
@@ -304,10 +305,10 @@ impl NodeSupervisor {
             bytes,
         };
         state.judged = Some((meter, Suspicion::default()));
-        state.status = Status::Serving { id: parts.id };
+        state.status = SeatStatus::Serving { id: parts.id };
         tracing::info!(path = state.seat.path, drive = %parts.id, "a drive serves");
         let (id, drive) = (parts.id, DriveHandle::new(parts));
-        let route = Route {
+        let route = DriveRoute {
             group: state.group,
             slot: state.slot,
             drive: drive.clone(),
@@ -332,10 +333,10 @@ impl Actor for NodeSupervisor {
     }
 }
 
-impl Handler<Opened> for NodeSupervisor {
+impl Handler<OpeningNews> for NodeSupervisor {
     type Result = ();
 
-    fn handle(&mut self, opened: Opened, _: &mut Self::Context) {
+    fn handle(&mut self, opened: OpeningNews, _: &mut Self::Context) {
         let current = self.seats[opened.seat].incarnation == opened.incarnation;
         match opened.result {
             Ok(parts) if current && self.closing.is_none() => self.opened(opened.seat, parts),
@@ -369,7 +370,7 @@ impl Handler<News> for NodeSupervisor {
 
     fn handle(&mut self, news: News, ctx: &mut Self::Context) {
         let state = &mut self.seats[news.seat];
-        let Status::Serving { id } = state.status else { return };
+        let SeatStatus::Serving { id } = state.status else { return };
         if state.incarnation != news.incarnation || self.closing.is_some() {
             return;
         }
@@ -383,7 +384,7 @@ impl Handler<News> for NodeSupervisor {
             self.close(news.seat, || ());
             return;
         }
-        state.status = Status::Opening;
+        state.status = SeatStatus::Opening;
         let reason = format!("it failed ({cause}) and is being opened again");
         let view = SeatView::down(&state.seat, DriveState::Suspect, &reason).with_drive(id);
         self.shared.set_seat(news.seat, view.closing());
@@ -441,7 +442,7 @@ impl Handler<Shutdown> for NodeSupervisor {
         if self.closing.is_some() {
             return (shutdown.done)();
         }
-        let serving = |state: &SeatState| matches!(state.status, Status::Serving { .. });
+        let serving = |state: &SeatState| matches!(state.status, SeatStatus::Serving { .. });
         let open: Vec<usize> =
             (0..self.seats.len()).filter(|at| serving(&self.seats[*at])).collect();
         if open.is_empty() {

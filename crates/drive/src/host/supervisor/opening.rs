@@ -16,7 +16,7 @@ use crate::{
     },
     drive::Drive,
     error::DriveFault,
-    host::actor::{DriveParts, Report},
+    host::actor::{DriveParts, EventReporter},
     index::IndexBackend,
     options::DriveOptions,
 };
@@ -98,7 +98,7 @@ impl From<DriveFault> for OpenRefusal {
 /// News of an opening.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub struct Opened {
+pub struct OpeningNews {
     /// The seat.
     pub seat: usize,
     /// Which opening it was.
@@ -115,7 +115,7 @@ pub(crate) struct Opening {
     pub at: usize,
     pub claims: Arc<Mutex<HashMap<DriveId, usize>>>,
     pub config: NodeConfig,
-    pub report: Report,
+    pub report: EventReporter,
 }
 
 impl Opening {

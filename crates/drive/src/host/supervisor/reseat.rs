@@ -5,7 +5,7 @@ use std::time::Duration;
 use actix::prelude::*;
 use holdfast_types::{DriveId, DriveState};
 
-use super::{NodeSupervisor, OpenAgain, SeatView, Status};
+use super::{NodeSupervisor, OpenAgain, SeatStatus, SeatView};
 
 /// Another drive is in a seat's folder now: it is opened. The one that serves is closed first.
 #[derive(Message)]
@@ -28,8 +28,8 @@ impl Handler<Reseat> for NodeSupervisor {
         let state = &mut self.seats[at];
         state.seat.expected = reseat.expected;
         state.failures = 0;
-        let serving = matches!(state.status, Status::Serving { .. });
-        state.status = Status::Opening;
+        let serving = matches!(state.status, SeatStatus::Serving { .. });
+        state.status = SeatStatus::Opening;
         // News of the drive that was there says nothing any more.
         state.incarnation += 1;
         let reason = "another drive is taking its place";
@@ -65,12 +65,12 @@ impl Handler<Fail> for NodeSupervisor {
 
     fn handle(&mut self, fail: Fail, ctx: &mut Self::Context) {
         let Fail { seat: at, drive, state, reason } = fail;
-        let Status::Serving { id } = self.seats[at].status else { return };
+        let SeatStatus::Serving { id } = self.seats[at].status else { return };
         if self.closing.is_some() || id != drive {
             return;
         }
         tracing::error!(path = self.seats[at].seat.path, %drive, reason, "a drive serves no more");
-        self.seats[at].status = Status::Down;
+        self.seats[at].status = SeatStatus::Down;
         self.seats[at].incarnation += 1;
         let incarnation = self.seats[at].incarnation;
         self.claims.lock().retain(|_, seat| *seat != at);

@@ -35,7 +35,7 @@ pub struct Bulk {
 
 /// Where a serving drive is.
 #[derive(Clone)]
-pub struct Route {
+pub struct DriveRoute {
     /// Its group.
     pub group: usize,
     /// Its slot there.
@@ -67,7 +67,7 @@ pub(crate) struct SeatView {
     /// Whether it is still being opened for the first time.
     pub is_opening: bool,
     /// The way there, when it serves.
-    pub route: Option<Route>,
+    pub route: Option<DriveRoute>,
 }
 
 impl SeatView {
@@ -89,7 +89,7 @@ impl SeatView {
         }
     }
 
-    pub(crate) fn serving(seat: &Seat, drive: DriveId, route: Route) -> Self {
+    pub(crate) fn serving(seat: &Seat, drive: DriveId, route: DriveRoute) -> Self {
         Self { route: Some(route), drive: Some(drive), ..Self::down(seat, DriveState::Healthy, "") }
     }
 
@@ -127,7 +127,7 @@ impl SeatView {
 
 /// The drives of the node at one moment.
 #[derive(Clone, Default)]
-pub struct Routes {
+pub struct DriveRoutes {
     /// Groups, by number.
     pub groups: Vec<Addr<DriveGroup>>,
     /// Seats, in the order of the configuration.
@@ -135,7 +135,7 @@ pub struct Routes {
     by_drive: HashMap<DriveId, usize>,
 }
 
-impl Routes {
+impl DriveRoutes {
     /// The seat of a drive.
     pub(crate) fn seat_of(&self, drive: DriveId) -> Option<&SeatView> {
         self.seats.get(*self.by_drive.get(&drive)?)?.as_ref()
@@ -145,7 +145,7 @@ impl Routes {
     ///
     /// # Errors
     /// Class `Unavailable`, with the reason.
-    pub(crate) fn route_to(&self, drive: DriveId) -> Result<&Route, DriveError> {
+    pub(crate) fn route_to(&self, drive: DriveId) -> Result<&DriveRoute, DriveError> {
         let seat = self.seat_of(drive);
         seat.and_then(|seat| seat.route.as_ref()).ok_or_else(|| {
             let reason = seat.map_or(NOWHERE, |seat| &seat.reason);
@@ -182,7 +182,7 @@ pub(crate) struct NodeShared {
     pub limits: NodeLimits,
     /// Woken whenever a seat changes.
     pub changed: Notify,
-    routes: RwLock<Arc<Routes>>,
+    routes: RwLock<Arc<DriveRoutes>>,
 }
 
 impl NodeShared {
@@ -198,12 +198,15 @@ impl NodeShared {
             bulk_bytes: permits(limits.bulk_bytes),
             limits,
             changed: Notify::new(),
-            routes: RwLock::new(Arc::new(Routes { seats: vec![None; seats], ..Routes::default() })),
+            routes: RwLock::new(Arc::new(DriveRoutes {
+                seats: vec![None; seats],
+                ..DriveRoutes::default()
+            })),
         }
     }
 
     /// The drives as they are now.
-    pub fn routes(&self) -> Arc<Routes> {
+    pub fn routes(&self) -> Arc<DriveRoutes> {
         Arc::clone(&self.routes.read())
     }
 
@@ -246,9 +249,9 @@ impl NodeShared {
         });
     }
 
-    fn change(&self, change: impl FnOnce(&mut Routes)) {
+    fn change(&self, change: impl FnOnce(&mut DriveRoutes)) {
         let mut current = self.routes.write();
-        let mut next = Routes::clone(&current);
+        let mut next = DriveRoutes::clone(&current);
         change(&mut next);
         *current = Arc::new(next);
     }

@@ -12,7 +12,7 @@ use tokio::sync::oneshot;
 use crate::{
     device::suspect::DeviceCalls,
     drive::DriveFigures,
-    host::{actor::Place, local::LocalNode},
+    host::{actor::ActorHome, local::LocalNode},
 };
 
 use super::{Fail, NodeConfig, NodeShared, NodeSupervisor, Reseat, SeatView, Shutdown, Trouble};
@@ -56,7 +56,8 @@ pub fn start_supervisor(config: NodeConfig) -> Result<NodeHandle, StartError> {
         let system = System::new();
         system.block_on(async move {
             let count = arbiters_of(config.seats.len(), config.arbiters);
-            let places: Vec<_> = (0..count).map(|_| Place::On(Arbiter::new().handle())).collect();
+            let places: Vec<_> =
+                (0..count).map(|_| ActorHome::On(Arbiter::new().handle())).collect();
             let supervisor = NodeSupervisor::new(config, given, &places).start();
             // The starter waits for it.
             let _ = started.send((supervisor, System::current()));

@@ -17,8 +17,8 @@ use holdfast_types::{
 
 use crate::{
     device::sim::SimDisk,
-    index::{Held, MemoryIndex, MemoryMedium},
-    lsm::runs::{Patience, RunContent, RunError, RunItem, RunStore},
+    index::{IndexValue, MemoryIndex, MemoryMedium},
+    lsm::runs::{ReadMode, RunContent, RunError, RunItem, RunStore},
 };
 
 use super::*;
@@ -43,10 +43,10 @@ fn fill(index: &dyn MetaIndex, model: &Model, lsn: Lsn) {
     index.certify(lsn).unwrap();
 }
 
-fn matches(held: &Held, value: &[u8]) -> bool {
+fn matches(held: &IndexValue, value: &[u8]) -> bool {
     match held {
-        Held::Value { bytes, .. } => bytes == value,
-        Held::InRuns { .. } => value.len() > super::super::INDEX_VALUE_BYTES_MAX,
+        IndexValue::Value { bytes, .. } => bytes == value,
+        IndexValue::InRuns { .. } => value.len() > super::super::INDEX_VALUE_BYTES_MAX,
     }
 }
 
@@ -301,7 +301,7 @@ fn the_runs_under_the_same_faults() {
         disk.rot(&meta.id.path(), at, 0xff);
         let set = open(std::slice::from_ref(&meta)).set();
         for (key, value) in &model {
-            match set.get(key, Patience::Waits) {
+            match set.get(key, ReadMode::Waits) {
                 Ok(Some(RunItem { content: RunContent::Value { bytes, .. }, .. })) => {
                     assert_eq!(bytes, value);
                 }

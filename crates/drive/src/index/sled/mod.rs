@@ -41,7 +41,7 @@ use parking_lot::Mutex;
 pub use dir::IndexDir;
 
 use super::{
-    IndexError, IndexPage, MetaIndex, SCAN_PAGE_MAX,
+    IndexError, IndexScanPage, MetaIndex, SCAN_PAGE_MAX,
     record::{self, Certificate, Digest},
 };
 
@@ -69,11 +69,11 @@ pub struct SledIndex {
     /// `None` only while it is dropped.
     db: Option<::sled::Db>,
     dir: IndexDir,
-    state: Mutex<State>,
+    state: Mutex<SledIndexState>,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct SledIndexState {
     digest: Digest,
     certified: Option<Lsn>,
 }
@@ -117,7 +117,7 @@ impl SledIndex {
             let what = format!("certified {:?}, found {digest:?}", certificate.digest);
             return Err(IndexError::Mismatch { what });
         }
-        *index.state.lock() = State { digest, certified: Some(certificate.lsn) };
+        *index.state.lock() = SledIndexState { digest, certified: Some(certificate.lsn) };
         Ok(index)
     }
 
@@ -214,7 +214,7 @@ impl MetaIndex for SledIndex {
         start: &[u8],
         end: Option<&[u8]>,
         limit: usize,
-    ) -> Result<IndexPage, IndexError> {
+    ) -> Result<IndexScanPage, IndexError> {
         let limit = limit.min(SCAN_PAGE_MAX);
         let page = self.raw_page(start, end, limit + 1)?;
         let more = page.len() > limit;
@@ -222,7 +222,7 @@ impl MetaIndex for SledIndex {
         for (key, stored) in page.iter().take(limit) {
             items.push((Bytes::copy_from_slice(key), record::open(key, stored)?));
         }
-        Ok(IndexPage { items, more })
+        Ok(IndexScanPage { items, more })
     }
 
     /// 1. The certificate goes into sled, sled writes what it has to its files.

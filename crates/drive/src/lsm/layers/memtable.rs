@@ -17,7 +17,7 @@ const SLOT_BYTES: u64 = 96;
 
 /// One key of a memtable.
 #[derive(Clone, Debug)]
-pub struct Slot {
+pub struct MemtableEntry {
     /// The value; `None` when the key was removed.
     pub value: Option<Arc<Value>>,
     /// Answers that rest on it wait for this batch.
@@ -26,7 +26,7 @@ pub struct Slot {
     pub fresh: bool,
 }
 
-impl Slot {
+impl MemtableEntry {
     /// What it answers.
     #[must_use]
     pub fn found(&self) -> Found {
@@ -35,7 +35,7 @@ impl Slot {
 }
 
 /// Keys of one space in order.
-type Tree = BTreeMap<Bytes, Slot>;
+type Tree = BTreeMap<Bytes, MemtableEntry>;
 
 /// Net changes, in key order.
 #[derive(Default, Debug)]
@@ -54,7 +54,7 @@ fn space_of(key: &[u8]) -> u8 {
 impl Memtable {
     /// What was last put or removed.
     #[must_use]
-    pub fn get(&self, key: &[u8]) -> Option<&Slot> {
+    pub fn get(&self, key: &[u8]) -> Option<&MemtableEntry> {
         self.tree(space_of(key))?.get(key)
     }
 
@@ -82,7 +82,7 @@ impl Memtable {
                 let fresh = held.get().fresh;
                 let old = weigh(held.get().value.as_ref());
                 if value.is_some() || !fresh {
-                    held.insert(Slot { value, basis, fresh });
+                    held.insert(MemtableEntry { value, basis, fresh });
                     (old, new)
                 } else {
                     held.remove();
@@ -90,7 +90,7 @@ impl Memtable {
                 }
             }
             Entry::Vacant(place) if value.is_some() || !was_absent => {
-                place.insert(Slot { value, basis, fresh: was_absent });
+                place.insert(MemtableEntry { value, basis, fresh: was_absent });
                 (0, new)
             }
             Entry::Vacant(_) => (0, 0),
@@ -112,7 +112,7 @@ impl Memtable {
         &'a self,
         start: &[u8],
         end: Option<&[u8]>,
-    ) -> impl Iterator<Item = (&'a Bytes, &'a Slot)> {
+    ) -> impl Iterator<Item = (&'a Bytes, &'a MemtableEntry)> {
         let is_empty = end.is_some_and(|end| end <= start);
         let (first, last) = (space_of(start), end.map_or(u8::MAX, space_of));
         let from = self.spaces.partition_point(|(space, _)| *space < first);
@@ -135,7 +135,7 @@ impl Memtable {
     }
 
     /// Every slot, in key order.
-    pub fn iter(&self) -> impl Iterator<Item = (&Bytes, &Slot)> {
+    pub fn iter(&self) -> impl Iterator<Item = (&Bytes, &MemtableEntry)> {
         self.spaces.iter().flat_map(|(_, tree)| tree)
     }
 }

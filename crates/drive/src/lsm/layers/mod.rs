@@ -2,8 +2,8 @@
 //! which answers from both (docs/drive.md).
 
 mod hidden;
+mod lookup_cache;
 mod memtable;
-mod seen;
 #[cfg(test)]
 mod tests;
 
@@ -14,19 +14,19 @@ use holdfast_drive_api::{RotRange, member::Gap};
 use itertools::{EitherOrBoth, Itertools};
 use parking_lot::Mutex;
 
-pub use self::memtable::{Memtable, Slot};
+pub use self::memtable::{Memtable, MemtableEntry};
 pub use crate::lsm::base::{Base, BaseError, BasePage};
 
 use crate::{
     lsm::{
-        prefetched::{Missing, Prefetched, Recent, Registers},
+        prefetched::{KeyRegisters, Missing, Prefetched, Recent},
         rot::RotRanges,
         runs::RottenRange,
     },
     value::Value,
 };
 
-use self::seen::Seen;
+use self::lookup_cache::LookupCache;
 
 /// Records of one page asked from the base: a page of a list is a few of them.
 const PAGE_RECORDS: usize = 1024;
@@ -80,7 +80,7 @@ pub(crate) struct Layers {
     /// What the base answered of late in this generation, from the device.
     recent: Mutex<Recent>,
     /// What the decision being made has looked up.
-    seen: Mutex<Seen>,
+    looked_up: Mutex<LookupCache>,
     generation: u64,
 }
 
@@ -98,7 +98,7 @@ impl Layers {
             met: Mutex::default(),
             loaded: Prefetched::default(),
             recent: Mutex::default(),
-            seen: Mutex::default(),
+            looked_up: Mutex::default(),
             generation: 0,
         }
     }
@@ -111,7 +111,7 @@ impl Layers {
 
     /// A decision begins or ends: lets it see what was brought up for it; returns what was there.
     pub(crate) fn lend(&mut self, loaded: Prefetched) -> Prefetched {
-        self.seen.get_mut().clear();
+        self.looked_up.get_mut().clear();
         std::mem::replace(&mut self.loaded, loaded)
     }
 
@@ -124,7 +124,7 @@ impl Layers {
     /// Puts or removes a key. `was_absent` tells that nothing was held for it.
     pub fn put(&mut self, key: Bytes, value: Option<Value>, basis: u64, was_absent: bool) {
         let value = value.map(Arc::new);
-        self.seen.get_mut().put(&key, Found { value: value.clone(), basis });
+        self.looked_up.get_mut().put(&key, Found { value: value.clone(), basis });
         self.memtable.put(key, value, basis, was_absent && !self.replaying);
     }
 
@@ -169,7 +169,7 @@ impl Layers {
     fn base_changed(&mut self) {
         self.generation += 1;
         self.recent.get_mut().clear();
-        self.seen.get_mut().clear();
+        self.looked_up.get_mut().clear();
     }
 
     /// Replay is over: answers come from `base` from now on, which holds the same or, for keys in the
@@ -200,10 +200,10 @@ impl Layers {
     }
 
     /// The base's registers of a key.
-    fn base_key(&self, prefix: &[u8]) -> Result<Registers, BaseError> {
+    fn base_key(&self, prefix: &[u8]) -> Result<KeyRegisters, BaseError> {
         let decoded = |records: Vec<(Bytes, Bytes)>| {
             let decoded = |(key, bytes): (Bytes, Bytes)| decode(&key, &bytes).map(|v| (key, v));
-            records.into_iter().map(decoded).collect::<Result<Registers, BaseError>>()
+            records.into_iter().map(decoded).collect::<Result<KeyRegisters, BaseError>>()
         };
         if self.replaying {
             return decoded(self.base.key(prefix)?);
@@ -292,7 +292,7 @@ impl Layers {
     /// # Errors
     /// When the base cannot say.
     pub(crate) fn get_counted(&self, key: &[u8]) -> Result<Found, BaseError> {
-        if let Some(found) = self.seen.lock().get(key) {
+        if let Some(found) = self.looked_up.lock().get(key) {
             return Ok(found);
         }
         let flushing = self.flushing.as_deref();
@@ -302,7 +302,7 @@ impl Layers {
             None => Found { value: self.base_get(key)?, basis: 0 },
         };
         if !self.replaying {
-            self.seen.lock().note(key, &found);
+            self.looked_up.lock().note(key, &found);
         }
         Ok(found)
     }
@@ -329,7 +329,7 @@ impl Layers {
             }
         }
         if !self.replaying {
-            self.seen.lock().note_registers(prefix, &found);
+            self.looked_up.lock().note_registers(prefix, &found);
         }
         let basis = found.iter().map(|(_, found)| found.basis).max().unwrap_or(0);
         let items = found.into_iter().filter_map(|(key, found)| Some((key, found.value?)));

@@ -42,7 +42,7 @@ use crate::{
 };
 
 use super::{
-    pages::{Base, MapRefs, PAGE_BYTES, PageRef, Patch},
+    pages::{MapRefs, PAGE_BYTES, PageBase, PageRef, Patch},
     segments,
 };
 
@@ -73,7 +73,11 @@ const PAGES_MAX: usize = 16 << 10;
 const PATCH_BYTES_MAX: u32 = 1 << 30;
 
 /// The manifest of a checkpoint whose maps are at `maps`, and its segments in `segments`.
-pub fn encode(checkpoint: &Checkpoint, maps: &MapRefs, segments: &segments::Pages) -> Vec<u8> {
+pub fn encode(
+    checkpoint: &Checkpoint,
+    maps: &MapRefs,
+    segments: &segments::SegmentPages,
+) -> Vec<u8> {
     let mut out = Writer::with_capacity(1 << 16);
     out.raw(&MAGIC);
     out.u8(FORM);
@@ -113,7 +117,7 @@ pub fn is_whole(bytes: &[u8]) -> bool {
 ///
 /// # Errors
 /// [`CodecError`] when the bytes are not a manifest.
-pub fn decode(bytes: &[u8]) -> Result<(Checkpoint, MapRefs, segments::Pages), CodecError> {
+pub fn decode(bytes: &[u8]) -> Result<(Checkpoint, MapRefs, segments::SegmentPages), CodecError> {
     if !is_whole(bytes) {
         return Err(CodecError::Unknown("manifest checksum"));
     }
@@ -133,7 +137,7 @@ pub fn decode(bytes: &[u8]) -> Result<(Checkpoint, MapRefs, segments::Pages), Co
     let (segments, segment_pages) = if form >= FORM_ORDERED {
         segments::decode(&mut input)?
     } else {
-        (segments::decode_unordered(&mut input)?, segments::Pages::new())
+        (segments::decode_unordered(&mut input)?, segments::SegmentPages::new())
     };
     let runs = decode_list(&mut input, decode_run)?;
     let rot = if form >= FORM_STANDING {
@@ -228,9 +232,9 @@ fn encode_maps(maps: &MapRefs, out: &mut Writer) {
         out.varint(pages.len() as u64);
         for page in pages {
             match page.base {
-                Base::Free => out.u8(0),
-                Base::Taken => out.u8(1),
-                Base::Stored { slot, checksum } => {
+                PageBase::Free => out.u8(0),
+                PageBase::Taken => out.u8(1),
+                PageBase::Stored { slot, checksum } => {
                     out.u8(2);
                     out.varint(slot.into());
                     out.raw(&checksum.to_be_bytes());
@@ -284,11 +288,14 @@ fn decode_bitmap(input: &mut Reader<'_>) -> Result<Vec<PageRef>, CodecError> {
     (0..len).step_by(PAGE_BYTES).map(page).collect()
 }
 
-fn decode_base(input: &mut Reader<'_>) -> Result<Base, CodecError> {
+fn decode_base(input: &mut Reader<'_>) -> Result<PageBase, CodecError> {
     Ok(match input.u8()? {
-        0 => Base::Free,
-        1 => Base::Taken,
-        2 => Base::Stored { slot: input.narrow()?, checksum: u128::from_be_bytes(input.array()?) },
+        0 => PageBase::Free,
+        1 => PageBase::Taken,
+        2 => PageBase::Stored {
+            slot: input.narrow()?,
+            checksum: u128::from_be_bytes(input.array()?),
+        },
         _ => return Err(CodecError::Unknown("page reference")),
     })
 }

@@ -10,7 +10,7 @@ use xxhash_rust::xxh3::xxh3_128;
 use crate::device::sim::SimDisk;
 
 use super::{
-    pages::{Base, PAGE_BYTES, PageRef, Patch},
+    pages::{PAGE_BYTES, PageBase, PageRef, Patch},
     tests::{DRIVE, checkpoint, long, plain, shared, without_patches},
     *,
 };
@@ -38,8 +38,11 @@ fn sealed(body: &[u8]) -> Vec<u8> {
 fn manifests() {
     let disk = disk();
     let pages = disk.open(PAGES, Access::Cached).unwrap();
-    let now =
-        format::encode(&plain(&SeededRandom::new(1)), &MapRefs::default(), &segments::Pages::new());
+    let now = format::encode(
+        &plain(&SeededRandom::new(1)),
+        &MapRefs::default(),
+        &segments::SegmentPages::new(),
+    );
     // One volume of 16 blocks, all taken.
     let then = without_patches(&now, &[1, 8, 16, 2, 1]);
     let mut samples = bodies(&disk);
@@ -95,7 +98,7 @@ fn patches() {
         file.write_at(0, bytes).unwrap();
         let (length, checksum) = (bytes.len() as u32, span::checksum(DRIVE, bytes));
         let patch = Patch { sequence: 1, bytes: length, checksum, slots: vec![0] };
-        let page = PageRef { base: Base::Free, bytes: PAGE_BYTES as u32, since: 1 };
+        let page = PageRef { base: PageBase::Free, bytes: PAGE_BYTES as u32, since: 1 };
         let refs = MapRefs { volumes: [(1, vec![page; 4])].into(), patches: vec![patch] };
         let (map, unread) = pages::read(&*file, DRIVE, &refs).unwrap();
         let none = BTreeSet::new();

@@ -15,7 +15,7 @@ use super::{
     pages::PAGE_BYTES,
     path_of,
     segments::{SEGMENTS, SLOT_BYTES},
-    span::Span,
+    span::SlotSpan,
 };
 
 /// Where a look goes on: the manifests first, by number, then what they name, by slot.
@@ -90,14 +90,14 @@ impl ManifestStore {
 }
 
 /// Everything that these name, once.
-fn named(kept: &[Kept]) -> BTreeMap<Spot, Span<'_>> {
+fn named(kept: &[Kept]) -> BTreeMap<Spot, SlotSpan<'_>> {
     let mut all = BTreeMap::new();
     for kept in kept {
-        let itself = Span { slots: &[], bytes: 0, checksum: 0 };
+        let itself = SlotSpan { slots: &[], bytes: 0, checksum: 0 };
         all.insert(Spot::Manifest(kept.sequence), itself);
         let maps = kept.maps.spans().map(|span| (Spot::Map(span.slots[0]), span));
         all.extend(maps);
-        let segments = kept.segments.pages.values().map(super::segments::Page::span);
+        let segments = kept.segments.pages.values().map(super::segments::SegmentPage::span);
         all.extend(segments.map(|span| (Spot::Segments(span.slots[0]), span)));
     }
     all

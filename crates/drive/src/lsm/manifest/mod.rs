@@ -98,7 +98,7 @@ struct Kept {
 }
 
 impl Kept {
-    fn of(checkpoint: &Checkpoint, maps: MapRefs, segments: segments::Pages) -> Self {
+    fn of(checkpoint: &Checkpoint, maps: MapRefs, segments: segments::SegmentPages) -> Self {
         let runs = checkpoint.runs.iter().map(|run| run.id).collect();
         let volumes = checkpoint.volumes.clone();
         let segments = segments::Table { pages: segments, map: checkpoint.segments.clone() };
@@ -367,7 +367,7 @@ fn load(
     disk: &dyn Disk,
     drive: DriveId,
     sequence: u64,
-) -> Result<Result<(Checkpoint, MapRefs, segments::Pages), String>, DiskError> {
+) -> Result<Result<(Checkpoint, MapRefs, segments::SegmentPages), String>, DiskError> {
     let bytes = match read_file(disk, &path_of(sequence), u64::MAX) {
         Err(error) if error.means_rot() => return Ok(Err(error.to_string())),
         other => other?,

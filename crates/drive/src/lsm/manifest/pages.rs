@@ -26,7 +26,7 @@ use crate::{
 
 use super::{
     fill_blocks,
-    span::{Span, checksum},
+    span::{SlotSpan, checksum},
 };
 
 /// Bytes of a bitmap page, and of a slot.
@@ -43,7 +43,7 @@ const PATCHED_FOR: u64 = 32;
 
 /// What a page was full of when it was written.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Base {
+pub enum PageBase {
     /// All its blocks were free.
     Free,
     /// All its blocks were taken.
@@ -61,7 +61,7 @@ pub enum Base {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct PageRef {
     /// What it was.
-    pub base: Base,
+    pub base: PageBase,
     /// Bytes it had then; fewer than [`PAGE_BYTES`] only in manifests of before `HFMANIF6`.
     pub bytes: u32,
     /// The first manifest whose patch changes it; 0: none does.
@@ -101,26 +101,26 @@ pub(crate) struct MapRefs {
 
 impl PageRef {
     /// Where its bytes are, if they are stored.
-    fn span(&self) -> Option<Span<'_>> {
+    fn span(&self) -> Option<SlotSpan<'_>> {
         match &self.base {
-            Base::Stored { slot, checksum } => {
+            PageBase::Stored { slot, checksum } => {
                 let slots = std::slice::from_ref(slot);
-                Some(Span { slots, bytes: self.bytes, checksum: *checksum })
+                Some(SlotSpan { slots, bytes: self.bytes, checksum: *checksum })
             }
-            Base::Free | Base::Taken => None,
+            PageBase::Free | PageBase::Taken => None,
         }
     }
 }
 
 impl Patch {
-    fn span(&self) -> Span<'_> {
-        Span { slots: &self.slots, bytes: self.bytes, checksum: self.checksum }
+    fn span(&self) -> SlotSpan<'_> {
+        SlotSpan { slots: &self.slots, bytes: self.bytes, checksum: self.checksum }
     }
 }
 
 impl MapRefs {
     /// What they name.
-    pub fn spans(&self) -> impl Iterator<Item = Span<'_>> {
+    pub fn spans(&self) -> impl Iterator<Item = SlotSpan<'_>> {
         let pages = self.volumes.values().flatten().filter_map(PageRef::span);
         pages.chain(self.patches.iter().map(Patch::span))
     }
@@ -202,7 +202,7 @@ impl<'a> PageWriter<'a> {
         Ok(refs)
     }
 
-    fn is_unread(&self, span: &Span<'_>) -> bool {
+    fn is_unread(&self, span: &SlotSpan<'_>) -> bool {
         span.slots.iter().any(|slot| self.unread.contains(slot))
     }
 
@@ -254,15 +254,15 @@ impl<'a> PageWriter<'a> {
     fn whole(&mut self, leaves: &[Arc<Leaf>]) -> Result<PageRef, DiskError> {
         let taken: u32 = leaves.iter().map(|leaf| leaf.taken()).sum();
         let base = if taken == 0 {
-            Base::Free
+            PageBase::Free
         } else if taken as usize == PAGE_BYTES * 8 {
-            Base::Taken
+            PageBase::Taken
         } else {
             let mut bytes = vec![0; PAGE_BYTES];
             for (leaf, bytes) in leaves.iter().zip(bytes.chunks_exact_mut(LEAF_BYTES)) {
                 leaf.write_to(bytes);
             }
-            Base::Stored { slot: self.store(&bytes)?, checksum: checksum(self.drive, &bytes) }
+            PageBase::Stored { slot: self.store(&bytes)?, checksum: checksum(self.drive, &bytes) }
         };
         Ok(PageRef { base, bytes: PAGE_BYTES as u32, since: 0 })
     }
@@ -308,7 +308,7 @@ fn leaves_of(blocks: &VolumeBlocks, number: usize) -> &[Arc<Leaf>] {
 }
 
 /// Changes of one patch in one page.
-type Changes = Vec<(u64, Vec<Range<u32>>)>;
+type PageChanges = Vec<(u64, Vec<Range<u32>>)>;
 
 /// Reads the maps that a manifest names, and the slots that do not give back what was written there: with any of these the maps are
 /// wrong.
@@ -321,7 +321,7 @@ pub fn read(
     refs: &MapRefs,
 ) -> Result<(RecordedBlocks, BTreeSet<u32>), DiskError> {
     let (mut changes, mut unread) = (HashMap::new(), BTreeSet::new());
-    let read = |span: Span<'_>| span.read((file, PAGE_BYTES), Medium::Cache, drive);
+    let read = |span: SlotSpan<'_>| span.read((file, PAGE_BYTES), Medium::Cache, drive);
     for patch in &refs.patches {
         let bytes = read(patch.span())?;
         let is_whole = |bytes: Vec<u8>| decode_patch(patch.sequence, &bytes, &mut changes).is_ok();
@@ -334,7 +334,7 @@ pub fn read(
         let mut leaves = Vec::with_capacity(pages.len() * PAGE_LEAVES);
         for (number, page) in pages.iter().enumerate() {
             let mut bytes = match (page.base, page.span()) {
-                (Base::Taken, _) => vec![0xff; page.bytes as usize],
+                (PageBase::Taken, _) => vec![0xff; page.bytes as usize],
                 (_, None) => Vec::new(),
                 (_, Some(span)) => read(span)?.unwrap_or_else(|| {
                     unread.extend(span.slots);
@@ -355,7 +355,7 @@ pub fn read(
 fn decode_patch(
     sequence: u64,
     bytes: &[u8],
-    changes: &mut HashMap<(u32, u32), Changes>,
+    changes: &mut HashMap<(u32, u32), PageChanges>,
 ) -> Result<(), CodecError> {
     let mut input = Reader::new(bytes);
     while input.remaining() > 0 {

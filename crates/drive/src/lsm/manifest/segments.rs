@@ -25,7 +25,7 @@ use crate::{
 
 use super::{
     fill_blocks,
-    span::{Span, checksum},
+    span::{SlotSpan, checksum},
 };
 
 /// The file of the pages.
@@ -39,34 +39,34 @@ const SHORT: usize = 1024;
 
 /// Where a group of segments is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Page {
+pub struct SegmentPage {
     slot: u32,
     bytes: u32,
     checksum: u128,
 }
 
 /// The pages of a table, by group; none of a short one.
-pub type Pages = BTreeMap<u32, Page>;
+pub type SegmentPages = BTreeMap<u32, SegmentPage>;
 
 /// The table of a kept manifest.
 #[derive(Debug)]
 pub struct Table {
     /// Where it is.
-    pub pages: Pages,
+    pub pages: SegmentPages,
     /// What it says.
     pub map: SegmentMap,
 }
 
 /// The slots that hold pages.
-pub fn slots(pages: &Pages) -> impl Iterator<Item = u32> {
+pub fn slots(pages: &SegmentPages) -> impl Iterator<Item = u32> {
     pages.values().map(|page| page.slot)
 }
 
-impl Page {
+impl SegmentPage {
     /// Where its bytes are.
-    pub const fn span(&self) -> Span<'_> {
+    pub const fn span(&self) -> SlotSpan<'_> {
         let slots = std::slice::from_ref(&self.slot);
-        Span { slots, bytes: self.bytes, checksum: self.checksum }
+        SlotSpan { slots, bytes: self.bytes, checksum: self.checksum }
     }
 }
 
@@ -81,8 +81,8 @@ pub fn store<'a>(
     map: &SegmentMap,
     kept: impl Iterator<Item = &'a Table> + Clone,
     unread: &BTreeSet<u32>,
-) -> Result<Pages, DiskError> {
-    let mut pages = Pages::new();
+) -> Result<SegmentPages, DiskError> {
+    let mut pages = SegmentPages::new();
     if map.len() <= SHORT {
         return Ok(pages);
     }
@@ -109,7 +109,7 @@ pub fn store<'a>(
         let slot = free.next().expect("there are fewer pages than numbers");
         file.write_at(u64::from(slot) * SLOT_BYTES, &page)?;
         wrote = true;
-        pages.insert(*number, Page { slot, bytes, checksum });
+        pages.insert(*number, SegmentPage { slot, bytes, checksum });
     }
     if wrote {
         file.sync()?;
@@ -124,7 +124,7 @@ pub fn store<'a>(
 pub fn load(
     disk: &dyn Disk,
     drive: DriveId,
-    pages: &Pages,
+    pages: &SegmentPages,
 ) -> Result<(SegmentMap, BTreeSet<u32>), DiskError> {
     let file = match disk.open(SEGMENTS, Access::Cached) {
         Err(error) if error.is_not_found() => {
@@ -144,7 +144,7 @@ pub fn load(
 }
 
 /// Appends a table, or the pages that it is in.
-pub fn encode(map: &SegmentMap, pages: &Pages, out: &mut Writer) {
+pub fn encode(map: &SegmentMap, pages: &SegmentPages, out: &mut Writer) {
     out.varint(pages.len() as u64);
     for (group, page) in pages {
         for number in [*group, page.slot, page.bytes] {
@@ -177,16 +177,16 @@ fn encode_group<'a>(
 ///
 /// # Errors
 /// [`CodecError`] when the bytes are not such a form.
-pub fn decode(input: &mut Reader<'_>) -> Result<(SegmentMap, Pages), CodecError> {
+pub fn decode(input: &mut Reader<'_>) -> Result<(SegmentMap, SegmentPages), CodecError> {
     let count = input.narrow::<usize>()?;
-    let mut pages = Pages::new();
+    let mut pages = SegmentPages::new();
     for _ in 0..count {
         let (group, slot, bytes) = (input.narrow()?, input.narrow()?, input.narrow()?);
         if u64::from(bytes) > SLOT_BYTES {
             return Err(CodecError::TooLong("page of segments"));
         }
         let checksum = u128::from_be_bytes(input.array()?);
-        pages.insert(group, Page { slot, bytes, checksum });
+        pages.insert(group, SegmentPage { slot, bytes, checksum });
     }
     let map = if pages.is_empty() {
         decode_segments(input)?.into_iter().collect()

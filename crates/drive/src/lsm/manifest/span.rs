@@ -1,4 +1,4 @@
-//! [`Span`]: something that lies in slots of a file, a part in each, with a checksum over all.
+//! [`SlotSpan`]: something that lies in slots of a file, a part in each, with a checksum over all.
 
 use holdfast_types::DriveId;
 use xxhash_rust::xxh3::Xxh3;
@@ -10,7 +10,7 @@ use crate::{
 
 /// Bytes in slots.
 #[derive(Clone, Copy, Debug)]
-pub struct Span<'a> {
+pub struct SlotSpan<'a> {
     /// Where, one part in each.
     pub slots: &'a [u32],
     /// Their length.
@@ -19,7 +19,7 @@ pub struct Span<'a> {
     pub checksum: u128,
 }
 
-impl Span<'_> {
+impl SlotSpan<'_> {
     /// What lies there; `None` when that is not what was written.
     ///
     /// # Errors

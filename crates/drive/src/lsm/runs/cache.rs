@@ -20,27 +20,27 @@ const PARTS_MAX: usize = 64;
 /// room is needed.
 #[derive(Debug)]
 pub struct BlockCache {
-    parts: Vec<Mutex<Part>>,
+    parts: Vec<Mutex<CacheShard>>,
     part_bytes_max: usize,
 }
 
 #[derive(Debug, Default)]
-struct Part {
+struct CacheShard {
     /// By run, so that one that is gone goes at once however many blocks it has here.
-    runs: HashMap<RunId, Blocks>,
+    runs: HashMap<RunId, CachedBlocks>,
     /// What comes first goes first. Blocks of runs that are gone are passed over.
     queue: VecDeque<(RunId, u64)>,
     bytes: usize,
 }
 
 #[derive(Debug, Default)]
-struct Blocks {
-    held: HashMap<u64, Slot>,
+struct CachedBlocks {
+    held: HashMap<u64, CachedBlock>,
     bytes: usize,
 }
 
 #[derive(Debug)]
-struct Slot {
+struct CachedBlock {
     block: Bytes,
     asked: bool,
 }
@@ -55,7 +55,7 @@ impl BlockCache {
     }
 
     /// Neighbours lie in different parts.
-    fn part(&self, run: RunId, block: u64) -> &Mutex<Part> {
+    fn part(&self, run: RunId, block: u64) -> &Mutex<CacheShard> {
         &self.parts[(run.0.wrapping_add(block) % self.parts.len() as u64) as usize]
     }
 
@@ -75,7 +75,7 @@ impl BlockCache {
             return;
         }
         let mut part = self.part(run, block).lock();
-        let is_held = |blocks: &Blocks| blocks.held.contains_key(&block);
+        let is_held = |blocks: &CachedBlocks| blocks.held.contains_key(&block);
         if part.runs.get(&run).is_some_and(is_held) {
             return;
         }
@@ -84,7 +84,7 @@ impl BlockCache {
         part.queue.push_back((run, block));
         let blocks = part.runs.entry(run).or_default();
         blocks.bytes += cost;
-        blocks.held.insert(block, Slot { block: bytes, asked: false });
+        blocks.held.insert(block, CachedBlock { block: bytes, asked: false });
     }
 
     /// Drops the blocks of a run that is gone.
@@ -108,7 +108,7 @@ impl BlockCache {
     }
 }
 
-impl Part {
+impl CacheShard {
     fn make_room(&mut self, bytes_max: usize) {
         while self.bytes > bytes_max {
             let Some((run, block)) = self.queue.pop_front() else { return };

@@ -58,7 +58,7 @@ pub(crate) struct BlockAt {
 /// The fences of a run.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Fences {
-    groups: Vec<Group>,
+    groups: Vec<FenceGroup>,
     /// Of each fence: length of its block varint; bytes that its key shares with the one before varint, 0 for the
     /// first of a group; the rest of the key blob.
     bytes: Vec<u8>,
@@ -71,7 +71,7 @@ pub(crate) struct Fences {
 
 /// Where the first block of a group lies, and where its fences begin.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Group {
+struct FenceGroup {
     offset: u64,
     begin: u64,
 }
@@ -81,7 +81,7 @@ impl Fences {
     pub fn push(&mut self, len: u32, key: &[u8]) {
         let mut shared = 0;
         if self.blocks.is_multiple_of(GROUP) {
-            self.groups.push(Group { offset: self.end, begin: self.bytes.len() as u64 });
+            self.groups.push(FenceGroup { offset: self.end, begin: self.bytes.len() as u64 });
         } else {
             shared = self.last.iter().zip(key).take_while(|(a, b)| a == b).count();
         }
@@ -109,11 +109,11 @@ impl Fences {
     }
 
     /// The fences from a block on; before the end there is one.
-    fn walk(&self, block: usize) -> Walk<'_> {
+    fn walk(&self, block: usize) -> FenceCursor<'_> {
         let number = block / GROUP;
         let group = self.groups.get(number);
         let begin = group.map_or(self.bytes.len(), |group| group.begin as usize);
-        let mut walk = Walk {
+        let mut walk = FenceCursor {
             input: Reader::new(&self.bytes[begin..]),
             at: BlockAt { offset: group.map_or(self.end, |group| group.offset), len: 0 },
             key: Vec::new(),
@@ -140,7 +140,7 @@ impl Fences {
     /// Blocks whose fence is not above `key`: the last of them holds `key`, if any does.
     #[must_use]
     pub fn upto(&self, key: &[u8]) -> usize {
-        let whole = |group: &Group| {
+        let whole = |group: &FenceGroup| {
             let mut input = Reader::new(&self.bytes[group.begin as usize..]);
             let held = input.varint().and_then(|_| input.varint()).and_then(|_| input.blob());
             held.expect(SOUND)
@@ -172,7 +172,7 @@ impl Fences {
     /// Bytes in memory.
     #[must_use]
     pub const fn memory_bytes(&self) -> usize {
-        self.bytes.capacity() + self.groups.capacity() * size_of::<Group>()
+        self.bytes.capacity() + self.groups.capacity() * size_of::<FenceGroup>()
     }
 
     /// Gives back the room for more.
@@ -192,7 +192,7 @@ fn read_kept<'a>(input: &mut Reader<'a>) -> (u32, usize, &'a [u8]) {
 }
 
 /// Goes over fences in order.
-struct Walk<'a> {
+struct FenceCursor<'a> {
     input: Reader<'a>,
     /// The block passed last.
     at: BlockAt,
@@ -200,7 +200,7 @@ struct Walk<'a> {
     key: Vec<u8>,
 }
 
-impl Walk<'_> {
+impl FenceCursor<'_> {
     /// Goes to the next fence; `false` at the end.
     fn advance(&mut self) -> bool {
         if self.input.remaining() == 0 {

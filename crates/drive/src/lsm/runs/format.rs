@@ -49,7 +49,7 @@ const FORM_REMOVED: u8 = 2;
 
 /// The place that is not a block, for the checksum of fences, filter and footer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Place {
+pub enum RunPart {
     /// A data block.
     Block(u64),
     /// The fences.
@@ -72,47 +72,47 @@ pub(crate) struct RunSeal {
 impl RunSeal {
     /// Begins the checksum of a part that is not in memory at once.
     #[must_use]
-    pub fn begin(self, place: Place) -> Sealing {
+    pub fn begin(self, place: RunPart) -> PartChecksum {
         let (kind, number) = match place {
-            Place::Block(number) => (0_u8, number),
-            Place::Fences => (1, 0),
-            Place::Filter => (2, 0),
-            Place::Footer => (3, 0),
+            RunPart::Block(number) => (0_u8, number),
+            RunPart::Fences => (1, 0),
+            RunPart::Filter => (2, 0),
+            RunPart::Footer => (3, 0),
         };
         let mut hash = Xxh3::new();
         hash.update(&self.drive.to_bytes());
         hash.update(&self.run.0.to_be_bytes());
         hash.update(&[kind]);
         hash.update(&number.to_be_bytes());
-        Sealing { hash }
+        PartChecksum { hash }
     }
 
-    fn checksum(self, place: Place, bytes: &[u8]) -> [u8; CHECKSUM_BYTES] {
+    fn checksum(self, place: RunPart, bytes: &[u8]) -> [u8; CHECKSUM_BYTES] {
         let mut sealing = self.begin(place);
         sealing.update(bytes);
         sealing.checksum()
     }
 
     /// Appends the checksum of `bytes` to them.
-    pub fn seal(self, place: Place, bytes: &mut Vec<u8>) {
+    pub fn seal(self, place: RunPart, bytes: &mut Vec<u8>) {
         let sum = self.checksum(place, bytes);
         bytes.extend_from_slice(&sum);
     }
 
     /// The bytes without their checksum, when it is right.
     #[must_use]
-    pub fn open(self, place: Place, bytes: &[u8]) -> Option<&[u8]> {
+    pub fn open(self, place: RunPart, bytes: &[u8]) -> Option<&[u8]> {
         let (body, sum) = bytes.split_at_checked(bytes.len().checked_sub(CHECKSUM_BYTES)?)?;
         (self.checksum(place, body) == sum).then_some(body)
     }
 }
 
 /// The checksum of a part, as far as it was seen.
-pub struct Sealing {
+pub struct PartChecksum {
     hash: Xxh3,
 }
 
-impl Sealing {
+impl PartChecksum {
     /// Takes in what follows.
     pub fn update(&mut self, bytes: &[u8]) {
         self.hash.update(bytes);
@@ -305,7 +305,7 @@ impl Footer {
         let mut bytes = out.into_bytes();
         assert!(bytes.len() <= FOOTER_BYTES - CHECKSUM_BYTES);
         bytes.resize(FOOTER_BYTES - CHECKSUM_BYTES, 0);
-        seal.seal(Place::Footer, &mut bytes);
+        seal.seal(RunPart::Footer, &mut bytes);
         bytes
     }
 
@@ -314,7 +314,7 @@ impl Footer {
     /// # Errors
     /// [`CodecError`] when the bytes are not the footer of this run of this drive.
     pub fn from_bytes(bytes: &[u8], seal: RunSeal) -> Result<Self, CodecError> {
-        let body = seal.open(Place::Footer, bytes).ok_or(CodecError::Unknown("footer"))?;
+        let body = seal.open(RunPart::Footer, bytes).ok_or(CodecError::Unknown("footer"))?;
         let mut input = Reader::new(body);
         if input.array::<8>()? != MAGIC {
             return Err(CodecError::Unknown("run format"));

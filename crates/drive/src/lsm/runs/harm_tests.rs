@@ -19,7 +19,7 @@ use crate::{
 use super::{
     fences::{Fences, FencesReader, FencesWriter},
     filter::{FilterBuilder, Probe, filtered_part},
-    format::{BlockItems, CHECKSUM_BYTES, FOOTER_BYTES, Footer, Place, RunSeal, push_item},
+    format::{BlockItems, CHECKSUM_BYTES, FOOTER_BYTES, Footer, RunPart, RunSeal, push_item},
     *,
 };
 
@@ -124,10 +124,10 @@ impl Parts {
             SEAL.seal(place, &mut part);
             all.extend(part);
         };
-        self.blocks.iter().enumerate().for_each(|(n, block)| add(Place::Block(n as u64), block));
-        add(Place::Fences, &self.fences);
-        add(Place::Filter, &self.filter);
-        add(Place::Footer, &self.footer);
+        self.blocks.iter().enumerate().for_each(|(n, block)| add(RunPart::Block(n as u64), block));
+        add(RunPart::Fences, &self.fences);
+        add(RunPart::Filter, &self.filter);
+        add(RunPart::Footer, &self.footer);
         all
     }
 }
@@ -211,10 +211,10 @@ fn ask(items: &[RunItem], bytes: &[u8]) -> bool {
     let set = store.set();
     let run = &set.runs()[0];
     for item in items {
-        let _ = set.get(&item.key, Patience::Waits);
+        let _ = set.get(&item.key, ReadMode::Waits);
         let _ = run.may_hold(Probe::of(filtered_part(&item.key)));
     }
-    let mut cursor = RunCursor::new(run.clone(), b"", None, false, Patience::Waits);
+    let mut cursor = RunCursor::new(run.clone(), b"", None, false, ReadMode::Waits);
     let steps = std::iter::from_fn(|| cursor.next_item().transpose()).take(1_000).count();
     assert!(steps < 1_000, "it turns in a circle");
     let _ = run.verify();

@@ -6,13 +6,13 @@ use crate::device::{DiskError, DiskErrorKind, salvage::tried};
 use super::{
     RottenRange, Run, RunError,
     fences::BlockAt,
-    format::{FOOTER_BYTES, Footer, Place},
+    format::{FOOTER_BYTES, Footer, RunPart},
     section::read_section,
 };
 
 /// What became of some blocks.
 #[derive(Debug, Default)]
-pub struct Verified {
+pub struct VerifiedBlocks {
     /// The block behind them.
     pub next: usize,
     /// Bytes that are what was written.
@@ -27,8 +27,8 @@ impl Run {
     /// Reads blocks from number `from` on, as many as are read at once, and verifies each. Behind the last there are
     /// none.
     #[must_use]
-    pub(crate) fn verify_blocks(&self, from: usize) -> Verified {
-        let mut found = Verified { next: from, ..Verified::default() };
+    pub(crate) fn verify_blocks(&self, from: usize) -> VerifiedBlocks {
+        let mut found = VerifiedBlocks { next: from, ..VerifiedBlocks::default() };
         let Some(body) = &self.body else { return found };
         let (mut places, mut len) = (Vec::new(), 0);
         for at in body.fences.places(from) {
@@ -54,12 +54,18 @@ impl Run {
         found
     }
 
-    fn judge(&self, found: &mut Verified, at: BlockAt, block: &[u8], read: Result<(), DiskError>) {
+    fn judge(
+        &self,
+        found: &mut VerifiedBlocks,
+        at: BlockAt,
+        block: &[u8],
+        read: Result<(), DiskError>,
+    ) {
         let number = found.next;
         found.next += 1;
         match read {
             Err(error) if error.kind != DiskErrorKind::Short => found.failed.push(error),
-            Ok(()) if self.seal.open(Place::Block(number as u64), block).is_some() => {
+            Ok(()) if self.seal.open(RunPart::Block(number as u64), block).is_some() => {
                 found.bytes += u64::from(at.len);
             }
             _ => found.rotten.push(self.range_of(number)),
@@ -81,7 +87,7 @@ impl Run {
             other => other?,
         }
         let Ok(footer) = Footer::from_bytes(&bytes, self.seal) else { return Ok(None) };
-        for (place, span) in [(Place::Fences, footer.fences), (Place::Filter, footer.filter)] {
+        for (place, span) in [(RunPart::Fences, footer.fences), (RunPart::Filter, footer.filter)] {
             let piece = self.env.sizes.io_bytes;
             if !read_section(read, (self.seal, place), span, piece, |_| true)? {
                 return Ok(None);

@@ -181,7 +181,7 @@ pub struct RottenRange {
 
 /// Whether a look-up may wait for the device.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Patience {
+pub enum ReadMode {
     /// It may: on I/O threads, and before a drive serves.
     Waits,
     /// Only what is in memory answers; the rest is [`RunError::NotInMemory`]. For the thread that

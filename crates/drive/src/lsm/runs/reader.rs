@@ -11,11 +11,11 @@ use crate::{
 };
 
 use super::{
-    Patience, RottenRange, RunEnv, RunError, RunItem, RunMeta,
+    ReadMode, RottenRange, RunEnv, RunError, RunItem, RunMeta,
     fences::{Fences, FencesReader},
     filter::{Filter, Probe},
-    format::{BlockItems, FOOTER_BYTES, Footer, Place, RunSeal},
-    section::{Span, read_section},
+    format::{BlockItems, FOOTER_BYTES, Footer, RunPart, RunSeal},
+    section::{SectionSpan, read_section},
 };
 
 /// An open run. Answers from verified blocks only; a run whose frame is unreadable answers
@@ -23,13 +23,13 @@ use super::{
 pub struct Run {
     pub(crate) meta: RunMeta,
     pub(crate) seal: RunSeal,
-    pub(crate) body: Option<Body>,
+    pub(crate) body: Option<RunFile>,
     pub(crate) env: Arc<RunEnv>,
     /// Rot that was met, each range once.
     rotten: Mutex<Vec<RottenRange>>,
 }
 
-pub(crate) struct Body {
+pub(crate) struct RunFile {
     pub file: Arc<dyn DiskFile>,
     pub fences: Fences,
     filter: Option<Filter>,
@@ -108,7 +108,7 @@ impl Run {
         &self,
         key: &[u8],
         probe: Probe,
-        patience: Patience,
+        mode: ReadMode,
     ) -> Result<Option<RunItem>, RunError> {
         if key < &self.meta.first[..] || key > &self.meta.last[..] {
             return Ok(None);
@@ -118,7 +118,7 @@ impl Run {
             return Ok(None);
         }
         let Some(number) = body.fences.upto(key).checked_sub(1) else { return Ok(None) };
-        let mut items = BlockItems::new(self.block(number, true, patience)?);
+        let mut items = BlockItems::new(self.block(number, true, mode)?);
         let item = items.next_from(key).map_err(|_| RunError::Rotten(self.range_of(number)))?;
         Ok(item.filter(|item| item.key == key))
     }
@@ -129,21 +129,21 @@ impl Run {
         self.body.as_ref().map_or(0, |body| body.fences.blocks())
     }
 
-    fn body(&self) -> Result<&Body, RunError> {
+    fn body(&self) -> Result<&RunFile, RunError> {
         self.body.as_ref().ok_or_else(|| RunError::Rotten(self.whole_range()))
     }
 
     /// Block `number`, verified, without its checksum.
-    fn block(&self, number: usize, keep: bool, patience: Patience) -> Result<Bytes, RunError> {
+    fn block(&self, number: usize, keep: bool, mode: ReadMode) -> Result<Bytes, RunError> {
         if let Some(block) = self.env.cache.get(self.meta.id, number as u64) {
             return Ok(block);
         }
         let body = self.body()?;
         let at = body.fences.places(number).next().expect("who asks has looked at the fences");
         let mut bytes = vec![0; at.len as usize];
-        let read = match patience {
-            Patience::Waits => body.file.read_at(at.offset, &mut bytes).map(|()| true),
-            Patience::InMemory => body.file.try_read_at(at.offset, &mut bytes),
+        let read = match mode {
+            ReadMode::Waits => body.file.read_at(at.offset, &mut bytes).map(|()| true),
+            ReadMode::InMemory => body.file.try_read_at(at.offset, &mut bytes),
         };
         match read {
             Err(error) if error.kind == DiskErrorKind::Short => {
@@ -152,7 +152,7 @@ impl Run {
             Ok(false) => return Err(RunError::NotInMemory),
             other => other?,
         };
-        let len = self.seal.open(Place::Block(number as u64), &bytes).map(<[u8]>::len);
+        let len = self.seal.open(RunPart::Block(number as u64), &bytes).map(<[u8]>::len);
         let len = len.ok_or_else(|| RunError::Rotten(self.range_of(number)))?;
         bytes.truncate(len);
         let block = Bytes::from(bytes);
@@ -212,7 +212,7 @@ const fn means_rot(error: &DiskError) -> bool {
 
 /// Reads footer, fences and filter; `None` when footer or fences are rotten. A rotten filter is
 /// done without. Nothing but the file's own length bounds them.
-fn open_body(env: &RunEnv, seal: RunSeal, meta: &RunMeta) -> Result<Option<Body>, DiskError> {
+fn open_body(env: &RunEnv, seal: RunSeal, meta: &RunMeta) -> Result<Option<RunFile>, DiskError> {
     let file = env.disk.open(&meta.id.path(), Access::Cached)?;
     let Some(at) = meta.bytes.checked_sub(FOOTER_BYTES as u64) else { return Ok(None) };
     let mut bytes = vec![0; FOOTER_BYTES];
@@ -220,11 +220,12 @@ fn open_body(env: &RunEnv, seal: RunSeal, meta: &RunMeta) -> Result<Option<Body>
     let Ok(footer) = Footer::from_bytes(&bytes, seal) else { return Ok(None) };
     let read = |at, bytes: &mut [u8]| file.read_at(at, bytes);
     let piece = env.sizes.io_bytes;
-    let is_inside = |(at, len): Span| at.checked_add(len).is_some_and(|end| end <= meta.bytes);
+    let is_inside =
+        |(at, len): SectionSpan| at.checked_add(len).is_some_and(|end| end <= meta.bytes);
     let mut fences = FencesReader::new(footer.blocks);
     let take = |piece: &[u8]| fences.take(piece).is_ok();
     let is_whole = is_inside(footer.fences)
-        && read_section(read, (seal, Place::Fences), footer.fences, piece, take)?;
+        && read_section(read, (seal, RunPart::Fences), footer.fences, piece, take)?;
     let Ok(fences) = fences.finish(footer.fences.0) else { return Ok(None) };
     if !is_whole {
         return Ok(None);
@@ -237,10 +238,10 @@ fn open_body(env: &RunEnv, seal: RunSeal, meta: &RunMeta) -> Result<Option<Body>
             lines.extend_from_slice(piece);
             true
         };
-        is_whole = read_section(read, (seal, Place::Filter), footer.filter, piece, take)?;
+        is_whole = read_section(read, (seal, RunPart::Filter), footer.filter, piece, take)?;
     }
     let filter = is_whole.then(|| Filter::from_bytes(lines)).flatten();
-    Ok(Some(Body { file, fences, filter }))
+    Ok(Some(RunFile { file, fences, filter }))
 }
 
 /// Walks a run's items in key order.
@@ -251,7 +252,7 @@ pub struct RunCursor {
     start: Bytes,
     end: Option<Bytes>,
     keep: bool,
-    patience: Patience,
+    mode: ReadMode,
 }
 
 impl RunCursor {
@@ -263,12 +264,12 @@ impl RunCursor {
         start: &[u8],
         end: Option<&[u8]>,
         keep: bool,
-        patience: Patience,
+        mode: ReadMode,
     ) -> Self {
         let after = run.body.as_ref().map_or(0, |body| body.fences.upto(start));
         let start = Bytes::copy_from_slice(start);
         let end = end.map(Bytes::copy_from_slice);
-        Self { run, block: after.saturating_sub(1), items: None, start, end, keep, patience }
+        Self { run, block: after.saturating_sub(1), items: None, start, end, keep, mode }
     }
 
     /// The next item. After [`RunError::Rotten`] the cursor stands behind the rotten range and can go
@@ -316,7 +317,7 @@ impl RunCursor {
         if self.start > run.meta.last {
             return Ok(false);
         }
-        match run.block(self.block, self.keep, self.patience) {
+        match run.block(self.block, self.keep, self.mode) {
             Ok(block) => {
                 self.items = Some(BlockItems::new(block));
                 Ok(true)

@@ -3,10 +3,10 @@
 
 use crate::device::{DiskError, DiskErrorKind};
 
-use super::format::{CHECKSUM_BYTES, Place, RunSeal};
+use super::format::{CHECKSUM_BYTES, RunPart, RunSeal};
 
 /// Where a section lies: offset, and length with its checksum.
-pub type Span = (u64, u64);
+pub type SectionSpan = (u64, u64);
 
 /// Reads a sealed section in pieces of at most `piece_bytes` and hands them to `take`, which says whether they make
 /// sense. `false` when it does not, or what was read is not what was written.
@@ -15,8 +15,8 @@ pub type Span = (u64, u64);
 /// When the device fails.
 pub(crate) fn read_section(
     read: impl Fn(u64, &mut [u8]) -> Result<(), DiskError>,
-    (seal, place): (RunSeal, Place),
-    (offset, len): Span,
+    (seal, place): (RunSeal, RunPart),
+    (offset, len): SectionSpan,
     piece_bytes: usize,
     mut take: impl FnMut(&[u8]) -> bool,
 ) -> Result<bool, DiskError> {

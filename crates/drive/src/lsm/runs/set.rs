@@ -8,7 +8,7 @@ use holdfast_drive_api::RotRange;
 use crate::{index::prefix_end, lsm::rot::RotRanges};
 
 use super::{
-    Patience, Run, RunContent, RunCursor, RunError, RunItem, RunMeta,
+    ReadMode, Run, RunContent, RunCursor, RunError, RunItem, RunMeta,
     filter::{Probe, filtered_part},
     plan::plan_merge,
 };
@@ -112,10 +112,10 @@ impl RunSet {
     /// # Errors
     /// [`RunError`]; on rot in a newer run older ones are not asked, for they may be outdated
     /// (INV-RUN-1).
-    pub fn get(&self, key: &[u8], patience: Patience) -> Result<Option<RunItem>, RunError> {
+    pub fn get(&self, key: &[u8], mode: ReadMode) -> Result<Option<RunItem>, RunError> {
         let probe = Probe::of(filtered_part(key));
         for run in &self.runs {
-            match run.get(key, probe, patience) {
+            match run.get(key, probe, mode) {
                 Ok(Some(item)) => {
                     // What is below a void item is older, and void, too.
                     let holds = is_live(&item) && !self.rot.voids(key, item.lsn);
@@ -134,11 +134,7 @@ impl RunSet {
     ///
     /// # Errors
     /// As [`Self::get`].
-    pub(crate) fn get_key(
-        &self,
-        prefix: &[u8],
-        patience: Patience,
-    ) -> Result<Vec<RunItem>, RunError> {
+    pub(crate) fn get_key(&self, prefix: &[u8], mode: ReadMode) -> Result<Vec<RunItem>, RunError> {
         let mut found = Vec::new();
         let probe = Probe::of(prefix);
         let holders: Vec<_> = self.runs.iter().filter(|run| run.may_hold(probe)).cloned().collect();
@@ -148,13 +144,13 @@ impl RunSet {
         let end = prefix_end(prefix);
         if let ([holder], true) = (&holders[..], self.rot.is_empty()) {
             // Most keys lie in one run, and nothing has to be merged.
-            let mut items = RunCursor::new(holder.clone(), prefix, end.as_deref(), true, patience);
+            let mut items = RunCursor::new(holder.clone(), prefix, end.as_deref(), true, mode);
             while let Some(item) = items.next_item()? {
                 found.extend(is_live(&item).then_some(item));
             }
             return Ok(found);
         }
-        let items = MergeIter::new(holders, prefix, end.as_deref(), Merge::Read, patience);
+        let items = MergeIter::new(holders, prefix, end.as_deref(), Merge::Read, mode);
         let mut items = items.around(self.rot.clone());
         while let Some(item) = items.next_item()? {
             found.push(item);
@@ -165,7 +161,7 @@ impl RunSet {
     /// What is held from `start` (inclusive) to `end` (exclusive), in key order.
     #[must_use]
     pub fn iter(&self, start: &[u8], end: Option<&[u8]>) -> MergeIter {
-        let items = MergeIter::new(self.runs.clone(), start, end, Merge::Read, Patience::Waits);
+        let items = MergeIter::new(self.runs.clone(), start, end, Merge::Read, ReadMode::Waits);
         items.around(self.rot.clone())
     }
 }
@@ -183,7 +179,7 @@ pub enum Merge {
 
 /// The items of several runs in key order, the newest item of each key.
 pub struct MergeIter {
-    heads: Vec<Head>,
+    heads: Vec<CursorHead>,
     merge: Merge,
     started: bool,
     start: Bytes,
@@ -192,12 +188,12 @@ pub struct MergeIter {
     known: Arc<RotRanges>,
 }
 
-struct Head {
+struct CursorHead {
     cursor: RunCursor,
     item: Option<RunItem>,
 }
 
-impl Head {
+impl CursorHead {
     fn next_item(
         &mut self,
         passes: impl Fn(&RotRange) -> bool,
@@ -241,11 +237,12 @@ impl MergeIter {
         start: &[u8],
         end: Option<&[u8]>,
         merge: Merge,
-        patience: Patience,
+        mode: ReadMode,
     ) -> Self {
         let keep = merge == Merge::Read;
-        let cursor = |run| RunCursor::new(run, start, end, keep, patience);
-        let heads = runs.into_iter().map(|run| Head { cursor: cursor(run), item: None }).collect();
+        let cursor = |run| RunCursor::new(run, start, end, keep, mode);
+        let heads =
+            runs.into_iter().map(|run| CursorHead { cursor: cursor(run), item: None }).collect();
         let (start, end) = (Bytes::copy_from_slice(start), end.map(Bytes::copy_from_slice));
         Self { heads, merge, started: false, start, end, known: Arc::default() }
     }

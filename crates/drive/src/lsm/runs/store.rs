@@ -19,7 +19,7 @@ use crate::{
 };
 
 use super::{
-    BlockCache, MergeIter, Merging, Patience, RUNS_FOLDER, Run, RunEnv, RunError, RunId, RunItem,
+    BlockCache, MergeIter, Merging, RUNS_FOLDER, ReadMode, Run, RunEnv, RunError, RunId, RunItem,
     RunMeta, RunSet, RunSizes, RunWriter, set::Merge, sweep,
 };
 
@@ -171,7 +171,7 @@ impl RunStore {
         known: &RotRanges,
     ) -> Merging {
         let merge = if reaches_oldest { Merge::DropRemovals } else { Merge::KeepRemovals };
-        let items = MergeIter::new(inputs.clone(), &[], None, merge, Patience::Waits);
+        let items = MergeIter::new(inputs.clone(), &[], None, merge, ReadMode::Waits);
         let items = items.around(Arc::new(known.clone()));
         Merging::new(self.env.clone(), inputs, self.take_id(), items)
     }

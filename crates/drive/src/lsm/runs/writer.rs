@@ -14,8 +14,10 @@ use super::{
     RUNS_FOLDER, RunContent, RunEnv, RunError, RunId, RunItem, RunMeta,
     fences::{FencesWriter, fence_key},
     filter::FilterBuilder,
-    format::{BLOCK_BYTES_TARGET_MAX, Footer, KEY_BYTES_MAX, Place, RunSeal, Sealing, push_item},
-    section::Span,
+    format::{
+        BLOCK_BYTES_TARGET_MAX, Footer, KEY_BYTES_MAX, PartChecksum, RunPart, RunSeal, push_item,
+    },
+    section::SectionSpan,
 };
 
 /// A run that is being written. Dropped unfinished it leaves a file that no manifest names, which
@@ -123,7 +125,7 @@ impl RunWriter {
     fn end_block(&mut self) -> Result<(), RunError> {
         let mut bytes = std::mem::take(&mut self.block).into_bytes();
         let number = self.fences.blocks();
-        self.seal.seal(Place::Block(number), &mut bytes);
+        self.seal.seal(RunPart::Block(number), &mut bytes);
         let highest = std::mem::take(&mut self.block_highest);
         let len = u32::try_from(bytes.len()).expect("bounded by BLOCK_BYTES_MAX");
         self.fences.push(len, &self.fence, highest);
@@ -173,14 +175,14 @@ impl RunWriter {
         }
         let (fences, last) = (std::mem::take(&mut self.fences), self.meta.last.clone());
         let blocks = fences.blocks();
-        let fences = self.section(Place::Fences, |run, sealing| {
+        let fences = self.section(RunPart::Fences, |run, sealing| {
             fences.write(&last, |piece| {
                 sealing.update(piece);
                 run.put(piece)
             })
         })?;
         let filter = std::mem::replace(&mut self.filter, FilterBuilder::for_keys(0)).into_bytes();
-        let filter = self.section(Place::Filter, |run, sealing| {
+        let filter = self.section(RunPart::Filter, |run, sealing| {
             sealing.update(&filter);
             run.put(&filter)
         })?;
@@ -210,9 +212,9 @@ impl RunWriter {
     /// Appends a section that `fill` puts and seals piece by piece; returns where it lies.
     fn section(
         &mut self,
-        place: Place,
-        fill: impl FnOnce(&mut Self, &mut Sealing) -> Result<(), RunError>,
-    ) -> Result<Span, RunError> {
+        place: RunPart,
+        fill: impl FnOnce(&mut Self, &mut PartChecksum) -> Result<(), RunError>,
+    ) -> Result<SectionSpan, RunError> {
         let at = |run: &Self| run.written + run.buffer.len() as u64;
         let (offset, mut sealing) = (at(self), self.seal.begin(place));
         fill(self, &mut sealing)?;

@@ -19,16 +19,16 @@ use holdfast_types::Lsn;
 use crate::{
     lsm::{
         checkpoint::Checkpoint,
-        layers::{Memtable, Slot},
+        layers::{Memtable, MemtableEntry},
         runs::{Run, RunContent, RunItem, plan::share_of},
     },
     state::{
         core::Core,
-        saved::{Failure, Store, Stored},
+        saved::{SaveFailure, StateFiles, Stored},
     },
 };
 
-use super::{super::setback::Setback, Job, Outcome};
+use super::{super::setback::Setback, Job, LsmOutcome};
 
 /// The name of the job that writes a checkpoint, for a shutdown that does this alone.
 pub(crate) const CHECKPOINT_JOB: &str = "checkpoint";
@@ -143,12 +143,12 @@ impl Checkpoints {
     }
 
     /// Writes what is ready.
-    pub fn job(&mut self, core: &Core) -> Option<Job<Outcome>> {
+    pub fn job(&mut self, core: &Core) -> Option<Job<LsmOutcome>> {
         let mut flush = self.ready.take_if(|_| !self.setback.holds(core.micros()))?;
         let store = core.saved.store.clone();
         Some(Job::new(CHECKPOINT_JOB, move || match flush.write(&store) {
-            Ok((checkpoint, first)) => Outcome::Flushed(Stored::Yes(checkpoint, first), None),
-            Err(failure) => Outcome::Flushed(Stored::No(failure), Some(flush)),
+            Ok((checkpoint, first)) => LsmOutcome::Flushed(Stored::Yes(checkpoint, first), None),
+            Err(failure) => LsmOutcome::Flushed(Stored::No(failure), Some(flush)),
         }))
     }
 
@@ -159,16 +159,16 @@ impl Checkpoints {
     }
 
     /// Frees a memtable that was written, where nobody waits for that: it has a million slots.
-    pub(crate) fn freeing_job(&mut self) -> Option<Job<Outcome>> {
+    pub(crate) fn freeing_job(&mut self) -> Option<Job<LsmOutcome>> {
         let written = self.written.take()?;
         Some(Job::new("free a memtable", move || {
             drop(written);
-            Outcome::Freed
+            LsmOutcome::Freed
         }))
     }
 
     /// It was not written: it is tried again.
-    pub fn failed(&mut self, core: &Core, flush: Flush, failure: &Failure) {
+    pub fn failed(&mut self, core: &Core, flush: Flush, failure: &SaveFailure) {
         self.setback.meet(core.micros(), &STORE_AGAIN_MICROS, failure.to_string());
         self.ready = Some(flush);
     }
@@ -186,7 +186,7 @@ impl Flush {
     }
 
     /// Steps 2 to 5.
-    fn write(&mut self, store: &Store) -> Result<(Checkpoint, u32), Failure> {
+    fn write(&mut self, store: &StateFiles) -> Result<(Checkpoint, u32), SaveFailure> {
         let lsn = Lsn(self.last());
         if self.run.is_none() {
             let items = self.memtable.iter().map(|(key, slot)| item(key, slot, lsn));
@@ -209,7 +209,7 @@ impl Flush {
     }
 }
 
-fn item(key: &Bytes, slot: &Slot, lsn: Lsn) -> RunItem {
+fn item(key: &Bytes, slot: &MemtableEntry, lsn: Lsn) -> RunItem {
     let content = slot.value.as_ref().map_or(RunContent::Removed, |value| RunContent::Value {
         highest: value.highest(),
         bytes: value.encode(),

@@ -2,7 +2,7 @@
 
 use crate::state::core::Core;
 
-use super::{Job, Outcome};
+use super::{Job, LsmOutcome};
 
 /// How far the index is.
 #[derive(Default)]
@@ -28,7 +28,7 @@ impl IndexUpkeep {
     }
 
     /// Opens the index, or builds it anew.
-    pub fn job(&mut self, core: &Core) -> Option<Job<Outcome>> {
+    pub fn job(&mut self, core: &Core) -> Option<Job<LsmOutcome>> {
         let store = core.saved.store.clone();
         if !std::mem::replace(&mut self.is_asked, true) {
             let runs = core.saved.last.runs.iter();
@@ -39,7 +39,7 @@ impl IndexUpkeep {
                 if !is_opened && store.runs.set().runs().is_empty() {
                     store.keeper.rebuild(&store.runs);
                 }
-                Outcome::IndexOpened
+                LsmOutcome::IndexOpened
             }));
         }
         if !self.is_opened || self.is_rebuilding || !store.keeper.wants_rebuild() {
@@ -48,7 +48,7 @@ impl IndexUpkeep {
         self.is_rebuilding = true;
         Some(Job::new("rebuild index", move || {
             store.keeper.rebuild(&store.runs);
-            Outcome::IndexRebuilt
+            LsmOutcome::IndexRebuilt
         }))
     }
 

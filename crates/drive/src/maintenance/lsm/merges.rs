@@ -23,11 +23,11 @@ use crate::{
     },
     state::{
         core::Core,
-        saved::{Failure, Store, Stored},
+        saved::{SaveFailure, StateFiles, Stored},
     },
 };
 
-use super::{super::setback::Setback, Job, Outcome, checkpoint::STORE_AGAIN_MICROS};
+use super::{super::setback::Setback, Job, LsmOutcome, checkpoint::STORE_AGAIN_MICROS};
 
 /// How long a merge that failed waits, first and at most: a minute to an hour.
 const MERGE_AGAIN_MICROS: RangeInclusive<u64> = 60_000_000..=3_600_000_000;
@@ -83,11 +83,11 @@ impl Merges {
     }
 
     /// The next step of each merge, and another merge when one is worth it.
-    pub fn jobs(&mut self, core: &Core) -> Vec<Job<Outcome>> {
+    pub fn jobs(&mut self, core: &Core) -> Vec<Job<LsmOutcome>> {
         self.plan(core);
         let steps = std::mem::take(&mut self.resting).into_iter().map(|mut merging| {
             Job::new("merge runs", move || {
-                Outcome::Merged(match merging.step() {
+                LsmOutcome::Merged(match merging.step() {
                     Ok(true) => Merged::Whole(merging),
                     Ok(false) => Merged::More(merging),
                     Err(error) => Merged::Failed(merging.id(), error),
@@ -170,7 +170,7 @@ impl Merges {
     }
 
     /// The manifest that is due because of merges, or of rot in those there are.
-    pub(crate) fn naming_job(&mut self, core: &mut Core) -> Option<Job<Outcome>> {
+    pub(crate) fn naming_job(&mut self, core: &mut Core) -> Option<Job<LsmOutcome>> {
         if self.unnamed.holds(core.micros()) {
             return None;
         }
@@ -183,7 +183,7 @@ impl Merges {
             return None;
         }
         let (store, last) = (core.saved.store.clone(), core.saved.last.clone());
-        Some(Job::new("store manifest", move || Outcome::Stored(store.again(last))))
+        Some(Job::new("store manifest", move || LsmOutcome::Stored(store.again(last))))
     }
 
     /// A merged run has the place of its inputs, which had so many bytes.
@@ -219,7 +219,7 @@ impl Merges {
 }
 
 /// Lets a manifest name what came of a merge in the place of its inputs; then it answers, and they go.
-fn name(store: &Store, merging: Merging, last: Checkpoint) -> Outcome {
+fn name(store: &StateFiles, merging: Merging, last: Checkpoint) -> LsmOutcome {
     let merged = merging.merged().cloned();
     let inputs = merging.inputs().to_vec();
     let stored = match store.runs.set().with_merged(&inputs, merged.clone()) {
@@ -232,15 +232,15 @@ fn name(store: &Store, merging: Merging, last: Checkpoint) -> Outcome {
         None => {
             let message = "the merged runs are no longer side by side: restart its node";
             let failed = DiskErrorKind::Failed;
-            Err(Failure::Disk(DiskError::new(failed, "name", "merged run", message)))
+            Err(SaveFailure::Disk(DiskError::new(failed, "name", "merged run", message)))
         }
     };
     match stored {
         Ok((checkpoint, first_segment)) => {
             store.keeper.sample(&store.runs, &checkpoint.rot);
             let bytes = inputs.iter().map(|run| run.meta().bytes).sum();
-            Outcome::MergeNamed(merging.id(), bytes, Stored::Yes(checkpoint, first_segment))
+            LsmOutcome::MergeNamed(merging.id(), bytes, Stored::Yes(checkpoint, first_segment))
         }
-        Err(failure) => Outcome::MergeUnnamed(Box::new(merging), failure),
+        Err(failure) => LsmOutcome::MergeUnnamed(Box::new(merging), failure),
     }
 }

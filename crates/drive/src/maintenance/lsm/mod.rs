@@ -20,7 +20,7 @@ use crate::{
     lsm::runs::{Merging, RunError, RunId},
     state::{
         core::Core,
-        saved::{Failure, Stored},
+        saved::{SaveFailure, Stored},
     },
 };
 
@@ -43,7 +43,7 @@ pub(crate) struct LsmUpkeep {
 }
 
 /// What became of a job.
-pub(crate) enum Outcome {
+pub(crate) enum LsmOutcome {
     /// A memtable was written out, or not: then it is still to be written.
     Flushed(Stored, Option<Flush>),
     /// A memtable that was written out is gone.
@@ -55,7 +55,7 @@ pub(crate) enum Outcome {
     /// A merged run was given the place of its inputs, which had so many bytes.
     MergeNamed(RunId, u64, Stored),
     /// It was not.
-    MergeUnnamed(Box<Merging>, Failure),
+    MergeUnnamed(Box<Merging>, SaveFailure),
     /// The index was looked at.
     IndexOpened,
     /// The index was built anew, or could not be.
@@ -85,7 +85,7 @@ impl LsmUpkeep {
     }
 
     /// What is to be done now.
-    pub fn jobs(&mut self, core: &mut Core) -> Vec<Job<Outcome>> {
+    pub fn jobs(&mut self, core: &mut Core) -> Vec<Job<LsmOutcome>> {
         let mut jobs = Vec::new();
         self.checkpoints.begin_when_due(core);
         if !self.is_storing {
@@ -99,7 +99,7 @@ impl LsmUpkeep {
     }
 
     /// The next job that stores a manifest.
-    fn storing_job(&mut self, core: &mut Core) -> Option<Job<Outcome>> {
+    fn storing_job(&mut self, core: &mut Core) -> Option<Job<LsmOutcome>> {
         if let Some(job) = self.checkpoints.job(core).or_else(|| self.merges.naming_job(core)) {
             return Some(job);
         }
@@ -109,32 +109,32 @@ impl LsmUpkeep {
     }
 
     /// Takes note of a job.
-    pub fn done(&mut self, core: &mut Core, outcome: Outcome) {
+    pub fn done(&mut self, core: &mut Core, outcome: LsmOutcome) {
         match outcome {
-            Outcome::Flushed(stored, flush) => {
+            LsmOutcome::Flushed(stored, flush) => {
                 if let (Stored::No(failure), Some(flush)) = (&stored, flush) {
                     self.checkpoints.failed(core, flush, failure);
                 }
                 self.stored(core, stored);
             }
-            Outcome::Stored(stored) => {
+            LsmOutcome::Stored(stored) => {
                 if matches!(stored, Stored::No(_)) {
                     self.merges.put_off(core);
                 }
                 self.stored(core, stored);
             }
-            Outcome::Freed => {}
-            Outcome::Merged(merged) => self.merges.done(core, merged),
-            Outcome::MergeNamed(id, input_bytes, stored) => {
+            LsmOutcome::Freed => {}
+            LsmOutcome::Merged(merged) => self.merges.done(core, merged),
+            LsmOutcome::MergeNamed(id, input_bytes, stored) => {
                 self.stored(core, stored);
                 self.merges.named(id, input_bytes);
             }
-            Outcome::MergeUnnamed(merging, failure) => {
+            LsmOutcome::MergeUnnamed(merging, failure) => {
                 self.merges.unnamed(core, *merging);
                 self.stored(core, Stored::No(failure));
             }
-            Outcome::IndexOpened => self.index.opened(),
-            Outcome::IndexRebuilt => self.index.rebuilt(core),
+            LsmOutcome::IndexOpened => self.index.opened(),
+            LsmOutcome::IndexRebuilt => self.index.rebuilt(core),
         }
     }
 
@@ -150,16 +150,16 @@ impl LsmUpkeep {
                     self.checkpoints.done(core);
                 }
             }
-            Stored::No(Failure::Disk(error)) => {
+            Stored::No(SaveFailure::Disk(error)) => {
                 core.noted::<()>(Err(error));
             }
-            Stored::No(Failure::Runs(error)) => {
+            Stored::No(SaveFailure::Runs(error)) => {
                 if let RunError::Rotten(met) = &error {
                     core.table.layers.meet(met.clone());
                 }
                 tracing::error!(drive = %core.id(), %error, "a run was not written");
             }
-            Stored::No(Failure::Manifest(error)) => {
+            Stored::No(SaveFailure::Manifest(error)) => {
                 tracing::error!(drive = %core.id(), %error, "all stays as it is, and is stored again later");
             }
         }

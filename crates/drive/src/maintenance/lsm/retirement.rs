@@ -19,7 +19,7 @@ use crate::{
     state::{core::Core, saved::Saved},
 };
 
-use super::{Job, Outcome, index::IndexUpkeep, merges::Merges};
+use super::{Job, LsmOutcome, index::IndexUpkeep, merges::Merges};
 
 /// Filled ranges on their way out, if there are any.
 #[derive(Default)]
@@ -43,7 +43,7 @@ impl Retirement {
         core: &Core,
         merges: &mut Merges,
         index: &mut IndexUpkeep,
-    ) -> Option<Job<Outcome>> {
+    ) -> Option<Job<LsmOutcome>> {
         assert!(merges.is_idle(), "a merge under way writes by what was on record when it began");
         if self.0.is_none() {
             // Once gone from the record, nothing says any more that there is something to be counted.
@@ -83,7 +83,7 @@ impl Retiring {
         core: &Core,
         merges: &mut Merges,
         index: &mut IndexUpkeep,
-    ) -> Option<Job<Outcome>> {
+    ) -> Option<Job<LsmOutcome>> {
         let (last, store) = (&core.saved.last, &core.saved.store);
         let set = store.runs.set();
         if let Some(at) = set.runs().iter().position(|run| self.concerns(run)) {
@@ -108,6 +108,6 @@ impl Retiring {
             return None;
         }
         let (store, last) = (store.clone(), last.clone());
-        Some(Job::new("store manifest", move || Outcome::Stored(store.again(last))))
+        Some(Job::new("store manifest", move || LsmOutcome::Stored(store.again(last))))
     }
 }

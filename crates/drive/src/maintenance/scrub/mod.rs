@@ -22,7 +22,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use holdfast_drive_api::{
     DriveReply,
-    scrub::{Count, Phase, ScrubStatus},
+    scrub::{ScrubPhase, ScrubStatus, ShardCount},
 };
 use holdfast_types::{OperationId, ScrubOrder};
 
@@ -36,7 +36,7 @@ use crate::{
     },
     state::{
         core::Core,
-        decision::{Basis, Decision, Stop},
+        decision::{BasisBatch, DriveDecision, Rejection},
     },
     value::{
         Value,
@@ -47,9 +47,9 @@ use crate::{
 use self::{
     owners::Owners,
     pace::{rate, step_budget},
-    read::{Item, Queue, block_guess, plain, read_run, read_shards},
+    read::{Item, ScrubQueue, block_guess, plain, read_run, read_shards},
 };
-use super::job::{Job, Token, Turn};
+use super::job::{Job, Turn, TurnToken};
 
 /// A shard costs no less than this against the rate, for a small one costs a seek: at the default rate 256
 /// a second, of which a hard disk can do about as many.
@@ -73,7 +73,7 @@ pub(crate) struct Scrub {
     /// One step is under way at a time, wherever it waits.
     turn: Turn,
     /// The step's shards, between two jobs.
-    ready: Option<Box<Queue>>,
+    ready: Option<Box<ScrubQueue>>,
     run: RunAt,
     /// Where it is in what the manifests name,
     named_from: Spot,
@@ -96,18 +96,35 @@ struct RunAt {
 }
 
 /// What a step did.
-pub(crate) enum Step {
-    Shards { begun: u64, cost: u64, queue: Box<Queue>, rotten: Vec<OperationId>, token: Token },
-    Run { begun: u64, at: usize, bytes: u64, met: Vec<RottenRange>, end: Option<u64>, token: Token },
-    Named { begun: u64, looked: Result<Looked, DiskError>, token: Token },
+pub(crate) enum ScrubStep {
+    Shards {
+        begun: u64,
+        cost: u64,
+        queue: Box<ScrubQueue>,
+        rotten: Vec<OperationId>,
+        token: TurnToken,
+    },
+    Run {
+        begun: u64,
+        at: usize,
+        bytes: u64,
+        met: Vec<RottenRange>,
+        end: Option<u64>,
+        token: TurnToken,
+    },
+    Named {
+        begun: u64,
+        looked: Result<Looked, DiskError>,
+        token: TurnToken,
+    },
 }
 
 /// What comes next.
-pub(crate) enum Next {
+pub(crate) enum ScrubNext {
     /// A step of it.
-    Step(Job<Step>),
+    Step(Job<ScrubStep>),
     /// Places are to be taken into a step, by [`Scrub::plan`].
-    Plan(Token),
+    Plan(TurnToken),
 }
 
 impl Scrub {
@@ -115,12 +132,17 @@ impl Scrub {
     ///
     /// # Errors
     /// When the order makes no sense.
-    pub fn order(&mut self, core: &mut Core, order: ScrubOrder, basis: &mut Basis) -> Decision {
+    pub fn order(
+        &mut self,
+        core: &mut Core,
+        order: ScrubOrder,
+        basis: &mut BasisBatch,
+    ) -> DriveDecision {
         match order {
             ScrubOrder::Status => {}
             ScrubOrder::Start => {
                 core.table.usage.scrub.paused = false;
-                if core.table.usage.scrub.phase == Phase::Idle {
+                if core.table.usage.scrub.phase == ScrubPhase::Idle {
                     self.begin(core);
                 }
             }
@@ -131,7 +153,7 @@ impl Scrub {
                 self.due_at = 0;
             }
             ScrubOrder::Rate(_) => {
-                return Err(Stop::invalid(format!(
+                return Err(Rejection::invalid(format!(
                     "scrub: a rate is 1 to {RATE_MAX} bytes a second"
                 )));
             }
@@ -146,18 +168,19 @@ impl Scrub {
     }
 
     fn begin(&mut self, core: &mut Core) {
-        let live = Count { shards: core.table.facts.shards, bytes: core.table.facts.used_bytes };
+        let live =
+            ShardCount { shards: core.table.facts.shards, bytes: core.table.facts.used_bytes };
         core.table.usage.scrub.begin(live, core.clock.wall_micros());
         (self.due_at, self.run) = (0, RunAt::default());
         self.is_dirty = true;
     }
 
     /// What comes next, if it is time.
-    pub fn next(&mut self, core: &mut Core) -> Option<Next> {
+    pub fn next(&mut self, core: &mut Core) -> Option<ScrubNext> {
         self.begin_when_due(core);
         let now = core.micros();
         let book = &core.table.usage.scrub;
-        if self.turn.is_taken() || book.phase == Phase::Idle || now < self.due_at {
+        if self.turn.is_taken() || book.phase == ScrubPhase::Idle || now < self.due_at {
             return None;
         }
         if book.paused {
@@ -169,17 +192,17 @@ impl Scrub {
         if self.owners.is_full() {
             return None;
         }
-        if book.phase == Phase::Runs {
-            return self.read_runs(core, now).map(Next::Step);
+        if book.phase == ScrubPhase::Runs {
+            return self.read_runs(core, now).map(ScrubNext::Step);
         }
         if self.ready.is_none() {
-            return Some(Next::Plan(self.turn.token()));
+            return Some(ScrubNext::Plan(self.turn.token()));
         }
-        self.read_planned(core).map(Next::Step)
+        self.read_planned(core).map(ScrubNext::Step)
     }
 
     /// Reads what was planned, once it is durable.
-    pub(crate) fn read_planned(&mut self, core: &Core) -> Option<Job<Step>> {
+    pub(crate) fn read_planned(&mut self, core: &Core) -> Option<Job<ScrubStep>> {
         let ready = self.ready.take()?;
         if ready.batch > core.commits.durable() {
             self.ready = Some(ready);
@@ -195,7 +218,7 @@ impl Scrub {
     ///
     /// # Errors
     /// When it has to wait: it is called again then.
-    pub fn plan(&mut self, core: &mut Core) -> Result<(), Stop> {
+    pub fn plan(&mut self, core: &mut Core) -> Result<(), Rejection> {
         let from = core.table.usage.scrub.ledger.from().clone();
         if from[..] >= PLACES_END[..] {
             self.end_of_shards(core);
@@ -212,7 +235,7 @@ impl Scrub {
     fn take_step(&mut self, core: &mut Core, page: &Page) {
         let budget = step_budget(core);
         let mut to = page.next.clone().unwrap_or_else(|| Bytes::from_static(&PLACES_END));
-        let (mut taken, mut read) = (Count::default(), Count::default());
+        let (mut taken, mut read) = (ShardCount::default(), ShardCount::default());
         let mut cost = 0;
         let mut items = VecDeque::new();
         for (key, value) in &page.items {
@@ -227,10 +250,10 @@ impl Scrub {
             if record.place.is_none() {
                 continue;
             }
-            taken.add(Count::one(len));
+            taken.add(ShardCount::one(len));
             if record.rotten {
                 // On record; an object that names it may not have been told.
-                read.add(Count::one(len));
+                read.add(ShardCount::one(len));
                 self.owners.want(operation);
                 continue;
             }
@@ -240,8 +263,14 @@ impl Scrub {
             }
         }
         core.table.usage.scrub.ledger.step(to, taken);
-        self.ready =
-            Some(Box::new(Queue { batch: page.basis, items, block: 0, tries: 0, taken, read }));
+        self.ready = Some(Box::new(ScrubQueue {
+            batch: page.basis,
+            items,
+            block: 0,
+            tries: 0,
+            taken,
+            read,
+        }));
     }
 
     /// Passes what rot hides: it stays owed, for nobody knows where it lies.
@@ -256,7 +285,7 @@ impl Scrub {
         }
         let end = met.end.clone().filter(|end| end[..] < PLACES_END[..] && end > from);
         let end = end.unwrap_or_else(|| Bytes::from_static(&PLACES_END));
-        core.table.usage.scrub.ledger.step(end, Count::default());
+        core.table.usage.scrub.ledger.step(end, ShardCount::default());
         core.table.usage.scrub.ledger.close();
         self.is_dirty = true;
     }
@@ -270,7 +299,7 @@ impl Scrub {
     }
 
     /// The next blocks of the runs that were there when the shards were behind it.
-    fn read_runs(&mut self, core: &mut Core, now: u64) -> Option<Job<Step>> {
+    fn read_runs(&mut self, core: &mut Core, now: u64) -> Option<Job<ScrubStep>> {
         let book = &core.table.usage.scrub;
         let set = core.saved.store.runs.set();
         let left = set.runs().iter().filter(|run| {
@@ -295,12 +324,12 @@ impl Scrub {
     }
 
     /// The next of what the manifests name.
-    fn read_named(&self, core: &Core, now: u64) -> Job<Step> {
+    fn read_named(&self, core: &Core, now: u64) -> Job<ScrubStep> {
         let (store, drive, from) = (core.saved.store.clone(), core.id(), self.named_from);
         let (token, budget) = (self.turn.token(), step_budget(core).min(LOOK_BYTES));
         Job::behind(Priority::Scrub, "scrub manifests", move || {
             let looked = store.manifests.lock().look(drive, from, budget);
-            Step::Named { begun: now, looked, token }
+            ScrubStep::Named { begun: now, looked, token }
         })
     }
 
@@ -319,22 +348,22 @@ impl Scrub {
     }
 
     /// Takes note of a step.
-    pub fn done(&mut self, core: &mut Core, step: Step) {
+    pub fn done(&mut self, core: &mut Core, step: ScrubStep) {
         let (begun, cost, pause) = match step {
-            Step::Shards { begun, cost, queue, rotten, token } => {
+            ScrubStep::Shards { begun, cost, queue, rotten, token } => {
                 drop(token);
                 rotten.into_iter().for_each(|operation| self.owners.want(operation));
                 let pause = if queue.tries > 0 { AGAIN_MICROS } else { 0 };
                 self.shards_read(core, queue);
                 (begun, cost, pause)
             }
-            Step::Run { begun, at, bytes, met, end, token } => {
+            ScrubStep::Run { begun, at, bytes, met, end, token } => {
                 drop(token);
                 met.into_iter().for_each(|met| core.table.layers.meet(met));
                 self.run_read(core, at, bytes, end);
                 (begun, bytes, 0)
             }
-            Step::Named { begun, looked, token } => {
+            ScrubStep::Named { begun, looked, token } => {
                 drop(token);
                 (begun, self.named_read(core, looked), 0)
             }
@@ -346,8 +375,8 @@ impl Scrub {
         self.is_dirty = true;
     }
 
-    fn shards_read(&mut self, core: &mut Core, queue: Box<Queue>) {
-        if core.table.usage.scrub.phase != Phase::Shards {
+    fn shards_read(&mut self, core: &mut Core, queue: Box<ScrubQueue>) {
+        if core.table.usage.scrub.phase != ScrubPhase::Shards {
             return;
         }
         if !queue.items.is_empty() {
@@ -410,7 +439,7 @@ pub(crate) fn status(core: &Core) -> ScrubStatus {
     let book = &core.table.usage.scrub;
     let set = core.saved.store.runs.set();
     let left = set.runs().iter().map(|run| run.meta()).filter(|meta| match book.phase {
-        Phase::Runs => meta.id.0 >= book.next_run && meta.id.0 <= book.last_run,
+        ScrubPhase::Runs => meta.id.0 >= book.next_run && meta.id.0 <= book.last_run,
         _ => true,
     });
     let status = book.status(left.map(|meta| meta.bytes).sum());

@@ -20,7 +20,7 @@ use crate::{
 };
 
 use super::super::{
-    job::{Job, Token, Turn},
+    job::{Job, Turn, TurnToken},
     verification::Verification,
 };
 
@@ -39,13 +39,13 @@ pub(crate) struct Owners {
     wanted: BTreeSet<OperationId>,
     /// What a walk looks for now.
     sought: BTreeSet<OperationId>,
-    named: VecDeque<Named>,
+    named: VecDeque<OwningRegister>,
     /// Held by the looks under way.
     looks: Turn,
 }
 
 /// A register that names an operation.
-pub(crate) type Named = (Bytes, OperationId);
+pub(crate) type OwningRegister = (Bytes, OperationId);
 
 impl Owners {
     /// Takes note of a rotten shard.
@@ -70,7 +70,10 @@ impl Owners {
     }
 
     /// A register whose shard is to be looked at, and the token of that look.
-    pub(crate) fn next_named(&mut self, verification: &Verification) -> Option<(Named, Token)> {
+    pub(crate) fn next_named(
+        &mut self,
+        verification: &Verification,
+    ) -> Option<(OwningRegister, TurnToken)> {
         let named = self.named.pop_front()?;
         if verification.is_known(named.1) || verification.is_full() {
             // Another register that names it waits for the verdict, too; it has its turn then.
@@ -81,7 +84,7 @@ impl Owners {
     }
 
     /// Begins the next walk.
-    pub fn job(&mut self, core: &Core) -> Option<Job<Result<Vec<Named>, BaseError>>> {
+    pub fn job(&mut self, core: &Core) -> Option<Job<Result<Vec<OwningRegister>, BaseError>>> {
         if self.wanted.is_empty() || !self.sought.is_empty() || !self.named.is_empty() {
             return None;
         }
@@ -93,7 +96,7 @@ impl Owners {
     }
 
     /// Takes note of a walk over what lies below the memtable; what came since is looked for here.
-    pub fn found(&mut self, core: &Core, found: Result<Vec<Named>, BaseError>) {
+    pub fn found(&mut self, core: &Core, found: Result<Vec<OwningRegister>, BaseError>) {
         let sought = std::mem::take(&mut self.sought);
         let mut found = match found {
             Ok(found) => found,
@@ -122,7 +125,10 @@ impl Owners {
 }
 
 /// All registers below the memtable that name one of the operations.
-fn who_names(base: &dyn Base, sought: &BTreeSet<OperationId>) -> Result<Vec<Named>, BaseError> {
+fn who_names(
+    base: &dyn Base,
+    sought: &BTreeSet<OperationId>,
+) -> Result<Vec<OwningRegister>, BaseError> {
     let (mut found, mut start) = (Vec::new(), vec![1]);
     loop {
         let page = base.scan(&start, Some(&[PLACE_SPACE]), PAGE)?;
@@ -142,7 +148,7 @@ fn names(
     register: &Bytes,
     record: &RegisterRecord,
     sought: &BTreeSet<OperationId>,
-    found: &mut Vec<Named>,
+    found: &mut Vec<OwningRegister>,
 ) {
     for operation in record.state.entries.iter().flat_map(|held| held.entry.data_operations()) {
         if sought.contains(&operation) {

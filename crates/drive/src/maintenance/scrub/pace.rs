@@ -1,6 +1,6 @@
 //! When the scrub begins a pass, and how fast it reads.
 
-use holdfast_drive_api::scrub::Phase;
+use holdfast_drive_api::scrub::ScrubPhase;
 
 use crate::{
     state::core::Core,
@@ -22,7 +22,7 @@ impl Scrub {
         let book = &core.table.usage.scrub;
         let last = book.pass.started_at.max(core.identity.formatted_at);
         let is_due = core.clock.wall_micros() >= last.saturating_add(every);
-        if book.phase == Phase::Idle && !book.paused && (is_due || core.wants_scrub) {
+        if book.phase == ScrubPhase::Idle && !book.paused && (is_due || core.wants_scrub) {
             core.wants_scrub = false;
             self.begin(core);
         }

@@ -2,17 +2,17 @@
 
 use std::collections::VecDeque;
 
-use holdfast_drive_api::{DriveError, scrub::Count};
+use holdfast_drive_api::{DriveError, scrub::ShardCount};
 use holdfast_types::{ErrorClass, Geometry, OperationId, limits};
 
 use crate::{
     lsm::runs::Run,
-    maintenance::job::Token,
+    maintenance::job::TurnToken,
     value::{Place, PlaceRecord},
     volume::read::{Medium, ShardReader},
 };
 
-use super::{SHARD_BYTES_MIN, Step};
+use super::{SHARD_BYTES_MIN, ScrubStep};
 
 /// Bytes read at once.
 const READ_BYTES: u64 = 1 << 20;
@@ -21,7 +21,7 @@ const READ_BYTES: u64 = 1 << 20;
 const TRIES_MAX: u32 = 60;
 
 /// Shards of one step.
-pub(crate) struct Queue {
+pub(crate) struct ScrubQueue {
     /// It can be read once this batch is written.
     pub batch: u64,
     pub items: VecDeque<Item>,
@@ -29,8 +29,8 @@ pub(crate) struct Queue {
     pub block: u64,
     /// How often the first item could not be read, and nobody knows whether it is right.
     pub tries: u32,
-    pub taken: Count,
-    pub read: Count,
+    pub taken: ShardCount,
+    pub read: ShardCount,
 }
 
 /// A shard to be read.
@@ -61,7 +61,12 @@ impl Item {
 }
 
 /// Reads shards until the budget is spent: the first block that is not right ends a shard.
-pub(crate) fn read_shards(begun: u64, budget: u64, mut queue: Box<Queue>, token: Token) -> Step {
+pub(crate) fn read_shards(
+    begun: u64,
+    budget: u64,
+    mut queue: Box<ScrubQueue>,
+    token: TurnToken,
+) -> ScrubStep {
     assert!(budget > 0, "a step without a budget reads nothing, for ever");
     let (mut cost, mut rotten) = (0, Vec::new());
     while let Some(item) = queue.items.front_mut().filter(|_| cost < budget) {
@@ -78,11 +83,11 @@ pub(crate) fn read_shards(begun: u64, budget: u64, mut queue: Box<Queue>, token:
                 if queue.block < geometry.stripe_count() {
                     continue;
                 }
-                queue.read.add(Count::one(item.len));
+                queue.read.add(ShardCount::one(item.len));
             }
             Err(error) if error.class() == ErrorClass::Damaged => {
                 rotten.push(item.operation);
-                queue.read.add(Count::one(item.len));
+                queue.read.add(ShardCount::one(item.len));
             }
             Err(_) if queue.tries < TRIES_MAX => {
                 queue.tries += 1;
@@ -95,11 +100,17 @@ pub(crate) fn read_shards(begun: u64, budget: u64, mut queue: Box<Queue>, token:
         (queue.block, queue.tries) = (0, 0);
         queue.items.pop_front();
     }
-    Step::Shards { begun, cost, queue, rotten, token }
+    ScrubStep::Shards { begun, cost, queue, rotten, token }
 }
 
 /// Reads blocks of a run from block `at` on, and behind the last what frames them.
-pub(crate) fn read_run(begun: u64, budget: u64, mut at: usize, run: &Run, token: Token) -> Step {
+pub(crate) fn read_run(
+    begun: u64,
+    budget: u64,
+    mut at: usize,
+    run: &Run,
+    token: TurnToken,
+) -> ScrubStep {
     let (mut bytes, mut met, mut end) = (0, Vec::new(), None);
     while bytes < budget {
         if at < run.block_count() {
@@ -119,7 +130,7 @@ pub(crate) fn read_run(begun: u64, budget: u64, mut at: usize, run: &Run, token:
         end = Some(run.meta().bytes);
         break;
     }
-    Step::Run { begun, at, bytes, met, end, token }
+    ScrubStep::Run { begun, at, bytes, met, end, token }
 }
 
 /// A shape whose shards are as long, cut into such blocks: enough to verify them. The entry's own may lie

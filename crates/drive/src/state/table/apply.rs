@@ -11,7 +11,7 @@ use crate::{
     value::{Extent, Note, Place, PlaceRecord, REPAIR_SPACE, RegisterRecord, Value},
 };
 
-use super::{Dropped, KnownBucket, Table, usage::Usage};
+use super::{Dropped, KnownBucket, Table, usage::PlaceUsage};
 
 impl Table {
     /// Applies a record of `batch`; `inline` is where its inline bytes lie. Returns the shards that
@@ -360,7 +360,7 @@ impl Table {
 
     /// Compares a part of what is known with the tally, which is at its end. `false` when all was compared.
     pub(crate) fn compare_tally(&mut self) -> bool {
-        let Usage { tally, recorded, segments, .. } = &mut self.usage;
+        let PlaceUsage { tally, recorded, segments, .. } = &mut self.usage;
         tally.as_mut().is_some_and(|tally| tally.compare(recorded, segments, self.batch))
     }
 

@@ -1,4 +1,4 @@
-//! [`Census`]: how many entries name each operation, counted anew by a walk over all registers (INV-FILL-2).
+//! [`CensusWalk`]: how many entries name each operation, counted anew by a walk over all registers (INV-FILL-2).
 //!
 //! ```text
 //! registers:  asked; what comes and goes here changes the census, too  |  not asked yet   |  places
@@ -23,7 +23,7 @@ use crate::{
 const STRETCH: u64 = 500_000;
 
 /// A walk under way.
-pub struct Census {
+pub struct CensusWalk {
     /// The stretch: operations from the first to the last.
     first: u128,
     last: u128,
@@ -35,7 +35,7 @@ pub struct Census {
     names: HashMap<OperationId, u64>,
 }
 
-impl Census {
+impl CensusWalk {
     /// The first stretch, on a drive with about so many shards.
     #[must_use]
     pub fn new(shards: u64) -> Self {
@@ -139,7 +139,7 @@ mod tests {
     #[test]
     fn stretches_cover_all_operations_once() {
         for shards in [0, 1, STRETCH, 3 * STRETCH + 1, 1000 * STRETCH] {
-            let mut census = Census::new(shards);
+            let mut census = CensusWalk::new(shards);
             assert_eq!(census.first, 0);
             let mut count = 1_u64;
             loop {
@@ -161,7 +161,7 @@ mod tests {
     /// Goal: what comes and goes behind the walk changes the count, what does ahead of it does not.
     #[test]
     fn what_changes_behind_the_walk_is_counted() {
-        let mut census = Census::new(1);
+        let mut census = CensusWalk::new(1);
         let operation = OperationId(7);
         census.name(&[1, 5], operation, true);
         assert_eq!(census.count(operation), 0, "it is asked when the walk comes by");

@@ -21,7 +21,7 @@ use holdfast_register::{KeyState, RegisterState, ShardStatus};
 use holdfast_types::{Ballot, BucketId, BucketStamp, OperationId, RegisterKey, VersionId};
 
 use crate::{
-    log::{inventory::Inventory, record::Record},
+    log::{inventory::SegmentInventory, record::Record},
     lsm::{
         checkpoint::{Checkpoint, DurableFacts},
         layers::{Base, BaseError, Found, Layers},
@@ -29,7 +29,7 @@ use crate::{
     value::{PlaceRecord, RegisterRecord, Value},
 };
 
-use self::{census::Census, first_pending::FirstPending, usage::Usage};
+use self::{census::CensusWalk, first_pending::FirstPending, usage::PlaceUsage};
 
 /// A bucket's stamp and the batch that records it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -88,9 +88,9 @@ pub struct Table {
     /// The bucket table.
     pub buckets: HashMap<BucketId, KnownBucket>,
     /// What live places take.
-    pub usage: Usage,
+    pub usage: PlaceUsage,
     /// Who names what is being counted,
-    pub census: Option<Census>,
+    pub census: Option<CensusWalk>,
     /// and was.
     pub is_named_right: bool,
     /// The batch as of which all was counted, and is counted right since.
@@ -115,7 +115,7 @@ impl Table {
             membership: Bytes::new(),
             highest: Ballot::ZERO,
             buckets: HashMap::new(),
-            usage: Usage::default(),
+            usage: PlaceUsage::default(),
             census: None,
             is_named_right: false,
             tallied: None,
@@ -135,11 +135,11 @@ impl Table {
             membership: checkpoint.membership.clone(),
             highest: checkpoint.runs.iter().map(|run| run.highest).max().unwrap_or_default(),
             buckets: buckets.map(|s| (s.id, KnownBucket { stamp: *s, basis: 0 })).collect(),
-            usage: Usage {
+            usage: PlaceUsage {
                 recorded: checkpoint.volumes.clone(),
-                segments: Inventory::restore(&checkpoint.segments),
+                segments: SegmentInventory::restore(&checkpoint.segments),
                 scrub: checkpoint.scrub.clone(),
-                ..Usage::default()
+                ..PlaceUsage::default()
             },
             ..Self::new(base)
         };

@@ -1,4 +1,4 @@
-//! [`Tally`]: all that is held, counted by a walk beside the running drive (INV-FILL-2).
+//! [`TallyWalk`]: all that is held, counted by a walk beside the running drive (INV-FILL-2).
 //!
 //! ```text
 //! keys:   counted; what changes here changes the tally, too  |  not looked at yet
@@ -14,8 +14,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use crate::{
-    log::inventory::Inventory,
-    lsm::checkpoint::Counted,
+    log::inventory::SegmentInventory,
+    lsm::checkpoint::Recounted,
     value::{Extent, Place, REPAIR_SPACE, TOMBSTONE_SPACE, Value},
     volume::blocks::RecordedBlocks,
 };
@@ -31,9 +31,9 @@ const ALL: u32 = u32::MAX;
 
 /// A walk under way.
 #[derive(Default)]
-pub struct Tally {
+pub struct TallyWalk {
     at: Bytes,
-    counted: Counted,
+    counted: Recounted,
     /// Live inline shards, and their bytes, by segment.
     segments: BTreeMap<u32, (u64, u64)>,
     blocks: RecordedBlocks,
@@ -45,7 +45,7 @@ pub struct Tally {
     leaked: Vec<Extent>,
 }
 
-impl Tally {
+impl TallyWalk {
     /// Where the walk goes on.
     #[must_use]
     pub const fn at(&self) -> &Bytes {
@@ -57,7 +57,7 @@ impl Tally {
     pub(crate) fn compare(
         &mut self,
         recorded: &RecordedBlocks,
-        segments: &mut Inventory,
+        segments: &mut SegmentInventory,
         batch: u64,
     ) -> bool {
         assert!(self.at[..] >= END[..], "all is counted before anything is free");
@@ -82,7 +82,7 @@ impl Tally {
 
     /// What it has come to.
     #[must_use]
-    pub const fn counted(&self) -> &Counted {
+    pub const fn counted(&self) -> &Recounted {
         &self.counted
     }
 

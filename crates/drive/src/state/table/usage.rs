@@ -1,32 +1,32 @@
-//! [`Usage`]: what live places take: blocks of volumes, segments of the log, and what the scrub owes for them.
+//! [`PlaceUsage`]: what live places take: blocks of volumes, segments of the log, and what the scrub owes for them.
 
 use holdfast_types::OperationId;
 
 use crate::{
-    log::inventory::Inventory,
+    log::inventory::SegmentInventory,
     lsm::{checkpoint::DurableFacts, rot::Contested},
     value::{Extent, Place, PlaceRecord, scrub_book::Book},
     volume::blocks::RecordedBlocks,
 };
 
-use super::tally::Tally;
+use super::tally::TallyWalk;
 
 /// What live places take. Counters of them are among the drive's facts.
 #[derive(Default)]
-pub struct Usage {
+pub struct PlaceUsage {
     /// Blocks of volumes that live places name.
     pub recorded: RecordedBlocks,
     /// The written segments of the log, and what lives in them.
-    pub segments: Inventory,
+    pub segments: SegmentInventory,
     /// Blocks that seemed taken when replay over rot met their new owner.
     pub contested: Contested,
     /// How the scrub stands.
     pub scrub: Book,
     /// All that is held is being counted.
-    pub tally: Option<Tally>,
+    pub tally: Option<TallyWalk>,
 }
 
-impl Usage {
+impl PlaceUsage {
     /// A place comes. One that was given back by what rot hides from replay may still seem
     /// taken: its new owner is remembered.
     pub(crate) fn comes(
@@ -108,7 +108,7 @@ impl Usage {
 
     /// The tally is compared: what is taken is what it came to. Returns the blocks that nothing names.
     pub(crate) fn end_tally(&mut self) -> Vec<Extent> {
-        let leaked = self.tally.take().map_or_else(Vec::new, Tally::into_leaked);
+        let leaked = self.tally.take().map_or_else(Vec::new, TallyWalk::into_leaked);
         leaked.iter().for_each(|extent| self.recorded.give(*extent));
         leaked
     }

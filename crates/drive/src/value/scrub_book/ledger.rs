@@ -1,7 +1,7 @@
 //! [`Ledger`]: what a pass of the scrub still owes, exact at each moment (INV-SCRUB-1).
 
 use bytes::Bytes;
-use holdfast_drive_api::scrub::Count;
+use holdfast_drive_api::scrub::ShardCount;
 
 use crate::value::PLACE_SPACE;
 
@@ -15,21 +15,21 @@ use crate::value::PLACE_SPACE;
 pub struct Ledger {
     from: Bytes,
     ahead: Bytes,
-    step: Count,
-    owed: Count,
+    step: ShardCount,
+    owed: ShardCount,
 }
 
 impl Ledger {
     /// A pass that owes all that is live.
     #[must_use]
-    pub fn begin(live: Count) -> Self {
+    pub fn begin(live: ShardCount) -> Self {
         let from = Bytes::from_static(&[PLACE_SPACE]);
-        Self { ahead: from.clone(), from, step: Count::default(), owed: live }
+        Self { ahead: from.clone(), from, step: ShardCount::default(), owed: live }
     }
 
     /// As a restart finds it: nothing is under way.
-    pub(crate) fn at(from: Bytes, owed: Count) -> Self {
-        Self { ahead: from.clone(), from, step: Count::default(), owed }
+    pub(crate) fn at(from: Bytes, owed: ShardCount) -> Self {
+        Self { ahead: from.clone(), from, step: ShardCount::default(), owed }
     }
 
     /// The first place that is not covered.
@@ -40,7 +40,7 @@ impl Ledger {
 
     /// All that is not covered.
     #[must_use]
-    pub const fn owed(&self) -> Count {
+    pub const fn owed(&self) -> ShardCount {
         let mut all = self.owed;
         all.add(self.step);
         all
@@ -49,18 +49,18 @@ impl Ledger {
     /// A place came.
     pub fn came(&mut self, key: &[u8], bytes: u64) {
         if key >= &self.ahead[..] {
-            self.owed.add(Count::one(bytes));
+            self.owed.add(ShardCount::one(bytes));
         } else if key >= &self.from[..] {
-            self.step.add(Count::one(bytes));
+            self.step.add(ShardCount::one(bytes));
         }
     }
 
     /// A place went.
     pub fn went(&mut self, key: &[u8], bytes: u64) {
         if key >= &self.ahead[..] {
-            self.owed.take(Count::one(bytes));
+            self.owed.take(ShardCount::one(bytes));
         } else if key >= &self.from[..] {
-            self.step.take(Count::one(bytes));
+            self.step.take(ShardCount::one(bytes));
         }
     }
 
@@ -68,7 +68,7 @@ impl Ledger {
     ///
     /// # Panics
     /// When a step is under way.
-    pub fn step(&mut self, to: Bytes, taken: Count) {
+    pub fn step(&mut self, to: Bytes, taken: ShardCount) {
         assert!(self.from == self.ahead && to >= self.ahead, "one step is under way at a time");
         self.ahead = to;
         self.owed.take(taken);
@@ -78,7 +78,7 @@ impl Ledger {
     /// The step is done: what came within it meanwhile came behind the pass.
     pub fn close(&mut self) {
         self.from = self.ahead.clone();
-        self.step = Count::default();
+        self.step = ShardCount::default();
     }
 
     /// The step is given up: its places are owed again.
@@ -123,8 +123,8 @@ mod tests {
             for _ in 0..draw(20) {
                 live.insert(key(draw(64) as u8), 1 + draw(100));
             }
-            let mut owed = Count::default();
-            live.values().for_each(|bytes| owed.add(Count::one(*bytes)));
+            let mut owed = ShardCount::default();
+            live.values().for_each(|bytes| owed.add(ShardCount::one(*bytes)));
             let mut ledger = Ledger::begin(owed);
             let mut skipped = std::collections::BTreeMap::new();
             while ledger.from()[..] < PLACES_END[..] {
@@ -132,12 +132,12 @@ mod tests {
                 let to =
                     key((from.get(1).copied().unwrap_or(0)).saturating_add(1 + draw(20) as u8));
                 let to = if to[1] >= 64 { Bytes::from_static(&PLACES_END) } else { to };
-                let mut taken = Count::default();
+                let mut taken = ShardCount::default();
                 for (key, bytes) in live.range(from..to.clone()) {
                     if round % 2 == 1 && draw(4) == 0 {
                         skipped.insert(key.clone(), *bytes);
                     } else {
-                        taken.add(Count::one(*bytes));
+                        taken.add(ShardCount::one(*bytes));
                     }
                 }
                 let whole: u64 =
@@ -166,8 +166,8 @@ mod tests {
                 }
                 ledger.close();
             }
-            let mut missed = Count::default();
-            skipped.values().for_each(|bytes| missed.add(Count::one(*bytes)));
+            let mut missed = ShardCount::default();
+            skipped.values().for_each(|bytes| missed.add(ShardCount::one(*bytes)));
             assert_eq!(ledger.owed(), missed, "round {round}");
         }
     }

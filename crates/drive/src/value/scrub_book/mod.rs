@@ -22,7 +22,7 @@ mod ledger;
 
 use holdfast_types::codec::{CodecError, Reader, Writer};
 
-pub use holdfast_drive_api::scrub::{Count, Pass, Phase, ScrubStatus};
+pub use holdfast_drive_api::scrub::{ScrubPass, ScrubPhase, ScrubStatus, ShardCount};
 pub use ledger::Ledger;
 
 use crate::value::PLACE_SPACE;
@@ -55,13 +55,13 @@ pub(crate) const PLACES_END: [u8; 1] = [PLACE_SPACE + 1];
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Book {
     /// What it does.
-    pub phase: Phase,
+    pub phase: ScrubPhase,
     /// Whether it is held.
     pub paused: bool,
     /// Bytes a second.
     pub rate: u64,
     /// The pass under way, as far as it is; `finished_at` is 0.
-    pub pass: Pass,
+    pub pass: ScrubPass,
     /// What the pass owes.
     pub ledger: Ledger,
     /// The next run to be read, by number.
@@ -69,18 +69,18 @@ pub struct Book {
     /// The last run that the pass reads: later ones were written after it began.
     pub last_run: u64,
     /// The last pass.
-    pub last: Option<Pass>,
+    pub last: Option<ScrubPass>,
     /// The last pass that was complete.
-    pub complete: Option<Pass>,
+    pub complete: Option<ScrubPass>,
 }
 
 impl Default for Book {
     fn default() -> Self {
         Self {
-            phase: Phase::Idle,
+            phase: ScrubPhase::Idle,
             paused: false,
             rate: RATE_DEFAULT,
-            pass: Pass::default(),
+            pass: ScrubPass::default(),
             ledger: Ledger::default(),
             next_run: 0,
             last_run: 0,
@@ -92,16 +92,16 @@ impl Default for Book {
 
 impl Book {
     /// Begins the next pass over all that is live.
-    pub fn begin(&mut self, live: Count, now: u64) {
-        assert_eq!(self.phase, Phase::Idle, "one pass is under way at a time");
-        self.pass = Pass { pass: self.pass.pass + 1, started_at: now, ..Pass::default() };
+    pub fn begin(&mut self, live: ShardCount, now: u64) {
+        assert_eq!(self.phase, ScrubPhase::Idle, "one pass is under way at a time");
+        self.pass = ScrubPass { pass: self.pass.pass + 1, started_at: now, ..ScrubPass::default() };
         self.ledger = Ledger::begin(live);
-        self.phase = Phase::Shards;
+        self.phase = ScrubPhase::Shards;
     }
 
     /// A place came or went.
     pub fn moved(&mut self, key: impl FnOnce() -> Vec<u8>, bytes: u64, comes: bool) {
-        if self.phase != Phase::Shards || bytes == 0 {
+        if self.phase != ScrubPhase::Shards || bytes == 0 {
             return;
         }
         if comes { self.ledger.came(&key(), bytes) } else { self.ledger.went(&key(), bytes) }
@@ -109,23 +109,23 @@ impl Book {
 
     /// A shard was recorded as rotten, whoever found it; `is_new`: it was not yet.
     pub fn found(&mut self, is_new: bool) {
-        self.pass.found += u64::from(is_new && self.phase != Phase::Idle);
+        self.pass.found += u64::from(is_new && self.phase != ScrubPhase::Idle);
     }
 
     /// The shards are behind it; what is owed now was missed. Runs up to `last_run` are next.
     pub fn begin_runs(&mut self, last_run: u64) {
-        assert_eq!(self.phase, Phase::Shards, "runs are read behind the shards");
+        assert_eq!(self.phase, ScrubPhase::Shards, "runs are read behind the shards");
         self.pass.missed.add(self.ledger.owed());
         self.ledger = Ledger::default();
-        self.phase = Phase::Runs;
+        self.phase = ScrubPhase::Runs;
         (self.next_run, self.last_run) = (0, last_run);
     }
 
     /// The pass is at its end.
-    pub fn finish(&mut self, now: u64) -> Pass {
-        assert_eq!(self.phase, Phase::Runs, "a pass ends behind the runs");
-        let pass = Pass { finished_at: now, ..self.pass };
-        self.phase = Phase::Idle;
+    pub fn finish(&mut self, now: u64) -> ScrubPass {
+        assert_eq!(self.phase, ScrubPhase::Runs, "a pass ends behind the runs");
+        let pass = ScrubPass { finished_at: now, ..self.pass };
+        self.phase = ScrubPhase::Idle;
         self.last = Some(pass);
         if pass.is_complete() {
             self.complete = Some(pass);
@@ -170,18 +170,18 @@ impl Book {
     /// # Errors
     /// [`CodecError`] when the bytes are not a book.
     pub fn decode(input: &mut Reader<'_>) -> Result<Self, CodecError> {
-        let phase = Phase::from_number(input.u8()?)?;
+        let phase = ScrubPhase::from_number(input.u8()?)?;
         let paused = input.u8()? != 0;
         let rate = input.varint()?;
-        let pass = Pass::decode(input)?;
+        let pass = ScrubPass::decode(input)?;
         let from = input.blob_bytes()?;
-        let owed = Count::decode(input)?;
+        let owed = ShardCount::decode(input)?;
         let ledger = Ledger::at(from, owed);
         let (next_run, last_run) = (input.varint()?, input.varint()?);
         let mut passes = [None, None];
         for pass in &mut passes {
             if input.u8()? != 0 {
-                *pass = Some(Pass::decode(input)?);
+                *pass = Some(ScrubPass::decode(input)?);
             }
         }
         let [last, complete] = passes;
@@ -191,7 +191,7 @@ impl Book {
     /// What a caller is told; `runs_left` are the bytes of the runs that are still to be read.
     #[must_use]
     pub fn status(&self, runs_left: u64) -> ScrubStatus {
-        let under_way = self.phase != Phase::Idle;
+        let under_way = self.phase != ScrubPhase::Idle;
         ScrubStatus {
             phase: self.phase,
             paused: self.paused,
@@ -215,10 +215,10 @@ mod tests {
     #[test]
     fn books_round_trip() {
         let mut book = Book { rate: 5, paused: true, ..Book::default() };
-        book.begin(Count { shards: 9, bytes: 900 }, 77);
-        book.ledger.step(Bytes::from_static(&[PLACE_SPACE, 3]), Count::one(100));
-        book.pass.read = Count::one(100);
-        book.last = Some(Pass { pass: 4, run_missed: 1, ..book.pass });
+        book.begin(ShardCount { shards: 9, bytes: 900 }, 77);
+        book.ledger.step(Bytes::from_static(&[PLACE_SPACE, 3]), ShardCount::one(100));
+        book.pass.read = ShardCount::one(100);
+        book.last = Some(ScrubPass { pass: 4, run_missed: 1, ..book.pass });
         let mut out = Writer::new();
         book.encode(&mut out);
         let bytes = out.into_bytes();
@@ -247,8 +247,8 @@ mod tests {
     #[test]
     fn a_book_is_adopted() {
         let mut book = Book::default();
-        book.begin(Count { shards: 2, bytes: 20 }, 1);
-        book.ledger.step(Bytes::from_static(&[PLACE_SPACE, 1]), Count::one(10));
+        book.begin(ShardCount { shards: 2, bytes: 20 }, 1);
+        book.ledger.step(Bytes::from_static(&[PLACE_SPACE, 1]), ShardCount::one(10));
         let (told, before) = (book.settled(), book.clone());
         book.adopt(&told);
         assert_eq!(book, before);

@@ -14,7 +14,7 @@ use holdfast_types::SetEpoch;
 
 use crate::{error::StoreError, set::membership::MembersOf};
 
-use super::{Pass, Rebuild};
+use super::{Rebuild, RebuildPass};
 
 impl Rebuild {
     /// All steps; the number of ranges that are still to be filled.
@@ -29,7 +29,7 @@ impl Rebuild {
             over: open.iter().map(gap).collect(),
             ..Self::new(self.all.clone(), &self.set, self.slot, self.drive)
         };
-        filling.pass(Pass::All).await.map_err(told)?;
+        filling.pass(RebuildPass::All).await.map_err(told)?;
         let epoch = filling.prove().await?;
         let count = open.len();
         let filled = MemberRequest::Filled(Filled { epoch, ranges: open });

@@ -19,7 +19,7 @@ use crate::{
 use super::{Rebuild, Repaired};
 
 /// What becomes of a part of which something is open.
-enum Fate {
+enum PartFate {
     /// Nothing: its upload is over.
     Over,
     /// Its upload takes parts: it can be finished.
@@ -46,9 +46,9 @@ impl Rebuild {
                 Err(error) if rounds < 2 && compared.key.space == Keyspace::Part => {
                     rounds += 1;
                     match self.fate_of_part(stamp, &compared.key).await? {
-                        Fate::Over => return Ok(Repaired::Void),
-                        Fate::Open => {}
-                        Fate::Else => return Err(error),
+                        PartFate::Over => return Ok(Repaired::Void),
+                        PartFate::Open => {}
+                        PartFate::Else => return Err(error),
                     }
                 }
                 outcome => return outcome,
@@ -64,22 +64,22 @@ impl Rebuild {
         &self,
         stamp: BucketStamp,
         part: &RegisterKey,
-    ) -> Result<Fate, StoreError> {
+    ) -> Result<PartFate, StoreError> {
         match self.set.judged_by_all(stamp, part).await? {
             Judgement::Found(found) if found.verdict == Verdict::Open => {}
-            _ => return Ok(Fate::Else),
+            _ => return Ok(PartFate::Else),
         }
         let (name, upload, _) = part.upload_parts().map_err(|e| damaged(part, &e))?;
         let at = UploadAt::new(stamp, &name, upload);
         let phase = self.all.uploads.settled(&at).await?;
         if phase == Some(UploadPhase::Open) {
-            return Ok(Fate::Open);
+            return Ok(PartFate::Open);
         }
         // What can go now need not be met again.
         if let Err(error) = (UploadParts { set: &self.set, at: &at }).clean_up().await {
             tracing::debug!(%upload, %error, "parts of a finished upload are left for later");
         }
-        Ok(Fate::Over)
+        Ok(PartFate::Over)
     }
 
     /// Whether a register that could not be brought will never be: every drive shows what it has of it.

@@ -44,7 +44,7 @@ use crate::{
 use super::{
     census::Census,
     compare::{Compared, Comparison},
-    quarantine::{Entry, Quarantine},
+    quarantine::{Quarantine, QuarantinedVersion},
     stamps::Stamps,
     throttle::Throttle,
 };
@@ -79,7 +79,7 @@ enum Lack {
 
 /// Which registers a pass works on.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Pass {
+enum RebuildPass {
     Urgent,
     All,
     Proof,
@@ -87,7 +87,7 @@ enum Pass {
 
 /// What a pass came to.
 #[derive(Default)]
-struct Tally {
+struct RebuildTally {
     left: u64,
     error: String,
 }
@@ -259,7 +259,7 @@ impl Rebuild {
 
     /// All passes; the drive counts when they have shown that nothing is missing.
     async fn rebuild(&self) -> Result<(), String> {
-        for pass in [Pass::Urgent, Pass::All] {
+        for pass in [RebuildPass::Urgent, RebuildPass::All] {
             self.pass(pass).await.map_err(|error| error.to_string())?;
         }
         let epoch = self.prove().await?;
@@ -269,7 +269,7 @@ impl Rebuild {
     /// Everything once more; the epoch under which nothing is missing.
     async fn prove(&self) -> Result<SetEpoch, String> {
         let epoch = self.set.drives.members.epoch();
-        let proof = self.pass(Pass::Proof).await.map_err(|error| error.to_string())?;
+        let proof = self.pass(RebuildPass::Proof).await.map_err(|error| error.to_string())?;
         if proof.left > 0 {
             return Err(format!("{} versions are not whole yet: {}", proof.left, proof.error));
         }
@@ -308,13 +308,13 @@ impl Rebuild {
     }
 
     /// One comparison of all indexes, and what it asks for.
-    async fn pass(&self, pass: Pass) -> Result<Tally, StoreError> {
+    async fn pass(&self, pass: RebuildPass) -> Result<RebuildTally, StoreError> {
         let registers = self.registers().await;
         self.note(|view| {
             let phase = match pass {
-                Pass::Urgent => "urgent",
-                Pass::All => "all",
-                Pass::Proof => "proof",
+                RebuildPass::Urgent => "urgent",
+                RebuildPass::All => "all",
+                RebuildPass::Proof => "proof",
             };
             phase.clone_into(&mut view.phase);
             (view.seen, view.registers) = (0, registers);
@@ -322,14 +322,19 @@ impl Rebuild {
             view.short.clear();
             view.error.clear();
         });
-        let mut tally = Tally::default();
+        let mut tally = RebuildTally::default();
         for over in &self.over {
             self.pass_over(pass, over.clone(), &mut tally).await?;
         }
         Ok(tally)
     }
 
-    async fn pass_over(&self, pass: Pass, over: Gap, tally: &mut Tally) -> Result<(), StoreError> {
+    async fn pass_over(
+        &self,
+        pass: RebuildPass,
+        over: Gap,
+        tally: &mut RebuildTally,
+    ) -> Result<(), StoreError> {
         let mut comparison = Comparison::new(&self.set, over);
         loop {
             let batch = comparison.next().await;
@@ -339,12 +344,12 @@ impl Rebuild {
             let seen = batch.len() as u64;
             let usual = self.usual_margin();
             let due: Vec<Compared> = match pass {
-                Pass::Urgent => batch
+                RebuildPass::Urgent => batch
                     .into_iter()
                     .filter(|c| c.is_lacking(self.slot) && c.margin() < usual)
                     .collect(),
-                Pass::All => batch.into_iter().filter(|c| c.is_lacking(self.slot)).collect(),
-                Pass::Proof => batch,
+                RebuildPass::All => batch.into_iter().filter(|c| c.is_lacking(self.slot)).collect(),
+                RebuildPass::Proof => batch,
             };
             // Those with nothing to bring; the others as they are done.
             self.note(|view| view.seen += seen - due.len() as u64);
@@ -392,16 +397,16 @@ impl Rebuild {
     /// Counts what came of a register.
     fn tell(
         &self,
-        pass: Pass,
+        pass: RebuildPass,
         comparison: &Comparison,
         compared: &Compared,
         repaired: Result<Repaired, StoreError>,
-        tally: &mut Tally,
+        tally: &mut RebuildTally,
     ) {
         match repaired {
             Ok(Repaired::Void) => {}
             Ok(Repaired::Whole(bytes)) => {
-                let short = (pass == Pass::Proof).then(|| self.short(comparison, compared));
+                let short = (pass == RebuildPass::Proof).then(|| self.short(comparison, compared));
                 self.note(|view| {
                     view.bytes += bytes;
                     view.restored += u64::from(bytes > 0);
@@ -425,24 +430,30 @@ impl Rebuild {
             Err(error) => {
                 tracing::debug!(key = ?compared.key, %error, "rebuild: left for later");
                 tally.left += 1;
-                tally.error = format!("{}: {error}", told(&compared.key));
+                tally.error = format!("{}: {error}", display_name(&compared.key));
             }
         }
     }
 
     /// A version that nobody can restore does not keep the drive from counting: it is on record instead.
-    fn tell_lost(&self, pass: Pass, compared: &Compared, census: &Census, error: &StoreError) {
-        let key = told(&compared.key);
+    fn tell_lost(
+        &self,
+        pass: RebuildPass,
+        compared: &Compared,
+        census: &Census,
+        error: &StoreError,
+    ) {
+        let key = display_name(&compared.key);
         let why = format!("too few shards are left to restore it: {error}");
-        if let Some(head) = compared.head().filter(|_| pass == Pass::Proof) {
+        if let Some(head) = compared.head().filter(|_| pass == RebuildPass::Proof) {
             let now = self.set.drives.clock.wall_micros();
-            let entry = Entry::new(head.operation, now, census, why.clone());
+            let entry = QuarantinedVersion::new(head.operation, now, census, why.clone());
             self.all.quarantine.enter(compared.key.clone(), compared.version, entry);
         }
         self.note(|view| {
             view.versions += 1;
             view.short_count += 1;
-            if pass == Pass::Proof && view.short.len() < SHORT_MAX {
+            if pass == RebuildPass::Proof && view.short.len() < SHORT_MAX {
                 view.short.push(ShortView { key, good: u32::from(census.good), why });
             }
         });
@@ -464,14 +475,14 @@ impl Rebuild {
         if why.is_empty() {
             return None;
         }
-        let key = told(&compared.key);
+        let key = display_name(&compared.key);
         let good = u32::from(self.set.drives.n()) - why.len() as u32;
         Some(ShortView { key, good, why: why.join("; ") })
     }
 }
 
 /// A register as an operator knows it.
-fn told(key: &RegisterKey) -> String {
+fn display_name(key: &RegisterKey) -> String {
     match key.upload_parts() {
         Ok((name, _, Some(part))) => {
             format!("{}, part {part} of an upload", String::from_utf8_lossy(&name))

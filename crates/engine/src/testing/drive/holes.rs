@@ -44,7 +44,7 @@ impl Holes {
     /// Whether a request is about a key that is hidden, or conditional on one.
     pub(super) fn hide_any_of(&self, request: &DriveRequest) -> bool {
         let (key, guard) = match request {
-            DriveRequest::Member(MemberRequest::Restock(restock)) => (Some(&restock.key), None),
+            DriveRequest::Member(MemberRequest::RepairPart(repair)) => (Some(&repair.key), None),
             DriveRequest::Accept(accept) => {
                 (Some(&accept.key), accept.guard.as_ref().map(|guard| &guard.key))
             }

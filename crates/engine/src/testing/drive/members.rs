@@ -5,7 +5,7 @@ use std::mem;
 use bytes::Bytes;
 use holdfast_drive_api::{
     DriveError, DriveReply, DriveRequest, DriveResult, IndexEntry, IndexLine, IndexPage, Issue,
-    Issued, ListIndex, MemberReply, MemberRequest, Restock, Standing,
+    Issued, ListIndex, MemberReply, MemberRequest, RepairPart, Standing,
 };
 use holdfast_register::{Held, Refusal, ShardStatus};
 use holdfast_types::{DriveId, Entry, ErrorClass, HybridTime, RegisterKey, SetEpoch};
@@ -107,9 +107,9 @@ impl MemoryDrive {
                 self.admit(now, list.scope, false)?;
                 Ok(DriveReply::Member(MemberReply::Index(self.index(&list))))
             }
-            MemberRequest::Restock(restock) => {
-                self.admit(now, restock.scope, false)?;
-                self.restock(&restock)
+            MemberRequest::RepairPart(repair) => {
+                self.admit(now, repair.scope, false)?;
+                self.repair_part(&repair)
             }
         }
     }
@@ -175,15 +175,15 @@ impl MemoryDrive {
         }
     }
 
-    fn restock(&mut self, restock: &Restock) -> DriveResult {
-        if self.is_whole(restock.operation) {
+    fn repair_part(&mut self, repair: &RepairPart) -> DriveResult {
+        if self.is_whole(repair.operation) {
             return Ok(DriveReply::Accepted(ShardStatus::Present));
         }
-        let part = part_entry(restock);
-        let (status, stored) = self.shard_from(&part, restock.shard, &restock.source)?;
+        let part = part_entry(repair);
+        let (status, stored) = self.shard_from(&part, repair.shard, &repair.source)?;
         if let Some(stored) = stored {
-            self.shards.insert(restock.operation, stored);
-            self.rotten.remove(&restock.operation);
+            self.shards.insert(repair.operation, stored);
+            self.rotten.remove(&repair.operation);
         }
         Ok(DriveReply::Accepted(status))
     }
@@ -197,13 +197,13 @@ impl MemoryDrive {
 }
 
 /// A part as an entry of its own, as far as its shard goes.
-fn part_entry(restock: &Restock) -> Entry {
+fn part_entry(repair: &RepairPart) -> Entry {
     Entry {
         ballot: holdfast_types::Ballot::ZERO,
         order: holdfast_types::Ballot::ZERO,
-        operation: restock.operation,
+        operation: repair.operation,
         kind: holdfast_types::EntryKind::Put,
-        geometry: restock.geometry,
+        geometry: repair.geometry,
         metadata: Bytes::new(),
         parts: Vec::new(),
     }

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use holdfast_drive::value::scrub_book::Ledger;
 use holdfast_drive_api::{
     DriveError, DriveReply, DriveResult, Scope, ShardRead, UploadHandle, UploadTarget, Verify,
-    scrub::{Count, ScrubStatus},
+    scrub::{ScrubStatus, ShardCount},
 };
 use holdfast_erasure::{Salt, open_block};
 use holdfast_register::{Held, ShardStatus};
@@ -82,7 +82,7 @@ impl MemoryDrive {
             ScrubOrder::Start => {
                 let bytes = self.shards.values().map(|stored| stored.bytes.len() as u64).sum();
                 self.scrubbed
-                    .begin(Count { shards: self.shards.len() as u64, bytes }, now.micros());
+                    .begin(ShardCount { shards: self.shards.len() as u64, bytes }, now.micros());
                 self.scrubbed.pass.found = self.condemn_rotten(now);
                 self.scrubbed.pass.read = self.scrubbed.ledger.owed();
                 self.scrubbed.ledger = Ledger::default();
@@ -106,8 +106,12 @@ impl MemoryDrive {
         let before = self.rotten.len();
         for (key, version, operation) in named {
             let stamp = self.buckets.get(&key.bucket).copied().unwrap_or(BucketStamp::REGISTRY);
-            let scope =
-                Scope { bucket: stamp, set: SetIndex(0), set_epoch: self.set_epoch, led: false };
+            let scope = Scope {
+                bucket: stamp,
+                set: SetIndex(0),
+                set_epoch: self.set_epoch,
+                ahead_of_clock: false,
+            };
             let Some(shard) = self.shards.get(&operation).map(|stored| stored.shard) else {
                 continue;
             };

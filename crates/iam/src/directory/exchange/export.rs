@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use super::{
-    files::{ExportedGroup, ExportedKey, ExportedUser, Files, Mapping},
+    files::{ExportFiles, ExportedGroup, ExportedKey, ExportedUser, Mapping},
     times::Time,
 };
 use crate::{
     Policy,
-    directory::{AccessKey, Directory, Names, Secret},
+    directory::{AccessKey, Directory, Secret, SortedNames},
 };
 
 /// The version of entries that have one.
@@ -18,7 +18,7 @@ const VERSION: u32 = 1;
 
 /// Everything but temporary keys and policies that are built in, which every cluster has.
 #[must_use]
-pub fn export(directory: &Directory) -> Files {
+pub fn export(directory: &Directory) -> ExportFiles {
     let policies = directory.policies().filter(|(_, named)| !named.is_built_in);
     let users = directory.users();
     let members = directory.members();
@@ -36,7 +36,7 @@ pub fn export(directory: &Directory) -> Files {
         users.iter().map(|(name, user)| (*name, &user.policies, user.updated_micros));
     let group_policies =
         directory.groups().map(|(name, group)| (name, &group.policies, group.updated_micros));
-    Files {
+    ExportFiles {
         policies: policies.map(|(name, own)| (name.to_owned(), document(&own.policy))).collect(),
         groups: groups.collect(),
         keys: directory
@@ -76,9 +76,11 @@ fn exported(directory: &Directory, access_key: &str, key: &AccessKey) -> (String
     (access_key.to_owned(), exported)
 }
 
-fn mappings<'a>(all: impl Iterator<Item = (&'a str, &'a Names, u64)>) -> BTreeMap<String, Mapping> {
+fn mappings<'a>(
+    all: impl Iterator<Item = (&'a str, &'a SortedNames, u64)>,
+) -> BTreeMap<String, Mapping> {
     let with_some = all.filter(|(_, policies, _)| !policies.is_empty());
-    let mapping = |(name, policies, updated): (&str, &Names, u64)| {
+    let mapping = |(name, policies, updated): (&str, &SortedNames, u64)| {
         let policies: Vec<&str> = policies.iter().map(|policy| &**policy).collect();
         let policy = policies.join(",");
         (name.to_owned(), Mapping { version: VERSION, policy, updated_at: Time(updated) })

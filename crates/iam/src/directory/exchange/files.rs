@@ -13,7 +13,7 @@ const FOLDER: &str = "iam-assets/";
 
 /// All files of an export, by what they hold.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Files {
+pub struct ExportFiles {
     /// Documents by name.
     pub policies: BTreeMap<String, Value>,
     /// Users by name.
@@ -117,7 +117,7 @@ pub struct FileError {
     pub column: usize,
 }
 
-impl Files {
+impl ExportFiles {
     /// Takes in the file at `path` of an archive. Files with other names mean nothing.
     ///
     /// # Errors

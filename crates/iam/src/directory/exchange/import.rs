@@ -8,14 +8,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
-use super::files::{ExportedGroup, ExportedKey, ExportedUser, Files, Mapping};
-use crate::directory::{Change, ChangeError, Holder, NewKey, Parent, apply::Edit};
+use super::files::{ExportFiles, ExportedGroup, ExportedKey, ExportedUser, Mapping};
+use crate::directory::{Change, ChangeError, Holder, NewKey, Parent, apply::DirectoryEdit};
 
 /// What another cluster exported.
 #[derive(Clone, Debug, Default)]
 pub struct Import {
     /// Its files.
-    pub files: Files,
+    pub files: ExportFiles,
     /// What its root was called, when it was not what this one's is. Whoever is named here has all rights by his keys.
     pub roots: Vec<String>,
 }
@@ -28,7 +28,7 @@ pub struct Imported {
     /// Its name here.
     pub name: String,
     /// What became of it.
-    pub outcome: Outcome,
+    pub outcome: EntryOutcome,
 }
 
 /// Kinds of entries.
@@ -52,7 +52,7 @@ pub enum ImportedKind {
 
 /// What became of an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Outcome {
+pub enum EntryOutcome {
     /// It is here now.
     Added,
     /// There was no need, for this reason.
@@ -61,16 +61,16 @@ pub enum Outcome {
     Failed(String),
 }
 
-impl From<ChangeError> for Outcome {
+impl From<ChangeError> for EntryOutcome {
     fn from(error: ChangeError) -> Self {
         Self::Failed(error.to_string())
     }
 }
 
-type Result = std::result::Result<(), Outcome>;
+type Result = std::result::Result<(), EntryOutcome>;
 
 /// Takes in all entries that can be.
-pub(in crate::directory) fn import(edit: &mut Edit<'_>, import: &Import) -> Vec<Imported> {
+pub(in crate::directory) fn import(edit: &mut DirectoryEdit<'_>, import: &Import) -> Vec<Imported> {
     let files = &import.files;
     let mut to = Importing {
         edit,
@@ -110,7 +110,7 @@ pub(in crate::directory) fn import(edit: &mut Edit<'_>, import: &Import) -> Vec<
 
 /// An import on its way.
 struct Importing<'a, 'b> {
-    edit: &'a mut Edit<'b>,
+    edit: &'a mut DirectoryEdit<'b>,
     import: &'a Import,
     /// What policies of the files are called here; `None`: they are not here.
     policies: BTreeMap<&'a str, Option<String>>,
@@ -123,7 +123,7 @@ struct Importing<'a, 'b> {
 
 impl<'a> Importing<'a, '_> {
     fn tell(&mut self, kind: ImportedKind, name: &str, done: Result) {
-        let outcome = done.err().unwrap_or(Outcome::Added);
+        let outcome = done.err().unwrap_or(EntryOutcome::Added);
         self.report.push(Imported { kind, name: name.to_owned(), outcome });
     }
 
@@ -142,10 +142,10 @@ impl<'a> Importing<'a, '_> {
             }
             Some(free) => {
                 let put = Change::PutPolicy { policy: free.to_owned(), text: document.to_string() };
-                self.edit.apply(put).map(drop).map_err(Outcome::from)
+                self.edit.apply(put).map(drop).map_err(EntryOutcome::from)
             }
         };
-        let is_here = !matches!(done, Err(Outcome::Failed(_)));
+        let is_here = !matches!(done, Err(EntryOutcome::Failed(_)));
         let name_here = free.unwrap_or(name).to_owned();
         self.tell(ImportedKind::Policy, &name_here, done);
         self.policies.insert(name, is_here.then_some(name_here));
@@ -180,7 +180,7 @@ impl<'a> Importing<'a, '_> {
         self.groups.insert(name);
         for user in others {
             let why = format!("`{user}` did not come with this import, and is no member");
-            self.tell(ImportedKind::Group, name, Err(Outcome::Failed(why)));
+            self.tell(ImportedKind::Group, name, Err(EntryOutcome::Failed(why)));
         }
         Ok(())
     }
@@ -195,7 +195,7 @@ impl<'a> Importing<'a, '_> {
             Some(here) => here.clone().ok_or_else(|| format!("`{name}` is not here")),
             None => Ok(name.to_owned()),
         });
-        let policies = here.collect::<std::result::Result<_, _>>().map_err(Outcome::Failed)?;
+        let policies = here.collect::<std::result::Result<_, _>>().map_err(EntryOutcome::Failed)?;
         match self.edit.apply(Change::Attach { holder, policies }) {
             Err(ChangeError::AlreadyApplied { .. }) => Err(skipped("it is so already")),
             done => Ok(done.map(drop)?),
@@ -225,7 +225,7 @@ impl<'a> Importing<'a, '_> {
     }
 
     /// Whose a key is here. Nobody becomes root because nothing else is known of him.
-    fn parent(&self, name: &str) -> std::result::Result<Parent, Outcome> {
+    fn parent(&self, name: &str) -> std::result::Result<Parent, EntryOutcome> {
         if self.users.contains(name) {
             return Ok(Parent::user(name));
         }
@@ -235,12 +235,12 @@ impl<'a> Importing<'a, '_> {
             return Ok(Parent::Root);
         }
         let why = "did not come with this import; if root was called so, say it when you import";
-        Err(Outcome::Failed(format!("`{name}`, whose it is, {why}")))
+        Err(EntryOutcome::Failed(format!("`{name}`, whose it is, {why}")))
     }
 }
 
 /// The policy that limits a key. A key that had one must not lose it.
-fn own_policy(key: &ExportedKey) -> std::result::Result<Option<String>, Outcome> {
+fn own_policy(key: &ExportedKey) -> std::result::Result<Option<String>, EntryOutcome> {
     let is_embedded = key.claims.get("sa-policy").is_some_and(|kind| kind == "embedded-policy");
     match &key.session_policy {
         Value::Object(policy) if policy.get("Statement").is_some_and(|some| !some.is_null()) => {
@@ -252,20 +252,20 @@ fn own_policy(key: &ExportedKey) -> std::result::Result<Option<String>, Outcome>
 }
 
 /// Users and groups have other words than keys. What has none was never disabled.
-fn is_enabled(status: &str) -> std::result::Result<bool, Outcome> {
+fn is_enabled(status: &str) -> std::result::Result<bool, EntryOutcome> {
     match status {
         "enabled" | "on" | "" => Ok(true),
         "disabled" | "off" => Ok(false),
-        _ => Err(Outcome::Failed(format!("its status `{status}` is not known"))),
+        _ => Err(EntryOutcome::Failed(format!("its status `{status}` is not known"))),
     }
 }
 
-fn skipped(why: &str) -> Outcome {
-    Outcome::Skipped(why.to_owned())
+fn skipped(why: &str) -> EntryOutcome {
+    EntryOutcome::Skipped(why.to_owned())
 }
 
-fn failed(why: &str) -> Outcome {
-    Outcome::Failed(why.to_owned())
+fn failed(why: &str) -> EntryOutcome {
+    EntryOutcome::Failed(why.to_owned())
 }
 
 /// Whether a policy is this document, however either is written down.

@@ -8,7 +8,7 @@ mod import;
 mod times;
 
 pub use export::export;
-pub use files::{ExportedGroup, ExportedKey, ExportedUser, FileError, Files, Mapping};
+pub use files::{ExportFiles, ExportedGroup, ExportedKey, ExportedUser, FileError, Mapping};
 pub(super) use import::import;
-pub use import::{Import, Imported, ImportedKind, Outcome};
+pub use import::{EntryOutcome, Import, Imported, ImportedKind};
 pub use times::Time;

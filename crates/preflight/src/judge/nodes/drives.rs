@@ -2,22 +2,22 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::{gather::Disk, text::decimal};
+use crate::{gather::DiskFacts, text::decimal};
 
 /// What drives should have in common, and how it is read.
-const TRAITS: [(&str, fn(&Disk) -> String); 3] = [
-    ("model", |disk| told(&disk.model)),
+const TRAITS: [(&str, fn(&DiskFacts) -> String); 3] = [
+    ("model", |disk| or_unknown(&disk.model)),
     ("size", |disk| decimal(disk.bytes)),
-    ("firmware", |disk| told(&disk.firmware)),
+    ("firmware", |disk| or_unknown(&disk.firmware)),
 ];
 
-fn told(text: &str) -> String {
+fn or_unknown(text: &str) -> String {
     if text.is_empty() { "unknown".to_owned() } else { text.to_owned() }
 }
 
 /// A line for each trait in which the drives of nodes differ. Nodes without drives do not count.
-pub(super) fn differences(nodes: &[(&str, Vec<&Disk>)]) -> Vec<String> {
-    let look = |(name, of): (&str, fn(&Disk) -> String)| {
+pub(super) fn differences(nodes: &[(&str, Vec<&DiskFacts>)]) -> Vec<String> {
+    let look = |(name, of): (&str, fn(&DiskFacts) -> String)| {
         let mut groups: BTreeMap<String, Vec<&str>> = BTreeMap::new();
         for (node, drives) in nodes.iter().filter(|(_, drives)| !drives.is_empty()) {
             let values: BTreeSet<String> = drives.iter().map(|disk| of(disk)).collect();
@@ -35,8 +35,8 @@ pub(super) fn differences(nodes: &[(&str, Vec<&Disk>)]) -> Vec<String> {
 mod tests {
     use super::*;
 
-    fn disk(model: &str, bytes: u64, firmware: &str) -> Disk {
-        Disk {
+    fn disk(model: &str, bytes: u64, firmware: &str) -> DiskFacts {
+        DiskFacts {
             name: "nvme0n1".to_owned(),
             bytes,
             is_physical: true,
@@ -61,7 +61,8 @@ mod tests {
         let usual = disk("A 1", 15_360_950_534_144, "0107");
         let newer = disk("A 1", 15_360_950_534_144, "0108");
         let other = disk("B 2", 7_681_501_126_656, "");
-        let beside = |drives: Vec<&Disk>| differences(&[("n1", vec![&usual; 2]), ("n2", drives)]);
+        let beside =
+            |drives: Vec<&DiskFacts>| differences(&[("n1", vec![&usual; 2]), ("n2", drives)]);
         assert_eq!(beside(vec![&newer; 2]), ["firmware is 0107 on n1; 0108 on n2"]);
         assert_eq!(beside(vec![&usual, &newer]), ["firmware is 0107 on n1; 0107 and 0108 on n2"]);
         let all = [

@@ -12,7 +12,7 @@ pub(super) fn learned(nodes: &[NodeFacts], links: &[NodeLink]) -> Vec<NodeFacts>
     for node in &mut all {
         for peer in &mut node.facts.network.peers {
             if let Some(FullPackets::Unknown(_)) = peer.packets {
-                peer.packets = told(&node.node, peer, nodes, links).or(peer.packets.take());
+                peer.packets = full_packets(&node.node, peer, nodes, links).or(peer.packets.take());
             }
         }
     }
@@ -20,7 +20,12 @@ pub(super) fn learned(nodes: &[NodeFacts], links: &[NodeLink]) -> Vec<NodeFacts>
 }
 
 /// What became of full packets from the node `from` to `peer`.
-fn told(from: &str, peer: &Peer, nodes: &[NodeFacts], links: &[NodeLink]) -> Option<FullPackets> {
+fn full_packets(
+    from: &str,
+    peer: &Peer,
+    nodes: &[NodeFacts],
+    links: &[NodeLink],
+) -> Option<FullPackets> {
     let link = links.iter().find(|link| link.from == from && is_at(&link.to, peer))?;
     let other = nodes.iter().find(|node| node.node == link.to)?;
     let back = other.facts.network.peers.iter().find(|peer| is_at(from, peer))?;

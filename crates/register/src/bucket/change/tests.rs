@@ -37,12 +37,12 @@ fn matrix(first: Change) -> Vec<String> {
     let name = |change: &Change| {
         let name = variant(&change.state) + if change.is_settling { "*" } else { "" };
         match &change.state {
-            State::Deciding(_, outcome, error) => {
+            BucketAwaited::Deciding(_, outcome, error) => {
                 let mark = if error.is_some() { "!" } else { "" };
                 format!("{name}{mark} {:?}", outcome.stamp.phase)
             }
-            State::Closing(outcome) => format!("{name} {:?}", outcome.stamp.phase),
-            State::Informing(creating, _) | State::Confirming(creating, _)
+            BucketAwaited::Closing(outcome) => format!("{name} {:?}", outcome.stamp.phase),
+            BucketAwaited::Informing(creating, _) | BucketAwaited::Confirming(creating, _)
                 if creating.stamp.id != BucketId(7) =>
             {
                 name + " other"

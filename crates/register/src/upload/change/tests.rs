@@ -36,9 +36,9 @@ fn matrix(first: Change) -> Vec<String> {
     ];
     let name = |change: &Change| {
         let mark = match &change.state {
-            State::Sealing(_, after)
-            | State::Finishing(_, _, after)
-            | State::Reopening(_, after) => match after {
+            UploadAwaited::Sealing(_, after)
+            | UploadAwaited::Finishing(_, _, after)
+            | UploadAwaited::Reopening(_, after) => match after {
                 After::Read => "",
                 After::Refused => "?",
                 After::Unknown(_) => "!",

@@ -1,0 +1,84 @@
+//! [`LookupCache`]: what the decision being made has looked up in all layers. It asks for a register and its places several
+//! times, to know that all is at hand before it is recorded and when that is applied, and each search of a memtable
+//! costs as much as the rest of a look at it: keys of one bucket begin alike.
+
+use bytes::Bytes;
+
+use super::Found;
+
+/// Keys noted for one decision: a register's places, and those of a guard.
+const SINGLES_MAX: usize = 16;
+
+/// Bytes of a version at the end of a register's key.
+const VERSION_BYTES: usize = 16;
+
+/// The registers of one key by version, all there are.
+#[derive(Debug)]
+struct SeenRegisters {
+    prefix: Vec<u8>,
+    found: Vec<([u8; VERSION_BYTES], Found)>,
+}
+
+impl SeenRegisters {
+    /// The version of a register that is one of them.
+    fn version_of(&self, register: &[u8]) -> Option<[u8; VERSION_BYTES]> {
+        register.strip_prefix(&self.prefix[..])?.try_into().ok()
+    }
+}
+
+/// What was looked up, as it stands by what was put since.
+#[derive(Default, Debug)]
+pub(crate) struct LookupCache {
+    registers: Option<SeenRegisters>,
+    singles: Vec<(Bytes, Found)>,
+}
+
+impl LookupCache {
+    /// What is held for a key, if that is known.
+    pub(crate) fn get(&self, key: &[u8]) -> Option<Found> {
+        if let Some((_, found)) = self.singles.iter().find(|(seen, _)| seen == key) {
+            return Some(found.clone());
+        }
+        let registers = self.registers.as_ref()?;
+        let version = registers.version_of(key)?;
+        let found = registers.found.iter().find(|(seen, _)| *seen == version);
+        Some(found.map(|(_, found)| found.clone()).unwrap_or_default())
+    }
+
+    /// Takes note of what is held for a key.
+    pub(crate) fn note(&mut self, key: &[u8], found: &Found) {
+        if self.singles.len() < SINGLES_MAX {
+            self.singles.push((Bytes::copy_from_slice(key), found.clone()));
+        }
+    }
+
+    /// Takes note of all registers of the key that encodes as `prefix`.
+    pub(crate) fn note_registers(&mut self, prefix: &[u8], found: &[(Bytes, Found)]) {
+        let mut registers = SeenRegisters { prefix: prefix.to_vec(), found: Vec::new() };
+        let versions = found
+            .iter()
+            .filter_map(|(register, found)| Some((registers.version_of(register)?, found.clone())));
+        registers.found = versions.collect();
+        self.registers = Some(registers);
+    }
+
+    /// What is held for a key is this from now on.
+    pub(crate) fn put(&mut self, key: &[u8], found: Found) {
+        if let Some((_, seen)) = self.singles.iter_mut().find(|(seen, _)| seen == key) {
+            *seen = found;
+            return;
+        }
+        let Some(registers) = &mut self.registers else { return };
+        let Some(version) = registers.version_of(key) else { return };
+        match registers.found.iter_mut().find(|(seen, _)| *seen == version) {
+            Some((_, seen)) => *seen = found,
+            None => registers.found.push((version, found)),
+        }
+    }
+
+    /// Another decision begins, or what layers hold has changed otherwise.
+    pub(crate) fn clear(&mut self) {
+        self.registers = None;
+        self.singles.clear();
+    }
+}

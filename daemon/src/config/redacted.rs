@@ -1,0 +1,127 @@
+//! The settings as operators may see them: without secrets, to be compared between nodes.
+
+use std::collections::BTreeMap;
+
+use holdfast_placement::{PoolSpec, endpoint::authority_of};
+use holdfast_preflight::NamedNode;
+
+use super::{Config, Role, RootKeys, audit::WebhookSettings, openid};
+
+/// The settings by their names in the environment. Secrets are left out.
+#[must_use]
+pub fn settings(config: &Config) -> BTreeMap<String, String> {
+    let Config {
+        role,
+        listen,
+        certs_dir,
+        domains,
+        region,
+        arbiters,
+        memory_bytes,
+        requests,
+        scale,
+        audit,
+        allows_public,
+        trusted_proxies,
+        openid,
+        ..
+    } = config;
+    let (volumes, nodes) = match role {
+        Role::Server { pools, .. } => {
+            let all = pools.iter().flat_map(|pool| &pool.endpoints).map(ToString::to_string);
+            (Some(all.collect::<Vec<_>>().join(" ")), None)
+        }
+        Role::Gateway { nodes } => (None, Some(nodes.join(" "))),
+    };
+    let all = [
+        ("HOLDFAST_VOLUMES", volumes),
+        ("HOLDFAST_NODES", nodes),
+        ("HOLDFAST_ADDRESS", Some(listen.to_string())),
+        ("HOLDFAST_CERTS_DIR", certs_dir.as_ref().map(|dir| dir.display().to_string())),
+        ("HOLDFAST_DOMAIN", (!domains.is_empty()).then(|| domains.join(","))),
+        ("HOLDFAST_REGION", region.clone()),
+        ("HOLDFAST_ARBITERS", arbiters.map(|count| count.to_string())),
+        ("HOLDFAST_MEMORY", memory_bytes.map(|bytes| bytes.to_string())),
+        ("HOLDFAST_REQUESTS", requests.map(|count| count.to_string())),
+        ("HOLDFAST_AUDIT_FILE", audit.file.as_ref().map(|file| file.display().to_string())),
+        ("HOLDFAST_AUDIT_WEBHOOK", audit.webhook.as_ref().map(WebhookSettings::place)),
+        ("HOLDFAST_PUBLIC_ACCESS", (!allows_public).then(|| "off".to_owned())),
+        (
+            "HOLDFAST_TRUSTED_PROXIES",
+            Some(trusted_proxies.to_string()).filter(|all| !all.is_empty()),
+        ),
+        ("HOLDFAST_SCALE", (*scale != 1).then(|| scale.to_string())),
+    ];
+    let all = all.into_iter().chain(openid::redacted(openid.as_ref()));
+    all.filter_map(|(name, value)| Some((name.to_owned(), value?))).collect()
+}
+
+/// What must never be told.
+#[must_use]
+pub fn secrets(config: &Config, root: &RootKeys) -> Vec<String> {
+    let token = config.audit.webhook.as_ref().and_then(|webhook| webhook.token.as_ref());
+    let secrets =
+        config.secret.iter().chain(&config.old_secret).chain(token).map(|secret| secret.0.clone());
+    secrets.chain([root.password.clone()]).collect()
+}
+
+/// The nodes that the volumes name, with the folders of their drives.
+#[must_use]
+pub fn nodes(config: &Config) -> Vec<NamedNode> {
+    let Role::Server { pools, .. } = &config.role else { return Vec::new() };
+    let mut nodes: Vec<NamedNode> = Vec::new();
+    for (url, drives) in pools.iter().flat_map(PoolSpec::by_node) {
+        let here = format!("127.0.0.1:{}", config.listen.port);
+        let folders = drives.iter().map(|drive| drive.path.clone()).collect();
+        let named = NamedNode::at(url.map_or(&here, authority_of), folders);
+        match nodes.iter_mut().find(|node| (&node.host, node.port) == (&named.host, named.port)) {
+            Some(node) => node.folders.extend(named.folders),
+            None => nodes.push(named),
+        }
+    }
+    nodes
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser as _;
+
+    use super::*;
+    use crate::config::cli::Cli;
+
+    /// Goal: what is set is told by its name, and no secret is. Method: a node of two pools with all secrets.
+    #[test]
+    fn settings_are_told_without_secrets() {
+        let env = [
+            ("HOLDFAST_ROOT_USER", "admin"),
+            ("HOLDFAST_ROOT_PASSWORD", "12345678"),
+            ("HOLDFAST_CLUSTER_SECRET", "0123456789abcdef"),
+            ("HOLDFAST_CLUSTER_SECRET_OLD", "fedcba9876543210"),
+            ("HOLDFAST_TRUSTED_PROXIES", "10.0.0.5"),
+            ("HOLDFAST_DOMAIN", "s3.example"),
+            ("HOLDFAST_AUDIT_WEBHOOK", "https://audit.example/sesame"),
+            ("HOLDFAST_AUDIT_WEBHOOK_TOKEN", "open-sesame"),
+            ("HOLDFAST_OPENID_CONFIG_URL", "https://idp.example/"),
+            ("HOLDFAST_OPENID_CLIENT_ID", "store"),
+            ("HOLDFAST_PUBLIC_ACCESS", "off"),
+        ];
+        let env = env.map(|(name, value)| (name.to_owned(), value.to_owned()));
+        let volumes =
+            ["holdfastd", "http://n{1...2}:9000/a{1...2}", "http://n{1...2}:9000/b{1...2}"];
+        let cli = Cli::try_parse_from(volumes).expect("volumes");
+        let config = Config::read(&cli, &env.into(), "/", &|_| false).expect("valid");
+        let told = settings(&config);
+        assert_eq!(told["HOLDFAST_DOMAIN"], "s3.example");
+        assert_eq!(told["HOLDFAST_OPENID_CLIENT_ID"], "store");
+        assert_eq!(told["HOLDFAST_PUBLIC_ACCESS"], "off");
+        assert!(told["HOLDFAST_VOLUMES"].contains("http://n2:9000/b2"), "{told:?}");
+        let root = config.root.clone().expect("set");
+        let hidden = secrets(&config, &root);
+        assert_eq!(hidden, ["0123456789abcdef", "fedcba9876543210", "open-sesame", "12345678"]);
+        assert_eq!(told["HOLDFAST_TRUSTED_PROXIES"], "10.0.0.5/32");
+        assert_eq!(told["HOLDFAST_AUDIT_WEBHOOK"], "https://audit.example");
+        assert!(hidden.iter().all(|secret| !format!("{told:?}").contains(secret)), "{told:?}");
+        let nodes = nodes(&config);
+        assert_eq!((nodes.len(), nodes[1].host.as_str(), nodes[1].folders.len()), (2, "n2", 4));
+    }
+}

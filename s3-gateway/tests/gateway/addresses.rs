@@ -1,0 +1,152 @@
+//! What a request is about, however it is written. Method: the whole service over HTTP; beside what is asked for lies what
+//! another reading would hit.
+
+use crate::support::{Answer, Call, Harness, get, put};
+use holdfast_engine::checksum::{Algorithm, Digester};
+
+async fn harness(domain: &str) -> Harness {
+    let harness = Harness::with(|config| config.domains = vec![domain.to_owned()]);
+    for bucket in ["/data", "/logs", "/scratch"] {
+        put(&harness, bucket, b"").await.ok();
+    }
+    put(&harness, "/logs/app.log", b"precious").await.ok();
+    harness
+}
+
+/// Goal: the default of the SDKs of JavaScript, Go, Java and Rust is served. The story: the bucket in the host was dropped, so that a PUT
+/// wrote into another bucket, a DELETE of an object deleted a bucket, and an empty list emptied copies. Method: such
+/// requests, signed in headers and in URLs, below a domain and below localhost.
+#[tokio::test]
+async fn buckets_in_the_host() {
+    let harness = harness("store.example").await;
+    for (host, presigned) in [
+        ("data.store.example", false),
+        ("data.store.example:9000", true),
+        ("data.localhost:9000", false),
+    ] {
+        let send = async |method, path: &str, body: &'static [u8]| -> Answer {
+            let call = Call::new(method, path).host(host).body(body);
+            if presigned {
+                call.send_presigned(&harness, 60).await
+            } else {
+                call.send(&harness).await
+            }
+        };
+        send("PUT", "/logs/app.log", b"mine").await.ok();
+        send("PUT", "/scratch", b"").await.ok();
+        assert_eq!(send("GET", "/logs/app.log", b"").await.ok().text(), "mine", "{host}");
+        let keys = send("GET", "/?list-type=2", b"").await.ok().tags("Key");
+        assert_eq!(keys, ["logs/app.log", "scratch"], "{host}");
+        let xml = b"<Delete><Object><Key>logs/app.log</Key></Object></Delete>";
+        assert_eq!(send("POST", "/?delete", xml).await.ok().tags("Key"), ["logs/app.log"]);
+        send("DELETE", "/scratch", b"").await.ok();
+        assert_eq!(get(&harness, "/data").await.tags("Key").len(), 0);
+        assert_eq!(get(&harness, "/logs/app.log").await.ok().text(), "precious");
+        get(&harness, "/scratch").await.ok();
+    }
+    let create = Call::new("PUT", "/").host("new.store.example");
+    create.send(&harness).await.ok();
+    Call::new("HEAD", "/").host("new.localhost").send(&harness).await.ok();
+    get(&harness, "/new").await.ok();
+}
+
+/// Goal: a host that may be meant otherwise is never read as another request, and stores go on to be called what they
+/// are called. Method: both, without a domain that fits.
+#[tokio::test]
+async fn hosts_that_nobody_named() {
+    let harness = harness("other.example").await;
+    for (method, path) in
+        [("PUT", "/logs/app.log"), ("DELETE", "/scratch"), ("GET", "/?list-type=2"), ("PUT", "/")]
+    {
+        let call = Call::new(method, path).host("data.store.example");
+        let refused = call.send(&harness).await;
+        refused.refused(400, "InvalidHostHeader");
+        assert!(refused.tag("Detail").contains("--domain"), "{}", refused.text());
+    }
+    assert_eq!(get(&harness, "/logs/app.log").await.ok().text(), "precious");
+    get(&harness, "/scratch").await.ok();
+    let names = [
+        "storage-node1:9000",
+        "s3.example.com",
+        "10.0.0.1:9000",
+        "[::1]:9000",
+        "holdfast.default.svc.cluster.local",
+        "other.example",
+    ];
+    for host in names {
+        let read = Call::new("GET", "/logs/app.log").host(host).send(&harness).await;
+        assert_eq!(read.ok().text(), "precious", "{host}");
+    }
+    // A bucket that would take the host away, and one that is made elsewhere while the host is in use.
+    let taking = Call::new("PUT", "/holdfast").host("holdfast.default.svc.cluster.local");
+    taking.send(&harness).await.refused(400, "InvalidHostHeader");
+    put(&harness, "/holdfast", b"").await.ok();
+    let read = Call::new("GET", "/logs/app.log").host("holdfast.default.svc.cluster.local");
+    read.send(&harness).await.refused(400, "InvalidHostHeader");
+}
+
+/// Goal: a slash behind the bucket changes nothing. The story: it switched the verification of XML off, and a DeleteObjects with a wrong
+/// checksum was carried out. Method: the same requests with and without.
+#[tokio::test]
+async fn a_slash_behind_the_bucket() {
+    let harness = harness("store.example").await;
+    let mut digester = Digester::new(Some(Algorithm::Crc32));
+    digester.update(b"other");
+    let wrong = digester.finish().checksum.unwrap().value;
+    let xml = "<Delete><Object><Key>app.log</Key></Object></Delete>";
+    for path in ["/logs?delete", "/logs/?delete="] {
+        let delete = Call::new("POST", path).body(xml).header("x-amz-checksum-crc32", &wrong);
+        delete.send(&harness).await.refused(400, "BadDigest");
+    }
+    for path in ["/new", "/new/"] {
+        let xml = "<CreateBucketConfiguration><Tags/></CreateBucketConfiguration>";
+        let create = Call::new("PUT", path).body(xml).send(&harness).await;
+        create.refused(501, "NotImplemented");
+    }
+    assert_eq!(get(&harness, "/logs/?list-type=2").await.ok().tags("Key"), ["app.log"]);
+}
+
+/// Goal: texts in URLs and headers are decoded as AWS does. The story: s5cmd writes spaces in the source of a copy as pluses; it moved another
+/// object and deleted the right one. Method: names that differ in that alone, in every place that names them.
+#[tokio::test]
+async fn pluses_and_spaces() {
+    let harness = harness("store.example").await;
+    put(&harness, "/data/run%207/m", b"spaced").await.ok();
+    put(&harness, "/data/run%2B7/m", b"plus").await.ok();
+    for (source, expected) in [
+        ("data/run+7/m", "spaced"),
+        ("/data/run%207/m", "spaced"),
+        ("data%2Frun%2B7%2Fm", "plus"),
+        ("data/run+7/m?versionId=null", "spaced"),
+    ] {
+        let copy = Call::new("PUT", "/data/best").header("x-amz-copy-source", source);
+        copy.send(&harness).await.ok();
+        assert_eq!(get(&harness, "/data/best").await.text(), expected, "{source}");
+    }
+    // The signer escapes what it is given; here it is to be sent as it stands.
+    let send = async |query: &str| {
+        let request =
+            crate::support::sign::signed(Call::new("GET", &format!("/data{query}"))).request;
+        let (mut parts, body) = request.into_parts();
+        parts.uri = parts.uri.to_string().replace("%20", "+").parse().unwrap();
+        harness.exchange(http::Request::from_parts(parts, body)).await
+    };
+    assert_eq!(send("?prefix=run 7").await.ok().tags("Key"), ["run 7/m"]);
+    assert_eq!(send("?marker=run 7/m").await.ok().tags("Key"), ["run+7/m"]);
+    let named = send("/best?response-content-disposition=a b").await;
+    assert_eq!(named.ok().header("content-disposition"), "a b");
+}
+
+/// Goal: names in other scripts pass through headers. The story: the names of macOS's screenshots hold U+202F, and a signature over it was
+/// refused. Method: such spaces, folded by the signer as Go and as Python do.
+#[tokio::test]
+async fn spaces_of_other_scripts() {
+    let harness = harness("store.example").await;
+    for space in ["\u{202f}", "\u{3000}", "\u{a0}"] {
+        let name = format!("attachment; filename=\"9.41{space}AM.png\"");
+        let put = Call::new("PUT", "/data/k").header("content-disposition", &name).body("v");
+        put.header("x-amz-meta-name", &name).send(&harness).await.ok();
+        let read = get(&harness, "/data/k").await;
+        assert_eq!(read.headers["content-disposition"].as_bytes(), name.as_bytes());
+    }
+}

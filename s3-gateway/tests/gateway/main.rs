@@ -1,0 +1,30 @@
+//! The gateway as clients meet it: the whole service over HTTP, in front of a store in memory.
+
+mod acls;
+mod activity;
+mod addresses;
+mod admin;
+mod allow_list;
+mod bodies;
+mod callers;
+mod clients;
+mod cors;
+mod forms;
+mod fuzz;
+mod held_bodies;
+mod idle_timeout;
+mod lifecycle;
+mod minio_admin;
+mod minio_buckets;
+mod minio_extensions;
+mod minio_service;
+mod minio_users;
+mod original_headers;
+mod policies;
+mod responses;
+mod sessions;
+mod signatures;
+mod support;
+mod tagging;
+mod uploads;
+mod users;

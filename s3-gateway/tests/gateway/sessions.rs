@@ -1,0 +1,150 @@
+//! Goal: clients of STS get what they ask for, or an answer that they read. Method: the whole service over HTTP, asked as SDKs,
+//! MinIO's clients and browsers ask.
+
+use std::sync::Arc;
+
+use crate::support::{ACCESS_KEY, Answer, Call, Harness, now};
+use async_trait::async_trait;
+use holdfast_s3_gateway::sts::{WebClaims, WebIdentity, WebIdentityError};
+
+/// A call with these parameters in its body.
+fn form(parameters: &str) -> Call {
+    let call = Call::new("POST", "/").header("content-type", "application/x-www-form-urlencoded");
+    call.body(format!("{parameters}&Version=2011-06-15"))
+}
+
+/// The same call, signed by a temporary key.
+fn by_session(call: Call, given: &Answer) -> Call {
+    let mut call = call.header("x-amz-security-token", &given.tag("SessionToken"));
+    (call.access_key, call.secret_key) = (given.tag("AccessKeyId"), given.tag("SecretAccessKey"));
+    call
+}
+
+/// Goal: root and a user are never taken for each other: root's name is that of policies, and nobody else gets it. Method: who
+/// root, a user and their temporary keys are; a user who would be called so.
+#[tokio::test]
+async fn root_is_told_from_users() {
+    let harness = Harness::new();
+    harness.user("alice", "").await;
+    for (call, arn, account) in [
+        (form("Action=GetCallerIdentity"), "arn:aws:iam:::root", ACCESS_KEY),
+        (form("Action=GetCallerIdentity").by("alice"), "arn:aws:iam:::user/alice", "alice"),
+    ] {
+        let own = call.clone().send(&harness).await;
+        let mut asked = form("Action=AssumeRole");
+        (asked.access_key, asked.secret_key) = (call.access_key.clone(), call.secret_key.clone());
+        let given = asked.send(&harness).await;
+        let session = by_session(call, given.ok()).send(&harness).await;
+        for answer in [own, session] {
+            let told = (answer.ok().tag("Arn"), answer.tag("Account"));
+            assert_eq!(told, (arn.to_owned(), account.to_owned()));
+        }
+    }
+    let body = r#"{"add-user": {"user": "root", "secret_key": "secret-of-root", "policies": [], "groups": []}}"#;
+    let call = Call::new("POST", "/minio/admin/holdfast/v1/users").body(body);
+    let refused = call.send(&harness).await;
+    assert_eq!(refused.status, 400, "{}", refused.text());
+    assert!(refused.text().contains("root is whoever has the keys of the nodes"), "{refused:?}");
+}
+
+/// Goal: a session is what was asked for, or there is none. Method: parameters that would limit or label it, those without an
+/// effect, and actions that are not there.
+#[tokio::test]
+async fn parameters_that_are_not_there_are_refused_by_name() {
+    let harness = Harness::new();
+    for (asked, missing) in [
+        ("AssumeRole&Tags.member.1.Key=team&Tags.member.1.Value=red", "AssumeRole with Tags"),
+        ("AssumeRole&TransitiveTagKeys.member.1=team", "AssumeRole with TransitiveTagKeys"),
+        ("AssumeRole&PolicyArns.member.1.arn=a", "AssumeRole with PolicyArns"),
+        ("AssumeRole&SourceIdentity=ann", "AssumeRole with SourceIdentity"),
+        ("GetSessionToken", "the action \"GetSessionToken\" of STS"),
+    ] {
+        let answer = form(&format!("Action={asked}")).send(&harness).await;
+        answer.refused(501, "NotImplemented");
+        let message = answer.tag("Message").replace("&quot;", "\"");
+        assert_eq!(message, format!("{missing} is not implemented"));
+    }
+    let role = "AssumeRole&RoleArn=arn&RoleSessionName=n&ExternalId=7&Policy=&DurationSeconds=900";
+    form(&format!("Action={role}")).send(&harness).await.ok();
+}
+
+/// Goal: clients that write parameters into the URL are understood, and scripts of every site may read the answers. Method: the
+/// parameters in the URL, and a refusal; both from a script.
+#[tokio::test]
+async fn parameters_may_stand_in_the_url() {
+    let harness = Harness::new();
+    for (action, status) in [("AssumeRole", 200), ("AssumeRoleWithSAML", 501)] {
+        let call = Call::new("POST", &format!("/?Action={action}&DurationSeconds=900"));
+        let answer = call.header("origin", "https://site.example").send(&harness).await;
+        assert_eq!(answer.status, status, "{}", answer.text());
+        assert_eq!(answer.header("access-control-allow-origin"), "*");
+        assert_eq!(answer.header("access-control-allow-credentials"), "");
+    }
+}
+
+/// Goal: policies bound how long temporary keys last. Method: a user to whom more than an hour is denied, in the body and in the
+/// URL.
+#[tokio::test]
+async fn the_length_of_sessions_can_be_bounded() {
+    let harness = Harness::new();
+    let long = r#"{"Effect": "Deny", "Action": "sts:AssumeRole",
+        "Condition": {"NumericGreaterThan": {"sts:DurationSeconds": 3600}}}"#;
+    harness.user("alice", long).await;
+    for (seconds, status) in
+        [("", 200), ("&DurationSeconds=3600", 200), ("&DurationSeconds=3601", 403)]
+    {
+        let asked = form(&format!("Action=AssumeRole{seconds}")).by("alice");
+        assert_eq!(asked.send(&harness).await.status, status, "{seconds}");
+    }
+}
+
+/// Goal: clients of STS read why they are refused, whatever refuses them. Method: a signature, a key and a token that are wrong, and no
+/// signature; each as a script's request.
+#[tokio::test]
+async fn refusals_are_in_the_form_of_sts() {
+    let harness = Harness::new();
+    let asked = || form("Action=GetCallerIdentity");
+    let (mut forged, mut unknown) = (asked(), asked());
+    forged.secret_key.push('x');
+    unknown.access_key.push('x');
+    let token = asked().header("x-amz-security-token", "none");
+    for (answer, code) in [
+        (forged.send(&harness).await, "SignatureDoesNotMatch"),
+        (unknown.send(&harness).await, "InvalidClientTokenId"),
+        (token.send(&harness).await, "InvalidClientTokenId"),
+        (asked().send_unsigned(&harness).await, "MissingAuthenticationToken"),
+    ] {
+        answer.refused(403, code);
+        assert!(
+            answer.text().contains("<ErrorResponse xmlns=\"https://sts.amazonaws.com/"),
+            "{code}"
+        );
+        assert_eq!(answer.header("access-control-allow-origin"), "*");
+    }
+    let unsigned = form("Action=AssumeRole").send_unsigned(&harness).await;
+    assert!(unsigned.tag("Message").ends_with("the request has no signature"), "{unsigned:?}");
+}
+
+/// An identity provider whose tokens are names of policies.
+struct Naming;
+
+#[async_trait]
+impl WebIdentity for Naming {
+    async fn verify(&self, token: &str) -> Result<WebClaims, WebIdentityError> {
+        let policies = token.split(',').map(str::to_owned).collect();
+        Ok(WebClaims { policies, expires: now() + 900, ..WebClaims::default() })
+    }
+}
+
+/// Goal: a typo at the provider is seen where it can be mended. Method: tokens that name policies which are there, some of them, and
+/// none.
+#[tokio::test]
+async fn tokens_name_policies_that_are_there() {
+    let harness = Harness::with(|config| config.web_identity = Some(Arc::new(Naming)));
+    for (token, status) in [("readonly", 200), ("readonly,raedwrite", 200), ("raedonly", 400)] {
+        let asked = form(&format!("Action=AssumeRoleWithWebIdentity&WebIdentityToken={token}"));
+        let answer = asked.send_unsigned(&harness).await;
+        assert_eq!(answer.status, status, "{token}");
+        assert_eq!(answer.text().contains("there is no policy called raedonly"), status == 400);
+    }
+}
