@@ -125,7 +125,7 @@ fn a_pass_is_exact_whatever_goes_on_meanwhile() {
     rig.checkpoint_twice();
     let rotten: Vec<&Object> = first.iter().skip(5).step_by(10).collect();
     rotten.iter().for_each(|object| assert!(rig.rot(object, 20)));
-    rig.scrub(ScrubOrder::Rate(4 << 20));
+    rig.scrub(ScrubOrder::Rate(1 << 20));
     rig.scrub(ScrubOrder::Start);
     let mut next = 1000;
     let mut restarts = 0;
@@ -162,10 +162,32 @@ fn a_pass_is_exact_whatever_goes_on_meanwhile() {
     assert!(rotten.iter().all(|object| rig.shown(object).0 == ShardStatus::Missing));
 }
 
-/// Goal: a pass reads no faster than it is told, is held when told, and goes on where it was. Method: 40
-/// shards in volumes, a rate of 1 MiB a second, the clock.
+/// The story: steps waited for the next tick, nobody made up for that, and a pass of five days took eight. Goal: a pass reads at its
+/// rate, no slower and no faster. Method: shards smaller and larger than a step, whose places lie in a run that is not in memory.
 #[test]
-fn a_pass_keeps_its_rate_and_is_held() {
+fn a_pass_reads_at_its_rate() {
+    const RATE: u64 = 2 << 20;
+    for (count, len) in [(400, 300_000), (20, 6_000_000)] {
+        let mut rig = Rig::with(DriveOptions { run_cache_bytes: 0, ..options() });
+        (1..=count).for_each(|n| rig.put(&object(n, len)));
+        rig.drive.begin_checkpoint();
+        run_jobs(&mut rig.drive);
+        rig.sim.set_cold(true);
+        rig.scrub(ScrubOrder::Rate(RATE));
+        rig.scrub(ScrubOrder::Start);
+        let mut ticks = 0;
+        while rig.drive.scrub_status().phase == ScrubPhase::Shards {
+            rig.pass_a_tick();
+            ticks += 1;
+        }
+        let due = rig.drive.scrub_status().pass.read.bytes * 5 / RATE;
+        assert!(due > 100 && due.abs_diff(ticks) <= due / 10, "{ticks} ticks, not {due}, by {len}");
+    }
+}
+
+/// Goal: a pass is held when told, and goes on where it was. Method: 40 shards in volumes, a rate of 1 MiB a second, the clock.
+#[test]
+fn a_pass_is_held() {
     let mut rig = Rig::new();
     (1..=40).for_each(|n| rig.put(&object(n, 400_000)));
     rig.scrub(ScrubOrder::Rate(1 << 20));
@@ -174,9 +196,7 @@ fn a_pass_keeps_its_rate_and_is_held() {
     for _ in 0..20 {
         rig.pass_a_tick();
     }
-    let after_4_seconds = read(&rig);
-    assert!(after_4_seconds > 1 << 20, "it reads: {after_4_seconds}");
-    assert!(after_4_seconds < 5 << 20, "a mebibyte a second: {after_4_seconds}");
+    assert!((1..rig.drive.facts().used_bytes).contains(&read(&rig)), "it is under way");
     assert!(rig.scrub(ScrubOrder::Pause).paused);
     rig.pass_a_tick();
     let held = read(&rig);

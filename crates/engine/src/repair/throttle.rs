@@ -26,6 +26,9 @@ const TURN_POLL: Duration = Duration::from_millis(5);
 /// How often a paused rebuild looks whether it may go on.
 const PAUSE_POLL: Duration = Duration::from_millis(200);
 
+/// What a rebuild may make up for when it is behind its bound: timers fire late, by more than a small register takes.
+const CATCH_UP_MICROS: u64 = 100_000;
+
 /// What the healer and all rebuilds of a node share.
 pub(crate) struct Throttle {
     admission: Arc<Admission>,
@@ -45,6 +48,25 @@ struct Bounds {
     bytes_per_second: u64,
     /// On the monotonic clock: until then the bytes brought so far take.
     until_micros: u64,
+}
+
+impl Bounds {
+    /// Counts so many bytes as brought, or says how long they have to wait.
+    fn take(&mut self, now: u64, bytes: u64) -> Option<Duration> {
+        match (self.paused, self.bytes_per_second) {
+            (true, _) => Some(PAUSE_POLL),
+            (false, 0) => None,
+            // An operator may lift the bound meanwhile.
+            (false, _) if self.until_micros > now => {
+                Some(Duration::from_micros(self.until_micros - now).min(PAUSE_POLL))
+            }
+            (false, rate) => {
+                let from = self.until_micros.max(now.saturating_sub(CATCH_UP_MICROS));
+                self.until_micros = from.saturating_add(bytes.saturating_mul(1_000_000) / rate);
+                None
+            }
+        }
+    }
 }
 
 /// One register that is worked on, for as long as this lives.
@@ -86,7 +108,8 @@ impl Throttle {
 
     /// Bounds what rebuilding brings, in bytes a second; 0: no bound.
     pub(super) fn limit(&self, bytes_per_second: u64) {
-        self.bounds.lock().bytes_per_second = bytes_per_second;
+        let mut bounds = self.bounds.lock();
+        (bounds.bytes_per_second, bounds.until_micros) = (bytes_per_second, 0);
     }
 
     /// Whether rebuilding is held, and its bound in bytes a second.
@@ -112,20 +135,7 @@ impl Throttle {
     pub(super) async fn wait_for(&self, bytes: u64) {
         loop {
             let now = self.clock.monotonic_micros();
-            let wait = {
-                let mut bounds = self.bounds.lock();
-                match (bounds.paused, bounds.bytes_per_second) {
-                    (true, _) => PAUSE_POLL,
-                    (false, 0) => return,
-                    (false, _) if bounds.until_micros > now => {
-                        Duration::from_micros(bounds.until_micros - now)
-                    }
-                    (false, rate) => {
-                        bounds.until_micros = now + bytes.saturating_mul(1_000_000) / rate;
-                        return;
-                    }
-                }
-            };
+            let Some(wait) = self.bounds.lock().take(now, bytes) else { return };
             tokio::time::sleep(wait).await;
         }
     }
@@ -142,5 +152,34 @@ mod tests {
         let widths = [0, 8, 24, 120, 5_000].map(|requests| width(256, requests));
         assert_eq!(widths, [256, 128, 64, 16, 16]);
         assert_eq!([0, 8, 5_000].map(|requests| width(16, requests)), [16; 3]);
+    }
+
+    /// Goal: a rebuild brings what its bound allows, no more and hardly less, of small registers as of large ones. Method: a minute by
+    /// a timer that counts in milliseconds, as tokio's does.
+    #[test]
+    fn a_bound_is_kept_and_reached() {
+        const RATE: u64 = 100_000_000;
+        for bytes in [1_000, 300_000, 40_000_000] {
+            let mut bounds = Bounds { bytes_per_second: RATE, ..Bounds::default() };
+            let (mut now, mut brought) = (0, 0);
+            while now < 60_000_000 {
+                match bounds.take(now, bytes) {
+                    None => brought += bytes,
+                    Some(wait) => now += (wait.as_micros() as u64).next_multiple_of(1_000),
+                }
+            }
+            assert!((59 * RATE..=61 * RATE).contains(&brought), "{brought} by {bytes}");
+        }
+    }
+
+    /// Goal: an operator's orders hold at once. Method: a pause, and a bound that is lifted behind a register of hours.
+    #[test]
+    fn orders_hold_at_once() {
+        let mut bounds = Bounds { paused: true, ..Bounds::default() };
+        assert_eq!(bounds.take(0, 1), Some(PAUSE_POLL));
+        bounds = Bounds { bytes_per_second: 1_000, ..Bounds::default() };
+        assert_eq!([bounds.take(0, 1 << 30), bounds.take(1, 1)], [None, Some(PAUSE_POLL)]);
+        bounds.bytes_per_second = 0;
+        assert_eq!(bounds.take(2, 1), None);
     }
 }

@@ -49,7 +49,10 @@ use self::{
     pace::{rate, step_budget},
     read::{Item, ScrubQueue, block_guess, plain, read_run, read_shards},
 };
-use super::job::{Job, Turn, TurnToken};
+use super::{
+    job::{Job, Turn, TurnToken},
+    pace::Pace,
+};
 
 /// A shard costs no less than this against the rate, for a small one costs a seek: at the default rate 256
 /// a second, of which a hard disk can do about as many.
@@ -79,8 +82,9 @@ pub(crate) struct Scrub {
     named_from: Spot,
     /// and whether that is behind it.
     named_read: bool,
-    /// The next step is not taken before this time on the monotonic clock.
-    due_at: u64,
+    pace: Pace,
+    /// What could not be read is not tried again before this time on the monotonic clock.
+    not_before: u64,
     /// The book differs from what the log says.
     is_dirty: bool,
     kept_at: u64,
@@ -150,7 +154,7 @@ impl Scrub {
             ScrubOrder::Resume => core.table.usage.scrub.paused = false,
             ScrubOrder::Rate(rate) if (1..=RATE_MAX).contains(&rate) => {
                 core.table.usage.scrub.rate = rate_set(rate);
-                self.due_at = 0;
+                self.pace = Pace::default();
             }
             ScrubOrder::Rate(_) => {
                 return Err(Rejection::invalid(format!(
@@ -171,7 +175,7 @@ impl Scrub {
         let live =
             ShardCount { shards: core.table.facts.shards, bytes: core.table.facts.used_bytes };
         core.table.usage.scrub.begin(live, core.clock.wall_micros());
-        (self.due_at, self.run) = (0, RunAt::default());
+        (self.pace, self.run) = (Pace::default(), RunAt::default());
         self.is_dirty = true;
     }
 
@@ -180,7 +184,8 @@ impl Scrub {
         self.begin_when_due(core);
         let now = core.micros();
         let book = &core.table.usage.scrub;
-        if self.turn.is_taken() || book.phase == ScrubPhase::Idle || now < self.due_at {
+        let waits = now < self.not_before || self.pace.is_ahead(now);
+        if self.turn.is_taken() || book.phase == ScrubPhase::Idle || waits {
             return None;
         }
         if book.paused {
@@ -368,10 +373,8 @@ impl Scrub {
                 (begun, self.named_read(core, looked), 0)
             }
         };
-        // A rate is kept over time: a step that read more makes the next one wait longer.
-        let micros = u128::from(cost) * 1_000_000 / u128::from(rate(core));
-        let micros = u64::try_from(micros).unwrap_or(u64::MAX).max(pause);
-        self.due_at = begun.saturating_add(micros);
+        self.pace.note(begun, cost, rate(core));
+        self.not_before = begun + pause;
         self.is_dirty = true;
     }
 

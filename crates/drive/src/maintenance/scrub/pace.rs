@@ -9,9 +9,6 @@ use crate::{
 
 use super::{SHARD_BYTES_MIN, Scrub};
 
-/// Steps a second that a rate is cut into; the drive's tick comes five times a second.
-const STEPS_A_SECOND: u64 = 4;
-
 /// Bytes of one step: at least one read, at most some tenths of a second of an I/O thread.
 const STEP_BYTES: std::ops::RangeInclusive<u64> = 256 << 10..=64 << 20;
 
@@ -42,7 +39,8 @@ pub(super) fn rate(core: &Core) -> u64 {
     }
 }
 
-/// Bytes of the next step.
+/// Bytes of the next step: those of a second. Steps begin with the drive's ticks, five a second, and a page of places may take three of
+/// them: one to be looked up, one to be read, one for the rest of its last shard.
 pub(super) fn step_budget(core: &Core) -> u64 {
-    (rate(core) / STEPS_A_SECOND).clamp(*STEP_BYTES.start(), *STEP_BYTES.end())
+    rate(core).clamp(*STEP_BYTES.start(), *STEP_BYTES.end())
 }
