@@ -108,12 +108,13 @@ fn every_crash_point_of_a_sequence() {
 }
 
 /// Goal: the same where the manifests' table of segments lies in pages, of which each writes what changed. Method: a disk whose log has
-/// more than a thousand segments, which come and go.
+/// more than a thousand segments, which come and go; every fifth sequence ends in rot.
 #[test]
 fn a_long_table_of_segments_survives_any_crash() {
     let disk = long_log();
     assert!(disk.files().iter().any(|path| path == "manifest/segments"), "the table is short");
-    run_each(LONG_SEQUENCES, |seed| World::on(disk.fork(), seed, Plan::Crashes).run());
+    let plan = |seed: u64| if seed.is_multiple_of(5) { Plan::Rot } else { Plan::Crashes };
+    run_each(LONG_SEQUENCES, |seed| World::on(disk.fork(), seed, plan(seed)).run());
 }
 
 /// Rot: an open drive answers right bytes or an error; a drive whose memory is incomplete does not

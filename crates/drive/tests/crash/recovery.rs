@@ -69,9 +69,10 @@ impl World {
 
     /// What both manifests name can be rotten at any start, and is told anew (INV-MANIFEST-2).
     fn spoil_pages(&self) {
-        let pages = "manifest/pages";
-        let len = self.disk.len_of(pages).unwrap_or(0);
-        (0..len).step_by(BLOCK).for_each(|at| self.disk.spoil(pages, at));
+        for pages in ["manifest/pages", "manifest/segments"] {
+            let len = self.disk.len_of(pages).unwrap_or(0);
+            (0..len).step_by(BLOCK).for_each(|at| self.disk.spoil(pages, at));
+        }
     }
 
     pub fn open(&self) -> Result<Drive, DriveFault> {

@@ -33,6 +33,9 @@ pub const DRIVE: DriveId = DriveId(0xd1);
 pub const BUCKET: BucketId = BucketId(0xb);
 pub const SHARD: ShardIndex = ShardIndex(0);
 
+/// One sequence in so many has a device that stores runs wrongly.
+const GARBLED_EVERY: u64 = 16;
+
 /// What goes wrong in a sequence.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Plan {
@@ -197,12 +200,15 @@ impl World {
             // Long enough for a small memtable to be written out: there are more runs that can rot.
             self.clock.advance_micros(61_000_000);
         }
+        // Runs that do not read back as they were written count for nothing, wherever the power goes (INV-RUN-2).
+        self.disk.garble(self.seed.is_multiple_of(GARBLED_EVERY).then_some("runs/"));
         let steps = 10 + self.below(50);
         for _ in 0..steps {
             self.step();
             self.check_answers();
         }
         let calls = self.disk.calls();
+        self.disk.garble(None);
         self.fall();
         self.recover();
         calls
