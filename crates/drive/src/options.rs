@@ -30,7 +30,9 @@ pub struct DriveOptions {
     pub open_files_max: usize,
     /// Bytes of the memtable at which it is written out as a run.
     pub memtable_bytes_max: u64,
-    /// Segments behind the last checkpoint at which the next one is due: bounds replay.
+    /// Processor time that a replay of the memtable would take, at which it is written out, too.
+    pub replay_micros_max: u64,
+    /// Segments behind the last checkpoint at which the next one is due: bounds what a replay reads.
     pub tail_segments_max: usize,
     /// Segments beyond which live shards are moved out of sparse ones.
     pub segments_soft_max: usize,
@@ -65,6 +67,8 @@ impl Default for DriveOptions {
             waiting_max: 4096,
             open_files_max: OPEN_FILES_MAX,
             memtable_bytes_max: 32 << 20,
+            // With the filters of 250 million entries and the maps of 15 TB an opening stays below 5 s.
+            replay_micros_max: 1_200_000,
             tail_segments_max: 4,
             segments_soft_max: 12,
             // A quarter of what one hard disk writes.

@@ -4,7 +4,7 @@
 use std::{collections::VecDeque, sync::Arc};
 
 use holdfast_drive::{
-    DriveOptions,
+    Drive, DriveOptions,
     device::{open_files::OPEN_FILES_MAX, sim::SimDisk},
     drive::run_jobs,
     volume::VolumeSizes,
@@ -33,6 +33,37 @@ fn check(rig: &mut Rig, n: u64, len: usize) {
     let (view, shards) = rig.read(&format!("k{n}"));
     assert!(view.registers.contains_key(&VersionId::NULL), "{n}");
     assert_eq!(shards, [shard_of(n, &body(n, len)).1], "{n}");
+}
+
+/// The story: objects that came and went never filled the memtable, and a drive of 15 TB let a gibibyte of their records gather: half a
+/// minute of replay. Goal: checkpoints come by what a replay would cost, sooner where it has to read runs. Method: segments and a memtable
+/// that have room for all.
+#[test]
+fn what_a_replay_costs_is_bounded() {
+    let options = DriveOptions { segment_bytes: 48 << 20, replay_micros_max: 10_000, ..options() };
+    let mut rig = Rig::with(Arc::new(SimDisk::new(1 << 30)), options);
+    let mut checkpoints = |work: &dyn Fn(&mut Rig, u64)| {
+        let mut count = 0;
+        for n in 1..=1_500 {
+            work(&mut rig, n);
+            for job in rig.drive.tick() {
+                count += u32::from(job.name == Drive::CHECKPOINT_JOB);
+                let outcome = job.run();
+                rig.drive.job_done(outcome);
+            }
+        }
+        count
+    };
+    let write = |rig: &mut Rig, name: &str| {
+        let operation = fresh(rig);
+        rig.put(name, operation, b"body").unwrap();
+        rig.settle(name, operation).unwrap();
+    };
+    let same_key = checkpoints(&|rig, _| write(rig, "latest"));
+    let new_keys = checkpoints(&|rig, n| write(rig, &format!("k{n}")));
+    let old_keys = checkpoints(&|rig, n| write(rig, &format!("k{n}")));
+    assert!(same_key >= 2 && new_keys >= 2, "{same_key} and {new_keys}");
+    assert!(old_keys >= 2 * new_keys, "{old_keys} beside {new_keys}");
 }
 
 /// Goal: neither the files that a drive has open nor what it reads when it is opened grow with the segments of its log. Method: a disk

@@ -20,7 +20,7 @@ use super::{
 };
 
 /// Objects of one log batch: what a busy drive groups.
-const GROUP: u64 = 1_024;
+pub const GROUP: u64 = 1_024;
 
 /// Drives of the set: with all of these a settled entry is everywhere.
 pub const SET_SIZE: u8 = 2;

@@ -8,6 +8,7 @@
 //! grow     format, write all entries in scattered order, make a queue of repairs and work it off   (a process)
 //! restart  drop the page cache of its files, open, look up cold, warm, absent, list, delete        (another)
 //! below    the runs and the index under the drive, asked for the same; the index built anew        (another)
+//! replay   write, then delete, until a checkpoint is due; end without it, and open                 (another)
 //! ```
 //!
 //! Each step is a process of its own, so that what it holds in memory is what a drive holds there.
@@ -17,7 +18,7 @@
 //! | [`entries`] | the object with a number |
 //! | [`subject`] | the drive, and its threads |
 //! | [`meter`] | CPU, memory, bytes on disk, latencies |
-//! | [`grow`], [`restart`], [`below`] | the steps |
+//! | [`grow`], [`restart`], [`below`], [`replay`] | the steps |
 //! | [`report`] | what they found, as table and JSON |
 
 use std::{
@@ -33,12 +34,13 @@ use serde::de::DeserializeOwned;
 
 use super::units::{parse_duration, parse_size};
 use entries::Names;
-use report::{Below, Beside, Grown, Report, Restarted};
+use report::{Below, Beside, Grown, Replayed, Report, Restarted};
 
 mod below;
 mod entries;
 mod grow;
 mod meter;
+mod replay;
 mod report;
 mod restart;
 mod subject;
@@ -123,6 +125,7 @@ enum Step {
     Grow,
     Restart,
     Below,
+    Replay,
 }
 
 impl Args {
@@ -175,10 +178,11 @@ fn measure(args: &Args) -> Result<Report> {
     let grown: Grown = in_process(args, Step::Grow, args.count())?;
     let restarted: Restarted = in_process(args, Step::Restart, grown.entries)?;
     let below: Below = in_process(args, Step::Below, grown.entries)?;
+    let replayed: Replayed = in_process(args, Step::Replay, grown.entries)?;
     if !args.keep {
         fs::remove_dir_all(&args.dir)?;
     }
-    Ok(Report { index: args.index.name().to_owned(), grown, restarted, below })
+    Ok(Report { index: args.index.name().to_owned(), grown, restarted, below, replayed })
 }
 
 /// Runs one step as a process: the same command with the step named.
@@ -209,6 +213,7 @@ fn one_step(args: &Args, step: Step) -> Result<ExitCode> {
         Step::Grow => serde_json::to_string(&grow::run(args)?),
         Step::Restart => serde_json::to_string(&restart::run(args)?),
         Step::Below => serde_json::to_string(&below::run(args)?),
+        Step::Replay => serde_json::to_string(&replay::run(args)?),
     };
     say!("{}", found?);
     Ok(ExitCode::SUCCESS)

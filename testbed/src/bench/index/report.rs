@@ -17,6 +17,37 @@ pub struct Report {
     pub restarted: Restarted,
     /// What lies under it.
     pub below: Below,
+    /// The drive after a crash.
+    #[serde(default)]
+    pub replayed: Replayed,
+}
+
+/// What it took until a drive served.
+#[derive(Serialize, Deserialize, Clone, Copy, Default, Debug, PartialEq)]
+pub(crate) struct Opening {
+    /// How long.
+    pub seconds: f64,
+    /// CPU of that.
+    pub cpu_seconds: f64,
+}
+
+/// Openings with as much to replay as the drive lets gather.
+#[derive(Serialize, Deserialize, Clone, Copy, Default, Debug, PartialEq)]
+pub(crate) struct Replayed {
+    /// Behind new objects.
+    pub writes: Replay,
+    /// Behind deletes.
+    pub deletes: Replay,
+}
+
+/// One of them.
+#[derive(Serialize, Deserialize, Clone, Copy, Default, Debug, PartialEq)]
+pub(crate) struct Replay {
+    /// Objects that the log's tail had.
+    pub objects: u64,
+    /// What it took.
+    #[serde(flatten)]
+    pub opening: Opening,
 }
 
 /// What writing all entries took.
@@ -176,7 +207,15 @@ impl fmt::Display for Report {
         writeln!(f, "{} of {} entries, index {}", grown.entries, grown.asked, self.index)?;
         grown.write(f)?;
         restarted.write(f)?;
-        below.write(f)
+        below.write(f)?;
+        let Replayed { writes, deletes } = self.replayed;
+        [("writes", writes), ("deletes", deletes)].into_iter().try_for_each(|(what, replay)| {
+            let Replay { objects, opening: Opening { seconds, cpu_seconds } } = replay;
+            writeln!(
+                f,
+                "crash       behind {objects} {what}: serves after {seconds:.2} s (CPU {cpu_seconds:.2} s)"
+            )
+        })
     }
 }
 
@@ -236,7 +275,7 @@ pub struct Beside<'a>(pub &'a [Report]);
 
 impl fmt::Display for Beside<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let rows: [(&str, fn(&Report) -> f64); 14] = [
+        let rows: [(&str, fn(&Report) -> f64); 16] = [
             ("entries, millions", |r| r.grown.entries as f64 / 1e6),
             ("entries/s", |r| r.grown.entries as f64 / r.grown.seconds.max(1e-9)),
             ("insert CPU, us", |r| r.grown.cpu_us),
@@ -245,6 +284,8 @@ impl fmt::Display for Beside<'_> {
             ("peak memory writing, MiB", |r| r.grown.peak_mib),
             ("runs", |r| r.below.run_items.len() as f64),
             ("restart until it serves, s", |r| r.restarted.open_seconds),
+            ("after a crash behind writes, s", |r| r.replayed.writes.opening.seconds),
+            ("after a crash behind deletes, s", |r| r.replayed.deletes.opening.seconds),
             ("memory when it serves, MiB", |r| r.restarted.opened_mib),
             ("fences and filters, bytes an entry", |r| {
                 r.below.runs_frame_mib * f64::from(1 << 20) / r.grown.entries.max(1) as f64

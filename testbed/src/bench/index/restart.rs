@@ -15,7 +15,7 @@ use super::{
     Args, entries,
     grow::{SET_SIZE, accept, check, settle},
     meter::{Timed, Timer, forget_cached, memory_mib, process_cpu_nanos},
-    report::Restarted,
+    report::{Opening, Restarted},
     subject::Subject,
 };
 
@@ -30,14 +30,9 @@ const PAGES: u64 = 500;
 
 /// Opens the drive with a cold cache and asks.
 pub fn run(args: &Args) -> Result<Restarted> {
-    forget_cached(&args.dir);
-    let (began, cpu) = (Instant::now(), process_cpu_nanos());
-    let mut subject = Subject::open(args)?;
-    let mut found = Restarted {
-        open_seconds: began.elapsed().as_secs_f64(),
-        open_cpu_seconds: (process_cpu_nanos() - cpu) as f64 / 1e9,
-        ..Restarted::default()
-    };
+    let (mut subject, Opening { seconds, cpu_seconds }) = open_cold(args)?;
+    let mut found =
+        Restarted { open_seconds: seconds, open_cpu_seconds: cpu_seconds, ..Restarted::default() };
     (found.opened_mib, _) = memory_mib();
     let (began, cpu) = (Instant::now(), process_cpu_nanos());
     subject.settle();
@@ -55,6 +50,15 @@ pub fn run(args: &Args) -> Result<Restarted> {
     found.delete = delete(&mut subject, args.lookups.min(args.count() / 10), any)?;
     (found.resident_mib, found.peak_mib) = memory_mib();
     Ok(found)
+}
+
+/// Opens the drive without its page cache.
+pub(crate) fn open_cold(args: &Args) -> Result<(Subject, Opening)> {
+    forget_cached(&args.dir);
+    let (began, cpu) = (Instant::now(), process_cpu_nanos());
+    let subject = Subject::open(args)?;
+    let cpu_seconds = (process_cpu_nanos() - cpu) as f64 / 1e9;
+    Ok((subject, Opening { seconds: began.elapsed().as_secs_f64(), cpu_seconds }))
 }
 
 /// Reads keys that are there, or are not.
@@ -142,7 +146,7 @@ fn delete(subject: &mut Subject, count: u64, mut any: impl FnMut() -> u64) -> Re
 }
 
 /// A time above what the drive promised before it was restarted.
-fn above(subject: &mut Subject, object: u64) -> Result<HybridTime> {
+pub fn above(subject: &mut Subject, object: u64) -> Result<HybridTime> {
     let now = HybridTime::from_micros(subject.wall_micros());
     let asked = accept(subject.names, object, entries::tombstone(object, now));
     debug_assert!(matches!(&asked, DriveRequest::Accept(_)));

@@ -12,8 +12,9 @@ use std::{
 
 use anyhow::{Result, anyhow, bail};
 use holdfast_drive::{
-    Drive, DriveOptions, Identity, JobOutcome,
+    BackgroundJob, Drive, DriveOptions, Identity, JobOutcome,
     device::{Disk, io_pool::IoPool, real::RealDisk},
+    volume::VolumeSizes,
 };
 use holdfast_drive_api::{DriveReply, DriveRequest, DriveResult};
 use holdfast_types::{ClusterId, DriveId, SetIndex, seam::Clock};
@@ -35,6 +36,8 @@ pub fn options(args: &Args) -> DriveOptions {
         index: args.index.backend(&args.dir),
         memtable_bytes_max: args.memtable,
         segment_bytes: if is_larger { args.memtable } else { product.segment_bytes },
+        // There are no volumes to keep room from. With a reserve the disk would have to hold all runs three times.
+        volumes: VolumeSizes { reserve: 0, ..product.volumes },
         ..product
     }
 }
@@ -187,6 +190,22 @@ impl Subject {
     fn tick(&mut self) -> usize {
         self.ticked_at = Instant::now();
         let jobs = self.drive.tick();
+        self.submit(jobs)
+    }
+
+    /// One tick; whether it asks for a checkpoint. That is not written: the drive is good for nothing but to be dropped then.
+    pub(crate) fn is_checkpoint_due(&mut self) -> bool {
+        self.take_done(false);
+        let jobs = self.drive.tick();
+        let is_due = jobs.iter().any(|job| job.name == Drive::CHECKPOINT_JOB);
+        if !is_due {
+            self.submit(jobs);
+        }
+        is_due
+    }
+
+    /// Hands jobs to the threads; how many.
+    fn submit(&mut self, jobs: Vec<BackgroundJob>) -> usize {
         let count = jobs.len();
         for job in jobs {
             let (name, priority, done) = (job.name, job.priority, self.done.0.clone());

@@ -34,7 +34,11 @@ fn the_steps_run_and_count() {
         let below = below::run(&args).unwrap();
         assert!(below.run_items.iter().sum::<u64>() > 6_000);
         assert_eq!((below.runs.hit.count, below.index.is_some()), (200, kept != Kept::Off));
-        let report = Report { index: kept.name().to_owned(), grown, restarted, below };
+        let replayed = replay::run(&Args { memtable: 1 << 20, ..args }).unwrap();
+        for replay in [replayed.writes, replayed.deletes] {
+            assert!(replay.objects > 0 && replay.opening.seconds > 0.0, "{replayed:?}");
+        }
+        let report = Report { index: kept.name().to_owned(), grown, restarted, below, replayed };
         assert!(report.to_string().contains("read hit"));
         assert!(report.grown.writes.count > 0 && report.grown.refused == 0);
         let stalls = &report.grown.stalls;

@@ -15,6 +15,12 @@ use super::Found;
 /// Roughly the memory of a key and its place in the tree.
 const SLOT_BYTES: u64 = 96;
 
+/// What a change costs whoever replays the log, on a processor of 2 GHz,
+const REPLAY_CHANGE_MICROS: u64 = 3;
+
+/// and what it costs more when the key's older value has to be read from a run.
+const REPLAY_READ_MICROS: u64 = 20;
+
 /// One key of a memtable.
 #[derive(Clone, Debug)]
 pub struct MemtableEntry {
@@ -44,6 +50,7 @@ pub struct Memtable {
     /// and places each would cost as long a search as these.
     spaces: Vec<(u8, Tree)>,
     weight: u64,
+    replay_micros: u64,
 }
 
 /// The space of a key.
@@ -77,7 +84,9 @@ impl Memtable {
         let weigh =
             |value: Option<&Arc<Value>>| SLOT_BYTES + key_bytes + value.map_or(0, |v| v.weight());
         let new = weigh(value.as_ref());
-        let (less, more) = match self.tree_mut(space_of(&key)).entry(key) {
+        let place = self.tree_mut(space_of(&key)).entry(key);
+        let is_read = !was_absent && matches!(place, Entry::Vacant(_));
+        let (less, more) = match place {
             Entry::Occupied(mut held) => {
                 let fresh = held.get().fresh;
                 let old = weigh(held.get().value.as_ref());
@@ -96,6 +105,7 @@ impl Memtable {
             Entry::Vacant(_) => (0, 0),
         };
         self.weight = self.weight + more - less;
+        self.replay_micros += REPLAY_CHANGE_MICROS + u64::from(is_read) * REPLAY_READ_MICROS;
     }
 
     /// Drops the slots of a range of keys, as if they had never been put.
@@ -126,6 +136,13 @@ impl Memtable {
     #[must_use]
     pub const fn weight(&self) -> u64 {
         self.weight
+    }
+
+    /// Roughly the processor time that it takes to make it again from the log. Changes that undo each other take no memory, but
+    /// they take that.
+    #[must_use]
+    pub(crate) const fn replay_micros(&self) -> u64 {
+        self.replay_micros
     }
 
     /// Keys in it.

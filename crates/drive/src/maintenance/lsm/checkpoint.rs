@@ -133,7 +133,9 @@ impl Checkpoints {
         let share = if age >= LINGER_MICROS { LINGER_SHARE } else { 1 };
         let memtable_bytes_max = share_of(core.id(), options.memtable_bytes_max);
         let tail_max = share_of(core.id(), options.tail_segments_max as u64).max(1) as usize;
-        table.layers.memtable().weight() >= memtable_bytes_max / share
+        let memtable = table.layers.memtable();
+        memtable.weight() >= memtable_bytes_max / share
+            || memtable.replay_micros() >= share_of(core.id(), options.replay_micros_max)
             || tail.take(tail_max).count() == tail_max
             // Until a manifest knows of the order of segments, none is used again.
             || !last.log.is_ordered
