@@ -67,7 +67,7 @@ impl Default for DriveOptions {
             waiting_max: 4096,
             open_files_max: OPEN_FILES_MAX,
             memtable_bytes_max: 32 << 20,
-            // With the filters of 250 million entries and the maps of 15 TB an opening stays below 5 s.
+            // A quarter of the 5 s that an opening should take. Some 80,000 new objects, or 20,000 deletes.
             replay_micros_max: 1_200_000,
             tail_segments_max: 4,
             segments_soft_max: 12,

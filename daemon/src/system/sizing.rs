@@ -104,7 +104,7 @@ pub struct DriveSizes {
     pub segment_bytes: u64,
     /// The sizes of the first volume and of the largest ones, and the space that stays free.
     pub volumes: VolumeSizes,
-    /// A run is written when this many bytes of records are in memory.
+    /// A run is written when this many bytes of records are in memory, at the latest.
     pub overlay_bytes: u64,
     /// The sizes of runs, and of the steps of their merges.
     pub runs: RunSizes,
@@ -283,7 +283,9 @@ impl DriveSizes {
     /// The options that such a drive is opened with.
     #[must_use]
     pub fn options(&self) -> DriveOptions {
+        let usual = DriveOptions::default();
         DriveOptions {
+            replay_micros_max: (usual.replay_micros_max / u64::from(self.scale)).max(1_000),
             segment_bytes: self.segment_bytes,
             volumes: self.volumes,
             memtable_bytes_max: self.overlay_bytes,
@@ -294,7 +296,7 @@ impl DriveSizes {
             move_bytes_per_second: self.move_bytes_per_second,
             scrub_every_micros: Some(self.scrub_every_micros),
             scale: self.scale,
-            ..DriveOptions::default()
+            ..usual
         }
     }
 }
@@ -374,6 +376,7 @@ mod tests {
             [of(drive.volumes.max), of(drive.volumes.reserve), of(drive.overlay_bytes)]
         };
         assert_eq!(counts(&large), counts(&small));
+        assert_eq!(small.options().replay_micros_max, large.options().replay_micros_max / 1024);
         assert!(small.capacity_bytes / small.segment_bytes > 5_000);
         assert_eq!(small.scrub_every_micros, large.scrub_every_micros / 1024);
     }

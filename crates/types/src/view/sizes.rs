@@ -54,7 +54,7 @@ pub struct DriveSizesView {
     pub segment_bytes: u64,
     /// Bytes of its largest volumes.
     pub volume_bytes: u64,
-    /// Records in memory at which a run is written.
+    /// Records in memory at which a run is written, at the latest.
     pub overlay_bytes: u64,
     /// Blocks of runs kept in memory.
     pub cache_bytes: u64,

@@ -139,7 +139,7 @@ impl Memtable {
     }
 
     /// Roughly the processor time that it takes to make it again from the log. Changes that undo each other take no memory, but
-    /// they take that.
+    /// they take that. What was replayed counts as read throughout, so that a long tail is written out soon after the opening.
     #[must_use]
     pub(crate) const fn replay_micros(&self) -> u64 {
         self.replay_micros

@@ -9,7 +9,7 @@ use crate::{
 
 use super::{SHARD_BYTES_MIN, Scrub};
 
-/// Bytes of one step: at least one read, at most some tenths of a second of an I/O thread.
+/// Bytes of one step: at least one read, at most some tenths of a second of an I/O thread, or a second or two of a hard disk's seeks.
 const STEP_BYTES: std::ops::RangeInclusive<u64> = 256 << 10..=64 << 20;
 
 impl Scrub {
