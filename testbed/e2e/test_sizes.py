@@ -50,9 +50,9 @@ def test_a_small_node_makes_large_bodies_wait(start, folder):
 
 
 def test_small_drives_behave_as_large_ones(folder):
-    """Goal: borders that drives of terabytes cross are crossed here: many volumes, log segments and runs, space that
-    comes back, a restart over all of it. Method: a node whose drives stand for ones a thousand times as large; objects
-    that ride in the log, and large ones of which half go."""
+    """Goal: borders that drives of terabytes cross are crossed here: many volumes, log segments and runs, and a
+    restart over all of it. Method: a node whose drives stand for ones a thousand times as large; objects that ride in
+    the log, and large ones of which half go."""
     bodies = {"small": random.Random(1).randbytes(60_000), "large": random.Random(2).randbytes(6 << 20)}
     keys = [f"small/{n}" for n in range(2_000)] + [f"large/{n}" for n in range(40)]
     left = [key for key in keys if not (key.startswith("large") and int(key[6:]) % 2)]
