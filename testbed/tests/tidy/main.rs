@@ -159,10 +159,9 @@ fn long_functions(text: &str) -> Vec<String> {
     let mut long = Vec::new();
     for (start, line) in lines.iter().enumerate() {
         let code = line.trim_start();
-        let head = ["fn ", "pub fn ", "async fn ", "pub async fn ", "const fn ", "pub const fn "]
-            .iter()
-            .chain(["pub(crate) fn ", "pub(crate) async fn ", "pub(super) fn "].iter())
-            .find_map(|prefix| code.strip_prefix(prefix));
+        let before = ["pub ", "pub(crate) ", "pub(super) ", "const ", "async ", "unsafe "];
+        let bare = before.iter().fold(code, |code, word| code.strip_prefix(word).unwrap_or(code));
+        let head = bare.strip_prefix("fn ");
         let Some(rest) = head else { continue };
         let indent = &line[..line.len() - code.len()];
         let close = format!("{indent}}}");
@@ -180,7 +179,9 @@ fn long_functions(text: &str) -> Vec<String> {
 #[test]
 fn the_function_cap_sees_a_long_function() {
     let body = "    let x = 1;\n".repeat(FUNCTION_LINES_MAX);
-    let text = format!("impl A {{\n    pub fn long() {{\n{body}    }}\n}}\nfn short() {{}}\n");
+    let text = format!(
+        "impl A {{\n    pub(super) async fn long() {{\n{body}    }}\n}}\nfn short() {{}}\n"
+    );
     assert_eq!(long_functions(&text), ["long (72 lines)"]);
 }
 
