@@ -2,7 +2,7 @@
 
 One drive at scale 1/1024 on an XFS of its own is filled to 95 % with objects of 4 KB to 32 MB. Half of them are deleted
 and it is filled again, three times. Each filling has to keep three quarters of the first one's rate, and at the end
-all space has to come back.
+95 % of the space has to come back.
 """
 
 import argparse

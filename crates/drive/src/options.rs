@@ -67,8 +67,8 @@ impl Default for DriveOptions {
             waiting_max: 4096,
             open_files_max: OPEN_FILES_MAX,
             memtable_bytes_max: 32 << 20,
-            // A quarter of the 5 s that an opening should take. Some 80,000 new objects, or 20,000 deletes.
-            replay_micros_max: 1_200_000,
+            // Of the 5 s that an opening may take, the runs and maps of a full drive need 3. Some 45,000 new objects, or 6,000 deletes.
+            replay_micros_max: 700_000,
             tail_segments_max: 4,
             segments_soft_max: 12,
             // A quarter of what one hard disk writes.

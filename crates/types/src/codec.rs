@@ -43,6 +43,7 @@ impl Writer {
     }
 
     /// Appends bytes as they are.
+    #[inline]
     pub fn raw(&mut self, bytes: &[u8]) {
         self.bytes.extend_from_slice(bytes);
     }
@@ -53,6 +54,7 @@ impl Writer {
     }
 
     /// Appends an unsigned number as a LEB128 varint of 1 to 10 bytes.
+    #[inline]
     pub fn varint(&mut self, mut value: u64) {
         while value >= 0x80 {
             self.bytes.push(value as u8 | 0x80);
@@ -67,6 +69,7 @@ impl Writer {
     }
 
     /// Appends a varint length and the bytes.
+    #[inline]
     pub fn blob(&mut self, bytes: &[u8]) {
         self.varint(bytes.len() as u64);
         self.raw(bytes);
@@ -88,6 +91,13 @@ impl Writer {
     #[must_use]
     pub fn into_bytes(self) -> Vec<u8> {
         self.bytes
+    }
+}
+
+/// Goes on behind these bytes.
+impl From<Vec<u8>> for Writer {
+    fn from(bytes: Vec<u8>) -> Self {
+        Self { bytes }
     }
 }
 
@@ -158,6 +168,11 @@ impl<'a> Reader<'a> {
     /// [`CodecError::Truncated`] at the end, [`CodecError::Varint`] when it is not a shortest form.
     #[inline]
     pub fn varint(&mut self) -> Result<u64, CodecError> {
+        // Most are lengths, and short.
+        if let [byte @ ..0x80, rest @ ..] = self.rest {
+            self.rest = rest;
+            return Ok((*byte).into());
+        }
         let mut value = 0_u64;
         for shift in (0..64).step_by(7) {
             let byte = self.u8()?;

@@ -285,7 +285,7 @@ impl DriveSizes {
     pub fn options(&self) -> DriveOptions {
         let usual = DriveOptions::default();
         DriveOptions {
-            replay_micros_max: (usual.replay_micros_max / u64::from(self.scale)).max(1_000),
+            replay_micros_max: (usual.replay_micros_max / u64::from(self.scale)).max(500),
             segment_bytes: self.segment_bytes,
             volumes: self.volumes,
             memtable_bytes_max: self.overlay_bytes,

@@ -6,14 +6,13 @@
 //! `O_DIRECT` (tmpfs of older kernels) everything goes through the cached descriptor; fdatasync
 //! makes it durable all the same.
 
+mod direct;
+
 use std::{
     fs::{self, File, OpenOptions},
     io::{self, ErrorKind, IoSliceMut},
     num::NonZeroU64,
-    os::{
-        fd::AsRawFd,
-        unix::fs::{FileExt, OpenOptionsExt},
-    },
+    os::unix::fs::FileExt,
     path::{Path, PathBuf},
     sync::{Arc, OnceLock},
 };
@@ -21,7 +20,7 @@ use std::{
 use holdfast_types::DriveIo;
 use rustix::{
     buffer::spare_capacity,
-    fs::{Advice, FallocateFlags, OFlags},
+    fs::{Advice, FallocateFlags},
     io::{Errno, ReadWriteFlags},
 };
 
@@ -32,6 +31,8 @@ use crate::device::{
     salvage::{RawFile, Salvaged, Sectors},
     traffic::Traffic,
 };
+
+use self::direct::{is_aligned, is_exhausted, open_direct, open_medium, read_direct};
 
 /// Bytes of zeros written at once.
 const ZEROS_BYTES: usize = 1 << 20;
@@ -133,7 +134,7 @@ impl Device {
             }
         };
         let (medium, path) = (OnceLock::new(), path.to_owned());
-        Ok(RealFile { cached, direct, medium, path, device: self.clone() })
+        Ok(RealFile { cached, direct, access, medium, path, device: self.clone() })
     }
 
     /// Whether any of a few places can be read.
@@ -168,45 +169,6 @@ fn names_in(folder: &Path) -> io::Result<Vec<String>> {
     }
     names.sort_unstable();
     Ok(names)
-}
-
-/// The descriptor for aligned writes; `None` where the file system refuses it. That there is none left is
-/// no such refusal: the file would be written through the cache from then on.
-fn open_direct(path: &Path) -> io::Result<Option<File>> {
-    let flag = OFlags::DIRECT.bits().cast_signed();
-    match OpenOptions::new().read(true).write(true).custom_flags(flag).open(path) {
-        Ok(file) => Ok(Some(file)),
-        Err(error) if is_exhausted(&error) => Err(error),
-        Err(_) => Ok(None),
-    }
-}
-
-/// An open file again, for reads past the cache; `None` where the system cannot. Not by its name, which may have gone.
-fn open_medium(file: &File) -> Option<File> {
-    let flag = OFlags::DIRECT.bits().cast_signed();
-    let itself = format!("/proc/self/fd/{}", file.as_raw_fd());
-    OpenOptions::new().read(true).custom_flags(flag).open(itself).ok()
-}
-
-/// Reads until `buf` is full or the file ends; how much that was. A direct read ends within a block only there.
-fn read_to_end(file: &File, buf: &mut [u8], offset: u64) -> io::Result<usize> {
-    let mut read = 0;
-    while read < buf.len() && read.is_multiple_of(BLOCK) {
-        match file.read_at(&mut buf[read..], offset + read as u64) {
-            Ok(0) => break,
-            Ok(more) => read += more,
-            Err(error) if error.kind() == ErrorKind::Interrupted => {}
-            Err(error) => return Err(error),
-        }
-    }
-    Ok(read)
-}
-
-/// Whether the process, or the machine, has no descriptor left.
-fn is_exhausted(error: &io::Error) -> bool {
-    [Errno::MFILE, Errno::NFILE]
-        .iter()
-        .any(|none| error.raw_os_error() == Some(none.raw_os_error()))
 }
 
 /// Why a file was not opened or created.
@@ -321,14 +283,15 @@ impl Disk for RealDisk {
 struct RealFile {
     cached: File,
     direct: Option<File>,
+    access: Access,
     /// Of a file that is written through the cache: what is read past it, from when that was first asked for.
     medium: OnceLock<Option<File>>,
     path: String,
     device: Arc<Device>,
 }
 
-/// What a small read brings along into the page cache: records that were written together are often read together. To a
-/// device it is one read all the same, some microseconds longer.
+/// What a small read of a segment or volume brings along into the page cache: records that were written together are often read
+/// together. To a device it is one read all the same, some microseconds longer. The neighbours of a run's block hold other keys.
 const AROUND_BYTES: u64 = 32 << 10;
 
 /// `FALLOC_FL_WRITE_ZEROES` of Linux 6.17: the device clears the blocks by itself, and they count as written.
@@ -370,7 +333,7 @@ impl DiskFile for RealFile {
     }
 
     fn read_at(&self, offset: u64, buf: &mut [u8]) -> Result<(), DiskError> {
-        if buf.len() as u64 <= AROUND_BYTES / 2 {
+        if self.access == Access::Direct && buf.len() as u64 <= AROUND_BYTES / 2 {
             let (start, len) =
                 (offset / AROUND_BYTES * AROUND_BYTES, NonZeroU64::new(AROUND_BYTES));
             // Advice: whether it is taken or not, the read below says what is there.
@@ -403,14 +366,8 @@ impl DiskFile for RealFile {
         let end = (offset + buf.len() as u64).next_multiple_of(BLOCK_U64);
         let medium = || self.medium.get_or_init(|| open_medium(&self.cached)).as_ref();
         if let Some(direct) = self.direct.as_ref().or_else(medium) {
-            let mut aligned = AlignedBuf::zeroed((end - start) as usize);
-            let from = (offset - start) as usize;
-            match read_to_end(direct, &mut aligned, start) {
-                Ok(read) if read >= from + buf.len() => {
-                    buf.copy_from_slice(&aligned[from..from + buf.len()]);
-                    return Ok(());
-                }
-                Ok(_) => return Err(failed("read", &self.path, &ErrorKind::UnexpectedEof.into())),
+            match read_direct(direct, offset, buf) {
+                Ok(()) => return Ok(()),
                 // Some file systems open with O_DIRECT and refuse at the read.
                 Err(e) if e.kind() == ErrorKind::InvalidInput => {}
                 Err(e) => return Err(not_read("read", &self.path, &e)),
@@ -431,9 +388,7 @@ impl DiskFile for RealFile {
     }
 
     fn write_at(&self, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
-        let aligned = offset.is_multiple_of(BLOCK_U64)
-            && bytes.len().is_multiple_of(BLOCK)
-            && (bytes.as_ptr() as usize).is_multiple_of(BLOCK);
+        let aligned = is_aligned(offset, bytes);
         let file = self.direct.as_ref().filter(|_| aligned).unwrap_or(&self.cached);
         match file.write_all_at(bytes, offset) {
             // Some file systems open with O_DIRECT and refuse at the write.

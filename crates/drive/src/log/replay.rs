@@ -10,7 +10,8 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use crate::{
     device::{
-        Access, BLOCK, BLOCK_U64, Disk, DiskError, DiskFile, open_files::OpenFiles, salvage::tried,
+        Access, AlignedBuf, BLOCK, BLOCK_U64, Disk, DiskError, DiskFile, open_files::OpenFiles,
+        salvage::tried, whole_blocks,
     },
     error::DriveFault,
     log::{
@@ -277,7 +278,7 @@ impl ReplayWalk {
 struct SegmentReader {
     file: Arc<dyn DiskFile>,
     len: u64,
-    window: Vec<u8>,
+    window: AlignedBuf,
     window_at: u64,
     /// Whether the medium did not give all of it back. Of a lost file it gives nothing: it has no length.
     has_lost: bool,
@@ -289,7 +290,7 @@ impl SegmentReader {
             Err(error) if error.means_rot() => (0, true),
             len => (len? / BLOCK_U64 * BLOCK_U64, false),
         };
-        Ok(Self { file, len, window: Vec::new(), window_at: 0, has_lost })
+        Ok(Self { file, len, window: AlignedBuf::zeroed(0), window_at: 0, has_lost })
     }
 
     /// `len` bytes at `offset`, which lie within the file.
@@ -298,15 +299,22 @@ impl SegmentReader {
         let inside =
             offset >= self.window_at && offset + len <= self.window_at + self.window.len() as u64;
         if !inside {
+            let start = offset / BLOCK_U64 * BLOCK_U64;
+            let needed = whole_blocks(offset + len) - start;
             // The first look at a segment is at its first block only.
-            let ahead = if offset == 0 && len == BLOCK_U64 { len } else { len.max(WINDOW_BYTES) };
-            self.window.resize(ahead.min(self.len - offset) as usize, 0);
-            self.file.read_at(offset, &mut self.window)?;
+            let ahead = if offset + len == BLOCK_U64 { needed } else { needed.max(WINDOW_BYTES) };
+            let ahead = ahead.min(self.len - start) as usize;
+            if ahead > self.window.capacity() {
+                self.window = AlignedBuf::zeroed(ahead);
+            }
+            self.window.set_len(ahead);
+            // It was written past the page cache, and to bring it there would cost more than all else that is done with it.
+            self.file.read_medium(start, &mut self.window)?;
             // What lies behind a bad region is read by itself, not taken for lost with it (INV-LOG-4).
-            let (tried, lost) = tried(offset, &self.window);
-            self.window.truncate(tried.max(len as usize));
+            let (tried, lost) = tried(start, &self.window);
+            self.window.set_len(tried.max(needed as usize));
             self.has_lost |= lost > 0;
-            self.window_at = offset;
+            self.window_at = start;
         }
         let from = (offset - self.window_at) as usize;
         Ok(&self.window[from..from + len as usize])

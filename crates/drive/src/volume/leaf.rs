@@ -82,17 +82,18 @@ impl Leaf {
     /// From the form of a manifest: bit `b % 8` of byte `b / 8`; what is missing at the end is free.
     #[must_use]
     pub fn from_bytes(bytes: &[u8]) -> Self {
-        let mut words = Box::new([0; WORDS]);
-        for (word, bytes) in words.iter_mut().zip(bytes.chunks(8)) {
-            let mut whole = [0; 8];
-            whole[..bytes.len()].copy_from_slice(bytes);
-            *word = u64::from_le_bytes(whole);
+        let (whole, rest) = bytes[..bytes.len().min(LEAF_BYTES)].as_chunks::<8>();
+        let mut words = [0; WORDS];
+        words.iter_mut().zip(whole).for_each(|(word, bytes)| *word = u64::from_le_bytes(*bytes));
+        if let Some(word) = words.get_mut(whole.len()) {
+            *word = rest.iter().rev().fold(0, |word, byte| word << 8 | u64::from(*byte));
+        }
+        if let Some(runs) = few_runs(&words) {
+            let taken = runs.iter().map(|run| run.end() - run.first()).sum();
+            return Self { form: LeafForm::Runs(runs), taken };
         }
         let taken = words.iter().map(|word| word.count_ones()).sum();
-        let runs = starts(&words, 0..LEAF_BLOCKS);
-        let mut leaf = Self { form: LeafForm::Bits(words, runs), taken };
-        leaf.settle();
-        leaf
+        Self { form: LeafForm::Bits(Box::new(words), starts(&words, 0..LEAF_BLOCKS)), taken }
     }
 
     /// Writes the form of a manifest: [`LEAF_BYTES`].
@@ -208,9 +209,7 @@ impl Leaf {
                 self.form = LeafForm::Bits(self.words(), count);
             }
             LeafForm::Bits(words, count) if *count < RUNS_FEW => {
-                let mut runs = Vec::with_capacity(*count as usize);
-                runs.extend(runs_of(words).map(|run| TakenRange::new(run.start, run.end)));
-                self.form = LeafForm::Runs(runs);
+                self.form = LeafForm::Runs(few_runs(words).expect("they were counted"));
             }
             _ => {}
         }
@@ -313,6 +312,36 @@ fn runs_of(words: &BitmapWords) -> impl Iterator<Item = Range<u32>> + '_ {
     std::iter::successors(run_from(0), move |run| run_from(run.end))
 }
 
+/// The runs of ones, when there are fewer than [`RUNS_FEW`]. In one pass: a full drive has 57,000 leaves to open.
+fn few_runs(words: &BitmapWords) -> Option<Vec<TakenRange>> {
+    // Where runs begin and end, in turn.
+    let mut edges = [0; 2 * RUNS_FEW as usize + 64];
+    let (mut count, mut before) = (0, 0);
+    // A free word behind the last ends a run that reaches there.
+    for (word, first) in words.iter().copied().chain([0]).zip((0_u32..).step_by(64)) {
+        let mut changes = word ^ (word << 1 | before);
+        before = word >> 63;
+        // Most words have up to two. These are written whether they are there or not, and counted when they are: a branch for
+        // each would be guessed wrong. The highest bit spares the one by which old processors count the zeros of nothing.
+        loop {
+            for _ in 0..2 {
+                edges[count] = first + (changes | 1 << 63).trailing_zeros();
+                count += usize::from(changes != 0);
+                changes &= changes.wrapping_sub(1);
+            }
+            if changes == 0 {
+                break;
+            }
+        }
+        if count >= 2 * RUNS_FEW as usize {
+            return None;
+        }
+    }
+    let (runs, odd) = edges[..count].as_chunks();
+    assert!(odd.is_empty(), "every run ends");
+    Some(runs.iter().map(|[first, end]| TakenRange::new(*first, *end)).collect())
+}
+
 /// The block behind the last taken one before `block`.
 fn behind_taken(words: &BitmapWords, block: u32) -> u32 {
     let mut at = (block / 64) as usize;
@@ -377,6 +406,27 @@ mod tests {
             }
         }
         assert!(forms[0] > 4000 && forms[1] > 4000, "{forms:?}");
+    }
+
+    /// Goal: a leaf comes back from a manifest as it was, at the borders of words, of the leaf and of the two forms, and from the
+    /// shorter bytes of older manifests. Method: single blocks, one fewer and as many as make bits the form.
+    #[test]
+    fn a_leaf_is_read_at_every_border() {
+        for count in [0, 1, RUNS_FEW - 1, RUNS_FEW] {
+            let mut leaf = Leaf::default();
+            (0..count).for_each(|n| _ = leaf.take(LEAF_BLOCKS - 1 - n * 63..LEAF_BLOCKS - n * 63));
+            let mut bytes = [0; LEAF_BYTES];
+            leaf.write_to(&mut bytes);
+            let read = Leaf::from_bytes(&bytes);
+            assert_eq!(read, leaf);
+            assert_eq!(
+                matches!(read.form, LeafForm::Bits(_, runs) if runs == count),
+                count == RUNS_FEW
+            );
+        }
+        assert_eq!(Leaf::from_bytes(&[0xff; LEAF_BYTES]).next_free(0), LEAF_BLOCKS);
+        let short = Leaf::from_bytes(&[0, 0, 0, 0, 0, 0, 0, 0x80, 0xff, 0x01]);
+        assert_eq!((short.next_taken(0), short.next_free(63), short.taken()), (63, 73, 10));
     }
 
     fn agrees(leaf: &Leaf, plain: &[bool], at: u32, len: u32) {

@@ -64,7 +64,7 @@ const SUFFIX: &str = ".vol";
 
 /// The path of a volume.
 #[must_use]
-pub(crate) fn volume_path(volume: u32) -> String {
+pub fn volume_path(volume: u32) -> String {
     format!("{VOLUME_FOLDER}/{volume:08}{SUFFIX}")
 }
 

@@ -36,7 +36,7 @@ fn check(rig: &mut Rig, n: u64, len: usize) {
 }
 
 /// The story: objects that came and went never filled the memtable, and a drive of 15 TB let a gibibyte of their records gather: half a
-/// minute of replay. Goal: checkpoints come by what a replay would cost, sooner where it has to read runs. Method: segments and a memtable
+/// minute of replay. Goal: checkpoints come by what a replay would cost, sooner where it has to read runs, or shards. Method: segments and a memtable
 /// that have room for all.
 #[test]
 fn what_a_replay_costs_is_bounded() {
@@ -54,16 +54,19 @@ fn what_a_replay_costs_is_bounded() {
         }
         count
     };
-    let write = |rig: &mut Rig, name: &str| {
+    let write_of = |rig: &mut Rig, name: &str, body: &[u8]| {
         let operation = fresh(rig);
-        rig.put(name, operation, b"body").unwrap();
+        rig.put(name, operation, body).unwrap();
         rig.settle(name, operation).unwrap();
     };
+    let write = |rig: &mut Rig, name: &str| write_of(rig, name, b"body");
     let same_key = checkpoints(&|rig, _| write(rig, "latest"));
     let new_keys = checkpoints(&|rig, n| write(rig, &format!("k{n}")));
     let old_keys = checkpoints(&|rig, n| write(rig, &format!("k{n}")));
     assert!(same_key >= 2 && new_keys >= 2, "{same_key} and {new_keys}");
     assert!(old_keys >= 2 * new_keys, "{old_keys} beside {new_keys}");
+    let shards = checkpoints(&|rig, n| write_of(rig, &format!("s{n}"), &[7; 40_000]));
+    assert!(shards >= 2 * new_keys, "{shards} beside {new_keys}");
 }
 
 /// Goal: neither the files that a drive has open nor what it reads when it is opened grow with the segments of its log. Method: a disk

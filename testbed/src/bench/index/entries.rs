@@ -1,10 +1,11 @@
 //! The object with a number: its name, its operations, its entry.
 
 use bytes::Bytes;
-use holdfast_drive_api::Scope;
+use holdfast_drive_api::{DriveRequest, Read, Scope, ShardSource};
+use holdfast_erasure::{Salt, encode_body};
 use holdfast_types::{
-    Ballot, BucketEpoch, BucketId, BucketPhase, BucketStamp, Entry, EntryKind, Geometry,
-    HybridTime, OperationId, PartRef, RegisterKey, SetEpoch, SetIndex, WriterId,
+    Ballot, BucketEpoch, BucketId, BucketPhase, BucketStamp, DriveId, Entry, EntryKind, Geometry,
+    HybridTime, OperationId, PartRef, RegisterKey, SetEpoch, SetIndex, ShardIndex, WriterId,
 };
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
@@ -22,7 +23,7 @@ const STRIDE: u64 = 679_590_120_347;
 
 /// Where object `n` lies among the names: a bijection of 40 bits, so that any first `n` objects are spread
 /// over all names.
-const fn scattered(n: u64) -> u64 {
+pub const fn scattered(n: u64) -> u64 {
     n.wrapping_mul(STRIDE) & ((1 << NAME_BITS) - 1)
 }
 
@@ -30,6 +31,11 @@ const fn scattered(n: u64) -> u64 {
 pub fn scope() -> Scope {
     let bucket = BucketStamp { id: BUCKET, epoch: BucketEpoch(1), phase: BucketPhase::Live };
     Scope { bucket, set: SetIndex(0), set_epoch: SetEpoch(0), ahead_of_clock: false }
+}
+
+/// A look-up of a key.
+pub fn read(key: RegisterKey) -> DriveRequest {
+    DriveRequest::Read(Read { scope: scope(), key, version: None, inline: false })
 }
 
 /// How objects are named.
@@ -84,7 +90,7 @@ pub const fn ballot(time: HybridTime) -> Ballot {
 pub fn entry(n: u64, time: HybridTime) -> Entry {
     let part = PartRef { number: 1, operation: body(n), geometry: Geometry::new(12, 16, 10 << 10) };
     let random = xxh3_128_with_seed(&n.to_be_bytes(), 3).to_be_bytes();
-    let metadata: Vec<u8> = random.into_iter().cycle().take(METADATA_BYTES).collect();
+    let metadata = random.repeat(METADATA_BYTES / random.len());
     Entry {
         ballot: ballot(time),
         order: ballot(time),
@@ -94,6 +100,15 @@ pub fn entry(n: u64, time: HybridTime) -> Entry {
         metadata: metadata.into(),
         parts: vec![part],
     }
+}
+
+/// The entry of object `n` with a shard that lies in the log, and that shard. A billion of these fill the reference cluster.
+pub fn inline(n: u64, time: HybridTime, drive: DriveId) -> (Entry, ShardSource) {
+    let body = vec![n as u8; 60_000];
+    let geometry = Geometry::new(1, 1, body.len() as u64);
+    let salt = Salt { operation: operation(n), drive, shard: ShardIndex(0) };
+    let shard = encode_body(&geometry, &body, &[salt]).remove(0);
+    (Entry { geometry, parts: Vec::new(), ..entry(n, time) }, ShardSource::Inline(shard))
 }
 
 /// The entry that deletes object `n`.

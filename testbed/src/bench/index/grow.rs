@@ -8,7 +8,7 @@ use std::{
 use anyhow::{Result, bail};
 use holdfast_drive_api::{Accept, DriveRequest, DriveResult, Settle, ShardSource};
 use holdfast_register::HolderMask;
-use holdfast_types::{ErrorClass, HybridTime, OperationId, ShardIndex, VersionId};
+use holdfast_types::{Entry, ErrorClass, HybridTime, OperationId, ShardIndex, VersionId};
 use indicatif::{ProgressBar, ProgressStyle};
 
 use super::{
@@ -20,7 +20,7 @@ use super::{
 };
 
 /// Objects of one log batch: what a busy drive groups.
-pub const GROUP: u64 = 1_024;
+const GROUP: u64 = 1_024;
 
 /// Drives of the set: with all of these a settled entry is everywhere.
 pub const SET_SIZE: u8 = 2;
@@ -37,20 +37,20 @@ const TOLD_SECONDS: f64 = 0.5;
 type Slot = Arc<Mutex<Option<DriveResult>>>;
 
 /// An Accept of the entry.
-pub fn accept(names: Names, n: u64, entry: holdfast_types::Entry) -> DriveRequest {
+pub fn accept(names: Names, n: u64, entry: Entry, source: ShardSource) -> DriveRequest {
     DriveRequest::Accept(Box::new(Accept {
         scope: entries::scope(),
         key: names.key(n),
         version: VersionId::NULL,
         entry,
         shard: ShardIndex(0),
-        source: ShardSource::NoData,
+        source,
         guard: None,
     }))
 }
 
 /// A Settle that names `holders` drives.
-pub fn settle(names: Names, n: u64, operation: OperationId, holders: u8) -> DriveRequest {
+fn settle(names: Names, n: u64, operation: OperationId, holders: u8) -> DriveRequest {
     DriveRequest::Settle(Settle {
         scope: entries::scope(),
         key: names.key(n),
@@ -91,9 +91,14 @@ pub fn run(args: &Args) -> Result<Grown> {
     grown.repairs = subject.facts().repairs;
     grown.syncs = subject.facts().syncs;
     drop(subject);
-    let of = |folder: &str| disk_bytes(&args.dir.join(folder));
-    grown.bytes = Bytes { runs: of("runs"), index: of("index"), log: of("log") };
+    grown.bytes = files(args);
     Ok(grown)
+}
+
+/// What the drive's files take.
+pub fn files(args: &Args) -> Bytes {
+    let of = |folder: &str| disk_bytes(&args.dir.join(folder));
+    Bytes { runs: of("runs"), index: of("index"), log: of("log") }
 }
 
 /// Writes entries in scattered order until all are there or the time is over.
@@ -178,12 +183,23 @@ fn refused_of(slots: impl Iterator<Item = (u64, Slot)>) -> Result<Vec<u64>> {
     Ok(refused)
 }
 
-/// Writes one object: its entry is accepted, then settled by so many holders.
-fn put(subject: &mut Subject, n: u64, holders: u8) -> Slot {
-    let (names, time) = (subject.names, HybridTime::from_micros(subject.wall_micros()));
-    let (slot, _) = subject.ask(accept(names, n, entries::entry(n, time)));
-    subject.ask(settle(names, n, entries::operation(n), holders));
+/// Has an entry of object `n` accepted with its shard, then settled by so many holders.
+pub fn write(
+    subject: &mut Subject,
+    n: u64,
+    (entry, shard): (Entry, ShardSource),
+    holders: u8,
+) -> Slot {
+    let (names, operation) = (subject.names, entry.operation);
+    let (slot, _) = subject.ask(accept(names, n, entry, shard));
+    subject.ask(settle(names, n, operation, holders));
     slot
+}
+
+/// Writes a new object.
+fn put(subject: &mut Subject, n: u64, holders: u8) -> Slot {
+    let time = HybridTime::from_micros(subject.wall_micros());
+    write(subject, n, (entries::entry(n, time), ShardSource::NoData), holders)
 }
 
 /// A queue of repairs comes and is worked off: a drive of the set is away while these objects are written,

@@ -6,9 +6,10 @@
 //!
 //! ```text
 //! grow     format, write all entries in scattered order, make a queue of repairs and work it off   (a process)
+//! full     or make a drive that is full, without requests and without its data
 //! restart  drop the page cache of its files, open, look up cold, warm, absent, list, delete        (another)
 //! below    the runs and the index under the drive, asked for the same; the index built anew        (another)
-//! replay   write, then delete, until a checkpoint is due; end without it, and open                 (another)
+//! replay   write, with shards, too, or delete, until a checkpoint is due; end without it, and open   (two each)
 //! ```
 //!
 //! Each step is a process of its own, so that what it holds in memory is what a drive holds there.
@@ -18,7 +19,7 @@
 //! | [`entries`] | the object with a number |
 //! | [`subject`] | the drive, and its threads |
 //! | [`meter`] | CPU, memory, bytes on disk, latencies |
-//! | [`grow`], [`restart`], [`below`], [`replay`] | the steps |
+//! | [`grow`], [`full`], [`restart`], [`below`], [`replay`] | the steps |
 //! | [`report`] | what they found, as table and JSON |
 
 use std::{
@@ -34,10 +35,11 @@ use serde::de::DeserializeOwned;
 
 use super::units::{parse_duration, parse_size};
 use entries::Names;
-use report::{Below, Beside, Grown, Replayed, Report, Restarted};
+use report::{Below, Beside, Grown, Replay, Replayed, Report, Restarted};
 
 mod below;
 mod entries;
+mod full;
 mod grow;
 mod meter;
 mod replay;
@@ -62,6 +64,9 @@ pub struct Args {
     /// Bytes of the memtable; above 32 MiB a segment of the log has as many. A drive of 15 TB has 256 MiB.
     #[arg(long, default_value = "32MiB", value_parser = parse_size)]
     memtable: u64,
+    /// Stand for a full drive of this size, such as 15TB: entries go straight into runs, and sparse volumes get fragmented maps.
+    #[arg(long, value_parser = parse_size)]
+    full: Option<u64>,
     /// An empty or new folder for the drive; on the file system to be measured.
     #[arg(long)]
     dir: PathBuf,
@@ -125,7 +130,10 @@ enum Step {
     Grow,
     Restart,
     Below,
-    Replay,
+    Writes,
+    Shards,
+    Deletes,
+    Open,
 }
 
 impl Args {
@@ -178,7 +186,12 @@ fn measure(args: &Args) -> Result<Report> {
     let grown: Grown = in_process(args, Step::Grow, args.count())?;
     let restarted: Restarted = in_process(args, Step::Restart, grown.entries)?;
     let below: Below = in_process(args, Step::Below, grown.entries)?;
-    let replayed: Replayed = in_process(args, Step::Replay, grown.entries)?;
+    let crashed = |behind| {
+        let objects = in_process(args, behind, grown.entries)?;
+        anyhow::Ok(Replay { objects, opening: in_process(args, Step::Open, grown.entries)? })
+    };
+    let (writes, shards) = (crashed(Step::Writes)?, crashed(Step::Shards)?);
+    let replayed = Replayed { writes, shards, deletes: crashed(Step::Deletes)? };
     if !args.keep {
         fs::remove_dir_all(&args.dir)?;
     }
@@ -196,6 +209,7 @@ fn in_process<T: DeserializeOwned>(args: &Args, step: Step, entries: u64) -> Res
         .args(["--name-bytes", &args.name_bytes.to_string()])
         .args(["--time", &format!("{}ms", args.time.as_millis())])
         .args(["--memtable", &args.memtable.to_string()])
+        .args(args.full.map(|bytes| format!("--full={bytes}")))
         .arg("--dir")
         .arg(&args.dir)
         .stdout(Stdio::piped())
@@ -210,10 +224,16 @@ fn in_process<T: DeserializeOwned>(args: &Args, step: Step, entries: u64) -> Res
 
 fn one_step(args: &Args, step: Step) -> Result<ExitCode> {
     let found = match step {
-        Step::Grow => serde_json::to_string(&grow::run(args)?),
+        Step::Grow => serde_json::to_string(&match args.full {
+            Some(capacity) => full::run(args, capacity)?,
+            None => grow::run(args)?,
+        }),
         Step::Restart => serde_json::to_string(&restart::run(args)?),
         Step::Below => serde_json::to_string(&below::run(args)?),
-        Step::Replay => serde_json::to_string(&replay::run(args)?),
+        Step::Writes => serde_json::to_string(&replay::behind_writes(args)?),
+        Step::Shards => serde_json::to_string(&replay::behind_shards(args)?),
+        Step::Deletes => serde_json::to_string(&replay::behind_deletes(args)?),
+        Step::Open => serde_json::to_string(&restart::open_cold(args)?.1),
     };
     say!("{}", found?);
     Ok(ExitCode::SUCCESS)

@@ -36,6 +36,9 @@ pub(crate) struct Opening {
 pub(crate) struct Replayed {
     /// Behind new objects.
     pub writes: Replay,
+    /// Behind new objects whose shards lie in the log.
+    #[serde(default)]
+    pub shards: Replay,
     /// Behind deletes.
     pub deletes: Replay,
 }
@@ -208,8 +211,9 @@ impl fmt::Display for Report {
         grown.write(f)?;
         restarted.write(f)?;
         below.write(f)?;
-        let Replayed { writes, deletes } = self.replayed;
-        [("writes", writes), ("deletes", deletes)].into_iter().try_for_each(|(what, replay)| {
+        let Replayed { writes, shards, deletes } = self.replayed;
+        let crashes = [("writes", writes), ("writes with shards", shards), ("deletes", deletes)];
+        crashes.into_iter().try_for_each(|(what, replay)| {
             let Replay { objects, opening: Opening { seconds, cpu_seconds } } = replay;
             writeln!(
                 f,
@@ -233,6 +237,10 @@ impl fmt::Display for Stall {
 impl Grown {
     fn write(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let entries = self.entries.max(1) as f64;
+        if self.writes.count == 0 {
+            let (seconds, bytes) = (self.seconds, self.bytes.runs as f64 / entries);
+            return writeln!(f, "made        in {seconds:.0} s, runs {bytes:.0} bytes an entry");
+        }
         writeln!(
             f,
             "insert      {:8.0} entries/s   CPU {:.1} us an entry (decide {:.1}, log {:.1})",

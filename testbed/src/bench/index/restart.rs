@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use anyhow::{Result, bail};
 use holdfast_drive_api::{
-    DriveError, DriveReply, DriveRequest, ListPending, PendingKind, Read, Scan,
+    DriveError, DriveReply, DriveRequest, ListPending, PendingKind, Scan, ShardSource,
 };
 use holdfast_types::{
     HybridTime, Keyspace, RegisterKey,
@@ -13,7 +13,7 @@ use holdfast_types::{
 
 use super::{
     Args, entries,
-    grow::{SET_SIZE, accept, check, settle},
+    grow::{SET_SIZE, accept, check, write},
     meter::{Timed, Timer, forget_cached, memory_mib, process_cpu_nanos},
     report::{Opening, Restarted},
     subject::Subject,
@@ -70,8 +70,8 @@ fn reads(
     let mut timer = Timer::start();
     for _ in 0..count {
         let (key, is_there) = next();
-        let read = Read { scope: entries::scope(), key, version: None, inline: false };
-        let (reply, waited) = timer.time(|| subject.answer(DriveRequest::Read(read)))?;
+        let read = entries::read(key);
+        let (reply, waited) = timer.time(|| subject.answer(read))?;
         let DriveReply::View { view, .. } = reply else { bail!("a read was answered otherwise") };
         if view.registers.is_empty() == is_there {
             bail!("a look-up was answered wrongly");
@@ -121,20 +121,14 @@ fn repairs(subject: &mut Subject) -> Result<Timed> {
 
 /// Deletes objects as a bulk delete does, a tombstone and its settling each.
 fn delete(subject: &mut Subject, count: u64, mut any: impl FnMut() -> u64) -> Result<Timed> {
-    let names = subject.names;
     let mut above = above(subject, any())?;
     let mut timer = Timer::start();
     let mut slots = Vec::new();
     for n in 0..count {
         let object = any();
         above = above.max(HybridTime::from_micros(subject.wall_micros())).tick();
-        let tombstone = entries::tombstone(object, above);
-        let operation = tombstone.operation;
-        slots.push(timer.time(|| {
-            let (slot, _) = subject.ask(accept(names, object, tombstone));
-            subject.ask(settle(names, object, operation, SET_SIZE));
-            slot
-        }));
+        let tombstone = (entries::tombstone(object, above), ShardSource::NoData);
+        slots.push(timer.time(|| write(subject, object, tombstone, SET_SIZE)));
         if n.is_multiple_of(256) {
             subject.flush();
             check(std::mem::take(&mut slots))?;
@@ -148,7 +142,7 @@ fn delete(subject: &mut Subject, count: u64, mut any: impl FnMut() -> u64) -> Re
 /// A time above what the drive promised before it was restarted.
 pub fn above(subject: &mut Subject, object: u64) -> Result<HybridTime> {
     let now = HybridTime::from_micros(subject.wall_micros());
-    let asked = accept(subject.names, object, entries::tombstone(object, now));
+    let asked = accept(subject.names, object, entries::tombstone(object, now), ShardSource::NoData);
     debug_assert!(matches!(&asked, DriveRequest::Accept(_)));
     let (slot, _) = subject.ask(asked);
     subject.flush();

@@ -25,8 +25,8 @@ use super::{Args, entries::Names, meter::thread_cpu_nanos, report::JobCost};
 
 const CLUSTER: ClusterId = ClusterId(1);
 
-/// Which drive it is.
-pub const DRIVE: DriveId = DriveId(0xd1);
+/// Which drive it is. A drive draws from this how much it gathers for a checkpoint, half of the bound to all: this one 99.7 %.
+pub const DRIVE: DriveId = DriveId(0x62);
 
 /// The options of the product, but for what is measured.
 pub fn options(args: &Args) -> DriveOptions {
@@ -36,8 +36,11 @@ pub fn options(args: &Args) -> DriveOptions {
         index: args.index.backend(&args.dir),
         memtable_bytes_max: args.memtable,
         segment_bytes: if is_larger { args.memtable } else { product.segment_bytes },
+        run_cache_bytes: args.full.map_or(product.run_cache_bytes, |bytes| (bytes >> 11) as usize),
         // There are no volumes to keep room from. With a reserve the disk would have to hold all runs three times.
         volumes: VolumeSizes { reserve: 0, ..product.volumes },
+        // The volumes of a full drive hold nothing that could be moved.
+        move_bytes_per_second: 0,
         ..product
     }
 }

@@ -107,6 +107,11 @@ fn the_medium_is_read_past_the_cache() {
         file.read_medium(range.start as u64, &mut read).unwrap();
         assert!(read == bytes[range.clone()] && !(can_tell && is_cached(range.start as u64)));
     }
+    let mut aligned = AlignedBuf::zeroed(2 * BLOCK);
+    file.read_medium(0, &mut aligned).unwrap();
+    assert!(aligned[..] == bytes[..2 * BLOCK] && !(can_tell && is_cached(0)));
+    let over_the_end = file.read_medium(4 * BLOCK_U64, &mut aligned);
+    assert_eq!(over_the_end.unwrap_err().kind, DiskErrorKind::Short);
     let behind = file.read_medium(5 * BLOCK_U64, &mut [0; 101]);
     assert_eq!(behind.unwrap_err().kind, DiskErrorKind::Short);
 }

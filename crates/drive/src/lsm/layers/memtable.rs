@@ -18,8 +18,11 @@ const SLOT_BYTES: u64 = 96;
 /// What a change costs whoever replays the log, on a processor of 2 GHz,
 const REPLAY_CHANGE_MICROS: u64 = 3;
 
-/// and what it costs more when the key's older value has to be read from a run.
-const REPLAY_READ_MICROS: u64 = 20;
+/// and what it costs more when the key's older value has to be read from a run that is in no cache (`testbed bench index --full`).
+const REPLAY_READ_MICROS: u64 = 50;
+
+/// Bytes of shards in the log that a replay reads and verifies in a microsecond.
+const REPLAY_BYTES_PER_MICRO: u64 = 1_000;
 
 /// One key of a memtable.
 #[derive(Clone, Debug)]
@@ -106,6 +109,11 @@ impl Memtable {
         };
         self.weight = self.weight + more - less;
         self.replay_micros += REPLAY_CHANGE_MICROS + u64::from(is_read) * REPLAY_READ_MICROS;
+    }
+
+    /// The log holds so many bytes of a shard beside the changes.
+    pub(super) const fn logged(&mut self, bytes: u64) {
+        self.replay_micros += bytes / REPLAY_BYTES_PER_MICRO;
     }
 
     /// Drops the slots of a range of keys, as if they had never been put.

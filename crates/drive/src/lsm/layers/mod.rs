@@ -128,6 +128,11 @@ impl Layers {
         self.memtable.put(key, value, basis, was_absent && !self.replaying);
     }
 
+    /// The log holds so many bytes of a shard beside the changes: a replay has to read them.
+    pub(crate) const fn logged(&mut self, bytes: u64) {
+        self.memtable.logged(bytes);
+    }
+
     /// What lies above the base in a range of keys: older values of a key first.
     pub(crate) fn above_base<'a>(
         &'a self,

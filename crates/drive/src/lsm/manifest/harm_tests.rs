@@ -100,11 +100,11 @@ fn patches() {
         let patch = Patch { sequence: 1, bytes: length, checksum, slots: vec![0] };
         let page = PageRef { base: PageBase::Free, bytes: PAGE_BYTES as u32, since: 1 };
         let refs = MapRefs { volumes: [(1, vec![page; 4])].into(), patches: vec![patch] };
-        let (map, unread) = pages::read(&*file, DRIVE, &refs).unwrap();
+        let (map, unread) = page_reader::read(&*file, DRIVE, &refs).unwrap();
         let none = BTreeSet::new();
         let next = PageWriter::new(&*file, (DRIVE, 2), std::iter::empty(), &none);
         let refs = next.write(&map, None).unwrap();
-        assert_eq!(pages::read(&*file, DRIVE, &refs).unwrap(), (map, none));
+        assert_eq!(page_reader::read(&*file, DRIVE, &refs).unwrap(), (map, none));
         unread.is_empty()
     });
 }

@@ -32,6 +32,7 @@ mod format;
 #[cfg(test)]
 mod harm_tests;
 pub mod look;
+mod page_reader;
 mod pages;
 mod segments;
 mod span;
@@ -207,7 +208,8 @@ impl ManifestStore {
     /// Reads what the newest says in pages; those of an older one are read when it comes to count.
     fn read_tables(&mut self, checkpoint: &mut Checkpoint) -> Result<(), DiskError> {
         let (Some(last), drive) = (self.kept.last_mut(), checkpoint.drive) else { return Ok(()) };
-        (checkpoint.volumes, self.unread.pages) = pages::read(&*self.pages, drive, &last.maps)?;
+        (checkpoint.volumes, self.unread.pages) =
+            page_reader::read(&*self.pages, drive, &last.maps)?;
         last.volumes = checkpoint.volumes.clone();
         if !last.segments.pages.is_empty() {
             (checkpoint.segments, self.unread.segments) =

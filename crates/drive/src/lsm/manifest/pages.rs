@@ -5,22 +5,18 @@
 //! has been patched for a while is written anew, each after another time, and a patch that no page needs any more goes.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, HashMap},
+    collections::{BTreeMap, BTreeSet},
     ops::Range,
     sync::Arc,
 };
 
-use holdfast_types::{
-    DriveId,
-    codec::{CodecError, Reader, Writer},
-};
+use holdfast_types::{DriveId, codec::Writer};
 
 use crate::{
     device::{DiskError, DiskFile},
     volume::{
         blocks::{RecordedBlocks, VolumeBlocks},
         leaf::{LEAF_BLOCKS, LEAF_BYTES, Leaf},
-        read::Medium,
     },
 };
 
@@ -33,10 +29,10 @@ use super::{
 pub(crate) const PAGE_BYTES: usize = 32 << 10;
 
 /// Leaves of a page.
-const PAGE_LEAVES: usize = PAGE_BYTES / LEAF_BYTES;
+pub(super) const PAGE_LEAVES: usize = PAGE_BYTES / LEAF_BYTES;
 
 /// With more changes than these, some 3 KiB, a page is written anew.
-const CHANGES_MAX: usize = 1024;
+pub(super) const CHANGES_MAX: usize = 1024;
 
 /// A page is written anew once it was patched for as many manifests, and for up to as many more: not all at a time.
 const PATCHED_FOR: u64 = 32;
@@ -101,7 +97,7 @@ pub(crate) struct MapRefs {
 
 impl PageRef {
     /// Where its bytes are, if they are stored.
-    fn span(&self) -> Option<SlotSpan<'_>> {
+    pub(super) fn span(&self) -> Option<SlotSpan<'_>> {
         match &self.base {
             PageBase::Stored { slot, checksum } => {
                 let slots = std::slice::from_ref(slot);
@@ -113,7 +109,7 @@ impl PageRef {
 }
 
 impl Patch {
-    fn span(&self) -> SlotSpan<'_> {
+    pub(super) fn span(&self) -> SlotSpan<'_> {
         SlotSpan { slots: &self.slots, bytes: self.bytes, checksum: self.checksum }
     }
 }
@@ -305,84 +301,4 @@ fn leaves_of(blocks: &VolumeBlocks, number: usize) -> &[Arc<Leaf>] {
     let leaves = blocks.leaves();
     let end = ((number + 1) * PAGE_LEAVES).min(leaves.len());
     leaves.get(number * PAGE_LEAVES..end).unwrap_or(&[])
-}
-
-/// Changes of one patch in one page.
-type PageChanges = Vec<(u64, Vec<Range<u32>>)>;
-
-/// Reads the maps that a manifest names, and the slots that do not give back what was written there: with any of these the maps are
-/// wrong.
-///
-/// # Errors
-/// When the device fails.
-pub fn read(
-    file: &dyn DiskFile,
-    drive: DriveId,
-    refs: &MapRefs,
-) -> Result<(RecordedBlocks, BTreeSet<u32>), DiskError> {
-    let (mut changes, mut unread) = (HashMap::new(), BTreeSet::new());
-    let read = |span: SlotSpan<'_>| span.read((file, PAGE_BYTES), Medium::Cache, drive);
-    for patch in &refs.patches {
-        let bytes = read(patch.span())?;
-        let is_whole = |bytes: Vec<u8>| decode_patch(patch.sequence, &bytes, &mut changes).is_ok();
-        if !bytes.is_some_and(is_whole) {
-            unread.extend(&patch.slots);
-        }
-    }
-    let mut map = RecordedBlocks::default();
-    for (volume, pages) in &refs.volumes {
-        let mut leaves = Vec::with_capacity(pages.len() * PAGE_LEAVES);
-        for (number, page) in pages.iter().enumerate() {
-            let mut bytes = match (page.base, page.span()) {
-                (PageBase::Taken, _) => vec![0xff; page.bytes as usize],
-                (_, None) => Vec::new(),
-                (_, Some(span)) => read(span)?.unwrap_or_else(|| {
-                    unread.extend(span.slots);
-                    Vec::new()
-                }),
-            };
-            bytes.resize(PAGE_BYTES, 0);
-            let patched = changes.remove(&(*volume, number as u32)).unwrap_or_default();
-            let later = patched.iter().filter(|(at, _)| page.since > 0 && *at >= page.since);
-            later.flat_map(|(_, runs)| runs).for_each(|run| flip(&mut bytes, run.clone()));
-            leaves.extend(bytes.chunks(LEAF_BYTES).map(|leaf| Arc::new(Leaf::from_bytes(leaf))));
-        }
-        map.put(*volume, VolumeBlocks::new(leaves));
-    }
-    Ok((map, unread))
-}
-
-fn decode_patch(
-    sequence: u64,
-    bytes: &[u8],
-    changes: &mut HashMap<(u32, u32), PageChanges>,
-) -> Result<(), CodecError> {
-    let mut input = Reader::new(bytes);
-    while input.remaining() > 0 {
-        let page = (input.narrow()?, input.narrow()?);
-        let count = input.narrow::<usize>()?.min(CHANGES_MAX);
-        let mut runs = Vec::with_capacity(count);
-        let mut at = 0_u32;
-        for _ in 0..count {
-            let first = at.checked_add(input.narrow()?);
-            let end = first.and_then(|first| Some(first..first.checked_add(input.narrow().ok()?)?));
-            let run = end.filter(|run| run.end as usize <= PAGE_BYTES * 8);
-            let run = run.ok_or(CodecError::TooLong("patch"))?;
-            at = run.end;
-            runs.push(run);
-        }
-        changes.entry(page).or_default().push((sequence, runs));
-    }
-    Ok(())
-}
-
-/// Turns the bits of a range around.
-fn flip(bytes: &mut [u8], run: Range<u32>) {
-    let mut at = run.start;
-    while at < run.end {
-        let from = at % 8;
-        let to = (run.end - at + from).min(8);
-        bytes[(at / 8) as usize] ^= (0xff_u8 >> (8 - (to - from))) << from;
-        at += to - from;
-    }
 }

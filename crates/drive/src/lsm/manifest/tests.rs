@@ -381,3 +381,21 @@ fn a_full_drive_is_listed_in_few_bytes() {
     let listed = disk.len_of(&path_of(2)).unwrap() / 14_305;
     assert!(listed <= 26, "{listed} bytes for each GiB");
 }
+
+/// Goal: an opening reads pages many at a time, and a stretch of bad sectors, at which such a read gives up, costs the pages that lie
+/// there and no others. Method: a hundred pages in a row, of which five go bad.
+#[test]
+fn pages_are_read_together_and_lost_alone() {
+    let (disk, random) = (SimDisk::new(1 << 40), SeededRandom::new(5));
+    let mut stored = Checkpoint { volumes: RecordedBlocks::default(), ..checkpoint(1, &random) };
+    assert!((0..100).all(|page| stored.volumes.take(extent(1, page * PAGE + page, 9))));
+    ManifestStore::create(shared(&disk)).unwrap().store(&stored).unwrap();
+    let before = disk.reads();
+    assert_eq!(ManifestStore::open(shared(&disk), DRIVE).unwrap().1, stored);
+    assert!(disk.reads() - before < 10, "{} reads", disk.reads() - before);
+    (2 * PAGE_BYTES..7 * PAGE_BYTES).step_by(BLOCK).for_each(|at| disk.spoil(PAGES, at as u64));
+    let (store, found) = ManifestStore::open(shared(&disk), DRIVE).unwrap();
+    assert_eq!(store.unread.pages, (2..7).collect());
+    (2..7).for_each(|page| stored.volumes.give(extent(1, page * PAGE + page, 9)));
+    assert_eq!(found.volumes, stored.volumes);
+}

@@ -18,6 +18,12 @@ const GROUP: usize = 16;
 /// No fence is longer in the file.
 const FENCE_BYTES_MAX: usize = KEY_BYTES_MAX + 64;
 
+/// What a fence takes in memory, unless names are long and unlike each other.
+const USUAL_FENCE_BYTES: usize = 24;
+
+/// Fences that room is made for on a footer's word: those of 130 GB. More find room as they come.
+const EXPECTED_MAX: u64 = 1 << 24;
+
 /// Keyspace and bucket, with which a register's key begins.
 const SCOPE_BYTES: usize = 17;
 
@@ -65,8 +71,6 @@ pub(crate) struct Fences {
     blocks: usize,
     /// Where the blocks end in the file.
     end: u64,
-    /// The key of the last fence.
-    last: Vec<u8>,
 }
 
 /// Where the first block of a group lies, and where its fences begin.
@@ -77,21 +81,18 @@ struct FenceGroup {
 }
 
 impl Fences {
-    /// Adds the next block, which adjoins the last. Keys rise.
-    pub fn push(&mut self, len: u32, key: &[u8]) {
-        let mut shared = 0;
+    /// Adds the next block, which adjoins the last. Keys rise; this one has `shared` bytes of the one before, and no more.
+    #[inline]
+    fn push(&mut self, len: u32, key: &[u8], mut shared: usize) {
         if self.blocks.is_multiple_of(GROUP) {
             self.groups.push(FenceGroup { offset: self.end, begin: self.bytes.len() as u64 });
-        } else {
-            shared = self.last.iter().zip(key).take_while(|(a, b)| a == b).count();
+            shared = 0;
         }
-        let mut out = Writer::with_capacity(key.len() - shared + 12);
+        let mut out = Writer::from(std::mem::take(&mut self.bytes));
         out.varint(len.into());
         out.varint(shared as u64);
         out.blob(&key[shared..]);
-        self.bytes.extend_from_slice(&out.into_bytes());
-        self.last.truncate(shared);
-        self.last.extend_from_slice(&key[shared..]);
+        self.bytes = out.into_bytes();
         self.end += u64::from(len);
         self.blocks += 1;
     }
@@ -182,6 +183,14 @@ impl Fences {
     }
 }
 
+/// How many bytes two keys begin alike with. By words first: keys of one bucket share 17 and more.
+#[inline]
+fn shared_bytes(one: &[u8], two: &[u8]) -> usize {
+    let words = one.as_chunks::<8>().0.iter().zip(two.as_chunks::<8>().0);
+    let whole = 8 * words.take_while(|(a, b)| a == b).count();
+    whole + one[whole..].iter().zip(&two[whole..]).take_while(|(a, b)| a == b).count()
+}
+
 /// Why bytes in memory can be read: this module wrote them.
 const SOUND: &str = "fences in memory are what was pushed";
 
@@ -218,6 +227,8 @@ impl FenceCursor<'_> {
 #[derive(Debug, Default)]
 pub(crate) struct FencesWriter {
     fences: Fences,
+    /// The key of the last fence.
+    last: Vec<u8>,
     /// The highest ballot of each block.
     highest: Vec<Ballot>,
 }
@@ -225,8 +236,15 @@ pub(crate) struct FencesWriter {
 impl FencesWriter {
     /// Adds the next block.
     pub fn push(&mut self, len: u32, key: &[u8], highest: Ballot) {
-        self.fences.push(len, key);
+        self.fences.push(len, key, shared_bytes(&self.last, key));
+        key.clone_into(&mut self.last);
         self.highest.push(highest);
+    }
+
+    /// What was pushed.
+    #[cfg(test)]
+    pub(super) const fn fences(&self) -> &Fences {
+        &self.fences
     }
 
     /// Blocks so far.
@@ -265,6 +283,8 @@ impl FencesWriter {
 pub(crate) struct FencesReader {
     fences: Fences,
     count: u64,
+    /// The key of the last fence.
+    last: Vec<u8>,
     /// The beginning of what is not whole yet.
     rest: Vec<u8>,
 }
@@ -273,7 +293,12 @@ impl FencesReader {
     /// Of a run of `count` blocks.
     #[must_use]
     pub fn new(count: u64) -> Self {
-        Self { fences: Fences::default(), count, rest: Vec::new() }
+        // Memory that is not written to costs nothing, and to move millions of fences does.
+        let expected = count.min(EXPECTED_MAX) as usize;
+        let groups = Vec::with_capacity(expected.div_ceil(GROUP));
+        let bytes = Vec::with_capacity(expected * USUAL_FENCE_BYTES);
+        let fences = Fences { groups, bytes, ..Fences::default() };
+        Self { fences, count, last: Vec::new(), rest: Vec::new() }
     }
 
     /// Takes the next piece.
@@ -282,36 +307,33 @@ impl FencesReader {
     /// [`CodecError`] when the bytes are not fences of adjoining blocks by rising key.
     pub fn take(&mut self, piece: &[u8]) -> Result<(), CodecError> {
         let mut rest = std::mem::take(&mut self.rest);
-        rest.extend_from_slice(piece);
-        let mut input = Reader::new(&rest);
+        // What was left is made whole by the beginning of the piece. The others are read where they lie.
+        let (head, tail) = piece.split_at(piece.len().min(FENCE_BYTES_MAX));
+        rest.extend_from_slice(head);
+        let mut left = self.take_whole(&rest)?;
+        if !tail.is_empty() {
+            left = self.take_whole(&piece[head.len() - left.len()..])?;
+        }
+        self.rest = left.to_vec();
+        Ok(())
+    }
+
+    /// Takes the fences that are whole; what is left is no longer than one.
+    fn take_whole<'a>(&mut self, bytes: &'a [u8]) -> Result<&'a [u8], CodecError> {
+        let (mut input, mut last) = (Reader::new(bytes), &self.last[..]);
         while (self.fences.blocks as u64) < self.count {
             let mut ahead = input.clone();
-            match self.take_one(&mut ahead) {
+            last = match take_fence(&mut ahead, last, &mut self.fences) {
                 Err(CodecError::Truncated) if input.remaining() <= FENCE_BYTES_MAX => break,
                 other => other?,
-            }
+            };
             input = ahead;
         }
         if input.remaining() > FENCE_BYTES_MAX {
             return Err(CodecError::Trailing);
         }
-        let read = rest.len() - input.remaining();
-        rest.drain(..read);
-        self.rest = rest;
-        Ok(())
-    }
-
-    fn take_one(&mut self, input: &mut Reader<'_>) -> Result<(), CodecError> {
-        let (offset, len, key) = (input.varint()?, input.narrow::<u32>()?, input.blob()?);
-        Ballot::decode(input)?;
-        let fences = &mut self.fences;
-        let rises = fences.blocks == 0 || &fences.last[..] < key;
-        let is_sane = (CHECKSUM_BYTES..=BLOCK_BYTES_MAX).contains(&(len as usize));
-        if offset != fences.end || !rises || !is_sane {
-            return Err(CodecError::Unknown("fence"));
-        }
-        fences.push(len, key);
-        Ok(())
+        self.last = last.to_vec();
+        Ok(&bytes[bytes.len() - input.remaining()..])
     }
 
     /// The fences, when they were whole and their blocks end at `end`.
@@ -330,108 +352,24 @@ impl FencesReader {
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use std::collections::BTreeSet;
-
-    use holdfast_types::{
-        BucketId, RegisterKey, VersionId,
-        seam::{Random, SeededRandom},
-    };
-
-    use super::*;
-
-    fn name(random: &SeededRandom) -> Vec<u8> {
-        // Zeros and 0xff, which the escape of names is about, and names that begin each other.
-        let byte = || [0, 1, 0x61, 0x62, 0xff][(random.next_u64() % 5) as usize];
-        (0..random.next_u64() % 7).map(|_| byte()).collect()
+/// Reads the fence behind that of key `last`, and adds it; returns its key.
+#[inline]
+fn take_fence<'a>(
+    input: &mut Reader<'a>,
+    last: &[u8],
+    fences: &mut Fences,
+) -> Result<&'a [u8], CodecError> {
+    let (offset, len, key) = (input.varint()?, input.varint()?, input.blob()?);
+    Ballot::decode(input)?;
+    let shared = shared_bytes(last, key);
+    let rises = fences.blocks == 0 || last.get(shared) < key.get(shared);
+    let is_sane = (CHECKSUM_BYTES as u64..=BLOCK_BYTES_MAX as u64).contains(&len);
+    if offset != fences.end || !rises || !is_sane {
+        return Err(CodecError::Unknown("fence"));
     }
-
-    fn keys(random: &SeededRandom, count: usize) -> Vec<Vec<u8>> {
-        let bucket = || BucketId(u128::from(random.next_u64() % 3));
-        let version = || VersionId(u128::from(random.next_u64() % 2));
-        let key = |_| RegisterKey::object(bucket(), name(random)).encode_register(version());
-        let mut keys: BTreeSet<Vec<u8>> = (0..count).map(key).collect();
-        keys.extend((0..count / 4).map(|_| [&[0x81][..], &name(random)].concat()));
-        keys.into_iter().collect()
-    }
-
-    /// Goal: a fence parts its block from the one before, is no longer than the first key, and of registers reads as a
-    /// key. Method: neighbours among random keys with the bytes that names escape.
-    #[test]
-    fn a_fence_parts_two_blocks() {
-        let keys = keys(&SeededRandom::new(3), 4_000);
-        let mut shorter = 0;
-        for two in keys.windows(2) {
-            let fence = fence_key(&two[0], &two[1]);
-            assert!(two[0] < fence && fence <= two[1], "{two:?}: {fence:?}");
-            let is_register = two[1][0] == 1;
-            assert!(!is_register || RegisterKey::decode(&mut Reader::new(&fence)).is_ok());
-            shorter += usize::from(fence.len() < two[1].len());
-        }
-        assert!(shorter > keys.len() / 2, "{shorter} of {}", keys.len());
-    }
-
-    /// Goal: fences find what a sorted list finds, and are in the file what they are in memory, whatever pieces it is read
-    /// in. Method: numbers of fences around a group's, every key and its neighbours, pieces of several lengths.
-    #[test]
-    fn fences_find_their_blocks() {
-        let random = SeededRandom::new(5);
-        for count in [1, 2, 15, 16, 17, 100, 400] {
-            let keys = keys(&random, count);
-            let mut writer = FencesWriter::default();
-            keys.iter().enumerate().for_each(|(n, key)| {
-                writer.push(100 + n as u32, key, Ballot::ZERO);
-            });
-            let mut file = Vec::new();
-            let written: Result<(), ()> = writer.write(b"the last", |piece| {
-                file.extend_from_slice(piece);
-                Ok(())
-            });
-            written.unwrap();
-            for piece in [1, 7, 100, 100_000] {
-                let mut reader = FencesReader::new(keys.len() as u64);
-                file.chunks(piece).for_each(|piece| reader.take(piece).unwrap());
-                let read = reader.finish(writer.fences.end).unwrap();
-                assert_eq!(
-                    (&read.bytes, &read.groups),
-                    (&writer.fences.bytes, &writer.fences.groups)
-                );
-            }
-            let fences = &writer.fences;
-            for (n, key) in keys.iter().enumerate() {
-                assert_eq!(fences.key(n).as_deref(), Some(&key[..]));
-                let before: u64 = (0..n as u64).map(|n| 100 + n).sum();
-                let at = BlockAt { offset: before, len: 100 + n as u32 };
-                assert_eq!(fences.places(n).next(), Some(at));
-                let above = [&key[..], &[0]].concat();
-                for near in [key.clone(), above, key[..key.len() - 1].to_vec()] {
-                    assert_eq!(fences.upto(&near), keys.partition_point(|key| *key <= near));
-                }
-            }
-            assert_eq!((fences.key(keys.len()), fences.upto(&[])), (None, 0));
-            assert_eq!(fences.places(keys.len()).next(), None);
-        }
-    }
-
-    /// Goal: fences that are cut off, or of other numbers, are no fences. Method: each cut of a few.
-    #[test]
-    fn cut_fences_are_none() {
-        let mut writer = FencesWriter::default();
-        (0..20_u8).for_each(|n| writer.push(50, &[0x81, n], Ballot::ZERO));
-        let mut file = Vec::new();
-        let written: Result<(), ()> = writer.write(&[0x81, 99], |piece| {
-            file.extend_from_slice(piece);
-            Ok(())
-        });
-        written.unwrap();
-        let read = |bytes: &[u8], count, end| {
-            let mut reader = FencesReader::new(count);
-            reader.take(bytes).and_then(|()| reader.finish(end))
-        };
-        assert!(read(&file, 20, 1_000).is_ok());
-        assert!((0..file.len()).all(|cut| read(&file[..cut], 20, 1_000).is_err()));
-        assert!(read(&file, 19, 950).is_err() && read(&file, 21, 1_000).is_err());
-        assert!(read(&file, 20, 1_001).is_err());
-    }
+    fences.push(len as u32, key, shared);
+    Ok(key)
 }
+
+#[cfg(test)]
+mod tests;

@@ -17,7 +17,7 @@ use crate::{
 };
 
 use super::{
-    fences::{Fences, FencesReader, FencesWriter},
+    fences::{FencesReader, FencesWriter},
     filter::{FilterBuilder, Probe, filtered_part},
     format::{BlockItems, CHECKSUM_BYTES, FOOTER_BYTES, Footer, RunPart, RunSeal, push_item},
     *,
@@ -95,13 +95,13 @@ fn fences_of_blocks() {
         let is_read = bytes.chunks(300).all(|piece| reader.take(piece).is_ok());
         let Ok(fences) = reader.finish(100 * COUNT as u64) else { return false };
         let places: Vec<_> = fences.places(0).collect();
-        let mut again = Fences::default();
+        let mut again = FencesWriter::default();
         for (number, at) in places.iter().enumerate() {
             let key = fences.key(number).expect("each has a key");
             assert_eq!(fences.upto(&key), number + 1);
-            again.push(at.len, &key);
+            again.push(at.len, &key, Ballot::ZERO);
         }
-        assert!(places.len() == COUNT && again == fences);
+        assert!(places.len() == COUNT && *again.fences() == fences);
         is_read
     });
 }

@@ -80,16 +80,16 @@ impl Run {
     pub(crate) fn verify_frame(&self) -> Result<Option<u64>, DiskError> {
         let Some(body) = &self.body else { return Ok(None) };
         let frame = self.meta.bytes.saturating_sub(body.fences.end());
-        let read = |at, bytes: &mut [u8]| body.file.read_medium(at, bytes);
         let mut bytes = [0; FOOTER_BYTES];
-        match read(self.meta.bytes.saturating_sub(FOOTER_BYTES as u64), &mut bytes) {
+        match body.file.read_medium(self.meta.bytes.saturating_sub(FOOTER_BYTES as u64), &mut bytes)
+        {
             Err(error) if error.kind == DiskErrorKind::Short => return Ok(None),
             other => other?,
         }
         let Ok(footer) = Footer::from_bytes(&bytes, self.seal) else { return Ok(None) };
         for (place, span) in [(RunPart::Fences, footer.fences), (RunPart::Filter, footer.filter)] {
             let piece = self.env.sizes.io_bytes;
-            if !read_section(read, (self.seal, place), span, piece, |_| true)? {
+            if !read_section(&*body.file, (self.seal, place), span, piece, |_| true)? {
                 return Ok(None);
             }
         }

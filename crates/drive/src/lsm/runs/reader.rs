@@ -44,7 +44,7 @@ impl Run {
     pub fn open(env: Arc<RunEnv>, meta: RunMeta) -> Result<Self, RunError> {
         let seal = RunSeal { drive: env.drive, run: meta.id };
         let body = match open_body(&env, seal, &meta) {
-            Err(error) if means_rot(&error) => None,
+            Err(error) if error.means_rot() => None,
             other => other?,
         };
         let run = Self { meta, seal, body, env, rotten: Mutex::default() };
@@ -206,10 +206,6 @@ fn just_after(key: &[u8]) -> Bytes {
     next.into()
 }
 
-const fn means_rot(error: &DiskError) -> bool {
-    error.means_rot()
-}
-
 /// Reads footer, fences and filter; `None` when footer or fences are rotten. A rotten filter is
 /// done without. Nothing but the file's own length bounds them.
 fn open_body(env: &RunEnv, seal: RunSeal, meta: &RunMeta) -> Result<Option<RunFile>, DiskError> {
@@ -218,18 +214,18 @@ fn open_body(env: &RunEnv, seal: RunSeal, meta: &RunMeta) -> Result<Option<RunFi
     let mut bytes = vec![0; FOOTER_BYTES];
     file.read_at(at, &mut bytes)?;
     let Ok(footer) = Footer::from_bytes(&bytes, seal) else { return Ok(None) };
-    let read = |at, bytes: &mut [u8]| file.read_at(at, bytes);
     let piece = env.sizes.io_bytes;
     let is_inside =
         |(at, len): SectionSpan| at.checked_add(len).is_some_and(|end| end <= meta.bytes);
-    let mut fences = FencesReader::new(footer.blocks);
-    let take = |piece: &[u8]| fences.take(piece).is_ok();
-    let is_whole = is_inside(footer.fences)
-        && read_section(read, (seal, RunPart::Fences), footer.fences, piece, take)?;
-    let Ok(fences) = fences.finish(footer.fences.0) else { return Ok(None) };
-    if !is_whole {
+    if !is_inside(footer.fences) {
         return Ok(None);
     }
+    let mut fences = FencesReader::new(footer.blocks);
+    let take = |piece: &[u8]| fences.take(piece).is_ok();
+    if !read_section(&*file, (seal, RunPart::Fences), footer.fences, piece, take)? {
+        return Ok(None);
+    }
+    let Ok(fences) = fences.finish(footer.fences.0) else { return Ok(None) };
     let mut lines = Vec::new();
     let mut is_whole = is_inside(footer.filter);
     if is_whole {
@@ -238,7 +234,7 @@ fn open_body(env: &RunEnv, seal: RunSeal, meta: &RunMeta) -> Result<Option<RunFi
             lines.extend_from_slice(piece);
             true
         };
-        is_whole = read_section(read, (seal, RunPart::Filter), footer.filter, piece, take)?;
+        is_whole = read_section(&*file, (seal, RunPart::Filter), footer.filter, piece, take)?;
     }
     let filter = is_whole.then(|| Filter::from_bytes(lines)).flatten();
     Ok(Some(RunFile { file, fences, filter }))

@@ -30,6 +30,7 @@ impl Table {
             "records are applied in the order of the log (INV-DRIVE-REPLAY)"
         );
         self.batch = batch;
+        self.layers.logged(inline.len());
         match record {
             Record::Accept { register, held, note, shard } => {
                 let place = placed(shard, inline);

@@ -1,0 +1,74 @@
+//! Descriptors and reads that go past the page cache (`O_DIRECT`).
+
+use std::{
+    fs::{File, OpenOptions},
+    io::{self, ErrorKind},
+    os::{
+        fd::AsRawFd,
+        unix::fs::{FileExt, OpenOptionsExt},
+    },
+    path::Path,
+};
+
+use rustix::{fs::OFlags, io::Errno};
+
+use crate::device::{AlignedBuf, BLOCK, BLOCK_U64};
+
+/// The descriptor for aligned writes; `None` where the file system refuses it. That there is none left is
+/// no such refusal: the file would be written through the cache from then on.
+pub(super) fn open_direct(path: &Path) -> io::Result<Option<File>> {
+    let flag = OFlags::DIRECT.bits().cast_signed();
+    match OpenOptions::new().read(true).write(true).custom_flags(flag).open(path) {
+        Ok(file) => Ok(Some(file)),
+        Err(error) if is_exhausted(&error) => Err(error),
+        Err(_) => Ok(None),
+    }
+}
+
+/// An open file again, for reads past the cache; `None` where the system cannot. Not by its name, which may have gone.
+pub(super) fn open_medium(file: &File) -> Option<File> {
+    let flag = OFlags::DIRECT.bits().cast_signed();
+    let itself = format!("/proc/self/fd/{}", file.as_raw_fd());
+    OpenOptions::new().read(true).custom_flags(flag).open(itself).ok()
+}
+
+/// Whether the device can take these bytes as they lie, or put others there.
+pub(super) fn is_aligned(offset: u64, bytes: &[u8]) -> bool {
+    offset.is_multiple_of(BLOCK_U64)
+        && bytes.len().is_multiple_of(BLOCK)
+        && (bytes.as_ptr() as usize).is_multiple_of(BLOCK)
+}
+
+/// Fills `buf` from a direct descriptor: without a copy when it [`is_aligned`].
+pub(super) fn read_direct(file: &File, offset: u64, buf: &mut [u8]) -> io::Result<()> {
+    if is_aligned(offset, buf) {
+        return read_at_least(file, offset, buf, buf.len());
+    }
+    let from = (offset % BLOCK_U64) as usize;
+    let to = from + buf.len();
+    let mut aligned = AlignedBuf::zeroed(to.next_multiple_of(BLOCK));
+    read_at_least(file, offset - from as u64, &mut aligned, to)?;
+    buf.copy_from_slice(&aligned[from..to]);
+    Ok(())
+}
+
+/// Reads until `buf` is full or the file ends, which is an error before `least` bytes. A direct read ends within a block only there.
+fn read_at_least(file: &File, offset: u64, buf: &mut [u8], least: usize) -> io::Result<()> {
+    let mut read = 0;
+    while read < buf.len() && read.is_multiple_of(BLOCK) {
+        match file.read_at(&mut buf[read..], offset + read as u64) {
+            Ok(0) => break,
+            Ok(more) => read += more,
+            Err(error) if error.kind() == ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
+        }
+    }
+    if read < least { Err(ErrorKind::UnexpectedEof.into()) } else { Ok(()) }
+}
+
+/// Whether the process, or the machine, has no descriptor left.
+pub(super) fn is_exhausted(error: &io::Error) -> bool {
+    [Errno::MFILE, Errno::NFILE]
+        .iter()
+        .any(|none| error.raw_os_error() == Some(none.raw_os_error()))
+}

@@ -1,0 +1,118 @@
+//! Fences in memory and in the file.
+
+use std::collections::BTreeSet;
+
+use holdfast_types::{
+    BucketId, RegisterKey, VersionId,
+    seam::{Random, SeededRandom},
+};
+
+use super::*;
+
+fn name(random: &SeededRandom) -> Vec<u8> {
+    // Zeros and 0xff, which the escape of names is about, and names that begin each other.
+    let byte = || [0, 1, 0x61, 0x62, 0xff][(random.next_u64() % 5) as usize];
+    (0..random.next_u64() % 7).map(|_| byte()).collect()
+}
+
+fn keys(random: &SeededRandom, count: usize) -> Vec<Vec<u8>> {
+    let bucket = || BucketId(u128::from(random.next_u64() % 3));
+    let version = || VersionId(u128::from(random.next_u64() % 2));
+    let key = |_| RegisterKey::object(bucket(), name(random)).encode_register(version());
+    let mut keys: BTreeSet<Vec<u8>> = (0..count).map(key).collect();
+    keys.extend((0..count / 4).map(|_| [&[0x81][..], &name(random)].concat()));
+    keys.into_iter().collect()
+}
+
+/// Goal: a fence parts its block from the one before, is no longer than the first key, and of registers reads as a
+/// key. Method: neighbours among random keys with the bytes that names escape.
+#[test]
+fn a_fence_parts_two_blocks() {
+    let keys = keys(&SeededRandom::new(3), 4_000);
+    let mut shorter = 0;
+    for two in keys.windows(2) {
+        let fence = fence_key(&two[0], &two[1]);
+        assert!(two[0] < fence && fence <= two[1], "{two:?}: {fence:?}");
+        let is_register = two[1][0] == 1;
+        assert!(!is_register || RegisterKey::decode(&mut Reader::new(&fence)).is_ok());
+        shorter += usize::from(fence.len() < two[1].len());
+    }
+    assert!(shorter > keys.len() / 2, "{shorter} of {}", keys.len());
+}
+
+/// Goal: fences find what a sorted list finds, and are in the file what they are in memory, whatever pieces it is read
+/// in. Method: numbers of fences around a group's, every key and its neighbours, pieces of several lengths.
+#[test]
+fn fences_find_their_blocks() {
+    let random = SeededRandom::new(5);
+    for count in [1, 2, 15, 16, 17, 100, 400] {
+        let keys = keys(&random, count);
+        let mut writer = FencesWriter::default();
+        keys.iter().enumerate().for_each(|(n, key)| {
+            writer.push(100 + n as u32, key, Ballot::ZERO);
+        });
+        let mut file = Vec::new();
+        let written: Result<(), ()> = writer.write(b"the last", |piece| {
+            file.extend_from_slice(piece);
+            Ok(())
+        });
+        written.unwrap();
+        for piece in [1, 7, 100, FENCE_BYTES_MAX + 1, 100_000] {
+            let mut reader = FencesReader::new(keys.len() as u64);
+            file.chunks(piece).for_each(|piece| reader.take(piece).unwrap());
+            let read = reader.finish(writer.fences.end).unwrap();
+            assert_eq!((&read.bytes, &read.groups), (&writer.fences.bytes, &writer.fences.groups));
+        }
+        let fences = &writer.fences;
+        for (n, key) in keys.iter().enumerate() {
+            assert_eq!(fences.key(n).as_deref(), Some(&key[..]));
+            let before: u64 = (0..n as u64).map(|n| 100 + n).sum();
+            let at = BlockAt { offset: before, len: 100 + n as u32 };
+            assert_eq!(fences.places(n).next(), Some(at));
+            let above = [&key[..], &[0]].concat();
+            for near in [key.clone(), above, key[..key.len() - 1].to_vec()] {
+                assert_eq!(fences.upto(&near), keys.partition_point(|key| *key <= near));
+            }
+        }
+        assert_eq!((fences.key(keys.len()), fences.upto(&[])), (None, 0));
+        assert_eq!(fences.places(keys.len()).next(), None);
+    }
+}
+
+/// Goal: fences that are cut off, or of other numbers, are no fences. Method: each cut of a few.
+#[test]
+fn cut_fences_are_none() {
+    let mut writer = FencesWriter::default();
+    (0..20_u8).for_each(|n| writer.push(50, &[0x81, n], Ballot::ZERO));
+    let mut file = Vec::new();
+    let written: Result<(), ()> = writer.write(&[0x81, 99], |piece| {
+        file.extend_from_slice(piece);
+        Ok(())
+    });
+    written.unwrap();
+    let read = |bytes: &[u8], count, end| {
+        let mut reader = FencesReader::new(count);
+        reader.take(bytes).and_then(|()| reader.finish(end))
+    };
+    assert!(read(&file, 20, 1_000).is_ok());
+    assert!((0..file.len()).all(|cut| read(&file[..cut], 20, 1_000).is_err()));
+    assert!(read(&file, 19, 950).is_err() && read(&file, 21, 1_000).is_err());
+    assert!(read(&file, 20, 1_001).is_err());
+}
+
+/// Goal: fences whose keys do not rise are no fences, also where a piece ends between them. Method: pairs of keys.
+#[test]
+fn fences_rise() {
+    let keys: [&[u8]; 5] = [b"a", b"alike begin", b"alike beginning", b"alike begun", b"b"];
+    for (one, two) in keys.iter().flat_map(|one| keys.map(|two| (*one, two))) {
+        let mut reader = FencesReader::new(2);
+        let taken = [(0, one), (50, two)].map(|(offset, key)| {
+            let mut fence = Writer::new();
+            [offset, 50].into_iter().for_each(|number| fence.varint(number));
+            fence.blob(key);
+            Ballot::ZERO.encode(&mut fence);
+            reader.take(&fence.into_bytes()).is_ok()
+        });
+        assert_eq!(taken, [true, one < two], "{one:?}, {two:?}");
+    }
+}
