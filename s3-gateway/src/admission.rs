@@ -15,7 +15,8 @@ use std::{
 use futures::StreamExt as _;
 use holdfast_engine::{StoreError, line::Line};
 use holdfast_types::limits;
-use http::{Method, Version, header, request::Parts};
+use http::{Method, Response, Version, header, request::Parts};
+use hyper::body::Body as _;
 use s3s::S3Result;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -141,19 +142,20 @@ impl RequestAdmission {
         Ok(Stranger { _present: present, _worked_on: Some(turn) })
     }
 
-    /// The place of an answer that is on its way. It is none of those that are worked on, as long as there is room.
+    /// An answer and its place on its way. That is none of those that are worked on, as long as there is room. An answer without a body
+    /// is gone at once, and keeps the place that it has.
     pub(crate) fn leave(
         &self,
+        answer: Response<s3s::Body>,
         turn: OwnedSemaphorePermit,
         stranger: Option<Stranger>,
-    ) -> AdmissionPermit {
-        let Some(leaving) = self.leaving.try_enter(1) else {
-            return AdmissionPermit::new(turn, stranger);
+    ) -> (Response<s3s::Body>, AdmissionPermit) {
+        let leaving = if answer.body().is_end_stream() { None } else { self.leaving.try_enter(1) };
+        let Some(leaving) = leaving else {
+            return (answer, AdmissionPermit::new(turn, stranger));
         };
-        AdmissionPermit::new(
-            leaving,
-            stranger.map(|stranger| Stranger { _worked_on: None, ..stranger }),
-        )
+        let stranger = stranger.map(|stranger| Stranger { _worked_on: None, ..stranger });
+        (answer, AdmissionPermit::new(leaving, stranger))
     }
 
     /// The request's place among those that are worked on. Over HTTP/2 the beginning of a body comes while the request

@@ -368,7 +368,7 @@ impl GatewayService {
             _ => self.answer(parts, query, address, incoming).await,
         };
         let answer = answer.unwrap_or_else(response::of_error);
-        Ok((answer, inner.admission.leave(turn, stranger)))
+        Ok(inner.admission.leave(answer, turn, stranger))
     }
 
     /// Answers who asks for temporary keys.

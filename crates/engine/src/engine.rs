@@ -103,8 +103,7 @@ impl Engine {
         &self.membership.sets
     }
 
-    /// What is in flight of what is bounded.
-    pub(crate) fn load(&self) -> crate::body::admission::InFlight {
-        self.store.admission.load(&self.sets().seams.knobs)
+    pub(crate) fn stragglers(&self) -> crate::body::admission::Stragglers {
+        self.store.admission.stragglers()
     }
 }

@@ -18,7 +18,8 @@ use std::sync::{
 };
 
 use holdfast_types::limits;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use parking_lot::Mutex;
+use tokio::sync::OwnedSemaphorePermit;
 
 use crate::{
     error::StoreError,
@@ -86,24 +87,30 @@ pub(crate) struct Admission {
     kept: Line,
     adopted: Line,
     repaired: Line,
-    stragglers: Arc<Semaphore>,
-    straggler_bytes: Arc<Semaphore>,
+    stragglers: Arc<Mutex<Stragglers>>,
+    stragglers_max: Stragglers,
 }
 
-/// Room for a write that waits for its last drives after its answer.
-pub(crate) struct StragglerPermit {
-    _operation: OwnedSemaphorePermit,
-    _bytes: OwnedSemaphorePermit,
-}
-
-/// What is in flight.
-#[cfg(test)]
+/// Writes that were answered and still wait for some drives. Nobody waits for room among them, so they are only counted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) struct InFlight {
-    /// Writes that were answered and still wait for some drives.
-    pub(crate) stragglers: usize,
-    /// Bytes of shards on their way to those drives.
-    pub(crate) straggler_bytes: usize,
+pub(crate) struct Stragglers {
+    pub(crate) writes: usize,
+    /// Of shards on their way to those drives.
+    pub(crate) bytes: usize,
+}
+
+/// One of the [`Stragglers`], for as long as this lives.
+pub(crate) struct StragglerPermit {
+    all: Arc<Mutex<Stragglers>>,
+    bytes: usize,
+}
+
+impl Drop for StragglerPermit {
+    fn drop(&mut self) {
+        let mut all = self.all.lock();
+        assert!(all.writes > 0 && all.bytes >= self.bytes, "it was counted");
+        *all = Stragglers { writes: all.writes - 1, bytes: all.bytes - self.bytes };
+    }
 }
 
 impl Admission {
@@ -121,8 +128,11 @@ impl Admission {
             kept: line(units / KEPT_SHARE, 0),
             adopted: line(adopted, usize::MAX),
             repaired: line(restored - adopted, usize::MAX),
-            stragglers: Arc::new(Semaphore::new(knobs.stragglers_max)),
-            straggler_bytes: Arc::new(Semaphore::new(straggler_bytes_max(knobs))),
+            stragglers: Arc::default(),
+            stragglers_max: Stragglers {
+                writes: knobs.stragglers_max,
+                bytes: knobs.straggler_bytes_max,
+            },
         }
     }
 
@@ -200,21 +210,19 @@ impl Admission {
     /// Room for a write that waits for its last drives, at once or not at all: a client never waits for
     /// it.
     pub(crate) fn straggler(&self, bytes: usize) -> Option<StragglerPermit> {
-        let bytes = u32::try_from(bytes).ok()?;
-        Some(StragglerPermit {
-            _operation: self.stragglers.clone().try_acquire_owned().ok()?,
-            _bytes: self.straggler_bytes.clone().try_acquire_many_owned(bytes).ok()?,
-        })
+        let mut all = self.stragglers.lock();
+        let with_it = Stragglers { writes: all.writes + 1, bytes: all.bytes + bytes };
+        if with_it.writes > self.stragglers_max.writes || with_it.bytes > self.stragglers_max.bytes
+        {
+            return None;
+        }
+        *all = with_it;
+        Some(StragglerPermit { all: self.stragglers.clone(), bytes })
     }
 
-    /// What of the bounds is taken.
     #[cfg(test)]
-    pub(crate) fn load(&self, knobs: &Knobs) -> InFlight {
-        let bytes_max = straggler_bytes_max(knobs);
-        InFlight {
-            stragglers: knobs.stragglers_max - self.stragglers.available_permits(),
-            straggler_bytes: bytes_max - self.straggler_bytes.available_permits(),
-        }
+    pub(crate) fn stragglers(&self) -> Stragglers {
+        *self.stragglers.lock()
     }
 
     const fn bodies(&self, length: Length) -> &Line {
@@ -241,10 +249,6 @@ fn admitted(
         StoreError::Overloaded { message: format!("bound on {what} reached, {why}") }
     };
     entered.map(Permit::of).map_err(refused)
-}
-
-fn straggler_bytes_max(knobs: &Knobs) -> usize {
-    knobs.straggler_bytes_max.min(Semaphore::MAX_PERMITS)
 }
 
 #[cfg(test)]

@@ -262,7 +262,7 @@ async fn a_hung_node_holds_bounded_room() {
     let (engine, nodes) = crate::testing::cluster_with(4, 4, knobs);
     let world = World { engine, nodes };
     Vanishing::Hangs.apply(&world, 3);
-    let mut most = crate::body::admission::InFlight::default();
+    let mut most = crate::body::admission::Stragglers::default();
     for at in 0..100 {
         let keys: Vec<String> = (0..20).map(|n| format!("{at}/{n}")).collect();
         let body = pattern(at, 10_240);
@@ -272,14 +272,14 @@ async fn a_hung_node_holds_bounded_room() {
             put.unwrap();
         }
         assert!(begun.elapsed() < Duration::from_millis(100), "no client waits for it");
-        let load = world.engine.load();
-        most.stragglers = most.stragglers.max(load.stragglers);
-        most.straggler_bytes = most.straggler_bytes.max(load.straggler_bytes);
+        let load = world.engine.stragglers();
+        most.writes = most.writes.max(load.writes);
+        most.bytes = most.bytes.max(load.bytes);
     }
     println!("{most:?}");
-    assert!(most.stragglers >= 20 && most.stragglers <= 50 && most.straggler_bytes <= 200_000);
+    assert!(most.writes >= 20 && most.writes <= 50 && most.bytes <= 200_000);
     tokio::time::sleep(Duration::from_secs(60)).await;
-    assert_eq!(world.engine.load(), crate::body::admission::InFlight::default());
+    assert_eq!(world.engine.stragglers(), crate::body::admission::Stragglers::default());
 }
 
 /// Goal: a body is read the way it was written, whatever drives come back while it comes in. It happened

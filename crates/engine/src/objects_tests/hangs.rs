@@ -8,7 +8,7 @@ use super::{pattern, put, put_object, quiet, read_whole, remove};
 use crate::{
     Engine, ObjectStore,
     api::ListObjects,
-    body::admission::InFlight,
+    body::admission::Stragglers,
     task,
     testing::{Cluster, MemoryNode, cluster_with},
 };
@@ -79,7 +79,7 @@ async fn a_hung_drive_costs_others_a_moment() {
     felt.sort();
     assert!(felt.last().is_some_and(|(took, _)| *took < FELT_MAX), "{felt:#?}");
     tokio::time::sleep(Duration::from_secs(60)).await;
-    assert_eq!(engine.load(), InFlight::default(), "nothing is held for it");
+    assert_eq!(engine.stragglers(), Stragglers::default(), "nothing is held for it");
 }
 
 /// Goal: what was chosen is settled though a drive hangs, soon, so that its readers need not ask everybody; the drive gets repair
