@@ -10,7 +10,7 @@ use holdfast_types::{
     codec::{CodecError, Reader, Writer},
 };
 
-use super::format::{BLOCK_BYTES_MAX, CHECKSUM_BYTES, KEY_BYTES_MAX};
+use super::format::{BLOCK_BYTES_MAX, CHECKSUM_BYTES, KEY_BYTES_MAX, shared_bytes};
 
 /// Fences of which the first is whole: a search goes over half of them, some tenths of a microsecond.
 const GROUP: usize = 16;
@@ -42,7 +42,7 @@ pub(crate) fn fence_key(last: &[u8], first: &[u8]) -> Vec<u8> {
     let Some(name_end) = name_end.filter(|end| is_register && *end >= SCOPE_BYTES) else {
         return first.to_vec();
     };
-    let same = last.iter().zip(first).take_while(|(a, b)| a == b).count();
+    let same = shared_bytes(last, first);
     let ends_well = first[name_end..name_end + NAME_END.len()] == NAME_END;
     // Another version of the same name, or a key that begins with the last one.
     if !ends_well || same >= name_end || same >= last.len() {
@@ -159,7 +159,7 @@ impl Fences {
             }
             if shared == common {
                 let rest = &key[common..];
-                let same = tail.iter().zip(rest).take_while(|(a, b)| a == b).count();
+                let same = shared_bytes(tail, rest);
                 if tail.get(same) > rest.get(same) {
                     break;
                 }
@@ -181,14 +181,6 @@ impl Fences {
         self.bytes.shrink_to_fit();
         self.groups.shrink_to_fit();
     }
-}
-
-/// How many bytes two keys begin alike with. By words first: keys of one bucket share 17 and more.
-#[inline]
-fn shared_bytes(one: &[u8], two: &[u8]) -> usize {
-    let words = one.as_chunks::<8>().0.iter().zip(two.as_chunks::<8>().0);
-    let whole = 8 * words.take_while(|(a, b)| a == b).count();
-    whole + one[whole..].iter().zip(&two[whole..]).take_while(|(a, b)| a == b).count()
 }
 
 /// Why bytes in memory can be read: this module wrote them.

@@ -125,9 +125,17 @@ impl PartChecksum {
     }
 }
 
+/// How many bytes two keys begin alike with. By words first: keys of one bucket share 17 and more.
+#[inline]
+pub(super) fn shared_bytes(one: &[u8], two: &[u8]) -> usize {
+    let words = one.as_chunks::<8>().0.iter().zip(two.as_chunks::<8>().0);
+    let whole = 8 * words.take_while(|(a, b)| a == b).count();
+    whole + one[whole..].iter().zip(&two[whole..]).take_while(|(a, b)| a == b).count()
+}
+
 /// Appends one item to a block; `before` is the key of the item before it, empty at the beginning.
 pub(crate) fn push_item(out: &mut Writer, before: &[u8], item: &RunItem) {
-    let shared = before.iter().zip(&item.key[..]).take_while(|(a, b)| a == b).count();
+    let shared = shared_bytes(before, &item.key);
     out.varint(shared as u64);
     out.blob(&item.key[shared..]);
     out.varint(item.lsn.0);
@@ -203,7 +211,7 @@ impl BlockItems {
             let mut is_below = shared > common;
             if shared == common {
                 let rest = &start[common..];
-                let same = tail.iter().zip(rest).take_while(|(a, b)| a == b).count();
+                let same = shared_bytes(tail, rest);
                 is_below = tail.get(same) < rest.get(same);
                 common += if is_below { same } else { 0 };
             }
