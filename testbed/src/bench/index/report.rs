@@ -283,7 +283,7 @@ pub struct Beside<'a>(pub &'a [Report]);
 
 impl fmt::Display for Beside<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let rows: [(&str, fn(&Report) -> f64); 16] = [
+        let rows: [(&str, fn(&Report) -> f64); 18] = [
             ("entries, millions", |r| r.grown.entries as f64 / 1e6),
             ("entries/s", |r| r.grown.entries as f64 / r.grown.seconds.max(1e-9)),
             ("insert CPU, us", |r| r.grown.cpu_us),
@@ -292,7 +292,9 @@ impl fmt::Display for Beside<'_> {
             ("peak memory writing, MiB", |r| r.grown.peak_mib),
             ("runs", |r| r.below.run_items.len() as f64),
             ("restart until it serves, s", |r| r.restarted.open_seconds),
+            ("restart, CPU s", |r| r.restarted.open_cpu_seconds),
             ("after a crash behind writes, s", |r| r.replayed.writes.opening.seconds),
+            ("after a crash behind shards, s", |r| r.replayed.shards.opening.seconds),
             ("after a crash behind deletes, s", |r| r.replayed.deletes.opening.seconds),
             ("memory when it serves, MiB", |r| r.restarted.opened_mib),
             ("fences and filters, bytes an entry", |r| {
