@@ -13,7 +13,8 @@ from harness import Cluster, Daemon, shared
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """The longest first: at the end no worker has much to do while the others have nothing."""
-    items.sort(key=lambda item: item.path.stem not in ("test_reliability", "test_rot"))
+    longest = ["test_road", "test_services", "test_sizes", "test_reliability", "test_rot"]
+    items.sort(key=lambda item: [*longest, item.path.stem].index(item.path.stem))
 
 
 @pytest.fixture
