@@ -140,7 +140,7 @@ pub(crate) struct Client {
     tls: Option<TlsConnector>,
     ca: Option<PathBuf>,
     /// How long an answer may take.
-    patience: Duration,
+    timeout: Duration,
 }
 
 impl Client {
@@ -169,13 +169,13 @@ impl Client {
             _ => None,
         };
         let ca = ca.map(Path::to_owned);
-        let (endpoint, patience) = (endpoint.to_owned(), Duration::from_secs(ANSWER_SECONDS_MAX));
-        Ok(Self { endpoint, host, address, user, password, tls, ca, patience })
+        let (endpoint, timeout) = (endpoint.to_owned(), Duration::from_secs(ANSWER_SECONDS_MAX));
+        Ok(Self { endpoint, host, address, user, password, tls, ca, timeout })
     }
 
-    /// This client, for answers that take up to `patience`.
-    pub(crate) fn patient(self, patience: Duration) -> Self {
-        Self { patience, ..self }
+    /// This client, for answers that take up to `timeout`.
+    pub(crate) fn with_timeout(self, timeout: Duration) -> Self {
+        Self { timeout, ..self }
     }
 
     /// Its endpoint.
@@ -288,8 +288,8 @@ impl Client {
         &self,
         exchange: impl Future<Output = Result<T, ClientError>>,
     ) -> Result<T, ClientError> {
-        let late = |_| self.unreachable(format!("no answer within {:?}", self.patience));
-        tokio::time::timeout(self.patience, exchange).await.map_err(late)?
+        let late = |_| self.unreachable(format!("no answer within {:?}", self.timeout));
+        tokio::time::timeout(self.timeout, exchange).await.map_err(late)?
     }
 
     fn unreachable(&self, detail: impl ToString) -> ClientError {

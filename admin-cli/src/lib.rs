@@ -327,8 +327,8 @@ pub async fn start() -> ExitCode {
             if !json {
                 return ExitCode::FAILURE;
             }
-            let told = serde_json::json!({ "error": error.to_string(), "cure": error.cure() });
-            (format!("{told:#}"), ExitCode::FAILURE)
+            let document = serde_json::json!({ "error": error.to_string(), "cure": error.cure() });
+            (format!("{document:#}"), ExitCode::FAILURE)
         }
     };
     print(&text, code)

@@ -111,7 +111,8 @@ pub(crate) async fn heal(
 
 /// The answer of a node, or why there is none.
 async fn status(client: &Client, node: &str) -> HealView {
-    let asked = async { client.at(node)?.patient(NODE_TIME).get("/_admin/v1/heal", &[]).await };
+    let asked =
+        async { client.at(node)?.with_timeout(NODE_TIME).get("/_admin/v1/heal", &[]).await };
     let view = match asked.await {
         Ok(answer) => serde_json::from_slice(&answer).map_err(|error| error.to_string()),
         Err(error) => Err(error.to_string()),

@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// A node asks its drives how they are, and each answers within seconds.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(300);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Each node receives from each other for so long, and so many bytes at a time at most.
 const LINK_TIME: Duration = Duration::from_millis(300);
@@ -42,7 +42,7 @@ pub(crate) async fn run(
 /// The checks of the named nodes; of all without names.
 pub(crate) async fn report(client: Client, names: &[String]) -> Result<Report, ClientError> {
     let wanted = expand(names)?;
-    let client = reachable(client, &wanted).await?.patient(PATIENCE);
+    let client = reachable(client, &wanted).await?.with_timeout(TIMEOUT);
     let answers: Vec<serde_json::Value> =
         documents(&client.get("/_admin/v1/nodes/machine", &[]).await?)?;
     let is_wanted = |url: &str| wanted.is_empty() || wanted.iter().any(|name| is_named(url, name));

@@ -28,7 +28,7 @@ use crate::{
 const SLOWER_PERCENT_MAX: u64 = 20;
 
 /// Sixty drives that are each tested for ten minutes twice take most of it.
-const PATIENCE: Duration = Duration::from_secs(86_400);
+const TIMEOUT: Duration = Duration::from_secs(86_400);
 
 #[derive(Subcommand)]
 pub(crate) enum Perf {
@@ -82,7 +82,7 @@ pub(crate) async fn run(
     test: &Perf,
     json: bool,
 ) -> Result<(String, bool), ClientError> {
-    let client = client.patient(PATIENCE);
+    let client = client.with_timeout(TIMEOUT);
     match test {
         Perf::Drive(DriveTest { size, duration }) => {
             let mut drives: Vec<DriveSpeedView> = order(&client, "drive", *size, *duration).await?;
@@ -111,8 +111,9 @@ pub(crate) async fn links(
     size: u64,
     duration: Duration,
 ) -> Result<Vec<NodeLink>, ClientError> {
-    let told: Vec<serde_json::Value> = order(client, "net", size, duration).await?;
-    let (ways, silent): (Vec<_>, Vec<_>) = told.into_iter().partition(|one| one["to"].is_string());
+    let answer: Vec<serde_json::Value> = order(client, "net", size, duration).await?;
+    let (ways, silent): (Vec<_>, Vec<_>) =
+        answer.into_iter().partition(|one| one["to"].is_string());
     let ways = ways.into_iter().map(serde_json::from_value).collect::<Result<Vec<_>, _>>();
     let mut links: Vec<NodeLink> = ways?;
     let text = |value: &serde_json::Value| value.as_str().unwrap_or_default().to_owned();
@@ -140,8 +141,8 @@ async fn order<T: DeserializeOwned>(
 ) -> Result<Vec<T>, ClientError> {
     let (bytes, millis) = (size.to_string(), duration.as_millis().to_string());
     let path = format!("/_admin/v1/perf/{what}");
-    let told = client.post(&path, &[("bytes", &bytes), ("millis", &millis)]).await?;
-    documents(told.as_bytes())
+    let answer = client.post(&path, &[("bytes", &bytes), ("millis", &millis)]).await?;
+    documents(answer.as_bytes())
 }
 
 /// `2.1 GiB/s`.

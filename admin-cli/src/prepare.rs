@@ -89,7 +89,7 @@ pub(crate) fn run(asked: &PrepareArgs, json: bool) -> ExitCode {
 
 fn carried_out(asked: &PrepareArgs, json: bool) -> Result<String, String> {
     let machine = Computer::here();
-    let (wish, plan) = planned(&machine, asked, &asked.erase)?;
+    let (request, plan) = planned(&machine, asked, &asked.erase)?;
     let as_json = |plan: &Plan| serde_json::to_string_pretty(plan).expect("texts are JSON");
     let open: Vec<&DrivePlan> = plan.jobs.iter().filter(|job| !job.is_done()).collect();
     if asked.dry_run || open.is_empty() {
@@ -103,8 +103,8 @@ fn carried_out(asked: &PrepareArgs, json: bool) -> Result<String, String> {
     eprintln!("{}", shown(&plan, &asked.owner));
     agree(asked.yes, open.iter().any(|job| job.erases.is_some() || job.secure_erase))?;
     let group =
-        SystemUsers::gather(&machine).of(&asked.owner).map_or(wish.owner, |(_, group)| group);
-    let failed = steps::carry_out(&machine, &open, &asked.fstab, (wish.owner, group));
+        SystemUsers::gather(&machine).of(&asked.owner).map_or(request.owner, |(_, group)| group);
+    let failed = steps::carry_out(&machine, &open, &asked.fstab, (request.owner, group));
     // What counts is what the machine says afterwards, not what the steps did. There is nothing to erase any more.
     let (_, after) = planned(&machine, asked, &[]).map_err(|reason| match &failed[..] {
         [] => reason,
@@ -138,7 +138,7 @@ fn planned(
     let name = |path: &PathBuf| device::name_of(machine, path);
     let names = |paths: &[PathBuf]| paths.iter().map(name).collect::<Result<Vec<String>, String>>();
     let devices = names(&asked.devices)?;
-    let wish = PrepareRequest {
+    let request = PrepareRequest {
         erase: names(erase)?,
         secure_erase: asked.secure_erase,
         bytes: asked.size,
@@ -151,7 +151,7 @@ fn planned(
     let table = table.map_err(|error| format!("read {}: {error}", asked.fstab.display()))?;
     let mounts = MountTables::gather(machine).with_fstab(&table);
     let look = |disk: holdfast_preflight::gather::DiskFacts| {
-        let is_asked = wish.devices.is_empty() || wish.devices.contains(&disk.name);
+        let is_asked = request.devices.is_empty() || request.devices.contains(&disk.name);
         // What the system is on is none of our business.
         let contents = match is_asked && !disk.is_system() && disk.bytes > 0 {
             true => device::contents(machine, &disk),
@@ -166,8 +166,8 @@ fn planned(
         _ => None,
     }));
     let found = ExistingSetup { disks: &disks, mounts: &mounts, labels, point: &device::point };
-    let plan = Plan::new(&wish, &found)?;
-    Ok((wish, plan))
+    let plan = Plan::new(&request, &found)?;
+    Ok((request, plan))
 }
 
 /// The plan for people.

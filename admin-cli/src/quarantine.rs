@@ -48,7 +48,7 @@ async fn ask(client: &Client) -> Result<Vec<QuarantineView>, ClientError> {
     let mut views = Vec::new();
     for node in &cluster.nodes {
         let asked = async {
-            client.at(&node.node)?.patient(RECORD_TIME).get("/_admin/v1/quarantine", &[]).await
+            client.at(&node.node)?.with_timeout(RECORD_TIME).get("/_admin/v1/quarantine", &[]).await
         };
         let view = match asked.await {
             Ok(answer) => serde_json::from_slice(&answer).map_err(|error| error.to_string()),

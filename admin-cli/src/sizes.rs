@@ -14,8 +14,9 @@ pub(crate) async fn sizes(client: &Client, json: bool) -> Result<String, ClientE
     let cluster: ClusterView = client.view("/_admin/v1/cluster").await?;
     let mut views = Vec::new();
     for node in cluster.nodes {
-        let asked =
-            async { client.at(&node.node)?.patient(NODE_TIME).get("/_admin/v1/sizes", &[]).await };
+        let asked = async {
+            client.at(&node.node)?.with_timeout(NODE_TIME).get("/_admin/v1/sizes", &[]).await
+        };
         let view = match asked.await {
             Ok(answer) => serde_json::from_slice(&answer).map_err(|error| error.to_string()),
             Err(error) => Err(error.to_string()),
@@ -120,7 +121,7 @@ mod tests {
             ..SizesView::default()
         };
         let text = rows(&[node, silent]);
-        for told in [
+        for reported in [
             "1024",
             "1048576",
             "16384",
@@ -129,7 +130,7 @@ mod tests {
             "7 d",
             "http://n2 says nothing: it is away",
         ] {
-            assert!(text.contains(told), "{told}: {text}");
+            assert!(text.contains(reported), "{reported}: {text}");
         }
     }
 }

@@ -89,7 +89,7 @@ async fn gather(client: &Client) -> Result<Vec<BundleFile>, ClientError> {
     // Without this one nothing else is to be had.
     let cluster = client.get("/_admin/v1/cluster", &[]).await?;
     // A node with a disk that hangs answers late, and the answers of all come as one.
-    let client = &client.at(client.endpoint())?.patient(nodes::PATIENCE);
+    let client = &client.at(client.endpoint())?.with_timeout(nodes::TIMEOUT);
     let mut all = Gathered { client, entries: Vec::new(), errors: Vec::new() };
     all.add("README.txt", ABOUT.to_owned());
     all.add("cluster.json", pretty(&cluster));
@@ -170,7 +170,7 @@ impl Gathered<'_> {
         let cluster: ClusterView = serde_json::from_slice(cluster).unwrap_or_default();
         for node in cluster.nodes.into_iter().filter(|node| node.answers) {
             let Ok(there) = self.client.at(&node.node) else { continue };
-            let there = there.patient(METRICS_TIME);
+            let there = there.with_timeout(METRICS_TIME);
             let shown = there.get("/_metrics", &[]).await.unwrap_or_default();
             if shown.starts_with(b"#") {
                 let folder = folder(&serde_json::json!({ "node": node.node }));

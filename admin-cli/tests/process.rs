@@ -28,9 +28,12 @@ fn a_node_that_is_not_there_is_named_with_a_cure() {
     let keys = ["--user", "someuser", "--password", "somepassword"];
     let asked = [&["--endpoint", &endpoint][..], &keys, &["cluster", "info"]].concat();
     let plain = adminctl(&asked);
-    let told = String::from_utf8_lossy(&plain.stderr).into_owned();
+    let reported = String::from_utf8_lossy(&plain.stderr).into_owned();
     assert!(!plain.status.success() && plain.stdout.is_empty(), "{plain:?}");
-    assert!(told.contains(&endpoint) && told.lines().count() >= 2, "cause and cure: {told}");
+    assert!(
+        reported.contains(&endpoint) && reported.lines().count() >= 2,
+        "cause and cure: {reported}"
+    );
     let json = adminctl(&[&["--json"][..], &asked].concat());
     let answer: serde_json::Value = serde_json::from_slice(&json.stdout).expect("JSON");
     assert!(!json.status.success() && answer["cure"].is_string(), "{answer}");
@@ -91,8 +94,8 @@ fn health_is_an_exit_code() {
             stream.write_all(answer.as_bytes()).expect("answered");
             String::from_utf8_lossy(&asked[..length]).into_owned()
         });
-        let told = adminctl(&["--endpoint", &endpoint, "health"]);
-        assert_eq!(told.status.success(), is_healthy, "{told:?}");
+        let reported = adminctl(&["--endpoint", &endpoint, "health"]);
+        assert_eq!(reported.status.success(), is_healthy, "{reported:?}");
         let asked = answering.join().expect("answered");
         assert!(asked.starts_with("GET /_health/ready "), "{asked}");
     }

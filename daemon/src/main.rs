@@ -31,7 +31,7 @@ fn main() -> ExitCode {
     allocator::start();
     generated_secrets::create_private();
     let program = Program::of_this_process();
-    let ended = start(Cli::of(std::env::args_os()).unwrap_or_else(|told| told.exit()));
+    let ended = start(Cli::of(std::env::args_os()).unwrap_or_else(|error| error.exit()));
     let failure = match ended {
         Ok(Ending::Restart) => {
             let error = program.start_again();
@@ -73,8 +73,8 @@ fn variables() -> HashMap<String, String> {
 /// Checks that another start would find its settings and certificates: files may have changed, or be root's alone, whom
 /// this process has left.
 fn check_start() -> Result<(), FatalError> {
-    let told = |error: clap::Error| FatalError::new(error.to_string(), "start the node by hand");
-    let mut cli = Cli::of(std::env::args_os()).map_err(told)?;
+    let fatal = |error: clap::Error| FatalError::new(error.to_string(), "start the node by hand");
+    let mut cli = Cli::of(std::env::args_os()).map_err(fatal)?;
     let translated = translate(variables(), &mut cli)?;
     let (_, config) = read(&cli, &translated).map_err(|it| translated.in_their_words(it))?;
     config.certs_dir.as_deref().map(Certs::open).transpose()?;
@@ -111,7 +111,7 @@ fn run_with(cli: &Cli, translated: &Translated) -> Result<Ending, FatalError> {
     let within = runtime.enter();
     let telemetry = telemetry::start(&env, config.listen.port)?;
     drop(within);
-    translated.told.iter().chain(&handed_over).for_each(|line| tracing::info!("{line}"));
+    translated.log_lines.iter().chain(&handed_over).for_each(|line| tracing::info!("{line}"));
     let notes =
         notes.into_iter().map(|note| translated.in_their_words(FatalError::new(note, "")).cause);
     translated.notes.iter().cloned().chain(notes).for_each(|note| tracing::warn!("{note}"));

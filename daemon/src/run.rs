@@ -67,7 +67,7 @@ use crate::{
 };
 
 /// Drives have this long to close. Busy connections have [`listener::DRAIN`] before that, and idle ones no time.
-pub const CLOSE_PATIENCE: Duration = Duration::from_secs(5);
+pub const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A clock that shows an earlier day than this one (2025-01-01) is wrong, for the software is younger.
 const EARLIEST_MICROS: u64 = 1_735_689_600_000_000;
@@ -223,12 +223,12 @@ impl Process {
         let fresh = Layout::plan(cluster, pools, &url, self.random.as_ref())?;
         let listener = listener::bind(self.config.listen).await?;
         let folders = self.prepare_folders(my_paths(pools, &url), allow_root_disk).await?;
-        let opens = Incarnations::load(folders.paths());
+        let incarnations = Incarnations::load(folders.paths());
         let sizes = NodeSizes::new(&self.config, &url, folders.paths()).await;
         let startup = Arc::new(LocalStartup {
             url: url.clone(),
             folders: Arc::new(folders),
-            opens: opens.clone(),
+            incarnations: incarnations.clone(),
             orders: self.orders.clone(),
             reports: OnceLock::new(),
         });
@@ -237,14 +237,7 @@ impl Process {
         let router = RequestRouter::new(Some(FabricService::new(host.clone())));
         let (listener, stop_listener) = self.listen(listener, &router);
         let mut peers = self.peers(&url, here.subscribe());
-        let member = |(n, url): (usize, &String)| match n == me {
-            true => StartupNode::Me(startup.clone()),
-            false => StartupNode::Peer(peers.reach(url)),
-        };
-        let mut nodes: Vec<StartupNode> = urls.iter().enumerate().map(member).collect();
-        if nodes.is_empty() {
-            nodes.push(StartupNode::Me(startup.clone()));
-        }
+        let nodes = startup_nodes(&urls, me, &startup, &mut peers);
         let document = find_layout(me, &nodes, &fresh, self.clock.as_ref()).await?;
         check_volumes(&fresh, &document.layout)?;
         let my_index = my_index(&document.layout, &url)?;
@@ -257,7 +250,8 @@ impl Process {
         let members = Arc::new(ClusterNodes::new(&document.layout, local, &mut peers));
         let engine = self.engine(&document, &members, Some(my_index), &sizes.current());
         let (desired_states, seats) = (Arc::default(), Some(drives.clone()));
-        let admin = NodeAdmin::new(&engine, my_index, &drives, &desired_states, &opens, &others);
+        let admin =
+            NodeAdmin::new(&engine, my_index, &drives, &desired_states, &incarnations, &others);
         startup.report_by(self.open_s3(&router, &engine, Arc::new(admin), seats, &sizes, &others));
         let reconciler = Reconciler {
             folders: startup.folders.clone(),
@@ -267,7 +261,7 @@ impl Process {
             random: self.random.clone(),
             sizes,
             desired_states,
-            opens,
+            incarnations,
             peers: others,
             is_ready: Box::new({
                 let (members, engine) = (members.clone(), engine.clone());
@@ -432,7 +426,7 @@ impl Process {
         }
         self.audit.finish().await;
         if let Some(drives) = running.drives
-            && !drives.shutdown(CLOSE_PATIENCE).await
+            && !drives.shutdown(CLOSE_TIMEOUT).await
         {
             tracing::warn!("some drives did not close in time; what they acknowledged is safe");
         }
@@ -449,4 +443,21 @@ impl Process {
 fn belong(here: &mut LocalNodeInfo, document: &LayoutDocument) {
     here.cluster = Some(document.layout.cluster);
     here.layout_generation = document.layout.generation;
+}
+
+/// Those whom a starting node asks for the layout: all that the volumes name, or itself alone when they name none.
+fn startup_nodes(
+    urls: &[String],
+    me: usize,
+    startup: &Arc<LocalStartup>,
+    peers: &mut Peers,
+) -> Vec<StartupNode> {
+    if urls.is_empty() {
+        return vec![StartupNode::Me(startup.clone())];
+    }
+    let node = |(n, url): (usize, &String)| match n == me {
+        true => StartupNode::Me(startup.clone()),
+        false => StartupNode::Peer(peers.reach(url)),
+    };
+    urls.iter().enumerate().map(node).collect()
 }

@@ -71,12 +71,12 @@ pub(crate) fn for_s3s(xml: Bytes) -> Bytes {
     let has_others = |text: &&str| OTHERS.iter().any(|other| text.contains(&element(*other)));
     let Some(text) = str::from_utf8(&xml).ok().filter(has_others) else { return xml };
     let place = format!("Checksum{}", PLACE.name());
-    let retold = OTHERS.iter().fold(text.to_owned(), |text, other| {
+    let renamed = OTHERS.iter().fold(text.to_owned(), |text, other| {
         let (name, element) = (other.name(), element(*other));
         text.replace(&format!("<{element}>"), &format!("<{place}>{name}:"))
             .replace(&format!("</{element}>"), &format!("</{place}>"))
     });
-    retold.into()
+    renamed.into()
 }
 
 fn element(algorithm: Algorithm) -> String {

@@ -22,7 +22,7 @@ import botocore.config
 ROOT = Path(__file__).resolve().parents[2]
 BIN = Path(os.environ.get("HOLDFAST_BIN", ROOT / "target" / "debug"))
 # For what takes seconds on a quiet machine, and is waited for beside a compiler.
-PATIENCE = 120
+TIMEOUT = 120
 # Go and Python clients read these; over http they must not matter.
 for name in ("SSL_CERT_FILE", "SSL_CERT_DIR", "AWS_CA_BUNDLE", "REQUESTS_CA_BUNDLE", "CURL_CA_BUNDLE"):
     os.environ.pop(name, None)
@@ -30,11 +30,11 @@ for name in ("SSL_CERT_FILE", "SSL_CERT_DIR", "AWS_CA_BUNDLE", "REQUESTS_CA_BUND
 Seen = TypeVar("Seen")
 
 
-def until(what: str, is_so: Callable[[], Seen], seconds: float = PATIENCE, told: Callable[[], Any] = str) -> Seen:
-    """Asks until the answer is true, and returns it; fails with `what` should be so, and what `told` says then."""
+def until(what: str, is_so: Callable[[], Seen], seconds: float = TIMEOUT, details: Callable[[], Any] = str) -> Seen:
+    """Asks until the answer is true, and returns it; fails with `what` should be so, and what `details` says then."""
     deadline = time.monotonic() + seconds
     while not (seen := is_so()):
-        assert time.monotonic() < deadline, f"{what}, and is not after {seconds} s: {told()}"
+        assert time.monotonic() < deadline, f"{what}, and is not after {seconds} s: {details()}"
         time.sleep(0.2)
     return seen
 
@@ -132,7 +132,7 @@ class Cluster:
         def states() -> set[str]:
             return {drive["state"] for drive in self.ask("cluster", "info")["drives"]}
 
-        until("all drives should be healthy", lambda: states() == {"healthy"}, told=states)
+        until("all drives should be healthy", lambda: states() == {"healthy"}, details=states)
 
     def drive(self, node: int, drive: int) -> Path:
         """The folder of a drive."""
@@ -177,7 +177,7 @@ class Daemon:
     def output(self) -> str:
         return self.log.read_text()
 
-    def ended(self, timeout: float = PATIENCE) -> int:
+    def ended(self, timeout: float = TIMEOUT) -> int:
         """Waits until it ends by itself; its exit status."""
         return self.process.wait(timeout)
 
@@ -224,4 +224,4 @@ def wait_ready(daemon: Daemon, port: int, seconds: float = 60) -> None:
         assert daemon.process.poll() is None, daemon.output()
         return is_ready(port)
 
-    until("it should be ready", ready, seconds, told=lambda: daemon.output()[-4000:])
+    until("it should be ready", ready, seconds, details=lambda: daemon.output()[-4000:])

@@ -9,7 +9,7 @@ import time
 from collections.abc import Iterable, Sequence
 from typing import Any
 
-from harness import PATIENCE, Cluster, until
+from harness import TIMEOUT, Cluster, until
 
 Bodies = dict[str, bytes]
 
@@ -63,14 +63,14 @@ def full_width(cluster: Cluster, bucket: str, key: str) -> bool:
     return len(shards) == 16 * parts and all(shard["state"] == "present" for shard in shards)
 
 
-def wait_full_width(cluster: Cluster, bucket: str, keys: Iterable[str], seconds: float = PATIENCE) -> None:
+def wait_full_width(cluster: Cluster, bucket: str, keys: Iterable[str], seconds: float = TIMEOUT) -> None:
     left = list(keys)
 
     def all_wide() -> bool:
         left[:] = [key for key in left if not full_width(cluster, bucket, key)]
         return not left
 
-    until("objects should be at full width", all_wide, seconds, told=lambda: left)
+    until("objects should be at full width", all_wide, seconds, details=lambda: left)
 
 
 class Writers:
@@ -111,7 +111,9 @@ class Writers:
     def wait_for_more(self, count: int) -> None:
         """Until so many more are acknowledged than now."""
         enough = len(self.acknowledged) + count
-        until(f"{count} more writes should succeed", lambda: len(self.acknowledged) >= enough, told=lambda: self.errors)
+        until(
+            f"{count} more writes should succeed", lambda: len(self.acknowledged) >= enough, details=lambda: self.errors
+        )
 
     def assert_kept(self, node: int) -> None:
         """All that was acknowledged until now is listed and served by a node."""

@@ -185,7 +185,9 @@ class Rack:
                     [*command, *self.options[number]], stdin=subprocess.DEVNULL, stdout=console, stderr=console
                 )
         for number in numbers:
-            until(f"machine {number} should be up", lambda number=number: self.is_up(number), told=self.console(number))
+            until(
+                f"machine {number} should be up", lambda number=number: self.is_up(number), details=self.console(number)
+            )
 
     def is_up(self, number: int) -> bool:
         if self.booted[number].poll() is not None:

@@ -83,7 +83,7 @@ def rounds(s3: Any, drive: Path, full: int) -> None:
     def taken() -> int:
         return shutil.disk_usage(drive).used - empty
 
-    until("the file system should have its space again", lambda: taken() < full // 20, 600, told=taken)
+    until("the file system should have its space again", lambda: taken() < full // 20, 600, details=taken)
     print(f"{taken() / 1e6:.0f} MB more are taken than at first")
     assert min(rates) >= 0.75 * rates[0], rates
 

@@ -58,12 +58,12 @@ def scrub_status(cluster: Cluster, node: int = 1) -> list[dict[str, Any]]:
 def scrub_all(cluster: Cluster, node: int = 1) -> list[dict[str, Any]]:
     """Orders a pass through a node and waits for its end on every drive; what each says of it."""
     before = {row["drive"]: row["pass"] for row in scrub_status(cluster)}
-    told = cluster.adminctl("scrub", "start", node=node).stdout
-    assert "told 16 of 16 drives" in told, told
+    reported = cluster.adminctl("scrub", "start", node=node).stdout
+    assert "told 16 of 16 drives" in reported, reported
 
     def done() -> list[dict[str, Any]]:
         last = [(row["drive"], row["last"]) for row in scrub_status(cluster, node=3)]
         return [one for drive, one in last if one and one["pass"] == before[drive] + 1]
 
-    until("each drive should end its pass", lambda: len(done()) == 16, told=lambda: scrub_status(cluster))
+    until("each drive should end its pass", lambda: len(done()) == 16, details=lambda: scrub_status(cluster))
     return done()

@@ -7,7 +7,7 @@ from pathlib import Path
 import boto3
 import pytest
 from botocore.exceptions import ClientError
-from harness import PATIENCE, client, shared, until
+from harness import TIMEOUT, client, shared, until
 
 READERS = {
     "Version": "2012-10-17",
@@ -45,21 +45,21 @@ def lines(cluster):
     return [json.loads(line) for line in file.read_text().splitlines()]
 
 
-def told(cluster, name, value):
+def reported(cluster, name, value):
     """The line that has a value, once its request has ended."""
     return until("the log should have it", lambda: [one for one in lines(cluster) if one.get(name) == value])[0]
 
 
 def decided(cluster, answer):
     """What the log says was decided about a request."""
-    line = told(cluster, "request_id", answer["ResponseMetadata"]["RequestId"])
+    line = reported(cluster, "request_id", answer["ResponseMetadata"]["RequestId"])
     return {name: line[name] for name in ("identity", "user", "decision", "action", "resource", "why")}
 
 
 def fetched(url):
     """The status and the id of a request without a signature of its own."""
     command = ["curl", "-sS", "-o", "/dev/null", "-w", "%{http_code} %header{x-amz-request-id}", url]
-    return subprocess.run(command, capture_output=True, text=True, check=True, timeout=PATIENCE).stdout.split()
+    return subprocess.run(command, capture_output=True, text=True, check=True, timeout=TIMEOUT).stdout.split()
 
 
 def test_root_and_users_are_told_with_the_statement_that_decided(cluster):
@@ -86,13 +86,13 @@ def test_root_and_users_are_told_with_the_statement_that_decided(cluster):
 def test_those_who_do_not_sign_are_told_with_what_lets_them_in(cluster):
     """A stranger by the bucket's policy, and whoever has a URL that ann has signed as ann."""
     status, public = fetched(f"{cluster.endpoints[0]}/audited/public")
-    line = told(cluster, "request_id", public)
+    line = reported(cluster, "request_id", public)
     assert (status, line["identity"], line["user"], line["decision"]) == ("200", "anonymous", "", "allowed")
     assert line["why"] == "statement 1 of the bucket's policy allows it"
     ann = client(cluster.endpoints[0], "ann", SECRET, signature_version="s3v4")
     url = ann.generate_presigned_url("get_object", Params={"Bucket": "audited", "Key": "own"})
     status, presigned = fetched(url)
-    line = told(cluster, "request_id", presigned)
+    line = reported(cluster, "request_id", presigned)
     assert (status, line["identity"], line["user"], line["why"]) == ("200", "user", "ann", READS)
 
 
@@ -101,7 +101,7 @@ def test_each_key_of_a_bulk_delete_is_told(cluster):
     keys = ["own", "public"]
     ann = client(cluster.endpoints[0], "ann", SECRET, attempts=1)
     answer = ann.delete_objects(Bucket="audited", Delete={"Objects": [{"Key": key} for key in keys]})
-    line = told(cluster, "request_id", answer["ResponseMetadata"]["RequestId"])
+    line = reported(cluster, "request_id", answer["ResponseMetadata"]["RequestId"])
     refused = [part["resource"].partition("/")[2] for part in line["parts"] if part["decision"] == "refused"]
     assert refused == keys
 
@@ -112,7 +112,7 @@ def test_temporary_keys_are_told_with_their_user(cluster):
     options = {"endpoint_url": cluster.endpoints[0], "region_name": "us-east-1"}
     sts = boto3.client("sts", **options, **keys)
     given = sts.assume_role(RoleArn="arn:aws:iam::123456789012:role/any", RoleSessionName="test")
-    opened = told(cluster, "operation", "AssumeRole")
+    opened = reported(cluster, "operation", "AssumeRole")
     assert (opened["user"], opened["decision"], opened["action"]) == ("ann", "allowed", "sts:AssumeRole")
     names = {"AccessKeyId": "aws_access_key_id", "SecretAccessKey": "aws_secret_access_key"}
     names |= {"SessionToken": "aws_session_token"}

@@ -13,7 +13,7 @@ from pathlib import Path
 from urllib.parse import urlencode
 
 import pytest
-from harness import PATIENCE, Daemon, shared
+from harness import TIMEOUT, Daemon, shared
 
 # Asks its server for orders, and tells what came of each.
 PAGE = """<!DOCTYPE html>
@@ -87,7 +87,7 @@ class Page:
     def does(self, **order):
         """Lets the page's script `fetch` a `url`, or submit a form to its `action`; what the script learns."""
         self.orders.put(order)
-        return self.answers.get(timeout=PATIENCE)
+        return self.answers.get(timeout=TIMEOUT)
 
 
 class Site(http.server.ThreadingHTTPServer):
@@ -216,8 +216,8 @@ def test_a_form_leads_back_to_its_site(pages, s3):
     fields = {"success_action_redirect": f"{page.origin}/thanks?for=it"}
     form = s3.generate_presigned_post("letters", "from/${filename}", fields, [fields])
     answer = page.does(action=form["url"], fields=form["fields"], file="dear store")
-    told = urlencode({"bucket": "letters", "key": "from/holiday.txt", "etag": etag("dear store")})
-    assert answer == {"place": f"{fields['success_action_redirect']}&{told}"}
+    reported = urlencode({"bucket": "letters", "key": "from/holiday.txt", "etag": etag("dear store")})
+    assert answer == {"place": f"{fields['success_action_redirect']}&{reported}"}
     assert content(s3, "letters", "from/holiday.txt")[0] == "dear store"
 
 

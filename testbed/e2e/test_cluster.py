@@ -66,7 +66,7 @@ def wait_offline(cluster, count):
     def is_seen():
         return sorted(states(cluster)) == ["healthy"] * (16 - count) + ["offline"] * count
 
-    until(f"{count} drives should be offline", is_seen, told=lambda: states(cluster))
+    until(f"{count} drives should be offline", is_seen, details=lambda: states(cluster))
 
 
 def test_a_node_dies_while_clients_write(cluster):

@@ -53,7 +53,7 @@ def test_old_objects_go_and_others_stay(cluster):
         uploads = s3.list_multipart_uploads(Bucket="old").get("Uploads", [])
         return set(listed(s3, "old")), [upload["Key"] for upload in uploads]
 
-    until("what is old should be gone", lambda: left() == (kept, ["tmp/upload"]), told=left)
+    until("what is old should be gone", lambda: left() == (kept, ["tmp/upload"]), details=left)
     assert time.time() - began > DAY, "nothing may go before its day is over"
     # Behind the last of a walk's deletions.
     until("it should be told", lambda: "deleted what was due by lifecycle rules" in cluster.log(1) + cluster.log(2))

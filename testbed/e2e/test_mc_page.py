@@ -156,9 +156,9 @@ def test_what_the_page_refuses(mc):
     above."""
     mc.cluster.s3().put_object(Bucket="docs", Key="a", Body=b"a")
     wrong = []
-    for command, told in rows(REFUSED, r"(?:no \| )?"):
+    for command, reported in rows(REFUSED, r"(?:no \| )?"):
         code, said = mc(command, RULES)
-        if told not in said:
+        if reported not in said:
             wrong.append((command, code, said))
     assert wrong == []
 
@@ -169,9 +169,9 @@ def test_what_the_page_says_that_works(mc, tmp_path):
     (tmp_path / "a").write_text(lines)
     mc.cluster.s3().create_bucket(Bucket="more")
     wrong = []
-    for command, told in rows(DONE, r"works \|"):
+    for command, reported in rows(DONE, r"works \|"):
         code, said = mc(command, lines)
-        if code or told.format(user=mc.cluster.facts["access_key"]) not in said:
+        if code or reported.format(user=mc.cluster.facts["access_key"]) not in said:
             wrong.append((command, code, said))
     assert wrong == []
     assert (tmp_path / "got").read_text() == lines

@@ -26,7 +26,7 @@ def wait_taken_in(cluster, gone):
         fresh = all(str(path) in now and now[str(path)]["drive"] != old for path, old in gone.items())
         return fresh and all(row["state"] == "healthy" for row in now.values())
 
-    until("new drives should be taken in", taken_in, told=lambda: drives(cluster))
+    until("new drives should be taken in", taken_in, details=lambda: drives(cluster))
 
 
 def wait_healthy(cluster, expected, node):
@@ -37,7 +37,7 @@ def wait_healthy(cluster, expected, node):
         healthy = {row["drive"]: row["path"] for row in rows if row["state"] == "healthy"}
         return len(healthy) == len(rows) == 16 and expected.items() <= healthy.items()
 
-    until("each drive should serve in its place", in_place, told=lambda: drives(cluster, node))
+    until("each drive should serve in its place", in_place, details=lambda: drives(cluster, node))
 
 
 def proofs(cluster):
@@ -79,7 +79,7 @@ def test_wiped_drives_are_rebuilt_with_proof(cluster):
     for path in (one, other):
         # A drive counts before the rest of its proof is told.
         ended = lambda path=path: proofs(cluster)[str(path)]["phase"] == "done"  # noqa: E731
-        until("the proof should be whole", ended, told=lambda: proofs(cluster))
+        until("the proof should be whole", ended, details=lambda: proofs(cluster))
         proof = proofs(cluster)[str(path)]
         assert proof["versions"] >= 24, proof
         assert proof["whole"] + proof["short_count"] == proof["versions"], proof
@@ -97,9 +97,11 @@ def test_drives_replaced_at_a_time_take_turns(cluster):
     gone = {path: before[str(path)]["drive"] for path in (cluster.drive(2, 3), cluster.drive(3, 2))}
 
     def is_replaced(drive):
-        told = cluster.adminctl("drive", "replace", drive, check=False)
-        assert told.returncode == 0 or "rebuilt" in told.stderr or "lacks drives" in told.stderr, told.stderr
-        return told.returncode == 0
+        reported = cluster.adminctl("drive", "replace", drive, check=False)
+        assert reported.returncode == 0 or "rebuilt" in reported.stderr or "lacks drives" in reported.stderr, (
+            reported.stderr
+        )
+        return reported.returncode == 0
 
     with concurrent.futures.ThreadPoolExecutor() as pool:
         orders = [

@@ -50,8 +50,8 @@ def test_a_compose_file_with_one_volume(container):
         s3.put_object(Bucket="uploads", Key="kept", Body=b"x" * 300_000)
         assert s3.get_object(Bucket="uploads", Key="kept")["Body"].read() == b"x" * 300_000
         said = container.remove()
-        for told in ("MINIO_ROOT_USER is taken", "MINIO_BROWSER: no effect", "--console-address: no effect"):
-            assert said.count(told) == 1, said
+        for reported in ("MINIO_ROOT_USER is taken", "MINIO_BROWSER: no effect", "--console-address: no effect"):
+            assert said.count(reported) == 1, said
         assert KEYS[1] not in said
         assert (container.volumes / "minio-data/_data/identity").exists()
 
@@ -154,14 +154,14 @@ def test_a_unit_of_minio(folder, start):
         pytest.param({"MINIO_CONFIG_ENV_FILE": "settings"}, "/settings line 1)", id="in a file"),
     ],
 )
-def test_refusals_in_the_words_of_the_file(folder, start, env, told):
+def test_refusals_in_the_words_of_the_file(folder, start, env, reported):
     """What keeps the node from starting is named as the user wrote it, and shows no secret."""
     (folder / "settings").write_text("MINIO_ROOT_PASSWORD=sesame$1\n")
     if "MINIO_CONFIG_ENV_FILE" in env:
         env = {"MINIO_CONFIG_ENV_FILE": f"{folder}/settings"}
     daemon = start("server", "--allow-root-disk", "--address", f"127.0.0.1:{free_port()}", f"{folder}/d", env=env)
     assert daemon.ended() == 1
-    assert told in daemon.output() and "sesame" not in daemon.output(), daemon.output()
+    assert reported in daemon.output() and "sesame" not in daemon.output(), daemon.output()
 
 
 @pytest.mark.parametrize(
@@ -172,12 +172,12 @@ def test_refusals_in_the_words_of_the_file(folder, start, env, told):
         pytest.param({}, "no volumes are set; MINIO_ROOT_PASSWORD is", id="nowhere"),
     ],
 )
-def test_no_empty_store_is_served_for_a_full_one(folder, start, env, told):
+def test_no_empty_store_is_served_for_a_full_one(folder, start, env, reported):
     """`server` with root's keys and a folder that does not arrive: the node ends, and makes nothing."""
     env |= {"MINIO_ROOT_USER": KEYS[0], "MINIO_ROOT_PASSWORD": KEYS[1]}
     daemon = start("server", "--address", f"127.0.0.1:{free_port()}", env=env)
     assert daemon.ended(10) == 1
-    assert told in daemon.output(), daemon.output()
+    assert reported in daemon.output(), daemon.output()
     assert not (folder / "holdfast-data").exists()
 
 
@@ -192,13 +192,13 @@ def test_health_of_a_cluster(folder):
         return [health(port, path)[1] for path in paths]
 
     try:
-        until("any node may stop", lambda: seen() == [200] * 5, told=seen)
+        until("any node may stop", lambda: seen() == [200] * 5, details=seen)
         assert "x-minio-write-quorum: 3" in health(port, "cluster")[2]
         assert "x-minio-read-quorum: 2" in health(port, "cluster/read")[2]
         cluster.fault("kill-node", 4)
-        until("none may stop", lambda: seen() == [200, 200, 412, 200, 200], told=seen)
+        until("none may stop", lambda: seen() == [200, 200, 412, 200, 200], details=seen)
         cluster.fault("kill-node", 3)
-        until("writes should have stopped", lambda: seen() == [200, 503, 412, 200, 412], told=seen)
+        until("writes should have stopped", lambda: seen() == [200, 503, 412, 200, 412], details=seen)
         until("it should get no traffic", lambda: health(port, "ready")[:2] == (22, 503))
     finally:
         cluster.down()

@@ -20,7 +20,7 @@ from botocore.auth import S3SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 from botocore.exceptions import BotoCoreError, ClientError
-from harness import PATIENCE, ROOT, Daemon, free_port, run, shared, until
+from harness import ROOT, TIMEOUT, Daemon, free_port, run, shared, until
 
 # A sealed body: salt, kind and nonce, then the text with a tag.
 SEALED = 32 + 1 + 8 + 16
@@ -51,7 +51,7 @@ def signed(cluster, method, path, body=b"", node=1, region="", headers=None):
 def send(request):
     """Sends it. Without a body PUT and POST come in chunks, of which there are none."""
     at = urllib.parse.urlsplit(request.url)
-    connection = http.client.HTTPConnection(at.hostname, at.port, timeout=PATIENCE)
+    connection = http.client.HTTPConnection(at.hostname, at.port, timeout=TIMEOUT)
     is_chunked = request.method in ("PUT", "POST") and not request.data
     headers = dict(request.headers) | ({"Transfer-Encoding": "chunked"} if is_chunked else {})
     body = iter(()) if is_chunked else request.data or None
@@ -96,9 +96,9 @@ def test_objects_are_healed_once_for_each_order(cluster):
     items = []
 
     def is_over():
-        told = call(cluster, "POST", f"v3/heal/docs/red?clientToken={begun['clientToken']}")
-        items.extend(told["items"])
-        return told["summary"] == "finished"
+        reported = call(cluster, "POST", f"v3/heal/docs/red?clientToken={begun['clientToken']}")
+        items.extend(reported["items"])
+        return reported["summary"] == "finished"
 
     until("the heal ends", is_over)
     assert [item["object"] for item in items] == ["red/a", "red/b"]
@@ -112,7 +112,7 @@ def test_requests_are_traced_at_all_nodes(cluster):
     started = time.monotonic()
     cluster.s3(2).put_object(Bucket="docs", Key="traced", Body=b"12345")
     while True:
-        assert time.monotonic() < started + PATIENCE
+        assert time.monotonic() < started + TIMEOUT
         line = json.loads(follow.readline())
         if line["funcname"] == "s3.PutObject":
             break
@@ -142,17 +142,17 @@ def test_dashboards_see_what_is_in_the_buckets(cluster):
         answers = [send(signed(cluster, "GET", page, node=node, region="us-east-1")) for page in pages]
         buckets, whole = ([line.rsplit(" ", 1) for line in answer.read().decode().splitlines()] for answer in answers)
         server = server.removeprefix("http://")
-        told, of = dict(buckets) | dict(whole), f'{{server="{server}",bucket="docs"'
-        assert told[f"minio_bucket_usage_object_total{of}}}"] == "2"
-        assert told[f"minio_bucket_usage_total_bytes{of}}}"] == "7"
-        assert told[f'minio_bucket_objects_size_distribution{of},range="LESS_THAN_1024_B"}}'] == "2"
+        reported, of = dict(buckets) | dict(whole), f'{{server="{server}",bucket="docs"'
+        assert reported[f"minio_bucket_usage_object_total{of}}}"] == "2"
+        assert reported[f"minio_bucket_usage_total_bytes{of}}}"] == "7"
+        assert reported[f'minio_bucket_objects_size_distribution{of},range="LESS_THAN_1024_B"}}'] == "2"
         # Each node tells of its own clients. The objects were put at the first.
         first = cluster.endpoints[0].removeprefix("http://")
         puts = f'{{server="{first}",bucket="docs",api="putobject"'
-        assert int(told[f'minio_bucket_requests_ttfb_seconds_distribution{puts},le="+Inf"}}']) >= 2
-        assert told[f"minio_bucket_requests_inflight_total{puts}}}"] == "0"
+        assert int(reported[f'minio_bucket_requests_ttfb_seconds_distribution{puts},le="+Inf"}}']) >= 2
+        assert reported[f"minio_bucket_requests_inflight_total{puts}}}"] == "0"
         objects = [int(value) for name, value in buckets if name.startswith("minio_bucket_usage_object_total")]
-        assert int(told[f'minio_cluster_usage_object_total{{server="{server}"}}']) == sum(objects)
+        assert int(reported[f'minio_cluster_usage_object_total{{server="{server}"}}']) == sum(objects)
 
 
 def test_settings_are_sealed(cluster):
@@ -173,9 +173,9 @@ def test_settings_are_sealed(cluster):
         ("PUT", "v3/invented", 501, "NotImplemented", "adminctl"),
     ],
 )
-def test_refusals_say_what_there_is_instead(cluster, method, path, status, code, told):
+def test_refusals_say_what_there_is_instead(cluster, method, path, status, code, reported):
     error = call(cluster, method, path, status=status)
-    assert error["Code"] == code and told in error["Message"], error
+    assert error["Code"] == code and reported in error["Message"], error
 
 
 def test_extensions_of_lists_and_deletes(cluster):
@@ -347,13 +347,13 @@ def test_mc_saves_settings_of_buckets(cluster, mc, tmp_path):
     with zipfile.ZipFile(archive, "a") as more:
         assert {"kept/policy.json", "kept/tagging.xml"} < set(more.namelist())
         more.writestr("kept/object-lock.xml", "<ObjectLockConfiguration><Rule></Rule></ObjectLockConfiguration>")
-    told = mc("admin", "cluster", "bucket", "import", "store", archive)
-    assert "0/1 buckets were imported" in told and "Object lock" in told
+    reported = mc("admin", "cluster", "bucket", "import", "store", archive)
+    assert "0/1 buckets were imported" in reported and "Object lock" in reported
     # An order that is signed twice in one second would be refused as a copy.
     with zipfile.ZipFile(archive, "a") as more:
         more.writestr("kept/quota.json", '{"quota": 5, "quotatype": "hard"}')
-    told = json.loads(mc("--json", "admin", "cluster", "bucket", "import", "store", archive))["kept"]
-    assert "locked" in told["olock"]["error"] and "drives" in told["quota"]["error"], told
+    reported = json.loads(mc("--json", "admin", "cluster", "bucket", "import", "store", archive))["kept"]
+    assert "locked" in reported["olock"]["error"] and "drives" in reported["quota"]["error"], reported
     mc("rb", "store/kept")
 
 
@@ -364,9 +364,9 @@ def test_mc_administers_users(cluster, mc, tmp_path):
     allowed = {"Effect": "Allow", "Action": ["s3:GetObject"], "Resource": ["arn:aws:s3:::docs/*"]}
     policy.write_text(json.dumps({"Version": "2012-10-17", "Statement": [allowed]}))
     for row in USERS.strip().splitlines():
-        command, _, told = (part.strip() for part in row.partition("|"))
+        command, _, reported = (part.strip() for part in row.partition("|"))
         said = mc(*command.format(policy=policy).split())
-        assert told in said, (command, said)
+        assert reported in said, (command, said)
     archive = tmp_path / "users.zip"
     mc("admin", "cluster", "iam", "export", "--output", archive, "store")
     mc("admin", "user", "remove", "store", "anna")
@@ -394,12 +394,12 @@ def test_writes_go_on_while_nodes_restart():
         writer = threading.Thread(target=write)
         writer.start()
         try:
-            told = call(made, "POST", "v3/service?action=restart&dry-run=false&type=2")
+            reported = call(made, "POST", "v3/service?action=restart&dry-run=false&type=2")
         finally:
             is_over.set()
             writer.join()
         hosts = [url.removeprefix("http://") for url in made.endpoints]
-        assert told["results"] == [{"host": host, "err": ""} for host in [*hosts[1:], hosts[0]]]
+        assert reported["results"] == [{"host": host, "err": ""} for host in [*hosts[1:], hosts[0]]]
 
         def times(node, what):
             lines = [line.split() for line in made.log(node).splitlines() if what in line]
@@ -432,7 +432,7 @@ def test_a_node_begins_anew_in_its_place(tmp_path):
     write("pa$$word$1")
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
         manager.bind(str(tmp_path / "notify"))
-        manager.settimeout(PATIENCE)
+        manager.settimeout(TIMEOUT)
         env = {"MINIO_CONFIG_ENV_FILE": str(settings), "NOTIFY_SOCKET": str(tmp_path / "notify")}
         daemon = Daemon(tmp_path, "server", "--allow-root-disk", "--address", f"127.0.0.1:{port}", env=env)
         try:
@@ -464,10 +464,10 @@ def test_mc_restarts_and_stops_the_cluster(cluster, mc):
 
     assert ends() == [0, 0]
     for said in filter(None, (trial, mc(*restart))):
-        told = json.loads(said)["result"]
-        assert sorted(row["host"] for row in told["results"]) == sorted(hosts)
-        assert not any(row.get("err") for row in told["results"]), told
-    until("both should end once", lambda: ends() == [1, 1], told=ends)
+        reported = json.loads(said)["result"]
+        assert sorted(row["host"] for row in reported["results"]) == sorted(hosts)
+        assert not any(row.get("err") for row in reported["results"]), reported
+    until("both should end once", lambda: ends() == [1, 1], details=ends)
     until("both are back", lambda: "is ready" in mc("ready", "store") and "2 objects" in mc("du", "store/docs"))
     assert "Stopped" in mc("admin", "service", "stop", "store")
     until("both are gone", lambda: all(cluster.log(node).count(" stopped") == 2 for node in (1, 2)))

@@ -36,8 +36,10 @@ def test_a_request_is_explained(small):
     """By the id that its client got, asked at another node; one that failed is listed; an unknown one is no answer."""
     answer = small.s3(2).put_object(Bucket="bkt", Key="some/key", Body=os.urandom(3 << 20))
     request = answer["ResponseMetadata"]["HTTPHeaders"]["x-amz-request-id"]
-    told = small.adminctl("status", "request", request, node=3).stdout
-    assert told.startswith(f"PutObject /bkt/some/key at {small.endpoints[1]} took ") and "in drives" in told, told
+    reported = small.adminctl("status", "request", request, node=3).stdout
+    assert reported.startswith(f"PutObject /bkt/some/key at {small.endpoints[1]} took ") and "in drives" in reported, (
+        reported
+    )
     view = small.ask("status", "request", request.lower())
     known = sum(view["times"][part] for part in ("queued_micros", "receiving_micros", "drives_micros"))
     assert 0 < known <= view["duration_micros"] and view["times"]["drives_micros"] > 0, view
@@ -65,8 +67,8 @@ def test_speed_is_measured_beside_clients(small):
     objects = small.ask("perf", "object", "--size", "100k", "--duration", "200ms")
     assert len(objects) == NODES and all(o["put"]["requests"] and o["get"]["rate"] > 0 for o in objects), objects
     assert not [found for found in small.s3(1).list_buckets()["Buckets"] if "perf" in found["Name"]]
-    told, _ = load.communicate(timeout=120)
-    assert load.returncode == 0 and json.loads(told)["errors"] == 0, told
+    reported, _ = load.communicate(timeout=120)
+    assert load.returncode == 0 and json.loads(reported)["errors"] == 0, reported
     full = small.adminctl("perf", "drive", "--size", "60TiB", check=False)
     assert full.returncode == 1 and "bytes is" in full.stderr, full
     full = small.adminctl("perf", "drive", "--size", "64GiB", "--duration", "1ms", check=False)
@@ -97,8 +99,8 @@ def test_an_archive_has_all_but_secrets(small, folder):
     for secret in small.secrets:
         small.s3(1).put_object(Bucket="bkt", Key=PASSWORD_IN_KEY.format(secret), Body=b"x")
     archive = folder / "bundle.tar.gz"
-    told = small.adminctl("support", "bundle", "--out", archive).stdout
-    assert str(archive) in told and archive.stat().st_mode & 0o077 == 0, told
+    reported = small.adminctl("support", "bundle", "--out", archive).stdout
+    assert str(archive) in reported and archive.stat().st_mode & 0o077 == 0, reported
     with tarfile.open(archive) as opened:
         files = {member.name.split("/", 1)[1]: opened.extractfile(member).read() for member in opened.getmembers()}
     assert {"README.txt", "status.txt", "preflight.txt", "cluster.json", "scrub.json"} <= set(files), sorted(files)
@@ -129,7 +131,7 @@ def test_one_node_may_stop_and_two_may_not(small):
     def must_not():
         return small.adminctl("status", "stop", check=False)
 
-    until("no other node may stop", lambda: must_not().returncode == 1, told=must_not)
+    until("no other node may stop", lambda: must_not().returncode == 1, details=must_not)
     until("the health check should agree", lambda: maintenance(small, 1) == 412)
     assert "would stop" in must_not().stdout and not small.ask("status")["stop"]["may_stop"]
     problems = small.adminctl("status", "problems").stdout
@@ -160,14 +162,14 @@ def test_what_a_test_left_goes_with_its_node(small):
         return [found["Name"] for found in small.s3(2).list_buckets()["Buckets"] if "perf" in found["Name"]]
 
     try:
-        until("node 1 should test its drive", is_tested, told=lambda: small.log(1)[-2000:])
-        until("node 1 should test objects", lambda: bucket in buckets(), told=buckets)
+        until("node 1 should test its drive", is_tested, details=lambda: small.log(1)[-2000:])
+        until("node 1 should test objects", lambda: bucket in buckets(), details=buckets)
         small.fault("kill-node", 1)
         assert not [path for path in small.drive(1, 1).rglob("*") if "speed" in path.name]
     finally:
         for one in asking:
             one.kill()
             one.wait()
-    until("the other nodes should clean up", lambda: buckets() == [bucket], told=buckets)
+    until("the other nodes should clean up", lambda: buckets() == [bucket], details=buckets)
     small.fault("start-node", 1)
-    until("node 1 should clean up", lambda: buckets() == [], told=buckets)
+    until("node 1 should clean up", lambda: buckets() == [], details=buckets)

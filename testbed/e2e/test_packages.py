@@ -13,7 +13,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from harness import BIN, PATIENCE, ROOT, client, free_port, run, wait_ready
+from harness import BIN, ROOT, TIMEOUT, client, free_port, run, wait_ready
 from test_processors import ARM, EMULATOR
 
 PAGES = BIN / "examples/pages"
@@ -107,7 +107,7 @@ class Machine:
     def serve(self, emulator=""):
         inside = list(map(str, self.inside))
         daemon = self.start("-c", SERVE, "sh", UNIT, emulator, before=inside, binary=Path("/bin/sh"))
-        wait_ready(daemon, self.port, PATIENCE)
+        wait_ready(daemon, self.port, TIMEOUT)
         return daemon
 
 
@@ -191,8 +191,8 @@ def test_what_is_stored_outlives_the_package(machine, start):
     assert s3.get_object(Bucket="kept", Key="k")["Body"].read() == body
     daemon.stop()
 
-    told = machine.run("dpkg", "--purge", "holdfast").stdout
-    assert machine.volumes in told, told
+    reported = machine.run("dpkg", "--purge", "holdfast").stdout
+    assert machine.volumes in reported, reported
     assert machine.run("ls", "/etc/default/holdfast", "/usr/bin/holdfastd", check=False).returncode != 0
     env = {"HOLDFAST_ROOT_USER": KEYS[0], "HOLDFAST_ROOT_PASSWORD": KEYS[1]}
     address = f"127.0.0.1:{machine.port}"

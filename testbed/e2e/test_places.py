@@ -88,7 +88,7 @@ class Machine:
         assert not self.is_ready() and not any(os.listdir(place) for place in self.places if not place.is_mount())
 
     def until(self, what, is_so):
-        until(what, is_so, told=lambda: self.daemon.output()[-4000:])
+        until(what, is_so, details=lambda: self.daemon.output()[-4000:])
 
     def serve(self, *args):
         self.start(*args)
@@ -149,8 +149,8 @@ def test_a_user_who_may_not_write_beside_the_disks(machine, has_state):
         machine.pull(n)
         os.chown(place, SERVICE, SERVICE)
     machine.start()
-    told = f"nothing is mounted at {machine.srv}/d1" if has_state else "drives on one file system are lost together"
-    machine.waits_for(told)
+    reported = f"nothing is mounted at {machine.srv}/d1" if has_state else "drives on one file system are lost together"
+    machine.waits_for(reported)
     for n in range(4):
         machine.plug(n)
     machine.until("it should serve its drives", machine.is_ready)

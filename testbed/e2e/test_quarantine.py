@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 from botocore.exceptions import ClientError
-from harness import PATIENCE, until
+from harness import TIMEOUT, until
 from rotting import flip, places
 
 # What is on record is the same, whatever clients speak.
@@ -74,21 +74,21 @@ def test_what_nobody_can_restore_is_on_record_until_it_is_gone(cluster):
         found
     )
     since = min(row["since"] for row in found)
-    assert abs(since - time.time()) < PATIENCE and all(row["why"] for row in found), found
+    assert abs(since - time.time()) < TIMEOUT and all(row["why"] for row in found), found
     with pytest.raises(ClientError) as refused:
         cluster.s3(2, attempts=1).get_object(Bucket="lost", Key="beyond")["Body"].read()
     assert refused.value.response["ResponseMetadata"]["HTTPStatusCode"] == 503
     assert s3.get_object(Bucket="lost", Key="healed")["Body"].read() == bodies["healed"]
     table = cluster.adminctl("quarantine", "list", node=3).stdout
     assert "lost/beyond (null)" in table, table
-    told = cluster.adminctl("quarantine", "restore", "lost", "beyond", node=2).stdout
-    assert "still short: 11 good shards of the 12" in told, told
-    until("the record should be on the drives", lambda: is_kept(cluster), told=lambda: on_record(cluster))
+    reported = cluster.adminctl("quarantine", "restore", "lost", "beyond", node=2).stdout
+    assert "still short: 11 good shards of the 12" in reported, reported
+    until("the record should be on the drives", lambda: is_kept(cluster), details=lambda: on_record(cluster))
     for node in (1, 2, 3, 4):
         cluster.fault("stop-node", node)
         cluster.fault("start-node", node)
     found = until("it should be on record after a restart", lambda: rows(cluster, node=4))
     assert min(row["since"] for row in found) == since, found
     s3.put_object(Bucket="lost", Key="beyond", Body=b"anew")
-    until("it should be off the record", lambda: not rows(cluster), told=lambda: rows(cluster))
+    until("it should be off the record", lambda: not rows(cluster), details=lambda: rows(cluster))
     assert cluster.s3(3).get_object(Bucket="lost", Key="beyond")["Body"].read() == b"anew"

@@ -9,7 +9,7 @@ import sys
 import urllib.parse
 
 import pytest
-from harness import BIN, PATIENCE, Daemon, client, free_port, is_taken, run, until, wait_ready
+from harness import BIN, TIMEOUT, Daemon, client, free_port, is_taken, run, until, wait_ready
 
 ENV = {
     "HOLDFAST_ROOT_USER": "someuser",
@@ -23,10 +23,10 @@ def put_unasked(endpoint, ca, size):
     lives."""
     at = urllib.parse.urlparse(endpoint)
     if at.scheme == "http":
-        connect = http.client.HTTPConnection(at.hostname, at.port, timeout=PATIENCE)
+        connect = http.client.HTTPConnection(at.hostname, at.port, timeout=TIMEOUT)
     else:
         trusted = ssl.create_default_context(cafile=ca)
-        connect = http.client.HTTPSConnection(at.hostname, at.port, context=trusted, timeout=PATIENCE)
+        connect = http.client.HTTPSConnection(at.hostname, at.port, context=trusted, timeout=TIMEOUT)
     try:
         connect.request("PUT", "/nobody-knows-this/k", body=bytes(size))
         answer = connect.getresponse()
@@ -152,7 +152,7 @@ def test_one_wrong_clock_stops_nobody_else(trio, ahead):
     trio.start_all()
     trio.stop()
     wrong = trio.start(3, **ahead)
-    until("it should listen", lambda: is_taken(trio.ports[2]), told=wrong.output)
+    until("it should listen", lambda: is_taken(trio.ports[2]), details=wrong.output)
     right = [trio.start(node) for node in (1, 2)]
     for node, port in zip(right, trio.ports[:2], strict=True):
         wait_ready(node, port)

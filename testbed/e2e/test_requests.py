@@ -13,7 +13,7 @@ from pathlib import Path
 from urllib.parse import parse_qsl, urlsplit
 
 import pytest
-from harness import BIN, PATIENCE, shared, until
+from harness import BIN, TIMEOUT, shared, until
 
 TOKEN = "open-sesame-1"
 REFUSED = 2  # POSTs that the receiver of the audit log fails to take at first.
@@ -85,7 +85,7 @@ def adminctl(watched):
 def interrupted(process):
     """Presses Ctrl-C; how it ended, and what it said about that."""
     process.send_signal(signal.SIGINT)
-    return process.wait(PATIENCE), process.stderr.read()
+    return process.wait(TIMEOUT), process.stderr.read()
 
 
 class Trace:
@@ -109,7 +109,7 @@ class Trace:
                     self.seen.append(line)
                 return line
 
-        return until(f"a line should have {having}", next_one, told=lambda: self.seen)
+        return until(f"a line should have {having}", next_one, details=lambda: self.seen)
 
 
 def answers(s3, key):
@@ -120,7 +120,7 @@ def answers(s3, key):
         return 404
 
 
-def told(cluster, node, key):
+def reported(cluster, node, key):
     """What the file of a node's audit log says of the requests for a key."""
     file = Path(cluster.facts["nodes"][node - 1]["dir"]) / "audit.jsonl"
     requests = [json.loads(line) for line in file.read_text().splitlines()] if file.exists() else []
@@ -158,7 +158,7 @@ def test_a_closed_pipe_ends_it_while_nothing_happens(adminctl):
     with pytest.raises(subprocess.TimeoutExpired):
         trace.wait(1)
     trace.stdout.close()
-    assert (trace.wait(PATIENCE), trace.stderr.read()) == (0, "")
+    assert (trace.wait(TIMEOUT), trace.stderr.read()) == (0, "")
 
 
 def test_nodes_that_go_away_are_told(watched, adminctl):
@@ -222,15 +222,15 @@ def test_the_audit_log_has_every_request_and_no_secret(watched, receiver):
     """In the file, also after somebody moved it away, and at the server, which failed at first."""
     s3 = watched.s3(1, signature_version="s3v4")
     url = s3.generate_presigned_url("put_object", Params={"Bucket": "seen", "Key": "signed"})
-    subprocess.run(["curl", "-sSf", "-X", "PUT", "--data-binary", "x", url], check=True, timeout=PATIENCE)
-    [put] = until("the file should have the request", lambda: told(watched, 1, "signed"))
+    subprocess.run(["curl", "-sSf", "-X", "PUT", "--data-binary", "x", url], check=True, timeout=TIMEOUT)
+    [put] = until("the file should have the request", lambda: reported(watched, 1, "signed"))
     expected = ("PutObject", 200, watched.facts["access_key"], "127.0.0.1", 1)
     assert tuple(put[name] for name in ("operation", "status", "access_key", "client", "received_bytes")) == expected
     file = Path(watched.facts["nodes"][0]["dir"]) / "audit.jsonl"
     assert file.stat().st_mode & 0o777 == 0o600
     moved = file.rename(file.with_suffix(".1"))
     s3.put_object(Bucket="seen", Key="moved", Body=b"")
-    until("a new file should have the next request", lambda: told(watched, 1, "moved"))
+    until("a new file should have the next request", lambda: reported(watched, 1, "moved"))
     until("the server should have both", lambda: {"signed", "moved"} <= {r.get("key") for r in receiver.requests})
     assert receiver.posts > REFUSED and any(r.get("operation") == "CreateBucket" for r in receiver.requests)
     assert "it answered 500" in (log := watched.log(1) + watched.log(2)) and "takes the audit log again" in log

@@ -130,12 +130,12 @@ def test_what_reaches_too_few_drives_is_told(cluster):
     cluster.fault("kill-node", 4)
     try:
         began = time.monotonic()
-        told = adminctl(cluster, "user", "disable", "stayer", fails=True)
+        reported = adminctl(cluster, "user", "disable", "stayer", fails=True)
         with pytest.raises(botocore.exceptions.ClientError) as error:
             root.delete_bucket_policy(Bucket="public")
         # Nobody waits for the nodes: a call that nobody answers is given up after a minute.
         assert time.monotonic() - began < 30
-        for text in (told, str(error.value)):
+        for text in (reported, str(error.value)):
             missing = [f"node{node}/drive{drive}: down" for node in (3, 4) for drive in (1, 2)]
             for words in ("lacks drives: need 5, have 4", *missing, "repeat"):
                 assert words in text, text

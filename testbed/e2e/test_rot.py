@@ -123,7 +123,7 @@ def test_rot_in_a_run_heals(cluster):
     def all_filled():
         return all("ranges of rot are filled" in cluster.log(node) for node in (2, 3))
 
-    until("ranges of rot should be filled", all_filled, told=lambda: [cluster.log(node)[-6000:] for node in (2, 3)])
+    until("ranges of rot should be filled", all_filled, details=lambda: [cluster.log(node)[-6000:] for node in (2, 3)])
 
     # A drive builds its index anew once nothing void is left in its runs: until then it says "reindexing", and serves.
     cluster.wait_healthy()
@@ -194,7 +194,7 @@ def test_rot_of_places_heals(cluster):
             assert digest(got) == digest(bodies[key]), (node, key)
         return all("ranges of rot are healed" in cluster.log(node) for node in (2, 3))
 
-    until("ranges of rot should be healed", all_healed, told=lambda: [cluster.log(node)[-6000:] for node in (2, 3)])
+    until("ranges of rot should be healed", all_healed, details=lambda: [cluster.log(node)[-6000:] for node in (2, 3)])
     for node in (2, 3):
         assert "places and pending items that rot hid are known again" in cluster.log(node)
         assert "all that is held was counted anew" in cluster.log(node)
@@ -203,13 +203,13 @@ def test_rot_of_places_heals(cluster):
         workers = [worker for view in cluster.ask("heal", "status") for worker in view["workers"]]
         return {(worker["doing"], worker["left"]) for worker in workers if worker["name"] == "healer"}
 
-    until("no drive should have a shard on record that is lacking", lambda: healers() == {("idle", 0)}, told=healers)
+    until("no drive should have a shard on record that is lacking", lambda: healers() == {("idle", 0)}, details=healers)
     wait_full_width(cluster, "places", plain[::10])
 
-    def told_of():
+    def conditions():
         return {(row["state"], row["detail"]) for row in cluster.ask("drive", "list")}
 
-    until("there should be nothing to tell of any drive", lambda: told_of() == {("healthy", "")}, told=told_of)
+    until("there should be nothing to tell of any drive", lambda: conditions() == {("healthy", "")}, details=conditions)
     assert_served_everywhere(cluster, "places", bodies)
     # The count of what is live is right again: a pass owes nothing in the end.
     until("the scrub should end", lambda: {row["state"] for row in scrub_status(cluster)} == {"idle"})
@@ -241,6 +241,6 @@ def test_lost_volumes_heal(cluster):
         assert_served_everywhere(cluster, "lost", bodies)
         return all(any(places(drive, bodies[key][:2048])) for key in held)
 
-    until("whole copies should be back", all_healed, told=lambda: cluster.log(node)[-6000:])
+    until("whole copies should be back", all_healed, details=lambda: cluster.log(node)[-6000:])
     assert "volumes are lost" in cluster.log(node)
     wait_full_width(cluster, "lost", bodies)

@@ -67,7 +67,7 @@ def test_a_scrub_is_held_and_goes_on(cluster):
     # At this rate a pass takes most of a minute.
     cluster.adminctl("scrub", "rate", 64 << 10)
     cluster.adminctl("scrub", "start")
-    until("all drives should read", lambda: states() == {"shards"}, told=states)
+    until("all drives should read", lambda: states() == {"shards"}, details=states)
     cluster.adminctl("scrub", "pause", node=4)
     assert states() == {"paused"}
     # A drive writes it down with its next tick, a fifth of a second later.
@@ -82,4 +82,4 @@ def test_a_scrub_is_held_and_goes_on(cluster):
     def all_complete():
         return all(row["last_complete"] for row in scrub_status(cluster))
 
-    until("every drive should end its pass", all_complete, told=lambda: scrub_status(cluster))
+    until("every drive should end its pass", all_complete, details=lambda: scrub_status(cluster))

@@ -223,10 +223,14 @@ def play(service: Service, container: Container, settings: dict, s3, is_first: b
     # The engine asks again and again; each time it allows some seconds.
     if service.check:
         check = [*inside, *shlex.split(service.check)]
-        until("it should be healthy", lambda: run(*check, env=clean, check=False).returncode == 0, told=daemon.output)
+        until(
+            "it should be healthy", lambda: run(*check, env=clean, check=False).returncode == 0, details=daemon.output
+        )
     wait_ready(daemon, service.port)
     if "mc mb" in service.entrypoint:
-        until("`mc` should have made it", lambda: "Bucket created successfully" in daemon.output(), told=daemon.output)
+        until(
+            "`mc` should have made it", lambda: "Bucket created successfully" in daemon.output(), details=daemon.output
+        )
 
     there = [bucket["Name"] for bucket in s3.list_buckets()["Buckets"]]
     assert there == sorted([*service.made, *([service.bucket] if service.bucket and not is_first else [])])
@@ -240,7 +244,7 @@ def play(service: Service, container: Container, settings: dict, s3, is_first: b
         s3.put_object(Bucket=bucket, Key="a/b.txt", Body=b"kept", ContentType="text/plain")
     url = s3.generate_presigned_url("get_object", {"Bucket": bucket, "Key": "a/b.txt"})
     if "mc anonymous set download" in service.entrypoint:
-        until("everybody should read it", lambda: "is set to `download`" in daemon.output(), told=daemon.output)
+        until("everybody should read it", lambda: "is set to `download`" in daemon.output(), details=daemon.output)
         url = url.partition("?")[0]
     assert run("curl", "--silent", "--fail", url).stdout == "kept"
 
@@ -276,12 +280,12 @@ def live(service: Service, place: Path, image: Path, settings: dict, s3) -> str:
     with own_network():
         try:
             play(service, container, settings, s3, is_first=True)
-            told = end(container)
+            reported = end(container)
             if "tmpfs" not in service.volumes.values():
                 # Engines keep the volumes without names for the next container of a service.
                 container.anonymous, service = (), service._replace(volumes=service.volumes or {"/data": "anonymous1"})
                 play(service, container, settings, s3, is_first=False)
-            return told
+            return reported
         except Exception as error:
             error.add_note(service.project)
             raise
@@ -331,5 +335,5 @@ def test_compose_files_with_the_image_exchanged(folder):
     # Most of the time is waiting.
     with ThreadPoolExecutor(4) as pool:
         lives = {service.project: pool.submit(live, *prepared(service)) for service in services}
-    told = {project: life.result() for project, life in lives.items()}
-    assert told["PostHog"].count("had an empty folder") == 3, "each bucket is told of once"
+    reported = {project: life.result() for project, life in lives.items()}
+    assert reported["PostHog"].count("had an empty folder") == 3, "each bucket is told of once"

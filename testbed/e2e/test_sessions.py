@@ -16,7 +16,7 @@ from botocore.auth import S3SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 from botocore.exceptions import ClientError
-from harness import PATIENCE, run, shared
+from harness import TIMEOUT, run, shared
 
 # Clients must name a role. There are none here.
 ROLE = {"RoleArn": "arn:aws:iam::123456789012:role/any", "RoleSessionName": "test"}
@@ -106,8 +106,8 @@ def refused(call, **kwargs):
     """The code and the message of a refusal."""
     with pytest.raises(ClientError) as error:
         call(**kwargs)
-    told = error.value.response["Error"]
-    return told["Code"], told["Message"]
+    reported = error.value.response["Error"]
+    return reported["Code"], reported["Message"]
 
 
 def reading(**condition):
@@ -122,7 +122,7 @@ def make_key(cluster, keys):
     request = AWSRequest("POST", url.geturl(), data=b'{"add-access-key":{}}')
     own = Credentials(keys["AccessKeyId"], keys["SecretAccessKey"], keys.get("SessionToken"))
     S3SigV4Auth(own, "s3", "us-east-1").add_auth(request)
-    connection = http.client.HTTPConnection(url.hostname, url.port, timeout=PATIENCE)
+    connection = http.client.HTTPConnection(url.hostname, url.port, timeout=TIMEOUT)
     connection.request("POST", url.path, request.data, dict(request.headers))
     return connection.getresponse().status
 
@@ -175,8 +175,8 @@ def test_users_of_a_provider_come_with_tokens(cluster, provider):
         (provider.token(policy="readonly", exp=1), "ExpiredTokenException", "expired"),
         (provider.token(policy="readonly")[:-9] + "AAAAAAAAA", "InvalidIdentityToken", "signature"),
     ):
-        told = refused(assume, **ROLE, WebIdentityToken=token)
-        assert told[0] == code and why in told[1], told
+        reported = refused(assume, **ROLE, WebIdentityToken=token)
+        assert reported[0] == code and why in reported[1], reported
 
 
 def test_policies_ask_for_what_the_provider_says(cluster, provider, tmp_path):

@@ -85,7 +85,7 @@ def test_a_blank_drive_is_taken_in_after_the_folders_moved(start, folder):
     shutil.rmtree(before / "d2")
     before.rename(after)
     serve(after)
-    until("all drives should serve in their new places", all_serve, told=drives)
+    until("all drives should serve in their new places", all_serve, details=drives)
     assert s3.get_object(Bucket="moved", Key="k")["Body"].read() == body
 
 

@@ -28,8 +28,10 @@ def test_a_small_node_makes_large_bodies_wait(start, folder):
     s3 = client(f"http://127.0.0.1:{port}", *keys, attempts=1)
     s3.create_bucket(Bucket="bkt")
     ask = (BIN / "adminctl", "--endpoint", f"http://127.0.0.1:{port}", "--json", "cluster", "sizes")
-    told = json.loads(run(*ask, env=os.environ | env).stdout)[0]
-    assert (told["memory_of"], told["memory_bytes"], told["requests"]) == ("setting", 256 << 20, 12), told
+    reported = json.loads(run(*ask, env=os.environ | env).stdout)[0]
+    assert (reported["memory_of"], reported["memory_bytes"], reported["requests"]) == ("setting", 256 << 20, 12), (
+        reported
+    )
     body, slowest = random.Random(1).randbytes(8 << 20), 0
     with concurrent.futures.ThreadPoolExecutor(60) as pool:
         puts = [pool.submit(s3.put_object, Bucket="bkt", Key=f"k{n}", Body=body) for n in range(60)]
@@ -65,9 +67,9 @@ def test_small_drives_behave_as_large_ones(folder):
 
     cluster = Cluster(folder / "c", 1, 4, scale="1/1024")
     try:
-        told = cluster.ask("cluster", "sizes")[0]
-        assert told["scale"] == 1024 and len(told["drives"]) == 4, told
-        drive = Path(told["drives"][0]["path"])
+        reported = cluster.ask("cluster", "sizes")[0]
+        assert reported["scale"] == 1024 and len(reported["drives"]) == 4, reported
+        drive = Path(reported["drives"][0]["path"])
         s3 = cluster.s3()
         s3.create_bucket(Bucket="bkt")
         with concurrent.futures.ThreadPoolExecutor(8) as pool:

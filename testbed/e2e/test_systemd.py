@@ -76,7 +76,7 @@ def test_orders_under_systemd(typed):
     assert (began["ActiveState"], began["NRestarts"]) == ("active", "0")
     assert json.loads(typed(ORDER.format("restart")))["results"] == [{"host": "127.0.0.1:9000", "err": ""}]
     until("it is ready again", lambda: typed("journalctl -u holdfast").count("readiness: ready") == 2)
-    until("systemd has heard of it", lambda: state() == began, told=state)
+    until("systemd has heard of it", lambda: state() == began, details=state)
     typed(ORDER.format("stop"))
     # One that is to be started again is `activating`, also while the unit waits before that.
     until("it is gone", lambda: state()["MainPID"] == "0")

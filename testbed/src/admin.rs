@@ -16,7 +16,7 @@ use crate::bench::{
 };
 
 /// A node that is alive answers within this time: it waits a few seconds for its peers.
-const PATIENCE: Duration = Duration::from_secs(25);
+const TIMEOUT: Duration = Duration::from_secs(25);
 
 /// Bytes a second that no device reaches: the product's own upper bound.
 pub(crate) const FULL_RATE: u64 = 64 << 30;
@@ -67,7 +67,7 @@ impl Admin {
         path: &str,
         query: &[(&str, &str)],
     ) -> Result<Answer, String> {
-        let asked = self.clients[node].ask(method, path, query, &[], Payload::EMPTY, PATIENCE);
+        let asked = self.clients[node].ask(method, path, query, &[], Payload::EMPTY, TIMEOUT);
         asked.await.map_err(|error| match error {
             NoAnswer::NotSent(why) | NoAnswer::Lost(why) => format!("{path}: {why}"),
         })
@@ -118,9 +118,11 @@ impl Admin {
     async fn scrub_rows(&mut self) -> Result<Vec<Json>, String> {
         let view = self.get(0, "v1/scrub", &[]).await?.unwrap_or_default();
         let rows = view["drives"].as_array().cloned().unwrap_or_default();
-        let told = |row: &Json| row["error"].as_str().unwrap_or_default().to_owned();
-        match rows.iter().find(|row| !told(row).is_empty()) {
-            Some(row) => Err(format!("{} says nothing of its scrub: {}", row["path"], told(row))),
+        let reported = |row: &Json| row["error"].as_str().unwrap_or_default().to_owned();
+        match rows.iter().find(|row| !reported(row).is_empty()) {
+            Some(row) => {
+                Err(format!("{} says nothing of its scrub: {}", row["path"], reported(row)))
+            }
             None if rows.is_empty() => Err("no drive tells of its scrub".to_owned()),
             None => Ok(rows),
         }
@@ -164,10 +166,10 @@ impl Admin {
         self.rate(rate).await?;
         let number = |row: &Json| Some((id_of(row), row["pass"].as_u64()? + 1));
         let begun: Begun = self.until("a pass is numbered", number).await?.into_iter().collect();
-        let told = self.post(0, "v1/scrub/start", &[]).await?;
+        let reported = self.post(0, "v1/scrub/start", &[]).await?;
         let all = begun.len();
-        if told != format!("told {all} of {all} drives") {
-            return Err(format!("scrub start: {told}"));
+        if reported != format!("told {all} of {all} drives") {
+            return Err(format!("scrub start: {reported}"));
         }
         Ok(begun)
     }

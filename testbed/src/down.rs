@@ -10,7 +10,7 @@ use anyhow::Result;
 use crate::cluster::Cluster;
 
 /// How long nodes have to drain before they are killed.
-const PATIENCE: Duration = Duration::from_secs(15);
+const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Take a cluster down; its data stay.
 #[derive(clap::Args)]
@@ -35,7 +35,7 @@ pub(crate) fn take_down(dir: &Path) -> Result<()> {
     std::thread::scope(|scope| {
         let stopping: Vec<_> = running
             .iter()
-            .map(|(number, process)| (number, scope.spawn(|| process.terminate(PATIENCE))))
+            .map(|(number, process)| (number, scope.spawn(|| process.terminate(TIMEOUT))))
             .collect();
         for (number, stopped) in stopping {
             if !stopped.join().expect("terminate does not panic")? {

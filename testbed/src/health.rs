@@ -11,7 +11,7 @@ use holdfast_tls::{HTTP_1, roots};
 use rustls::{ClientConnection, StreamOwned};
 
 /// How long one question may take. A paused node accepts the connection and then says nothing.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Whether the node at `endpoint` (`http://IP:PORT`, or `https://` with the authorities in `ca`) says
 /// that it is ready.
@@ -23,9 +23,9 @@ pub fn is_ready(endpoint: &str, ca: Option<&Path>) -> bool {
 fn ask(endpoint: &str, ca: Option<&Path>, path: &str) -> Option<u16> {
     let (scheme, authority) = endpoint.split_once("://")?;
     let address: SocketAddr = authority.parse().ok()?;
-    let stream = TcpStream::connect_timeout(&address, PATIENCE).ok()?;
-    stream.set_read_timeout(Some(PATIENCE)).ok()?;
-    stream.set_write_timeout(Some(PATIENCE)).ok()?;
+    let stream = TcpStream::connect_timeout(&address, TIMEOUT).ok()?;
+    stream.set_read_timeout(Some(TIMEOUT)).ok()?;
+    stream.set_write_timeout(Some(TIMEOUT)).ok()?;
     let request = format!("GET {path} HTTP/1.1\r\nHost: {authority}\r\nConnection: close\r\n\r\n");
     if scheme == "http" {
         return exchange(stream, &request);

@@ -92,10 +92,10 @@ impl Process {
 
     /// SIGTERM (and SIGCONT, for a paused process to see it); SIGKILL when it is not gone in time.
     /// Whether SIGTERM sufficed.
-    pub fn terminate(&self, patience: Duration) -> Result<bool> {
+    pub fn terminate(&self, timeout: Duration) -> Result<bool> {
         self.signal(Signal::TERM)?;
         self.signal(Signal::CONT)?;
-        if wait_until(patience, || !self.is_alive()) {
+        if wait_until(timeout, || !self.is_alive()) {
             return Ok(true);
         }
         self.kill()?;
@@ -112,9 +112,9 @@ impl Process {
     }
 }
 
-/// Looks at `condition` until it holds or `patience` is over; whether it held.
-pub(crate) fn wait_until(patience: Duration, mut condition: impl FnMut() -> bool) -> bool {
-    let deadline = Instant::now() + patience;
+/// Looks at `condition` until it holds or `timeout` is over; whether it held.
+pub(crate) fn wait_until(timeout: Duration, mut condition: impl FnMut() -> bool) -> bool {
+    let deadline = Instant::now() + timeout;
     loop {
         if condition() {
             return true;

@@ -191,8 +191,8 @@ fn daemon_binary(given: Option<&Path>) -> Result<PathBuf> {
 }
 
 /// Starts all nodes and waits until they are ready.
-fn start(dir: &Path, patience: Duration) -> Result<Vec<Child>> {
-    let deadline = Instant::now() + patience;
+fn start(dir: &Path, time_limit: Duration) -> Result<Vec<Child>> {
+    let deadline = Instant::now() + time_limit;
     let mut children = Vec::new();
     let cluster = Cluster::update(dir, |cluster| {
         for place in 0..cluster.nodes.len() {

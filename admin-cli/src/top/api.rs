@@ -163,11 +163,11 @@ mod tests {
             vec![node("a", 1, "GetObject", [0, 0, 900]), node("b", 1, "GetObject", [0; 3])];
         let now =
             vec![node("a", 3, "GetObject", [60, 0, 900]), node("b", 2, "GetObject", [0, 40, 0])];
-        let told = rates(&before, &now);
-        let [row] = &told.operations[..] else { panic!("one operation") };
+        let reported = rates(&before, &now);
+        let [row] = &reported.operations[..] else { panic!("one operation") };
         assert_eq!((row.requests, row.client_errors), (70.0, 30.0));
         assert_eq!((row.median_micros, row.p99_micros), (Some(1_000), Some(5_000)));
-        let text = text(&told);
+        let text = text(&reported);
         assert!(text.contains("GetObject") && text.contains("70.0 KiB/s"), "{text}");
         let slow = vec![node("a", 4, "GetObject", [60, 0, 901])];
         let slow = super::text(&rates(&now, &slow));

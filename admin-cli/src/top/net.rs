@@ -83,10 +83,10 @@ mod tests {
         };
         let before = vec![node("a", "b", 1, 50, 50), node("b", "a", 8, 0, 0)];
         let now = vec![node("a", "b", 3, 52, 150), node("b", "a", 10, 20, 4)];
-        let told = flows(&before, &now);
+        let reported = flows(&before, &now);
         let flow = |from: &str, to: &str, bytes| Flow { from: from.into(), to: to.into(), bytes };
-        assert_eq!(told.flows, [flow("a", "b", 60.0), flow("b", "a", 3.0)]);
-        assert!(text(&told).contains("60 B/s"), "{}", text(&told));
+        assert_eq!(reported.flows, [flow("a", "b", 60.0), flow("b", "a", 3.0)]);
+        assert!(text(&reported).contains("60 B/s"), "{}", text(&reported));
         assert_eq!(text(&flows(&[], &[])), "the cluster has one node");
     }
 }

@@ -57,12 +57,14 @@ pub(crate) async fn user(
             let may_something = !policies.is_empty() || !groups.is_empty();
             let secret_key = input::secret(&secret, &name)?;
             let order = UserOrder::AddUser { user: name.clone(), secret_key, policies, groups };
-            let told = send(client, &order, json).await?;
+            let confirmation = send(client, &order, json).await?;
             if json || may_something {
-                return Ok(told);
+                return Ok(confirmation);
             }
             let next = format!("adminctl policy attach readwrite --to {name}");
-            return Ok(format!("{told}\n{name} may do nothing yet: give a policy by `{next}`"));
+            return Ok(format!(
+                "{confirmation}\n{name} may do nothing yet: give a policy by `{next}`"
+            ));
         }
         UserCommand::SetPassword { name, secret } => {
             let secret_key = input::secret(&secret, &name)?;

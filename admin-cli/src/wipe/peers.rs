@@ -9,7 +9,7 @@ use std::{
 use holdfast_preflight::NamedNode;
 
 /// How long a machine may take to answer.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What folders without a host have. Their drives are locked while a daemon uses them.
 const HERE: &str = "127.0.0.1";
@@ -34,5 +34,5 @@ pub(super) fn check_stopped(nodes: &[NamedNode]) -> Result<(), String> {
 
 fn answers(node: &NamedNode) -> bool {
     let addresses = (node.host.as_str(), node.port).to_socket_addrs();
-    addresses.is_ok_and(|mut all| all.any(|at| TcpStream::connect_timeout(&at, PATIENCE).is_ok()))
+    addresses.is_ok_and(|mut all| all.any(|at| TcpStream::connect_timeout(&at, TIMEOUT).is_ok()))
 }

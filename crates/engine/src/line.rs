@@ -23,7 +23,7 @@ pub struct Line {
     places_max: usize,
     waiting: AtomicUsize,
     waiting_max: usize,
-    patience: Duration,
+    timeout: Duration,
 }
 
 /// Why somebody came in vain.
@@ -38,11 +38,11 @@ pub enum Crowded {
 impl Line {
     /// So many places; so many may wait for them, each for so long.
     #[must_use]
-    pub fn new(places: usize, waiting_max: usize, patience: Duration) -> Self {
+    pub fn new(places: usize, waiting_max: usize, timeout: Duration) -> Self {
         // A semaphore gives no more than a u32 of places at a time.
         let places_max = places.min(Semaphore::MAX_PERMITS).min(u32::MAX as usize);
         let places = Arc::new(Semaphore::new(places_max));
-        Self { places, places_max, waiting: AtomicUsize::new(0), waiting_max, patience }
+        Self { places, places_max, waiting: AtomicUsize::new(0), waiting_max, timeout }
     }
 
     /// Takes `count` places, or all there are when that is less, at once or when their turn comes.
@@ -59,7 +59,7 @@ impl Line {
             return Err(Crowded::Full);
         }
         let turn = self.places.clone().acquire_many_owned(count);
-        let turn = tokio::time::timeout(self.patience, turn).await.map_err(|_| Crowded::Late)?;
+        let turn = tokio::time::timeout(self.timeout, turn).await.map_err(|_| Crowded::Late)?;
         Ok(turn.expect("a line is never closed"))
     }
 
@@ -126,17 +126,17 @@ impl Drop for InLine<'_> {
 mod tests {
     use super::*;
 
-    const PATIENCE: Duration = Duration::from_secs(50);
+    const TIMEOUT: Duration = Duration::from_secs(50);
 
     /// Goal: who finds no place waits for one, as long as clients do, and is refused only then, or when too many wait.
     /// Method: one place, two who may wait, three who come.
     #[tokio::test(start_paused = true)]
     async fn who_comes_late_waits_for_his_turn() {
-        let line = Line::new(1, 2, PATIENCE);
+        let line = Line::new(1, 2, TIMEOUT);
         let first = line.enter(1).await.unwrap();
         let began = tokio::time::Instant::now();
         let leaves = async {
-            tokio::time::sleep(PATIENCE - Duration::from_secs(1)).await;
+            tokio::time::sleep(TIMEOUT - Duration::from_secs(1)).await;
             drop(first);
         };
         let second = async { line.enter(1).await.map(|place| (place, began.elapsed())) };
@@ -151,11 +151,11 @@ mod tests {
     /// Goal: whoever wants more than there is gets all of it; with no places at all nobody enters.
     #[tokio::test(start_paused = true)]
     async fn nobody_asks_for_more_than_there_is() {
-        let line = Line::new(10, 1, PATIENCE);
+        let line = Line::new(10, 1, TIMEOUT);
         let all = line.enter(1_000).await.unwrap();
         assert_eq!((line.taken(), line.try_enter(1).is_none()), (10, true));
         drop(all);
         assert!(line.try_enter(10).is_some());
-        assert_eq!(Line::new(0, 1, PATIENCE).enter(1).await.map(drop), Err(Crowded::Late));
+        assert_eq!(Line::new(0, 1, TIMEOUT).enter(1).await.map(drop), Err(Crowded::Late));
     }
 }

@@ -129,23 +129,24 @@ pub struct Plan {
 impl Plan {
     /// # Errors
     /// Why a disk that was named cannot be taken, or why there is no place for one. Then nothing is done.
-    pub fn new(wish: &PrepareRequest, found: &ExistingSetup<'_>) -> Result<Self, String> {
-        if let Some(lost) = wish.erase.iter().find(|name| !wish.devices.contains(name)) {
+    pub fn new(request: &PrepareRequest, found: &ExistingSetup<'_>) -> Result<Self, String> {
+        if let Some(lost) = request.erase.iter().find(|name| !request.devices.contains(name)) {
             return Err(format!("--erase {lost}: name the device itself as well, {lost}"));
         }
-        if let Some(name) = wish.devices.iter().find(|name| found.disk(name).is_none()) {
+        if let Some(name) = request.devices.iter().find(|name| found.disk(name).is_none()) {
             return Err(format!("{name} is no whole disk of this machine"));
         }
         let mut plan = Self::default();
         let mut new = Vec::new();
-        for (disk, contents) in found.in_order(&wish.devices) {
-            let is_named = wish.devices.contains(&disk.name);
-            let fate = match (wish.fate(disk, contents), wish.obstacle_to_erasing(disk, found)) {
-                (DiskFate::New(_), Some(reason)) => DiskFate::Left(reason),
-                (fate, _) => fate,
-            };
+        for (disk, contents) in found.in_order(&request.devices) {
+            let is_named = request.devices.contains(&disk.name);
+            let fate =
+                match (request.fate(disk, contents), request.obstacle_to_erasing(disk, found)) {
+                    (DiskFate::New(_), Some(reason)) => DiskFate::Left(reason),
+                    (fate, _) => fate,
+                };
             match fate {
-                DiskFate::Ours(place) => plan.jobs.push(wish.job(disk, place, found)?),
+                DiskFate::Ours(place) => plan.jobs.push(request.job(disk, place, found)?),
                 DiskFate::New(erases) => new.push((disk, erases)),
                 DiskFate::Left(reason) if is_named => {
                     return Err(format!("{}: {reason}", disk.name));
@@ -155,13 +156,13 @@ impl Plan {
         }
         let mut places = 1..=PLACES_MAX;
         for (disk, erases) in new {
-            let is_free = |place: &u32| wish.is_free(*place, found, &plan.jobs);
+            let is_free = |place: &u32| request.is_free(*place, found, &plan.jobs);
             let place = places.find(is_free).ok_or("there is no place left for a drive")?;
-            let job = wish.job(disk, place, found)?;
+            let job = request.job(disk, place, found)?;
             let job = DrivePlan { erases, formats: true, mounts: true, owns: true, ..job };
-            plan.jobs.push(DrivePlan { secure_erase: wish.secure_erase, ..job });
+            plan.jobs.push(DrivePlan { secure_erase: request.secure_erase, ..job });
         }
-        plan.jobs.sort_by_key(|job| wish.place(&job.label));
+        plan.jobs.sort_by_key(|job| request.place(&job.label));
         let twice = plan.jobs.windows(2).find(|pair| pair[0].label == pair[1].label);
         if let Some([one, other]) = twice {
             let (label, one, other) = (&one.label, &one.disk, &other.disk);

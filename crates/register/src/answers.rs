@@ -23,8 +23,8 @@ impl<T, E> DecidedAnswers<T, E> {
     /// Decided to write `operation`. Answers whether that is what was decided last: then it goes on in the shape that it has.
     pub fn write(&mut self, operation: OperationId, answer: T) -> bool {
         match self.written.last_mut() {
-            Some((shapes, told)) if shapes.contains(&operation) => {
-                *told = answer;
+            Some((shapes, slot)) if shapes.contains(&operation) => {
+                *slot = answer;
                 true
             }
             _ => {

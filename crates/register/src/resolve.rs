@@ -108,12 +108,12 @@ impl Resolve {
             Target::Latest => judge_latest(Basis::Prepare, quorum, &round.answers),
             Target::Version(version) => judge(Basis::Prepare, quorum, &round.answers, version),
         };
-        let patient = !idle && !grace_over;
+        let may_wait = !idle && !grace_over;
         match judgement {
             Judgement::Found(head)
                 if head.verdict == Verdict::Open || self.is_due(&round, &head) =>
             {
-                if patient {
+                if may_wait {
                     return self.wait(round, ballot, Step::Grace);
                 }
                 self.adopt(round, ballot, head)
@@ -123,7 +123,7 @@ impl Resolve {
                 self.wait(round, ballot, Step::Wait)
             }
             Judgement::Found(head) => self.settled(head),
-            Judgement::Absent => self.absent(round, ballot, patient),
+            Judgement::Absent => self.absent(round, ballot, may_wait),
             Judgement::Unknown { have, need } => self.fail(Failure::Unavailable { need, have }),
         }
     }
@@ -149,7 +149,7 @@ impl Resolve {
         self.end(tail, Ok(Some(head)))
     }
 
-    fn absent(&mut self, round: ViewRound, ballot: Ballot, patient: bool) -> Step<ResolveOutcome> {
+    fn absent(&mut self, round: ViewRound, ballot: Ballot, may_wait: bool) -> Step<ResolveOutcome> {
         let (Target::Version(version), Reach::Sweep(fresh) | Reach::Rewrite(fresh)) =
             (self.target, self.reach)
         else {
@@ -158,7 +158,7 @@ impl Resolve {
         if !has_remains(&round.answers, version, None) {
             return self.end(Tail::default(), Ok(None));
         }
-        if patient {
+        if may_wait {
             return self.wait(round, ballot, Step::Grace);
         }
         self.adopt(round, ballot, seal(version, fresh, ballot))

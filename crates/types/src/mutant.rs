@@ -56,7 +56,7 @@ pub fn torment(parser: &str, few: usize, samples: &[Vec<u8>], read: impl Fn(&[u8
     let mutants = Mutants::new(1);
     for round in 0..rounds(parser, few) {
         let bytes = mutants.next(samples);
-        let _told = ToldByPanic { parser, round, bytes: &bytes };
+        let _printed = PrintOnPanic { parser, round, bytes: &bytes };
         let taken = most_taken(|| _ = read(&bytes));
         let most = TAKEN_BYTES_MAX + TAKEN_FACTOR * bytes.len();
         assert!(taken <= most, "it took {taken} bytes for {}", bytes.len());
@@ -64,13 +64,13 @@ pub fn torment(parser: &str, few: usize, samples: &[Vec<u8>], read: impl Fn(&[u8
 }
 
 /// What a reader was given when the test panics.
-struct ToldByPanic<'t> {
+struct PrintOnPanic<'t> {
     parser: &'t str,
     round: usize,
     bytes: &'t [u8],
 }
 
-impl Drop for ToldByPanic<'_> {
+impl Drop for PrintOnPanic<'_> {
     fn drop(&mut self) {
         if std::thread::panicking() {
             eprintln!("{}, round {}: {}", self.parser, self.round, self.bytes.escape_ascii());

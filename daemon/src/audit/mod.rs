@@ -53,7 +53,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(500);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 
 /// When the process ends, receivers have this long for what they have not yet.
-const END_PATIENCE: Duration = Duration::from_secs(2);
+const END_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Why documents were not delivered.
 #[derive(Debug)]
@@ -118,7 +118,7 @@ impl Audit {
     pub async fn finish(&self) {
         self.ending.cancel();
         self.tasks.close();
-        if tokio::time::timeout(END_PATIENCE, self.tasks.wait()).await.is_err() {
+        if tokio::time::timeout(END_TIMEOUT, self.tasks.wait()).await.is_err() {
             tracing::warn!(
                 "the last requests are missing in the audit log: a receiver did not take them"
             );
@@ -166,9 +166,9 @@ async fn until(end: Option<Instant>) {
     }
 }
 
-fn offer(queues: &[Arc<AuditQueue>], told: &impl Serialize) {
-    let told = document(told).expect("views are plain values");
-    queues.iter().for_each(|queue| queue.offer(told.clone()));
+fn offer(queues: &[Arc<AuditQueue>], event: &impl Serialize) {
+    let event = document(event).expect("views are plain values");
+    queues.iter().for_each(|queue| queue.offer(event.clone()));
 }
 
 /// The next request, or how many were missed; `None` when there are no more.

@@ -109,17 +109,17 @@ mod tests {
         let known = RequestView { access_key: "alice".to_owned(), ..refused("10.0.0.9", 30) };
         let let_in = RequestView { decision: "allowed".to_owned(), ..refused("10.0.0.9", 30) };
         let good = RequestView { status: 200, ..refused("10.0.0.9", 30) };
-        for told in [known, let_in, good] {
-            assert!((0..100).all(|_| strangers.admit(&told)), "{told:?}");
+        for reported in [known, let_in, good] {
+            assert!((0..100).all(|_| strangers.admit(&reported)), "{reported:?}");
         }
         let summary = |client: &str, refused, began_at, ended_at| {
             let (node, client) = ("n1".to_owned(), client.to_owned());
             RefusalSummary { node, client, refused, began_at, ended_at }
         };
-        let mut told = strangers.end();
-        told.sort_by(|one, other| one.client.cmp(&other.client));
+        let mut reported = strangers.end();
+        reported.sort_by(|one, other| one.client.cmp(&other.client));
         assert_eq!(
-            told,
+            reported,
             [summary("10.0.0.9", 15, 10, 24), summary("2001:db8:0:7::/64", 2, 10, 11)]
         );
         assert!(strangers.admit(&refused("10.0.0.9", 70)) && strangers.end().is_empty());
@@ -132,8 +132,8 @@ mod tests {
         let requests = (0..1000).map(|at| refused(&format!("10.0.{}.{}", at / 250, at % 250), at));
         let lines = requests.filter(|request| strangers.admit(request)).count();
         assert_eq!(lines, ADDRESSES_MAX + 10);
-        let told = strangers.end();
-        let others: Vec<_> = told.iter().map(|one| (&*one.client, one.refused)).collect();
+        let reported = strangers.end();
+        let others: Vec<_> = reported.iter().map(|one| (&*one.client, one.refused)).collect();
         assert_eq!(others, [("", 1000 - 110)]);
     }
 }

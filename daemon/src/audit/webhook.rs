@@ -12,7 +12,7 @@ use super::{Receiver, Undelivered};
 use crate::{config::audit::WebhookSettings, failure::FatalError, web_client};
 
 /// A server that has not answered after this time may have taken the requests or not. They are sent again.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A web server that takes requests.
 pub(super) struct Webhook {
@@ -56,8 +56,8 @@ impl Receiver for Webhook {
     }
 
     async fn deliver(&mut self, documents: &[Bytes]) -> Result<(), Undelivered> {
-        let posted = tokio::time::timeout(PATIENCE, self.post(array(documents))).await;
-        let posted = posted.unwrap_or_else(|_| Err(format!("no answer within {PATIENCE:?}")));
+        let posted = tokio::time::timeout(TIMEOUT, self.post(array(documents))).await;
+        let posted = posted.unwrap_or_else(|_| Err(format!("no answer within {TIMEOUT:?}")));
         match posted {
             Ok(status) if status.is_success() => Ok(()),
             Ok(status) => Err(Undelivered {
@@ -127,9 +127,9 @@ mod tests {
                 String::from_utf8_lossy(&head[..length]).to_lowercase()
             };
             let documents = ["1".into(), "2".into()];
-            let (told, delivered) = tokio::join!(serve, webhook.deliver(&documents));
-            assert!(told.starts_with("post /in?a=b http/1.1\r\n"), "{told}");
-            assert!(told.contains("authorization: bearer sesame-1\r\n"), "{told}");
+            let (reported, delivered) = tokio::join!(serve, webhook.deliver(&documents));
+            assert!(reported.starts_with("post /in?a=b http/1.1\r\n"), "{reported}");
+            assert!(reported.contains("authorization: bearer sesame-1\r\n"), "{reported}");
             assert_eq!(delivered.err().map(|error| error.is_final), outcome, "{status}");
         }
         drop(listener);

@@ -45,7 +45,7 @@ pub(crate) struct LocalStartup {
     /// Its drives' folders.
     pub folders: Arc<Folders>,
     /// The incarnations of all drives.
-    pub opens: Arc<Incarnations>,
+    pub incarnations: Arc<Incarnations>,
     /// Orders of operators that were carried out.
     pub orders: Arc<KnownOrders>,
     /// What operators want to know of this node, once it serves.
@@ -102,13 +102,16 @@ fn read_document(bytes: Bytes) -> Result<LayoutDocument, DriveError> {
 
 #[async_trait]
 impl Startup for LocalStartup {
-    async fn survey(&self, opens: Vec<v1::DriveOpens>) -> Result<v1::SurveyReply, DriveError> {
-        let known = self.opens.clone();
-        known.learn_wire(opens);
+    async fn survey(
+        &self,
+        incarnations: Vec<v1::DriveIncarnation>,
+    ) -> Result<v1::SurveyReply, DriveError> {
+        let known = self.incarnations.clone();
+        known.learn_wire(incarnations);
         let work = move |folders: &Folders| known.keep(folders).map(|()| folders.survey());
         let drives = self.blocking(work).await.map_err(conflict)?;
-        let (drives, opens) = (to_wire(&drives), self.opens.to_wire());
-        Ok(v1::SurveyReply { node: self.url.clone(), drives, opens })
+        let (drives, incarnations) = (to_wire(&drives), self.incarnations.to_wire());
+        Ok(v1::SurveyReply { node: self.url.clone(), drives, incarnations })
     }
 
     async fn propose(&self, document: Bytes) -> Result<(), DriveError> {

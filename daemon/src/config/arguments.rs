@@ -58,8 +58,9 @@ fn check_word(word: &str) -> Result<(), clap::Error> {
     let is_meant = |command: &&&str| slips(word, command) <= SLIPS_MAX;
     match ["server", "gateway"].iter().find(is_meant) {
         Some(command) if word == *command || !Path::new(word).is_dir() => {
-            let told = format!("{word} is no command: write {command}, or ./{word} for a folder\n");
-            Err(Cli::command().error(ErrorKind::InvalidSubcommand, told))
+            let message =
+                format!("{word} is no command: write {command}, or ./{word} for a folder\n");
+            Err(Cli::command().error(ErrorKind::InvalidSubcommand, message))
         }
         _ => Ok(()),
     }

@@ -136,8 +136,8 @@ fn open_files(
     let keys = certs.into_iter().flat_map(private_keys);
     let mut open: Vec<PathBuf> =
         keys.chain(made).chain(named).filter(|file| is_open(file)).collect();
-    let mut told = HashSet::new();
-    open.retain(|file| told.insert(file.clone()));
+    let mut seen = HashSet::new();
+    open.retain(|file| seen.insert(file.clone()));
     open
 }
 

@@ -60,7 +60,7 @@ pub struct Translated {
     /// All variables, and ours for those of MinIO.
     pub variables: HashMap<String, String>,
     /// What was taken, a line each, without values.
-    pub told: Vec<String>,
+    pub log_lines: Vec<String>,
     /// What has no effect here, a line each.
     pub notes: Vec<String>,
     /// Our names without the prefix, and where their values are from.
@@ -146,7 +146,7 @@ impl Translated {
     ) {
         let setting = format!("HOLDFAST_{ours}");
         if is_open(ours) && !self.has(ours) {
-            self.told.push(format!("{theirs} is taken for {setting}"));
+            self.log_lines.push(format!("{theirs} is taken for {setting}"));
             self.variables.insert(setting, value);
             self.sources.push((ours, theirs.to_owned()));
         } else if !value.trim().is_empty() && self.get(&setting) != Some(&value) {
@@ -184,7 +184,7 @@ impl Translated {
             }
             self.variables.insert(name, value);
         }
-        self.told.push(format!("settings are read from {path}"));
+        self.log_lines.push(format!("settings are read from {path}"));
         Ok(())
     }
 
@@ -332,11 +332,11 @@ mod tests {
         for (theirs, ours) in twins {
             let found = translate(&[(theirs, "sesame")]).expect(theirs);
             assert_eq!(found.get(&format!("HOLDFAST_{ours}")), Some("sesame"), "{theirs}");
-            assert_eq!(found.told, [format!("{theirs} is taken for HOLDFAST_{ours}")]);
+            assert_eq!(found.log_lines, [format!("{theirs} is taken for HOLDFAST_{ours}")]);
             let name = format!("HOLDFAST_{ours}");
             let own = [(theirs, "sesame"), (name.as_str(), "own")];
             assert_eq!(taken(&own, ours).as_deref(), Some("own"));
-            assert_eq!(translate(&own).expect("ours").told, [""; 0]);
+            assert_eq!(translate(&own).expect("ours").log_lines, [""; 0]);
         }
         assert_eq!(taken(&[("MINIO_DOMAIN", "a.example")], "DOMAIN"), None, "a flag decides it");
         for (word, is_on) in [("on", true), ("TRUE", true), ("off", false), ("0", false)] {
@@ -465,7 +465,7 @@ mod tests {
         assert_eq!(found.expect("read").notes, expected);
         let half = translate(&[("MINIO_ACCESS_KEY", "admin")]).expect("read");
         let failure = FatalError::new("HOLDFAST_ROOT_USER without HOLDFAST_ROOT_PASSWORD", "");
-        let told = half.in_their_words(failure).cause;
-        assert_eq!(told, "MINIO_ACCESS_KEY without MINIO_SECRET_KEY");
+        let log_lines = half.in_their_words(failure).cause;
+        assert_eq!(log_lines, "MINIO_ACCESS_KEY without MINIO_SECRET_KEY");
     }
 }

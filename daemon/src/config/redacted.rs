@@ -110,17 +110,20 @@ mod tests {
             ["holdfastd", "http://n{1...2}:9000/a{1...2}", "http://n{1...2}:9000/b{1...2}"];
         let cli = Cli::try_parse_from(volumes).expect("volumes");
         let config = Config::read(&cli, &env.into(), "/", &|_| false).expect("valid");
-        let told = settings(&config);
-        assert_eq!(told["HOLDFAST_DOMAIN"], "s3.example");
-        assert_eq!(told["HOLDFAST_OPENID_CLIENT_ID"], "store");
-        assert_eq!(told["HOLDFAST_PUBLIC_ACCESS"], "off");
-        assert!(told["HOLDFAST_VOLUMES"].contains("http://n2:9000/b2"), "{told:?}");
+        let reported = settings(&config);
+        assert_eq!(reported["HOLDFAST_DOMAIN"], "s3.example");
+        assert_eq!(reported["HOLDFAST_OPENID_CLIENT_ID"], "store");
+        assert_eq!(reported["HOLDFAST_PUBLIC_ACCESS"], "off");
+        assert!(reported["HOLDFAST_VOLUMES"].contains("http://n2:9000/b2"), "{reported:?}");
         let root = config.root.clone().expect("set");
         let hidden = secrets(&config, &root);
         assert_eq!(hidden, ["0123456789abcdef", "fedcba9876543210", "open-sesame", "12345678"]);
-        assert_eq!(told["HOLDFAST_TRUSTED_PROXIES"], "10.0.0.5/32");
-        assert_eq!(told["HOLDFAST_AUDIT_WEBHOOK"], "https://audit.example");
-        assert!(hidden.iter().all(|secret| !format!("{told:?}").contains(secret)), "{told:?}");
+        assert_eq!(reported["HOLDFAST_TRUSTED_PROXIES"], "10.0.0.5/32");
+        assert_eq!(reported["HOLDFAST_AUDIT_WEBHOOK"], "https://audit.example");
+        assert!(
+            hidden.iter().all(|secret| !format!("{reported:?}").contains(secret)),
+            "{reported:?}"
+        );
         let nodes = nodes(&config);
         assert_eq!((nodes.len(), nodes[1].host.as_str(), nodes[1].folders.len()), (2, "n2", 4));
     }

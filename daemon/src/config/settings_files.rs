@@ -86,14 +86,14 @@ impl SettingsFiles {
         if found.is_empty() {
             found = places(&names_in(&failure.cure));
         }
-        let told = match &found[..] {
+        let origin = match &found[..] {
             [] => return failure,
             [SettingLine { line, state: SettingState::InForce | SettingState::Empty, .. }] => {
                 line.clone()
             }
             several => several.iter().map(SettingLine::describe).collect::<Vec<_>>().join(", "),
         };
-        FatalError { cause: format!("{} ({told})", failure.cause), ..failure }
+        FatalError { cause: format!("{} ({origin})", failure.cause), ..failure }
     }
 
     /// Refuses to go without volumes that a file names where systemd does not read them: an empty store would be served.
@@ -204,7 +204,11 @@ HOLDFAST_ADDRESS=:2
     const MINIO: &str = "MINIO_ROOT_USER=admin\nMINIO_VOLUMES='/d{1..4}'\nHOLDFAST_LOG=###\n";
 
     /// What a refusal says with both files, variables, and the settings that are decided elsewhere.
-    fn told(failure: FatalError, variables: &[(&str, &str)], elsewhere: &[(&str, &str)]) -> String {
+    fn origin(
+        failure: FatalError,
+        variables: &[(&str, &str)],
+        elsewhere: &[(&str, &str)],
+    ) -> String {
         let texts = [(HOLDFAST, USUAL[0]), (MINIO, USUAL[1])];
         let files = texts.map(|(text, path)| (text.to_owned(), path.to_owned()));
         let owned = variables.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
@@ -229,8 +233,11 @@ HOLDFAST_ADDRESS=:2
         for name in ["HOLDFAST_VOLUMES", "MINIO_VOLUMES"] {
             let set = HashMap::from([(name.to_owned(), "/mnt/d1".to_owned())]);
             let exported = files(&format!("A=1\nexport {name}=/mnt/d1\n"));
-            let told = exported.check_volumes(&HashMap::new()).expect_err(name);
-            assert!(told.cause.contains("holdfast line 2, which systemd passes over"), "{told}");
+            let origin = exported.check_volumes(&HashMap::new()).expect_err(name);
+            assert!(
+                origin.cause.contains("holdfast line 2, which systemd passes over"),
+                "{origin}"
+            );
             assert_eq!(exported.check_volumes(&set), Ok(()));
             assert_eq!(files(&format!("{name}=/mnt/d1\n")).check_volumes(&HashMap::new()), Ok(()));
         }
@@ -258,7 +265,7 @@ HOLDFAST_ADDRESS=:2
         ];
         for (cause, name, value, expected) in table {
             let failure = FatalError::new(cause, "mend it");
-            assert_eq!(told(failure, &[(name, value)], &[]), expected, "{cause} {value}");
+            assert_eq!(origin(failure, &[(name, value)], &[]), expected, "{cause} {value}");
         }
     }
 
@@ -270,13 +277,17 @@ HOLDFAST_ADDRESS=:2
         let both = FatalError::new("no keys", "set HOLDFAST_ROOT_USER, HOLDFAST_CLUSTER_SECRET");
         let expected = " (HOLDFAST_ROOT_USER is at /etc/default/holdfast line 4, HOLDFAST_CLUSTER_SECRET is empty at \
                         /etc/default/holdfast line 8)";
-        assert_eq!(told(both, &variables, &[]), expected);
-        let exported = told(FatalError::new("no domain", "set HOLDFAST_DOMAIN"), &[], &[]);
+        assert_eq!(origin(both, &variables, &[]), expected);
+        let exported = origin(FatalError::new("no domain", "set HOLDFAST_DOMAIN"), &[], &[]);
         assert!(exported.contains("line 11, which systemd passes over"), "{exported}");
         let address = || FatalError::new("in use", "choose another").in_setting("HOLDFAST_ADDRESS");
         let variables = [("HOLDFAST_ADDRESS", ":2")];
-        assert_eq!(told(address(), &variables, &[]), " (/etc/default/holdfast line 13)");
-        assert_eq!(told(address(), &variables, &[("HOLDFAST_ADDRESS", "")]), "", "a flag decides");
+        assert_eq!(origin(address(), &variables, &[]), " (/etc/default/holdfast line 13)");
+        assert_eq!(
+            origin(address(), &variables, &[("HOLDFAST_ADDRESS", "")]),
+            "",
+            "a flag decides"
+        );
     }
 
     /// Goal: a setting that was taken from MinIO's is found under its own name. Method: volumes.
@@ -285,7 +296,7 @@ HOLDFAST_ADDRESS=:2
         let failure = FatalError::new("braces", "write dots").in_setting("HOLDFAST_VOLUMES");
         let variables = [("MINIO_VOLUMES", "/d{1..4}"), ("HOLDFAST_VOLUMES", "/d{1..4}")];
         let taken = [("HOLDFAST_VOLUMES", "MINIO_VOLUMES")];
-        assert_eq!(told(failure, &variables, &taken), " (/etc/default/minio line 2)");
+        assert_eq!(origin(failure, &variables, &taken), " (/etc/default/minio line 2)");
     }
 
     /// Goal: the unit's files are those that are looked for, ours win, and it is given to who may not open it. Method: the

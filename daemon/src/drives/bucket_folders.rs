@@ -22,10 +22,10 @@ use crate::drives::{
 };
 
 /// The folder in `aside` that keeps the wishes until the buckets are there.
-const WISHES: &str = "buckets";
+const REQUESTED: &str = "buckets";
 
 /// Folders beyond these many are left for the next start. Nobody asks for more buckets by hand.
-const WISHES_MAX: usize = 1000;
+const REQUESTED_MAX: usize = 1000;
 
 /// Whether a folder has nothing but folders that ask for buckets, so that a drive can be made there.
 #[must_use]
@@ -46,9 +46,9 @@ pub fn take(path: &str) -> io::Result<()> {
         names => names?,
     };
     let asking = names.iter().filter(|name| asks(&root.join(name), name));
-    for name in asking.take(WISHES_MAX) {
+    for name in asking.take(REQUESTED_MAX) {
         // A crash in between leaves both, and the next start goes on.
-        fs::create_dir_all(wishes(path).join(name))?;
+        fs::create_dir_all(requests(path).join(name))?;
         if fs::remove_dir(root.join(name)).is_err() {
             // Something was put into it just now.
             settle(path, name);
@@ -59,25 +59,25 @@ pub fn take(path: &str) -> io::Result<()> {
 
 /// The buckets that are asked for.
 #[must_use]
-pub(crate) fn wished(path: &str) -> Vec<String> {
-    let mut names = names_in(&wishes(path)).unwrap_or_default();
+pub(crate) fn requested(path: &str) -> Vec<String> {
+    let mut names = names_in(&requests(path)).unwrap_or_default();
     names.retain(|name| is_new_bucket_name(name));
     names
 }
 
 /// Forgets a wish.
 pub fn settle(path: &str, name: &str) {
-    let (wishes, aside) = (wishes(path), Path::new(path).join(ASIDE));
+    let (requests, aside) = (requests(path), Path::new(path).join(ASIDE));
     // Of these folders the ones that hold anything stay.
-    for folder in [wishes.join(name), wishes, aside] {
+    for folder in [requests.join(name), requests, aside] {
         if fs::remove_dir(&folder).is_err() {
             return;
         }
     }
 }
 
-fn wishes(path: &str) -> PathBuf {
-    Path::new(path).join(ASIDE).join(WISHES)
+fn requests(path: &str) -> PathBuf {
+    Path::new(path).join(ASIDE).join(REQUESTED)
 }
 
 fn names_in(folder: &Path) -> io::Result<Vec<String>> {
@@ -115,9 +115,9 @@ mod tests {
         assert!(is_all(&path));
         take(&path).expect("taken");
         take(&path).expect("nothing to do");
-        let mut wishes = wished(&path);
-        wishes.sort();
-        assert_eq!(wishes, ["media", "uploads"]);
+        let mut requests = requested(&path);
+        requests.sort();
+        assert_eq!(requests, ["media", "uploads"]);
         assert!(!root.join("uploads").exists() && root.join("lost+found").exists());
 
         for name in ["media", "full", "log", "Capital", "minio", ".minio.sys"] {
@@ -129,14 +129,14 @@ mod tests {
         std::os::unix::fs::symlink(root.join("media"), root.join("link")).expect("linked");
         assert!(!is_all(&path));
         take(&path).expect("one more wish, which is known");
-        assert_eq!(wished(&path).len(), 2);
+        assert_eq!(requested(&path).len(), 2);
         for name in ["full/thesis.tex", "log", "Capital", "minio", ".minio.sys", "disk", "link"] {
             assert!(fs::symlink_metadata(root.join(name)).is_ok(), "{name} is not ours to move");
         }
 
         fs::create_dir_all(root.join("aside/1")).expect("made");
-        wishes.iter().for_each(|name| settle(&path, name));
-        assert_eq!(wished(&path), [""; 0]);
+        requests.iter().for_each(|name| settle(&path, name));
+        assert_eq!(requested(&path), [""; 0]);
         assert!(root.join("aside/1").exists() && !root.join("aside/buckets").exists());
     }
 }

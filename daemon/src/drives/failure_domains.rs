@@ -13,23 +13,27 @@ type SharedDisks = BTreeMap<(String, String), Vec<(NodeIndex, String)>>;
 
 /// The warnings about drives of node `me`.
 #[must_use]
-pub fn of_node(layout: &Layout, opens: &Incarnations, me: NodeIndex) -> Vec<String> {
-    let mine = disks(layout, opens, |node| node == me);
+pub fn of_node(layout: &Layout, incarnations: &Incarnations, me: NodeIndex) -> Vec<String> {
+    let mine = disks(layout, incarnations, |node| node == me);
     mine.iter().map(|(at, drives)| tell(layout, at, drives)).chain(lone_hosts(layout)).collect()
 }
 
 /// The warnings about the whole cluster, as far as its nodes said where their drives are.
 #[must_use]
-pub fn of_cluster(layout: &Layout, opens: &Incarnations) -> Vec<String> {
-    let all = disks(layout, opens, |_| true);
+pub fn of_cluster(layout: &Layout, incarnations: &Incarnations) -> Vec<String> {
+    let all = disks(layout, incarnations, |_| true);
     all.iter().map(|(at, drives)| tell(layout, at, drives)).chain(lone_hosts(layout)).collect()
 }
 
-fn disks(layout: &Layout, opens: &Incarnations, counts: impl Fn(NodeIndex) -> bool) -> SharedDisks {
+fn disks(
+    layout: &Layout,
+    incarnations: &Incarnations,
+    counts: impl Fn(NodeIndex) -> bool,
+) -> SharedDisks {
     let mut disks = SharedDisks::new();
     for slot in layout.sets().flat_map(|set| &set.drives) {
-        let place = opens.place_of(layout, slot.drive).filter(|(node, _)| counts(*node));
-        if let (Some((node, path)), Some(site)) = (place, opens.site_of(slot.drive)) {
+        let place = incarnations.place_of(layout, slot.drive).filter(|(node, _)| counts(*node));
+        if let (Some((node, path)), Some(site)) = (place, incarnations.site_of(slot.drive)) {
             let host = host_of(&layout.nodes[node.get()].url).to_owned();
             disks.entry((host, site.disk)).or_default().push((node, path));
         }
@@ -86,19 +90,19 @@ mod tests {
     }
 
     /// The incarnations that all nodes would report when each drive is on the disk that `disk` names.
-    fn opens(layout: &Layout, disk: impl Fn(&str) -> String) -> Incarnations {
-        let opens = Incarnations::default();
+    fn incarnations(layout: &Layout, disk: impl Fn(&str) -> String) -> Incarnations {
+        let incarnations = Incarnations::default();
         for slot in layout.sets().flat_map(|set| &set.drives) {
             let node = layout.nodes[slot.node.get()].url.clone();
             let place = DriveLocation { node, path: slot.path.clone() };
-            opens.learn([(slot.drive, Incarnation { count: 1, place: Some(place) })]);
+            incarnations.learn([(slot.drive, Incarnation { count: 1, place: Some(place) })]);
             let site = crate::drives::disk_locations::DiskLocation {
                 within: "/".to_owned(),
                 disk: disk(&slot.path),
             };
-            opens.learn_site(slot.drive, 1, site);
+            incarnations.learn_site(slot.drive, 1, site);
         }
-        opens
+        incarnations
     }
 
     /// Goal: exactly the drives that are lost together are reported. Method: one disk for all drives of a host, for two
@@ -106,31 +110,31 @@ mod tests {
     #[test]
     fn drives_on_one_disk_are_told() {
         let one = planned(&["/d{1...4}"]);
-        let told = of_cluster(&one, &opens(&one, |_| "sda".to_owned()));
-        assert!(told[0].contains("4 drives of me are on one disk (sda)"), "{told:?}");
-        assert!(told[0].contains("everything is lost with that disk"), "{told:?}");
-        let apart = opens(&one, str::to_owned);
+        let warnings = of_cluster(&one, &incarnations(&one, |_| "sda".to_owned()));
+        assert!(warnings[0].contains("4 drives of me are on one disk (sda)"), "{warnings:?}");
+        assert!(warnings[0].contains("everything is lost with that disk"), "{warnings:?}");
+        let apart = incarnations(&one, str::to_owned);
         assert_eq!(of_cluster(&one, &apart), Vec::<String>::new());
 
         let two = planned(&["http://n{1...2}/d{1...4}"]);
         let pairs = |path: &str| if path < "/d3" { "0:31".to_owned() } else { path.to_owned() };
-        let pairs = opens(&two, pairs);
-        let told = of_cluster(&two, &pairs);
-        assert_eq!(told.len(), 2, "{told:?}");
-        assert!(told[0].contains("2 drives of n1 are on one file system"), "{told:?}");
-        assert!(told[0].contains("all of them are lost"), "{told:?}");
-        assert_eq!(of_node(&two, &pairs, NodeIndex(1)), told[1..]);
+        let pairs = incarnations(&two, pairs);
+        let warnings = of_cluster(&two, &pairs);
+        assert_eq!(warnings.len(), 2, "{warnings:?}");
+        assert!(warnings[0].contains("2 drives of n1 are on one file system"), "{warnings:?}");
+        assert!(warnings[0].contains("all of them are lost"), "{warnings:?}");
+        assert_eq!(of_node(&two, &pairs, NodeIndex(1)), warnings[1..]);
         let ports = planned(&["http://n1:1/a", "http://n1:1/b", "http://n1:2/c", "http://n1:2/d"]);
-        let told = of_cluster(&ports, &opens(&ports, |_| "sda".to_owned()));
-        assert!(told[0].starts_with("4 drives of n1 "), "{told:?}");
+        let warnings = of_cluster(&ports, &incarnations(&ports, |_| "sda".to_owned()));
+        assert!(warnings[0].starts_with("4 drives of n1 "), "{warnings:?}");
     }
 
     /// Goal: hosts that are pools of their own are reported. Method: a pool on each host, and pools over several hosts.
     #[test]
     fn a_pool_for_each_host_is_told() {
         let lone = planned(&["http://n1/d{1...4}", "http://n2/d{1...4}"]);
-        let told = of_cluster(&lone, &Incarnations::default());
-        assert!(told[0].contains("2 hosts are each a pool of their own"), "{told:?}");
+        let warnings = of_cluster(&lone, &Incarnations::default());
+        assert!(warnings[0].contains("2 hosts are each a pool of their own"), "{warnings:?}");
         let none = Vec::<String>::new();
         for volumes in [&["http://n{1...2}/d{1...4}"][..], &["/d{1...2}", "/e{1...2}"]] {
             assert_eq!(of_cluster(&planned(volumes), &Incarnations::default()), none);

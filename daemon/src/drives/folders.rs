@@ -84,9 +84,9 @@ impl Folders {
         clock: Arc<dyn Clock>,
     ) -> Result<Self, FatalError> {
         // A running node serves without a drive whose mount is missing. A new node begins with all drives.
-        let has_wishes = |path: &str| rules.takes_buckets && bucket_folders::is_all(path);
+        let has_requests = |path: &str| rules.takes_buckets && bucket_folders::is_all(path);
         let has_files =
-            |path: &str| survey_folder(path) != FolderContents::Blank && !has_wishes(path);
+            |path: &str| survey_folder(path) != FolderContents::Blank && !has_requests(path);
         let past = |path: &str| PreviousDrive::of_new(path, &paths);
         let missing = path_checks::missing(&paths, rules, past, has_files);
         let made =

@@ -43,7 +43,7 @@ use crate::{
 /// [`FatalError`] when no drive may be made in a folder, or root may not become another user.
 pub fn leave_root(config: &Config) -> Result<Vec<String>, FatalError> {
     let Some(user) = SystemUser::to_become() else { return Ok(Vec::new()) };
-    let mut told = Vec::new();
+    let mut log_lines = Vec::new();
     if let Role::Server { pools, defaults, allow_root_disk } = &config.role {
         let is_single = config.node_urls().len() < 2;
         let takes_buckets = is_single && config.is_for_minio;
@@ -52,10 +52,10 @@ pub fn leave_root(config: &Config) -> Result<Vec<String>, FatalError> {
         let store = defaults.then_some(Path::new(DEFAULT_DATA));
         let drives = paths(pools);
         drives.iter().for_each(|path| reserve_note(Path::new(path), user));
-        told = hand_over(drives, store, rules, user)?;
+        log_lines = hand_over(drives, store, rules, user)?;
     }
     user.become_for_good()?;
-    Ok(told)
+    Ok(log_lines)
 }
 
 fn paths(pools: &[PoolSpec]) -> Vec<String> {
@@ -77,7 +77,7 @@ fn hand_over(
     if rules.is_single && folders.iter().any(is_others) {
         drop(Folders::prepare(drives, rules, Arc::new(SystemClock::default()))?);
     }
-    let (mut told, mut strange) = (Vec::new(), Vec::new());
+    let (mut log_lines, mut strange) = (Vec::new(), Vec::new());
     for folder in folders.iter().filter(|folder| folder.exists()) {
         let is_others = is_others(folder);
         if is_others
@@ -90,7 +90,7 @@ fn hand_over(
         open_way(folder, user);
         if is_others {
             let (path, id) = (folder.display(), user.uid.as_raw());
-            told.push(match give(folder, user) {
+            log_lines.push(match give(folder, user) {
                 Ok(()) => format!("{path} belongs to user {id} now, with all that is in it"),
                 Err(error) => format!("give {path} to user {id}: {error}"),
             });
@@ -99,7 +99,7 @@ fn hand_over(
     // Without a drive the node ends. Root tells why, for the user may not see what is there.
     match strange.first().filter(|_| strange.len() == folders.len()) {
         Some(line) => Err(FatalError::of_line(line, "give the drive a folder of its own")),
-        None => Ok(told),
+        None => Ok(log_lines),
     }
 }
 
@@ -195,7 +195,7 @@ mod tests {
         }
         symlink(at("precious"), at("closed/drive/index")).expect("linked");
 
-        assert_eq!(start(&at("closed/drive")).map(|told| told.len()), Ok(1));
+        assert_eq!(start(&at("closed/drive")).map(|log_lines| log_lines.len()), Ok(1));
         for name in ["closed", "closed/drive", "closed/drive/log/1", "closed/drive/index"] {
             assert_eq!(owner(name), 65532, "{name}");
         }

@@ -7,7 +7,7 @@
 //!     -->  its new count is kept on this node's drives and told to the peers, who keep it on theirs  -->  it serves
 //! ```
 //!
-//! The file `opens` in each drive's folder has a line `<drive> <count> <node> <path>` for each drive, by rising id. It
+//! The file `incarnations` in each drive's folder has a line `<drive> <count> <node> <path>` for each drive, by rising id. It
 //! is written as a whole and durably. A damaged file is ignored, for other drives have it, too. A line may end after
 //! the count. Lines of their own say on which disk a drive was ([`crate::drives::disk_locations`]).
 
@@ -46,7 +46,7 @@ const COUNT_MAX: u64 = 1 << 48;
 
 /// Peers have this long to answer before a drive is opened, and again before it serves. The node starts without the
 /// answers of those that are away.
-pub const PATIENCE: Duration = Duration::from_secs(2);
+pub const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A peer that is not connected yet is asked again after this time.
 const AGAIN: Duration = Duration::from_millis(100);
@@ -74,15 +74,15 @@ pub struct Incarnation {
 
 impl Incarnation {
     /// Takes in what another node says, and returns whether it is new. The higher count wins.
-    fn absorb(&mut self, told: Self) -> bool {
-        if told.count != self.count {
-            let is_newer = told.count > self.count;
+    fn absorb(&mut self, reported: Self) -> bool {
+        if reported.count != self.count {
+            let is_newer = reported.count > self.count;
             if is_newer {
-                *self = told;
+                *self = reported;
             }
             return is_newer;
         }
-        match (&self.place, told.place) {
+        match (&self.place, reported.place) {
             (None, Some(place)) => self.place = Some(place),
             // A drive and its copy were opened while neither node heard of the other, so that neither has everything
             // that was accepted since. This counts as one more incarnation, which neither of them has, at a place that
@@ -118,9 +118,9 @@ impl Incarnations {
     /// Reads the files in the folders. For each drive the highest count is right, for an older file has lower ones.
     #[must_use]
     pub fn load(paths: &[String]) -> Arc<Self> {
-        let opens = Self::default();
-        opens.read(paths);
-        Arc::new(opens)
+        let incarnations = Self::default();
+        incarnations.read(paths);
+        Arc::new(incarnations)
     }
 
     /// Reads the files in the folders, also of disks that were mounted since the start. Blocks.
@@ -151,9 +151,9 @@ impl Incarnations {
     #[must_use]
     pub fn place_of(&self, layout: &Layout, drive: DriveId) -> Option<(NodeIndex, String)> {
         let (set, at) = layout.slot_of(drive)?;
-        let told = self.of(drive).place;
-        let told = told.and_then(|place| Some((layout.node(&place.node)?, place.path)));
-        Some(told.unwrap_or_else(|| (set.drives[at].node, set.drives[at].path.clone())))
+        let reported = self.of(drive).place;
+        let reported = reported.and_then(|place| Some((layout.node(&place.node)?, place.path)));
+        Some(reported.unwrap_or_else(|| (set.drives[at].node, set.drives[at].path.clone())))
     }
 
     /// Where members of the cluster were opened last, for those that are known.
@@ -168,9 +168,9 @@ impl Incarnations {
     }
 
     /// Takes in what somebody says. Counts never fall.
-    pub fn learn(&self, told: impl IntoIterator<Item = (DriveId, Incarnation)>) {
+    pub fn learn(&self, reported: impl IntoIterator<Item = (DriveId, Incarnation)>) {
         let mut known = self.known();
-        for (drive, open) in told.into_iter().filter(|(_, open)| open.count <= COUNT_MAX) {
+        for (drive, open) in reported.into_iter().filter(|(_, open)| open.count <= COUNT_MAX) {
             let is_news = known.last.entry(drive).or_default().absorb(open);
             known.is_dirty |= is_news;
         }
@@ -239,23 +239,23 @@ impl Incarnations {
     }
 
     /// Takes in a message, and ignores malformed parts.
-    pub(crate) fn learn_wire(&self, told: Vec<v1::DriveOpens>) {
-        let read = |one: v1::DriveOpens| {
+    pub(crate) fn learn_wire(&self, reported: Vec<v1::DriveIncarnation>) {
+        let read = |one: v1::DriveIncarnation| {
             let id = value::read_id(&one.drive, "drive").ok()?;
             let site = DiskLocation { within: one.within, disk: one.disk };
-            self.learn_site(DriveId::from_bytes(id), one.opens, site);
+            self.learn_site(DriveId::from_bytes(id), one.open_count, site);
             let place = DriveLocation { node: one.node, path: one.path };
             let place = Some(place).filter(|place| !place.node.is_empty());
-            Some((DriveId::from_bytes(id), Incarnation { count: one.opens, place }))
+            Some((DriveId::from_bytes(id), Incarnation { count: one.open_count, place }))
         };
         // Reading takes the lock, too, so that it ends before the lock is taken here.
-        let told: Vec<_> = told.into_iter().filter_map(read).collect();
-        self.learn(told);
+        let reported: Vec<_> = reported.into_iter().filter_map(read).collect();
+        self.learn(reported);
     }
 
     /// Everything, as a message.
     #[must_use]
-    pub(crate) fn to_wire(&self) -> Vec<v1::DriveOpens> {
+    pub(crate) fn to_wire(&self) -> Vec<v1::DriveIncarnation> {
         let known = self.known();
         known.last.iter().map(|(drive, open)| wire(*drive, open, known.sites.of(*drive))).collect()
     }
@@ -309,28 +309,29 @@ pub(crate) fn of_facts(node: &str, facts: &[DriveFacts]) -> Vec<(DriveId, Incarn
     facts.iter().filter(is_open).map(open).collect()
 }
 
-/// Tells every peer that answers within `patience` the incarnations of this node's drives, which it keeps, and takes in
+/// Tells every peer that answers within `timeout` the incarnations of this node's drives, which it keeps, and takes in
 /// what it knows.
 pub async fn exchange(
-    opens: &Incarnations,
+    incarnations: &Incarnations,
     peers: &[Arc<RemoteNode>],
     own: &[(DriveId, Incarnation)],
-    patience: Duration,
+    timeout: Duration,
 ) {
-    let tell =
-        |(drive, open): &(DriveId, Incarnation)| wire(*drive, open, opens.site_of(*drive).as_ref());
-    let told: Vec<_> = own.iter().map(tell).collect();
+    let tell = |(drive, open): &(DriveId, Incarnation)| {
+        wire(*drive, open, incarnations.site_of(*drive).as_ref())
+    };
+    let reported: Vec<_> = own.iter().map(tell).collect();
     let each = peers.iter().map(|peer| async {
         let answered = async {
             loop {
-                if let Ok(reply) = peer.survey(told.clone()).await {
+                if let Ok(reply) = peer.survey(reported.clone()).await {
                     return reply;
                 }
                 tokio::time::sleep(AGAIN).await;
             }
         };
-        if let Ok(reply) = tokio::time::timeout(patience, answered).await {
-            opens.learn_wire(reply.opens);
+        if let Ok(reply) = tokio::time::timeout(timeout, answered).await {
+            incarnations.learn_wire(reply.incarnations);
         }
     });
     join_all(each).await;
@@ -338,19 +339,19 @@ pub async fn exchange(
 
 /// Keeps a process without drives informed of where they are. Never returns.
 pub async fn follow(engine: Arc<Engine>, peers: Vec<Arc<RemoteNode>>) {
-    let opens = Incarnations::default();
+    let incarnations = Incarnations::default();
     loop {
-        exchange(&opens, &peers, &[], PATIENCE).await;
-        engine.membership.locate_drives(&opens.places(&engine.membership.current_layout()));
+        exchange(&incarnations, &peers, &[], TIMEOUT).await;
+        engine.membership.locate_drives(&incarnations.places(&engine.membership.current_layout()));
         tokio::time::sleep(FOLLOW_EVERY).await;
     }
 }
 
-fn wire(drive: DriveId, open: &Incarnation, site: Option<&DiskLocation>) -> v1::DriveOpens {
+fn wire(drive: DriveId, open: &Incarnation, site: Option<&DiskLocation>) -> v1::DriveIncarnation {
     let (place, site) = (open.place.as_ref(), site.cloned().unwrap_or_default());
-    v1::DriveOpens {
+    v1::DriveIncarnation {
         drive: value::id(drive.to_bytes()),
-        opens: open.count,
+        open_count: open.count,
         node: place.map_or_else(String::new, |place| place.node.clone()),
         path: place.map_or_else(String::new, |place| place.path.clone()),
         within: site.within,
@@ -398,21 +399,22 @@ mod tests {
     /// of order; files of two folders, one older, one torn.
     #[test]
     fn the_most_that_anyone_said_counts() {
-        let opens = Incarnations::default();
-        opens.learn([(DriveId(1), open(4, "http://a:1")), (DriveId(2), open(9, ""))]);
-        opens.learn([(DriveId(1), open(3, "http://b:1")), (DriveId(3), open(1, ""))]);
-        assert_eq!([1, 2, 3, 4].map(|n| opens.of(DriveId(n)).count), [4, 9, 1, 0]);
-        assert_eq!(opens.of(DriveId(1)), open(4, "http://a:1"));
+        let incarnations = Incarnations::default();
+        incarnations.learn([(DriveId(1), open(4, "http://a:1")), (DriveId(2), open(9, ""))]);
+        incarnations.learn([(DriveId(1), open(3, "http://b:1")), (DriveId(3), open(1, ""))]);
+        assert_eq!([1, 2, 3, 4].map(|n| incarnations.of(DriveId(n)).count), [4, 9, 1, 0]);
+        assert_eq!(incarnations.of(DriveId(1)), open(4, "http://a:1"));
         let heard = Incarnations::default();
-        heard.learn_wire(opens.to_wire());
-        let odd = v1::DriveOpens { drive: vec![1, 2].into(), opens: 7, ..Default::default() };
+        heard.learn_wire(incarnations.to_wire());
+        let odd =
+            v1::DriveIncarnation { drive: vec![1, 2].into(), open_count: 7, ..Default::default() };
         heard.learn_wire(vec![odd]);
-        assert_eq!(heard.to_wire(), opens.to_wire());
+        assert_eq!(heard.to_wire(), incarnations.to_wire());
 
         let dir = tempfile::tempdir().expect("a folder");
         let path = |n: u32| dir.path().join(n.to_string()).display().to_string();
         let paths = [1, 2, 3].map(path);
-        let whole = text(&opens.known().last);
+        let whole = text(&incarnations.known().last);
         let older = [(DriveId(1), open(2, "http://c:1")), (DriveId(2), open(8, ""))];
         let older = text(&older.into_iter().chain([(DriveId(5), open(6, ""))]).collect());
         for (path, text) in paths.iter().zip([&whole, &older]) {
@@ -430,10 +432,10 @@ mod tests {
     #[test]
     fn of_two_opens_with_one_count_neither_is_the_last() {
         let (one, other) = (open(6, "http://a:1"), open(6, "http://b:1"));
-        for told in [[&one, &other, &one, &other], [&other, &one, &one, &other]] {
-            let opens = Incarnations::default();
-            opens.learn(told.into_iter().map(|open| (DriveId(1), open.clone())));
-            assert_eq!(opens.of(DriveId(1)), open(7, "http://a:1"));
+        for reported in [[&one, &other, &one, &other], [&other, &one, &one, &other]] {
+            let incarnations = Incarnations::default();
+            incarnations.learn(reported.into_iter().map(|open| (DriveId(1), open.clone())));
+            assert_eq!(incarnations.of(DriveId(1)), open(7, "http://a:1"));
         }
         let alone = Incarnations::default();
         alone.learn([
@@ -452,9 +454,9 @@ mod tests {
         let lines = most.into_iter().chain([(DriveId(2), open(3, ""))]);
         let lines = lines.map(|(drive, open)| text(&[(drive, open)].into()));
         torment("opens", 5_000, &[lines.collect::<String>().into_bytes()], |bytes| {
-            let opens = Incarnations::default();
-            opens.learn(parse(bytes));
-            let known = opens.known().last.clone();
+            let incarnations = Incarnations::default();
+            incarnations.learn(parse(bytes));
+            let known = incarnations.known().last.clone();
             assert!(known.values().all(|open| open.count <= COUNT_MAX + 1));
             let again: BTreeMap<_, _> = parse(text(&known).as_bytes()).into_iter().collect();
             // Ends of lines as Windows has them are ends of lines.

@@ -33,13 +33,13 @@ fn open(
     arbiters: Option<usize>,
     clock: Arc<dyn Clock>,
     faults: &Arc<Faults>,
-    opens: &Arc<Incarnations>,
+    incarnations: &Arc<Incarnations>,
     sizes: &Arc<NodeSizes>,
 ) -> Result<NodeHandle, FatalError> {
     let seat = |(at, surveyed): (usize, &SurveyedFolder)| Seat {
         path: surveyed.path.clone(),
         disk: device(surveyed.path.clone(), faults),
-        expected: expected(layout, me, opens, surveyed),
+        expected: expected(layout, me, incarnations, surveyed),
         options: Some(Arc::new({
             let sizes = sizes.clone();
             move || sizes.opening(at)
@@ -51,8 +51,8 @@ fn open(
         seats: surveyed.iter().enumerate().map(seat).collect(),
         options: DriveOptions::default(),
         remembered: Arc::new({
-            let opens = opens.clone();
-            move |drive| opens.of(drive).count
+            let incarnations = incarnations.clone();
+            move |drive| incarnations.of(drive).count
         }),
         limits: sizes.current().limits(),
         arbiters,
@@ -77,12 +77,12 @@ fn device(path: String, faults: &Arc<Faults>) -> DiskFactory {
 fn expected(
     layout: &Layout,
     me: NodeIndex,
-    opens: &Incarnations,
+    incarnations: &Incarnations,
     surveyed: &SurveyedFolder,
 ) -> Option<DriveId> {
     let planned = layout.slot_at(me, &surveyed.path).map(|(set, at)| set.drives[at].drive);
     let FolderContents::Formatted { drive, .. } = &surveyed.found else { return planned };
-    match opens.place_of(layout, *drive) {
+    match incarnations.place_of(layout, *drive) {
         Some((node, path)) if node == me => {
             if path != surveyed.path {
                 tracing::info!(%drive, "drive moved from {path} to {}", surveyed.path);
@@ -95,7 +95,7 @@ fn expected(
 }
 
 /// Drives have this long to open. Then the node serves without those that are not open.
-const OPEN_PATIENCE: Duration = Duration::from_secs(8);
+const OPEN_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The parts that this node's drives are opened with.
 pub(crate) struct DriveOpener<'a> {
@@ -123,9 +123,9 @@ impl DriveOpener<'_> {
         startup: &LocalStartup,
         document: &LayoutDocument,
     ) -> Result<NodeHandle, FatalError> {
-        incarnations::exchange(&startup.opens, self.peers, &[], incarnations::PATIENCE).await;
+        incarnations::exchange(&startup.incarnations, self.peers, &[], incarnations::TIMEOUT).await;
         let (folders, wanted, me) = (startup.folders.clone(), document.clone(), self.me);
-        let known = startup.opens.clone();
+        let known = startup.incarnations.clone();
         let look = move || {
             folders.belong(wanted.layout.cluster);
             // Disks may have been mounted since the process began.
@@ -138,14 +138,15 @@ impl DriveOpener<'_> {
         let surveyed = tokio::task::spawn_blocking(look).await;
         self.sizes.measure().await;
         let surveyed = surveyed.expect("looking at folders does not panic");
-        let (layout, opens) = (&document.layout, &startup.opens);
+        let (layout, incarnations) = (&document.layout, &startup.incarnations);
         let (arbiters, clock, faults) = (self.arbiters, self.clock, self.faults);
-        let drives = open(layout, me, &surveyed, arbiters, clock, faults, opens, self.sizes)?;
-        if !drives.opened(OPEN_PATIENCE).await {
+        let drives =
+            open(layout, me, &surveyed, arbiters, clock, faults, incarnations, self.sizes)?;
+        if !drives.opened(OPEN_TIMEOUT).await {
             tracing::warn!("some drives are still being opened; they join when they are");
         }
         startup.folders.release();
-        for facts in drives.drives(OPEN_PATIENCE).await {
+        for facts in drives.drives(OPEN_TIMEOUT).await {
             if !facts.state.serves() {
                 tracing::error!(path = facts.path, state = facts.state.name(), "{}", facts.reason);
             }
@@ -163,10 +164,11 @@ async fn tell_opens(
     drives: &NodeHandle,
     peers: &[Arc<RemoteNode>],
 ) {
-    let facts = drives.drives(OPEN_PATIENCE).await;
+    let facts = drives.drives(OPEN_TIMEOUT).await;
     let own = incarnations::of_facts(&layout.nodes[me.get()].url, &facts);
-    startup.opens.learn(own.iter().cloned());
-    let (known, folders, seen) = (startup.opens.clone(), startup.folders.clone(), own.clone());
+    startup.incarnations.learn(own.iter().cloned());
+    let (known, folders, seen) =
+        (startup.incarnations.clone(), startup.folders.clone(), own.clone());
     let keep = move || {
         known.see(&seen);
         known.keep(&folders)
@@ -175,7 +177,7 @@ async fn tell_opens(
     if let Err(why) = kept.expect("keeping a file does not panic") {
         tracing::warn!("{why}");
     }
-    incarnations::exchange(&startup.opens, peers, &own, incarnations::PATIENCE).await;
+    incarnations::exchange(&startup.incarnations, peers, &own, incarnations::TIMEOUT).await;
 }
 
 #[cfg(test)]
@@ -198,12 +200,12 @@ mod tests {
             set.drives[at].drive
         };
         let (one, two, theirs) = (planned(0, "/d1"), planned(0, "/d2"), planned(1, "/d1"));
-        let opens = Incarnations::default();
+        let incarnations = Incarnations::default();
         let at_one = |found| {
             expected(
                 &layout,
                 NodeIndex(0),
-                &opens,
+                &incarnations,
                 &SurveyedFolder { path: "/d1".to_owned(), found },
             )
         };
@@ -216,9 +218,9 @@ mod tests {
         assert_eq!(at_one(drive(theirs)), Some(one), "asked about first");
         let place =
             |node: &str| Some(DriveLocation { node: node.to_owned(), path: "/d1".to_owned() });
-        opens.learn([(one, Incarnation { count: 4, place: place("http://n2:9000") })]);
+        incarnations.learn([(one, Incarnation { count: 4, place: place("http://n2:9000") })]);
         assert_eq!(at_one(drive(one)), Some(DriveId::NIL), "it went away");
-        opens.learn([(theirs, Incarnation { count: 4, place: place("http://n1:9000") })]);
+        incarnations.learn([(theirs, Incarnation { count: 4, place: place("http://n1:9000") })]);
         assert_eq!(at_one(drive(theirs)), Some(theirs), "it came to stay");
     }
 }

@@ -155,7 +155,7 @@ mod tests {
     /// obstacle.
     #[test]
     fn cures_leave_data_alone() {
-        let told = |obstacle| tell(Path::new("/mnt/d1"), &obstacle, (8, 9)).to_string();
+        let message = |obstacle| tell(Path::new("/mnt/d1"), &obstacle, (8, 9)).to_string();
         let words = [
             (Obstacle::Owner(7), "chown -R 8:9 /mnt/d1"),
             (Obstacle::Mode, "chmod -R u+rwX /mnt/d1"),
@@ -164,13 +164,13 @@ mod tests {
             (Obstacle::Hidden("/mnt".into()), "chmod a+x /mnt"),
         ];
         for (obstacle, cure) in words {
-            let told = told(obstacle);
-            assert!(told.contains(cure), "{told}");
+            let message = message(obstacle);
+            assert!(message.contains(cure), "{message}");
             for harm in ["empty", "remove", "wipe", "format"] {
-                assert!(!told.contains(harm), "{told}");
+                assert!(!message.contains(harm), "{message}");
             }
         }
-        let others = told(Obstacle::Owner(0));
+        let others = message(Obstacle::Owner(0));
         assert!(others.contains("it belongs to root, and this process runs as "), "{others}");
         let home = setting_that_hides(Path::new("/home/disks/d1")).expect("hidden");
         assert!(home.contains("ProtectHome=no"), "{home}");

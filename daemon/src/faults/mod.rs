@@ -124,8 +124,8 @@ impl Faults {
                 continue;
             }
             switch.0.store(wanted, Ordering::Relaxed);
-            let told = if wanted { fs::write(&seen, "") } else { fs::remove_file(&seen) };
-            if let Err(error) = told {
+            let confirmed = if wanted { fs::write(&seen, "") } else { fs::remove_file(&seen) };
+            if let Err(error) = confirmed {
                 tracing::debug!(%error, "tell that a fault was seen");
             }
             tracing::warn!(name, wanted, "a fault was told");

@@ -8,7 +8,7 @@
 //! | `/minio/v2/metrics/bucket` | requests at all nodes, and objects, by bucket and MinIO's names |
 //!
 //! A scrape reads memory and `/proc`, and asks each drive of the cluster for what adminctl shows. It waits for none of them
-//! longer than [`PATIENCE`], and no device is touched. Objects are counted apart from scrapes, every few minutes while somebody
+//! longer than [`TIMEOUT`], and no device is touched. Objects are counted apart from scrapes, every few minutes while somebody
 //! asks for MinIO's pages ([`holdfast_s3_gateway::usage`]).
 
 mod access;
@@ -36,7 +36,7 @@ use crate::system::resources::NodeSizes;
 use self::{access::MetricsAccess, exposition::MetricFamily, process::ProcessFigures};
 
 /// A scrape waits this long for what does not answer. Prometheus gives it ten seconds.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Scrapes at a time: a few servers, each with several jobs. More are refused, for where everybody may read anybody could ask.
 const SCRAPES_MAX: usize = 32;
@@ -90,7 +90,7 @@ impl MetricSources {
             let seats = drives.map(|drives| drives.figures()).unwrap_or_default();
             Measured { seats, process: ProcessFigures::read() }
         };
-        let measured = tokio::time::timeout(PATIENCE, tokio::task::spawn_blocking(read)).await;
+        let measured = tokio::time::timeout(TIMEOUT, tokio::task::spawn_blocking(read)).await;
         measured.ok().and_then(Result::ok).unwrap_or_default()
     }
 

@@ -87,8 +87,8 @@ fn calls_of(text: &str) -> IoCalls {
 /// Linux 6.2 and newer tell the number as the folder's size; older ones let us count.
 fn open_descriptors() -> u64 {
     let folder = "/proc/self/fd";
-    let told = fs::metadata(folder).map_or(0, |folder| folder.len());
-    if told > 0 { told } else { fs::read_dir(folder).map_or(0, |all| all.count() as u64) }
+    let size = fs::metadata(folder).map_or(0, |folder| folder.len());
+    if size > 0 { size } else { fs::read_dir(folder).map_or(0, |all| all.count() as u64) }
 }
 
 /// The process and its build.

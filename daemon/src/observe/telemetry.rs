@@ -52,7 +52,7 @@ const LOG_WITHOUT: [&str; 2] = ["holdfast_trace=off", "opentelemetry=warn"];
 const NEVER_LOGGED: &str = "s3s";
 
 /// The last spans have this long to be sent when the process ends.
-pub const FLUSH_PATIENCE: Duration = Duration::from_secs(2);
+pub const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The exporter of spans, which ends with the process.
 pub struct Telemetry(Option<SdkTracerProvider>);
@@ -217,10 +217,10 @@ fn channel(collector: &Collector) -> Result<Channel, String> {
 }
 
 impl Telemetry {
-    /// Sends the last spans. Blocks for [`FLUSH_PATIENCE`] at most.
+    /// Sends the last spans. Blocks for [`FLUSH_TIMEOUT`] at most.
     pub fn end(self) {
         if let Some(provider) = self.0
-            && let Err(error) = provider.shutdown_with_timeout(FLUSH_PATIENCE)
+            && let Err(error) = provider.shutdown_with_timeout(FLUSH_TIMEOUT)
         {
             eprintln!("holdfastd: send the last spans: {error}");
         }

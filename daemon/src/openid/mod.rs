@@ -27,7 +27,7 @@ use crate::config::openid::OpenIdSettings;
 
 /// How long a provider may take for all that is fetched at a time. Clients wait for it. It is shorter than the pause
 /// between two questions, so whoever waited for an answer does not ask again.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Verifies the tokens of one provider.
 pub(crate) struct OpenId {
@@ -46,14 +46,14 @@ impl OpenId {
                 settings.url
             );
         }
-        let new = Arc::new(Self::new(settings, clock, PATIENCE));
+        let new = Arc::new(Self::new(settings, clock, TIMEOUT));
         let provider = new.provider.clone();
         tokio::spawn(async move { provider.published().await.map(drop) });
         new
     }
 
-    fn new(settings: OpenIdSettings, clock: Arc<dyn Clock>, patience: Duration) -> Self {
-        let provider = Provider::new(settings.url.clone(), clock.clone(), patience);
+    fn new(settings: OpenIdSettings, clock: Arc<dyn Clock>, timeout: Duration) -> Self {
+        let provider = Provider::new(settings.url.clone(), clock.clone(), timeout);
         Self { settings, provider: Arc::new(provider), clock }
     }
 }

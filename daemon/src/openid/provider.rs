@@ -48,7 +48,7 @@ pub(super) struct Away;
 pub(super) struct Provider {
     url: Uri,
     clock: Arc<dyn Clock>,
-    patience: Duration,
+    timeout: Duration,
     memory: Mutex<ProviderCache>,
     /// Held while the provider is asked. Others wait for what it says.
     asking: Arc<tokio::sync::Mutex<()>>,
@@ -71,9 +71,9 @@ struct DiscoveryDocument {
 }
 
 impl Provider {
-    /// The provider with this discovery document. All that is fetched at a time may take as long as `patience`.
-    pub fn new(url: Uri, clock: Arc<dyn Clock>, patience: Duration) -> Self {
-        Self { url, clock, patience, memory: Mutex::default(), asking: Arc::default() }
+    /// The provider with this discovery document. All that is fetched at a time may take as long as `timeout`.
+    pub fn new(url: Uri, clock: Arc<dyn Clock>, timeout: Duration) -> Self {
+        Self { url, clock, timeout, memory: Mutex::default(), asking: Arc::default() }
     }
 
     /// What counts now.
@@ -115,7 +115,7 @@ impl Provider {
         let provider = self.clone();
         // A task of its own: a stranger who asks and hangs up would else keep new keys from everybody.
         let asked = tokio::spawn(async move {
-            let answer = tokio::time::timeout(provider.patience, provider.fetch()).await;
+            let answer = tokio::time::timeout(provider.timeout, provider.fetch()).await;
             let late = |_| Err(format!("{} did not answer in time", provider.url));
             provider.remember(answer.unwrap_or_else(late));
             drop(turn);

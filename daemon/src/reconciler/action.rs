@@ -78,7 +78,7 @@ pub(crate) struct ObservedState<'a> {
     /// This node.
     pub me: NodeIndex,
     /// Where drives were opened last.
-    pub opens: &'a Incarnations,
+    pub incarnations: &'a Incarnations,
     /// The folders of all nodes, once they were surveyed.
     pub inventory: Option<&'a DriveInventory>,
     /// Whether something was mounted over the seat's folder since its drive was opened there.
@@ -177,7 +177,7 @@ impl ObservedState<'_> {
             FolderContents::Blank => self.vacant(&seat.path, false),
             FolderContents::Remains => self.vacant(&seat.path, true),
             FolderContents::Formatted { drive, cluster, .. } if *cluster == self.layout.cluster => {
-                match self.opens.place_of(self.layout, *drive) {
+                match self.incarnations.place_of(self.layout, *drive) {
                     Some((last, _)) => self.member(seat, *drive, last),
                     None => SeatAction::Explain(REPLACED.to_owned()),
                 }
@@ -239,7 +239,7 @@ impl ObservedState<'_> {
                  online`, or `adminctl drive replace`, which sets these files aside and takes a new drive in"
             )),
             (false, _)
-                if inventory.silent().any(|node| node == last) && !inventory.is_patience_over =>
+                if inventory.silent().any(|node| node == last) && !inventory.is_timed_out =>
             {
                 SeatAction::Explain(format!(
                     "drive {drive} was last at {before}, which does not answer; if it stays silent, the drive is \
@@ -253,14 +253,14 @@ impl ObservedState<'_> {
     /// Decides about a folder without a drive.
     fn vacant(&self, path: &str, set_aside: bool) -> SeatAction {
         let Some(inventory) = self.inventory else { return SeatAction::LookAround };
-        let missing = inventory.missing_for((self.me, path), self.layout, self.opens);
+        let missing = inventory.missing_for((self.me, path), self.layout, self.incarnations);
         let Some((set, at)) = missing else {
             let free =
                 "the folder is free, and no drive is missing for it: each is in another folder";
             return SeatAction::Explain(free.to_owned());
         };
         let gone = set.drives[at].drive;
-        let last = self.opens.place_of(self.layout, gone).map_or(self.me, |(last, _)| last);
+        let last = self.incarnations.place_of(self.layout, gone).map_or(self.me, |(last, _)| last);
         let url = |node: NodeIndex| &self.layout.nodes[node.get()].url;
         if inventory.silent().any(|node| node == last) {
             return SeatAction::Explain(format!(
@@ -269,7 +269,7 @@ impl ObservedState<'_> {
                 url(last)
             ));
         }
-        match inventory.silent().next().filter(|_| !inventory.is_patience_over) {
+        match inventory.silent().next().filter(|_| !inventory.is_timed_out) {
             Some(node) => SeatAction::Explain(format!(
                 "drive {gone} may have been moved to {}, which does not answer; if it stays silent, a new drive takes \
                  its place within a minute",

@@ -82,7 +82,7 @@ impl Reconciler {
                 made
             }
             SeatAction::TakeOver(drive, from) => {
-                if self.history.tried.insert((at, drive, self.opens.of(drive).count)) {
+                if self.history.tried.insert((at, drive, self.incarnations.of(drive).count)) {
                     let from = &self.engine.membership.current_layout().nodes[from.get()].url;
                     tracing::info!(%drive, "drive moved from {from} to {}", seat.path);
                     self.open(at, seat, drive).await;
@@ -101,7 +101,7 @@ impl Reconciler {
 
     /// Opens a drive in a seat, by what is mounted there now.
     async fn open(&self, at: usize, seat: &SeatReport, drive: DriveId) {
-        let (known, path) = (self.opens.clone(), seat.path.clone());
+        let (known, path) = (self.incarnations.clone(), seat.path.clone());
         self.blocking(move |_| known.read(&[path])).await;
         self.sizes.measure().await;
         self.drives.reseat(at, drive);

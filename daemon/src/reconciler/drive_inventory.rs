@@ -23,20 +23,20 @@ pub(crate) struct DriveInventory {
     /// By node; `None` for one that is silent.
     folders: Vec<Option<Vec<SurveyedFolder>>>,
     /// Whether silent nodes had enough time to answer. They may be gone for good.
-    pub is_patience_over: bool,
+    pub is_timed_out: bool,
 }
 
 impl DriveInventory {
     /// What the nodes of `layout` said.
     #[must_use]
-    pub fn new(layout: &Layout, surveys: Vec<NodeSurvey>, is_patience_over: bool) -> Self {
+    pub fn new(layout: &Layout, surveys: Vec<NodeSurvey>, is_timed_out: bool) -> Self {
         let mut folders = vec![None; layout.nodes.len()];
         for NodeSurvey { url, drives } in surveys {
             if let (Some(node), Ok(drives)) = (layout.node(&url), drives) {
                 folders[node.get()] = Some(drives);
             }
         }
-        Self { folders, is_patience_over }
+        Self { folders, is_timed_out }
     }
 
     /// The first folder that holds a drive, except for `except`.
@@ -62,11 +62,11 @@ impl DriveInventory {
         &self,
         free: FolderPath<'_>,
         layout: &'a Layout,
-        opens: &Incarnations,
+        incarnations: &Incarnations,
     ) -> Option<SetSlot<'a>> {
         match layout.slot_at(free.0, free.1) {
             Some(_) => self.missing_at(free, layout),
-            None => self.missing_beside(free, layout, opens),
+            None => self.missing_beside(free, layout, incarnations),
         }
     }
 
@@ -89,7 +89,7 @@ impl DriveInventory {
         &self,
         free: FolderPath<'_>,
         layout: &'a Layout,
-        opens: &Incarnations,
+        incarnations: &Incarnations,
     ) -> Option<SetSlot<'a>> {
         let (known, mut strange): (Vec<FolderPath<'_>>, Vec<_>) = self
             .folders_where(|found| matches!(found, FolderContents::Blank | FolderContents::Remains))
@@ -104,7 +104,8 @@ impl DriveInventory {
         let rank = strange.iter().position(|place| *place == free)?;
         let is_missing = |(set, at): &SetSlot<'_>| {
             let drive = set.drives[*at].drive;
-            let was_here = opens.place_of(layout, drive).is_some_and(|(last, _)| last == free.0);
+            let was_here =
+                incarnations.place_of(layout, drive).is_some_and(|(last, _)| last == free.0);
             was_here && self.folder_of(drive, free).is_none() && !led_to.contains(&drive)
         };
         let slots = layout.sets().flat_map(|set| (0..set.drives.len()).map(move |at| (set, at)));

@@ -45,7 +45,7 @@ pub struct History {
     /// The number of rounds.
     pub(crate) looks: u32,
     /// The drives that served, and their folders, when the peers were told last.
-    pub(crate) told: Vec<(DriveId, String)>,
+    pub(crate) announced: Vec<(DriveId, String)>,
     /// Since when a seat's action depends on the folders of other nodes.
     pub(crate) since: BTreeMap<usize, Instant>,
     /// Openings of drives that were at other nodes before, by seat and open count. Each is tried once.

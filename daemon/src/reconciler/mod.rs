@@ -88,7 +88,7 @@ pub(crate) struct Reconciler {
     /// What operators want.
     pub desired_states: Arc<DesiredStates>,
     /// The incarnations of all drives.
-    pub opens: Arc<Incarnations>,
+    pub incarnations: Arc<Incarnations>,
     /// The other nodes.
     pub peers: Vec<Arc<RemoteNode>>,
     /// Whether enough nodes answer for every set to work.
@@ -104,7 +104,7 @@ impl Reconciler {
     pub async fn run(mut self) {
         self.engine
             .membership
-            .locate_drives(&self.opens.places(&self.engine.membership.current_layout()));
+            .locate_drives(&self.incarnations.places(&self.engine.membership.current_layout()));
         self.engine.membership.hear().await;
         self.engine.quarantine.load(self.blocking(quarantine_file::load).await);
         let mut learnt = false;
@@ -124,12 +124,12 @@ impl Reconciler {
             if is_due {
                 self.engine.membership.hear().await;
             }
-            if is_due || self.history.told != self.serving() {
+            if is_due || self.history.announced != self.serving() {
                 self.compare_opens(&layout).await;
             }
             // These include the incarnations that peers told meanwhile.
-            self.engine.membership.locate_drives(&self.opens.places(&layout));
-            self.folders.remember(self.opens.lay_at(&layout, self.me));
+            self.engine.membership.locate_drives(&self.incarnations.places(&layout));
+            self.folders.remember(self.incarnations.lay_at(&layout, self.me));
             self.advise(&layout);
             self.look(&layout).await;
             if !learnt && (self.is_ready)() {
@@ -150,7 +150,7 @@ impl Reconciler {
 
     /// Warns of this node's drives that are lost together, when the warnings are new.
     fn advise(&mut self, layout: &Layout) {
-        let advice = failure_domains::of_node(layout, &self.opens, self.me);
+        let advice = failure_domains::of_node(layout, &self.incarnations, self.me);
         if advice != self.history.advice {
             advice.iter().for_each(|one| tracing::warn!("{one}"));
             self.history.advice = advice;
@@ -183,7 +183,7 @@ impl Reconciler {
 
     /// The folders over which a disk was mounted since their drives were opened.
     async fn covered(&self) -> BTreeSet<String> {
-        let was = |seat: SeatReport| Some((seat.path, self.opens.site_of(seat.drive?)?));
+        let was = |seat: SeatReport| Some((seat.path, self.incarnations.site_of(seat.drive?)?));
         let were = self.drives.seats().into_iter().filter_map(was).collect();
         self.blocking(move |_| late_disks::covered(were)).await
     }
@@ -220,10 +220,16 @@ impl Reconciler {
                 Some(DesiredState::Replace) if !self.is_dispensable(layout, &seat).await => None,
                 desired => desired,
             };
-            let opens = self.opens.clone();
+            let incarnations = self.incarnations.clone();
             let decide = |inventory: Option<&DriveInventory>| {
                 let (me, is_covered) = (self.me, covered.contains(&seat.path));
-                let observed = ObservedState { layout, me, opens: &opens, inventory, is_covered };
+                let observed = ObservedState {
+                    layout,
+                    me,
+                    incarnations: &incarnations,
+                    inventory,
+                    is_covered,
+                };
                 observed.next_action(&seat, &there.found, standing, desired)
             };
             let mut action = decide(None);
@@ -255,8 +261,8 @@ impl Reconciler {
 
     /// Takes a drive for one that has forgotten, if bad sectors have kept it closed for long and nobody can need it.
     async fn judge_unread(&mut self, at: usize, seat: &mut SeatReport, layout: &Layout) {
-        let patience = UNREAD_MAX / self.sizes.current().machine.scale.clamp(1, 60);
-        if self.history.unread_for(at, seat.trouble, Instant::now()) < patience {
+        let timeout = UNREAD_MAX / self.sizes.current().machine.scale.clamp(1, 60);
+        if self.history.unread_for(at, seat.trouble, Instant::now()) < timeout {
             return;
         }
         let Some((drive, (set, _))) = seat.drive.and_then(|id| Some((id, layout.slot_of(id)?)))
@@ -344,20 +350,20 @@ impl Reconciler {
     /// node that is older than others remember is replaced, though it served. When the newer one is at another node,
     /// this one is closed.
     async fn compare_opens(&mut self, layout: &Layout) {
-        let told = self.serving();
+        let announced = self.serving();
         let url = &layout.nodes[self.me.get()].url;
         let own = incarnations::of_facts(url, &self.drives.drives(ASK_WAIT).await);
-        self.opens.learn(own.iter().cloned());
-        let (known, seen) = (self.opens.clone(), own.clone());
+        self.incarnations.learn(own.iter().cloned());
+        let (known, seen) = (self.incarnations.clone(), own.clone());
         self.blocking(move |_| known.see(&seen)).await;
-        incarnations::exchange(&self.opens, &self.peers, &own, COMPARE_WAIT).await;
-        self.opens.retain(layout);
-        let known = self.opens.clone();
+        incarnations::exchange(&self.incarnations, &self.peers, &own, COMPARE_WAIT).await;
+        self.incarnations.retain(layout);
+        let known = self.incarnations.clone();
         if let Err(why) = self.blocking(move |folders| known.keep(folders)).await {
             tracing::warn!("{why}");
         }
         for (drive, open) in own {
-            let (count, last) = (open.count, self.opens.of(drive));
+            let (count, last) = (open.count, self.incarnations.of(drive));
             if last.count <= count {
                 continue;
             }
@@ -382,7 +388,7 @@ impl Reconciler {
                 }
             }
         }
-        self.history.told = told;
+        self.history.announced = announced;
     }
 
     async fn standing(&self, drive: DriveId) -> Option<Standing> {

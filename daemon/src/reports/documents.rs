@@ -91,10 +91,11 @@ mod tests {
         let secrets = Secrets::new(vec!["pass".into(), "pass\"word\\".into(), String::new()]);
         let said = serde_json::json!({ "a": ["x pass\"word\\ y", 1], "b": { "c": "passing" } });
         let parts = [document(&said), Err("the pass".to_owned())];
-        let told: Vec<_> = secrets.hidden_in(stream::iter(parts).boxed()).collect().await;
-        let value: Value = serde_json::from_slice(told[0].as_ref().expect("JSON")).expect("JSON");
+        let reported: Vec<_> = secrets.hidden_in(stream::iter(parts).boxed()).collect().await;
+        let value: Value =
+            serde_json::from_slice(reported[0].as_ref().expect("JSON")).expect("JSON");
         let hidden = serde_json::json!({ "a": ["x [secret] y", 1], "b": { "c": "[secret]ing" } });
         assert_eq!(value, hidden);
-        assert_eq!(told[1], Err("the [secret]".to_owned()));
+        assert_eq!(reported[1], Err("the [secret]".to_owned()));
     }
 }

@@ -75,7 +75,7 @@ impl LocalReports {
             NodeQuestion::HealNow => health::heal(sources.engine.clone()),
             NodeQuestion::Log => parts.log(node),
             NodeQuestion::LogFeed => self.until_end(parts.log_feed(node)),
-            NodeQuestion::Settings => parts.told_settings(),
+            NodeQuestion::Settings => parts.settings_report(),
             NodeQuestion::Machine => parts.machine(node),
             NodeQuestion::DriveSpeed(bounds) => drives::measure(parts, node, *bounds),
             NodeQuestion::LinkSpeed(bounds) => links::measure(parts, node, *bounds),

@@ -95,16 +95,16 @@ impl NodeParts {
             Some((lines, (looks, seen)))
         });
         let node = node.to_owned();
-        let told = move |lines: Vec<String>| {
+        let to_document = move |lines: Vec<String>| {
             let is_news = !lines.is_empty();
             let view = LogView { node: node.clone(), lines, error: String::new() };
             ready(is_news.then(|| document(&view)))
         };
-        news.filter_map(told).boxed()
+        news.filter_map(to_document).boxed()
     }
 
     /// The settings.
-    pub(super) fn told_settings(&self) -> ReportStream {
+    pub(super) fn settings_report(&self) -> ReportStream {
         let settings = self.settings.clone();
         one(async move { Ok(settings) })
     }

@@ -159,14 +159,14 @@ mod tests {
             tokio::task::yield_now().await;
         }
         for _ in 0..WAITING_MAX {
-            let told = documents.recv().await.expect("an error");
-            assert!(String::from_utf8_lossy(&told).contains("/bad"));
+            let reported = documents.recv().await.expect("an error");
+            assert!(String::from_utf8_lossy(&reported).contains("/bad"));
         }
-        let told = documents.recv().await.expect("a notice");
-        assert_eq!(told, r#"{"node":"n1","missed":7}"#);
+        let reported = documents.recv().await.expect("a notice");
+        assert_eq!(reported, r#"{"node":"n1","missed":7}"#);
         all.send(request("/last", 500)).expect("heard");
-        let told = documents.recv().await.expect("the next one");
-        assert!(String::from_utf8_lossy(&told).contains("/last"));
+        let reported = documents.recv().await.expect("the next one");
+        assert!(String::from_utf8_lossy(&reported).contains("/last"));
         drop(documents);
         telling.await.expect("nobody reads any more");
     }

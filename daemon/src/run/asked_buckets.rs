@@ -10,7 +10,7 @@ impl Running {
     /// start.
     pub(super) async fn make_asked_buckets(&self) {
         for path in &self.asking {
-            for name in blocking(path, |path| bucket_folders::wished(&path)).await {
+            for name in blocking(path, |path| bucket_folders::requested(&path)).await {
                 match self.engine.store.create_bucket(&name, "").await {
                     Ok(_) => tracing::info!(
                         "bucket {name} is made, for {path} had an empty folder of this name"

@@ -344,8 +344,8 @@ impl ClientConnection {
         self.has_asked.store(true, Relaxed);
         self.is_http2.store(is_http2, Relaxed);
         self.has_spoken();
-        let told = self.dismissed_at.load(Relaxed).checked_sub(1);
-        if told.is_some_and(|at| u128::from(self.clients.now() - at) >= FAREWELL.as_millis()) {
+        let dismissed = self.dismissed_at.load(Relaxed).checked_sub(1);
+        if dismissed.is_some_and(|at| u128::from(self.clients.now() - at) >= FAREWELL.as_millis()) {
             return None;
         }
         let is_first = self.requests.fetch_add(1, Relaxed) == 0;
@@ -387,7 +387,7 @@ impl ClientConnection {
     /// Returns when the connection has been idle for too long, or has to make room.
     pub(crate) async fn has_to_leave(&self) {
         loop {
-            let left = self.patience(self.clients.now());
+            let left = self.timeout(self.clients.now());
             if left.is_some_and(|left| left.is_zero()) {
                 return;
             }
@@ -417,7 +417,7 @@ impl ClientConnection {
     }
 
     /// How long the connection may go on as it is; `None` without a limit.
-    fn patience(&self, now: u64) -> Option<Duration> {
+    fn timeout(&self, now: u64) -> Option<Duration> {
         if self.requests.load(Relaxed) > 0 || self.is_peer.load(Relaxed) {
             return None;
         }

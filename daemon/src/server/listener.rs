@@ -61,7 +61,7 @@ const HTTP1_BUFFER_BYTES: usize = 64 << 10;
 /// [`FatalError`] when it stays in use, or the address is not this machine's.
 pub async fn bind(listen: Listen) -> Result<TcpListener, FatalError> {
     let begun = Instant::now();
-    let mut is_told = false;
+    let mut is_reported = false;
     loop {
         let bound = try_bind(listen).await;
         let is_in_use =
@@ -69,9 +69,9 @@ pub async fn bind(listen: Listen) -> Result<TcpListener, FatalError> {
         if !is_in_use || begun.elapsed() >= PORT_WITHIN {
             return bound.map_err(|error| not_bound(listen, &error));
         }
-        if !is_told {
+        if !is_reported {
             tracing::info!("waiting: {listen} is in use, perhaps by a process that is ending");
-            is_told = true;
+            is_reported = true;
         }
         tokio::time::sleep(PORT_AGAIN).await;
     }
@@ -155,7 +155,7 @@ struct Reminder(Option<Instant>);
 
 impl Reminder {
     fn is_due(&mut self) -> bool {
-        let is_due = self.0.is_none_or(|told| told.elapsed() >= TELL_AGAIN);
+        let is_due = self.0.is_none_or(|logged| logged.elapsed() >= TELL_AGAIN);
         if is_due {
             self.0 = Some(Instant::now());
         }

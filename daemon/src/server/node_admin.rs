@@ -29,7 +29,7 @@ pub(crate) struct NodeAdmin {
     /// The desired states of the drives, which the reconciler carries out.
     pub desired_states: Arc<DesiredStates>,
     /// Where drives were opened last.
-    pub opens: Arc<Incarnations>,
+    pub incarnations: Arc<Incarnations>,
     /// The other nodes.
     pub peers: Vec<Arc<RemoteNode>>,
 }
@@ -42,7 +42,7 @@ impl NodeAdmin {
         me: NodeIndex,
         drives: &NodeHandle,
         desired_states: &Arc<DesiredStates>,
-        opens: &Arc<Incarnations>,
+        incarnations: &Arc<Incarnations>,
         peers: &[Arc<RemoteNode>],
     ) -> Self {
         Self {
@@ -50,7 +50,7 @@ impl NodeAdmin {
             me,
             drives: drives.clone(),
             desired_states: desired_states.clone(),
-            opens: opens.clone(),
+            incarnations: incarnations.clone(),
             peers: peers.to_vec(),
         }
     }
@@ -72,7 +72,7 @@ impl NodeAdmin {
     ) -> Result<String, StoreError> {
         let seats = self.drives.seats();
         // The drive may have no seat, because another drive is in its folder.
-        let place = self.opens.place_of(&self.engine.membership.current_layout(), drive);
+        let place = self.incarnations.place_of(&self.engine.membership.current_layout(), drive);
         let is_its = |seat: &&SeatReport| {
             !seat.serves
                 && place.as_ref().is_some_and(|(node, path)| self.me == *node && *path == seat.path)
@@ -100,8 +100,10 @@ impl AdminView for NodeAdmin {
             let peer = self.peers.iter().find(|peer| peer.name() == node.node);
             node.detail = peer.and_then(|peer| peer.why_down()).unwrap_or_default();
         }
-        let mut warnings =
-            failure_domains::of_cluster(&self.engine.membership.current_layout(), &self.opens);
+        let mut warnings = failure_domains::of_cluster(
+            &self.engine.membership.current_layout(),
+            &self.incarnations,
+        );
         warnings.extend(self.peers.iter().filter_map(|peer| peer.unlike()));
         ClusterView { warnings, ..view }
     }
@@ -126,12 +128,14 @@ impl AdminView for NodeAdmin {
         match action {
             AdminAction::DriveOffline(drive) => {
                 let spare = self.spare_of(drive).await;
-                let told = self.desired(drive, DesiredState::Offline, "taken out")?;
+                let confirmation = self.desired(drive, DesiredState::Offline, "taken out")?;
                 Ok(match spare {
                     Some((set, Some(0) | None)) => {
-                        format!("{told}; set {set} takes no writes until it, or another, is back")
+                        format!(
+                            "{confirmation}; set {set} takes no writes until it, or another, is back"
+                        )
                     }
-                    _ => told,
+                    _ => confirmation,
                 })
             }
             AdminAction::DriveOnline(drive) => {

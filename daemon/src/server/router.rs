@@ -195,8 +195,8 @@ impl RequestRouter {
         let is_of_store = matches!(answer.body(), Either::Left(_));
         if !is_of_store {
             // The gateway says so itself.
-            let as_told = HeaderValue::from_static("nosniff");
-            answer.headers_mut().insert(header::X_CONTENT_TYPE_OPTIONS, as_told);
+            let no_sniffing = HeaderValue::from_static("nosniff");
+            answer.headers_mut().insert(header::X_CONTENT_TYPE_OPTIONS, no_sniffing);
         }
         let has_failed = answer.status().is_client_error() || answer.status().is_server_error();
         let refusal = (has_failed || !is_of_store).then(|| Arc::new(client.refuse()));

@@ -29,7 +29,7 @@ const MEMORY_UNKNOWN: u64 = 2 << 30;
 const LIMIT_BYTES_MIN: u64 = 64 << 20;
 
 /// A device has this long to say its size.
-const CAPACITY_PATIENCE: Duration = Duration::from_secs(3);
+const CAPACITY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Memory that the process may use, and where the limit comes from.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -115,7 +115,7 @@ pub fn processors() -> usize {
 async fn capacities(paths: &[String], allow_root_disk: bool) -> Vec<u64> {
     let asked = paths.iter().cloned().map(|path| async move {
         let ask = tokio::task::spawn_blocking(move || capacity(&path, allow_root_disk));
-        tokio::time::timeout(CAPACITY_PATIENCE, ask).await.ok()?.ok()?
+        tokio::time::timeout(CAPACITY_TIMEOUT, ask).await.ok()?.ok()?
     });
     shared(&futures::future::join_all(asked).await)
 }

@@ -340,17 +340,17 @@ mod tests {
     /// Goal: these are the numbers in the documents. Method: a table of machines.
     #[test]
     fn machines_have_their_sizes() {
-        let told = machines().map(|sizes| {
+        let reported = machines().map(|sizes| {
             let drive = sizes.drives[0];
             let node = (sizes.requests, sizes.body_bytes / MIB, sizes.log_bytes / MIB);
             let files = (drive.segment_bytes / MIB, drive.volumes.max / GIB);
             (node, files, (drive.overlay_bytes / MIB, drive.cache_bytes / MIB))
         });
-        assert_eq!(told[0], ((1024, 256, 32), (16, 1), (32, 46)));
-        assert_eq!(told[1], ((1024, 256, 32), (16, 1), (8, 11)));
-        assert_eq!(told[2], ((8192, 2048, 256), (16, 1), (32, 116)));
-        assert_eq!(told[3], ((16_384, 4096, 512), (16, 2), (32, 465)));
-        assert_eq!(told[4], ((16_384, 131_072, 8192), (256, 32), (256, 7152)));
+        assert_eq!(reported[0], ((1024, 256, 32), (16, 1), (32, 46)));
+        assert_eq!(reported[1], ((1024, 256, 32), (16, 1), (8, 11)));
+        assert_eq!(reported[2], ((8192, 2048, 256), (16, 1), (32, 116)));
+        assert_eq!(reported[3], ((16_384, 4096, 512), (16, 2), (32, 465)));
+        assert_eq!(reported[4], ((16_384, 131_072, 8192), (256, 32), (256, 7152)));
     }
 
     /// The story: 1 GiB of bodies let 21 transfers of 256 MiB run at a time on a node of 512 GB, and scrubs at 16 MiB/s

@@ -182,7 +182,7 @@ fn date(seconds: u64) -> String {
 const TRIES: usize = 12;
 
 /// Repeats a request until the outcome is neither 503 nor silence.
-pub fn patiently(client: &Client, method: &str, path: &str, body: &[u8]) -> (u16, Vec<u8>) {
+pub fn retrying(client: &Client, method: &str, path: &str, body: &[u8]) -> (u16, Vec<u8>) {
     let mut answer = (0, Vec::new());
     for _ in 0..TRIES {
         answer = client.request(method, path, body);

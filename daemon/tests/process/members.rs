@@ -8,14 +8,14 @@ use std::{
 };
 
 use crate::{
-    client::{Client, patiently},
+    client::{Client, retrying},
     node::{Node, free_port},
 };
 
 const NODES: usize = 4;
 
 /// Longer than a rebuild takes on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 
 struct Cluster {
     dir: tempfile::TempDir,
@@ -58,7 +58,7 @@ impl Cluster {
     fn wait_rebuilt(&self, drive: &Path, old: &[u8]) {
         let begun = Instant::now();
         let mut last = String::new();
-        while begun.elapsed() < PATIENCE {
+        while begun.elapsed() < TIMEOUT {
             let fresh = fs::read(drive.join("identity")).is_ok_and(|identity| identity != old);
             let (_, drives) = self.client(0).request("GET", "/_admin/v1/drives", b"");
             last = String::from_utf8_lossy(&drives).into_owned();
@@ -98,7 +98,7 @@ impl Drop for Stops<'_> {
 fn write(client: &Client, stop: &AtomicBool) -> usize {
     let mut count = 0;
     while !stop.load(Ordering::SeqCst) || count < 40 {
-        let (status, answer) = patiently(client, "PUT", &format!("/wiped/o{count}"), &body(count));
+        let (status, answer) = retrying(client, "PUT", &format!("/wiped/o{count}"), &body(count));
         assert_eq!(status, 200, "o{count}: {}", String::from_utf8_lossy(&answer));
         count += 1;
         std::thread::sleep(Duration::from_millis(20));
@@ -112,7 +112,7 @@ fn write(client: &Client, stop: &AtomicBool) -> usize {
 #[test]
 fn two_wiped_drives_of_a_set_are_rebuilt_under_load() {
     let mut cluster = Cluster::start();
-    assert_eq!(patiently(&cluster.client(0), "PUT", "/wiped", b"").0, 200);
+    assert_eq!(retrying(&cluster.client(0), "PUT", "/wiped", b"").0, 200);
     let (writer, stop) = (cluster.client(0), AtomicBool::new(false));
     let written = std::thread::scope(|scope| {
         let writing = scope.spawn(|| write(&writer, &stop));
@@ -136,7 +136,7 @@ fn two_wiped_drives_of_a_set_are_rebuilt_under_load() {
     });
     for n in 0..NODES {
         for object in 0..written {
-            let got = patiently(&cluster.client(n), "GET", &format!("/wiped/o{object}"), b"");
+            let got = retrying(&cluster.client(n), "GET", &format!("/wiped/o{object}"), b"");
             assert!(got == (200, body(object)), "node {n}, o{object}: {}", got.0);
         }
     }
@@ -157,7 +157,7 @@ fn full_width(cluster: &Cluster, path: &str) {
         if status == 200 && view.matches("\"state\":\"present\"").count() == 2 * NODES {
             return;
         }
-        assert!(begun.elapsed() < PATIENCE, "{path}: {status} {view}");
+        assert!(begun.elapsed() < TIMEOUT, "{path}: {status} {view}");
         std::thread::sleep(Duration::from_millis(200));
     }
 }

@@ -18,7 +18,7 @@ use rustls::ClientConfig;
 use crate::client::{PASSWORD, USER, get_over};
 
 /// Longer than anything takes on a busy machine; the promises of 10 s are measured where they are made.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub struct Node {
     pub address: SocketAddr,
@@ -83,7 +83,7 @@ impl Node {
                 let log = fs::read_to_string(&self.log).unwrap_or_default();
                 panic!("the daemon at {} ended: {status}\n{log}", self.address);
             }
-            assert!(started.elapsed() < PATIENCE, "{} is not ready", self.address);
+            assert!(started.elapsed() < TIMEOUT, "{} is not ready", self.address);
             std::thread::sleep(Duration::from_millis(50));
         }
         started.elapsed()
@@ -93,7 +93,7 @@ impl Node {
     pub fn terminate(mut self) -> (ExitStatus, Duration) {
         let started = Instant::now();
         kill_process(self.pid(), Signal::TERM).expect("it runs");
-        while started.elapsed() < PATIENCE {
+        while started.elapsed() < TIMEOUT {
             if let Some(status) = self.child.try_wait().expect("a child") {
                 return (status, started.elapsed());
             }

@@ -106,13 +106,13 @@ fn listen(node: &Node, signer: &Signer, last: [String; 2]) -> JoinHandle<String>
     let head = format!("GET {url} HTTP/1.1\r\nhost: {}\r\n\r\n", node.address);
     stream.write_all(head.as_bytes()).expect("sent");
     std::thread::spawn(move || {
-        let (mut told, mut piece) = (String::new(), [0; 1 << 16]);
-        while !last.iter().all(|path| told.contains(path)) {
+        let (mut reported, mut piece) = (String::new(), [0; 1 << 16]);
+        while !last.iter().all(|path| reported.contains(path)) {
             let length = stream.read(&mut piece).expect("it goes on");
-            assert!(length > 0, "it ended: {told}");
-            told.push_str(&String::from_utf8_lossy(&piece[..length]));
+            assert!(length > 0, "it ended: {reported}");
+            reported.push_str(&String::from_utf8_lossy(&piece[..length]));
         }
-        told
+        reported
     })
 }
 
@@ -197,7 +197,7 @@ fn the_loudest_log_holds_no_secrets() {
     }
     let (signer, client) = (Signer::new(), Client::new(nodes[0].address));
     let last = ports.map(|port| format!("/first/last-at-{port}"));
-    let told = listen(&nodes[0], &signer, last.clone());
+    let reported = listen(&nodes[0], &signer, last.clone());
     assert_eq!(client.request("PUT", "/first", b"").0, 200);
     assert_eq!(client.request("PUT", "/first/a", b"content").0, 200);
     let mut secrets = vec![PASSWORD.to_owned(), "a secret of sixteen or more".to_owned()];
@@ -207,7 +207,7 @@ fn the_loudest_log_holds_no_secrets() {
     for (node, last) in nodes.iter().zip(&last) {
         assert_eq!(get(node.address, last).0, 403);
     }
-    let told = told.join().expect("it heard of all");
+    let reported = reported.join().expect("it heard of all");
     // The index is opened in the background, and has much to say.
     ports.iter().for_each(|port| wait_for_log(dir.path(), *port, "TRACE"));
     for node in nodes {
@@ -222,7 +222,7 @@ fn the_loudest_log_holds_no_secrets() {
         let lines: Vec<_> = lines.filter(|line| line.contains(secret)).take(3).collect();
         assert!(lines.is_empty(), "{secret}: {lines:#?}");
     };
-    let all: Vec<&String> = logs.iter().chain(&audits).chain([&told]).collect();
+    let all: Vec<&String> = logs.iter().chain(&audits).chain([&reported]).collect();
     secrets.iter().for_each(|secret| search(secret, &all));
     ["Signature=", "signature="].iter().for_each(|mark| search(mark, &all[..2]));
 }

@@ -27,14 +27,14 @@ fn a_node_with_other_settings_is_named() {
     nodes.iter_mut().for_each(|node| {
         node.wait_ready();
     });
-    let told = format!(
+    let reported = format!(
         "http://127.0.0.1:{} was started with another HOLDFAST_DOMAIN and HOLDFAST_ROOT_PASSWORD than this node",
         ports[1]
     );
-    wait_for_log(dir.path(), ports[0], &told);
+    wait_for_log(dir.path(), ports[0], &reported);
     let (status, view) = Client::new(nodes[0].address).request("GET", "/_admin/v1/cluster", b"");
     let view = String::from_utf8_lossy(&view).into_owned();
-    assert!(status == 200 && view.contains(&told), "{status} {view}");
+    assert!(status == 200 && view.contains(&reported), "{status} {view}");
     for port in ports {
         let log = fs::read_to_string(dir.path().join(format!("log-{port}"))).expect("a log");
         assert!(log.contains("was started with another"), "both are told: {log}");

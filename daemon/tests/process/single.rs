@@ -8,7 +8,7 @@ use std::{
 };
 
 use crate::{
-    client::{Client, get, patiently},
+    client::{Client, get, retrying},
     node::{Node, free_port},
 };
 
@@ -129,8 +129,8 @@ fn a_drive_that_is_not_mounted_is_missed_alone() {
         assert!(begun.elapsed() < REBUILT_IN, "{}", drives());
         std::thread::sleep(Duration::from_millis(100));
     }
-    assert_eq!(patiently(&client, "GET", "/first/a", b""), (200, body(3, 100_000)));
-    assert_eq!(patiently(&client, "PUT", "/first/b", &body(4, 100_000)).0, 200);
+    assert_eq!(retrying(&client, "GET", "/first/a", b""), (200, body(3, 100_000)));
+    assert_eq!(retrying(&client, "PUT", "/first/b", &body(4, 100_000)).0, 200);
     // Longer than the reconciler needs to notice it.
     std::thread::sleep(Duration::from_secs(3));
     assert_eq!(fs::read_dir(&place).expect("a folder").count(), 0, "nothing is written there");
@@ -164,9 +164,9 @@ fn a_wiped_drive_is_somebody_new_and_the_node_serves() {
     let mut node = Node::start_with_keys(dir.path(), port, &args);
     node.wait_ready();
     // Its set may change its members meanwhile.
-    let (status, answer) = patiently(&client, "GET", "/first/a", b"");
+    let (status, answer) = retrying(&client, "GET", "/first/a", b"");
     assert_eq!((status, answer == body(3, 100_000)), (200, true));
-    assert_eq!(patiently(&client, "PUT", "/first/b", &body(4, 100_000)).0, 200);
+    assert_eq!(retrying(&client, "PUT", "/first/b", &body(4, 100_000)).0, 200);
     let whole = || {
         let (_, drives) = client.request("GET", "/_admin/v1/drives", b"");
         String::from_utf8_lossy(&drives).matches("\"state\":\"healthy\"").count() == 4

@@ -9,8 +9,8 @@ use std::{
 };
 
 use holdfast_daemon::{
-    observe::telemetry::FLUSH_PATIENCE,
-    run::CLOSE_PATIENCE,
+    observe::telemetry::FLUSH_TIMEOUT,
+    run::CLOSE_TIMEOUT,
     server::listener::DRAIN,
     system::open_files::{CLIENTS_SHARE, CONNECTIONS_MAX},
 };
@@ -41,7 +41,7 @@ fn setting(name: &str) -> &'static str {
 fn the_unit_fits_the_process() {
     assert_eq!(setting("Type"), "notify");
     let stop = Duration::from_secs(setting("TimeoutStopSec").parse().expect("seconds"));
-    assert!(stop >= DRAIN + CLOSE_PATIENCE + FLUSH_PATIENCE + Duration::from_secs(5), "{stop:?}");
+    assert!(stop >= DRAIN + CLOSE_TIMEOUT + FLUSH_TIMEOUT + Duration::from_secs(5), "{stop:?}");
     let files: usize = setting("LimitNOFILE").parse().expect("a number");
     assert!(files >= CLIENTS_SHARE * CONNECTIONS_MAX);
     // What `fs.nr_open` is unless somebody raised it: a unit that asks for more does not start.
@@ -128,7 +128,7 @@ fn systemd_is_told_how_it_is() {
     let fed = (0..5).map(|_| hear()).filter(|state| state == "WATCHDOG=1").count();
     assert!(fed == 5 && since.elapsed() < Duration::from_secs(5), "{fed} in {:?}", since.elapsed());
     node.signal(Signal::TERM);
-    let told = std::iter::repeat_with(hear).find(|state| state != "WATCHDOG=1");
-    assert_eq!(told.as_deref(), Some("STOPPING=1"));
+    let reported = std::iter::repeat_with(hear).find(|state| state != "WATCHDOG=1");
+    assert_eq!(reported.as_deref(), Some("STOPPING=1"));
     assert!(node.terminate().0.success());
 }

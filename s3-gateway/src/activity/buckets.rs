@@ -127,13 +127,13 @@ impl CountedBuckets {
             buckets.remove(bucket);
             return None;
         }
-        let is_told_apart =
+        let has_own_counters =
             buckets.contains_key(bucket) || (has_succeeded && buckets.len() < BUCKETS_MAX);
         let counters = || {
             let operations = buckets.entry(bucket.to_owned()).or_default();
             operations.entry(operation).or_default().clone()
         };
-        is_told_apart.then(counters)
+        has_own_counters.then(counters)
     }
 
     pub(super) fn rows(&self) -> Vec<BucketRow> {

@@ -54,12 +54,12 @@ impl Judgements {
     pub(super) fn parts(&self) -> Vec<DecidedPart> {
         let heard = self.0.lock();
         let several = heard.parts.iter().filter(|_| heard.parts.len() > 1);
-        let told = several.map(|((action, resource), is_refused)| DecidedPart {
+        let reported = several.map(|((action, resource), is_refused)| DecidedPart {
             decision: if *is_refused { "refused" } else { "allowed" }.to_owned(),
             action: action.clone(),
             resource: resource.clone(),
         });
-        told.collect()
+        reported.collect()
     }
 }
 
@@ -128,7 +128,7 @@ mod tests {
                 ..JudgementTexts::default()
             });
         };
-        let told = |witness: &Witness, request: &RequestActivity| {
+        let reported = |witness: &Witness, request: &RequestActivity| {
             judge(Weight::Part, "part", witness);
             judge(Weight::Refusal, "old", witness);
             judge(Weight::Whole, "whole", witness);
@@ -140,10 +140,10 @@ mod tests {
                 .map(|word| word.map(|(is_refused, judgement)| (is_refused, judgement.why)))
         };
         let unheard = activity.begin(&parts, "1");
-        assert_eq!(told(&unheard.witness(), &unheard), [None, None]);
+        assert_eq!(reported(&unheard.witness(), &unheard), [None, None]);
         let _listener = activity.listen();
         let heard = activity.begin(&parts, "2");
         let expected = [(true, "old".to_owned()), (false, "new".to_owned())].map(Some);
-        assert_eq!(told(&heard.witness(), &heard), expected);
+        assert_eq!(reported(&heard.witness(), &heard), expected);
     }
 }

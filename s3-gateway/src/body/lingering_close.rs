@@ -168,9 +168,9 @@ mod tests {
             (&waits, 1, 20, true, 20),
         ] {
             let taken = Arc::new(AtomicUsize::new(0));
-            let told = Arc::default();
+            let flag = Arc::default();
             let mut lingering =
-                LingeringBody::new(body(pieces, ends, &taken), headers, &places, &told);
+                LingeringBody::new(body(pieces, ends, &taken), headers, &places, &flag);
             for _ in 0..asked {
                 assert!(lingering.next().await.is_some());
             }
@@ -182,7 +182,7 @@ mod tests {
                 headers.is_empty() || asked > 0,
                 "while it is read"
             );
-            assert_eq!(told.load(Ordering::Relaxed), asked > 0);
+            assert_eq!(flag.load(Ordering::Relaxed), asked > 0);
             tokio::time::sleep(2 * TIME_MAX).await;
             assert_eq!(taken.load(Ordering::SeqCst), expected, "{asked} {pieces} {ends}");
             assert_eq!(places.available_permits(), 1);

@@ -185,7 +185,7 @@ mod tests {
         assert_eq!(owned, "CreateBucket b, PutBucketOwnershipControls b");
         let forced = of("s3:DeleteObject", &object, "", &[("x-minio-force-delete", "true")]);
         assert_eq!(forced, "DeleteObject b/k/1, ForceDeleteBucket b");
-        let told = of("s3:GetObjectAttributes", &object, "versionId=7&attributes", &[]);
-        assert_eq!(told, "GetObjectVersionAttributes b/k/1, GetObjectVersion b/k/1");
+        let reported = of("s3:GetObjectAttributes", &object, "versionId=7&attributes", &[]);
+        assert_eq!(reported, "GetObjectVersionAttributes b/k/1, GetObjectVersion b/k/1");
     }
 }

@@ -197,7 +197,7 @@ impl Authority {
     ) -> Result<(AccessVerdict, bool), StoreError> {
         let (verdict, is_absent) = self.explain_by_rules(asked, settings).await?;
         if verdict.is_open() && self.is_initiator(asked, settings).await? {
-            let why = Why::Told("whoever began an upload may end it and see its parts".to_owned());
+            let why = Why::Text("whoever began an upload may end it and see its parts".to_owned());
             return Ok((AccessVerdict::new(Effect::Allowed, why), is_absent));
         }
         Ok((verdict, is_absent))
@@ -326,7 +326,7 @@ impl Authority {
             Caller::Root => Sender::root(self.grounds.users.root()),
             _ if rules.flaw.is_some() => {
                 let flaw = rules.flaw.as_deref().unwrap_or_default();
-                let why = Why::Told(format!("the bucket is root's alone: {flaw}"));
+                let why = Why::Text(format!("the bucket is root's alone: {flaw}"));
                 return Some(AccessVerdict::new(Effect::Denied, why));
             }
             Caller::Anonymous => Sender::STRANGER,
@@ -344,7 +344,7 @@ impl Authority {
     ) -> AccessVerdict {
         let Some(caller) = self.caller.known_in(directory, self.facts.now_micros()) else {
             let why = self.caller.why_unknown(directory).to_owned();
-            return AccessVerdict::new(Effect::Denied, Why::Told(why));
+            return AccessVerdict::new(Effect::Denied, Why::Text(why));
         };
         let policies: Vec<ExplainedPolicy<'_>> = caller.policies.iter().collect();
         // A user who is made under the name of one who left does not get his buckets.
@@ -419,7 +419,7 @@ impl Authority {
             Some(why) => AccessVerdict { effect: Effect::Allowed, why, wants_tags },
             None if is_restricted => {
                 let why = "public access to the bucket is blocked".to_owned();
-                AccessVerdict { effect: Effect::Unmentioned, why: Why::Told(why), wants_tags }
+                AccessVerdict { effect: Effect::Unmentioned, why: Why::Text(why), wants_tags }
             }
             None => AccessVerdict { effect, why, wants_tags },
         }

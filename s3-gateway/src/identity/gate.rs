@@ -251,18 +251,18 @@ impl Grounds {
         facts: RequestFacts,
         witness: Witness,
     ) -> S3Result<()> {
-        let told = |why: Why| JudgementTexts {
+        let texts = |why: Why| JudgementTexts {
             action: action.to_owned(),
             why: why.to_string(),
             ..JudgementTexts::default()
         };
         let allowed = match caller {
             Caller::Root => {
-                witness.hear(Weight::Whole, || told(Why::Root));
+                witness.hear(Weight::Whole, || texts(Why::Root));
                 true
             }
             Caller::Anonymous => {
-                witness.hear(Weight::Refusal, || told(Why::Nothing));
+                witness.hear(Weight::Refusal, || texts(Why::Nothing));
                 false
             }
             caller => self.may(caller.clone(), action, facts, witness).await.map_err(s3_error)?,

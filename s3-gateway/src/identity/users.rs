@@ -194,7 +194,7 @@ impl Users {
             self.confirmed_since(self.clock.boottime_micros()).await?;
             let known = self.known.read().clone();
             let mut directory = Directory::clone(&known.directory);
-            let (told, takes_rights) = change(&mut directory, self.clock.wall_micros())?;
+            let (outcome, takes_rights) = change(&mut directory, self.clock.wall_micros())?;
             let keys = self.keys().await?;
             let bytes = directory.to_bytes(keys, &mut |room| fill(&*self.random, room));
             if self.store.replace_document(DOCUMENT, known.document, Bytes::from(bytes)).await? {
@@ -202,7 +202,7 @@ impl Users {
                     tokio::time::sleep(Duration::from_micros(FRESH_MICROS) + SLACK).await;
                 }
                 self.confirmed_since(self.clock.boottime_micros()).await?;
-                return Ok(told);
+                return Ok(outcome);
             }
         }
         let message = "others changed the users again and again".to_owned();

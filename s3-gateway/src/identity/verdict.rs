@@ -31,7 +31,7 @@ pub(crate) enum Why {
     /// No policy and no list has anything for it.
     Nothing,
     /// Something else.
-    Told(String),
+    Text(String),
 }
 
 impl Why {
@@ -55,7 +55,7 @@ impl fmt::Display for Why {
             Self::Writer => f.write_str("he wrote it when the bucket alone let him"),
             Self::Root => f.write_str("root needs no policy"),
             Self::Nothing => f.write_str("nothing allows it"),
-            Self::Told(why) => f.write_str(why),
+            Self::Text(why) => f.write_str(why),
         }
     }
 }

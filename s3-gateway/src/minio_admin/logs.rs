@@ -57,7 +57,7 @@ struct LineContext {
 impl LineContext {
     /// The `last` lines of a node's log, and then all that come.
     fn follow(self, log: ReportStream, last: usize) -> BoxStream<'static, Bytes> {
-        let told = log.scan(true, move |is_first, document| {
+        let chunks = log.scan(true, move |is_first, document| {
             let view = document.ok().and_then(|text| serde_json::from_slice(&text).ok());
             let view: LogView = view.unwrap_or_default();
             let skipped = if *is_first { view.lines.len().saturating_sub(last) } else { 0 };
@@ -68,7 +68,7 @@ impl LineContext {
             let entries = lines.map(|line| format!("{}\n", self.entry(&view.node, line)));
             ready(Some(Bytes::from(entries.collect::<String>())))
         });
-        told.filter(|entries| ready(!entries.is_empty())).boxed()
+        chunks.filter(|entries| ready(!entries.is_empty())).boxed()
     }
 
     /// A line as MinIO tells it. `mc` shows its time and message alone, so that the level stays in the message.

@@ -81,7 +81,7 @@ pub(super) async fn order(
         admin.replay_guard.admit_request(headers, extensions, None).await?;
     }
     let nodes = Nodes { reports, view };
-    let (send, told) = oneshot::channel();
+    let (send, reported) = oneshot::channel();
     tokio::spawn(async move {
         let outcomes = match (is_restart, is_dry) {
             (_, true) => nodes.look(is_restart).await,
@@ -97,7 +97,7 @@ pub(super) async fn order(
         let _ = send.send(json!({ "action": action, "dryRun": is_dry, "results": results }));
         drop(turn);
     });
-    let line = told.into_stream().filter_map(|told| ready(told.ok()));
+    let line = reported.into_stream().filter_map(|reported| ready(reported.ok()));
     let line = line.map(|answer| Bytes::from(answer.to_string())).boxed();
     let mut answer = Response::new(reports::streamed(line, QUIET_MAX, b"\n"));
     let kind = HeaderValue::from_static("application/json");
@@ -142,11 +142,11 @@ impl Nodes {
             if matches!(outcome, Ok(false)) {
                 missing = Some(authority_of(&node).to_owned());
             }
-            let told = outcome.and_then(|is_back| {
+            let reported = outcome.and_then(|is_back| {
                 let seconds = BACK_WAIT.as_secs();
                 is_back.then_some(()).ok_or(format!("not back after {seconds} s: see its log"))
             });
-            outcomes.push((node, told));
+            outcomes.push((node, reported));
         }
         outcomes
     }

@@ -114,10 +114,13 @@ mod tests {
             let expected = (answered, object.to_owned(), body.to_owned());
             assert_eq!(answer([("success_action_status", status)]), expected, "{status}");
         }
-        let told = "bucket=bkt&key=a%20b%2F%3Cc%3E&etag=%220f%22";
+        let parameters = "bucket=bkt&key=a%20b%2F%3Cc%3E&etag=%220f%22";
         for (page, location) in [
-            ("http://a.example", format!("http://a.example?{told}")),
-            ("https://a.example/done?n=1#top", format!("https://a.example/done?n=1&{told}#top")),
+            ("http://a.example", format!("http://a.example?{parameters}")),
+            (
+                "https://a.example/done?n=1#top",
+                format!("https://a.example/done?n=1&{parameters}#top"),
+            ),
         ] {
             let expected = (303, location, String::new());
             assert_eq!(

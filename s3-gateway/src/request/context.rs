@@ -119,8 +119,8 @@ pub(crate) struct RequestInfo {
 impl RequestInfo {
     pub(crate) fn new(parts: &Parts, request_id: String, activity: Arc<RequestActivity>) -> Self {
         let is = |name, value: &str| {
-            let told = parts.headers.get(name).map(HeaderValue::as_bytes);
-            told.is_some_and(|told| told.eq_ignore_ascii_case(value.as_bytes()))
+            let sent = parts.headers.get(name).map(HeaderValue::as_bytes);
+            sent.is_some_and(|sent| sent.eq_ignore_ascii_case(value.as_bytes()))
         };
         Self {
             request_id,

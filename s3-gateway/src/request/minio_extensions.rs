@@ -32,7 +32,7 @@ const TRANSFORMED: [(&str, &str); 2] = [
 pub(crate) fn check(reads: bool, query: &[Pair<'_>], headers: &HeaderMap) -> S3Result<()> {
     let other = OTHER_READS.iter().find(|(name, _)| reads && value(query, name).is_some());
     let is_true = |name: &str| {
-        headers.get(name).is_some_and(|told| told.as_bytes().eq_ignore_ascii_case(b"true"))
+        headers.get(name).is_some_and(|sent| sent.as_bytes().eq_ignore_ascii_case(b"true"))
     };
     let transformed = || TRANSFORMED.iter().find(|(name, _)| is_true(name));
     other.or_else(transformed).map_or(Ok(()), |(_, what)| Err(not_implemented(what)))
@@ -46,5 +46,5 @@ pub(crate) fn wants_attributes(uri: &Uri) -> bool {
 
 /// Whether everything is to go with what is deleted.
 pub(crate) fn is_forced(headers: &HeaderMap) -> bool {
-    headers.get(FORCE_DELETE).is_some_and(|told| told.as_bytes() == b"true")
+    headers.get(FORCE_DELETE).is_some_and(|sent| sent.as_bytes() == b"true")
 }

@@ -57,11 +57,11 @@ pub(super) async fn preflight(
         None => Default::default(),
     };
     let mut answer = Response::new(s3s::Body::empty());
-    let told = match resource {
+    let cors_headers = match resource {
         Resource::Service => CorsRules::of_token_service().preflight(&parts.headers)?,
         _ => rules.cors.preflight(&parts.headers)?,
     };
-    answer.headers_mut().extend(told);
+    answer.headers_mut().extend(cors_headers);
     let turn = inner.admission.turn(parts, timers, inner.holder(&Caller::Anonymous)).await?;
     Ok((answer, AdmissionPermit::new(turn, Some(stranger))))
 }
@@ -98,8 +98,8 @@ pub(super) async fn tell_browser<B>(
     };
     if let Ok(settings) = inner.grounds.store.known_settings(bucket).await {
         let rules = inner.grounds.rules.of(&settings);
-        let told = rules.cors.answer(&script.method, &script.headers);
-        answer.headers_mut().extend(told.unwrap_or_default());
+        let cors_headers = rules.cors.answer(&script.method, &script.headers);
+        answer.headers_mut().extend(cors_headers.unwrap_or_default());
     }
     answer
 }

@@ -19,9 +19,9 @@ fn harmful_xml() {
     let mutants = Mutants::new(1);
     for round in 0..rounds("xml", 10_000) {
         let xml = Bytes::from(mutants.next(&samples));
-        let told = for_s3s(xml.clone());
-        assert!(told.len() <= 2 * xml.len(), "round {round}: {xml:?}");
-        let _ = (schema::check(&told), schema::is_empty(&told));
-        let _ = std::str::from_utf8(&told).map(restore_xml);
+        let reported = for_s3s(xml.clone());
+        assert!(reported.len() <= 2 * xml.len(), "round {round}: {xml:?}");
+        let _ = (schema::check(&reported), schema::is_empty(&reported));
+        let _ = std::str::from_utf8(&reported).map(restore_xml);
     }
 }

@@ -27,7 +27,7 @@ fn harness() -> (Harness, Arc<Activity>) {
 async fn requests_are_counted_and_told_however_they_end() {
     let (harness, activity) = harness();
     Call::new("PUT", "/bkt").send(&harness).await.ok();
-    let mut told = activity.listen();
+    let mut reported = activity.listen();
     put(&harness, "/bkt/a%20key", b"twelve bytes").await.ok();
     get(&harness, "/bkt/a%20key").await.ok();
     get(&harness, "/bkt/none").await.refused(404, "NoSuchKey");
@@ -42,7 +42,7 @@ async fn requests_are_counted_and_told_however_they_end() {
     drop(answer.into_body());
 
     let mut rows = Vec::new();
-    while let Ok(request) = told.try_recv() {
+    while let Ok(request) = reported.try_recv() {
         assert_eq!(request.node, "http://node1:9000");
         assert_eq!(request.request_id.len(), 16);
         rows.push((
@@ -96,11 +96,11 @@ async fn clients_that_leave_early_are_counted_as_such() {
     let body: s3s::Body = s3s::dto::StreamingBlob::wrap(stalled).into();
     let call = Call::new("PUT", "/bkt").header("content-length", "100");
     let (parts, _) = sign::signed(call).request.into_parts();
-    let mut told = activity.listen();
+    let mut reported = activity.listen();
     let asked = harness.service.handle(Request::from_parts(parts, body));
     let answer = tokio::time::timeout(std::time::Duration::from_millis(50), asked).await;
     assert!(answer.is_err(), "it waits for the body");
-    let request = told.try_recv().expect("told");
+    let request = reported.try_recv().expect("told");
     assert_eq!((request.status, request.is_complete), (499, false));
 }
 
@@ -108,20 +108,20 @@ async fn clients_that_leave_early_are_counted_as_such() {
 #[tokio::test]
 async fn long_texts_are_cut() {
     let (harness, activity) = harness();
-    let mut told = activity.listen();
+    let mut reported = activity.listen();
     let long = "k".repeat(30_000);
     let request = Request::get(format!("/bkt/{long}?{long}")).header("user-agent", &long);
     drop(harness.service.handle(request.body(s3s::Body::empty()).unwrap()).await);
-    let request = told.try_recv().expect("told");
+    let request = reported.try_recv().expect("told");
     let texts = [&request.path, &request.query, &request.key, &request.user_agent];
     assert_eq!(texts.map(String::len), [4096; 4]);
     assert_eq!(activity.memory.all()[0].path.len(), 4096);
 }
 
 /// Sends a request, and returns what is told of it: who sent it, whether he might, what was decided about, and why.
-async fn told_of(
+async fn reports_of(
     harness: &Harness,
-    told: &mut Receiver<Arc<RequestView>>,
+    reported: &mut Receiver<Arc<RequestView>>,
     call: Call,
     is_signed: bool,
 ) -> String {
@@ -129,7 +129,7 @@ async fn told_of(
         true => call.send(harness).await,
         false => call.send_unsigned(harness).await,
     };
-    let request = told.recv().await.expect("it has ended");
+    let request = reported.recv().await.expect("it has ended");
     assert_eq!(request.status, answer.status);
     let RequestView { identity, user, decision, action, resource, why, .. } = &*request;
     let resource = resource.trim_start_matches("arn:aws:s3:::");
@@ -152,7 +152,7 @@ async fn requests_are_told_with_what_decided_them() {
     let public = r#"{"Version": "2012-10-17", "Statement": {"Effect": "Allow", "Principal": "*",
         "Action": "s3:GetObject", "Resource": "arn:aws:s3:::bkt/a"}}"#;
     Call::new("PUT", "/bkt?policy").body(public).send(&harness).await.ok();
-    let mut told = activity.listen();
+    let mut reported = activity.listen();
 
     let by_ann = |method: &str, path: &str| Call::new(method, path).by("ann");
     let copy = |from: &str| by_ann("PUT", "/bkt/b").header("x-amz-copy-source", from);
@@ -188,15 +188,15 @@ async fn requests_are_told_with_what_decided_them() {
         ),
         (Call::new("GET", "/bkt/a").by("bob"), "  refused,  : "),
     ] {
-        assert_eq!(told_of(&harness, &mut told, call, true).await, expected);
+        assert_eq!(reports_of(&harness, &mut reported, call, true).await, expected);
     }
     for (path, expected) in [
         ("/bkt/a", "allowed, s3:GetObject bkt/a: statement 1 of the bucket's policy allows it"),
         ("/bkt/b", "refused, s3:GetObject bkt/b: nothing allows it"),
         ("/", "refused,  : nothing allows it"),
     ] {
-        let was_told = told_of(&harness, &mut told, Call::new("GET", path), false).await;
-        assert_eq!(was_told, format!("anonymous  {expected}"));
+        let was_reported = reports_of(&harness, &mut reported, Call::new("GET", path), false).await;
+        assert_eq!(was_reported, format!("anonymous  {expected}"));
     }
 }
 
@@ -210,7 +210,7 @@ async fn every_part_of_a_request_is_told() {
     harness.user("ann", ann).await;
     Call::new("PUT", "/bkt").send(&harness).await.ok();
     put(&harness, "/bkt/a", b"x").await.ok();
-    let mut told = activity.listen();
+    let mut reported = activity.listen();
     let keys = ["a", "b", "kept"].map(|key| format!("<Object><Key>{key}</Key></Object>"));
     let copy = Call::new("PUT", "/bkt/b").header("x-amz-copy-source", "/bkt/a");
     for (call, expected) in [
@@ -222,7 +222,7 @@ async fn every_part_of_a_request_is_told() {
         ),
     ] {
         call.by("ann").send(&harness).await.ok();
-        let request = told.recv().await.expect("it has ended");
+        let request = reported.recv().await.expect("it has ended");
         let parts = request.parts.iter().map(|part| {
             let resource = part.resource.trim_start_matches("arn:aws:s3:::");
             format!("{} {} {resource}", part.decision, part.action)
@@ -238,7 +238,7 @@ async fn every_part_of_a_request_is_told() {
 async fn orders_are_told_with_whom_they_are_about() {
     let (harness, activity) = harness();
     harness.user("ann", "").await;
-    let mut told = activity.listen();
+    let mut reported = activity.listen();
     let (group, users) = ("staff".to_owned(), vec!["ann".to_owned()]);
     let order = serde_json::to_vec(&UserOrder::AddMembers { group, users }).unwrap();
     let ours = Call::new("POST", "/minio/admin/holdfast/v1/users").body(order);
@@ -250,7 +250,7 @@ async fn orders_are_told_with_whom_they_are_about() {
         (theirs, format!("root root-user allowed, {about}: root needs no policy")),
         (ours.by("ann"), format!("user ann refused, {about}: nothing allows it")),
     ] {
-        assert_eq!(told_of(&harness, &mut told, call, true).await, expected);
+        assert_eq!(reports_of(&harness, &mut reported, call, true).await, expected);
     }
 }
 
@@ -259,14 +259,14 @@ async fn orders_are_told_with_whom_they_are_about() {
 async fn uploads_by_forms_are_told_with_their_keys() {
     let (harness, activity) = harness();
     Call::new("PUT", "/bkt").header("x-amz-acl", "public-read-write").send(&harness).await.ok();
-    let mut told = activity.listen();
+    let mut reported = activity.listen();
     let field = |name: &str, value: &str| {
         format!("--b\r\nContent-Disposition: form-data; name=\"{name}\"\r\n\r\n{value}\r\n")
     };
     let body = [field("key", "photos/a"), field("file", "x"), "--b--\r\n".to_owned()].concat();
     let call = Call::new("POST", "/bkt").header("content-type", "multipart/form-data; boundary=b");
     call.body(body).send_unsigned(&harness).await.ok();
-    let request = told.recv().await.expect("it has ended");
+    let request = reported.recv().await.expect("it has ended");
     assert_eq!((request.bucket.as_str(), request.key.as_str()), ("bkt", "photos/a"));
 }
 
@@ -281,7 +281,7 @@ async fn temporary_keys_are_told_with_why() {
     let mut session = asked.clone().header("x-amz-security-token", &given.tag("SessionToken"));
     session.access_key = given.tag("AccessKeyId");
     session.secret_key = given.tag("SecretAccessKey");
-    let mut told = activity.listen();
+    let mut reported = activity.listen();
     let role = "sts:AssumeRole *";
     let own =
         "users open sessions with their own secret key: not by further keys or temporary ones";
@@ -294,7 +294,7 @@ async fn temporary_keys_are_told_with_why() {
         (session, true, format!("session ann refused, {role}: {own}")),
         (asked, false, format!("anonymous  refused, {role}: the request has no signature")),
     ] {
-        assert_eq!(told_of(&harness, &mut told, call, is_signed).await, expected);
+        assert_eq!(reports_of(&harness, &mut reported, call, is_signed).await, expected);
     }
 }
 
@@ -315,7 +315,7 @@ impl WebIdentity for Vouching {
 #[tokio::test]
 async fn temporary_keys_are_told_with_whose_they_are() {
     let activity = Activity::new(Arc::new(ManualClock::at(1)), String::new());
-    let mut told = activity.listen();
+    let mut reported = activity.listen();
     let harness = Harness::with(|config| {
         config.activity = activity;
         config.web_identity = Some(Arc::new(Vouching));
@@ -324,13 +324,13 @@ async fn temporary_keys_are_told_with_whose_they_are() {
     let asked = Call::new("POST", "/").header("content-type", form);
     let asked = asked.body("Action=AssumeRoleWithWebIdentity&WebIdentityToken=t");
     let given = asked.send_unsigned(&harness).await;
-    let opened = told.recv().await.expect("it has ended");
+    let opened = reported.recv().await.expect("it has ended");
     let texts = [&opened.operation, &opened.identity, &opened.user, &opened.decision];
     let expected = ["AssumeRoleWithWebIdentity", "anonymous", "idp.example/eve", "allowed"];
     assert_eq!(texts, expected);
     let mut call = Call::new("GET", "/none/k");
     (call.access_key, call.secret_key) = (given.tag("AccessKeyId"), given.tag("SecretAccessKey"));
     let call = call.header("x-amz-security-token", &given.tag("SessionToken"));
-    let by_eve = told_of(&harness, &mut told, call, true).await;
+    let by_eve = reports_of(&harness, &mut reported, call, true).await;
     assert!(by_eve.starts_with("session idp.example/eve "), "{by_eve}");
 }

@@ -40,10 +40,10 @@ async fn who_is_disabled_while_he_uploads_stores_nothing() {
         Call::new("PUT", "/bkt").send(&harness).await.ok();
         harness.user("ann", READ_AND_WRITE).await;
         let (in_the_middle, reached) = oneshot::channel();
-        let (go_on, told) = oneshot::channel();
+        let (go_on, reported) = oneshot::channel();
         let rest = stream::once(async move {
             in_the_middle.send(()).expect("somebody waits for it");
-            told.await.expect("it goes on");
+            reported.await.expect("it goes on");
             Ok::<_, std::io::Error>(Bytes::from_static(b"yz"))
         });
         let body = stream::iter([Ok(Bytes::from_static(b"x"))]).chain(rest);
@@ -154,7 +154,7 @@ async fn users_outlive_a_new_cluster_secret() {
 async fn clients_are_known_behind_proxies() {
     for trusted in ["10.0.0.0/24", ""] {
         let activity = Activity::new(Arc::new(ManualClock::at(1)), String::new());
-        let mut told = activity.listen();
+        let mut reported = activity.listen();
         let harness = Harness::with(|config| {
             config.activity = activity;
             config.trusted_proxies = TrustedProxies::read(trusted).expect("a network");
@@ -165,7 +165,7 @@ async fn clients_are_known_behind_proxies() {
             "Action": "s3:GetObject", "Resource": "arn:aws:s3:::bkt/*",
             "Condition": {"IpAddress": {"aws:SourceIp": "203.0.113.0/24"}}}}"#;
         Call::new("PUT", "/bkt?policy").body(policy).send(&harness).await.ok();
-        while told.try_recv().is_ok() {}
+        while reported.try_recv().is_ok() {}
         for (connection, status, client) in
             [([10, 0, 0, 7], 200, "203.0.113.9"), ([192, 0, 2, 7], 403, "192.0.2.7")]
         {
@@ -179,7 +179,7 @@ async fn clients_are_known_behind_proxies() {
             let answer = harness.service.handle(request).await;
             assert_eq!(answer.status().as_u16(), status, "{trusted} {connection:?}");
             drop(answer.into_body().collect().await);
-            assert_eq!(told.recv().await.expect("it was told").client, client);
+            assert_eq!(reported.recv().await.expect("it was told").client, client);
         }
     }
 }

@@ -101,20 +101,20 @@ async fn scripts_see_what_the_rules_let_them_see() {
     let harness = harness().await;
     let from =
         |method: &str, path: &str, origin: &str| Call::new(method, path).header("origin", origin);
-    for (origin, told) in
+    for (origin, reported) in
         [("https://a.example", "https://a.example"), ("https://evil.test", ""), ("null", "")]
     {
         let read = from("GET", "/bkt/k", origin).send(&harness).await;
-        assert_eq!((read.status, allowed(&read)), (200, told));
+        assert_eq!((read.status, allowed(&read)), (200, reported));
         assert!(read.header("vary").contains("Origin"), "{read:?}");
         let absent = from("GET", "/bkt/none", origin).send(&harness).await;
-        assert_eq!((absent.status, allowed(&absent)), (404, told));
+        assert_eq!((absent.status, allowed(&absent)), (404, reported));
         let stranger = from("PUT", "/bkt/k", origin).body("x").send_unsigned(&harness).await;
-        assert_eq!((stranger.status, allowed(&stranger)), (403, told));
+        assert_eq!((stranger.status, allowed(&stranger)), (403, reported));
         let mut call = from("GET", "/bkt/k", origin);
         call.secret_key.push('x');
         let unknown = call.send(&harness).await;
-        assert_eq!((unknown.status, allowed(&unknown)), (403, told));
+        assert_eq!((unknown.status, allowed(&unknown)), (403, reported));
         let deleted = from("DELETE", "/bkt/gone", origin).send(&harness).await;
         assert_eq!((deleted.status, allowed(&deleted)), (204, ""), "no rule names the method");
     }

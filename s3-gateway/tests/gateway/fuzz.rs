@@ -202,7 +202,7 @@ async fn changed_urls_open_nothing_else() {
 async fn proxies_name_clients_that_are_there() {
     const PROXY: &str = "10.0.0.1";
     let activity = Activity::new(Arc::new(ManualClock::at(1)), String::new());
-    let mut told = activity.listen();
+    let mut reported = activity.listen();
     let harness = Harness::with(|config| {
         config.activity = activity;
         config.trusted_proxies = TrustedProxies::read("10.0.0.0/8").expect("a network");
@@ -216,7 +216,7 @@ async fn proxies_name_clients_that_are_there() {
         let request = Request::get("/").header("host", "h").header("x-forwarded-for", &value);
         let request = request.extension(ClientAddress(PROXY.parse().expect("an address")));
         ask(&harness, request.body(s3s::Body::empty()).expect("valid")).await;
-        let client = told.recv().await.expect("it has ended").client.clone();
+        let client = reported.recv().await.expect("it has ended").client.clone();
         let named =
             value.to_str().unwrap_or_default().split(',').map(str::trim).filter_map(|text| {
                 let with_port = || text.parse::<SocketAddr>().ok().map(|address| address.ip());

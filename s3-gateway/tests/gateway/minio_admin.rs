@@ -194,9 +194,9 @@ async fn heals_are_orders() {
     let (mut items, mut summary) = (Vec::new(), Value::Null);
     while summary != "finished" {
         let poll = admin("POST", &format!("v3/heal/bkt?clientToken={token}")).send(&harness).await;
-        let told = json(poll.ok());
-        items.extend(told["items"].as_array().unwrap().clone());
-        summary = told["summary"].clone();
+        let reported = json(poll.ok());
+        items.extend(reported["items"].as_array().unwrap().clone());
+        summary = reported["summary"].clone();
         tokio::task::yield_now().await;
     }
     assert_eq!(items.len(), 2);
@@ -232,11 +232,14 @@ async fn logs_are_told_line_by_line() {
     let log = admin("GET", "v3/log?node=n1&limit=1&logType=all").send(&harness).await;
     let entries: Vec<Value> =
         log.ok().text().lines().map(|line| serde_json::from_str(line).expect("JSON")).collect();
-    let told = |name: &str| entries.iter().map(|entry| entry[name].clone()).collect::<Vec<_>>();
-    assert_eq!(told("message"), ["WARN holdfast: slow path=/d1", LOG[2], LOG[3]]);
-    assert_eq!(told("level"), ["WARN", "ERROR", "INFO"]);
-    assert_eq!(told("time")[..2], ["2026-01-02T03:04:05.000002Z", "2026-01-02T03:04:05.000003Z"]);
-    assert_eq!(told("node"), ["n1:9000"; 3]);
+    let reported = |name: &str| entries.iter().map(|entry| entry[name].clone()).collect::<Vec<_>>();
+    assert_eq!(reported("message"), ["WARN holdfast: slow path=/d1", LOG[2], LOG[3]]);
+    assert_eq!(reported("level"), ["WARN", "ERROR", "INFO"]);
+    assert_eq!(
+        reported("time")[..2],
+        ["2026-01-02T03:04:05.000002Z", "2026-01-02T03:04:05.000003Z"]
+    );
+    assert_eq!(reported("node"), ["n1:9000"; 3]);
     assert_eq!(entries[0]["deploymentid"], "00112233-4455-6677-8899-aabbccddeeff");
     let unknown = admin("GET", "v3/log?node=n9&limit=0").send(&harness).await;
     assert_eq!((unknown.status, &json(&unknown)["Code"]), (400, &"InvalidArgument".into()));
@@ -279,11 +282,11 @@ async fn refusals_are_one_sentence() {
         ("PUT", "v3/set-config-kv", 400, "XMinioAdminConfigBadJSON", "secret key"),
         ("PUT", "v3/set-bucket-quota?bucket=none", 404, "NoSuchBucket", "bucket"),
     ];
-    for (method, path, status, code, told) in rows {
+    for (method, path, status, code, reported) in rows {
         let answer = admin(method, path).send(&harness).await;
         let error = json(&answer);
         assert_eq!((answer.status, &error["Code"]), (status, &code.into()), "{path}: {error}");
-        assert!(error["Message"].as_str().unwrap().contains(told), "{path}: {error}");
+        assert!(error["Message"].as_str().unwrap().contains(reported), "{path}: {error}");
     }
     let quota = |size| admin("PUT", "v3/set-bucket-quota?bucket=bkt").body(size);
     quota(r#"{"quota":0}"#).send(&harness).await.ok();

@@ -68,12 +68,12 @@ async fn settings_go_there_and_back() {
     let archive = admin("GET", "export-bucket-metadata?bucket=").send(&old).await;
     assert_eq!(archive.ok().header("content-type"), "application/zip");
     let import = admin("PUT", "import-bucket-metadata?bucket=").body(archive.body.clone());
-    let told = report(&import.clone().send(&new).await);
+    let reported = report(&import.clone().send(&new).await);
     let is_set = json!({ "isSet": true });
     let expected = json!({
         "bkt": { "policy": is_set, "tagging": is_set, "cors": is_set }, "plain": {}, "listed": {},
     });
-    assert_eq!(told, expected);
+    assert_eq!(reported, expected);
     for (setting, _) in settings {
         let path = format!("/bkt?{setting}");
         assert_eq!(get(&new, &path).await.ok().text(), get(&old, &path).await.text());
@@ -111,19 +111,19 @@ async fn what_is_not_kept_is_named() {
     let import = |bucket: &str| {
         admin("PUT", &format!("import-bucket-metadata?bucket={bucket}")).body(packed(&files))
     };
-    let told = report(&import("").send(&harness).await);
+    let reported = report(&import("").send(&harness).await);
     let error = |bucket: &str, field: &str| {
-        assert_eq!(told[bucket][field]["isSet"], true, "{told}");
-        told[bucket][field]["error"].as_str().unwrap_or_default().to_owned()
+        assert_eq!(reported[bucket][field]["isSet"], true, "{reported}");
+        reported[bucket][field]["error"].as_str().unwrap_or_default().to_owned()
     };
     assert_eq!(error("bkt", "policy"), "");
     assert!(error("bkt", "versioning").contains("one version"));
     assert!(error("bkt", "quota").contains("drives"));
     assert!(error("bkt", "tagging").contains("TagValue"), "& stands in no tag");
     assert_ne!(error("other", "policy"), "", "it is for another bucket");
-    let others = told["bkt"]["error"].as_str().unwrap_or_default();
+    let others = reported["bkt"]["error"].as_str().unwrap_or_default();
     assert!(others.contains("replication.xml: ") && others.contains("later.xml: "), "{others}");
-    assert_eq!(told["other"].as_object().map(serde_json::Map::len), Some(1), "{told}");
+    assert_eq!(reported["other"].as_object().map(serde_json::Map::len), Some(1), "{reported}");
     assert_eq!(get(&harness, "/bkt?policy").await.ok().text(), POLICY);
     get(&harness, "/other?policy").await.refused(404, "NoSuchBucketPolicy");
 

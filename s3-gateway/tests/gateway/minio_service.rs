@@ -131,9 +131,9 @@ fn service(parameters: &str) -> Call {
 
 /// The errors of the nodes by their hosts.
 fn results(answer: &Answer) -> Vec<(String, String)> {
-    let told: Value = serde_json::from_slice(&answer.ok().body).expect("JSON");
+    let reported: Value = serde_json::from_slice(&answer.ok().body).expect("JSON");
     let text = |row: &Value, name: &str| row[name].as_str().expect("a text").to_owned();
-    let rows = told["results"].as_array().expect("rows").iter();
+    let rows = reported["results"].as_array().expect("rows").iter();
     rows.map(|row| (text(row, "host"), text(row, "err"))).collect()
 }
 
@@ -172,8 +172,8 @@ async fn the_others_stay_when_one_is_lost() {
 async fn orders_need_their_rights() {
     let (harness, three) = cluster(1, None);
     let dry = service("action=restart&dry-run=true").send(&harness).await;
-    let told: Value = serde_json::from_slice(&dry.ok().body).expect("JSON");
-    assert_eq!((&told["action"], &told["dryRun"]), (&json!("restart"), &json!(true)));
+    let reported: Value = serde_json::from_slice(&dry.ok().body).expect("JSON");
+    assert_eq!((&reported["action"], &reported["dryRun"]), (&json!("restart"), &json!(true)));
     assert_eq!(results(&dry)[2], ("n3:9000".to_owned(), "its settings are gone".to_owned()));
     harness.user("anna", r#"{"Effect": "Allow", "Action": "admin:ServiceRestart"}"#).await;
     let refused = service("action=stop").by("anna").send(&harness).await;

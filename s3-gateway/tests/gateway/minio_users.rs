@@ -239,9 +239,9 @@ async fn users_have_service_accounts() {
     let many = mc.secret("list-access-keys-bulk?listType=all").await;
     assert_eq!(many["bob"]["serviceAccounts"][0]["accessKey"], json!(key));
     let all = mc.call("GET", "list-access-keys-bulk?listType=all&all=true").await;
-    let told: Value = serde_json::from_slice(&all.body).expect("JSON");
+    let reported: Value = serde_json::from_slice(&all.body).expect("JSON");
     assert_eq!(
-        (all.status, &told["Message"]),
+        (all.status, &reported["Message"]),
         (403, &json!("Access Denied.")),
         "mc asks again then"
     );
@@ -345,8 +345,8 @@ async fn identity_providers() {
     mc.on = Harness::with(|config| config.reports = Some(Arc::new(Trusting)));
     let provider = json!([{ "type": "openid", "name": "_", "enabled": true }]);
     assert_eq!(mc.secret("idp-config/openid").await, provider);
-    let told = mc.secret("idp-config/openid/_").await;
-    let values = told["info"].as_array().expect("settings").iter();
+    let reported = mc.secret("idp-config/openid/_").await;
+    let values = reported["info"].as_array().expect("settings").iter();
     let values: Vec<_> = values.map(|one| format!("{}={}", one["key"], one["value"])).collect();
     assert_eq!(values, [r#""config_url"="https://idp.example/""#, r#""client_id"="store""#]);
     assert_eq!(mc.secret("idp-config/ldap").await, json!([]));

@@ -75,9 +75,9 @@ async fn public_access_can_be_blocked() {
     read().await.refused(403, "AccessDenied");
     block("<BlockPublicPolicy>true</BlockPublicPolicy>").await.ok();
     set_policy(&harness, &policy).await.refused(403, "AccessDenied");
-    let told = get(&harness, "/bkt?publicAccessBlock").await;
+    let reported = get(&harness, "/bkt?publicAccessBlock").await;
     assert_eq!(
-        (told.tag("BlockPublicPolicy"), told.tag("IgnorePublicAcls")),
+        (reported.tag("BlockPublicPolicy"), reported.tag("IgnorePublicAcls")),
         ("true".into(), "false".into())
     );
     assert_eq!(Call::new("DELETE", "/bkt?publicAccessBlock").send(&harness).await.status, 204);
@@ -232,12 +232,12 @@ async fn refusals_say_why_to_who_signs() {
     };
     let read = Call::new("GET", "/bkt/k");
     let why = "s3:GetObject on arn:aws:s3:::bkt/k: nothing allows it";
-    let told = refused(read.clone().by("alice").send(&harness).await);
-    assert_eq!(told, ("Access Denied".to_owned(), why.to_owned()));
+    let reported = refused(read.clone().by("alice").send(&harness).await);
+    assert_eq!(reported, ("Access Denied".to_owned(), why.to_owned()));
     let made = refused(Call::new("PUT", "/new").by("alice").send(&harness).await);
     assert_eq!(made.1, "s3:CreateBucket on arn:aws:s3:::new: nothing allows it");
-    let told = refused(read.send_unsigned(&harness).await);
-    assert_eq!(told, ("Access Denied".to_owned(), String::new()));
+    let reported = refused(read.send_unsigned(&harness).await);
+    assert_eq!(reported, ("Access Denied".to_owned(), String::new()));
 }
 
 /// Goal: strangers get what is public as it is, and nothing that an operator did not mean. Method: headers of the answer asked for

@@ -36,8 +36,8 @@ async fn root_is_told_from_users() {
         let given = asked.send(&harness).await;
         let session = by_session(call, given.ok()).send(&harness).await;
         for answer in [own, session] {
-            let told = (answer.ok().tag("Arn"), answer.tag("Account"));
-            assert_eq!(told, (arn.to_owned(), account.to_owned()));
+            let reported = (answer.ok().tag("Arn"), answer.tag("Account"));
+            assert_eq!(reported, (arn.to_owned(), account.to_owned()));
         }
     }
     let body = r#"{"add-user": {"user": "root", "secret_key": "secret-of-root", "policies": [], "groups": []}}"#;

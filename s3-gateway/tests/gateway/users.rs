@@ -163,14 +163,14 @@ async fn refusals_tell_nothing_of_objects() {
     let limited = add_key(&on, "alice", &policy).await;
     Call::new("PUT", "/bkt").send(&on).await.ok();
     put(&on, "/bkt/there", b"x").await.ok();
-    let mut told = Vec::new();
+    let mut reported = Vec::new();
     for key in ["there", "other"] {
         let answer = call(&limited, "GET", &format!("/bkt/{key}")).send(&on).await;
         answer.refused(403, "AccessDenied");
         assert_eq!(answer.tag("Message"), "Access Denied");
-        told.push(answer.tag("Detail").replace(key, "it"));
+        reported.push(answer.tag("Detail").replace(key, "it"));
     }
-    assert!(told[0].contains("s3:GetObject on") && told[0] == told[1], "{told:?}");
+    assert!(reported[0].contains("s3:GetObject on") && reported[0] == reported[1], "{reported:?}");
 }
 
 /// Goal: who has a limited or temporary key of an administrator does not get further by making others more than they are. Method:
@@ -412,14 +412,14 @@ async fn decisions_are_explained() {
     order(&on, &root(), &UserOrder::SetPolicy { policy, document }).await.ok();
     let bob = add_user(&on, "bob", &["lists"]).await;
     for (keys, note) in [(&alice, ""), (&bob, "there is no such object")] {
-        let told = post(&on, keys, "decision", &get("", "photos/none", "")).await;
-        let decision: DecisionView = view(&told);
+        let reported = post(&on, keys, "decision", &get("", "photos/none", "")).await;
+        let decision: DecisionView = view(&reported);
         assert_eq!((decision.is_allowed, decision.note.as_str()), (false, note), "{}", keys.0);
     }
     let disable = UserOrder::EnableUser { user: "alice".to_owned(), is_enabled: false };
     order(&on, &root(), &disable).await.ok();
-    let told = post(&on, &root(), "decision", &get("alice", "photos/a.jpg", "")).await;
-    assert_eq!(view::<DecisionView>(&told).why, "the user is disabled");
+    let reported = post(&on, &root(), "decision", &get("alice", "photos/a.jpg", "")).await;
+    assert_eq!(view::<DecisionView>(&reported).why, "the user is disabled");
 }
 
 /// Goal: users move from one cluster to another with their keys. Method: an export that is imported elsewhere, by root

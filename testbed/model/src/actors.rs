@@ -47,7 +47,7 @@ impl World {
             .filter(|(_, op)| matches!(op.ask, Ask::Put | Ask::Create | Ask::Replace(_)));
         let writes: Vec<Id> = writes.map(|(id, _)| id).collect();
         // Version ids are drawn at random: who asks for a version was told of it.
-        let told: Vec<Id> =
+        let result: Vec<Id> =
             writes.iter().copied().filter(|id| self.history.is_known(*id)).collect();
         let some = |world: &mut Self, of: &[Id]| {
             let count = of.len() as u64;
@@ -64,7 +64,7 @@ impl World {
             Plan::Get => Ask::Get,
             Plan::DeleteVersion => Ask::DeleteVersion(some(self, &writes)?),
             Plan::Replace => Ask::Replace(some(self, &writes)?),
-            Plan::GetVersion => Ask::GetVersion(some(self, &told)?),
+            Plan::GetVersion => Ask::GetVersion(some(self, &result)?),
         })
     }
 

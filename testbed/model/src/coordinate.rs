@@ -15,7 +15,7 @@ use super::{
     bugs::Bug,
     config::Settles,
     drive::Request,
-    history::{Ask, Id, Told},
+    history::{Ask, ClientResult, Id},
     ids::{id_of, is_clients, operation_of, shapes_of, value_of},
     task::{AnyMachine, Ended, Installed, Work},
     world::World,
@@ -223,68 +223,70 @@ impl World {
     }
 
     fn end_client(&mut self, at: usize, id: Id, ended: Ended) {
-        let told = match ended {
+        let result = match ended {
             Ended::Write(Err(Failure::Unknown { .. })) if self.bug == Some(Bug::ThinSettle) => {
                 self.thin_settle(at, id);
-                Told::Open
+                ClientResult::Open
             }
             Ended::Write(Err(Failure::Unknown { .. }))
             | Ended::Decide(Err(Failure::Unknown { .. })) => {
                 if let Some(machine) = self.again(at, id) {
                     return self.replace(at, machine);
                 }
-                Told::Open
+                ClientResult::Open
             }
-            Ended::Write(outcome) => write_told(outcome.map(|_| Told::Done)),
-            Ended::Decide(Ok(Decided::Kept)) => Told::Kept(self.tasks[at].saw),
-            Ended::Decide(outcome) => write_told(outcome.map(|_| Told::Done)),
+            Ended::Write(outcome) => write_outcome(outcome.map(|_| ClientResult::Done)),
+            Ended::Decide(Ok(Decided::Kept)) => ClientResult::Kept(self.tasks[at].saw),
+            Ended::Decide(outcome) => write_outcome(outcome.map(|_| ClientResult::Done)),
             Ended::Read(Ok(Seen::Open(head))) if self.bug == Some(Bug::SkipOpen) => {
-                Told::Value(self.below(at, &head))
+                ClientResult::Value(self.below(at, &head))
             }
             Ended::Read(Ok(Seen::Open(_))) => return self.resolve(at, id),
-            Ended::Read(Ok(Seen::Found(head))) => Told::Value(head.as_ref().and_then(value_of)),
+            Ended::Read(Ok(Seen::Found(head))) => {
+                ClientResult::Value(head.as_ref().and_then(value_of))
+            }
             Ended::Resolve(Ok(head)) => match self.resolved(at, id, head) {
-                Some(told) => told,
+                Some(result) => result,
                 None => return,
             },
-            Ended::Read(Err(_)) | Ended::Resolve(Err(_)) => Told::Void,
+            Ended::Read(Err(_)) | Ended::Resolve(Err(_)) => ClientResult::Void,
         };
-        self.tell(at, id, told);
+        self.tell(at, id, result);
     }
 
     fn tell_done(&mut self, at: usize) {
         if let Work::Client { id, .. } = self.tasks[at].work {
-            self.tell(at, id, Told::Done);
+            self.tell(at, id, ClientResult::Done);
         }
     }
 
-    fn tell(&mut self, at: usize, id: Id, told: Told) {
+    fn tell(&mut self, at: usize, id: Id, result: ClientResult) {
         let Work::Client { client, .. } = self.tasks[at].work else { return };
         self.tasks[at].over = true;
         self.clients[client].busy = false;
-        self.history.tell(id, told);
+        self.history.tell(id, result);
         let chosen = self.tasks[at].machine.settlement().map(|settlement| settlement.operation);
         // What was overtaken before it was answered, after it took several shapes, has none to look at.
         let only = (self.tasks[at].shape == 0).then(|| operation_of(id));
         if let Some(operation) =
             chosen.filter(|chosen| is_clients(*chosen) && id_of(*chosen) == id).or(only)
         {
-            self.note_acknowledged(id, operation, told);
+            self.note_acknowledged(id, operation, result);
         }
-        self.say(|| format!("client {client} is told {id}: {told:?}"));
-        if let Told::Value(Some(value)) | Told::Kept(Some(value)) = told {
+        self.say(|| format!("client {client} is told {id}: {result:?}"));
+        if let ClientResult::Value(Some(value)) | ClientResult::Kept(Some(value)) = result {
             self.read.insert(value);
             self.check_shards(value);
         }
     }
 
-    fn note_acknowledged(&mut self, id: Id, operation: OperationId, told: Told) {
+    fn note_acknowledged(&mut self, id: Id, operation: OperationId, result: ClientResult) {
         let version = match self.history.ops[id].ask {
             Ask::DeleteVersion(gone) => self.version_of(gone),
             Ask::Delete => holdfast_types::VersionId::NULL,
             _ => self.version_of(id),
         };
-        if let (Told::Done, Some(ballot)) = (told, self.highest_of(operation)) {
+        if let (ClientResult::Done, Some(ballot)) = (result, self.highest_of(operation)) {
             let highest = self.acknowledged.entry(version).or_default();
             *highest = (ballot, operation).max(*highest);
         }
@@ -309,7 +311,7 @@ impl World {
     fn excuse(&mut self, value: Id) {
         let rotten = self.budgets.rots < self.config.budgets.rots;
         let replaced = rotten || self.drives.iter().any(|drive| drive.identity > 0);
-        let acknowledged = self.history.ops[value].told == Told::Done;
+        let acknowledged = self.history.ops[value].result == ClientResult::Done;
         self.excused |= replaced && !acknowledged && self.is_short(value);
     }
 
@@ -333,7 +335,7 @@ impl World {
     }
 
     /// What a resolved head means for a reader: under a tombstone another version may be the latest.
-    fn resolved(&mut self, at: usize, id: Id, head: Option<Candidate>) -> Option<Told> {
+    fn resolved(&mut self, at: usize, id: Id, head: Option<Candidate>) -> Option<ClientResult> {
         let gone = head.as_ref().is_some_and(|h| h.entry.kind == EntryKind::Tombstone);
         let latest = self.history.ops[id].ask == Ask::Get && self.config.versioned;
         let settles = match self.config.settles {
@@ -346,11 +348,11 @@ impl World {
             self.send_settle(settlement, epoch);
         }
         if !(gone && latest) {
-            return Some(Told::Value(head.as_ref().and_then(value_of)));
+            return Some(ClientResult::Value(head.as_ref().and_then(value_of)));
         }
         self.tasks[at].tries += 1;
         if self.tasks[at].tries > 8 {
-            return Some(Told::Void);
+            return Some(ClientResult::Void);
         }
         let drives = self.tasks[at].drives;
         let reader = self.reader(Target::Latest, drives);
@@ -454,10 +456,10 @@ impl World {
     }
 }
 
-fn write_told(outcome: Result<Told, Failure>) -> Told {
+fn write_outcome(outcome: Result<ClientResult, Failure>) -> ClientResult {
     match outcome {
-        Ok(told) => told,
-        Err(Failure::Unknown { .. }) => Told::Open,
-        Err(_) => Told::Void,
+        Ok(result) => result,
+        Err(Failure::Unknown { .. }) => ClientResult::Open,
+        Err(_) => ClientResult::Void,
     }
 }

@@ -4,7 +4,7 @@ use holdfast_register::{HolderMask, Target};
 
 use super::{
     drive::Stage,
-    history::{Ask, Id, Told},
+    history::{Ask, ClientResult, Id},
     task::{AnyMachine, Work},
     world::{Event, World},
 };
@@ -101,7 +101,7 @@ impl Finale<'_> {
             let work = Work::Client { client: 0, id };
             self.0.spawn(work, machine, drives, 0, self.0.epoch);
             self.run_quietly();
-            if matches!(self.0.history.ops[id].told, Told::Open | Told::Void) {
+            if matches!(self.0.history.ops[id].result, ClientResult::Open | ClientResult::Void) {
                 self.0.violate(format!("{ask:?} is not answered though all drives are up"));
             }
         }

@@ -32,7 +32,7 @@ pub enum Ask {
 
 /// What it was told.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
-pub enum Told {
+pub enum ClientResult {
     /// Nothing yet, or that the effect is unknown.
     Open,
     /// An error that says that nothing was done.
@@ -53,7 +53,7 @@ pub(crate) struct Op {
     /// When.
     pub from: u32,
     /// What was told.
-    pub told: Told,
+    pub result: ClientResult,
     /// When; nothing yet at `u32::MAX`.
     pub to: u32,
 }
@@ -70,38 +70,38 @@ impl History {
     /// A client asks.
     pub fn ask(&mut self, ask: Ask) -> Id {
         self.clock += 1;
-        self.ops.push(Op { ask, from: self.clock, told: Told::Open, to: u32::MAX });
+        self.ops.push(Op { ask, from: self.clock, result: ClientResult::Open, to: u32::MAX });
         self.ops.len() - 1
     }
 
     /// A client is told.
-    pub fn tell(&mut self, id: Id, told: Told) {
+    pub fn tell(&mut self, id: Id, result: ClientResult) {
         self.clock += 1;
-        self.ops[id].told = told;
-        if told != Told::Open {
+        self.ops[id].result = result;
+        if result != ClientResult::Open {
             self.ops[id].to = self.clock;
         }
     }
 
     /// Whether a client was told of a version: that it was written, or by reading it.
     pub fn is_known(&self, version: Id) -> bool {
-        let seen = |told| matches!(told, Told::Value(Some(seen)) | Told::Kept(Some(seen)) if seen == version);
-        self.ops[version].told == Told::Done || self.ops.iter().any(|op| seen(op.told))
+        let seen = |result| matches!(result, ClientResult::Value(Some(seen)) | ClientResult::Kept(Some(seen)) if seen == version);
+        self.ops[version].result == ClientResult::Done || self.ops.iter().any(|op| seen(op.result))
     }
 
     /// All that its judgement rests on: what was asked and told, and which operations had returned before
     /// which others began, whatever the order of returns among each other.
-    pub(crate) fn outline(&self) -> Vec<(Ask, Told, u64)> {
+    pub(crate) fn outline(&self) -> Vec<(Ask, ClientResult, u64)> {
         let before = |from: u32| {
             let returned = self.ops.iter().enumerate().filter(|(_, op)| op.to <= from);
             returned.fold(0, |mask, (id, _)| mask | 1 << id)
         };
-        self.ops.iter().map(|op| (op.ask, op.told, before(op.from))).collect()
+        self.ops.iter().map(|op| (op.ask, op.result, before(op.from))).collect()
     }
 
     /// Whether some order of the operations that keeps real time explains everything told.
     pub(crate) fn is_linearizable(&self, versioned: bool) -> bool {
-        let needed = |op: &Op| !matches!(op.told, Told::Open | Told::Void);
+        let needed = |op: &Op| !matches!(op.result, ClientResult::Open | ClientResult::Void);
         let mask = |keep: &dyn Fn(&Op) -> bool| {
             let bits = self.ops.iter().enumerate().filter(|(_, op)| keep(op)).map(|(i, _)| 1 << i);
             bits.fold(0_u64, |all, bit| all | bit)
@@ -109,7 +109,7 @@ impl History {
         let goal = mask(&needed);
         let usable = mask(&|op| {
             let reads = matches!(op.ask, Ask::Get | Ask::GetVersion(_));
-            op.told != Told::Void && !(reads && op.told == Told::Open)
+            op.result != ClientResult::Void && !(reads && op.result == ClientResult::Open)
         });
         let mut seen = HashSet::new();
         let mut work = vec![(0_u64, Vec::<Id>::new())];
@@ -137,14 +137,14 @@ impl History {
 /// The stacks that an operation may leave, none when it cannot happen now.
 fn apply(id: Id, op: Op, stack: &[Id], versioned: bool) -> Vec<Vec<Id>> {
     let top = stack.last().copied();
-    let open = op.told == Told::Open;
-    match (op.ask, op.told) {
-        (Ask::Get, Told::Value(value)) => same(value == top, stack),
-        (Ask::GetVersion(version), Told::Value(value)) => {
+    let open = op.result == ClientResult::Open;
+    match (op.ask, op.result) {
+        (Ask::Get, ClientResult::Value(value)) => same(value == top, stack),
+        (Ask::GetVersion(version), ClientResult::Value(value)) => {
             let there = stack.contains(&version);
             same(value == there.then_some(version), stack)
         }
-        (_, Told::Kept(current)) => {
+        (_, ClientResult::Kept(current)) => {
             let fails = match op.ask {
                 Ask::Create => top.is_some(),
                 Ask::Replace(wanted) => top != Some(wanted),
@@ -153,7 +153,9 @@ fn apply(id: Id, op: Op, stack: &[Id], versioned: bool) -> Vec<Vec<Id>> {
             same(current == top && fails, stack)
         }
         (Ask::Put, _) => written(id, stack, versioned, open),
-        (Ask::Create | Ask::Replace(_), Told::Open) if versioned => written(id, stack, true, true),
+        (Ask::Create | Ask::Replace(_), ClientResult::Open) if versioned => {
+            written(id, stack, true, true)
+        }
         (Ask::Create, _) if top.is_none() => written(id, stack, versioned, open),
         (Ask::Replace(wanted), _) if top == Some(wanted) => written(id, stack, versioned, open),
         (Ask::Delete, _) => vec![Vec::new()],
@@ -193,10 +195,10 @@ mod tests {
             let mut history = History::default();
             for _ in 0..2 {
                 let put = history.ask(Ask::Put);
-                history.tell(put, Told::Done);
+                history.tell(put, ClientResult::Done);
             }
             let get = history.ask(Ask::Get);
-            history.tell(get, Told::Value(last));
+            history.tell(get, ClientResult::Value(last));
             assert_eq!(history.is_linearizable(false), fine, "{last:?}");
         }
     }
@@ -210,10 +212,10 @@ mod tests {
         {
             let mut history = History::default();
             let put = history.ask(Ask::Put);
-            history.tell(put, Told::Open);
+            history.tell(put, ClientResult::Open);
             for seen in [first, second] {
                 let get = history.ask(Ask::Get);
-                history.tell(get, Told::Value(seen.then_some(put)));
+                history.tell(get, ClientResult::Value(seen.then_some(put)));
             }
             assert_eq!(history.is_linearizable(false), fine, "{first} {second}");
         }
@@ -223,17 +225,17 @@ mod tests {
     /// first unknown or acknowledged, then a read of the first as if it lay below the second.
     #[test]
     fn only_unknown_versions_slip_below() {
-        for (told, fine) in [(Told::Open, true), (Told::Void, false)] {
+        for (result, fine) in [(ClientResult::Open, true), (ClientResult::Void, false)] {
             let mut history = History::default();
             let below = history.ask(Ask::Put);
-            history.tell(below, told);
+            history.tell(below, result);
             let above = history.ask(Ask::Put);
-            history.tell(above, Told::Done);
+            history.tell(above, ClientResult::Done);
             let get = history.ask(Ask::GetVersion(below));
-            history.tell(get, Told::Value(Some(below)));
+            history.tell(get, ClientResult::Value(Some(below)));
             let latest = history.ask(Ask::Get);
-            history.tell(latest, Told::Value(Some(above)));
-            assert_eq!(history.is_linearizable(true), fine, "{told:?}");
+            history.tell(latest, ClientResult::Value(Some(above)));
+            assert_eq!(history.is_linearizable(true), fine, "{result:?}");
         }
     }
 }

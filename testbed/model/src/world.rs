@@ -9,7 +9,7 @@ use super::{
     bugs::Bug,
     config::{Budgets, Config, Faults, Plan, Swarm},
     drive::{Message, Request, SimDrive, Stage},
-    history::{History, Id, Told},
+    history::{ClientResult, History, Id},
     rng::Rng,
     task::{AnyMachine, Task, Work, answered_once},
 };
@@ -369,7 +369,8 @@ impl World {
         let held = self.drives[usize::from(drive)].state.registers.values();
         held.flat_map(|register| &register.entries).all(|held| {
             let id = super::ids::id_of(held.entry.operation);
-            let acknowledged = self.history.ops.get(id).is_some_and(|op| op.told == Told::Done);
+            let acknowledged =
+                self.history.ops.get(id).is_some_and(|op| op.result == ClientResult::Done);
             let left = self.whole(held.entry.operation).without(drive).count();
             acknowledged || left >= held.entry.data_shards() || !self.read.contains(&id)
         })

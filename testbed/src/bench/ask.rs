@@ -51,15 +51,15 @@ impl Client {
         query: &[(&str, &str)],
         headers: &[(&str, String)],
         payload: Payload,
-        patience: Duration,
+        time_limit: Duration,
     ) -> Result<Answer, NoAnswer> {
-        let connected = timeout(patience, self.connect()).await;
+        let connected = timeout(time_limit, self.connect()).await;
         match connected {
             Ok(Ok(_)) => {}
             Ok(Err(error)) => return Err(NoAnswer::NotSent(error.to_string())),
             Err(_) => return Err(NoAnswer::NotSent("no connection in time".to_owned())),
         }
-        let asked = timeout(patience, self.exchange(method, key, query, headers, payload)).await;
+        let asked = timeout(time_limit, self.exchange(method, key, query, headers, payload)).await;
         let done = asked.unwrap_or_else(|_| Err("timed out".to_owned()));
         done.map_err(|why| {
             self.disconnect();

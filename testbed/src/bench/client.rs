@@ -42,7 +42,7 @@ pub use super::failure::OpError;
 pub const PAGE_KEYS_MAX: u16 = 1_000;
 
 /// A request that takes longer has failed.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// From so many bytes on bodies are signed chunk by chunk, as SDKs do that need not read them twice.
 const CHUNKED_BYTES: u64 = 1 << 20;
@@ -167,7 +167,7 @@ impl Client {
 
     /// S3: GetObject; every byte is compared with `content`.
     pub async fn get(&mut self, key: &str, mut content: Window) -> Result<(), OpError> {
-        let limit = timeout(PATIENCE, async {
+        let limit = timeout(TIMEOUT, async {
             let mut response = self.send(Method::GET, key, &[], &[], Payload::EMPTY).await?;
             while let Some(frame) = response.body_mut().frame().await {
                 let frame = frame.map_err(OpError::transport)?;
@@ -189,7 +189,7 @@ impl Client {
 
     /// S3: HeadObject; the size is compared.
     pub async fn head(&mut self, key: &str, size: u64) -> Result<(), OpError> {
-        let limit = timeout(PATIENCE, self.send(Method::HEAD, key, &[], &[], Payload::EMPTY));
+        let limit = timeout(TIMEOUT, self.send(Method::HEAD, key, &[], &[], Payload::EMPTY));
         let done = limit.await.unwrap_or_else(|_| Err(OpError::transport("timed out")));
         let response = self.forget_broken(done)?;
         let length = response.headers().get(http::header::CONTENT_LENGTH);
@@ -265,7 +265,7 @@ impl Client {
         headers: &[(&str, String)],
         payload: Payload,
     ) -> Result<String, OpError> {
-        let limit = timeout(PATIENCE, async {
+        let limit = timeout(TIMEOUT, async {
             let response = self.send(method, key, query, headers, payload).await?;
             let body = response.into_body().collect().await.map_err(OpError::transport)?;
             Ok(String::from_utf8_lossy(&body.to_bytes()).into_owned())

@@ -32,10 +32,10 @@ fn behind(message: &str) -> String {
 }
 
 impl OpError {
-    /// A server's error. `told` gives the elements of its body.
-    pub fn answered(status: StatusCode, told: impl Fn(&str) -> Option<String>) -> Self {
+    /// A server's error. `element_text` gives the elements of its body.
+    pub fn answered(status: StatusCode, element_text: impl Fn(&str) -> Option<String>) -> Self {
         let text = |name| {
-            let text = told(name).unwrap_or_default();
+            let text = element_text(name).unwrap_or_default();
             text.chars().take(SENTENCE_CHARS_MAX).collect()
         };
         Self::Status { status, code: text("Code"), message: text("Message") }

@@ -16,7 +16,7 @@ use crate::{
 };
 
 /// How long a daemon may take to see a control file.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Makes a drive hang, or go on.
 pub(super) fn hang(dir: &Path, node: usize, drive: usize, on: bool) -> Result<()> {
@@ -64,11 +64,11 @@ fn seen(dir: &Path, node: usize, name: &str, on: bool) -> Result<()> {
     let cluster = Cluster::load(dir)?;
     let process = cluster.nodes[cluster.place(node)?].process();
     let runs = || process.is_some_and(|process| process.is_alive() && !process.is_stopped());
-    let told: PathBuf = dir.join(FAULTS_FOLDER).join(format!("{name}.on"));
-    if !wait_until(PATIENCE, || !runs() || told.exists() == on) {
+    let marker: PathBuf = dir.join(FAULTS_FOLDER).join(format!("{name}.on"));
+    if !wait_until(TIMEOUT, || !runs() || marker.exists() == on) {
         bail!(
             "node {node} did not see {name} within {} s: was it started by `testbed up`?",
-            PATIENCE.as_secs()
+            TIMEOUT.as_secs()
         );
     }
     Ok(())

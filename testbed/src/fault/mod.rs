@@ -33,7 +33,7 @@ use crate::{
 const INDEX_FOLDER: &str = "index/sled";
 
 /// How long a node may take to do as it was told.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Do something to a node.
 #[derive(clap::Args)]
@@ -132,8 +132,8 @@ pub enum Fault {
 
 /// Brings the fault into effect.
 pub fn run(args: &Args) -> Result<()> {
-    if let Some(told) = bring_about(&args.dir, args.fault)? {
-        say!("{told}");
+    if let Some(reported) = bring_about(&args.dir, args.fault)? {
+        say!("{reported}");
     }
     Ok(())
 }
@@ -204,10 +204,10 @@ fn to_node(dir: &Path, fault: Fault) -> Result<()> {
         }
         Fault::StopNode { node } => {
             let process = running(dir, node)?;
-            let drained = process.terminate(PATIENCE)?;
+            let drained = process.terminate(TIMEOUT)?;
             record_gone(dir, node, process)?;
             if !drained {
-                bail!("node {node} ignored SIGTERM for {} s and was killed", PATIENCE.as_secs());
+                bail!("node {node} ignored SIGTERM for {} s and was killed", TIMEOUT.as_secs());
             }
             Ok(())
         }
@@ -215,12 +215,12 @@ fn to_node(dir: &Path, fault: Fault) -> Result<()> {
         Fault::PauseNode { node } => {
             let process = running(dir, node)?;
             process.signal(Signal::STOP)?;
-            expect(node, "stop", wait_until(PATIENCE, || process.is_stopped()))
+            expect(node, "stop", wait_until(TIMEOUT, || process.is_stopped()))
         }
         Fault::ResumeNode { node } => {
             let process = running(dir, node)?;
             process.signal(Signal::CONT)?;
-            expect(node, "go on", wait_until(PATIENCE, || !process.is_stopped()))
+            expect(node, "go on", wait_until(TIMEOUT, || !process.is_stopped()))
         }
         _ => unreachable!("drives and links are dealt with above"),
     }
@@ -228,7 +228,7 @@ fn to_node(dir: &Path, fault: Fault) -> Result<()> {
 
 fn expect(node: usize, what: &str, happened: bool) -> Result<()> {
     if !happened {
-        bail!("node {node} did not {what} within {} s", PATIENCE.as_secs());
+        bail!("node {node} did not {what} within {} s", TIMEOUT.as_secs());
     }
     Ok(())
 }
@@ -255,7 +255,7 @@ fn record_gone(dir: &Path, node: usize, process: Process) -> Result<()> {
 /// Starts a node with the arguments it had, and waits until it is ready. The lock is not held while
 /// waiting: nodes that need each other to be ready may be started at the same time.
 fn start(dir: &Path, node: usize) -> Result<()> {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     let cluster = Cluster::update(dir, |cluster| {
         let place = cluster.place(node)?;
         if cluster.nodes[place].process().is_some_and(|process| process.is_alive()) {

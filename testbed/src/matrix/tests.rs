@@ -224,8 +224,8 @@ async fn errors_are_named() {
     // Each object has a sentence of its own; the first few are kept, each once.
     let different: std::collections::BTreeSet<&String> = samples.iter().collect();
     assert!(different.len() == 5 && samples.len() == 5, "{samples:?}");
-    let told = "404 Not Found NoSuchKey: There is no <b>read/";
-    assert!(samples.iter().all(|sample| sample.starts_with(told)), "{samples:?}");
+    let reported = "404 Not Found NoSuchKey: There is no <b>read/";
+    assert!(samples.iter().all(|sample| sample.starts_with(reported)), "{samples:?}");
     let page = report::page(&conductor.matrix);
     assert!(page.contains("x 404 Not Found NoSuchKey"));
     assert!(page.contains("NoSuchKey: There is no &lt;b&gt;read/") && !page.contains("<b>read/"));

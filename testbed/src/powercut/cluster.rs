@@ -116,17 +116,17 @@ fn keep(shared: &Shared, home: &Path, rig: &mut Rig, cuts: u32) -> Result<bool> 
         let _ = bring_about(home, Fault::KillNode { node });
     }
     let history = home.join("history.txt");
-    let mut told = format!("after {cuts} cuts\n{}\n", violations.join("\n"));
-    told += &shared.uploads.stories().join("\n");
+    let mut account = format!("after {cuts} cuts\n{}\n", violations.join("\n"));
+    account += &shared.uploads.stories().join("\n");
     shared.book.with_histories(|keys| {
         for ((group, key), log) in keys {
-            told += &format!("\n{}", torture::key_name(*group, *key));
+            account += &format!("\n{}", torture::key_name(*group, *key));
             let mut events: Vec<_> = log.events.iter().collect();
             events.sort_by_key(|event| event.called);
-            events.iter().for_each(|event| told += &format!("\n  {event:?}"));
+            events.iter().for_each(|event| account += &format!("\n  {event:?}"));
         }
     });
-    std::fs::write(&history, told).with_context(|| format!("write {}", history.display()))?;
+    std::fs::write(&history, account).with_context(|| format!("write {}", history.display()))?;
     let image = rig.keep();
     eprintln!("testbed: kept {} (drives' images) and {}", image.display(), history.display());
     Ok(true)

@@ -37,7 +37,7 @@ const BUCKET: BucketId = BucketId(0xb);
 const SHARD: ShardIndex = ShardIndex(0);
 
 /// A request takes no longer, on a machine that is busy with other things, too.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Small files and small bounds: segments, volumes, runs and manifests come and go within a second.
 fn options() -> DriveOptions {
@@ -123,10 +123,10 @@ impl Subject {
             clock,
         };
         let handle = start_supervisor(config)?;
-        if !handle.opened(PATIENCE).await {
-            bail!("the drive was not open within {} s", PATIENCE.as_secs());
+        if !handle.opened(TIMEOUT).await {
+            bail!("the drive was not open within {} s", TIMEOUT.as_secs());
         }
-        for facts in handle.drives(PATIENCE).await {
+        for facts in handle.drives(TIMEOUT).await {
             if !matches!(facts.state, DriveState::Healthy | DriveState::Reindexing) {
                 bail!("the drive is {}: {}", facts.state.name(), facts.reason);
             }
@@ -137,12 +137,12 @@ impl Subject {
 
     /// Closes it in order.
     pub async fn close(self) {
-        self.handle.shutdown(PATIENCE).await;
+        self.handle.shutdown(TIMEOUT).await;
     }
 
     async fn call(&self, request: DriveRequest) -> Result<DriveReply, DriveError> {
         loop {
-            let mut answers = self.node.call(PATIENCE, vec![(DRIVE, request.clone())]).await;
+            let mut answers = self.node.call(TIMEOUT, vec![(DRIVE, request.clone())]).await;
             match answers.pop().expect("one answer a request") {
                 Err(error) if error.class() == ErrorClass::Overloaded => {
                     tokio::time::sleep(Duration::from_millis(10)).await;

@@ -173,8 +173,8 @@ impl Ledger {
 fn asked_last<'a>(
     of_key: impl DoubleEndedIterator<Item = (&'a Op, &'a Written)>,
 ) -> Vec<(&'a Op, &'a Written)> {
-    const TOLD: usize = 6;
-    of_key.rev().take(TOLD).collect()
+    const EVENTS_SHOWN: usize = 6;
+    of_key.rev().take(EVENTS_SHOWN).collect()
 }
 
 #[cfg(test)]

@@ -246,15 +246,15 @@ fn write(file: &Path, report: &Json) -> Result<()> {
 /// Cores and processor of this machine, as Linux names them.
 fn machine() -> String {
     let cores = std::thread::available_parallelism().map_or(0, std::num::NonZero::get);
-    let told = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
-    let model = told.lines().find_map(|line| line.strip_prefix("model name")?.split_once(": "));
+    let printed = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
+    let model = printed.lines().find_map(|line| line.strip_prefix("model name")?.split_once(": "));
     format!("{cores} cores, {}", model.map_or("unknown processor", |(_, model)| model))
 }
 
 /// The commit of the checkout that this is run in, as git tells; marked when it has changes.
 fn commit() -> Option<String> {
     let line = ["describe", "--always", "--dirty", "--exclude=*"];
-    let told = Command::new("git").args(line).stderr(Stdio::null()).output().ok()?;
-    let text = String::from_utf8(told.stdout).ok()?.trim().to_owned();
-    (told.status.success() && !text.is_empty()).then_some(text)
+    let printed = Command::new("git").args(line).stderr(Stdio::null()).output().ok()?;
+    let text = String::from_utf8(printed.stdout).ok()?.trim().to_owned();
+    (printed.status.success() && !text.is_empty()).then_some(text)
 }

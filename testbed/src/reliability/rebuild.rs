@@ -30,7 +30,7 @@ const REBUILT_WITHIN: Duration = Duration::from_secs(900);
 const FULL_WIDTH_WITHIN: Duration = Duration::from_secs(300);
 
 /// The drive counts as soon as it has noted its proof; its node tells so when it has heard of that, within this time.
-const TOLD_WITHIN: Duration = Duration::from_secs(30);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How often the drives are looked at.
 const LOOK_AGAIN: Duration = Duration::from_millis(250);
@@ -185,8 +185,8 @@ async fn wipe(home: &mut Home, group: &[(usize, usize)]) -> Result<Result<Vec<Re
     }
     let mut rebuilt = Vec::new();
     for (path, seconds) in seconds {
-        match told(home, &path).await {
-            Ok(told) => rebuilt.push(Rebuilt { path, seconds, ..told }),
+        match reported(home, &path).await {
+            Ok(reported) => rebuilt.push(Rebuilt { path, seconds, ..reported }),
             Err(why) => return Ok(Err(why)),
         }
     }
@@ -200,20 +200,20 @@ fn identity(drives: &[Json], path: &Path) -> String {
 }
 
 /// What the drive's own node tells of its rebuild, once it is over; the proof must be there.
-async fn told(home: &mut Home, path: &str) -> Result<Rebuilt, String> {
+async fn reported(home: &mut Home, path: &str) -> Result<Rebuilt, String> {
     let begin = Instant::now();
     loop {
-        if let Some(rebuilt) = told_by_a_node(home, path).await? {
+        if let Some(rebuilt) = reported_by_a_node(home, path).await? {
             return Ok(rebuilt);
         }
-        if begin.elapsed() > TOLD_WITHIN {
+        if begin.elapsed() > REPORT_TIMEOUT {
             return Err(format!("{path}: no node tells of its rebuild"));
         }
         tokio::time::sleep(LOOK_AGAIN).await;
     }
 }
 
-async fn told_by_a_node(home: &mut Home, path: &str) -> Result<Option<Rebuilt>, String> {
+async fn reported_by_a_node(home: &mut Home, path: &str) -> Result<Option<Rebuilt>, String> {
     for node in 0..home.targets.len() {
         let heal = home.admin.get(node, "v1/heal", &[]).await?.unwrap_or_default();
         let all = heal["rebuilds"].as_array().cloned().unwrap_or_default();

@@ -18,7 +18,7 @@ pub(crate) const GROUP_KEYS: usize = 8;
 const GROUP_OPS: usize = 480;
 
 /// Violations that are told; more of the same help nobody.
-const TOLD_MAX: usize = 50;
+const LISTED_MAX: usize = 50;
 
 /// Characters of a violation that are kept: a bucket's whole life, a key's history around the spot.
 const VIOLATION_CHARS: usize = 6_000;
@@ -163,7 +163,7 @@ impl Book {
     pub fn cause(&self, why: &str) {
         let short: String = why.chars().take(CAUSE_CHARS).collect();
         let mut inner = self.inner();
-        if inner.causes.len() < TOLD_MAX || inner.causes.contains_key(&short) {
+        if inner.causes.len() < LISTED_MAX || inner.causes.contains_key(&short) {
             *inner.causes.entry(short).or_default() += 1;
         }
     }
@@ -179,7 +179,7 @@ impl Book {
             what.truncate(end);
         }
         let mut inner = self.inner();
-        if inner.violations.len() < TOLD_MAX {
+        if inner.violations.len() < LISTED_MAX {
             eprintln!("testbed: VIOLATION {what}");
             inner.violations.push(what);
         }

@@ -14,7 +14,7 @@ use super::{
     book::{Book, GROUP_KEYS, group_prefix, key_name},
     checker::{
         Event,
-        key::{KeyOp, Told, Value},
+        key::{KeyOp, Value, WriteResult},
     },
     left::Uploads,
     outcome::Outcome,
@@ -27,7 +27,7 @@ use crate::bench::{
 
 /// A request that takes longer has an unknown outcome. Above the product's own deadline for one call to
 /// a node, so that what a node can still decide is decided.
-const PATIENCE: Duration = Duration::from_secs(25);
+const TIMEOUT: Duration = Duration::from_secs(25);
 
 /// A node that did not answer is left alone this long, as a load balancer would.
 const SHUN: Duration = Duration::from_millis(1_500);
@@ -144,7 +144,7 @@ impl Worker {
         let book = &self.shared.book;
         let (client, shunned_until) = &mut self.clients[self.node];
         let called = book.now();
-        match client.ask(method, key, query, headers, payload, PATIENCE).await {
+        match client.ask(method, key, query, headers, payload, TIMEOUT).await {
             Ok(answer) => {
                 let returned = book.now();
                 if answer.status == StatusCode::SERVICE_UNAVAILABLE
@@ -194,27 +194,32 @@ impl Worker {
         key: usize,
         outcome: Outcome,
         value: Option<Value>,
-        op: impl Fn(Told) -> KeyOp,
+        op: impl Fn(WriteResult) -> KeyOp,
     ) {
         let book = &self.shared.book;
         match outcome {
             Outcome::NotSent => {}
             Outcome::Unknown { called, .. } => {
-                book.record(group, key, Event { called, returned: None, op: op(Told::Unknown) });
+                book.record(
+                    group,
+                    key,
+                    Event { called, returned: None, op: op(WriteResult::Unknown) },
+                );
             }
             Outcome::Answered { called, returned, answer } => {
-                let told = match answer.status {
-                    status if status.is_success() => Told::Done,
-                    StatusCode::PRECONDITION_FAILED => Told::Refused,
-                    StatusCode::NOT_FOUND if answer.code == "NoSuchKey" => Told::Missing,
+                let result = match answer.status {
+                    status if status.is_success() => WriteResult::Done,
+                    StatusCode::PRECONDITION_FAILED => WriteResult::Refused,
+                    StatusCode::NOT_FOUND if answer.code == "NoSuchKey" => WriteResult::Missing,
                     // Another writer came in between: nothing was written, nothing was seen.
                     StatusCode::CONFLICT if answer.code == "ConditionalRequestConflict" => return,
                     _ => return self.unexpected(group, key, &answer),
                 };
-                if let (Told::Done, Some(value), Some(etag)) = (told, value, &answer.etag) {
+                if let (WriteResult::Done, Some(value), Some(etag)) = (result, value, &answer.etag)
+                {
                     book.saw_etag(group, key, value, etag);
                 }
-                let event = Event { called, returned: Some(returned), op: op(told) };
+                let event = Event { called, returned: Some(returned), op: op(result) };
                 book.record(group, key, event);
             }
         }
@@ -257,7 +262,7 @@ impl Worker {
         let name = key_name(group, key);
         let condition = [("if-none-match", "*".to_owned())];
         let outcome = self.ask(None, Method::PUT, &name, &[], &condition, body).await;
-        self.wrote(group, key, outcome, Some(value), |told| KeyOp::Create(value, told));
+        self.wrote(group, key, outcome, Some(value), |result| KeyOp::Create(value, result));
     }
 
     async fn replace(&mut self, group: usize, key: usize) {
@@ -266,7 +271,7 @@ impl Worker {
         let name = key_name(group, key);
         let condition = [("if-match", etag)];
         let outcome = self.ask(None, Method::PUT, &name, &[], &condition, body).await;
-        self.wrote(group, key, outcome, Some(value), |told| KeyOp::Replace(old, value, told));
+        self.wrote(group, key, outcome, Some(value), |result| KeyOp::Replace(old, value, result));
     }
 
     async fn delete(&mut self, group: usize, key: usize) {

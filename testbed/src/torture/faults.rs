@@ -55,7 +55,7 @@ pub async fn run(
             },
             _ => None,
         };
-        eprintln!("testbed: {:6.1} s {}", begin.elapsed().as_secs_f64(), told(&episode));
+        eprintln!("testbed: {:6.1} s {}", begin.elapsed().as_secs_f64(), describe(&episode));
         let (folder, kind) = (dir.clone(), episode.kind);
         let acted = tokio::task::spawn_blocking(move || act(&folder, &episode, nodes)).await;
         match acted.expect("faults do not panic") {
@@ -72,7 +72,7 @@ pub async fn run(
     done
 }
 
-fn told(episode: &Episode) -> String {
+fn describe(episode: &Episode) -> String {
     let Episode { kind, lasts_ms, node, other, drives, .. } = episode;
     match kind {
         Kind::Crash => "crash".to_owned(),

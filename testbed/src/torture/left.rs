@@ -65,7 +65,7 @@ impl Begun {
         if self.story.len() == STORY_MAX {
             self.story.remove(0);
         }
-        let told = match outcome {
+        let description = match outcome {
             Outcome::NotSent => "not sent".to_owned(),
             Outcome::Unknown { called, why } => format!("{called} us: unknown: {why}"),
             Outcome::Answered { called, returned, answer } => {
@@ -73,8 +73,8 @@ impl Begun {
                 format!("{called} to {returned} us: {status} {code} {message}")
             }
         };
-        let told: String = told.chars().take(WHY_CHARS).collect();
-        self.story.push(format!("{what} at node {}: {told}", node + 1));
+        let description: String = description.chars().take(WHY_CHARS).collect();
+        self.story.push(format!("{what} at node {}: {description}", node + 1));
     }
 }
 
@@ -104,10 +104,13 @@ mod tests {
             body: Bytes::new(),
         };
         begun.note(3, "complete", &Outcome::Answered { called: 1, returned: 2, answer });
-        let told = begun.tell();
-        assert!(told.starts_with("g00007/k7: upload abc of value 3: complete at node 2: not sent"));
+        let description = begun.tell();
         assert!(
-            told.ends_with(
+            description
+                .starts_with("g00007/k7: upload abc of value 3: complete at node 2: not sent")
+        );
+        assert!(
+            description.ends_with(
                 "at node 4: 1 to 2 us: 404 Not Found NoSuchUpload upload does not exist"
             )
         );

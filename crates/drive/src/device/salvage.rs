@@ -229,8 +229,8 @@ fn refused(read: Result<(), DiskError>) -> Result<Option<DiskError>, DiskError> 
 
 impl<F: RawFile> DiskFile for Salvaged<F> {
     fn len(&self) -> Result<u64, DiskError> {
-        let not_told = |error| self.0.sectors().not_opened(error, || self.0.device_reads());
-        self.0.len().map_err(not_told)
+        let unreadable = |error| self.0.sectors().not_opened(error, || self.0.device_reads());
+        self.0.len().map_err(unreadable)
     }
 
     fn read_at(&self, offset: u64, buf: &mut [u8]) -> Result<(), DiskError> {

@@ -109,8 +109,8 @@ impl Drive {
     }
 
     /// Takes note of a look-up; whoever waited for it is decided anew, and those behind it.
-    pub fn loaded(&mut self, outcome: LoadOutcome) {
-        self.parked.loaded(&mut self.parts, outcome);
+    pub fn on_loaded(&mut self, outcome: LoadOutcome) {
+        self.parked.on_loaded(&mut self.parts, outcome);
         if self.parts.recount.goes_on() && self.parts.core.commits.fenced().is_none() {
             self.recount();
         }

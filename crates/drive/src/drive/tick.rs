@@ -223,7 +223,7 @@ pub fn run_jobs(drive: &mut Drive) {
         }
         for load in loads {
             let outcome = load.run();
-            drive.loaded(outcome);
+            drive.on_loaded(outcome);
         }
         for job in jobs {
             let outcome = job.run();

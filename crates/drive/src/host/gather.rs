@@ -38,11 +38,11 @@ impl Gather {
         count: usize,
         permits: Vec<Vec<OwnedSemaphorePermit>>,
     ) -> (Arc<Self>, oneshot::Receiver<()>) {
-        let (complete, told) = oneshot::channel();
+        let (complete, receiver) = oneshot::channel();
         let results = (0..count).map(|_| None).collect();
         let state =
             Mutex::new(GatherState { results, permits, left: count, complete: Some(complete) });
-        (Arc::new(Self { state }), told)
+        (Arc::new(Self { state }), receiver)
     }
 
     /// The place for one answer.

@@ -36,7 +36,7 @@ use crate::lsm::{
 use super::{
     IndexError, IndexScanPage, IndexValue, MemoryIndex, MemoryMedium, MetaIndex, SledIndex,
     sample::{SAMPLE_RECORDS, Sampler, Stretch, disagreement},
-    sled::with_patience,
+    sled::with_idle_timeout,
     span::{self, SPANS},
 };
 
@@ -53,7 +53,7 @@ pub enum IndexBackend {
         /// The drive's folder.
         root: PathBuf,
         /// How long sled may make no progress.
-        patience: Duration,
+        timeout: Duration,
     },
     /// The in-memory twin, for simulations.
     Memory(MemoryMedium),
@@ -63,7 +63,7 @@ impl IndexBackend {
     fn open(&self) -> Result<Arc<dyn MetaIndex>, IndexError> {
         Ok(match self {
             Self::Off => return Err(IndexError::Mismatch { what: "it is off".to_owned() }),
-            Self::Sled { root, patience } => Arc::new(SledIndex::open(root, *patience)?),
+            Self::Sled { root, timeout } => Arc::new(SledIndex::open(root, *timeout)?),
             Self::Memory(medium) => Arc::new(MemoryIndex::open(medium)?),
         })
     }
@@ -71,9 +71,9 @@ impl IndexBackend {
     fn create(&self) -> Result<Arc<dyn MetaIndex>, IndexError> {
         Ok(match self {
             Self::Off => return Err(IndexError::Mismatch { what: "it is off".to_owned() }),
-            Self::Sled { root, patience } => {
+            Self::Sled { root, timeout } => {
                 let root = root.clone();
-                with_patience("sled-create", *patience, move |_| SledIndex::create(&root))
+                with_idle_timeout("sled-create", *timeout, move |_| SledIndex::create(&root))
                     .map(Arc::new)?
             }
             Self::Memory(medium) => Arc::new(MemoryIndex::create(medium)),
@@ -87,7 +87,7 @@ impl IndexBackend {
         work: impl FnOnce(&AtomicU64) -> Result<(), IndexError> + Send + 'static,
     ) -> Result<(), IndexError> {
         match self {
-            Self::Sled { patience, .. } => with_patience(name, *patience, work),
+            Self::Sled { timeout, .. } => with_idle_timeout(name, *timeout, work),
             Self::Off | Self::Memory(_) => work(&AtomicU64::new(0)),
         }
     }

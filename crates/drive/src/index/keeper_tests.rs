@@ -290,8 +290,8 @@ fn what_is_void_is_not_answered() {
 #[test]
 fn sled_is_fed_and_rebuilt() {
     let folder = tempfile::tempdir().unwrap();
-    let patience = Duration::from_secs(10);
-    let backend = IndexBackend::Sled { root: folder.path().to_owned(), patience };
+    let timeout = Duration::from_secs(10);
+    let backend = IndexBackend::Sled { root: folder.path().to_owned(), timeout };
     let mut rig = Rig::new(2);
     let keeper = IndexKeeper::new(backend.clone());
     assert!(!keeper.open(Lsn(0)) && keeper.rebuild(&rig.store));

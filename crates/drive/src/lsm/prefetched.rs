@@ -63,25 +63,25 @@ impl Prefetched {
     ///
     /// # Errors
     /// When the base cannot say.
-    pub fn load(base: &dyn Base, want: Missing) -> Result<Self, BaseError> {
-        let mut loaded = Self::default();
-        match want {
+    pub fn load(base: &dyn Base, missing: Missing) -> Result<Self, BaseError> {
+        let mut prefetched = Self::default();
+        match missing {
             Missing::Keys(keys) => {
                 for key in keys {
                     let held = base.get(&key)?;
-                    loaded.keys.insert(key, held);
+                    prefetched.keys.insert(key, held);
                 }
             }
             Missing::Prefix(prefix) => {
                 let held = base.key(&prefix)?;
-                loaded.prefixes.insert(prefix, held);
+                prefetched.prefixes.insert(prefix, held);
             }
             Missing::Page { start, end, limit } => {
                 let page = base.scan(&start, end.as_deref(), limit)?;
-                loaded.pages.insert((start, end), page);
+                prefetched.pages.insert((start, end), page);
             }
         }
-        Ok(loaded)
+        Ok(prefetched)
     }
 
     /// Adds what was loaded since.

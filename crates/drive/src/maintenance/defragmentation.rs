@@ -45,7 +45,7 @@ const COPY_BYTES: usize = 1 << 20;
 const MOVE_BYTES_MAX: u64 = 64 << 20;
 
 /// How long a volume waits for readers, pins and the log, since a shard was moved last, before it takes shards again.
-const PATIENCE_MICROS: u64 = 120_000_000;
+const TIMEOUT_MICROS: u64 = 120_000_000;
 
 /// Between two looks at a volume that only waits.
 const PAUSE_MICROS: u64 = 1_000_000;
@@ -120,7 +120,7 @@ impl Defragmentation {
         self.barred.retain(|_, until| now < *until);
         let barred = |volume| self.barred.contains_key(&volume);
         let volume = core.volumes.close_victim(core.is_tight(), core.options.scale, barred)?;
-        let until = now + PATIENCE_MICROS;
+        let until = now + TIMEOUT_MICROS;
         self.victim = Some(Victim { volume, at: 0, skipped: false, until });
         Some(volume)
     }
@@ -228,7 +228,7 @@ impl Defragmentation {
         let now = core.micros();
         self.pace.note(now, len, core.options.move_bytes_per_second);
         if let Some(victim) = &mut self.victim {
-            victim.until = now + PATIENCE_MICROS;
+            victim.until = now + TIMEOUT_MICROS;
         }
         let (token, port) = (token.clone(), core.uploads.clone());
         self.ready = Some(Job::new("move shard", move || {

@@ -81,7 +81,7 @@ pub(crate) enum Task<D> {
 struct ParkedTask<D> {
     task: Task<D>,
     deadline: u64,
-    loaded: Prefetched,
+    prefetched: Prefetched,
     generation: u64,
     rounds: u32,
 }
@@ -103,12 +103,12 @@ pub(crate) struct Parked<D> {
     is_advancing: bool,
 }
 
-/// A look-up below the memtable, for an I/O thread; its outcome goes to [`crate::Drive::loaded`].
+/// A look-up below the memtable, for an I/O thread; its outcome goes to [`crate::Drive::prefetched`].
 pub struct LoadJob {
     number: u64,
     generation: u64,
     base: Arc<dyn Base>,
-    want: Missing,
+    missing: Missing,
 }
 
 /// What became of a look-up.
@@ -128,7 +128,7 @@ impl LoadJob {
     /// Looks up. Blocks.
     #[must_use]
     pub fn run(self) -> LoadOutcome {
-        let result = Prefetched::load(&*self.base, self.want);
+        let result = Prefetched::load(&*self.base, self.missing);
         LoadOutcome { number: self.number, generation: self.generation, result }
     }
 }
@@ -169,12 +169,12 @@ impl<D> Task<D> {
 
 impl<D: Decider> ParkedTask<D> {
     fn new(task: Task<D>, deadline: u64) -> Self {
-        Self { task, deadline, loaded: Prefetched::default(), generation: 0, rounds: 0 }
+        Self { task, deadline, prefetched: Prefetched::default(), generation: 0, rounds: 0 }
     }
 
     /// Decides it; gives it back when it lacks something.
     fn decide(self, decider: &mut D) -> Option<(Self, Rejection)> {
-        let Self { task, deadline, loaded, generation, rounds } = self;
+        let Self { task, deadline, prefetched, generation, rounds } = self;
         let (task, stop) = match task {
             Task::Request(request, done) => {
                 let (done, stop) = decider.request(&request, done)?;
@@ -190,7 +190,7 @@ impl<D: Decider> ParkedTask<D> {
             }
         };
         assert!(stop.is_for_now(), "what is decided is not parked");
-        Some((Self { task, deadline, loaded, generation, rounds }, stop))
+        Some((Self { task, deadline, prefetched, generation, rounds }, stop))
     }
 }
 
@@ -253,14 +253,14 @@ impl<D: Decider> Parked<D> {
         let layers = &mut decider.core().table.layers;
         let (_, generation) = layers.base();
         if waiting.generation != generation {
-            waiting.loaded = Prefetched::default();
+            waiting.prefetched = Prefetched::default();
             waiting.generation = generation;
         }
-        let before = layers.lend(std::mem::take(&mut waiting.loaded));
+        let before = layers.lend(std::mem::take(&mut waiting.prefetched));
         let undecided = waiting.decide(decider);
-        let loaded = decider.core().table.layers.lend(before);
+        let prefetched = decider.core().table.layers.lend(before);
         let Some((mut waiting, stop)) = undecided else { return true };
-        waiting.loaded = loaded;
+        waiting.prefetched = prefetched;
         waiting.rounds += 1;
         if waiting.rounds > ROUNDS_MAX {
             let message = "the drive's state changed too often";
@@ -278,9 +278,9 @@ impl<D: Decider> Parked<D> {
             },
         };
         match stop {
-            Rejection::Waits(want) => {
+            Rejection::Waits(missing) => {
                 let (base, generation) = decider.core().table.layers.base();
-                self.jobs.push(LoadJob { number, generation, base, want });
+                self.jobs.push(LoadJob { number, generation, base, missing });
             }
             _ => self.for_room.push_back(number),
         }
@@ -315,15 +315,15 @@ impl<D: Decider> Parked<D> {
     }
 
     /// Takes note of a look-up; whoever waited for it is decided anew, and those behind it.
-    pub fn loaded(&mut self, decider: &mut D, outcome: LoadOutcome) {
+    pub fn on_loaded(&mut self, decider: &mut D, outcome: LoadOutcome) {
         let LoadOutcome { number, generation, result } = outcome;
         let Some(mut waiting) = self.waiting.remove(&number) else { return };
         let layers = &decider.core().table.layers;
         match result {
-            Ok(loaded) => {
+            Ok(prefetched) => {
                 // Else what was brought up is of an earlier generation.
                 if generation == layers.base().1 {
-                    waiting.loaded.extend(loaded);
+                    waiting.prefetched.extend(prefetched);
                 }
                 self.resume(decider, number, waiting);
             }

@@ -160,7 +160,7 @@ impl InlineShards {
         for (operation, geometry) in shapes {
             let (record, batch) = match core.table.place(operation) {
                 Ok(found) => found,
-                Err(BaseError::Waits(want)) => return Err(Rejection::Waits(want)),
+                Err(BaseError::Waits(missing)) => return Err(Rejection::Waits(missing)),
                 Err(_) => continue,
             };
             // A rotten inline shard is one rotten block: there is nothing to send.

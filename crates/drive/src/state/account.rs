@@ -44,15 +44,15 @@ pub(crate) fn complete(
         return Ok(());
     }
     let mut layers = Table::restore(checkpoint, Arc::new(RunsBase::new(runs.clone()))).layers;
-    let untold = |cause: String| {
+    let uncounted = |cause: String| {
         let path = disk.name().to_owned();
         DriveFault::Unread { path, cause, is_log: false }
     };
-    let account = SpaceAccount::of(&layers).map_err(|error| untold(error.to_string()))?;
+    let account = SpaceAccount::of(&layers).map_err(|error| uncounted(error.to_string()))?;
     // What is hidden on record is never answered as it was, and names nothing.
     if let Some(met) = layers.take_met().pop() {
         let cause = "neither its manifests nor its runs say which blocks are taken";
-        return Err(untold(format!(
+        return Err(uncounted(format!(
             "{cause}: run {} and pages that both name are rotten",
             met.run.0
         )));
@@ -78,7 +78,7 @@ impl SpaceAccount {
         let mut account = Self::default();
         let mut start = Bytes::from_static(&[PLACE_SPACE]);
         loop {
-            let page = layers.scan_patiently(&start, Some(&[PLACE_SPACE + 1]))?;
+            let page = layers.scan_blocking(&start, Some(&[PLACE_SPACE + 1]))?;
             for (_, value) in &page.items {
                 if let Value::Place(record) = &**value {
                     account.add(&record.place);

@@ -85,7 +85,7 @@ fn walk(
 ) -> Result<(), String> {
     let mut start = start.to_vec();
     loop {
-        let page = table.layers.scan_patiently(&start, Some(end)).map_err(|e| e.to_string())?;
+        let page = table.layers.scan_blocking(&start, Some(end)).map_err(|e| e.to_string())?;
         if let Some(gap) = &page.gap {
             return Err(format!("rot that no merge has passed by hides records: {gap:?}"));
         }

@@ -40,7 +40,7 @@ impl From<Refusal> for Rejection {
 impl From<BaseError> for Rejection {
     fn from(error: BaseError) -> Self {
         match error {
-            BaseError::Waits(want) => Self::Waits(want),
+            BaseError::Waits(missing) => Self::Waits(missing),
             failed @ (BaseError::Failed { .. } | BaseError::Rotten(_)) => {
                 Self::Failed(ErrorClass::Damaged, failed.to_string())
             }

@@ -120,8 +120,8 @@ impl Promises {
     /// as a new one, so few are looked at.
     pub(crate) fn complete_at(&self, key: &[u8], ballot: Ballot, state: &mut KeyState) {
         state.promise = self.promises.get(key).copied().unwrap_or_default();
-        let told = self.accepts_of(self.id(key)).take(MEMORY_MAX);
-        let late = told.take_while(|accepted| accepted.latest() >= ballot.time);
+        let recalled = self.accepts_of(self.id(key)).take(MEMORY_MAX);
+        let late = recalled.take_while(|accepted| accepted.latest() >= ballot.time);
         state.memory = late
             .filter_map(|accepted| accepted.what)
             .filter(|what| what.ballot == ballot)
@@ -329,12 +329,12 @@ mod tests {
     fn of_a_busy_key_the_last_accepts_are_told() {
         let mut promises = Promises::new(Ballot::default(), HybridTime::default());
         (1..=1000).for_each(|n| promises.accepted(b"key", remembered(n)));
-        let told = state(&promises, b"key");
+        let recalled = state(&promises, b"key");
         let last: Vec<_> = (1001 - MEMORY_MAX as u64..=1000).map(remembered).collect();
-        assert_eq!((told.memory, told.forgot), (last, at(1000 - MEMORY_MAX as u64)));
+        assert_eq!((recalled.memory, recalled.forgot), (last, at(1000 - MEMORY_MAX as u64)));
         promises.lost(b"key", OperationId(900), at(2000));
-        let told = state(&promises, b"key");
-        assert!(!told.memory.contains(&remembered(900)) && promises.since == at(2000));
+        let recalled = state(&promises, b"key");
+        assert!(!recalled.memory.contains(&remembered(900)) && promises.since == at(2000));
         assert!(state(&promises, b"other").memory.is_empty());
     }
 }

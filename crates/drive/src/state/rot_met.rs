@@ -52,7 +52,7 @@ pub(crate) fn disown(table: &mut Table, volumes: &VolumeSet) -> Result<(), BaseE
     let mut start = bytes::Bytes::from(vec![PLACE_SPACE]);
     let end = [PLACE_SPACE + 1];
     loop {
-        let page = table.layers.scan_patiently(&start, Some(&end))?;
+        let page = table.layers.scan_blocking(&start, Some(&end))?;
         for (key, value) in &page.items {
             let Value::Place(record) = &**value else { continue };
             let Some(id) = key.get(1..).and_then(|id| id.try_into().ok()) else { continue };

@@ -304,7 +304,7 @@ impl World {
             if !loads.is_empty() {
                 for job in loads {
                     let outcome = job.run();
-                    self.drive().loaded(outcome);
+                    self.drive().on_loaded(outcome);
                 }
                 continue;
             }

@@ -115,7 +115,7 @@ impl Rig {
         while self.drive.waiting() > 0 {
             for job in self.drive.take_load_jobs() {
                 let outcome = job.run();
-                self.drive.loaded(outcome);
+                self.drive.on_loaded(outcome);
             }
             if let Some(job) = self.drive.log_jobs() {
                 let outcome = job.run();

@@ -23,8 +23,8 @@ fn heard(
     (DriveRequest, holdfast_drive::log::commits::Completion),
     mpsc::Receiver<(DriveResult, ThreadId)>,
 ) {
-    let (told, answer) = mpsc::channel();
-    let done = move |result| told.send((result, std::thread::current().id())).unwrap();
+    let (reported, answer) = mpsc::channel();
+    let done = move |result| reported.send((result, std::thread::current().id())).unwrap();
     ((request, Box::new(done)), answer)
 }
 
@@ -67,11 +67,11 @@ fn an_idle_drive_decides_on_the_callers_thread() {
 #[test]
 fn what_would_hold_a_caller_up_comes_back() {
     let drive = at_work();
-    let (told, refused) = mpsc::channel();
+    let (reported, refused) = mpsc::channel();
     let busy = drive.clone();
     let done = move |_| {
         let came_back = busy.try_handle(vec![heard(read("a")).0], u64::MAX);
-        told.send(came_back.is_err()).unwrap();
+        reported.send(came_back.is_err()).unwrap();
     };
     assert!(drive.try_handle(vec![(read("a"), Box::new(done))], u64::MAX).is_ok());
     assert_eq!(refused.try_recv(), Ok(true));

@@ -274,8 +274,8 @@ fn a_new_drive_has_forgotten_nothing() {
         let since = ballot(n).time;
         let (scope, key, ballot) = (scope(), key("k"), ballot(n + 9_000_000));
         let prepare = Prepare { scope, key, ballot, since, inline: false };
-        let told = rig.call(DriveRequest::Prepare(prepare));
-        let Ok(DriveReply::View { view, .. }) = told else { panic!("{told:?}") };
+        let reported = rig.call(DriveRequest::Prepare(prepare));
+        let Ok(DriveReply::View { view, .. }) = reported else { panic!("{reported:?}") };
         view.remembers
     };
     assert!(remembers(&mut rig, 1));

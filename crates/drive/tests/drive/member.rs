@@ -141,8 +141,8 @@ fn refusal(result: DriveResult) -> Refusal {
 fn an_epoch_once_adopted_is_kept() {
     let mut rig = Rig::new(Standing::Counting);
     rig.put(1, "a", 5).unwrap();
-    let told = rig.member(MemberRequest::Issue(issue(2))).unwrap();
-    let DriveReply::Member(MemberReply::Issued(issued)) = told else { panic!("{told:?}") };
+    let reported = rig.member(MemberRequest::Issue(issue(2))).unwrap();
+    let DriveReply::Member(MemberReply::Issued(issued)) = reported else { panic!("{reported:?}") };
     assert_eq!((issued.floor, issued.buckets), (ballot(5), vec![BUCKET]));
     let outdated = |epoch| Refusal::SetOutdated { current: SetEpoch(epoch) };
     assert_eq!(refusal(rig.put(1, "a", 6)), outdated(2));

@@ -29,7 +29,7 @@ use holdfast_types::{
 
 const CLUSTER: ClusterId = ClusterId(1);
 const START_MICROS: u64 = 1_700_000_000_000_000;
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 fn scope() -> Scope {
     let bucket = BucketStamp { id: BucketId(5), epoch: BucketEpoch(1), phase: BucketPhase::Live };
@@ -102,7 +102,7 @@ fn reopened(root: &Path, count: u128) -> Vec<Seat> {
 
 async fn start(seats: Vec<Seat>, clock: &ManualClock) -> NodeHandle {
     let node = start_supervisor(config(seats, clock)).unwrap();
-    assert!(node.opened(PATIENCE).await);
+    assert!(node.opened(TIMEOUT).await);
     node
 }
 
@@ -117,13 +117,13 @@ async fn the_local_node_conforms() {
         let (hanging, seat) = Hanging::format(&identity(DriveId(5), CLUSTER), &options());
         config.seats.push(seat);
         let node = start_supervisor(config).unwrap();
-        assert!(node.opened(PATIENCE).await);
+        assert!(node.opened(TIMEOUT).await);
         let drives = (1..=4).map(DriveId).collect();
         let (carrier, scope) = (node.node(), scope());
         let rig = Rig { node: carrier, drives, scope, now_micros: START_MICROS, hanging };
         rig.check().await;
-        assert!(node.shutdown(PATIENCE).await);
-        let refused = rig.node.call(PATIENCE, vec![(DriveId(1), DriveRequest::Facts)]).await;
+        assert!(node.shutdown(TIMEOUT).await);
+        let refused = rig.node.call(TIMEOUT, vec![(DriveId(1), DriveRequest::Facts)]).await;
         assert!(matches!(&refused[0], Ok(DriveReply::Facts(f)) if f.state == DriveState::Offline));
     }
 }
@@ -171,7 +171,7 @@ async fn put(node: &dyn Node, write: &Write) {
     // Drives whose memtable is full refuse for a moment; a coordinator repeats, accepts are idempotent.
     for _ in 0..400 {
         let batch = (0..4).map(|shard| (DriveId(shard as u128 + 1), accept(shard))).collect();
-        let answers = node.call(PATIENCE, batch).await;
+        let answers = node.call(TIMEOUT, batch).await;
         if answers.iter().all(|answer| matches!(answer, Ok(DriveReply::Accepted(_)))) {
             return;
         }
@@ -187,7 +187,7 @@ async fn holds(node: &dyn Node, write: &Write) -> bool {
         let (scope, key) = (scope(), write.key.clone());
         (DriveId(drive), DriveRequest::Read(Read { scope, key, version: None, inline: true }))
     };
-    let answers = node.call(PATIENCE, (1..=4).map(read).collect()).await;
+    let answers = node.call(TIMEOUT, (1..=4).map(read).collect()).await;
     let right = |(answer, shard): (&_, &Bytes)| match answer {
         Ok(DriveReply::View { view, inline }) => {
             let register = view.registers.get(&VersionId::NULL);
@@ -226,14 +226,14 @@ async fn concurrent_accepts_share_syncs_and_survive_a_restart() {
     let accepts = WRITERS * EACH * 4;
     assert!(spent * 3 < accepts, "{spent} syncs for {accepts} accepts");
     assert!(spent >= 4, "answers rest on syncs");
-    assert!(node.shutdown(PATIENCE).await);
+    assert!(node.shutdown(TIMEOUT).await);
     drop(node);
     let node = start(reopened(root.path(), 4), &clock).await;
     let local = node.node();
     for n in 0..WRITERS * EACH {
         assert!(holds(&*local, &write(n)).await, "write {n} is lost");
     }
-    assert!(node.shutdown(PATIENCE).await);
+    assert!(node.shutdown(TIMEOUT).await);
 }
 
 /// Copies a folder, the manifests before all else: what either names is not changed (INV-MANIFEST-1), so a
@@ -282,13 +282,13 @@ async fn what_was_answered_survives_a_kill() {
     .await
     .unwrap();
     writer.await.unwrap();
-    assert!(node.shutdown(PATIENCE).await);
+    assert!(node.shutdown(TIMEOUT).await);
     let node = start(reopened(copies.path(), 4), &clock).await;
     let local = node.node();
     for n in 0..60 {
         assert!(holds(&*local, &write(n)).await, "write {n} is lost");
     }
-    assert!(node.shutdown(PATIENCE).await);
+    assert!(node.shutdown(TIMEOUT).await);
 }
 
 /// Goal: "delete or scribble the sled directory, restart, nothing is lost". Method: small memtables, so
@@ -302,13 +302,13 @@ async fn the_index_can_be_lost() {
     let mut small = config(folders(root.path(), 4), &clock);
     small.options.memtable_bytes_max = 64 << 10;
     let node = start_supervisor(small).unwrap();
-    assert!(node.opened(PATIENCE).await);
+    assert!(node.opened(TIMEOUT).await);
     let index = |drive: u32| root.path().join(format!("drive{drive}/index"));
     wait_for("indexes", || (1..=4).all(|drive| index(drive).join("certificate").exists())).await;
     for n in 0..300 {
         put(&*node.node(), &write(n)).await;
     }
-    assert!(node.shutdown(PATIENCE).await);
+    assert!(node.shutdown(TIMEOUT).await);
     drop(node);
     std::fs::remove_dir_all(index(1)).unwrap();
     let pages = std::fs::read_dir(index(2).join("sled")).unwrap();
@@ -326,7 +326,7 @@ async fn the_index_can_be_lost() {
     for n in 0..300 {
         assert!(holds(&*node.node(), &write(n)).await, "write {n} is lost by the new index");
     }
-    assert!(node.shutdown(PATIENCE).await);
+    assert!(node.shutdown(TIMEOUT).await);
 }
 
 async fn wait_for(what: &str, mut ready: impl FnMut() -> bool) {
@@ -340,7 +340,7 @@ async fn wait_for(what: &str, mut ready: impl FnMut() -> bool) {
 }
 
 async fn syncs(node: &NodeHandle) -> u64 {
-    node.drives(PATIENCE).await.iter().map(|facts| facts.syncs).sum()
+    node.drives(TIMEOUT).await.iter().map(|facts| facts.syncs).sum()
 }
 
 /// Goal: drives that cannot serve are listed with cause and cure and answer `Unavailable`; the node
@@ -368,7 +368,7 @@ async fn drives_that_cannot_serve_are_faulty_and_the_others_serve() {
     seats.push(seat(misplaced, Some(DriveId(60))));
     seats.push(seat(root.path().join("absent"), Some(DriveId(7))));
     let node = start(seats, &clock).await;
-    let listed = node.drives(PATIENCE).await;
+    let listed = node.drives(TIMEOUT).await;
     let states: Vec<_> = listed.iter().map(|facts| facts.state).collect();
     let healthy = states.iter().filter(|state| **state == DriveState::Healthy).count();
     assert_eq!((states.len(), healthy), (7, 2), "{listed:?}");
@@ -386,7 +386,7 @@ async fn drives_that_cannot_serve_are_faulty_and_the_others_serve() {
     };
     let batch: Vec<_> =
         down.iter().map(|drive| (*drive, DriveRequest::Prepare(prepare.clone()))).collect();
-    for answer in node.node().call(PATIENCE, batch).await {
+    for answer in node.node().call(TIMEOUT, batch).await {
         assert_eq!(answer.unwrap_err().class(), ErrorClass::Unavailable);
     }
     let served: BTreeSet<_> = listed
@@ -395,5 +395,5 @@ async fn drives_that_cannot_serve_are_faulty_and_the_others_serve() {
         .map(|facts| facts.drive)
         .collect();
     assert!(served.contains(&DriveId(1)) && served.contains(&DriveId(2)));
-    assert!(node.shutdown(PATIENCE).await);
+    assert!(node.shutdown(TIMEOUT).await);
 }

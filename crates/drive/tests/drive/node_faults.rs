@@ -30,7 +30,7 @@ use holdfast_types::{
 
 const CLUSTER: ClusterId = ClusterId(1);
 const START_MICROS: u64 = 1_700_000_000_000_000;
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A simulated disk that panics on demand, as a defect of ours would.
 struct Moody {
@@ -135,7 +135,7 @@ async fn stage_with(operations: usize, options: DriveOptions) -> Stage {
         clock: Arc::new(clock),
     };
     let node = start_supervisor(config).unwrap();
-    assert!(node.opened(PATIENCE).await);
+    assert!(node.opened(TIMEOUT).await);
     Stage { node, disks, panics }
 }
 
@@ -181,7 +181,7 @@ fn is_done(result: &DriveResult) -> bool {
 
 async fn holds(node: &dyn Node, drive: u128, n: u64) -> bool {
     let read = Read { scope: scope(), key: key(n), version: None, inline: false };
-    let result = one(node, drive, DriveRequest::Read(read), PATIENCE).await;
+    let result = one(node, drive, DriveRequest::Read(read), TIMEOUT).await;
     matches!(result, Ok(DriveReply::View { view, .. }) if !view.registers.is_empty())
 }
 
@@ -192,20 +192,20 @@ async fn holds(node: &dyn Node, drive: u128, n: u64) -> bool {
 async fn a_hung_drive_costs_the_others_nothing() {
     let stage = stage(limits::BATCH_REQUESTS_MAX).await;
     let node = stage.node.node();
-    assert!(is_done(&one(&*node, 1, accept(1), PATIENCE).await));
+    assert!(is_done(&one(&*node, 1, accept(1), TIMEOUT).await));
     stage.disks[0].hang();
     let short = Duration::from_millis(100);
     for n in 2..12 {
         let late = one(&*node, 1, accept(n), short).await.unwrap_err();
         assert_eq!(late.class(), ErrorClass::TimedOut);
-        assert!(is_done(&one(&*node, 2, accept(n), PATIENCE).await), "the sibling serves");
+        assert!(is_done(&one(&*node, 2, accept(n), TIMEOUT).await), "the sibling serves");
     }
     stage.disks[0].resume();
-    assert!(is_done(&one(&*node, 1, accept(50), PATIENCE).await));
+    assert!(is_done(&one(&*node, 1, accept(50), TIMEOUT).await));
     for n in 2..12 {
         assert!(holds(&*node, 2, n).await);
     }
-    assert!(stage.node.shutdown(PATIENCE).await);
+    assert!(stage.node.shutdown(TIMEOUT).await);
 }
 
 /// Goal: a device that hangs in a look-up below the memtable holds its own drive alone. Method: both
@@ -219,7 +219,7 @@ async fn a_hung_look_up_holds_its_own_drive_alone() {
     for n in 0..40 {
         for drive in [1, 2] {
             // Refused while the memtable waits to become a run.
-            while !is_done(&one(&*node, drive, accept(n), PATIENCE).await) {
+            while !is_done(&one(&*node, drive, accept(n), TIMEOUT).await) {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         }
@@ -239,14 +239,14 @@ async fn a_hung_look_up_holds_its_own_drive_alone() {
         let read = Read { scope: scope(), key: key(n), version: None, inline: false };
         for request in [DriveRequest::Read(read), accept(100 + n)] {
             let node = Arc::clone(&node);
-            late.push(tokio::spawn(async move { one(&*node, 1, request, PATIENCE).await }));
+            late.push(tokio::spawn(async move { one(&*node, 1, request, TIMEOUT).await }));
         }
     }
     tokio::time::sleep(Duration::from_millis(50)).await;
     for n in 0..40 {
         assert!(holds(&*node, 2, n).await);
         // Its memtable may be full for a while: what counts is that it answers.
-        drop(one(&*node, 2, accept(1_000 + n), PATIENCE).await);
+        drop(one(&*node, 2, accept(1_000 + n), TIMEOUT).await);
     }
     assert!(late.iter().all(|late| !late.is_finished()), "the sibling waited for them");
     stage.disks[0].resume();
@@ -256,7 +256,7 @@ async fn a_hung_look_up_holds_its_own_drive_alone() {
     for n in 0..40 {
         assert!(holds(&*node, 1, n).await);
     }
-    assert!(stage.node.shutdown(PATIENCE).await);
+    assert!(stage.node.shutdown(TIMEOUT).await);
 }
 
 /// Goal: admission is bounded by drive, so that a hung one leaves the others their part, and a refusal
@@ -277,26 +277,26 @@ async fn a_hung_drive_holds_its_share_alone() {
         .collect();
     tokio::time::sleep(Duration::from_millis(50)).await;
     for n in 0..20 {
-        let refused = one(&*node, 1, accept(50 + n), PATIENCE).await.unwrap_err();
+        let refused = one(&*node, 1, accept(50 + n), TIMEOUT).await.unwrap_err();
         assert_eq!(refused.class(), ErrorClass::Overloaded);
-        assert!(is_done(&one(&*node, 2, accept(n), PATIENCE).await), "its sibling serves");
+        assert!(is_done(&one(&*node, 2, accept(n), TIMEOUT).await), "its sibling serves");
     }
     let too_many = (0..9).map(|n| (DriveId(2), accept(n))).collect();
-    let refused = node.call(PATIENCE, too_many).await;
+    let refused = node.call(TIMEOUT, too_many).await;
     assert!(refused.iter().all(|r| r.as_ref().unwrap_err().class() == ErrorClass::Overloaded));
     for call in calls {
         assert_eq!(call.await.unwrap().unwrap_err().class(), ErrorClass::TimedOut);
     }
-    let refused = one(&*node, 1, accept(90), PATIENCE).await.unwrap_err();
+    let refused = one(&*node, 1, accept(90), TIMEOUT).await.unwrap_err();
     assert_eq!(refused.class(), ErrorClass::Overloaded, "two are still under way at the drive");
     stage.disks[0].resume();
     let mut waits = 0;
-    while !is_done(&one(&*node, 1, accept(100), PATIENCE).await) {
+    while !is_done(&one(&*node, 1, accept(100), TIMEOUT).await) {
         tokio::time::sleep(Duration::from_millis(20)).await;
         waits += 1;
         assert!(waits < 100);
     }
-    assert!(stage.node.shutdown(PATIENCE).await);
+    assert!(stage.node.shutdown(TIMEOUT).await);
 }
 
 /// Goal: an upload loses a drive that hangs, and soon, but none of its siblings; before it waited as long as for a client that is slow.
@@ -323,7 +323,7 @@ async fn an_upload_leaves_a_drive_that_hangs() {
     assert_eq!(ended[0].as_ref().unwrap_err().class(), ErrorClass::TimedOut);
     assert!(ended[1].is_ok(), "{ended:?}");
     stage.disks[0].resume();
-    assert!(stage.node.shutdown(PATIENCE).await);
+    assert!(stage.node.shutdown(TIMEOUT).await);
 }
 
 /// Goal: a drive whose device hangs is suspect, with a reason, and says so though its device does not
@@ -335,15 +335,15 @@ async fn a_hung_drive_is_suspect_and_slows_nobody() {
     let node = stage.node.node();
     stage.disks[0].hang();
     let hung = Arc::clone(&node);
-    let writer = tokio::spawn(async move { one(&*hung, 1, accept(1), PATIENCE).await });
+    let writer = tokio::spawn(async move { one(&*hung, 1, accept(1), TIMEOUT).await });
     let state = |at: usize| {
         let handle = stage.node.clone();
-        async move { handle.drives(PATIENCE).await.remove(at) }
+        async move { handle.drives(TIMEOUT).await.remove(at) }
     };
     let began = std::time::Instant::now();
     let mut n = 0;
     while state(0).await.state != DriveState::Suspect {
-        assert!(is_done(&one(&*node, 2, accept(n), PATIENCE).await));
+        assert!(is_done(&one(&*node, 2, accept(n), TIMEOUT).await));
         n += 1;
         assert!(began.elapsed() < Duration::from_secs(20), "it should be suspect");
         tokio::time::sleep(Duration::from_millis(10)).await;
@@ -358,7 +358,7 @@ async fn a_hung_drive_is_suspect_and_slows_nobody() {
         assert!(began.elapsed() < Duration::from_secs(30), "it should be well again");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    assert!(stage.node.shutdown(PATIENCE).await);
+    assert!(stage.node.shutdown(TIMEOUT).await);
 }
 
 /// Goal: a panic in a drive is nobody else's, and it comes back from disk with all it acknowledged;
@@ -368,13 +368,13 @@ async fn a_drive_that_panics_is_opened_again() {
     let stage = stage(1_000).await;
     let node = stage.node.node();
     for round in 0..4 {
-        assert!(is_done(&one(&*node, 1, accept(round), PATIENCE).await));
+        assert!(is_done(&one(&*node, 1, accept(round), TIMEOUT).await));
         let opens = open_count(&stage.node).await;
         stage.panics[0].store(true, Ordering::SeqCst);
         let mut waits = 0;
         while open_count(&stage.node).await.is_none_or(|now| Some(now) <= opens) {
             tokio::time::sleep(Duration::from_millis(50)).await;
-            assert!(is_done(&one(&*node, 2, accept(1_000 + round * 200 + waits), PATIENCE).await));
+            assert!(is_done(&one(&*node, 2, accept(1_000 + round * 200 + waits), TIMEOUT).await));
             waits += 1;
             assert!(waits < 199, "it does not come back");
         }
@@ -384,15 +384,15 @@ async fn a_drive_that_panics_is_opened_again() {
     }
     stage.panics[0].store(true, Ordering::SeqCst);
     let mut waits = 0;
-    while stage.node.drives(PATIENCE).await[0].state != DriveState::Faulty {
+    while stage.node.drives(TIMEOUT).await[0].state != DriveState::Faulty {
         tokio::time::sleep(Duration::from_millis(50)).await;
         waits += 1;
         assert!(waits < 200, "it should be given up");
     }
-    let refused = one(&*node, 1, accept(99), PATIENCE).await.unwrap_err();
+    let refused = one(&*node, 1, accept(99), TIMEOUT).await.unwrap_err();
     assert_eq!(refused.class(), ErrorClass::Unavailable);
-    assert!(is_done(&one(&*node, 2, accept(99), PATIENCE).await));
-    assert!(stage.node.shutdown(PATIENCE).await);
+    assert!(is_done(&one(&*node, 2, accept(99), TIMEOUT).await));
+    assert!(stage.node.shutdown(TIMEOUT).await);
 }
 
 /// Goal: there is never a second drive in a folder, which would write over the first one's log. The story: a drive that died was closed
@@ -402,7 +402,7 @@ async fn a_drive_that_panics_is_opened_again() {
 async fn a_drive_that_died_is_opened_once() {
     let stage = stage(1_000).await;
     let node = stage.node.node();
-    assert!(is_done(&one(&*node, 1, accept(1), PATIENCE).await));
+    assert!(is_done(&one(&*node, 1, accept(1), TIMEOUT).await));
     let opens = open_count(&stage.node).await.expect("it serves");
     stage.panics[0].store(true, Ordering::SeqCst);
     while open_count(&stage.node).await.is_some() {
@@ -424,12 +424,12 @@ async fn a_drive_that_died_is_opened_once() {
     tokio::time::sleep(Duration::from_millis(500)).await;
     assert_eq!((now, open_count(&stage.node).await), (opens + 1, Some(opens + 1)));
     assert!(holds(&*node, 1, 1).await);
-    assert!(stage.node.shutdown(PATIENCE).await);
+    assert!(stage.node.shutdown(TIMEOUT).await);
 }
 
 /// How often drive 1 was opened; `None` while it is not open.
 async fn open_count(node: &NodeHandle) -> Option<u64> {
-    let facts = node.drives(PATIENCE).await.remove(0);
+    let facts = node.drives(TIMEOUT).await.remove(0);
     (facts.state == DriveState::Healthy).then_some(facts.open_count)
 }
 
@@ -456,7 +456,7 @@ async fn blocks_are_verified_on_their_way_out_for_who_asks() {
     let handle = upload.finish().await.remove(0).unwrap();
     let DriveRequest::Accept(mut accept) = accept(1) else { unreachable!() };
     (accept.entry.geometry, accept.source) = (geometry, ShardSource::Upload(handle));
-    assert!(is_done(&one(&*node, 1, DriveRequest::Accept(accept), PATIENCE).await));
+    assert!(is_done(&one(&*node, 1, DriveRequest::Accept(accept), TIMEOUT).await));
     let read = async |verify| {
         let block_count = geometry.stripe_count();
         let (first_block, shard) = (0, shard_index);
@@ -485,5 +485,5 @@ async fn blocks_are_verified_on_their_way_out_for_who_asks() {
     let (bytes, verified) = read(true).await;
     assert_eq!(verified, [true, false]);
     assert!(bytes.len() == shard.len() && bytes != shard, "as it lies");
-    assert!(stage.node.shutdown(PATIENCE).await);
+    assert!(stage.node.shutdown(TIMEOUT).await);
 }

@@ -235,7 +235,7 @@ fn nothing_is_read_while_moves_wait_for_room() {
             assert!(!waits || job.name != "read sparse segment", "in tick {tick}");
             let outcome = job.run();
             rig.drive.job_done(outcome);
-            rig.drive.take_load_jobs().into_iter().for_each(|job| rig.drive.loaded(job.run()));
+            rig.drive.take_load_jobs().into_iter().for_each(|job| rig.drive.on_loaded(job.run()));
         }
         if seen >= 50 {
             held.drain(..).for_each(|job| rig.drive.job_done(job.run()));

@@ -98,7 +98,7 @@ impl Rig {
             assert!(!loads.is_empty() || log.is_some(), "whoever waits, waits for something");
             for job in loads {
                 let outcome = job.run();
-                self.drive.loaded(outcome);
+                self.drive.on_loaded(outcome);
             }
             if let Some(job) = log {
                 let outcome = job.run();

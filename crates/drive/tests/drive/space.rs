@@ -228,8 +228,8 @@ fn a_full_drive_refuses_puts_and_goes_on() {
             "{free} bytes are left: half of the reserve, less a segment or two"
         );
         assert!(put.len() > 80, "it took {} puts", put.len());
-        let told = rig.drive.facts();
-        assert!(told.free_bytes == 0 && told.reason.contains("full"), "{told:?}");
+        let reported = rig.drive.facts();
+        assert!(reported.free_bytes == 0 && reported.reason.contains("full"), "{reported:?}");
         for (count, n) in put.into_iter().enumerate() {
             delete(&mut rig, n).unwrap();
             rig.clock.advance_micros(100_000);
@@ -239,8 +239,8 @@ fn a_full_drive_refuses_puts_and_goes_on() {
             run_jobs(&mut rig.drive);
         }
         tend(&mut rig);
-        let told = rig.drive.facts();
-        assert!(told.state == DriveState::Healthy && told.free_bytes > 0, "{told:?}");
+        let reported = rig.drive.facts();
+        assert!(reported.state == DriveState::Healthy && reported.free_bytes > 0, "{reported:?}");
         assert_eq!(disk.refusals(), 0, "the device itself was never full");
         rig.drive.audit().unwrap();
         assert!(rig.drive.given_back().segments > 0 && rig.drive.given_back().volumes > 0);

@@ -50,7 +50,7 @@ fn run_loads(rig: &mut Rig) -> usize {
     let count = loads.len();
     for load in loads {
         let outcome = load.run();
-        rig.drive.loaded(outcome);
+        rig.drive.on_loaded(outcome);
     }
     count
 }
@@ -108,7 +108,7 @@ fn a_look_up_of_an_earlier_base_is_made_again() {
     rig.drive.flush();
     run_jobs(&mut rig.drive);
     assert_eq!(rig.drive.waiting(), 1);
-    rig.drive.loaded(outcome);
+    rig.drive.on_loaded(outcome);
     rig.look_up();
     for job in rig.drive.take_read_jobs() {
         job.run();
@@ -135,7 +135,7 @@ fn whoever_waits_too_long_is_told_and_forgotten() {
         assert_eq!(answers[0].1.as_ref().unwrap_err().class(), ErrorClass::TimedOut);
     }
     assert_eq!(rig.drive.waiting(), 0);
-    rig.drive.loaded(outcome);
+    rig.drive.on_loaded(outcome);
     assert_eq!(rig.read("a").0.highest, ballot(1));
     assert_eq!(names(&answers), ["newer"], "answered once");
 }

@@ -48,7 +48,7 @@ impl Rig {
         self.drive.handle(request, Box::new(move |r| *filled.lock().unwrap() = Some(r)));
         for job in self.drive.take_load_jobs() {
             let outcome = job.run();
-            self.drive.loaded(outcome);
+            self.drive.on_loaded(outcome);
         }
         self.drive.flush();
         slot.lock().unwrap().take()
@@ -438,7 +438,7 @@ fn what_cannot_be_cleansed_is_left_alone_for_a_while() {
             rig.drive.job_done(outcome);
         }
         rig.sim.garble(None);
-        rig.drive.take_load_jobs().into_iter().for_each(|job| rig.drive.loaded(job.run()));
+        rig.drive.take_load_jobs().into_iter().for_each(|job| rig.drive.on_loaded(job.run()));
         rig.drive.flush();
     }
     assert!((1..10).contains(&tries), "{tries} tries");

@@ -156,7 +156,7 @@ impl Rig {
         let is_some = !jobs.is_empty();
         for job in jobs {
             let outcome = job.run();
-            self.drive.loaded(outcome);
+            self.drive.on_loaded(outcome);
         }
         is_some
     }
@@ -258,7 +258,7 @@ impl Rig {
         self.drive.open_shard(&read, Box::new(move |r| *filled.lock().unwrap() = Some(r)));
         for job in self.drive.take_load_jobs() {
             let outcome = job.run();
-            self.drive.loaded(outcome);
+            self.drive.on_loaded(outcome);
         }
         slot.lock().unwrap().take().expect("what it rests on is durable").ok()
     }

@@ -379,7 +379,7 @@ fn crash_at_any_step_of_a_count(jobs_first: bool) {
     rot_block(&rig.sim, PLACE_SPACE..=PLACE_SPACE, 1);
     let random = holdfast_types::seam::SeededRandom::new(7);
     let mut expected: Option<BTreeSet<OperationId>> = None;
-    let (mut ends, mut told_anew) = (0, 0);
+    let (mut ends, mut reported_anew) = (0, 0);
     for steps in 0.. {
         let mut rig = Rig { sim: rig.sim.fork(), clock: rig.clock.clone(), ..Rig::new() };
         rig.options = patient();
@@ -394,7 +394,7 @@ fn crash_at_any_step_of_a_count(jobs_first: bool) {
         }
         let is_done = !Threads::default().steps(&mut rig, steps, jobs_first);
         rig.sim.crash(&random);
-        told_anew += u32::from(rig.lose_pages());
+        reported_anew += u32::from(rig.lose_pages());
         rig.reopen();
         // They take the blocks that are free.
         for n in 0..20 {
@@ -416,7 +416,7 @@ fn crash_at_any_step_of_a_count(jobs_first: bool) {
         check_whole(&mut rig);
         ends += u32::from(is_done);
         if ends > 4 {
-            assert!(steps > 10 && told_anew > 10, "{steps}, {told_anew} are few");
+            assert!(steps > 10 && reported_anew > 10, "{steps}, {reported_anew} are few");
             return;
         }
     }
@@ -440,15 +440,15 @@ impl Rig {
         blocks.for_each(|at| spoilt.rot(pages, at, 1));
         let disk: Arc<dyn Disk> = Arc::new(spoilt.fork());
         let opened = Drive::open(disk, self.options.clone(), Arc::new(self.clock.clone()));
-        let is_told = match opened.map(|_| ()) {
+        let is_reported = match opened.map(|_| ()) {
             Ok(()) => true,
             Err(DriveFault::Unread { .. }) => false,
             Err(fault) => panic!("{fault}"),
         };
-        if is_told {
+        if is_reported {
             self.sim = spoilt;
         }
-        is_told
+        is_reported
     }
 }
 
@@ -482,7 +482,7 @@ impl Threads {
                 rig.drive.job_done(outcome);
             } else if let Some(load) = self.loads.pop_front() {
                 let outcome: LoadOutcome = load.run();
-                rig.drive.loaded(outcome);
+                rig.drive.on_loaded(outcome);
             } else if rig.drive.waiting() == 0 {
                 return false;
             }

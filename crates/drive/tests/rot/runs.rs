@@ -216,7 +216,7 @@ fn a_range_is_replayed() {
         rig.drive.handle(DriveRequest::Read(read), Box::new(|_| ()));
         for job in rig.drive.take_load_jobs() {
             let outcome = job.run();
-            rig.drive.loaded(outcome);
+            rig.drive.on_loaded(outcome);
         }
     }
     // The jobs of this tick, the checkpoint among them, are never run.

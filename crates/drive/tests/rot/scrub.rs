@@ -27,7 +27,7 @@ impl Rig {
         });
         for job in self.drive.take_load_jobs() {
             let outcome = job.run();
-            self.drive.loaded(outcome);
+            self.drive.on_loaded(outcome);
         }
         self.drive.flush();
     }

@@ -116,8 +116,8 @@ impl Buffer {
         }
     }
 
-    /// Returns when no more than `level` bytes lie there; false when that takes longer than `patience`.
-    pub(super) async fn drains_to(&self, level: u64, patience: Duration) -> bool {
+    /// Returns when no more than `level` bytes lie there; false when that takes longer than `timeout`.
+    pub(super) async fn drains_to(&self, level: u64, timeout: Duration) -> bool {
         let drained = async {
             loop {
                 {
@@ -130,7 +130,7 @@ impl Buffer {
                 self.0.moved.notified().await;
             }
         };
-        tokio::time::timeout(patience, drained).await.is_ok()
+        tokio::time::timeout(timeout, drained).await.is_ok()
     }
 
     /// Returns when the client is gone.

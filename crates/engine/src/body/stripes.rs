@@ -307,8 +307,8 @@ impl StripeReader {
                 self.put_off(stripe, running);
                 return Ok(payloads);
             }
-            let patience = self.body.drives().deadline(Wait::Spare(AnswerKind::Block));
-            let well = match tokio::time::timeout(patience, running.next()).await {
+            let timeout = self.body.drives().deadline(Wait::Spare(AnswerKind::Block));
+            let well = match tokio::time::timeout(timeout, running.next()).await {
                 Ok(Some(fetched)) => {
                     calm = CALM;
                     self.take(fetched, &mut payloads)

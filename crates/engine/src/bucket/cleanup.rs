@@ -82,7 +82,7 @@ impl Buckets {
     async fn erase_gone(&self, bucket: BucketId, places: Vec<(SetIndex, usize)>) {
         for (index, slot) in places {
             let drives = &self.sets.all()[index.get()].drives;
-            if !is_told(drives, bucket).await {
+            if !is_reported(drives, bucket).await {
                 tracing::info!(%bucket, "bucket is unknown to the registry, and was not deleted");
                 return;
             }
@@ -135,7 +135,7 @@ async fn known_buckets(drives: &Arc<SetDrives>, slot: usize) -> Vec<BucketId> {
 }
 
 /// Whether drives of the set were told that the bucket is going, or gone, and nothing newer.
-async fn is_told(drives: &Arc<SetDrives>, bucket: BucketId) -> bool {
+async fn is_reported(drives: &Arc<SetDrives>, bucket: BucketId) -> bool {
     // Below every epoch: a drive that knows the bucket says what it knows.
     let epoch = BucketEpoch(0);
     let stamp = BucketStamp { id: bucket, epoch, phase: BucketPhase::Live };

@@ -36,7 +36,7 @@ use super::{
 const OUTCOME_POLL: Duration = Duration::from_millis(25);
 
 /// How long a change of settings waits for those before it: as long as clients do.
-const TURN_PATIENCE: Duration = Duration::from_secs(30);
+const TURN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Names scanned at once while looking whether a bucket is empty.
 const EMPTY_SCAN_NAMES: usize = 1_000;
@@ -78,8 +78,8 @@ impl RegistryWrites<'_> {
 /// The error of a change that the registry shows already. Whoever finds it there must not take it for being in force.
 fn unenforced(error: StoreError) -> StoreError {
     let StoreError::BelowQuorum { set, need, have, detail } = error else { return error };
-    let told = "the bucket has its new settings, and requests may go by those before until they are set again";
-    StoreError::BelowQuorum { set, need, have, detail: format!("{told}; {detail}") }
+    let consequence = "the bucket has its new settings, and requests may go by those before until they are set again";
+    StoreError::BelowQuorum { set, need, have, detail: format!("{consequence}; {detail}") }
 }
 
 fn check_size(record: &BucketRecord) -> Result<(), StoreError> {
@@ -250,7 +250,7 @@ impl Buckets {
 
     /// Changes settings, unless the request's terms or `edit` refuse.
     pub(crate) async fn configure(&self, name: &str, edit: &Edit<'_>) -> Result<(), StoreError> {
-        let lock = self.configuring.take(&RegisterKey::bucket(name), TURN_PATIENCE).await;
+        let lock = self.configuring.take(&RegisterKey::bucket(name), TURN_TIMEOUT).await;
         let busy = "others change the bucket's settings, one after the other: try again";
         let _turn = lock.ok_or_else(|| StoreError::Overloaded { message: busy.to_owned() })?;
         let change = BucketChange::configure(self.sets.draw_operation());

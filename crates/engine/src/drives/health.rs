@@ -195,7 +195,7 @@ impl SetHealth {
     }
 
     /// Until the next [`Self::tell_changed`]; counts from when it is enabled or first polled.
-    pub(crate) fn told_changed(&self) -> Notified<'_> {
+    pub(crate) fn on_change(&self) -> Notified<'_> {
         self.changed.notified()
     }
 

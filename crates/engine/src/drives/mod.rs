@@ -213,13 +213,13 @@ impl SetDrives {
         }
         let end = task::after(self.deadline(Wait::Call));
         loop {
-            let mut told = std::pin::pin!(self.health.told_changed());
-            told.as_mut().enable();
+            let mut health_changed = std::pin::pin!(self.health.on_change());
+            health_changed.as_mut().enable();
             if self.is_writable() {
                 return Ok(());
             }
             let may_come_back = self.n() - self.health.away_count() >= self.quorum.write();
-            if !may_come_back || tokio::time::timeout_at(end, told).await.is_err() {
+            if !may_come_back || tokio::time::timeout_at(end, health_changed).await.is_err() {
                 let up = self.n() - self.health.down_count();
                 return Err(self.below_quorum(self.quorum.write(), up, &[]));
             }

@@ -72,18 +72,18 @@ async fn drives_that_hang_do_not_count() {
 async fn a_set_without_writes_names_the_cure() {
     let world = World::new(4, 1);
     let drives = world.drives();
-    let told = async || {
+    let reported = async || {
         let set = world.engine.overview.cluster().await.sets[0].clone();
         (set.read_failures_left, set.write_failures_left, set.cure)
     };
     drives[0].0.set_full(drives[0].1, true);
-    assert_eq!(told().await, (Some(2), Some(0), String::new()));
+    assert_eq!(reported().await, (Some(2), Some(0), String::new()));
     drives[1].0.set_full(drives[1].1, true);
-    let (read, write, cure) = told().await;
+    let (read, write, cure) = reported().await;
     assert!((read, write) == (Some(2), None) && cure.contains("full"), "{cure}");
     world.nodes[2].set_all_down(true);
     world.nodes[3].set_all_down(true);
-    let (read, write, cure) = told().await;
+    let (read, write, cure) = reported().await;
     let named = format!("set recover 0 --dead {} {}", drives[2].1, drives[3].1);
     assert!((read, write) == (Some(0), None) && cure.contains(&named), "{cure}");
 }

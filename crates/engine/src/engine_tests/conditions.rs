@@ -143,7 +143,8 @@ async fn a_crowd_of_writers_is_told_that_it_wrote() {
     for len in [100, 300_000] {
         let bodies: Vec<Bytes> = (0..32).map(|n| Bytes::from(vec![n; len])).collect();
         let outcomes = join_all(bodies.iter().map(|body| super::put(&engine, "k", body))).await;
-        let refused: Vec<_> = outcomes.iter().filter_map(|told| told.as_ref().err()).collect();
+        let refused: Vec<_> =
+            outcomes.iter().filter_map(|reported| reported.as_ref().err()).collect();
         assert!(refused.is_empty(), "{len}: {refused:?}");
         let read = super::get(&engine, "k", crate::api::Wanted::Whole).await.unwrap();
         assert!(bodies.contains(&read), "{len}: a mixture");

@@ -189,16 +189,16 @@ async fn what_is_begun_is_taken_up() {
 async fn operators_are_told_of_rot() {
     let world = filled_world(4).await;
     let at = &world.drives()[1];
-    let told = async || {
+    let reported = async || {
         let drives = world.engine.overview.cluster().await.drives;
-        let told = drives.into_iter().filter(|drive| !drive.detail.is_empty());
-        told.map(|drive| (drive.drive, drive.detail)).collect::<Vec<_>>()
+        let reported = drives.into_iter().filter(|drive| !drive.detail.is_empty());
+        reported.map(|drive| (drive.drive, drive.detail)).collect::<Vec<_>>()
     };
-    assert_eq!(told().await, []);
+    assert_eq!(reported().await, []);
     hide(at, 5, 25);
-    assert_eq!(told().await, [(at.1.to_string(), "rot hides 1 ranges".to_owned())]);
+    assert_eq!(reported().await, [(at.1.to_string(), "rot hides 1 ranges".to_owned())]);
     world.engine.rebuilds.fill_drive(SET, at.1).await.unwrap();
-    assert_eq!(told().await, []);
+    assert_eq!(reported().await, []);
 }
 
 /// Goal: the node of the drive does it unasked. Method: an engine with its background at work.

@@ -67,8 +67,8 @@ async fn what_nobody_can_restore_is_on_record_until_it_is_gone() {
     assert!(rows.iter().all(|row| row.why.contains("lacks drives")), "{rows:?}");
     assert!(world.get("mended").await.unwrap() == pattern(3, 200_000));
 
-    let told = world.engine.quarantine.restore(&rows[2].register).await.unwrap();
-    assert!(told.starts_with("still short: 1 good shards of the 2"), "{told}");
+    let reported = world.engine.quarantine.restore(&rows[2].register).await.unwrap();
+    assert!(reported.starts_with("still short: 1 good shards of the 2"), "{reported}");
     world.put("overwritten", &pattern(4, 100)).await.unwrap();
     world.delete("deleted").await.unwrap();
     heal(&world).await;
@@ -121,7 +121,7 @@ async fn what_is_whole_again_leaves_the_record() {
     world.engine.quarantine.load([broken, vec![row.clone()]].concat());
     let rows = world.engine.quarantine.rows();
     assert_eq!((rows.len(), rows[0].since, &rows[0].operation), (1, 77, &row.operation));
-    let told = world.engine.quarantine.restore(&row.register).await.unwrap();
-    assert!(told.starts_with("whole again"), "{told}");
+    let reported = world.engine.quarantine.restore(&row.register).await.unwrap();
+    assert!(reported.starts_with("whole again"), "{reported}");
     assert_eq!(on_record(&world).await, []);
 }

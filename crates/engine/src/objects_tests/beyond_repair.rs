@@ -84,8 +84,8 @@ async fn rebuilt_without_a_part(nodes: usize, drives: usize, late: Duration) {
     engine.membership.replace_drive(SetIndex(0), old, fresh).await.unwrap();
     engine.membership.take_in(SetIndex(0), fresh).await.unwrap();
     let rebuilt = engine.rebuilds.rebuild_drive(SetIndex(0), fresh);
-    let patience = Duration::from_secs(600);
-    let proof = tokio::time::timeout(patience, rebuilt).await.expect("it concludes").unwrap();
+    let timeout = Duration::from_secs(600);
+    let proof = tokio::time::timeout(timeout, rebuilt).await.expect("it concludes").unwrap();
     let short =
         |name: &str| proof.short.iter().any(|s| s.key == name && s.why.contains("too few shards"));
     assert_eq!((proof.phase.as_str(), proof.short_count), ("done", 2), "{proof:?}");
@@ -98,11 +98,11 @@ async fn rebuilt_without_a_part(nodes: usize, drives: usize, late: Duration) {
         [true, false, true]
     );
     let rows = engine.quarantine.view().await.entries;
-    let told: Vec<_> =
+    let reported: Vec<_> =
         rows.iter().map(|row| (row.key.as_str(), row.part, row.good, row.need)).collect();
-    assert_eq!(told, [("big", None, 1, 2), ("big", Some(2), 1, 2)]);
-    let told = engine.quarantine.restore(&rows[0].register).await.unwrap();
-    assert!(told.starts_with("still short: 1 good shards of the 2"), "{told}");
+    assert_eq!(reported, [("big", None, 1, 2), ("big", Some(2), 1, 2)]);
+    let reported = engine.quarantine.restore(&rows[0].register).await.unwrap();
+    assert!(reported.starts_with("still short: 1 good shards of the 2"), "{reported}");
 }
 
 /// Goal: drives that lack different parts restore them for each other, and "whole again" is said when every drive has every
@@ -116,8 +116,8 @@ async fn parts_lost_here_and_there_are_restored() {
         lose(&nodes[node], parts[at]);
     }
     engine.quarantine.load(vec![row(&key, operation)]);
-    let told = engine.quarantine.restore(&row(&key, operation).register).await.unwrap();
-    assert!(told.starts_with("whole again"), "{told}");
+    let reported = engine.quarantine.restore(&row(&key, operation).register).await.unwrap();
+    assert!(reported.starts_with("whole again"), "{reported}");
     for node in &nodes {
         assert!(parts.iter().all(|part| has(node, *part)));
     }

@@ -86,13 +86,13 @@ async fn every_way_to_write_says_that_there_is_no_space() {
         node.drives().into_iter().for_each(|drive| node.set_full(drive, true));
     }
     let store = &engine.store;
-    let mut told = Vec::new();
+    let mut reported = Vec::new();
     for (key, bytes) in sources {
-        told.push(put_object(&engine, "new", bytes.clone(), None).await.err());
-        told.push(part(&engine, &upload, 2, bytes).await.err());
-        told.push(store.copy_object(copy(key, "new")).await.err());
+        reported.push(put_object(&engine, "new", bytes.clone(), None).await.err());
+        reported.push(part(&engine, &upload, 2, bytes).await.err());
+        reported.push(store.copy_object(copy(key, "new")).await.err());
         let renamed = CopyObject { replace: renamed("new"), ..copy(key, key) };
-        told.push(store.copy_object(renamed).await.err());
+        reported.push(store.copy_object(renamed).await.err());
         let to = PutPart {
             bucket: "b".to_owned(),
             key: upload.key.clone(),
@@ -100,13 +100,13 @@ async fn every_way_to_write_says_that_there_is_no_space() {
             number: 3,
             ..PutPart::default()
         };
-        told.push(store.copy_part(source(key), to).await.err());
+        reported.push(store.copy_part(source(key), to).await.err());
     }
     let create =
         CreateUpload { bucket: "b".to_owned(), key: "k".into(), ..CreateUpload::default() };
-    told.push(store.create_upload(create).await.err());
-    told.push(store.complete_upload(completion(&upload, named)).await.err());
-    for (at, error) in told.iter().enumerate() {
+    reported.push(store.create_upload(create).await.err());
+    reported.push(store.complete_upload(completion(&upload, named)).await.err());
+    for (at, error) in reported.iter().enumerate() {
         assert!(matches!(error, Some(StoreError::Full { .. })), "{at}: {error:?}");
     }
 }

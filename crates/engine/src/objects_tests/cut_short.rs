@@ -42,7 +42,7 @@ async fn complete_in(trouble: Trouble) -> (bool, Result<ObjectInfo, StoreError>)
     let named = vec![part(&engine, &upload, 1, pattern(1, 64)).await.expect("it is open")];
     let fuse = Fuse::new(trouble.answered, trouble.unheard, trouble.mends);
     trouble.lost.iter().for_each(|node| cluster.nodes[*node].set_fuse(Some(fuse.clone())));
-    let told = engine.store.complete_upload(completion(&upload, named.clone())).await;
+    let reported = engine.store.complete_upload(completion(&upload, named.clone())).await;
     tokio::time::sleep(SWEPT).await;
     let was_met = fuse.is_burnt();
     for node in &cluster.nodes {
@@ -57,23 +57,23 @@ async fn complete_in(trouble: Trouble) -> (bool, Result<ObjectInfo, StoreError>)
         if again.is_ok() {
             break;
         }
-        assert!(is_undecided(&again), "{trouble:?}: first {told:?}, then {again:?}");
+        assert!(is_undecided(&again), "{trouble:?}: first {reported:?}, then {again:?}");
         tokio::time::sleep(wait).await;
     }
-    let again = again.unwrap_or_else(|e| panic!("{trouble:?}: {told:?}, then {e}"));
-    if let Ok(told) = &told {
-        assert_eq!(told, &again, "{trouble:?}: the answer is kept");
+    let again = again.unwrap_or_else(|e| panic!("{trouble:?}: {reported:?}, then {e}"));
+    if let Ok(reported) = &reported {
+        assert_eq!(reported, &again, "{trouble:?}: the answer is kept");
     }
     assert!(read_whole(&other, "k").await == pattern(1, 64), "{trouble:?}");
-    (was_met, told)
+    (was_met, reported)
 }
 
 /// Whether a client knows as much as before, and is to ask again.
-fn is_undecided(told: &Result<ObjectInfo, StoreError>) -> bool {
-    let class = told.as_ref().err().map(StoreError::class);
+fn is_undecided(reported: &Result<ObjectInfo, StoreError>) -> bool {
+    let class = reported.as_ref().err().map(StoreError::class);
     let asks_again = [ErrorClass::Unavailable, ErrorClass::TimedOut, ErrorClass::Overloaded];
     class.is_some_and(|class| asks_again.contains(&class))
-        || *told == Err(StoreError::ConditionalConflict)
+        || *reported == Err(StoreError::ConditionalConflict)
 }
 
 /// Goal: a completion that loses its drives tells no lie, and nothing of the upload is lost (INV-UPLOAD-5).
@@ -91,11 +91,11 @@ async fn a_completion_cut_short_tells_no_lie() {
         let mut undecided = 0;
         for (answered, unheard) in (0..).flat_map(|count| [(count, 0), (count, 1)]) {
             let trouble = Trouble { lost, answered, unheard, mends: false };
-            let (was_met, told) = complete_in(trouble).await;
-            assert!(told.is_ok() || is_undecided(&told), "{trouble:?}: {told:?}");
-            undecided += u32::from(told.is_err());
+            let (was_met, reported) = complete_in(trouble).await;
+            assert!(reported.is_ok() || is_undecided(&reported), "{trouble:?}: {reported:?}");
+            undecided += u32::from(reported.is_err());
             if !was_met {
-                assert!(told.is_ok(), "{trouble:?}: nothing went wrong: {told:?}");
+                assert!(reported.is_ok(), "{trouble:?}: nothing went wrong: {reported:?}");
                 break;
             }
         }
@@ -112,9 +112,9 @@ async fn a_completion_outlives_what_may_go_wrong() {
     for (lost, unheard, mends) in [(&[3][..], 0, false), (&[0, 1, 2, 3], 2, true)] {
         for answered in 0.. {
             let trouble = Trouble { lost, answered, unheard, mends };
-            let (was_met, told) = complete_in(trouble).await;
-            let only_looked = mends && matches!(told, Err(StoreError::BelowQuorum { .. }));
-            assert!(told.is_ok() || only_looked, "{trouble:?}: {told:?}");
+            let (was_met, reported) = complete_in(trouble).await;
+            let only_looked = mends && matches!(reported, Err(StoreError::BelowQuorum { .. }));
+            assert!(reported.is_ok() || only_looked, "{trouble:?}: {reported:?}");
             if !was_met {
                 break;
             }

@@ -71,8 +71,8 @@ impl Frozen {
     async fn send_empty_part(&self, number: u16) {
         let set = self.engine.sets().of(&self.at.register());
         let empty = Draft::record(LATE, Bytes::from_static(b"another part 1"));
-        let told = set.write(self.at.stamp, self.at.part(number), VersionId::NULL, empty).await;
-        assert!(told.is_err(), "three of five drives have frozen the upload: {told:?}");
+        let reported = set.write(self.at.stamp, self.at.part(number), VersionId::NULL, empty).await;
+        assert!(reported.is_err(), "three of five drives have frozen the upload: {reported:?}");
         assert_eq!(self.holders(number, LATE), [0, 4]);
     }
 
@@ -122,12 +122,12 @@ async fn a_frozen_part_is_changed_by_nobody() {
     frozen.heard().await;
 
     let request = request_digest(&frozen.complete.parts);
-    let told = engine
+    let reported = engine
         .store
         .uploads
         .complete_under(at.clone(), &frozen.complete, frozen.operation, request)
         .await;
-    told.expect("the completion goes on where it was");
+    reported.expect("the completion goes on where it was");
     assert!(read_whole(engine, "k").await == frozen.bytes);
     frozen.down(&[0, 4], true);
     assert!(read_whole(engine, "k").await == frozen.bytes, "three drives have its shards");
@@ -147,12 +147,12 @@ async fn a_named_part_is_kept_by_its_number() {
     let frozen = Frozen::new().await;
     let Frozen { engine, at, .. } = &frozen;
     let request = request_digest(&frozen.complete.parts);
-    let told = engine
+    let reported = engine
         .store
         .uploads
         .complete_under(at.clone(), &frozen.complete, frozen.operation, request)
         .await;
-    told.expect("the three drives that have frozen it take the object");
+    reported.expect("the three drives that have frozen it take the object");
     let set = engine.sets().of(&at.register());
     assert_eq!((UploadParts { set, at }).clean_up().await, Ok(false), "two drives lack the object");
     let value = frozen.value().await;
@@ -217,12 +217,12 @@ async fn remains_of_a_part_keep_no_drive_from_being_rebuilt() {
         if is_completed {
             let request = request_digest(&frozen.complete.parts);
             let complete = &frozen.complete;
-            let told = engine
+            let reported = engine
                 .store
                 .uploads
                 .complete_under(at.clone(), complete, frozen.operation, request)
                 .await;
-            told.expect("the completion goes on where it was");
+            reported.expect("the completion goes on where it was");
         }
         let (set, old, fresh) = (SetIndex(0), cluster.nodes[2].drives()[0], DriveId(0xf5e5));
         cluster.nodes[2].wipe(old, fresh);
@@ -247,12 +247,12 @@ async fn that_a_part_is_gone_is_said_again() {
     let frozen = Frozen::new().await;
     let Frozen { engine, at, cluster, .. } = &frozen;
     let request = request_digest(&frozen.complete.parts);
-    let told = engine
+    let reported = engine
         .store
         .uploads
         .complete_under(at.clone(), &frozen.complete, frozen.operation, request)
         .await;
-    told.expect("the completion goes on where it was");
+    reported.expect("the completion goes on where it was");
     let set = engine.sets().of(&at.register());
     (UploadParts { set, at }).free(vec![1]).await;
     let (old, fresh) = (cluster.nodes[2].drives()[0], DriveId(0xf5e5));
@@ -268,8 +268,9 @@ async fn that_a_part_is_gone_is_said_again() {
     let ballot = node.with_drive(fresh, |drive| drive.state(&key).highest());
     let scope = set.drives.scope(at.stamp);
     let purge = Purge { scope, key, version: VersionId::NULL, ballot };
-    let told = node.call(Duration::from_secs(1), vec![(fresh, DriveRequest::Purge(purge))]).await;
-    assert!(told[0].is_ok(), "{told:?}");
+    let reported =
+        node.call(Duration::from_secs(1), vec![(fresh, DriveRequest::Purge(purge))]).await;
+    assert!(reported[0].is_ok(), "{reported:?}");
 
     let proof = engine.rebuilds.rebuild_drive(SetIndex(0), fresh).await;
     assert_eq!(proof.map(|proof| proof.phase).as_deref(), Ok("done"));

@@ -60,23 +60,23 @@ async fn outcomes(store: &dyn ObjectStore, upload: holdfast_types::OperationId) 
     let complete =
         CompleteUpload { bucket: bucket(), key: key.clone(), upload, ..CompleteUpload::default() };
     let delete = || DeleteKey { key: key.clone(), ..DeleteKey::default() };
-    let told = |outcome: Result<(), StoreError>| match outcome {
+    let reported = |outcome: Result<(), StoreError>| match outcome {
         Ok(()) => "done".to_owned(),
         Err(error) => error.to_string(),
     };
     let x = || body(Bytes::from_static(b"x"));
     vec![
-        told(store.put_object(put, x()).await.map(|_| ())),
-        told(store.get_object(get.clone()).await.map(|_| ())),
-        told(store.head_object(get).await.map(|_| ())),
-        told(store.list_objects(list).await.map(|_| ())),
-        told(store.create_upload(create).await.map(|_| ())),
-        told(store.put_part(part, x()).await.map(|_| ())),
-        told(store.complete_upload(complete).await.map(|_| ())),
-        told(store.delete_object("b", delete()).await.map(|_| ())),
-        told(store.delete_objects("b", vec![delete()]).await.map(|_| ())),
-        told(store.settings("b").await.map(|_| ())),
-        told(store.bucket("b").await.map(|_| ())),
+        reported(store.put_object(put, x()).await.map(|_| ())),
+        reported(store.get_object(get.clone()).await.map(|_| ())),
+        reported(store.head_object(get).await.map(|_| ())),
+        reported(store.list_objects(list).await.map(|_| ())),
+        reported(store.create_upload(create).await.map(|_| ())),
+        reported(store.put_part(part, x()).await.map(|_| ())),
+        reported(store.complete_upload(complete).await.map(|_| ())),
+        reported(store.delete_object("b", delete()).await.map(|_| ())),
+        reported(store.delete_objects("b", vec![delete()]).await.map(|_| ())),
+        reported(store.settings("b").await.map(|_| ())),
+        reported(store.bucket("b").await.map(|_| ())),
     ]
 }
 

@@ -116,7 +116,7 @@ impl Census {
             async move { (need, drives.ask_slots(requests).await) }
         });
         let mut asked = std::pin::pin!(asked.buffer_unordered(PARTS_AT_ONCE));
-        let mut told = holders;
+        let mut answered = holders;
         while let Some((need, answers)) = asked.next().await {
             let mut whole = HolderMask::default();
             for (slot, result) in answers {
@@ -124,16 +124,16 @@ impl Census {
                 match result {
                     Ok(DriveReply::Accepted(ShardStatus::Present)) => whole = whole.with(shard),
                     Ok(DriveReply::Accepted(_)) => {}
-                    Ok(_) => told = told.without(shard),
+                    Ok(_) => answered = answered.without(shard),
                     Err(error) => {
                         check_scope(&error)?;
-                        told = told.without(shard);
+                        answered = answered.without(shard);
                     }
                 }
             }
             self.count(whole, need);
         }
-        self.silent = register.drives.n() - told.count();
+        self.silent = register.drives.n() - answered.count();
         Ok(())
     }
 }

@@ -46,7 +46,7 @@ impl Compared {
     }
 
     /// Whether a slot holds an operation whole, and was not told that it is settled.
-    pub(crate) fn is_untold(&self, slot: usize, operation: OperationId) -> bool {
+    pub(crate) fn lacks_settle(&self, slot: usize, operation: OperationId) -> bool {
         let own = self.held.iter().filter(|(holder, _)| *holder == slot);
         let mut own = own.flat_map(|(_, entries)| entries);
         own.any(|entry| entry.operation == operation && entry.is_whole() && !entry.settled)

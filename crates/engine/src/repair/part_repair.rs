@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// How long an object's parts are tried one after the other though one failed.
-const PATIENCE_MICROS: u64 = 30_000_000;
+const TIMEOUT_MICROS: u64 = 30_000_000;
 
 /// Drives that hold an object's entry, and lack shards of its parts.
 pub(super) struct PartRepair<'a> {
@@ -43,7 +43,7 @@ impl PartRepair<'_> {
                 Ok(()) => {}
                 Err(error) if error.class() == ErrorClass::Outdated => return Err(error),
                 // Drives that do not answer would hold the worker up for each of thousands of parts.
-                Err(error) if clock.monotonic_micros() - begun > PATIENCE_MICROS => {
+                Err(error) if clock.monotonic_micros() - begun > TIMEOUT_MICROS => {
                     return Err(error);
                 }
                 Err(error) => drop(failed.get_or_insert(error)),

@@ -43,7 +43,7 @@ use super::{
 const PAGE: u32 = 256;
 
 /// A node takes what lies this many times as long as it may before the responsible one has.
-const PATIENCE: u32 = 3;
+const SWEEP_AGE_FACTOR: u32 = 3;
 
 /// Registers resolved or purged at once: their calls share messages.
 const SMALL_AT_ONCE: usize = 128;
@@ -223,7 +223,7 @@ impl Workers {
         }
         let knobs = &self.sets.seams.knobs;
         let age = match job {
-            WorkerKind::Resolve if sweep => knobs.resolve_after * PATIENCE,
+            WorkerKind::Resolve if sweep => knobs.resolve_after * SWEEP_AGE_FACTOR,
             WorkerKind::Resolve => knobs.resolve_after,
             WorkerKind::Heal => Duration::ZERO,
             WorkerKind::Purge => knobs.tombstone_age,

@@ -74,7 +74,7 @@ pub(crate) struct QuorumCoordinator<M: Machine> {
     version: Option<VersionId>,
     wants_inline: bool,
     /// Answers later than this count as silence, when the machine can ask others.
-    patience: Option<Duration>,
+    timeout: Option<Duration>,
     /// Whether drives that are stuck count as silent once the others are enough to write anew.
     leaves_stuck: bool,
     calls: Calls,
@@ -108,7 +108,7 @@ impl<M: Machine> QuorumCoordinator<M> {
             route: route.clone(),
             version: None,
             wants_inline: false,
-            patience: None,
+            timeout: None,
             leaves_stuck: false,
             calls: Calls::default(),
             round: Round(0),
@@ -141,9 +141,9 @@ impl<M: Machine> QuorumCoordinator<M> {
         self,
         version: Option<VersionId>,
         inline: bool,
-        patience: Duration,
+        timeout: Duration,
     ) -> Self {
-        Self { version, wants_inline: inline, patience: Some(patience), ..self }
+        Self { version, wants_inline: inline, timeout: Some(timeout), ..self }
     }
 
     /// For writers that can begin again: they wait for drives that are stuck only while the set cannot
@@ -332,8 +332,8 @@ impl<M: Machine> QuorumCoordinator<M> {
     /// Waits for the next node's answers, at most until the grace is over.
     async fn hear(&mut self, grace_at: Option<Instant>) -> Step<M::Outcome> {
         let others = self.drives().up(&self.route).into_iter().any(|shard| !self.asked.has(shard));
-        let patience = self.patience.filter(|_| others);
-        let heard = match grace_at.map(task::until).or(patience) {
+        let timeout = self.timeout.filter(|_| others);
+        let heard = match grace_at.map(task::until).or(timeout) {
             Some(wait) => self.calls.next_within(wait).await,
             None if self.leaves_stuck => self.next_unless_stuck().await,
             None => self.calls.next().await,
@@ -356,23 +356,23 @@ impl<M: Machine> QuorumCoordinator<M> {
     /// the drives left can write without them.
     async fn next_unless_stuck(&mut self) -> Option<(u32, Vec<(u8, DriveResult)>)> {
         let drives = self.drives().clone();
-        let patience = drives.deadline(Wait::Stuck) + STUCK_SLACK;
-        let mut over = task::after(patience);
+        let timeout = drives.deadline(Wait::Stuck) + STUCK_SLACK;
+        let mut over = task::after(timeout);
         loop {
-            let mut told = std::pin::pin!(drives.health.told_changed());
-            told.as_mut().enable();
+            let mut health_changed = std::pin::pin!(drives.health.on_change());
+            health_changed.as_mut().enable();
             if self.waits_for_stuck() {
                 return None;
             }
             let heard = tokio::select! {
                 heard = self.calls.next_within(task::until(over)) => heard,
-                () = told => continue,
+                () = health_changed => continue,
             };
             let waiting = !self.calls.is_empty();
             if heard.is_some() || !waiting || drives.is_writable() {
                 return heard;
             }
-            over = task::after(patience);
+            over = task::after(timeout);
         }
     }
 

@@ -17,14 +17,14 @@ impl<M: Machine> QuorumCoordinator<M> {
     /// As [`Self::explain`]. When a client's write was refused half-way, for its bucket had changed, the key is sealed first:
     /// what drives took of the write cannot come up any more, unless a reader has finished it meanwhile.
     pub(super) async fn ended(&mut self, failure: Failure, version: VersionId) -> StoreError {
-        let told = self.explain(failure);
+        let explained = self.explain(failure);
         let (Failure::Unknown { .. }, Some(refused)) = (failure, self.bucket.take_refused()) else {
-            return told;
+            return explained;
         };
         let written = self.staged.as_ref().map(|staged| staged.draft.operation);
         match self.set.seal(self.bucket.stamp(), &self.route.key, version).await {
             Ok(found) if found.as_ref().map(|found| found.entry.operation) != written => refused,
-            _ => told,
+            _ => explained,
         }
     }
 

@@ -42,27 +42,27 @@ pub(crate) struct KeyLock<'a> {
 }
 
 impl KeyLocks {
-    /// The lock of `key`; `None` when it is not free within `patience`.
-    pub(crate) async fn take(&self, key: &RegisterKey, patience: Duration) -> Option<KeyLock<'_>> {
-        self.take_in_turn(key, patience, patience).await
+    /// The lock of `key`; `None` when it is not free within `timeout`.
+    pub(crate) async fn take(&self, key: &RegisterKey, timeout: Duration) -> Option<KeyLock<'_>> {
+        self.take_in_turn(key, timeout, timeout).await
     }
 
-    /// The same while others have their turns, for `most` at most; `None` when nobody has got it for as long as `patience`, for
+    /// The same while others have their turns, for `most` at most; `None` when nobody has got it for as long as `timeout`, for
     /// whoever has it does not get on.
     pub(crate) async fn take_in_turn(
         &self,
         key: &RegisterKey,
-        patience: Duration,
+        timeout: Duration,
         most: Duration,
     ) -> Option<KeyLock<'_>> {
-        assert!(patience <= most, "nobody is more patient than he may wait");
+        assert!(timeout <= most, "nobody is more patient than he may wait");
         let stripe = self.hasher.hash_one(key);
         let lock = self.stripes.lock().entry(stripe).or_default().clone();
         let mut taken = KeyLock { locks: self, stripe, lock, held: None };
         // Nearly always there is nobody.
         taken.held = match taken.lock.mutex.clone().try_lock_owned() {
             Ok(held) => Some(held),
-            Err(_) => taken.lock.turn(patience, most).await,
+            Err(_) => taken.lock.turn(timeout, most).await,
         };
         taken.held.as_ref()?;
         taken.lock.turns.fetch_add(1, Relaxed);
@@ -71,13 +71,13 @@ impl KeyLocks {
 }
 
 impl Lock {
-    async fn turn(&self, patience: Duration, most: Duration) -> Option<OwnedMutexGuard<()>> {
+    async fn turn(&self, timeout: Duration, most: Duration) -> Option<OwnedMutexGuard<()>> {
         let over = task::after(most);
         // One place in the queue, however often it is looked whether that moves.
         let mut turn = std::pin::pin!(self.mutex.clone().lock_owned());
         loop {
             let before = self.turns.load(Relaxed);
-            let wait = patience.min(task::until(over));
+            let wait = timeout.min(task::until(over));
             if let Ok(held) = tokio::time::timeout(wait, &mut turn).await {
                 return Some(held);
             }

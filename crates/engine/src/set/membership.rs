@@ -111,7 +111,7 @@ impl MembersOf<'_> {
         if decides {
             drives.learn_membership(&next);
         }
-        let told = self.issue(&next, beside).await?;
+        let gathered = self.issue(&next, beside).await?;
         if !decides {
             // Not before all have adopted it: another decider may have been quicker.
             drives.learn_membership(&next);
@@ -120,7 +120,7 @@ impl MembersOf<'_> {
             let kept = |known: &SetLayout| Ok(known.clone());
             let _ = self.decide(&kept).await;
         }
-        Ok((next, told))
+        Ok((next, gathered))
     }
 
     /// Step 1: the register.
@@ -160,7 +160,7 @@ impl MembersOf<'_> {
         assert_eq!(next.drives.len(), usize::from(drives.n()), "a set keeps its width");
         let membership = next.to_bytes().into();
         let issue = Issue { set: drives.index, epoch: next.epoch, membership };
-        let (mut told, mut have) = (Issued::default(), 0);
+        let (mut gathered, mut have) = (Issued::default(), 0);
         let mut missing = Vec::new();
         for (slot, result) in drives.ask_members(MemberRequest::Issue(issue)).await {
             if let Some(current) = outdated(&result) {
@@ -169,7 +169,7 @@ impl MembersOf<'_> {
             match result {
                 Ok(DriveReply::Member(MemberReply::Issued(issued))) => {
                     have += u8::from(!next.drives[slot].rebuilding && beside != Some(slot));
-                    told.absorb(issued);
+                    gathered.absorb(issued);
                 }
                 Ok(_) => missing.push((slot, "unexpected reply".to_owned())),
                 Err(error) => missing.push((slot, describe(&error))),
@@ -179,7 +179,7 @@ impl MembersOf<'_> {
         let spared = usize::from(beside.is_some_and(|slot| !next.drives[slot].rebuilding));
         let left = (next.counting() - spared) as u8;
         let need = drives.quorum.write().min(drives.n() - 1).min(left);
-        if have >= need { Ok(told) } else { Err(drives.below_quorum(need, have, &missing)) }
+        if have >= need { Ok(gathered) } else { Err(drives.below_quorum(need, have, &missing)) }
     }
 }
 
@@ -475,10 +475,10 @@ impl Membership {
             for slot in set.drives.members.now().of_node(node) {
                 let ask = DriveRequest::Member(MemberRequest::Membership);
                 let answers = set.drives.ask_slots(vec![(slot, ask)]).await;
-                let Some((_, Ok(DriveReply::Member(told)))) = answers.into_iter().next() else {
+                let Some((_, Ok(DriveReply::Member(gathered)))) = answers.into_iter().next() else {
                     continue;
                 };
-                if let MemberReply::Membership { standing, unfilled, .. } = told {
+                if let MemberReply::Membership { standing, unfilled, .. } = gathered {
                     all.push(Stands { set: set.clone(), slot, standing, unfilled });
                 }
             }

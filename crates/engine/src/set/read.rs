@@ -79,7 +79,7 @@ impl KeyLookup<'_> {
     async fn ask(&self, manner: Manner) -> Result<(Seen, Vec<InlineShard>), StoreError> {
         let Question { scope, route, version, inline } = self.question;
         let drives = &self.set.drives;
-        let (order, patience): (Vec<u8>, Duration) = match manner {
+        let (order, timeout): (Vec<u8>, Duration) = match manner {
             Manner::Quick => {
                 (preference::for_key(drives, route), drives.deadline(Wait::Spare(AnswerKind::Look)))
             }
@@ -89,7 +89,7 @@ impl KeyLookup<'_> {
         let seen = Drives { quorum: drives.quorum, up };
         let machine = QuorumRead::new(seen, self.question.target(), &order);
         let coordinator = QuorumCoordinator::new(self.set, *scope, route, machine);
-        let mut coordinator = coordinator.reading(*version, *inline, patience);
+        let mut coordinator = coordinator.reading(*version, *inline, timeout);
         let first = coordinator.machine.start();
         let Pause::Done(outcome) = coordinator.run(first).await else {
             unreachable!("reads have no condition")

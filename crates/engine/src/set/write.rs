@@ -110,9 +110,9 @@ impl<'a> Writing<'a> {
             "an operation has one shape"
         );
         let locks = &self.set.coordination.locks;
-        let patience = self.drives().deadline(Wait::Stuck) + LOCK_SLACK;
-        let most = if traces { patience } else { TURN_MAX };
-        let _lock = locks.take_in_turn(&self.route.key, patience, most).await;
+        let timeout = self.drives().deadline(Wait::Stuck) + LOCK_SLACK;
+        let most = if traces { timeout } else { TURN_MAX };
+        let _lock = locks.take_in_turn(&self.route.key, timeout, most).await;
         self.end.get_or_insert_with(|| task::after(self.set.drives.knobs.call));
         let drives = self.drives().seen(self.route);
         let own = staged.own(drives.up);

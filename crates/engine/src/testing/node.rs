@@ -264,9 +264,9 @@ impl MemoryNode {
         let mut requests = requests;
         if delay >= HANGS_MICROS {
             // As a real one it tells from memory what it knows of itself.
-            let told =
+            let is_answered =
                 |(_, request): &mut (AnswerSlot, DriveRequest)| *request == DriveRequest::Facts;
-            for (reply, _) in requests.extract_if(.., told) {
+            for (reply, _) in requests.extract_if(.., is_answered) {
                 let facts = cell.drive.lock().facts();
                 let facts = DriveFacts { state: DriveState::Suspect, ..facts };
                 reply.answer(Ok(DriveReply::Facts(facts)));

@@ -186,11 +186,13 @@ impl Exchange {
     pub async fn call(&self, call: &v1::CallRequest) -> CallOutcome {
         let number = self.next.fetch_add(1, Ordering::Relaxed);
         let part = FramePart::new(number, PartKind::Call, call);
-        let (told, answer) = oneshot::channel();
+        let (sender, answer) = oneshot::channel();
         let forget = ForgetCall(&self.pending, number);
         // A closed queue drops what is sent to it, which reports the call as not sent.
-        let _ =
-            self.queue.send(Ok(QueuedCall { part, number, answer: ReplySender(Some(told)) })).await;
+        let _ = self
+            .queue
+            .send(Ok(QueuedCall { part, number, answer: ReplySender(Some(sender)) }))
+            .await;
         let outcome = answer.await;
         std::mem::forget(forget);
         outcome.unwrap_or_else(|_| Err(lost()))
@@ -250,9 +252,9 @@ fn deliver(pending: &PendingCalls, part: v1::ExchangePart) {
     let outcome = match part.content {
         Some(Content::Reply(reply)) => {
             let more = reply.more.then(|| {
-                let (told, next) = oneshot::channel();
+                let (sender, next) = oneshot::channel();
                 let calls = calls.as_mut().expect("the call was just found in it");
-                calls.insert(part.number, ReplySender(Some(told)));
+                calls.insert(part.number, ReplySender(Some(sender)));
                 RemainingReply { next, call: Some((pending.clone(), part.number)) }
             });
             Ok(PartialReply { reply, more })

@@ -119,7 +119,7 @@ impl Link {
 
 async fn keep(config: Arc<RemoteConfig>, heard: PeerActivity, publish: watch::Sender<LinkState>) {
     let mut pause = settings::BACK_OFF_MIN;
-    let mut told = None;
+    let mut logged = None;
     loop {
         match open(&config, &heard).await {
             Ok(session) => {
@@ -127,10 +127,10 @@ async fn keep(config: Arc<RemoteConfig>, heard: PeerActivity, publish: watch::Se
                 let session = Arc::new(session);
                 tracing::debug!(node = config.url, peer = session.peer.name, "connected");
                 let unlike = session.peer.unlike(&config.url);
-                if let Some(unlike) = unlike.as_ref().filter(|_| told != unlike) {
+                if let Some(unlike) = unlike.as_ref().filter(|_| logged != unlike) {
                     tracing::warn!("{unlike}");
                 }
-                told = unlike;
+                logged = unlike;
                 publish.send_replace(LinkState::Up(session.clone()));
                 tend(&session, &config).await;
                 session.give_up();

@@ -118,13 +118,16 @@ impl RemoteNode {
         session.map(|session| session.peer.clone()).map_err(|fault| self.failed(&fault))
     }
 
-    /// Surveys the node's drives, before there is a layout. The node keeps `opens`, the incarnations of the caller's
+    /// Surveys the node's drives, before there is a layout. The node keeps `incarnations`, the incarnations of the caller's
     /// drives, before it answers.
     ///
     /// # Errors
     /// When the node cannot be asked, or could not keep it.
-    pub async fn survey(&self, opens: Vec<v1::DriveOpens>) -> Result<v1::SurveyReply, DriveError> {
-        let request = v1::SurveyRequest { opens };
+    pub async fn survey(
+        &self,
+        incarnations: Vec<v1::DriveIncarnation>,
+    ) -> Result<v1::SurveyReply, DriveError> {
+        let request = v1::SurveyRequest { incarnations };
         self.startup(|mut client| async move { client.survey(request).await }).await
     }
 

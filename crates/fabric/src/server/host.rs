@@ -35,7 +35,10 @@ const TELL_AGAIN_MICROS: u64 = 5_000_000;
 #[async_trait]
 pub trait Startup: Send + Sync + 'static {
     /// Surveys the drives of this node. The incarnations of the caller's drives are first kept durably.
-    async fn survey(&self, opens: Vec<v1::DriveOpens>) -> Result<v1::SurveyReply, DriveError>;
+    async fn survey(
+        &self,
+        incarnations: Vec<v1::DriveIncarnation>,
+    ) -> Result<v1::SurveyReply, DriveError>;
 
     /// Keeps a proposed layout on every drive of this node, durably.
     async fn propose(&self, document: Bytes) -> Result<(), DriveError>;
@@ -118,7 +121,7 @@ pub struct Host {
     call_bytes: Arc<Semaphore>,
     streams: Arc<Semaphore>,
     /// When the log last reported a refused handshake.
-    told_micros: Mutex<Option<u64>>,
+    logged_micros: Mutex<Option<u64>>,
 }
 
 impl Host {
@@ -136,7 +139,7 @@ impl Host {
             calls: room(calls),
             call_bytes: room(call_bytes),
             streams: room(streams),
-            told_micros: Mutex::default(),
+            logged_micros: Mutex::default(),
         })
     }
 
@@ -231,10 +234,10 @@ impl Host {
     /// Whether a refusal is to be logged. Anybody may repeat a captured handshake as often as he likes.
     fn may_tell(&self) -> bool {
         let now = self.config.clock.monotonic_micros();
-        let mut told = self.told_micros.lock();
-        let due = told.is_none_or(|at| now.saturating_sub(at) >= TELL_AGAIN_MICROS);
+        let mut logged = self.logged_micros.lock();
+        let due = logged.is_none_or(|at| now.saturating_sub(at) >= TELL_AGAIN_MICROS);
         if due {
-            *told = Some(now);
+            *logged = Some(now);
         }
         due
     }

@@ -220,7 +220,7 @@ impl v1::startup_server::Startup for Adapter {
         &self,
         request: Request<v1::SurveyRequest>,
     ) -> Result<Response<v1::SurveyReply>, Status> {
-        let surveyed = self.0.startup().survey(request.into_inner().opens).await;
+        let surveyed = self.0.startup().survey(request.into_inner().incarnations).await;
         surveyed.map(Response::new).map_err(|error| status_of(&error))
     }
 

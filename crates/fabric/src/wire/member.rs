@@ -60,7 +60,7 @@ pub(crate) fn read_request(message: v1::MemberRequest) -> Result<MemberRequest, 
         Kind::Membership(_) => MemberRequest::Membership,
         Kind::Begin(begin) => MemberRequest::Begin(Begin {
             issue: read_issue(begin.issue.ok_or(WireError::Missing("issue"))?)?,
-            collected: read_told(&begin.collected.ok_or(WireError::Missing("collected"))?)?,
+            collected: read_issued(&begin.collected.ok_or(WireError::Missing("collected"))?)?,
         }),
         Kind::Rebuilt(epoch) => MemberRequest::Rebuilt(SetEpoch(epoch)),
         Kind::Ranges(_) => MemberRequest::Ranges,
@@ -108,7 +108,7 @@ fn issued_message(issued: &Issued) -> v1::Issued {
     }
 }
 
-fn read_told(message: &v1::Issued) -> Result<Issued, WireError> {
+fn read_issued(message: &v1::Issued) -> Result<Issued, WireError> {
     if message.buckets.len() > BUCKETS_MAX {
         return Err(WireError::TooLong("bucket table"));
     }
@@ -125,9 +125,9 @@ fn read_register(bytes: &[u8]) -> Result<(RegisterKey, VersionId), WireError> {
     RegisterKey::decode_register(bytes).map_err(wrong)
 }
 
-pub(crate) fn reply(told_by: &MemberReply) -> v1::MemberReply {
+pub(crate) fn reply(answer: &MemberReply) -> v1::MemberReply {
     use v1::member_reply::Reply as Kind;
-    let kind = match told_by {
+    let kind = match answer {
         MemberReply::Issued(issued) => Kind::Issued(issued_message(issued)),
         MemberReply::Membership { epoch, document, standing, unfilled } => {
             let (epoch, document, standing) = (epoch.0, document.clone(), *standing as u32);
@@ -148,7 +148,7 @@ pub(crate) fn reply(told_by: &MemberReply) -> v1::MemberReply {
 pub(crate) fn read_reply(message: v1::MemberReply) -> Result<MemberReply, WireError> {
     use v1::member_reply::Reply as Kind;
     Ok(match message.reply.ok_or(WireError::Missing("member reply"))? {
-        Kind::Issued(issued) => MemberReply::Issued(read_told(&issued)?),
+        Kind::Issued(issued) => MemberReply::Issued(read_issued(&issued)?),
         Kind::Membership(known) => {
             let standing = value::narrow::<u8>(known.standing, "standing")?;
             let standing = Standing::try_from(standing)

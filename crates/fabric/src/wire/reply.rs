@@ -54,7 +54,7 @@ fn reply(reply: &DriveReply) -> v1::DriveReply {
         DriveReply::Facts(known) => Reply::Facts(facts(known)),
         DriveReply::Done => Reply::Done(true),
         DriveReply::Scrub(status) => Reply::Scrub(super::scrub::status(status)),
-        DriveReply::Member(told) => Reply::Member(super::member::reply(told)),
+        DriveReply::Member(of_member) => Reply::Member(super::member::reply(of_member)),
     };
     v1::DriveReply { reply: Some(kind) }
 }
@@ -74,7 +74,7 @@ fn read_reply(message: v1::DriveReply) -> Result<DriveReply, WireError> {
         Reply::Facts(known) => DriveReply::Facts(read_facts(known)?),
         Reply::Done(_) => DriveReply::Done,
         Reply::Scrub(status) => DriveReply::Scrub(Box::new(super::scrub::read_status(&status)?)),
-        Reply::Member(told) => DriveReply::Member(super::member::read_reply(told)?),
+        Reply::Member(of_member) => DriveReply::Member(super::member::read_reply(of_member)?),
     })
 }
 

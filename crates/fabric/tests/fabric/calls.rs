@@ -81,9 +81,9 @@ async fn a_late_drive_holds_up_no_answers_but_its_own() {
         ClientSession::open(Arc::new(config), &PeerActivity::default()).await.expect("let in");
     let message = wire::call(SECOND, &batch);
     assert!(!message.parts, "as before there were parts");
-    let told = session.exchange(false).call(&message).await.expect("answered");
-    assert!(told.more.is_none() && told.reply.places.is_empty());
-    assert_eq!(told.reply.results.len(), 3);
+    let reported = session.exchange(false).call(&message).await.expect("answered");
+    assert!(reported.more.is_none() && reported.reply.places.is_empty());
+    assert_eq!(reported.reply.results.len(), 3);
 }
 
 /// Goal: drives that are late one after the other are all heard. It happened that whoever waited for the third part of an answer
@@ -114,13 +114,13 @@ async fn a_batch_beyond_a_message_goes_in_several() {
 async fn startup_calls_carry_documents_and_typed_errors() {
     let server = Server::start().await;
     let client = server.client();
-    let opens = vec![holdfast_proto::v1::DriveOpens {
+    let incarnations = vec![holdfast_proto::v1::DriveIncarnation {
         drive: Bytes::from_static(&[7; 16]),
-        opens: 3,
+        open_count: 3,
         ..Default::default()
     }];
-    let surveyed = client.survey(opens.clone()).await.expect("answered");
-    assert_eq!((surveyed.node.as_str(), surveyed.opens), ("double", opens));
+    let surveyed = client.survey(incarnations.clone()).await.expect("answered");
+    assert_eq!((surveyed.node.as_str(), surveyed.incarnations), ("double", incarnations));
     client.propose(Bytes::from_static(b"layout")).await.expect("kept");
     assert_eq!(*server.papers.0.lock(), ["layout"]);
     let refused = client.commit(Bytes::new()).await.expect_err("refused");

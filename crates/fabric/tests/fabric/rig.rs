@@ -45,8 +45,11 @@ impl Startup for Papers {
         Ok(stream::iter(parts.collect::<Vec<_>>()).boxed())
     }
 
-    async fn survey(&self, opens: Vec<v1::DriveOpens>) -> Result<v1::SurveyReply, DriveError> {
-        Ok(v1::SurveyReply { node: "double".to_owned(), drives: Vec::new(), opens })
+    async fn survey(
+        &self,
+        incarnations: Vec<v1::DriveIncarnation>,
+    ) -> Result<v1::SurveyReply, DriveError> {
+        Ok(v1::SurveyReply { node: "double".to_owned(), drives: Vec::new(), incarnations })
     }
 
     async fn propose(&self, document: Bytes) -> Result<(), DriveError> {

@@ -29,7 +29,7 @@ use tower::{Service, ServiceExt};
 use crate::rig::{CLUSTER, NOW_MICROS, SECOND, SECRET, Server, client};
 
 /// Calls as a client changed by `change`; nothing may reach the drives. Returns what it is told.
-async fn told(change: impl FnOnce(&mut RemoteConfig)) -> String {
+async fn reported(change: impl FnOnce(&mut RemoteConfig)) -> String {
     let server = Server::start().await;
     let client = client(server.address, 7, change);
     let results = client.call(SECOND, vec![(DriveId(1), DriveRequest::Facts)]).await;
@@ -41,7 +41,8 @@ async fn told(change: impl FnOnce(&mut RemoteConfig)) -> String {
 
 #[tokio::test]
 async fn another_secret_is_refused() {
-    let why = told(|config| config.key = CallKey::of_secret(b"the secret of that cluster")).await;
+    let why =
+        reported(|config| config.key = CallKey::of_secret(b"the secret of that cluster")).await;
     assert!(why.contains("HOLDFAST_CLUSTER_SECRET"), "{why}");
 }
 
@@ -49,7 +50,7 @@ async fn another_secret_is_refused() {
 async fn a_clock_beyond_the_bound_is_refused_either_way() {
     let skew = limits::CLOCK_SKEW_MICROS_MAX + 1_000_000;
     for wall in [NOW_MICROS + skew, NOW_MICROS - skew] {
-        let why = told(|config| config.clock = Arc::new(ManualClock::at(wall))).await;
+        let why = reported(|config| config.clock = Arc::new(ManualClock::at(wall))).await;
         assert!(why.contains("clocks") && why.contains("11 s"), "{why}");
     }
 }
@@ -65,7 +66,7 @@ async fn another_cluster_is_refused_and_none_is_not() {
         };
         watch::Sender::new(here).subscribe()
     };
-    let why = told(|config| config.here = here(Some(ClusterId(78)))).await;
+    let why = reported(|config| config.here = here(Some(ClusterId(78)))).await;
     assert!(why.contains("belongs to cluster") && why.contains(&CLUSTER.to_string()), "{why}");
     let server = Server::start().await;
     let client = client(server.address, 7, |config| config.here = here(None));

@@ -16,18 +16,18 @@ fn check(rows: Vec<Row>) {
     for (change, expected) in rows {
         let mut directory = cluster();
         let before = export(&directory);
-        let told = format!("{change:?}");
+        let reported = format!("{change:?}");
         let done = directory.change(change, NOW + 1);
         let done = done.map(|changed| {
             let takes = if changed.takes_rights { "-" } else { "" };
             format!("{takes}{}", changed.policies.join(" "))
         });
         if done.is_err() {
-            assert!(export(&directory) == before, "{told} was refused, and changed something");
+            assert!(export(&directory) == before, "{reported} was refused, and changed something");
         }
         let done = done.map_err(|error| error.to_string());
         let expected = expected.map(str::to_owned).map_err(str::to_owned);
-        assert_eq!(done, expected, "{told}");
+        assert_eq!(done, expected, "{reported}");
     }
 }
 

@@ -102,12 +102,12 @@ fn an_archive_of_minio() {
     let report = taken_in(&mut directory);
     let is = |kind, name: &str, expected: &[&str]| {
         let outcomes = report.get(&(kind, name.to_owned())).expect(name).iter();
-        let told = outcomes.map(|outcome| match outcome {
+        let reported = outcomes.map(|outcome| match outcome {
             EntryOutcome::Added => "added",
             EntryOutcome::Skipped(_) => "skipped",
             EntryOutcome::Failed(_) => "failed",
         });
-        assert_eq!(told.collect::<Vec<_>>(), expected, "{name}: {report:#?}");
+        assert_eq!(reported.collect::<Vec<_>>(), expected, "{name}: {report:#?}");
     };
     use ImportedKind::*;
     for (kind, name, expected) in [

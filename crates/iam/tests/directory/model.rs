@@ -314,25 +314,29 @@ fn random_changes_beside_the_model() {
         let (mut directory, mut model) = (Directory::new(&[ROOT]), Model::default());
         for now in NOW..NOW + 1_000 {
             let change = draw.change(now);
-            let told = format!("seed {seed}, {change:?}");
+            let reported = format!("seed {seed}, {change:?}");
             let before = model.clone();
             let files = export(&directory);
             let is_accepted = model.apply(change.clone(), now);
             let done = directory.change(change, now);
-            assert_eq!(done.is_ok(), is_accepted, "{told}: {done:?}");
+            assert_eq!(done.is_ok(), is_accepted, "{reported}: {done:?}");
             if is_accepted {
                 accepted += 1;
             } else {
                 refused += 1;
                 model = before;
-                assert!(export(&directory) == files, "{told} was refused, and changed something");
+                assert!(
+                    export(&directory) == files,
+                    "{reported} was refused, and changed something"
+                );
             }
             if now % 100 == 0 {
-                directory = Directory::read(&to_bytes(&directory), &keys(), &[ROOT]).expect(&told);
+                directory =
+                    Directory::read(&to_bytes(&directory), &keys(), &[ROOT]).expect(&reported);
             }
             for name in USERS.iter().chain(&KEYS) {
                 let expected = model.caller(name, now);
-                assert_eq!(caller_of(&directory, name, now), expected, "{name} after {told}");
+                assert_eq!(caller_of(&directory, name, now), expected, "{name} after {reported}");
             }
         }
     }

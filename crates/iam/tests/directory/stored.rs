@@ -56,8 +56,8 @@ fn damaged_bytes() {
             assert_eq!(read(&damaged, &keys()).err(), Some(expected), "byte {at}, bit {bit}");
         }
         let error = read(&bytes[..at], &keys()).err();
-        let is_told = matches!(error, Some(DirectoryError::Foreign | DirectoryError::Damaged));
-        assert!(is_told, "cut at {at}: {error:?}");
+        let is_reported = matches!(error, Some(DirectoryError::Foreign | DirectoryError::Damaged));
+        assert!(is_reported, "cut at {at}: {error:?}");
     }
 }
 

@@ -107,15 +107,15 @@ fn disk(machine: &Computer, mounts: &MountTables, name: String) -> Option<DiskFa
     }
     let (mounted, has_swap) = uses(machine, mounts, &layers);
     let device = device_of(machine, &real);
-    let told = |file: &str| machine.text(&format!("{device}/{file}")).ok();
+    let attribute = |file: &str| machine.text(&format!("{device}/{file}")).ok();
     Some(DiskFacts {
         bytes: machine.number(&format!("{home}/size")).unwrap_or_default().saturating_mul(SECTOR),
         is_physical: !device.contains("/virtual/"),
         is_removable: flag("removable"),
         is_read_only: flag("ro"),
         is_rotating: flag("queue/rotational"),
-        model: told("model").unwrap_or_default(),
-        firmware: told("firmware_rev").or_else(|| told("rev")).unwrap_or_default(),
+        model: attribute("model").unwrap_or_default(),
+        firmware: attribute("firmware_rev").or_else(|| attribute("rev")).unwrap_or_default(),
         pci: PciDevice::of_path(machine, &device).filter(|_| name.starts_with("nvme")),
         partitions,
         holders: layers.split_off(first_holder),

@@ -34,7 +34,7 @@ fn labelled(kind: &str, label: &str) -> DiskContents {
     DiskContents::Labelled { kind: kind.to_owned(), label: label.to_owned() }
 }
 
-fn wish(devices: &[&str], erase: &[&str]) -> PrepareRequest {
+fn request(devices: &[&str], erase: &[&str]) -> PrepareRequest {
     let names = |names: &[&str]| names.iter().map(|&name| name.to_owned()).collect();
     PrepareRequest {
         devices: names(devices),
@@ -56,7 +56,7 @@ impl Scene {
         Self { disks, mounts: MountTables::default(), points: Vec::new() }
     }
 
-    fn plan(&self, wish: &PrepareRequest) -> Result<Plan, String> {
+    fn plan(&self, request: &PrepareRequest) -> Result<Plan, String> {
         let label = |(_, contents): &(DiskFacts, Known<DiskContents>)| match contents {
             Ok(DiskContents::Labelled { label, .. }) => Some(label.clone()),
             _ => None,
@@ -70,7 +70,7 @@ impl Scene {
             labels: self.disks.iter().filter_map(label).collect(),
             point: &point,
         };
-        Plan::new(wish, &found)
+        Plan::new(request, &found)
     }
 
     /// What the machine is after a plan was carried out.
@@ -113,7 +113,7 @@ fn a_plan_is_made_once() {
     let names = ["nvme10n1", "nvme2n1", "nvme1n1"];
     let mut scene = Scene::new(names.map(|name| disk(name, DiskContents::Nothing)).to_vec());
     scene.disks.push(disk("loop0", DiskContents::Nothing));
-    let plan = scene.plan(&wish(&[], &[])).expect("a plan");
+    let plan = scene.plan(&request(&[], &[])).expect("a plan");
     let all = [
         ("nvme1n1", "HOLDFAST1", true),
         ("nvme2n1", "HOLDFAST2", true),
@@ -124,7 +124,7 @@ fn a_plan_is_made_once() {
     let line = "LABEL=HOLDFAST1 /mnt/holdfast1 xfs defaults,noatime,nofail 0 0";
     assert_eq!(plan.jobs[0].fstab.as_deref(), Some(line));
     scene.carry_out(&plan);
-    let again = scene.plan(&wish(&[], &[])).expect("a plan");
+    let again = scene.plan(&request(&[], &[])).expect("a plan");
     assert!(again.jobs.len() == 3 && again.jobs.iter().all(DrivePlan::is_done), "{again:?}");
 
     // The second drive dies, and another one takes its place; its line in fstab is there.
@@ -132,7 +132,7 @@ fn a_plan_is_made_once() {
     scene.mounts.mounted.retain(|mount| mount.point != "/mnt/holdfast2");
     scene.points.retain(|(path, _)| path != "/mnt/holdfast2");
     scene.disks.push(disk("nvme11n1", DiskContents::Nothing));
-    let repaired = scene.plan(&wish(&[], &[])).expect("a plan");
+    let repaired = scene.plan(&request(&[], &[])).expect("a plan");
     let new: Vec<_> = repaired.jobs.iter().filter(|job| !job.is_done()).collect();
     assert_eq!(new.len(), 1);
     assert_eq!(
@@ -146,7 +146,7 @@ fn a_plan_is_made_once() {
 fn a_labelled_drive_keeps_its_place() {
     let drives =
         vec![disk("nvme1n1", DiskContents::Nothing), disk("nvme2n1", labelled("xfs", "HOLDFAST1"))];
-    let plan = Scene::new(drives).plan(&wish(&[], &[])).expect("a plan");
+    let plan = Scene::new(drives).plan(&request(&[], &[])).expect("a plan");
     assert_eq!(places(&plan), [("nvme2n1", "HOLDFAST1", false), ("nvme1n1", "HOLDFAST2", true)]);
     assert!(plan.jobs[0].mounts && plan.jobs[0].fstab.is_some());
 }
@@ -179,19 +179,19 @@ fn data_is_lost_only_on_a_double_order() {
     ];
     for (what, drive, is_erasable) in cases {
         let scene = Scene::new(vec![drive]);
-        assert_eq!(scene.plan(&wish(&[], &[])).map(|plan| plan.jobs), Ok(vec![]), "{what}");
-        scene.plan(&wish(&["nvme1n1"], &[])).expect_err(what);
-        scene.plan(&wish(&[], &["nvme1n1"])).expect_err(what);
-        let erased = scene.plan(&wish(&["nvme1n1"], &["nvme1n1"]));
+        assert_eq!(scene.plan(&request(&[], &[])).map(|plan| plan.jobs), Ok(vec![]), "{what}");
+        scene.plan(&request(&["nvme1n1"], &[])).expect_err(what);
+        scene.plan(&request(&[], &["nvme1n1"])).expect_err(what);
+        let erased = scene.plan(&request(&["nvme1n1"], &["nvme1n1"]));
         assert_eq!(erased.is_ok(), is_erasable, "{what}");
         assert!(erased.is_ok_and(|plan| plan.jobs[0].erases.is_some()) == is_erasable);
     }
     let scene = Scene::new(Vec::new());
     for erase in [&[][..], &["nvme0n1"]] {
-        let refused = scene.plan(&wish(&["nvme0n1"], erase)).expect_err("the system's disk");
+        let refused = scene.plan(&request(&["nvme0n1"], erase)).expect_err("the system's disk");
         assert!(refused.contains("system"), "{refused}");
     }
-    scene.plan(&wish(&["nvme0n1p1"], &[])).expect_err("no whole disk");
+    scene.plan(&request(&["nvme0n1p1"], &[])).expect_err("no whole disk");
 }
 
 /// Goal: disks erase themselves when that is asked, and only those that may be lost and can. Method: an empty one, one with
@@ -199,7 +199,7 @@ fn data_is_lost_only_on_a_double_order() {
 #[test]
 fn only_what_gets_a_file_system_erases_itself() {
     let plan = |disks: Vec<(DiskFacts, Known<DiskContents>)>, devices: &[&str], erase: &[&str]| {
-        let secure = PrepareRequest { secure_erase: true, ..wish(devices, erase) };
+        let secure = PrepareRequest { secure_erase: true, ..request(devices, erase) };
         Scene::new(disks).plan(&secure)
     };
     let one = |contents| vec![disk("nvme1n1", contents)];
@@ -228,7 +228,7 @@ fn places_that_are_taken_are_refused() {
     let empty = || vec![disk("nvme1n1", DiskContents::Nothing)];
     let mut scene = Scene::new(empty());
     scene.points.push(("/mnt/holdfast1".to_owned(), Point { owner: 0, has_files: true }));
-    assert!(scene.plan(&wish(&[], &[])).expect_err("files").contains("has files"));
+    assert!(scene.plan(&request(&[], &[])).expect_err("files").contains("has files"));
     let mut scene = Scene::new(empty());
     let entry = |source: &str| FstabEntry {
         line: 1,
@@ -238,15 +238,17 @@ fn places_that_are_taken_are_refused() {
         options: Vec::new(),
     };
     scene.mounts.planned.push(entry("UUID=1"));
-    assert!(scene.plan(&wish(&[], &[])).expect_err("another line").contains("UUID=1"));
+    assert!(scene.plan(&request(&[], &[])).expect_err("another line").contains("UUID=1"));
     let twins = ["nvme1n1", "nvme2n1"].map(|name| disk(name, labelled("xfs", "HOLDFAST1")));
-    assert!(Scene::new(twins.to_vec()).plan(&wish(&[], &[])).expect_err("twins").contains("both"));
-    let size = |bytes| PrepareRequest { bytes: Some(bytes), ..wish(&[], &[]) };
+    assert!(
+        Scene::new(twins.to_vec()).plan(&request(&[], &[])).expect_err("twins").contains("both")
+    );
+    let size = |bytes| PrepareRequest { bytes: Some(bytes), ..request(&[], &[]) };
     let sized = |bytes| Scene::new(empty()).plan(&size(bytes)).expect("a plan");
     assert_eq!(sized(15_360_000_000_000).jobs.len(), 1);
     let other = sized(7_680_000_000_000);
-    let is_told = other.left.iter().any(|(_, why)| why == "it has 15.36 TB, not 7.68 TB");
-    assert!(other.jobs.is_empty() && is_told, "{other:?}");
-    let long = PrepareRequest { label_prefix: "HOLDFASTHOLD".to_owned(), ..wish(&[], &[]) };
+    let is_reported = other.left.iter().any(|(_, why)| why == "it has 15.36 TB, not 7.68 TB");
+    assert!(other.jobs.is_empty() && is_reported, "{other:?}");
+    let long = PrepareRequest { label_prefix: "HOLDFASTHOLD".to_owned(), ..request(&[], &[]) };
     assert!(Scene::new(empty()).plan(&long).expect_err("long").contains("longer"));
 }

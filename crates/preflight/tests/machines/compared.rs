@@ -133,16 +133,16 @@ fn compare(text: &str) {
     let odd = |(nodes, links): ([NodeFacts; 3], [NodeLink; 6])| {
         let report = judge_nodes(&nodes, &links);
         let odd = report.checks.into_iter().filter(|check| check.verdict != CheckVerdict::Pass);
-        let told = |check: &Check| format!("{}\n{}", check.found, check.cure);
-        odd.map(|check| (check.name, check.verdict, told(&check))).collect::<Vec<_>>()
+        let reported = |check: &Check| format!("{}\n{}", check.found, check.cure);
+        odd.map(|check| (check.name, check.verdict, reported(&check))).collect::<Vec<_>>()
     };
     assert_eq!(odd(sound()), []);
-    for (spoil, name, verdict, told) in DIFFERENCES {
+    for (spoil, name, verdict, reported) in DIFFERENCES {
         let (mut nodes, mut links) = sound();
         spoil(&mut nodes, &mut links);
         let found = odd((nodes, links));
         assert!(matches!(&found[..], [one] if one.0 == name && one.1 == verdict), "{found:?}");
-        assert!(found[0].2.contains(told), "{found:?}");
+        assert!(found[0].2.contains(reported), "{found:?}");
     }
 }
 

@@ -13,7 +13,7 @@ fn check_of(text: &str, name: &str) -> Check {
 }
 
 /// What `blkid` says of a drive.
-fn told(disk: &str, label: &str) -> String {
+fn reported(disk: &str, label: &str) -> String {
     format!(
         "run blkid --probe --output export /dev/{disk} <<\nDEVNAME=/dev/{disk}\n{label}\nTYPE=xfs\n>>"
     )
@@ -51,7 +51,7 @@ fn a_drive_is_back_after_a_restart() {
                 (None, _) => Some(line.to_owned()),
             };
             let lines: Vec<String> = text.lines().filter_map(line).collect();
-            let text = [lines.join("\n"), told(&on(at, "DISK2"), label)].join("\n");
+            let text = [lines.join("\n"), reported(&on(at, "DISK2"), label)].join("\n");
             let check = check_of(&text, "fstab");
             assert_eq!(check.verdict, CheckVerdict::Fail, "{source:?} {label}");
             let cure: Vec<&str> = check.cure.lines().collect();
@@ -69,7 +69,7 @@ fn a_drive_is_back_after_a_restart() {
 fn a_new_label_is_nobody_elses() {
     let lines = ALTRA.lines().filter(|line| !line.starts_with("LABEL=HOLDFAST2"));
     let mut lines: Vec<String> = lines.map(str::to_owned).collect();
-    lines.extend([told("nvme1n1", "LABEL=HOLDFAST2"), told("nvme2n1", "")]);
+    lines.extend([reported("nvme1n1", "LABEL=HOLDFAST2"), reported("nvme2n1", "")]);
     lines.push("/dev/disk/by-label/HOLDFAST3 = ".to_owned());
     let cure = check_of(&lines.join("\n"), "fstab").cure;
     assert!(cure.contains("xfs_admin -L HOLDFAST4 /dev/nvme2n1"), "{cure}");

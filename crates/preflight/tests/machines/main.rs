@@ -57,7 +57,7 @@ fn a_bare_machine_is_told_what_to_do() {
     ];
     let text = report.text();
     assert_eq!(verdicts(&report), expected, "{text}");
-    for told in [
+    for reported in [
         "schedutil on 2 processors",
         "nvme1n1: 8 GT/s x4 instead of 16 GT/s x4",
         "GRUB_CMDLINE_LINUX=\"$GRUB_CMDLINE_LINUX iommu.passthrough=1\"",
@@ -67,7 +67,7 @@ fn a_bare_machine_is_told_what_to_do() {
         "storage-node3: packets of 9000 bytes do not arrive",
         "nvme2n1 warns that it fails",
     ] {
-        assert!(text.contains(told), "{told}\n{text}");
+        assert!(text.contains(reported), "{reported}\n{text}");
     }
 }
 
@@ -75,10 +75,10 @@ fn a_bare_machine_is_told_what_to_do() {
 #[test]
 fn a_virtual_machine_is_not_blamed() {
     let report = judged(VIRTUAL, &[]);
-    let told = ["huge-pages", "swappiness", "open-files", "open-files-of-all"];
+    let reported = ["huge-pages", "swappiness", "open-files", "open-files-of-all"];
     for check in &report.checks {
-        let is_told = told.contains(&check.name) && check.name != "huge-pages";
-        let expected = if is_told { CheckVerdict::Pass } else { CheckVerdict::Unknown };
+        let is_reported = reported.contains(&check.name) && check.name != "huge-pages";
+        let expected = if is_reported { CheckVerdict::Pass } else { CheckVerdict::Unknown };
         assert_eq!(check.verdict, expected, "{check:?}");
         assert!(!check.found.is_empty() && !check.why.is_empty(), "{check:?}");
     }

@@ -50,7 +50,7 @@ fn judged_by_node(text: &str, uptime: u64, file: Option<&str>) -> Report {
 }
 
 /// What was found by the checks that need root, with their cures.
-fn told(report: &Report) -> [String; 2] {
+fn reported(report: &Report) -> [String; 2] {
     ["drive-health", "network-card"].map(|name| {
         let check = report.checks.iter().find(|check| check.name == name).expect("it is there");
         format!("{}\n{}", check.found, check.cure)
@@ -69,17 +69,17 @@ fn a_node_knows_what_root_read() {
 
         let alone = judged_by_node(text, 4_600, None);
         assert_eq!(odd(&alone), NOTHING);
-        for told in told(&alone) {
-            assert!(told.starts_with("for root alone: `adminctl preflight`"), "{told}");
-            assert_eq!(told.trim_end().lines().count(), 1, "{told}");
+        for reported in reported(&alone) {
+            assert!(reported.starts_with("for root alone: `adminctl preflight`"), "{reported}");
+            assert_eq!(reported.trim_end().lines().count(), 1, "{reported}");
         }
 
         let late = judged_by_node(text, 1_000 + 4 * 86_400, Some(&file));
         assert_eq!(odd(&late), NOTHING);
-        for told in told(&late) {
+        for reported in reported(&late) {
             assert!(
-                told.contains("root read this 4 days ago") && told.ends_with(READ_AGAIN),
-                "{told}"
+                reported.contains("root read this 4 days ago") && reported.ends_with(READ_AGAIN),
+                "{reported}"
             );
         }
     }
@@ -98,7 +98,10 @@ fn what_root_found_is_judged() {
         let expected =
             [("drive-health", CheckVerdict::Fail), ("network-card", CheckVerdict::Warn), MTU];
         assert_eq!(odd(&report), expected);
-        assert!(told(&report).iter().all(|told| told.ends_with(READ_AGAIN)), "{report:?}");
+        assert!(
+            reported(&report).iter().all(|reported| reported.ends_with(READ_AGAIN)),
+            "{report:?}"
+        );
     }
 }
 
@@ -108,8 +111,8 @@ fn a_new_drive_is_not_taken_for_the_old_one() {
     let number = "/sys/devices/pci0000:00/0000:00:01.0/0000:01:00.0/nvme/nvme1/nvme1n1/diskseq";
     let file = read_by_root(&but(ALTRA, number, "7"));
     assert_eq!(odd(&judged_by_node(&but(ALTRA, number, "7"), 1_001, Some(&file))), [MTU]);
-    let [told, _] = told(&judged_by_node(&but(ALTRA, number, "8"), 1_001, Some(&file)));
-    assert!(told.starts_with("nvme1n1 came after root looked"), "{told}");
+    let [reported, _] = reported(&judged_by_node(&but(ALTRA, number, "8"), 1_001, Some(&file)));
+    assert!(reported.starts_with("nvme1n1 came after root looked"), "{reported}");
 }
 
 /// Goal: no content of the file does harm. Method: torn, other JSON, more than anybody reads; then text that moves a cursor.
@@ -120,8 +123,8 @@ fn an_odd_file_is_as_none() {
     for odd_file in [&file[..file.len() / 2], "{}", "[[[", "\u{1b}[2J", &long] {
         let report = judged_by_node(ALTRA, 1_001, Some(odd_file));
         assert_eq!(odd(&report), NOTHING);
-        let [told, _] = told(&report);
-        assert!(told.contains("is not what root writes there"), "{told}");
+        let [reported, _] = reported(&report);
+        assert!(reported.contains("is not what root writes there"), "{reported}");
     }
     let healthy = r#"{"Ok":{"is_critical":false,"used_percent":0,"media_errors":0}}"#;
     let rude = file.replacen(healthy, r#"{"Err":"\u001b[2J"}"#, 1);

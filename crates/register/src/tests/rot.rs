@@ -171,7 +171,7 @@ fn a_write_that_rotted_before_it_was_acknowledged_is_unknown() {
                 break;
             }
         }
-        let told = matches!(step, Step::Done(Err(Failure::Unknown { .. })));
-        assert!(told == unknown && matches!(step, Step::Done(_)), "{step:?}");
+        let reported = matches!(step, Step::Done(Err(Failure::Unknown { .. })));
+        assert!(reported == unknown && matches!(step, Step::Done(_)), "{step:?}");
     }
 }

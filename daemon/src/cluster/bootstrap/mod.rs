@@ -97,8 +97,8 @@ pub(crate) fn next_step(me: usize, nodes: &[NodeSurvey], fresh: &Layout) -> Boot
 /// Decides for a node of whose drives too few are there to tell its cluster. One of them may be a used disk of another
 /// cluster, `own`, and the others are mounted later.
 fn ask_others(me: usize, nodes: &[NodeSurvey], own: Option<LayoutDocument>) -> BootstrapStep {
-    let told = in_force(nodes).ok().flatten().filter(|_| !is_open(nodes));
-    match told {
+    let current = in_force(nodes).ok().flatten().filter(|_| !is_open(nodes));
+    match current {
         Some(document) if own.is_some_and(|own| own.layout.cluster == document.layout.cluster) => {
             BootstrapStep::Open(document)
         }

@@ -66,7 +66,8 @@ fn misspelt_names_are_refused_with_the_right_one() {
 /// gateways, one that nobody reads, one of MinIO's; none, and keys alone.
 #[test]
 fn a_store_that_nobody_asked_for_is_not_begun() {
-    let told = |variables: &[(&str, &str)]| settle(variables).expect("settled").check_new_store();
+    let reported =
+        |variables: &[(&str, &str)]| settle(variables).expect("settled").check_new_store();
     let odd = [
         ("HOLDFAST_VOLUMES", "\"\""),
         ("HOLDFAST_NODES", "http://n1:9000"),
@@ -75,14 +76,14 @@ fn a_store_that_nobody_asked_for_is_not_begun() {
         ("MINIO_OPTS", "/data"),
     ];
     for (name, value) in odd {
-        let failure = told(&[(name, value)]).expect_err(name);
+        let failure = reported(&[(name, value)]).expect_err(name);
         assert!(failure.cause.contains(name), "{failure}");
     }
-    assert_eq!(told(&[]), Ok(()));
-    assert_eq!(told(&[("MINIO_SERVICE_HOST", "10.0.0.1"), ("MINIO_OPTS", " ")]), Ok(()));
-    assert_eq!(told(&[("HOLDFAST_VOLUMES", "/d1"), ("HOLDFAST_COLOUR", "red")]), Ok(()));
+    assert_eq!(reported(&[]), Ok(()));
+    assert_eq!(reported(&[("MINIO_SERVICE_HOST", "10.0.0.1"), ("MINIO_OPTS", " ")]), Ok(()));
+    assert_eq!(reported(&[("HOLDFAST_VOLUMES", "/d1"), ("HOLDFAST_COLOUR", "red")]), Ok(()));
     assert_eq!(
-        told(&[("HOLDFAST_ROOT_USER", "admin"), ("HOLDFAST_SERVICE_HOST", "10.0.0.1")]),
+        reported(&[("HOLDFAST_ROOT_USER", "admin"), ("HOLDFAST_SERVICE_HOST", "10.0.0.1")]),
         Ok(())
     );
 }

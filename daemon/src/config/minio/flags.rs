@@ -171,9 +171,15 @@ mod tests {
             let found = start(line, options, None);
             assert_eq!(found.get("HOLDFAST_CERTS_DIR"), Some("/etc/minio/certs"));
             let flags = ["--quiet", "--idle-timeout", "--json", "--ftp"];
-            let told = flags.map(|flag| format!("{flag}: no effect, for "));
-            assert_eq!(found.notes.len(), told.len(), "{:?}", found.notes);
-            assert!(found.notes.iter().zip(&told).all(|(note, told)| note.starts_with(told)));
+            let beginning = flags.map(|flag| format!("{flag}: no effect, for "));
+            assert_eq!(found.notes.len(), beginning.len(), "{:?}", found.notes);
+            assert!(
+                found
+                    .notes
+                    .iter()
+                    .zip(&beginning)
+                    .all(|(note, beginning)| note.starts_with(beginning))
+            );
         }
         let plain = "minio server /data";
         assert_eq!(start(plain, "--address :9000 /data", None).notes, [""; 0], "it is served");

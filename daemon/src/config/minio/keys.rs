@@ -42,7 +42,7 @@ impl Translated {
                     .push(format!("{name}: no effect, for ./holdfast-data has keys of its own"));
             } else if let Some((name, path)) = in_file {
                 self.variables.insert(format!("HOLDFAST_{ours}_FILE"), path);
-                self.told.push(format!("{name}_FILE is taken for HOLDFAST_{ours}_FILE"));
+                self.log_lines.push(format!("{name}_FILE is taken for HOLDFAST_{ours}_FILE"));
                 self.sources.push((ours, name.to_owned()));
             } else if let Some((name, value)) = plain {
                 self.take(ours, name, value, is_open);

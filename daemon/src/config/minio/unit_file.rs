@@ -26,8 +26,8 @@ pub fn pass_over(
     let is_own = |name: &str| own.iter().any(|one| one.name == name && !one.is_exported);
     let before = variables.len();
     variables.retain(|name, _| !name.starts_with(PREFIX) || is_own(name));
-    let told = || format!("{PATH}: no effect, for this node's drives are not named there");
-    (variables.len() < before).then(told)
+    let notice = || format!("{PATH}: no effect, for this node's drives are not named there");
+    (variables.len() < before).then(notice)
 }
 
 #[cfg(test)]
@@ -44,19 +44,21 @@ mod tests {
             let all = all.map(|name| (name.to_owned(), "x".to_owned()));
             let volumes = ("HOLDFAST_VOLUMES".to_owned(), volumes.to_owned());
             let mut variables: HashMap<_, _> = all.into_iter().chain([volumes]).collect();
-            let told = pass_over(&mut variables, ours, has_arguments);
+            let notice = pass_over(&mut variables, ours, has_arguments);
             let mut names: Vec<String> = variables.into_keys().collect();
             names.sort_unstable();
-            (names, told)
+            (names, notice)
         };
         for (volumes, has_arguments) in [("/mnt/d1", false), ("", true)] {
-            let (names, told) = left(volumes, has_arguments);
+            let (names, notice) = left(volumes, has_arguments);
             assert_eq!(names, ["HOLDFAST_VOLUMES", "MINIO_SITE_REGION", "PATH"]);
-            assert!(told.is_some_and(|told| told.starts_with("/etc/default/minio: no effect")));
+            assert!(
+                notice.is_some_and(|notice| notice.starts_with("/etc/default/minio: no effect"))
+            );
         }
         for blank in ["", " "] {
-            let (names, told) = left(blank, false);
-            assert_eq!((names.len(), told), (5, None), "all of MinIO's count");
+            let (names, notice) = left(blank, false);
+            assert_eq!((names.len(), notice), (5, None), "all of MinIO's count");
         }
         let mut ours_alone = HashMap::from([("HOLDFAST_VOLUMES".to_owned(), "/d".to_owned())]);
         assert_eq!(pass_over(&mut ours_alone, ours, false), None);

@@ -139,7 +139,7 @@ fn folders_ask_for_buckets_where_minio_would_have_them() {
         let rules = FolderRules { allows_system: true, is_single: true, takes_buckets };
         let clock = Arc::new(ManualClock::at(1_000_000));
         let folders = Folders::prepare(vec![path.clone()], rules, clock).expect("prepared");
-        (found(&folders).remove(0), bucket_folders::wished(&path))
+        (found(&folders).remove(0), bucket_folders::requested(&path))
     };
     for name in ["blank", "unasked", "minio", "d1"] {
         fs::create_dir_all(dir.path().join(name).join("uploads")).expect("made");
@@ -150,13 +150,13 @@ fn folders_ask_for_buckets_where_minio_would_have_them() {
     for _ in 0..2 {
         assert_eq!(start("blank", true), (FolderContents::Blank, wish.clone()));
         assert_eq!(start("d1", true), (formatted.clone(), wish.clone()));
-        for (name, takes_buckets, told) in
+        for (name, takes_buckets, reported) in
             [("unasked", false, "uploads is there"), ("minio", true, "`mc mirror old new`")]
         {
-            let (FolderContents::Unusable(why), wishes) = start(name, takes_buckets) else {
+            let (FolderContents::Unusable(why), requests) = start(name, takes_buckets) else {
                 panic!("{name} is not ours")
             };
-            assert!(why.contains(told) && wishes.is_empty(), "{why} {wishes:?}");
+            assert!(why.contains(reported) && requests.is_empty(), "{why} {requests:?}");
             assert!(dir.path().join(name).join("uploads").exists(), "{name} stays as it is");
         }
     }

@@ -22,7 +22,7 @@ fn two_names_of_one_folder_are_refused() {
 const SYSTEM: u64 = 1;
 const DATA: u64 = 2;
 const LENT_BY: u64 = 3;
-const TOLD: FolderRules =
+const EVENTS_SHOWN: FolderRules =
     FolderRules { allows_system: true, is_single: false, takes_buckets: false };
 
 fn ground(point: &str, within: &str, device: u64) -> FolderLocation {
@@ -73,7 +73,7 @@ fn a_missing_disk_is_no_new_drive() {
     let on_system = ground("/", "/srv/d1", SYSTEM);
     let volume = ground("/srv", "/d1", LENT_BY);
     let lay = |within: &str| PreviousDrive::LayAt(within.to_owned());
-    let told = SystemDisks { rules: TOLD, ..host() };
+    let reported = SystemDisks { rules: EVENTS_SHOWN, ..host() };
     // Location, previous drive, and whether the disk is missing on this machine: by default, and when the system's
     // disk is allowed.
     let table = [
@@ -96,17 +96,17 @@ fn a_missing_disk_is_no_new_drive() {
         (&volume, lay("/d1"), false, false),
         (&volume, PreviousDrive::Ordered, false, false),
     ];
-    for (ground, past, is_missing, when_told) in table {
+    for (ground, past, is_missing, when_reported) in table {
         let vacancy = vacancy(ground, past.clone());
-        let missing = [&host(), &told].map(|machine| vacancy.missing(machine).is_some());
-        assert_eq!(missing, [is_missing, when_told], "{ground:?} {past:?}");
+        let missing = [&host(), &reported].map(|machine| vacancy.missing(machine).is_some());
+        assert_eq!(missing, [is_missing, when_reported], "{ground:?} {past:?}");
     }
     let beside = DrivePath { has_neighbour: true, ..vacancy(&folder, PreviousDrive::Unknown) };
     assert_eq!(beside.missing(&host()), None, "drives are folders there");
     let awaited = Some(expected(None, true));
     for past in [PreviousDrive::NoCluster, PreviousDrive::Unknown, lay("/d1")] {
         let vacancy = DrivePath { awaited: awaited.clone(), ..vacancy(&folder, past) };
-        let failure = vacancy.missing(&told).expect("it awaits its disk").why;
+        let failure = vacancy.missing(&reported).expect("it awaits its disk").why;
         assert!(failure.cause.contains("nothing is mounted at /srv/d1"), "{failure}");
         assert!(failure.cure.contains("remove /srv/.holdfast-d1"), "{failure}");
     }
@@ -126,7 +126,7 @@ fn drives_that_share_a_file_system_form_no_cluster_unasked() {
     let only = vacancy(&folder, PreviousDrive::NoCluster);
     let others = DrivePath { has_others_around: true, ..only.clone() };
     let formed = DrivePath { has_neighbour: true, ..others.clone() };
-    let told = SystemDisks { rules: TOLD, ..host() };
+    let reported = SystemDisks { rules: EVENTS_SHOWN, ..host() };
     // The system of a machine may have been made from an image of a container.
     let looks_so =
         SystemDisks { is_container: true, has_systemd: false, system: vec![SYSTEM], ..host() };
@@ -137,7 +137,7 @@ fn drives_that_share_a_file_system_form_no_cluster_unasked() {
         assert!(why.cause.contains("a folder of /srv, where other drives"), "{why}");
         assert!(why.cure.contains("--allow-root-disk"), "{why}");
     }
-    assert_eq!(others.missing(&told), None);
+    assert_eq!(others.missing(&reported), None);
     let new = DrivePath { past: PreviousDrive::NoFolder, ..others.clone() };
     assert_eq!(new.missing(&host()), None, "no disk is mounted where no folder is");
     for is_single in [true, false] {
@@ -175,7 +175,7 @@ fn the_line_of_a_missing_disk_is_named() {
 /// files, one of them waiting for its disk.
 #[test]
 fn what_lies_below_a_missing_disk_is_not_its_drive() {
-    let told = SystemDisks { rules: TOLD, ..host() };
+    let reported = SystemDisks { rules: EVENTS_SHOWN, ..host() };
     let place = |ground, awaited| DrivePath {
         has_files: true,
         awaited,
@@ -194,7 +194,7 @@ fn what_lies_below_a_missing_disk_is_not_its_drive() {
         (place(&on_system, None), true),
     ] {
         assert_eq!(place.missing(&host()).is_some(), is_missing, "{place:?}");
-        assert_eq!(place.missing(&told), None, "the operator wants it so");
+        assert_eq!(place.missing(&reported), None, "the operator wants it so");
     }
 }
 
@@ -204,7 +204,7 @@ fn what_lies_below_a_missing_disk_is_not_its_drive() {
 #[test]
 fn a_folder_of_the_host_is_no_disk() {
     let container = SystemDisks { is_container: true, has_systemd: false, ..host() };
-    let told = SystemDisks { rules: TOLD, ..container.clone() };
+    let reported = SystemDisks { rules: EVENTS_SHOWN, ..container.clone() };
     let disk = ground("/srv/d1", "/", DATA);
     assert_eq!(vacancy(&disk, PreviousDrive::NoCluster).missing(&container), None);
     // The folder, and whether a new drive may be there: as one of several, and as the only one.
@@ -225,7 +225,7 @@ fn a_folder_of_the_host_is_no_disk() {
             let only = DrivePath { is_alone: true, ..several.clone() };
             for (drive, is_fine) in [(several, among_others), (beside, among_others), (only, alone)]
             {
-                assert_eq!(drive.missing(&told), None, "{drive:?}");
+                assert_eq!(drive.missing(&reported), None, "{drive:?}");
                 let missing = drive.missing(&container);
                 assert_eq!(missing.is_none(), is_fine, "{drive:?}");
                 let Some(MissingDisk { why, may_come }) = missing else { continue };

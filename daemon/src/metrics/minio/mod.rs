@@ -15,7 +15,7 @@ use holdfast_s3_gateway::{GatewayService, usage::Usage};
 use holdfast_types::view::{ClusterView, NodeQuestion};
 
 use super::{
-    Measured, MetricSources, PATIENCE,
+    Measured, MetricSources, TIMEOUT,
     exposition::{Labels, MetricFamily, labels, merged},
 };
 
@@ -91,7 +91,7 @@ pub(crate) async fn of_all_buckets(
 
 /// What is in the buckets, as operators are told it, and how many microseconds ago it was counted.
 async fn usage_of(gateway: &GatewayService) -> Option<(Arc<Usage>, u64)> {
-    tokio::time::timeout(PATIENCE, gateway.usage()).await.ok()?
+    tokio::time::timeout(TIMEOUT, gateway.usage()).await.ok()?
 }
 
 /// What all other nodes answer in time.
@@ -112,11 +112,11 @@ async fn of_peer(peer: &RemoteNode, question: String) -> Vec<MetricFamily> {
             |part: Result<bytes::Bytes, _>| async { serde_json::from_slice(&part.ok()?).ok() };
         parts.filter_map(family).collect().await
     };
-    tokio::time::timeout(PATIENCE, ask).await.unwrap_or_default()
+    tokio::time::timeout(TIMEOUT, ask).await.unwrap_or_default()
 }
 
 async fn count_buckets(sources: &MetricSources) -> Option<usize> {
     let listed = sources.engine.store.list_buckets("", "", BUCKETS_MAX);
-    let page = tokio::time::timeout(PATIENCE, listed).await.ok()?.ok()?;
+    let page = tokio::time::timeout(TIMEOUT, listed).await.ok()?.ok()?;
     page.next.is_none().then_some(page.buckets.len())
 }

@@ -33,7 +33,7 @@ impl Setting {
 
     async fn patient<'s>(
         published: impl IntoIterator<Item = &'s Signer>,
-        patience: Duration,
+        timeout: Duration,
     ) -> Self {
         let provider = TestProvider::new().await;
         provider.publish(published);
@@ -44,7 +44,7 @@ impl Setting {
             claim_name: "policy".to_owned(),
         };
         let clock = ManualClock::at(NOW * SECOND);
-        let openid = OpenId::new(settings, Arc::new(clock.clone()), patience);
+        let openid = OpenId::new(settings, Arc::new(clock.clone()), timeout);
         Self { provider, clock, openid }
     }
 
@@ -224,7 +224,7 @@ async fn a_provider_may_be_away_for_a_day() {
 #[tokio::test]
 async fn broken_answers_are_not_believed() {
     let (signer, short) = (es256(), Duration::from_millis(200));
-    for (manner, patience) in [
+    for (manner, timeout) in [
         (Manner::Silent, short),
         (Manner::Trickling, short),
         (Manner::Endless, LONG),
@@ -232,7 +232,7 @@ async fn broken_answers_are_not_believed() {
         (Manner::Failing, LONG),
         (Manner::KeysInFile, LONG),
     ] {
-        let setting = Setting::patient([&signer], patience).await;
+        let setting = Setting::patient([&signer], timeout).await;
         setting.provider.turn(manner);
         let outcome = tokio::time::timeout(LONG / 2, setting.trusts(&signer)).await;
         let refused = outcome.expect("bounded").expect_err("broken");

@@ -15,10 +15,10 @@ const ME: NodeIndex = NodeIndex(0);
 /// Three nodes with two folders each.
 struct World {
     layout: Layout,
-    opens: Incarnations,
+    incarnations: Incarnations,
     /// What is in the folders, by node; `None`: it is silent.
     nodes: Vec<Option<[FolderContents; 2]>>,
-    is_patience_over: bool,
+    is_timed_out: bool,
     is_covered: bool,
 }
 
@@ -30,8 +30,8 @@ impl World {
         let layout = layout.expect("planned");
         let found = |node, path| formatted(planned(&layout, node, path));
         let nodes = (0..3).map(|node| Some([found(node, 1), found(node, 2)])).collect();
-        let (opens, is_patience_over, is_covered) = (Incarnations::default(), false, false);
-        Self { nodes, opens, layout, is_patience_over, is_covered }
+        let (incarnations, is_timed_out, is_covered) = (Incarnations::default(), false, false);
+        Self { nodes, incarnations, layout, is_timed_out, is_covered }
     }
 
     fn planned(&self, node: u16, path: usize) -> DriveId {
@@ -46,7 +46,8 @@ impl World {
     fn opened(&self, drive: DriveId, node: u16, path: usize) {
         let node = format!("http://n{}:9000", node + 1);
         let place = Some(DriveLocation { node, path: format!("/d{path}") });
-        self.opens.learn([(drive, Incarnation { count: self.opens.of(drive).count + 1, place })]);
+        self.incarnations
+            .learn([(drive, Incarnation { count: self.incarnations.of(drive).count + 1, place })]);
     }
 
     fn surveys(&self) -> Vec<NodeSurvey> {
@@ -68,11 +69,11 @@ impl World {
         standing: Option<Standing>,
         desired: Option<DesiredState>,
     ) -> SeatAction {
-        let inventory = DriveInventory::new(&self.layout, self.surveys(), self.is_patience_over);
+        let inventory = DriveInventory::new(&self.layout, self.surveys(), self.is_timed_out);
         let observed = |inventory| ObservedState {
             layout: &self.layout,
             me: ME,
-            opens: &self.opens,
+            incarnations: &self.incarnations,
             inventory,
             is_covered: self.is_covered,
         };
@@ -222,7 +223,7 @@ fn a_drive_of_another_node_is_served_here_unless_it_is_there_too() {
 
     world.nodes[1] = None;
     assert!(explains(&world.first(), "http://n2:9000, which does not answer"));
-    world.is_patience_over = true;
+    world.is_timed_out = true;
     assert_eq!(world.first(), SeatAction::TakeOver(theirs, NodeIndex(1)), "its node died");
     world.opened(theirs, 2, 2);
     assert_eq!(world.first(), SeatAction::TakeOver(theirs, NodeIndex(2)));
@@ -258,7 +259,7 @@ fn a_free_folder_goes_to_the_drive_that_is_missing() {
 
     world.nodes[2] = None;
     assert!(explains(&world.first(), "may have been moved to http://n3:9000"));
-    world.is_patience_over = true;
+    world.is_timed_out = true;
     assert_eq!(world.first(), replace(&world, theirs));
     world.opened(theirs, 2, 1);
     assert!(explains(&world.first(), "was last at http://n3:9000"), "it is there, however long");
@@ -287,7 +288,7 @@ fn free_folders_that_the_layout_does_not_know_get_the_missing_drives_of_their_no
         DriveInventory::new(&world.layout, inventory, false)
     };
     let missing = |inventory: &DriveInventory, path| {
-        let found = inventory.missing_for((ME, path), &world.layout, &world.opens);
+        let found = inventory.missing_for((ME, path), &world.layout, &world.incarnations);
         found.map(|(set, at)| set.drives[at].drive)
     };
     let inventory = surveyed(&world, [formatted(two), FolderContents::Blank]);

@@ -43,7 +43,7 @@ const BURST_BYTES: u64 = 4 * PIECE_BYTES;
 const FLUSH_BYTES: u64 = 16 * BURST_BYTES;
 
 /// A drive that takes this much longer than the test may last hangs.
-const PATIENCE: Duration = Duration::from_secs(15);
+const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Removes what a crash left on the drives of a node, on a thread that may hang with one of them.
 pub fn clean(sizes: &NodeSizes) {
@@ -108,8 +108,8 @@ async fn in_time(
         let _running = running;
         test(&path, reserve, bounds, &watched)
     });
-    let patience = Duration::from_millis(2 * bounds.millis) + PATIENCE;
-    let tested = tokio::time::timeout(patience, work).await;
+    let timeout = Duration::from_millis(2 * bounds.millis) + TIMEOUT;
+    let tested = tokio::time::timeout(timeout, work).await;
     let late = |_| "it hangs: a write or read does not come back".to_owned();
     tested.map_err(late)?.map_err(|error| error.to_string())?
 }

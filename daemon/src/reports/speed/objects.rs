@@ -61,7 +61,7 @@ pub fn measure(parts: &NodeParts, node: &str, bounds: TestBounds) -> ReportStrea
     }
     let (store, running) = (parts.sources.engine.store.clone(), parts.tests.begin(TESTED));
     let (bucket, node, admin) = (bucket_of(parts), node.to_owned(), parts.admin.clone());
-    let (mut told, heard) = oneshot::channel();
+    let (mut sender, heard) = oneshot::channel();
     tokio::spawn(async move {
         let mut view =
             ObjectSpeedView { node, object_bytes: bounds.bytes, ..ObjectSpeedView::default() };
@@ -71,12 +71,12 @@ pub fn measure(parts: &NodeParts, node: &str, bounds: TestBounds) -> ReportStrea
             let test = Test { store, bucket, bounds, room };
             tokio::select! {
                 outcome = test.run(&mut view) => outcome?,
-                () = told.closed() => {}
+                () = sender.closed() => {}
             }
             test.clean().await
         };
         view.error = tested.await.err().unwrap_or_default();
-        let _ = told.send(view);
+        let _ = sender.send(view);
     });
     one(async move { heard.await.map_err(|_| "the test ended early".to_owned()) })
 }
@@ -303,8 +303,8 @@ mod tests {
         };
         let cluster = |free: u64| {
             let drives = [drive(64 << 20), drive(64 << 20), drive(free), drive(64 << 20)];
-            let told = serde_json::json!({ "drives": drives, "nodes": [{}, {}], "sets": [{ "drives": 4 }] });
-            serde_json::from_value::<ClusterView>(told).expect("a cluster")
+            let sender = serde_json::json!({ "drives": drives, "nodes": [{}, {}], "sets": [{ "drives": 4 }] });
+            serde_json::from_value::<ClusterView>(sender).expect("a cluster")
         };
         assert_eq!(room(&cluster(21 << 20), 1 << 20), Ok(4 << 20));
         let refused = room(&cluster(21 << 20), (1 << 20) + 1).expect_err("no room");

@@ -80,20 +80,20 @@ async fn who_speaks_beside_a_download_counts_once() {
 /// Goal: idle connections outlive every client's pool; silent ones and incomplete requests do not. Method: the time
 /// that each kind of connection has, by the clock.
 #[tokio::test(start_paused = true)]
-async fn patience_depends_on_what_was_heard() {
+async fn the_idle_timeout_depends_on_what_was_heard() {
     let clients = ClientConnections::new(4);
     let place = clients.admit(IpAddr::from([10, 0, 0, 1])).expect("a place");
     let client = &place.0;
-    assert_eq!(client.patience(1000), Some(HEADER_TIMEOUT - Duration::from_secs(1)));
+    assert_eq!(client.timeout(1000), Some(HEADER_TIMEOUT - Duration::from_secs(1)));
     let busy = client.ask(false);
-    assert_eq!(client.patience(u64::MAX), None);
+    assert_eq!(client.timeout(u64::MAX), None);
     drop(busy);
-    assert_eq!(client.patience(1000), Some(IDLE_MAX - Duration::from_secs(1)));
+    assert_eq!(client.timeout(1000), Some(IDLE_MAX - Duration::from_secs(1)));
     client.heard(1);
-    assert_eq!(client.patience(0), Some(HEADER_TIMEOUT));
+    assert_eq!(client.timeout(0), Some(HEADER_TIMEOUT));
     drop(client.ask(true));
     client.heard(1);
-    assert_eq!(client.patience(0), Some(IDLE_MAX), "a ping is no request");
+    assert_eq!(client.timeout(0), Some(IDLE_MAX), "a ping is no request");
     let began = Instant::now();
     client.has_to_leave().await;
     assert!(began.elapsed() >= IDLE_MAX && began.elapsed() < IDLE_MAX + HEADER_TIMEOUT);
@@ -115,12 +115,12 @@ async fn what_begins_behind_a_request_counts() {
     client.heard(1);
     assert!(clients.speaking.load(Relaxed) == 1 && !client.is_within_head(), "it may complete");
     drop(download);
-    assert!(client.is_within_head() && client.patience(0) == Some(HEADER_TIMEOUT));
+    assert!(client.is_within_head() && client.timeout(0) == Some(HEADER_TIMEOUT));
     drop(client.ask(true));
     client.heard(CHATTER_BYTES_MAX);
-    assert_eq!(client.patience(0), Some(IDLE_MAX));
+    assert_eq!(client.timeout(0), Some(IDLE_MAX));
     client.heard(1);
-    assert_eq!(client.patience(0), Some(HEADER_TIMEOUT));
+    assert_eq!(client.timeout(0), Some(HEADER_TIMEOUT));
     assert!(!client.is_within_head(), "HTTP/2 can say that it ends");
 }
 
@@ -132,8 +132,8 @@ async fn sockets_count_until_they_are_closed() {
     let come = || clients.admit(IpAddr::from([10, 0, 0, 1]));
     let mut places: Vec<_> = std::iter::from_fn(come).take(1_000).collect();
     assert!(places.len() >= 80 && places.len() <= 96, "{}", places.len());
-    let told = places.iter().position(|place| !from(place)).expect("some have to leave");
-    let left = places.remove(told);
+    let reported = places.iter().position(|place| !from(place)).expect("some have to leave");
+    let left = places.remove(reported);
     let at_once = tokio::time::timeout(Duration::from_millis(1), left.0.is_done()).await;
     assert!(at_once.is_ok(), "others need the descriptor");
     drop(left);
@@ -172,7 +172,7 @@ async fn refusals_are_taken_or_forgotten() {
     let (honest, idle, hoarder) = (come(1), come(2), come(3));
     drop(honest.0.ask(false));
     let slow = honest.0.refuse();
-    assert_eq!(honest.0.patience(0), Some(REFUSAL_TIMEOUT));
+    assert_eq!(honest.0.timeout(0), Some(REFUSAL_TIMEOUT));
     let few: Vec<_> = (0..REFUSALS_MAX / 4).map(|_| idle.0.refuse()).collect();
     let many: Vec<_> = (0..REFUSALS_MAX - few.len()).map(|_| hoarder.0.refuse()).collect();
     assert!(from(&honest) && from(&idle) && !from(&hoarder));

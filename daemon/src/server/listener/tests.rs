@@ -218,10 +218,10 @@ async fn heads_are_bounded_and_legal_ones_fit() {
 #[tokio::test(start_paused = true)]
 async fn the_log_repeats_itself_seldom() {
     let mut reminder = Reminder::default();
-    let mut told = 0;
+    let mut reported = 0;
     for _ in 0..2 * TELL_AGAIN.as_secs() {
-        told += u32::from(reminder.is_due());
+        reported += u32::from(reminder.is_due());
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
-    assert_eq!(told, 2);
+    assert_eq!(reported, 2);
 }

@@ -111,14 +111,14 @@ impl UserAdmin {
             _ => None,
         };
         let (order, made) = self.order_of(request, asked).await?;
-        let mut told = order.to_string();
+        let mut message = order.to_string();
         self.carry_out(request, order).await?;
         if let Some(user) = removed {
-            told.push_str(&left_by(&self.grounds, &user).await);
+            message.push_str(&left_by(&self.grounds, &user).await);
         }
         match made {
             Some(made) => json(&made),
-            None => Ok(Response::new(Body::from(told))),
+            None => Ok(Response::new(Body::from(message))),
         }
     }
 

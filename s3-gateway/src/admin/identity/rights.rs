@@ -161,11 +161,11 @@ pub(crate) async fn check_keys_of(
         return Err(refused(why));
     }
     let AccessVerdict { effect, why, .. } = verdict(authority, action).await?;
-    let told: &(dyn Display + Sync) = match effect {
+    let reason: &(dyn Display + Sync) = match effect {
         Effect::Allowed | Effect::Denied => &why,
         Effect::Unmentioned => &"they are his own keys",
     };
-    authority.tell(&asked(action), effect != Effect::Denied, told);
+    authority.tell(&asked(action), effect != Effect::Denied, reason);
     match effect {
         Effect::Denied => Err(refused(&format!("a policy denies {action}"))),
         Effect::Allowed | Effect::Unmentioned => Ok(()),

@@ -87,8 +87,8 @@ mod tests {
         let long = |bytes| read(&packed(&[("photos/policy.json", &" ".repeat(bytes))]));
         assert!(long(SETTINGS_BYTES_MAX).is_ok() && long(SETTINGS_BYTES_MAX + 1).is_err());
         let endless = format!("photos/{}", "a/".repeat(30_000));
-        let told = read(&packed(&[(&endless, "")])).expect_err("a path");
-        assert!(told.len() < 200, "{} characters", told.len());
+        let reported = read(&packed(&[(&endless, "")])).expect_err("a path");
+        assert!(reported.len() < 200, "{} characters", reported.len());
         assert!(read(b"{}").is_err());
     }
 }

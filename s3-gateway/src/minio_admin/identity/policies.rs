@@ -104,7 +104,7 @@ pub(super) async fn attach(
         (true, false) => Holder::Group(group),
         _ => return Err(invalid("InvalidArgument", "name a user or a group")),
     };
-    let (change, told) = match attaches {
+    let (change, field) = match attaches {
         true => (Change::Attach { holder, policies }, "policiesAttached"),
         false => (Change::Detach { holder, policies }, "policiesDetached"),
     };
@@ -113,7 +113,7 @@ pub(super) async fn attach(
         Err(error) if !attaches && error.code().as_str() == ALREADY_APPLIED => Vec::new(),
         changed => changed?.policies,
     };
-    Ok(ResponseForm::Sealed(json!({ told: policies, "updatedAt": admin.now() })))
+    Ok(ResponseForm::Sealed(json!({ field: policies, "updatedAt": admin.now() })))
 }
 
 /// Gives a user or a group these policies alone.

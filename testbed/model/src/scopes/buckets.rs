@@ -338,8 +338,8 @@ async fn deleter(of: BucketClient, log: Log, again: bool) {
 async fn cleaner(of: BucketClient, drive: u8) {
     for _ in 0..2 {
         of.pause().await;
-        let told = of.clean_up(drive).await;
-        of.say(|| format!("clean-up of drive {drive}: {told:?}"));
+        let result = of.clean_up(drive).await;
+        of.say(|| format!("clean-up of drive {drive}: {result:?}"));
     }
 }
 

@@ -132,7 +132,7 @@ async fn check(of: &BucketClient, log: &Log) {
     match of.live().await {
         Ok(record) => {
             let set = log.borrow().set;
-            let is_lost = |(told, found): (&u8, &u8)| *told != 0 && told != found;
+            let is_lost = |(result, found): (&u8, &u8)| *result != 0 && result != found;
             if set.iter().zip(&record.settings).any(is_lost) {
                 let what = format!("set were {set:?}, and {:?} is left", record.settings);
                 of.shared.borrow_mut().violate(what);

@@ -36,8 +36,8 @@ struct History {
 
 impl History {
     /// What was told of an upload that is there.
-    fn judge_gone<T>(&self, of: &UploadClient, told: &Result<T, Fail>, by_others: bool) {
-        if matches!(told, Err(Fail::Gone)) && !by_others {
+    fn judge_gone<T>(&self, of: &UploadClient, result: &Result<T, Fail>, by_others: bool) {
+        if matches!(result, Err(Fail::Gone)) && !by_others {
             violate(of, "the upload is gone, and nobody has ended it".to_owned());
         }
     }
@@ -80,10 +80,10 @@ async fn client(of: UploadClient, log: Log, plans: Vec<Plan>) {
         match plan {
             Plan::Part(number) => {
                 log.borrow_mut().parts.insert(operation, (number, begun));
-                let told = of.put_part(number, operation).await;
+                let result = of.put_part(number, operation).await;
                 let is_ended = log.borrow().aborting || !log.borrow().completions.is_empty();
-                log.borrow().judge_gone(&of, &told, is_ended);
-                if told.is_ok() {
+                log.borrow().judge_gone(&of, &result, is_ended);
+                if result.is_ok() {
                     of.say(|| format!("part {operation:?} is acknowledged"));
                     let span = Span { start, end: Some(time(&of)) };
                     log.borrow_mut().parts.insert(operation, (number, span));
@@ -92,12 +92,12 @@ async fn client(of: UploadClient, log: Log, plans: Vec<Plan>) {
             Plan::Complete { if_absent } => {
                 log.borrow_mut().objects.insert(operation, begun);
                 log.borrow_mut().completions.insert(operation, None);
-                let told = of.complete(operation, if_absent).await;
-                of.say(|| format!("complete {operation:?}: {told:?}"));
+                let result = of.complete(operation, if_absent).await;
+                of.say(|| format!("complete {operation:?}: {result:?}"));
                 // A completion is answered as another was.
-                log.borrow().judge_gone(&of, &told, log.borrow().aborting);
+                log.borrow().judge_gone(&of, &result, log.borrow().aborting);
                 // Otherwise it repeats the answer of another.
-                if let Some(made) = told.ok().filter(|made| made.operation == operation) {
+                if let Some(made) = result.ok().filter(|made| made.operation == operation) {
                     let span = Span { start, end: Some(time(&of)) };
                     log.borrow_mut().objects.insert(operation, span);
                     log.borrow_mut().completions.insert(operation, Some(made.parts));
@@ -135,11 +135,11 @@ async fn client(of: UploadClient, log: Log, plans: Vec<Plan>) {
 
 async fn abort(of: &UploadClient, log: &Log) {
     let others = std::mem::replace(&mut log.borrow_mut().aborting, true);
-    let told = of.abort().await;
-    of.say(|| format!("abort: {told:?}"));
+    let result = of.abort().await;
+    of.say(|| format!("abort: {result:?}"));
     let is_ended = others || !log.borrow().completions.is_empty();
-    log.borrow().judge_gone(of, &told, is_ended);
-    if told.is_ok() {
+    log.borrow().judge_gone(of, &result, is_ended);
+    if result.is_ok() {
         log.borrow_mut().aborted = true;
         of.free_all().await;
     }

@@ -32,7 +32,7 @@ pub(crate) const REPAIRS_LEFT: u64 = 100;
 const STALLS: usize = 8;
 
 /// Waits that are told at once, in seconds.
-const TOLD_SECONDS: f64 = 0.5;
+const STALL_SECONDS: f64 = 0.5;
 
 type Slot = Arc<Mutex<Option<DriveResult>>>;
 
@@ -161,7 +161,7 @@ fn note(stalls: &mut Vec<Stall>, mut stall: Stall, subject: &Subject) {
     let place = stalls.partition_point(|other| other.seconds >= stall.seconds);
     if place < STALLS {
         stall.jobs = subject.under_way();
-        if stall.seconds >= TOLD_SECONDS {
+        if stall.seconds >= STALL_SECONDS {
             eprintln!("testbed: a group of writes {stall}");
         }
         stalls.insert(place, stall);

@@ -121,7 +121,7 @@ impl Kept {
             return IndexBackend::Off;
         }
         // A minute: a machine that others work on, too, is no hang.
-        IndexBackend::Sled { root: root.to_owned(), patience: Duration::from_secs(60) }
+        IndexBackend::Sled { root: root.to_owned(), timeout: Duration::from_secs(60) }
     }
 }
 

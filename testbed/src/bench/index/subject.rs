@@ -167,7 +167,7 @@ impl Subject {
             }
             for job in loads {
                 let outcome = job.run();
-                self.drive.loaded(outcome);
+                self.drive.on_loaded(outcome);
             }
             if let Some(job) = log {
                 let outcome = job.run();

@@ -11,7 +11,7 @@ pub type Value = u32;
 
 /// What a conditional write was told.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Told {
+pub enum WriteResult {
     /// It took effect.
     Done,
     /// S3: PreconditionFailed.
@@ -30,9 +30,9 @@ pub enum KeyOp {
     /// DeleteObject.
     Delete,
     /// A write under `If-None-Match: *`.
-    Create(Value, Told),
+    Create(Value, WriteResult),
     /// A write under `If-Match`: of which value, and the new one.
-    Replace(Value, Value, Told),
+    Replace(Value, Value, WriteResult),
     /// GET, HEAD or a LIST that covers the key: what it holds.
     Seen(Option<Value>),
 }
@@ -51,8 +51,8 @@ pub fn anonymous(events: &[Event<KeyOp>]) -> Vec<Event<KeyOp>> {
     let rename = |event: &Event<KeyOp>| {
         let op = match event.op {
             KeyOp::Put(value) => KeyOp::Put(name(value)),
-            KeyOp::Create(value, told) => KeyOp::Create(name(value), told),
-            KeyOp::Replace(old, new, told) => KeyOp::Replace(old, name(new), told),
+            KeyOp::Create(value, result) => KeyOp::Create(name(value), result),
+            KeyOp::Replace(old, new, result) => KeyOp::Replace(old, name(new), result),
             other => other,
         };
         Event { op, ..event.clone() }
@@ -75,16 +75,18 @@ impl Spec for Key {
         match *op {
             KeyOp::Put(value) => Some(Some(value)),
             KeyOp::Delete => Some(None),
-            KeyOp::Create(value, Told::Done | Told::Unknown) => when(state.is_none(), Some(value)),
-            KeyOp::Create(_, Told::Refused) => when(state.is_some(), *state),
-            KeyOp::Create(_, Told::Missing) => None,
-            KeyOp::Replace(old, new, Told::Done | Told::Unknown) => {
+            KeyOp::Create(value, WriteResult::Done | WriteResult::Unknown) => {
+                when(state.is_none(), Some(value))
+            }
+            KeyOp::Create(_, WriteResult::Refused) => when(state.is_some(), *state),
+            KeyOp::Create(_, WriteResult::Missing) => None,
+            KeyOp::Replace(old, new, WriteResult::Done | WriteResult::Unknown) => {
                 when(*state == Some(old), Some(new))
             }
-            KeyOp::Replace(old, _, Told::Refused) => {
+            KeyOp::Replace(old, _, WriteResult::Refused) => {
                 when(state.is_some_and(|value| value != old), *state)
             }
-            KeyOp::Replace(_, _, Told::Missing) => when(state.is_none(), None),
+            KeyOp::Replace(_, _, WriteResult::Missing) => when(state.is_none(), None),
             KeyOp::Seen(seen) => when(*state == seen, seen),
         }
     }
@@ -93,8 +95,8 @@ impl Spec for Key {
         matches!(
             op,
             KeyOp::Seen(_)
-                | KeyOp::Create(_, Told::Refused | Told::Missing)
-                | KeyOp::Replace(_, _, Told::Refused | Told::Missing)
+                | KeyOp::Create(_, WriteResult::Refused | WriteResult::Missing)
+                | KeyOp::Replace(_, _, WriteResult::Refused | WriteResult::Missing)
         )
     }
 }
@@ -104,7 +106,7 @@ mod tests {
     use super::{
         super::{Verdict, check},
         KeyOp::{Create, Delete, Put, Replace, Seen},
-        Told::{Done, Missing, Refused, Unknown},
+        WriteResult::{Done, Missing, Refused, Unknown},
         *,
     };
 
@@ -173,12 +175,12 @@ mod tests {
             for _ in 0..7 {
                 let called = random.random_range(0..30);
                 let value = random.random_range(0..3);
-                let told = [Done, Refused, Missing, Unknown][random.random_range(0..4)];
+                let result = [Done, Refused, Missing, Unknown][random.random_range(0..4)];
                 let op = match random.random_range(0..6) {
                     0 | 1 => Put(value),
                     2 => Delete,
-                    3 if told != Missing => Create(value, told),
-                    4 => Replace(value, random.random_range(0..3), told),
+                    3 if result != Missing => Create(value, result),
+                    4 => Replace(value, random.random_range(0..3), result),
                     _ => Seen([None, Some(value)][random.random_range(0..2)]),
                 };
                 let unknown = matches!(op, Create(_, Unknown) | Replace(_, _, Unknown))

@@ -336,7 +336,7 @@ impl DriveCell {
             };
             let work = move || match catch_unwind(AssertUnwindSafe(measured)) {
                 Ok(outcome) => tell(&me, |cell| {
-                    cell.with_drive("a look-up", |drive| drive.loaded(outcome));
+                    cell.with_drive("a look-up", |drive| drive.on_loaded(outcome));
                 }),
                 Err(_) => report(DriveEvent::Died { cause: "a look-up panicked".to_owned() }),
             };

@@ -25,9 +25,9 @@ const LOOK_AGAIN: Duration = Duration::from_millis(250);
 
 /// Until this long a node leaves only its part of the drives behind that the upload can do without ([`share_of_spare`]). It does not see
 /// whether drives of other nodes stand still, too: if each node gave up all its own, they would be too many.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
-const _: () = assert!(PATIENCE.as_micros() < PROGRESS.as_micros());
+const _: () = assert!(TIMEOUT.as_micros() < PROGRESS.as_micros());
 
 type ShardEnd = Result<UploadHandle, DriveError>;
 
@@ -44,7 +44,7 @@ struct ReceivingDrive {
     bulk: Arc<Semaphore>,
     /// Of all targets of the upload.
     lanes: Arc<[Arc<ShardQueue>]>,
-    /// How many of them may be left behind before [`PATIENCE`] is over.
+    /// How many of them may be left behind before [`TIMEOUT`] is over.
     spare: usize,
 }
 
@@ -126,7 +126,7 @@ fn share_of_spare(count: usize, shape: &Geometry) -> usize {
 /// Whether drives that hang are at fault themselves. Several that hang at once share a device or a controller that stands
 /// still for a moment: to give them all up would fail the upload, which they will take.
 fn are_few(hanging: usize, lost: usize, spare: usize, all: usize, waited: Duration) -> bool {
-    if waited < PATIENCE { hanging + lost <= spare } else { hanging * 2 <= all }
+    if waited < TIMEOUT { hanging + lost <= spare } else { hanging * 2 <= all }
 }
 
 impl ReceivingDrive {
@@ -338,6 +338,6 @@ mod tests {
         let of_four = |hanging, lost, waited| are_few(hanging, lost, 1, 4, waited);
         let soon = Duration::from_secs(2);
         assert!(of_four(1, 0, soon) && !of_four(2, 0, soon) && !of_four(1, 1, soon));
-        assert!(of_four(2, 1, PATIENCE) && !of_four(3, 0, PATIENCE));
+        assert!(of_four(2, 1, TIMEOUT) && !of_four(3, 0, TIMEOUT));
     }
 }

@@ -85,7 +85,7 @@ pub struct NodeLimits {
     pub io_depth: usize,
     /// How long a drive's sled may make no progress before it is set aside; without it drives on real
     /// file systems keep no index, and their runs alone answer.
-    pub index_patience: Option<Duration>,
+    pub index_timeout: Option<Duration>,
 }
 
 impl Default for NodeLimits {
@@ -100,7 +100,7 @@ impl Default for NodeLimits {
             share: 4,
             io_threads: 4,
             io_depth: 4096,
-            index_patience: Some(Duration::from_secs(30)),
+            index_timeout: Some(Duration::from_secs(30)),
         }
     }
 }

@@ -166,9 +166,9 @@ impl Opening {
         options.cluster = Some(self.config.cluster);
         options.waiting_max = self.config.limits.waiting_max();
         options.open_files_max = options.open_files_max.max(open_files_max());
-        let sled = disk.local_path().zip(self.config.limits.index_patience);
-        if let (IndexBackend::Off, Some((root, patience))) = (&options.index, sled) {
-            options.index = IndexBackend::Sled { root: root.to_owned(), patience };
+        let sled = disk.local_path().zip(self.config.limits.index_timeout);
+        if let (IndexBackend::Off, Some((root, timeout))) = (&options.index, sled) {
+            options.index = IndexBackend::Sled { root: root.to_owned(), timeout };
         }
         options
     }

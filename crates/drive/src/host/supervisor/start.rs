@@ -167,9 +167,9 @@ impl NodeHandle {
         self.supervisor.do_send(Fail { seat, drive, state, reason });
     }
 
-    /// Waits until each drive serves or is known not to, at most for `patience`. `false` when some
+    /// Waits until each drive serves or is known not to, at most for `timeout`. `false` when some
     /// are still being opened: they join when they are.
-    pub async fn opened(&self, patience: Duration) -> bool {
+    pub async fn opened(&self, timeout: Duration) -> bool {
         let wait = async {
             loop {
                 let changed = self.shared.changed.notified();
@@ -182,12 +182,12 @@ impl NodeHandle {
                 changed.await;
             }
         };
-        tokio::time::timeout(patience, wait).await.is_ok()
+        tokio::time::timeout(timeout, wait).await.is_ok()
     }
 
     /// Facts of every seat, in the order of the configuration; a drive that does not answer within
-    /// `patience` is listed with what is known of it.
-    pub async fn drives(&self, patience: Duration) -> Vec<DriveFacts> {
+    /// `timeout` is listed with what is known of it.
+    pub async fn drives(&self, timeout: Duration) -> Vec<DriveFacts> {
         let routes = self.shared.routes();
         let seats: Vec<_> = routes.seats.iter().flatten().cloned().collect();
         let serving: Vec<_> = seats
@@ -196,7 +196,7 @@ impl NodeHandle {
             .filter_map(|seat| seat.drive)
             .collect();
         let batch = serving.iter().map(|drive| (*drive, DriveRequest::Facts)).collect();
-        let answers = self.node().call(patience, batch).await;
+        let answers = self.node().call(timeout, batch).await;
         let mut found = std::collections::HashMap::new();
         for (drive, answer) in serving.into_iter().zip(answers) {
             match answer {
@@ -218,19 +218,19 @@ impl NodeHandle {
         seats.into_iter().map(facts_of).collect()
     }
 
-    /// Ends the node: new requests are refused, what is under way has `patience` to end, each drive's
+    /// Ends the node: new requests are refused, what is under way has `timeout` to end, each drive's
     /// log gets a last flush. `false` when some drive did not close in time: what it acknowledged is
     /// safe all the same.
-    pub async fn shutdown(&self, patience: Duration) -> bool {
+    pub async fn shutdown(&self, timeout: Duration) -> bool {
         self.shared.close();
         let drained = self.shared.operations.acquire_many(self.shared.limits.operations as u32);
-        let drained = tokio::time::timeout(patience / 2, drained).await.is_ok();
+        let drained = tokio::time::timeout(timeout / 2, drained).await.is_ok();
         let (done, closed) = oneshot::channel();
         let tell = move || {
             let _ = done.send(());
         };
         self.supervisor.do_send(Shutdown { done: Box::new(tell) });
-        let closed = tokio::time::timeout(patience, closed).await.is_ok_and(|sent| sent.is_ok());
+        let closed = tokio::time::timeout(timeout, closed).await.is_ok_and(|sent| sent.is_ok());
         self.system.stop();
         let thread = self.thread.lock().take();
         if let (true, Some(thread)) = (closed, thread) {

@@ -23,7 +23,7 @@ use crate::{
 
 use super::*;
 
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 type Model = BTreeMap<Vec<u8>, Vec<u8>>;
 
@@ -71,14 +71,14 @@ fn check(index: &dyn MetaIndex, model: &Model) -> bool {
 
 /// What a drive does: open, or else build anew from the truth. Returns whether it had to.
 fn open_or_rebuild(root: &Path, model: &Model) -> bool {
-    if SledIndex::open(root, PATIENCE).is_ok_and(|index| !check(&index, model)) {
+    if SledIndex::open(root, TIMEOUT).is_ok_and(|index| !check(&index, model)) {
         return false;
     }
     let index = SledIndex::create(root).unwrap();
     fill(&index, model, Lsn(9));
     assert!(!check(&index, model));
     drop(index);
-    let reopened = SledIndex::open(root, PATIENCE).unwrap();
+    let reopened = SledIndex::open(root, TIMEOUT).unwrap();
     assert!(!check(&reopened, model), "what was rebuilt opens again");
     true
 }
@@ -136,7 +136,7 @@ fn largest(root: &Path) -> PathBuf {
 fn sled_keeps_the_contract() {
     let model = model(800);
     let folder = certified(&model);
-    let index = SledIndex::open(folder.path(), PATIENCE).unwrap();
+    let index = SledIndex::open(folder.path(), TIMEOUT).unwrap();
     assert_eq!(index.certified(), Some(Lsn(3)));
     assert!(!check(&index, &model));
     index.put(b"\x01k", Lsn(9), b"new").unwrap();
@@ -145,16 +145,16 @@ fn sled_keeps_the_contract() {
     let page = index.scan(b"\x01k", None, 1).unwrap();
     assert_eq!((&page.items[0].0[..], page.items[0].1.lsn()), (&b"\x01k"[..], Lsn(9)));
     drop(index);
-    let uncertified = SledIndex::open(folder.path(), PATIENCE);
+    let uncertified = SledIndex::open(folder.path(), TIMEOUT);
     assert!(uncertified.is_err(), "content behind the certificate is refused: {uncertified:?}");
     assert!(open_or_rebuild(folder.path(), &model));
-    let index = SledIndex::open(folder.path(), PATIENCE).unwrap();
+    let index = SledIndex::open(folder.path(), TIMEOUT).unwrap();
     index.put(b"\x01k", Lsn(10), b"new").unwrap();
     index.remove(b"\x01k", Lsn(11)).unwrap();
     assert!(!check(&index, &model));
     index.certify(Lsn(11)).unwrap();
     drop(index);
-    assert_eq!(SledIndex::open(folder.path(), PATIENCE).unwrap().certified(), Some(Lsn(11)));
+    assert_eq!(SledIndex::open(folder.path(), TIMEOUT).unwrap().certified(), Some(Lsn(11)));
 }
 
 /// Goal: a cut tail is found, though sled may open it as an older or empty database. Method: cut the
@@ -240,14 +240,14 @@ fn scribbled_folders() {
 #[test]
 fn a_hang_is_given_up() {
     let (hold, held) = std::sync::mpsc::channel::<()>();
-    let patience = Duration::from_millis(40);
-    let hung = with_patience("hang", patience, move |_| {
+    let timeout = Duration::from_millis(40);
+    let hung = with_idle_timeout("hang", timeout, move |_| {
         let _ = held.recv();
         Ok(())
     });
     assert_eq!(hung, Err(IndexError::Stalled { waited_ms: 40 }));
     drop(hold);
-    let slow = with_patience("slow", Duration::from_secs(1), |progress| {
+    let slow = with_idle_timeout("slow", Duration::from_secs(1), |progress| {
         for _ in 0..8 {
             std::thread::sleep(Duration::from_millis(150));
             progress.fetch_add(1, Ordering::Relaxed);
@@ -255,7 +255,7 @@ fn a_hang_is_given_up() {
         Ok(7)
     });
     assert_eq!(slow, Ok(7));
-    let panicked: Result<(), _> = with_patience("panic", PATIENCE, |_| panic!("as sled does"));
+    let panicked: Result<(), _> = with_idle_timeout("panic", TIMEOUT, |_| panic!("as sled does"));
     assert!(matches!(panicked, Err(IndexError::Failed { .. })));
 }
 

@@ -92,14 +92,14 @@ impl SledIndex {
     }
 
     /// Opens the index and verifies all of it: certificate, records, digest. Runs on a thread of its
-    /// own, which is given up when it makes no progress for `patience`; opening sled itself counts as
+    /// own, which is given up when it makes no progress for `timeout`; opening sled itself counts as
     /// one step.
     ///
     /// # Errors
     /// [`IndexError`]: build it anew with [`Self::create`].
-    pub fn open(root: &Path, patience: Duration) -> Result<Self, IndexError> {
+    pub fn open(root: &Path, timeout: Duration) -> Result<Self, IndexError> {
         let dir = IndexDir::new(root);
-        with_patience("sled-open", patience, move |progress| Self::open_verified(dir, progress))
+        with_idle_timeout("sled-open", timeout, move |progress| Self::open_verified(dir, progress))
     }
 
     fn open_verified(dir: IndexDir, progress: &AtomicU64) -> Result<Self, IndexError> {
@@ -290,14 +290,14 @@ fn is_locked(what: &str) -> bool {
     what.contains("could not acquire lock")
 }
 
-/// Runs `work` on a thread of its own. When its progress counter stands still for `patience` the
+/// Runs `work` on a thread of its own. When its progress counter stands still for `timeout` the
 /// thread is given up: it may hang in sled for ever, and holds nothing that anybody waits for.
 ///
 /// # Errors
 /// What `work` says; [`IndexError::Stalled`]; [`IndexError::Failed`] when it panics.
-pub(crate) fn with_patience<T: Send + 'static>(
+pub(crate) fn with_idle_timeout<T: Send + 'static>(
     name: &str,
-    patience: Duration,
+    timeout: Duration,
     work: impl FnOnce(&AtomicU64) -> Result<T, IndexError> + Send + 'static,
 ) -> Result<T, IndexError> {
     let progress = Arc::new(AtomicU64::new(0));
@@ -313,7 +313,7 @@ pub(crate) fn with_patience<T: Send + 'static>(
     spawned.map_err(|error| IndexError::Failed { what: format!("start a thread: {error}") })?;
     let mut seen = 0;
     loop {
-        match answered.recv_timeout(patience) {
+        match answered.recv_timeout(timeout) {
             Ok(done) => return done,
             Err(RecvTimeoutError::Disconnected) => {
                 return Err(IndexError::Failed { what: "its thread ended".to_owned() });
@@ -321,7 +321,7 @@ pub(crate) fn with_patience<T: Send + 'static>(
             Err(RecvTimeoutError::Timeout) => {
                 let now = progress.load(Ordering::Relaxed);
                 if now == seen {
-                    let waited_ms = u64::try_from(patience.as_millis()).unwrap_or(u64::MAX);
+                    let waited_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
                     return Err(IndexError::Stalled { waited_ms });
                 }
                 seen = now;

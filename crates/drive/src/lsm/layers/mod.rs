@@ -76,7 +76,7 @@ pub(crate) struct Layers {
     /// Rot met since [`Self::take_met`].
     met: Mutex<Vec<RottenRange>>,
     /// What was brought up for the decision being made.
-    loaded: Prefetched,
+    prefetched: Prefetched,
     /// What the base answered of late in this generation, from the device.
     recent: Mutex<Recent>,
     /// What the decision being made has looked up.
@@ -96,7 +96,7 @@ impl Layers {
             replaying: true,
             rot: RotRanges::default(),
             met: Mutex::default(),
-            loaded: Prefetched::default(),
+            prefetched: Prefetched::default(),
             recent: Mutex::default(),
             looked_up: Mutex::default(),
             generation: 0,
@@ -110,9 +110,9 @@ impl Layers {
     }
 
     /// A decision begins or ends: lets it see what was brought up for it; returns what was there.
-    pub(crate) fn lend(&mut self, loaded: Prefetched) -> Prefetched {
+    pub(crate) fn lend(&mut self, prefetched: Prefetched) -> Prefetched {
         self.looked_up.get_mut().clear();
-        std::mem::replace(&mut self.loaded, loaded)
+        std::mem::replace(&mut self.prefetched, prefetched)
     }
 
     /// The memtable.
@@ -196,7 +196,7 @@ impl Layers {
         }
         let waits = || BaseError::Waits(Missing::Keys(vec![Bytes::copy_from_slice(key)]));
         let value = |held: Option<Bytes>| held.map(|bytes| decode(key, &bytes)).transpose();
-        if let Some(held) = self.loaded.key(key) {
+        if let Some(held) = self.prefetched.key(key) {
             let held = value(held.clone())?;
             self.recent.lock().note(key, held.as_ref());
             return Ok(held);
@@ -217,7 +217,7 @@ impl Layers {
             return Ok(held.clone());
         }
         let waits = || BaseError::Waits(Missing::Prefix(Bytes::copy_from_slice(prefix)));
-        if let Some(held) = self.loaded.prefix(prefix) {
+        if let Some(held) = self.prefetched.prefix(prefix) {
             let registers = decoded(held.clone())?;
             self.recent.lock().note_registers(prefix, &registers);
             return Ok(registers);
@@ -235,7 +235,7 @@ impl Layers {
         if self.replaying {
             return self.base.scan(start, end, limit);
         }
-        if let Some(page) = self.loaded.page(start, end) {
+        if let Some(page) = self.prefetched.page(start, end) {
             return Ok(page.clone());
         }
         if self.base.is_empty() {
@@ -392,7 +392,7 @@ impl Layers {
     ///
     /// # Errors
     /// When the base cannot say.
-    pub(crate) fn scan_patiently(
+    pub(crate) fn scan_blocking(
         &self,
         start: &[u8],
         end: Option<&[u8]>,

@@ -67,8 +67,8 @@ pub(crate) struct PageRef {
 impl PageRef {
     /// Whether manifest `sequence` is to write page `number` of `volume` anew.
     fn is_due(&self, sequence: u64, volume: u32, number: usize) -> bool {
-        let patience = PATCHED_FOR + (u64::from(volume) + number as u64) % PATCHED_FOR;
-        let is_old = self.since > 0 && sequence.saturating_sub(self.since) >= patience;
+        let age_max = PATCHED_FOR + (u64::from(volume) + number as u64) % PATCHED_FOR;
+        let is_old = self.since > 0 && sequence.saturating_sub(self.since) >= age_max;
         is_old || self.bytes as usize != PAGE_BYTES
     }
 }

@@ -28,7 +28,7 @@ fn ballot(time: u64) -> Ballot {
 }
 
 /// The borders and standings of all ranges, in order.
-fn told(ranges: &RotRanges) -> Vec<(String, String, RotStanding)> {
+fn reported(ranges: &RotRanges) -> Vec<(String, String, RotStanding)> {
     let text = |bytes: &Bytes| bytes.escape_ascii().to_string();
     ranges.all().iter().map(|r| (text(&r.start), text(&r.end), r.standing)).collect()
 }
@@ -124,7 +124,7 @@ fn a_range_opens_is_filled_and_goes() {
     let table = |rows: &[(&str, &str, RotStanding)]| -> Vec<(String, String, RotStanding)> {
         rows.iter().map(|(a, b, s)| ((*a).to_owned(), (*b).to_owned(), *s)).collect()
     };
-    assert_eq!(told(&ranges), table(&[("a", "b", RotStanding::Hidden), ("b", "k", standing)]));
+    assert_eq!(reported(&ranges), table(&[("a", "b", RotStanding::Hidden), ("b", "k", standing)]));
     // Rot in what was written since.
     ranges.add(RotRange { upto: Lsn(20), ..range("d", "e") });
     let cut = [
@@ -133,10 +133,10 @@ fn a_range_opens_is_filled_and_goes() {
         ("d", "e", RotStanding::Hidden),
         ("e", "k", standing),
     ];
-    assert_eq!(told(&ranges), table(&cut));
+    assert_eq!(reported(&ranges), table(&cut));
     let stale = RotRange { standing: RotStanding::Open(Lsn(19)), ..range("b", "k") };
     ranges.fill(&[stale]);
-    assert_eq!(told(&ranges), table(&cut), "opened anew since");
+    assert_eq!(reported(&ranges), table(&cut), "opened anew since");
     ranges.fill(&opened);
     let filled = RotStanding::Filled(Lsn(20));
     let expected = [
@@ -145,7 +145,7 @@ fn a_range_opens_is_filled_and_goes() {
         ("d", "e", RotStanding::Hidden),
         ("e", "k", filled),
     ];
-    assert_eq!(told(&ranges), table(&expected));
+    assert_eq!(reported(&ranges), table(&expected));
     assert!(ranges.first_unfilled_in(b"b", Some(b"d")).is_none() && ranges.voids(b"b", Lsn(5)));
     ranges.forget(&[RotRange { standing: filled, ..range("e", "k") }]);
     assert_eq!(ranges.all().len(), 3);

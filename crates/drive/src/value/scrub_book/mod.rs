@@ -140,9 +140,9 @@ impl Book {
     }
 
     /// Takes over what the log says; while the drive runs that is what it just logged of itself.
-    pub fn adopt(&mut self, told: &Self) {
-        if self.settled() != *told {
-            *self = told.clone();
+    pub fn adopt(&mut self, stored: &Self) {
+        if self.settled() != *stored {
+            *self = stored.clone();
         }
     }
 
@@ -249,11 +249,11 @@ mod tests {
         let mut book = Book::default();
         book.begin(ShardCount { shards: 2, bytes: 20 }, 1);
         book.ledger.step(Bytes::from_static(&[PLACE_SPACE, 1]), ShardCount::one(10));
-        let (told, before) = (book.settled(), book.clone());
-        book.adopt(&told);
+        let (stored, before) = (book.settled(), book.clone());
+        book.adopt(&stored);
         assert_eq!(book, before);
         let mut fresh = Book::default();
-        fresh.adopt(&told);
-        assert_eq!(fresh, told);
+        fresh.adopt(&stored);
+        assert_eq!(fresh, stored);
     }
 }

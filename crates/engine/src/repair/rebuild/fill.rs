@@ -19,22 +19,22 @@ use super::{Rebuild, RebuildPass};
 impl Rebuild {
     /// All steps; the number of ranges that are still to be filled.
     pub(super) async fn fill(&self) -> Result<usize, String> {
-        let told = |error: StoreError| error.to_string();
+        let in_words = |error: StoreError| error.to_string();
         if self.set.drives.n() == 1 {
             return Err("a set of one drive has nothing to be filled from".to_owned());
         }
-        let open = self.open().await.map_err(told)?;
+        let open = self.open().await.map_err(in_words)?;
         let gap = |range: &RotRange| Gap { first: range.start.clone(), end: range.behind() };
         let filling = Self {
             over: open.iter().map(gap).collect(),
             ..Self::new(self.all.clone(), &self.set, self.slot, self.drive)
         };
-        filling.pass(RebuildPass::All).await.map_err(told)?;
+        filling.pass(RebuildPass::All).await.map_err(in_words)?;
         let epoch = filling.prove().await?;
         let count = open.len();
         let filled = MemberRequest::Filled(Filled { epoch, ranges: open });
-        filling.ask(filled).await.map_err(told)?;
-        let left = filling.ranges().await.map_err(told)?;
+        filling.ask(filled).await.map_err(in_words)?;
+        let left = filling.ranges().await.map_err(in_words)?;
         let left = left.iter().filter(|range| range.is_unfilled()).count();
         tracing::info!(drive = %filling.drive, ranges = count, left, "ranges of rot are filled");
         filling.note(|view| {

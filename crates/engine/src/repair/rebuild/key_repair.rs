@@ -133,7 +133,7 @@ impl Rebuild {
         }
         let repair = PartRepair { bodies: &self.set.bodies, register: &register, shards: &[shard] };
         repair.run(&candidate).await?;
-        if brought.is_some() && compared.is_untold(self.slot, candidate.entry.operation) {
+        if brought.is_some() && compared.lacks_settle(self.slot, candidate.entry.operation) {
             // It holds what was chosen, and missed that it was: until it knows, it may lack what lies below.
             let settle = Settle {
                 scope: drives.scope(scope),
