@@ -146,7 +146,7 @@ def test_a_unit_of_minio(folder, start):
 
 
 @pytest.mark.parametrize(
-    ("env", "told"),
+    ("env", "reported"),
     [
         pytest.param({}, "no root credentials are set", id="never minioadmin"),
         pytest.param({"MINIO_ROOT_USER": "admin"}, "only one of MINIO_ROOT_USER", id="half of the keys"),
@@ -165,7 +165,7 @@ def test_refusals_in_the_words_of_the_file(folder, start, env, reported):
 
 
 @pytest.mark.parametrize(
-    ("env", "told"),
+    ("env", "reported"),
     [
         pytest.param({"MINIO_VOLUME": "/full"}, "write MINIO_VOLUMES,", id="misspelt"),
         pytest.param({"MINIO_OPTS": "/full"}, "no volumes are set; MINIO_OPTS is", id="where only a unit reads it"),

@@ -163,7 +163,7 @@ def test_settings_are_sealed(cluster):
 
 
 @pytest.mark.parametrize(
-    ("method", "path", "status", "code", "told"),
+    ("method", "path", "status", "code", "reported"),
     [
         ("GET", "v3/idp/ldap/policy-entities", 501, "NotImplemented", "LDAP"),
         ("POST", "v3/service?action=freeze&type=2", 501, "NotImplemented", "service stop"),
