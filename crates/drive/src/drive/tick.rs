@@ -47,6 +47,7 @@ impl Drive {
     /// on I/O threads. Call [`Self::take_batch`] afterwards.
     pub fn tick(&mut self) -> Vec<BackgroundJob> {
         let core = &mut self.parts.core;
+        core.table.layers.forget_lookups();
         core.promises.forget(core.now());
         let unpinned = core.pins.expire(core.micros());
         core.release(unpinned);

@@ -1,14 +1,12 @@
 //! What was brought up from below the memtable by I/O threads, for decisions that must not wait:
-//! [`Missing`] names it, [`Prefetched`] holds it for one request, [`Recent`] for a while.
+//! [`Missing`] names it, and [`Prefetched`] holds it for one request. Those that follow find
+//! its block in the cache of the runs: to keep it decoded costs more than that.
 //!
 //! Whatever is loaded is the base's answer at one *generation* of the base. A generation ends when an
 //! memtable set aside becomes part of the base (only then does the base's answer for a key change
 //! without the memtable covering the key); what was loaded in an earlier one is dropped.
 
-use std::{
-    collections::{HashMap, VecDeque},
-    sync::Arc,
-};
+use std::{collections::HashMap, sync::Arc};
 
 use bytes::Bytes;
 
@@ -16,15 +14,6 @@ use crate::{
     lsm::layers::{Base, BaseError, BasePage},
     value::Value,
 };
-
-/// Bytes of [`Recent`]: some five thousand registers and their places.
-const RECENT_BYTES_MAX: usize = 4 << 20;
-
-/// What a record costs beside its bytes: map and queue entries.
-const OVERHEAD_BYTES: usize = 128;
-
-/// Bytes of a version at the end of a register's key.
-const VERSION_BYTES: usize = 16;
 
 /// Raw keys and values.
 pub type RawRecords = Vec<(Bytes, Bytes)>;
@@ -114,96 +103,9 @@ impl Prefetched {
     }
 }
 
-/// What came from the device of late, decoded, for the requests that follow: Accept, Settle, Purge. The oldest goes first.
-#[derive(Default, Debug)]
-pub(crate) struct Recent {
-    answers: HashMap<Bytes, LookupResult>,
-    queue: VecDeque<Bytes>,
-    bytes: usize,
-}
-
-#[derive(Clone, Debug)]
-enum LookupResult {
-    /// What is held for a single key.
-    Single(Option<Arc<Value>>),
-    /// The registers of the key that encodes as the prefix.
-    Registers(KeyRegisters),
-}
-
-impl Recent {
-    /// Takes note of what is held for a key in this generation.
-    pub fn note(&mut self, key: &[u8], value: Option<&Arc<Value>>) {
-        self.keep(key, LookupResult::Single(value.cloned()));
-    }
-
-    /// Takes note of the registers of a key in this generation.
-    pub(crate) fn note_registers(&mut self, prefix: &[u8], registers: &KeyRegisters) {
-        // Copies: a key may be a slice that keeps a whole block.
-        let copy =
-            |(key, value): &(Bytes, Arc<Value>)| (Bytes::copy_from_slice(key), value.clone());
-        self.keep(prefix, LookupResult::Registers(registers.iter().map(copy).collect()));
-    }
-
-    fn keep(&mut self, key: &[u8], answer: LookupResult) {
-        let cost = cost(key, &answer);
-        if cost > RECENT_BYTES_MAX / 16 || self.answers.contains_key(key) {
-            return;
-        }
-        while self.bytes + cost > RECENT_BYTES_MAX {
-            let Some(oldest) = self.queue.pop_front() else { break };
-            let gone = self.answers.remove(&oldest);
-            self.bytes -= gone.map_or(0, |gone| self::cost(&oldest, &gone));
-        }
-        self.bytes += cost;
-        let key = Bytes::copy_from_slice(key);
-        self.queue.push_back(key.clone());
-        self.answers.insert(key, answer);
-    }
-
-    /// What is held for a key, if that is known: from itself, or as one of the registers of its key.
-    #[must_use]
-    pub fn key(&self, key: &[u8]) -> Option<Option<Arc<Value>>> {
-        if self.answers.is_empty() {
-            return None;
-        }
-        if let Some(LookupResult::Single(value)) = self.answers.get(key) {
-            return Some(value.clone());
-        }
-        let prefix = key.get(..key.len().checked_sub(VERSION_BYTES)?)?;
-        let registers = self.registers(prefix)?;
-        let found = registers.iter().find(|(register, _)| register == key);
-        Some(found.map(|(_, value)| value.clone()))
-    }
-
-    /// The registers of a key, if they are known.
-    #[must_use]
-    pub fn registers(&self, prefix: &[u8]) -> Option<&KeyRegisters> {
-        match self.answers.get(prefix)? {
-            LookupResult::Registers(registers) => Some(registers),
-            LookupResult::Single(_) => None,
-        }
-    }
-
-    /// Forgets everything: the base has changed.
-    pub fn clear(&mut self) {
-        *self = Self::default();
-    }
-}
-
-fn cost(key: &[u8], answer: &LookupResult) -> usize {
-    let weight = |value: &Arc<Value>| value.weight() as usize + OVERHEAD_BYTES;
-    let answer = match answer {
-        LookupResult::Single(value) => value.as_ref().map_or(0, weight),
-        LookupResult::Registers(registers) => {
-            registers.iter().map(|(key, value)| key.len() + weight(value)).sum()
-        }
-    };
-    key.len() + OVERHEAD_BYTES + answer
-}
-
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::{AtomicUsize, Ordering};
+    use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
     use super::*;
     use crate::{lsm::layers::Layers, value::PlaceRecord};
@@ -212,42 +114,9 @@ mod tests {
         Arc::new(Value::Place(PlaceRecord::default()))
     }
 
-    /// Goal: the bytes of what is kept are bounded, and the newest is kept. Method: four times the
-    /// budget.
-    #[test]
-    fn recent_is_bounded_and_keeps_the_newest() {
-        let mut recent = Recent::default();
-        let name = |n: usize| format!("{n:01000}").into_bytes();
-        let count = 4 * RECENT_BYTES_MAX / 1000;
-        for n in 0..count {
-            recent.note(&name(n), (n % 2 == 0).then(place).as_ref());
-            assert!(recent.bytes <= RECENT_BYTES_MAX);
-            assert_eq!(recent.key(&name(n)).unwrap().is_some(), n % 2 == 0);
-        }
-        assert!(recent.key(&name(0)).is_none());
-        assert_eq!(recent.queue.len(), recent.answers.len());
-    }
-
-    /// Goal: one answer serves all that a decision asks of a key. Method: note the registers of a key, and
-    /// ask for single ones: the one held, one not held, one of another key, and a short key.
-    #[test]
-    fn the_registers_of_a_key_answer_for_each_of_them() {
-        let mut recent = Recent::default();
-        let register = |version: u8| [&b"some key"[..], &[version; VERSION_BYTES][..]].concat();
-        let held = vec![(register(1).into(), place())];
-        recent.note_registers(b"some key", &held);
-        assert_eq!(recent.key(&register(1)), Some(Some(place())));
-        assert_eq!(recent.key(&register(2)), Some(None));
-        assert_eq!(recent.key(&[&b"other"[..], &[1; VERSION_BYTES]].concat()), None);
-        assert_eq!(recent.key(b"some key"), None);
-        assert_eq!(recent.registers(b"some key").map(Vec::len), Some(1));
-        recent.clear();
-        assert_eq!(recent.key(&register(1)), None);
-    }
-
-    /// A base that counts its questions.
+    /// A base that counts its questions. Once it is cold, nothing of it is in memory.
     #[derive(Default)]
-    struct Counting(AtomicUsize);
+    struct Counting(AtomicUsize, AtomicBool);
 
     impl Base for Counting {
         fn get(&self, _: &[u8]) -> Result<Option<Bytes>, BaseError> {
@@ -264,7 +133,7 @@ mod tests {
 
         fn try_get(&self, _: &[u8]) -> Result<Option<Option<Bytes>>, BaseError> {
             self.0.fetch_add(1, Ordering::Relaxed);
-            Ok(Some(None))
+            Ok((!self.1.load(Ordering::Relaxed)).then_some(None))
         }
 
         fn try_key(&self, _: &[u8]) -> Result<Option<RawRecords>, BaseError> {
@@ -301,5 +170,25 @@ mod tests {
                 layers.lend(Prefetched::default());
             }
         }
+    }
+
+    /// Goal: a record that is in the log can be applied, whatever has left memory since it was found ready: a drive that cannot
+    /// is fenced. Method: the places of 10,000 parts are ready by what is in memory; the base turns cold, as after a merge; each
+    /// is read, written and read again.
+    #[test]
+    fn what_was_ready_stays_so_for_the_decision() {
+        let base = Arc::new(Counting::default());
+        let mut layers = Layers::new(base.clone());
+        layers.set_base(base.clone());
+        let keys = (0..10_000).map(|part| Bytes::from(format!("place {part}")));
+        layers.ready(keys.clone().chain([Bytes::from_static(b"untouched")])).unwrap();
+        base.1.store(true, Ordering::Relaxed);
+        for key in keys {
+            assert!(layers.get(&key).unwrap().value.is_none());
+            layers.put(key.clone(), Some((*place()).clone()), 7, true);
+            assert_eq!(layers.get(&key).unwrap().value, Some(place()));
+        }
+        layers.forget_lookups();
+        assert!(matches!(layers.get(b"untouched"), Err(BaseError::Waits(_))));
     }
 }

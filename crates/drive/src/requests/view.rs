@@ -15,7 +15,7 @@ use crate::{
         decision::{BasisBatch, DriveDecision, Rejection},
         table::KeyFound,
     },
-    value::Place,
+    value::{Place, PlaceRecord},
     volume::read::ShardReader,
 };
 
@@ -156,6 +156,13 @@ impl InlineShards {
             .filter(|held| asked && held.entry.geometry.has_data())
             .map(|held| (held.entry.operation, held.entry.geometry))
             .collect();
+        // One wait for all: a key may have more versions than a request has rounds.
+        let places = shapes.iter().map(|(operation, _)| PlaceRecord::key(*operation).into());
+        if shapes.len() > 1
+            && let Err(BaseError::Waits(missing)) = core.table.layers.ready(places)
+        {
+            return Err(Rejection::Waits(missing));
+        }
         let mut shards = Self::default();
         for (operation, geometry) in shapes {
             let (record, batch) = match core.table.place(operation) {

@@ -9,9 +9,14 @@ use holdfast_drive::{
     drive::run_jobs,
     log::commits::Completion,
 };
-use holdfast_drive_api::{DriveError, DriveReply, DriveRequest, DriveResult, Read};
+use holdfast_drive_api::{
+    Accept, DriveError, DriveReply, DriveRequest, DriveResult, Read, ShardSource,
+};
 use holdfast_register::Refusal;
-use holdfast_types::{DriveState, ErrorClass, OperationId, VersionId, limits, seam::SeededRandom};
+use holdfast_types::{
+    DriveState, Entry, ErrorClass, Geometry, OperationId, PartRef, VersionId, limits,
+    seam::SeededRandom,
+};
 
 use crate::rig::*;
 
@@ -117,6 +122,54 @@ fn a_look_up_of_an_earlier_base_is_made_again() {
     let answers = answers.lock().unwrap();
     let [(_, Ok(DriveReply::View { view, .. }))] = &answers[..] else { panic!("{answers:?}") };
     assert_eq!(view.highest, ballot(9));
+}
+
+/// Goal: memory that goes in the midst of a decision fences no drive. A merge or the kernel takes blocks away after a record was
+/// found ready, and the record has to be applied all the same. Method: an object of 40 parts, whose places lie in a run, is
+/// overwritten; the disk turns cold after none of the reads, after one, and so on.
+#[test]
+fn memory_may_go_at_any_moment_of_a_decision() {
+    const PARTS: u64 = 40;
+    for warm_reads in 0..3 * PARTS {
+        let disk = SimDisk::new(1 << 30);
+        let mut rig =
+            Rig::with(Arc::new(disk.clone()), DriveOptions { run_cache_bytes: 0, ..options() });
+        let part = |number: u16| PartRef {
+            number,
+            operation: OperationId(100 + u128::from(number)),
+            geometry: Geometry::new(1, 1, 3_000),
+        };
+        let parts = (1..=PARTS as u16).map(part).collect();
+        let object = accept("a", Entry { parts, ..entry(1, Geometry::EMPTY) }, ShardSource::NoData);
+        rig.call(DriveRequest::Accept(Box::new(object))).unwrap();
+        rig.put("a", 2, b"newer").unwrap();
+        rig.drive.begin_checkpoint();
+        rig.drive.flush();
+        run_jobs(&mut rig.drive);
+        disk.set_cold_after(warm_reads);
+        let settled = rig.settle("a", 2);
+        assert!(settled.is_ok(), "cold after {warm_reads} reads: {settled:?}");
+        assert_eq!(rig.read("a").0.registers[&VersionId::NULL].entries.len(), 1);
+    }
+}
+
+/// Goal: a key with more versions than a request has rounds is read with their shards. Method: 100 versions in a run, no cache,
+/// a cold disk.
+#[test]
+fn the_places_of_many_versions_come_in_one_wait() {
+    let disk = SimDisk::new(1 << 30);
+    let mut rig =
+        Rig::with(Arc::new(disk.clone()), DriveOptions { run_cache_bytes: 0, ..options() });
+    for n in 1..=100 {
+        let version = Accept { version: VersionId(n.into()), ..inline_put("a", n, b"body") };
+        rig.call(DriveRequest::Accept(Box::new(version))).unwrap();
+    }
+    rig.drive.begin_checkpoint();
+    rig.drive.flush();
+    run_jobs(&mut rig.drive);
+    disk.set_cold(true);
+    let (view, shards) = rig.read("a");
+    assert_eq!((view.registers.len(), shards.len()), (100, 100));
 }
 
 /// Goal: a request whose deadline passes while it waits is answered, and never carried out. Method: an

@@ -96,10 +96,11 @@ impl DiskFile for SimFile {
 
     fn try_read_at(&self, offset: u64, buf: &mut [u8]) -> Result<bool, DiskError> {
         {
-            let state = self.disk.shared.state.lock();
-            if state.cold || state.hung {
+            let mut state = self.disk.shared.state.lock();
+            if state.warm_reads == Some(0) || state.hung {
                 return Ok(false);
             }
+            state.warm_reads = state.warm_reads.map(|reads| reads - 1);
         }
         self.read_at(offset, buf).map(|()| true)
     }

@@ -69,7 +69,8 @@ struct SimState {
     lost: BTreeSet<u64>,
     off: bool,
     hung: bool,
-    cold: bool,
+    /// Reads that still find their bytes in memory; all, without a number.
+    warm_reads: Option<u64>,
     refuses_reads: bool,
     capacity: u64,
     open_files_max: Option<usize>,
@@ -177,7 +178,12 @@ impl SimDisk {
 
     /// Lets reads that are not to wait find nothing in memory, as on a disk just mounted.
     pub fn set_cold(&self, cold: bool) {
-        self.shared.state.lock().cold = cold;
+        self.shared.state.lock().warm_reads = cold.then_some(0);
+    }
+
+    /// The same after so many of them: memory is taken away at any moment.
+    pub fn set_cold_after(&self, reads: u64) {
+        self.shared.state.lock().warm_reads = Some(reads);
     }
 
     /// Ends the hang.

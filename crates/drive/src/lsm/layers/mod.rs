@@ -19,7 +19,7 @@ pub use crate::lsm::base::{Base, BaseError, BasePage};
 
 use crate::{
     lsm::{
-        prefetched::{KeyRegisters, Missing, Prefetched, Recent},
+        prefetched::{KeyRegisters, Missing, Prefetched},
         rot::RotRanges,
         runs::RottenRange,
     },
@@ -77,8 +77,6 @@ pub(crate) struct Layers {
     met: Mutex<Vec<RottenRange>>,
     /// What was brought up for the decision being made.
     prefetched: Prefetched,
-    /// What the base answered of late in this generation, from the device.
-    recent: Mutex<Recent>,
     /// What the decision being made has looked up.
     looked_up: Mutex<LookupCache>,
     generation: u64,
@@ -97,7 +95,6 @@ impl Layers {
             rot: RotRanges::default(),
             met: Mutex::default(),
             prefetched: Prefetched::default(),
-            recent: Mutex::default(),
             looked_up: Mutex::default(),
             generation: 0,
         }
@@ -111,8 +108,13 @@ impl Layers {
 
     /// A decision begins or ends: lets it see what was brought up for it; returns what was there.
     pub(crate) fn lend(&mut self, prefetched: Prefetched) -> Prefetched {
-        self.looked_up.get_mut().clear();
+        self.forget_lookups();
         std::mem::replace(&mut self.prefetched, prefetched)
+    }
+
+    /// No decision is being made: what was looked up is needed no more.
+    pub(crate) fn forget_lookups(&mut self) {
+        self.looked_up.get_mut().clear();
     }
 
     /// The memtable.
@@ -173,8 +175,7 @@ impl Layers {
 
     fn base_changed(&mut self) {
         self.generation += 1;
-        self.recent.get_mut().clear();
-        self.looked_up.get_mut().clear();
+        self.forget_lookups();
     }
 
     /// Replay is over: answers come from `base` from now on, which holds the same or, for keys in the
@@ -191,15 +192,10 @@ impl Layers {
             let held = self.replayed_get(key)?;
             return held.map(|bytes| decode(key, &bytes)).transpose();
         }
-        if let Some(held) = self.recent.lock().key(key) {
-            return Ok(held);
-        }
         let waits = || BaseError::Waits(Missing::Keys(vec![Bytes::copy_from_slice(key)]));
         let value = |held: Option<Bytes>| held.map(|bytes| decode(key, &bytes)).transpose();
         if let Some(held) = self.prefetched.key(key) {
-            let held = value(held.clone())?;
-            self.recent.lock().note(key, held.as_ref());
-            return Ok(held);
+            return value(held.clone());
         }
         value(self.met_in(self.base.try_get(key))?.ok_or_else(waits)?)
     }
@@ -213,14 +209,9 @@ impl Layers {
         if self.replaying {
             return decoded(self.base.key(prefix)?);
         }
-        if let Some(held) = self.recent.lock().registers(prefix) {
-            return Ok(held.clone());
-        }
         let waits = || BaseError::Waits(Missing::Prefix(Bytes::copy_from_slice(prefix)));
         if let Some(held) = self.prefetched.prefix(prefix) {
-            let registers = decoded(held.clone())?;
-            self.recent.lock().note_registers(prefix, &registers);
-            return Ok(registers);
+            return decoded(held.clone());
         }
         decoded(self.met_in(self.base.try_key(prefix))?.ok_or_else(waits)?)
     }
