@@ -8,6 +8,7 @@ from threading import Timer
 from urllib.parse import urlsplit
 
 import pytest
+from containers import own_mounts
 from harness import BIN, Cluster, run
 
 
@@ -20,6 +21,13 @@ def report(*args, timeout=500, program="testbed"):
     assert is_report, f"{args}\n{done.stdout}\n{done.stderr[-4000:]}"
     found = json.loads(done.stdout)
     return done.returncode, found[0] if isinstance(found, list) else found
+
+
+@pytest.fixture
+def mounts():
+    """Power cuts unmount their disks, which no container of another test may have copied."""
+    with own_mounts():
+        yield
 
 
 def needs_sabotage():
@@ -43,6 +51,7 @@ def test_torture_catches_planted_bugs(bug):
     assert code == 1 and found["violations"], json.dumps(found)
 
 
+@pytest.mark.usefixtures("mounts")
 def test_power_cuts_of_a_drive():
     """Goal: what a drive acknowledged survives the power. Method: 6 cuts; and the controls, each caught."""
     code, found = report("powercut", "--runs", 6)
@@ -55,6 +64,7 @@ def test_power_cuts_of_a_drive():
         assert code == 1 and found["violations"], (bug, json.dumps(found))
 
 
+@pytest.mark.usefixtures("mounts")
 def test_a_power_cut_catches_blocks_used_too_early():
     needs_sabotage()
     code, found = report("powercut", "--runs", 60, "--sabotage", "extent-reused-early")
@@ -63,6 +73,7 @@ def test_a_power_cut_catches_blocks_used_too_early():
     assert code == 1 and found["violations"], json.dumps(found)
 
 
+@pytest.mark.usefixtures("mounts")
 def test_power_cuts_of_a_cluster():
     """Goal: a cluster that loses all its power loses nothing acknowledged. Method: two cuts under load."""
     code, found = report("powercut", "--cluster", "--runs", 2)
