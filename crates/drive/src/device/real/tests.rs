@@ -87,8 +87,16 @@ fn a_folder_keeps_what_is_written() {
     assert!(disk.space().unwrap().capacity_bytes > 0);
 }
 
+/// Bytes that this thread has had read from devices; 0 where the system does not count them.
+fn bytes_from_devices() -> usize {
+    let counters = fs::read_to_string("/proc/thread-self/io").unwrap_or_default();
+    let read = counters.lines().find_map(|line| line.strip_prefix("read_bytes: "));
+    read.map_or(0, |bytes| bytes.parse().unwrap())
+}
+
 /// Goal: what is read from the medium does not come from the cache, of files written through it, too, wherever the range
-/// begins and ends. Method: a file that is not cached is read so, in part and to its end, and is not cached then.
+/// begins and ends. Method: a cached file is read so, and the system counts the bytes as read from a device. A read that may not
+/// wait cannot tell what is cached: it starts a read-ahead, and may see its end.
 #[test]
 fn the_medium_is_read_past_the_cache() {
     let folder = tempfile::tempdir().unwrap();
@@ -99,17 +107,20 @@ fn the_medium_is_read_past_the_cache() {
     file.sync().unwrap();
     let forgotten = File::open(folder.path().join("run")).unwrap();
     rustix::fs::fadvise(&forgotten, 0, None, Advice::DontNeed).unwrap();
-    let is_cached = |at| file.try_read_at(at, &mut [0; 10]).unwrap();
+    let before = bytes_from_devices();
+    file.read_at(0, &mut vec![0; bytes.len()]).unwrap();
     // A file system in memory has nothing below its cache.
-    let can_tell = !is_cached(2 * BLOCK_U64);
-    for range in [BLOCK + 50..3 * BLOCK + 7, 4 * BLOCK + 9..bytes.len()] {
-        let mut read = vec![0; range.len()];
-        file.read_medium(range.start as u64, &mut read).unwrap();
-        assert!(read == bytes[range.clone()] && !(can_tell && is_cached(range.start as u64)));
-    }
+    let can_tell = bytes_from_devices() - before >= bytes.len();
+    let check = |at: usize, read: &mut [u8]| {
+        let before = bytes_from_devices();
+        file.read_medium(at as u64, read).unwrap();
+        assert!(!can_tell || bytes_from_devices() - before >= read.len(), "cached at {at}");
+        assert!(*read == bytes[at..at + read.len()], "wrong at {at}");
+    };
+    check(BLOCK + 50, &mut [0; 2 * BLOCK - 43]);
+    check(4 * BLOCK + 9, &mut [0; BLOCK + 91]);
     let mut aligned = AlignedBuf::zeroed(2 * BLOCK);
-    file.read_medium(0, &mut aligned).unwrap();
-    assert!(aligned[..] == bytes[..2 * BLOCK] && !(can_tell && is_cached(0)));
+    check(0, &mut aligned);
     let over_the_end = file.read_medium(4 * BLOCK_U64, &mut aligned);
     assert_eq!(over_the_end.unwrap_err().kind, DiskErrorKind::Short);
     let behind = file.read_medium(5 * BLOCK_U64, &mut [0; 101]);
