@@ -9,7 +9,7 @@ use holdfast_types::{ErrorClass, Geometry, OperationId, ShardIndex};
 
 use crate::{
     log::commits::{CommitWaiters, Completion},
-    lsm::layers::BaseError,
+    lsm::{layers::BaseError, prefetched::Missing},
     state::{
         core::Core,
         decision::{BasisBatch, DriveDecision, Rejection},
@@ -157,21 +157,20 @@ impl InlineShards {
             .map(|held| (held.entry.operation, held.entry.geometry))
             .collect();
         // One wait for all: a key may have more versions than a request has rounds.
-        let places = shapes.iter().map(|(operation, _)| PlaceRecord::key(*operation).into());
-        if shapes.len() > 1
-            && let Err(BaseError::Waits(missing)) = core.table.layers.ready(places)
-        {
-            return Err(Rejection::Waits(missing));
-        }
+        let mut missing = Vec::new();
         let mut shards = Self::default();
         for (operation, geometry) in shapes {
             let (record, batch) = match core.table.place(operation) {
                 Ok(found) => found,
-                Err(BaseError::Waits(missing)) => return Err(Rejection::Waits(missing)),
+                Err(BaseError::Waits(_)) => {
+                    missing.push(PlaceRecord::key(operation).into());
+                    continue;
+                }
                 Err(_) => continue,
             };
-            // A rotten inline shard is one rotten block: there is nothing to send.
-            if record.rotten || !matches!(record.place, Place::Inline { .. }) {
+            // A rotten inline shard is one rotten block: there is nothing to send. Nor is there before the wait.
+            if !missing.is_empty() || record.rotten || !matches!(record.place, Place::Inline { .. })
+            {
                 continue;
             }
             basis.add(batch);
@@ -187,6 +186,6 @@ impl InlineShards {
                 None => shards.wanted.push(WantedShard { reader, operation, shard }),
             }
         }
-        Ok(shards)
+        if missing.is_empty() { Ok(shards) } else { Err(Rejection::Waits(Missing::Keys(missing))) }
     }
 }
