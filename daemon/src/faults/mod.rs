@@ -36,7 +36,7 @@ use link::CutDialer;
 const SETTING: &str = "HOLDFAST_FAULTS";
 
 /// The folder is read this often, and calls that a fault holds up look again after this time.
-const LOOK_AGAIN: Duration = Duration::from_millis(20);
+const LOOK_AGAIN: Duration = Duration::from_millis(50);
 
 /// One fault that may be in effect.
 #[derive(Debug, Default)]

@@ -101,7 +101,7 @@ fn rot_block(file: &File, block: usize, most: usize, random: &mut impl Rng) -> R
     let at = (block * BLOCK) as u64;
     let mut bytes = vec![0; BLOCK];
     file.read_exact_at(&mut bytes, at)?;
-    if bytes.iter().all(|byte| *byte == 0) {
+    if bytes == [0; BLOCK] {
         return Ok(0);
     }
     match random.random_range(0..3) {
@@ -113,7 +113,7 @@ fn rot_block(file: &File, block: usize, most: usize, random: &mut impl Rng) -> R
         _ => {
             let mut next = vec![0; BLOCK];
             let whole = file.read_exact_at(&mut next, at + BLOCK as u64).is_ok();
-            if whole && most >= 2 && next != bytes && next.iter().any(|byte| *byte != 0) {
+            if whole && most >= 2 && next != bytes && next != [0; BLOCK] {
                 file.write_all_at(&next, at)?;
                 file.write_all_at(&bytes, at + BLOCK as u64)?;
                 return Ok(2);
@@ -162,7 +162,7 @@ mod tests {
         assert_eq!([changed(0), changed(1), changed(2), changed(3)], [9, 0, 0, 0]);
         assert_eq!(rot(path, Area::All, 3, &mut random).expect("rot"), 3);
         assert_eq!(changed(3), 0, "the identity is no block of a shard");
-        let error = rot(path, Area::Runs, 500, &mut random).expect_err("too little is there");
+        let error = rot(path, Area::Runs, 40, &mut random).expect_err("too little is there");
         assert!(error.to_string().contains("found only"), "{error}");
     }
 }

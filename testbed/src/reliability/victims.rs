@@ -76,7 +76,7 @@ pub(crate) fn in_volumes(path: &Path) -> Result<Vec<Victim>> {
                 let owner = format!("{} {}", path.display(), header.operation);
                 owners.insert(owner.clone(), header.key);
                 shard = Some(owner);
-            } else if let Some(shard) = shard.as_ref().filter(|_| !is_zero(bytes)) {
+            } else if let Some(shard) = &shard {
                 let (file, shard) = (file.clone(), shard.clone());
                 found.push(Victim { file, block, shard });
             }
@@ -188,10 +188,6 @@ fn open(path: &Path) -> Result<File> {
     file.with_context(|| format!("open {}", path.display()))
 }
 
-fn is_zero(bytes: &[u8]) -> bool {
-    bytes.iter().all(|byte| *byte == 0)
-}
-
 fn files(folder: &Path) -> Result<Vec<PathBuf>> {
     let entries = std::fs::read_dir(folder);
     let entries = entries.with_context(|| format!("read {}", folder.display()))?;
@@ -207,6 +203,7 @@ fn files(folder: &Path) -> Result<Vec<PathBuf>> {
     Ok(paths)
 }
 
+/// Shows `look` the blocks of a file that are not all zeros, with their numbers.
 fn each_block(path: &Path, mut look: impl FnMut(usize, &[u8])) -> Result<()> {
     let file = File::open(path).with_context(|| format!("open {}", path.display()))?;
     let blocks = file.metadata()?.len() as usize / BLOCK;
@@ -215,7 +212,9 @@ fn each_block(path: &Path, mut look: impl FnMut(usize, &[u8])) -> Result<()> {
         let now = (blocks - block).min(READ_BYTES / BLOCK);
         let piece = &mut buffer[..now * BLOCK];
         file.read_exact_at(piece, (block * BLOCK) as u64)?;
-        piece.chunks_exact(BLOCK).zip(block..).for_each(|(bytes, at)| look(at, bytes));
+        let written =
+            piece.chunks_exact(BLOCK).zip(block..).filter(|(bytes, _)| *bytes != [0; BLOCK]);
+        written.for_each(|(bytes, at)| look(at, bytes));
         block += now;
     }
     Ok(())
