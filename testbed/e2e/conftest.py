@@ -11,9 +11,21 @@ import pytest
 from harness import Cluster, Daemon, shared
 
 
+def pytest_configure(config: pytest.Config) -> None:
+    config.addinivalue_line("markers", "long(reason): left to `.ci/run --long`; the reason says what CI has instead")
+
+
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """The longest first: at the end no worker has much to do while the others have nothing."""
-    longest = ["test_road", "test_services", "test_sizes", "test_reliability", "test_rot"]
+    longest = [
+        "test_road",
+        "test_services",
+        "test_packages",
+        "test_processors",
+        "test_sizes",
+        "test_reliability",
+        "test_rot",
+    ]
     items.sort(key=lambda item: [*longest, item.path.stem].index(item.path.stem))
 
 

@@ -18,6 +18,7 @@ from typing import Any, TypeVar
 
 import boto3
 import botocore.config
+import pytest
 
 ROOT = Path(__file__).resolve().parents[2]
 BIN = Path(os.environ.get("HOLDFAST_BIN", ROOT / "target" / "debug"))
@@ -143,6 +144,13 @@ class Cluster:
 
     def down(self) -> None:
         run(BIN / "testbed", "down", "--dir", self.dir, check=False)
+
+
+def in_ci_over(transport: str) -> pytest.MarkDecorator:
+    """For a costly test that asks for a `cluster`: the other transport is left to the long run."""
+    [other] = {"http", "https"} - {transport}
+    later = pytest.param(other, marks=pytest.mark.long(f"CI runs it over {transport}"))
+    return pytest.mark.parametrize("cluster", [transport, later], indirect=True)
 
 
 @contextmanager

@@ -5,12 +5,13 @@ import os
 
 import pytest
 from botocore.exceptions import ClientError
-from harness import until
+from harness import in_ci_over, until
 from objects import Writers, digest, full_width, listed, put_in_parts, wait_full_width
 
 KEYS = ["plain", "a", "a/b", "a//b", "//", "../up", "a/../b", "dir/", "späße/日本/🦀", "sp ace+plus%25", "x" * 1024]
 
 
+@in_ci_over("https")
 def test_every_node_shows_the_same(cluster):
     """Odd keys and all size classes, written through one node, read back by sha256 and listed from each."""
     s3 = cluster.s3(1)
@@ -38,6 +39,7 @@ def test_every_node_shows_the_same(cluster):
     assert gone.value.response["Error"]["Code"] == "NoSuchBucket"
 
 
+@in_ci_over("http")
 def test_writers_of_one_key_at_all_nodes_are_told_200(cluster):
     """Training jobs write one "latest" from every rank. Each is told 200 at once, nobody has to try again, and the last
     one's body is there, whole; in a cluster that was started this moment, too."""
@@ -69,6 +71,7 @@ def wait_offline(cluster, count):
     until(f"{count} drives should be offline", is_seen, details=lambda: states(cluster))
 
 
+@in_ci_over("https")
 def test_a_node_dies_while_clients_write(cluster):
     """A stock client's retries hide the death of a node; restarted, it catches up by itself to full width. Clients
     write before, until the others have noticed, afterwards, and while it comes back."""
@@ -87,6 +90,7 @@ def test_a_node_dies_while_clients_write(cluster):
     wait_full_width(cluster, "dying", keys[:: len(keys) // 25])
 
 
+@in_ci_over("http")
 def test_kill_nine_of_all_and_a_lost_index(cluster):
     """kill -9 of every daemon under load, and one drive's index scribbled over: every acknowledged object is there."""
     cluster.s3(1).create_bucket(Bucket="nine")
@@ -104,6 +108,7 @@ def test_kill_nine_of_all_and_a_lost_index(cluster):
         writers.assert_kept(node)
 
 
+@in_ci_over("https")
 def test_adminctl_tells_what_there_is(cluster):
     """Exit 0 however ill the cluster is; JSON has every drive, and a dead node's drives are offline."""
     s3 = cluster.s3(1)

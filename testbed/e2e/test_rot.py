@@ -13,6 +13,8 @@ from rotting import drive_of, flip, places, scrub_all, scrub_status
 # What rots heals between drives, whatever clients speak.
 pytestmark = pytest.mark.parametrize("cluster", ["https"], indirect=True)
 
+simulated = pytest.mark.long("crates/drive/tests/rot shows the drive's part on a simulated device")
+
 INLINE, VOLUME = 200 << 10, 2 << 20
 
 
@@ -105,6 +107,7 @@ def test_rot_in_a_part_of_an_object_heals(cluster):
     until("whole copies should be back", all_healed)
 
 
+@simulated
 def test_rot_in_a_run_heals(cluster):
     """Blocks of registers rot in the runs of two drives of one set: both are filled from the others, at full width
     again, and nothing that was deleted or overwritten comes back."""
@@ -164,6 +167,7 @@ def blocks_of_places(run):
     return [offset for (offset, kind), (_, after) in zip(fences, follows, strict=True) if kind == after == 0x81]
 
 
+@simulated
 def test_rot_of_places_heals(cluster):
     """Blocks rot in the runs of two drives of one set that say where shards lie: each drive finds out by itself whose
     shards these were, the healer brings them, and the drives have nothing on record of it in the end."""
@@ -217,6 +221,7 @@ def test_rot_of_places_heals(cluster):
     assert all(one["complete"] and one["found"] == 0 for one in done), done
 
 
+@simulated
 def test_lost_volumes_heal(cluster):
     """All volumes of a drive are gone, as a repair of its file system may leave it: the drive keeps its place, finds
     out by itself whose shards these were, and has whole copies again."""
