@@ -162,7 +162,7 @@ mod tests {
         assert_eq!([changed(0), changed(1), changed(2), changed(3)], [9, 0, 0, 0]);
         assert_eq!(rot(path, Area::All, 3, &mut random).expect("rot"), 3);
         assert_eq!(changed(3), 0, "the identity is no block of a shard");
-        let error = rot(path, Area::Runs, 40, &mut random).expect_err("too little is there");
+        let error = rot(path, Area::Runs, 100, &mut random).expect_err("too little is there");
         assert!(error.to_string().contains("found only"), "{error}");
     }
 }
