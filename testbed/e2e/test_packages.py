@@ -115,7 +115,7 @@ def need_arm():
     """Skips a test without programs for 64-bit ARM, or without what packs and runs them."""
     need(EMULATOR[0], "aarch64-linux-gnu-strip")
     if not ARM.with_name("adminctl").exists():
-        pytest.skip(f"{ARM.parent} has no adminctl: `.ci/run` builds it")
+        pytest.skip(f"{ARM.parent} has no adminctl: `.ci/run --long` builds it")
 
 
 @pytest.fixture
@@ -223,6 +223,7 @@ def test_the_tarball_makes_a_node(machine):
     assert "testbed" in machine.run("testbed", "--version").stdout
 
 
+@pytest.mark.long("CI installs its own package, and runs a node for ARM without one")
 @pytest.mark.parametrize("machine", ["arm64"], indirect=True)
 def test_packages_for_arm(machine):
     """Goal: the packages for 64-bit ARM hold that processor's programs and all that the others hold, and make a node.

@@ -95,6 +95,7 @@ exec {BIN / "holdfastd"} "$@"
         cluster.down()
 
 
+@pytest.mark.long("CI runs a node for ARM alone, and the tests of what drives hold in the emulator")
 def test_both_architectures_are_one_cluster(mixed):
     """What one node stores the other returns. Then both exchange processors, and read the drives of the other."""
     make, choose = mixed

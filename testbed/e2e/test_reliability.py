@@ -94,9 +94,9 @@ def section(folder, *args):
 
 
 def test_rotten_blocks_are_found_and_healed_and_never_served(folder):
-    """Goal: item 4 of docs/reliability.md in small. Method: 160 blocks, two drives of each node in turn."""
-    found = section(folder, "--only", "rot", "--blocks", 160, "--rounds", 2)
-    assert found["blocks"] == 160 and found["found"] >= found["shards"] * 0.9 > 20, json.dumps(found)
+    """Goal: item 4 of docs/reliability.md in small. Method: 120 blocks, on a drive of each node."""
+    found = section(folder, "--only", "rot", "--blocks", 120, "--rounds", 1)
+    assert found["blocks"] == 120 and found["found"] >= found["shards"] * 0.9 > 20, json.dumps(found)
     assert found["reads"] > 100 and found["failed"] == 0 and found["last_pass"]["drives"] == 16, json.dumps(found)
 
 

@@ -19,7 +19,7 @@ import pytest
 from containers import Container, make_bucket, own_network, unpack
 from harness import BIN, Daemon, client, run, until, wait_ready
 from test_minio_admin import find_mc
-from test_packages import NATIVE, build, need
+from test_packages import NATIVE, build, need, need_arm
 from test_processors import ARM, EMULATOR
 
 LIVE = "curl -f http://localhost:9000/minio/health/live"
@@ -309,21 +309,22 @@ def read_as_others_do(archive: Path, folder: Path, settings: dict[str, dict]):
 
 
 @pytest.mark.timeout(600)
-def test_compose_files_with_the_image_exchanged(folder):
+@pytest.mark.parametrize("arch", [NATIVE, pytest.param("arm64", marks=pytest.mark.long("CI tries its own image"))])
+def test_compose_files_with_the_image_exchanged(folder, arch):
     """Each service starts, is healthy, serves with its keys, ends, and finds everything again in a new container. One
     test for all, for they share the image."""
     need("mmdebstrap", "unshare", "setpriv", "ip", "curl")
-    binaries, services = {NATIVE: BIN}, list(SERVICES)
-    if shutil.which(EMULATOR[0]) and ARM.with_name("adminctl").exists():
-        binaries["arm64"] = ARM.parent
-        services.append(ON_ARM)
+    binaries, services = {NATIVE: BIN}, SERVICES
+    if arch != NATIVE:
+        need_arm()
+        binaries[arch], services = ARM.parent, [ON_ARM]
     build("image", folder, binaries)
     nonroot, archive = sorted(folder.glob("*.oci.tar"))
-    settings = {arch: unpack(archive, folder / arch, arch) for arch in binaries}
+    settings = {one: unpack(archive, folder / one, one) for one in binaries}
     read_as_others_do(archive, folder / "copy", settings)
     without_root = unpack(nonroot, folder / "same", NATIVE)
     assert without_root == settings[NATIVE] | {"User": "65532:65532"} != settings[NATIVE]
-    if "arm64" in binaries:
+    if arch != NATIVE:
         shutil.copy(shutil.which(EMULATOR[0]), folder / "arm64/emulator")
 
     def prepared(service):
@@ -336,4 +337,5 @@ def test_compose_files_with_the_image_exchanged(folder):
     with ThreadPoolExecutor(4) as pool:
         lives = {service.project: pool.submit(live, *prepared(service)) for service in services}
     reported = {project: life.result() for project, life in lives.items()}
-    assert reported["PostHog"].count("had an empty folder") == 3, "each bucket is told of once"
+    if arch == NATIVE:
+        assert reported["PostHog"].count("had an empty folder") == 3, "each bucket is told of once"
