@@ -87,7 +87,9 @@ class Cluster:
         binary = ["--holdfastd", holdfastd] if holdfastd else []
         size = ["--nodes", nodes, "--drives", drives]
         settings = [f"--env={name}={value}" for name, value in (env or {}).items()]
-        run(BIN / "testbed", "up", *size, "--dir", self.dir, "--detach", *certs, *scaled, *binary, *settings)
+        # An emulated node on a busy machine takes more than a minute.
+        started = ["--dir", self.dir, "--detach", "--timeout", 2 * TIMEOUT]
+        run(BIN / "testbed", "up", *size, *started, *certs, *scaled, *binary, *settings, timeout=3 * TIMEOUT)
         self.facts = self.read_facts()
 
     def read_facts(self) -> dict[str, Any]:
@@ -105,7 +107,7 @@ class Cluster:
         return json.loads(run(BIN / "testbed", "bench", *args, "--dir", self.dir, "--json").stdout)
 
     def fault(self, *args: object) -> None:
-        run(BIN / "testbed", "fault", "--dir", self.dir, *args)
+        run(BIN / "testbed", "fault", "--dir", self.dir, *args, timeout=3 * TIMEOUT)
         self.facts = self.read_facts()
 
     @property

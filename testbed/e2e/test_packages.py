@@ -151,8 +151,8 @@ def build(kinds, folder, binaries=None):
     binaries = [f"{arch}={held}" for arch, held in (binaries or {NATIVE: BIN}).items()]
     fast = {"DPKG_DEB_COMPRESSOR_TYPE": "none", "GZIP_LEVEL": "1"}
     env = os.environ | fast | {"ONLY": kinds, "OUT": str(folder), "PAGES": str(PAGES)}
-    # Two architectures are packed while other tests have the processors.
-    run(ROOT / "packaging/build", *binaries, env=env, timeout=400)
+    # Debian's packages are fetched and unpacked while other tests have the processors.
+    run(ROOT / "packaging/build", *binaries, env=env, timeout=900)
 
 
 def build_two(folder):

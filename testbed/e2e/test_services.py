@@ -308,7 +308,7 @@ def read_as_others_do(archive: Path, folder: Path, settings: dict[str, dict]):
     shutil.rmtree(folder)
 
 
-@pytest.mark.timeout(600)
+@pytest.mark.timeout(1200)
 @pytest.mark.parametrize("arch", [NATIVE, pytest.param("arm64", marks=pytest.mark.long("CI tries its own image"))])
 def test_compose_files_with_the_image_exchanged(folder, arch):
     """Each service starts, is healthy, serves with its keys, ends, and finds everything again in a new container. One

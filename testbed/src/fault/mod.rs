@@ -32,8 +32,8 @@ use crate::{
 /// notice is an index that is certified and wrong.
 const INDEX_FOLDER: &str = "index/sled";
 
-/// How long a node may take to do as it was told.
-const TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a node may take to do as it was told; an emulated one on a busy machine needs more than a minute to start.
+const TIMEOUT: Duration = Duration::from_secs(240);
 
 /// Do something to a node.
 #[derive(clap::Args)]
