@@ -80,6 +80,7 @@ class Cluster:
         scale: str | None = None,
         holdfastd: Path | None = None,
         env: dict[str, str] | None = None,
+        ready_within: int = TIMEOUT,
     ) -> None:
         self.dir = Path(folder)
         certs = ["--certs-dir", self.dir / "certs"] if tls else []
@@ -87,9 +88,8 @@ class Cluster:
         binary = ["--holdfastd", holdfastd] if holdfastd else []
         size = ["--nodes", nodes, "--drives", drives]
         settings = [f"--env={name}={value}" for name, value in (env or {}).items()]
-        # An emulated node on a busy machine takes more than a minute.
-        started = ["--dir", self.dir, "--detach", "--timeout", 2 * TIMEOUT]
-        run(BIN / "testbed", "up", *size, *started, *certs, *scaled, *binary, *settings, timeout=3 * TIMEOUT)
+        started = ["--dir", self.dir, "--detach", "--timeout", ready_within]
+        run(BIN / "testbed", "up", *size, *started, *certs, *scaled, *binary, *settings, timeout=ready_within + 60)
         self.facts = self.read_facts()
 
     def read_facts(self) -> dict[str, Any]:

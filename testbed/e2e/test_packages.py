@@ -16,6 +16,9 @@ import pytest
 from harness import BIN, ROOT, TIMEOUT, client, free_port, run, wait_ready
 from test_processors import ARM, EMULATOR
 
+# Debian's packages are fetched and unpacked while other tests have the processors.
+pytestmark = pytest.mark.timeout(1200)
+
 PAGES = BIN / "examples/pages"
 KEYS = ("someuser", "somepassword")
 # This machine's architecture, as Debian calls it.
@@ -151,7 +154,6 @@ def build(kinds, folder, binaries=None):
     binaries = [f"{arch}={held}" for arch, held in (binaries or {NATIVE: BIN}).items()]
     fast = {"DPKG_DEB_COMPRESSOR_TYPE": "none", "GZIP_LEVEL": "1"}
     env = os.environ | fast | {"ONLY": kinds, "OUT": str(folder), "PAGES": str(PAGES)}
-    # Debian's packages are fetched and unpacked while other tests have the processors.
     run(ROOT / "packaging/build", *binaries, env=env, timeout=900)
 
 
@@ -223,6 +225,7 @@ def test_the_tarball_makes_a_node(machine):
     assert "testbed" in machine.run("testbed", "--version").stdout
 
 
+@pytest.mark.arm
 @pytest.mark.long("CI installs its own package, and runs a node for ARM without one")
 @pytest.mark.parametrize("machine", ["arm64"], indirect=True)
 def test_packages_for_arm(machine):

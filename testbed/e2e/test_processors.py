@@ -17,7 +17,10 @@ EMULATOR = ["qemu-aarch64-static", "-cpu", "neoverse-n1", "-L", "/usr/aarch64-li
 ARM = Path(os.environ.get("HOLDFAST_ARM_BIN", BIN.parent / "aarch64-unknown-linux-gnu/debug")) / "holdfastd"
 # What QEMU and Proxmox show by default.
 PLAIN = ["qemu-x86_64-static", "-cpu", "qemu64"]
-SIZES = (0, 1, 10 << 10, 100 << 10, 1_500_000)
+# Of twenty objects one has several stripes, which cost an emulator most.
+SIZES = (1_500_000, 300 << 10, 100 << 10, 0, 1, *(size << 10 for size in range(1, 16)))
+# For an emulated node on a busy machine.
+READY_WITHIN = 240
 
 
 @pytest.fixture
@@ -35,7 +38,9 @@ exec {BIN / "holdfastd"} "$@"
 
     def make(nodes, drives, *arm):
         choose(*arm)
-        made.append(Cluster(tmp_path / f"cluster{len(made)}", nodes, drives, holdfastd=either))
+        made.append(
+            Cluster(tmp_path / f"cluster{len(made)}", nodes, drives, holdfastd=either, ready_within=READY_WITHIN)
+        )
         return made[-1]
 
     def choose(*arm):
@@ -58,6 +63,7 @@ def held(s3, bucket, keys):
     return {key: digest(s3.get_object(Bucket=bucket, Key=key)["Body"].read()) for key in keys}
 
 
+@pytest.mark.arm
 def test_an_arm_node_returns_what_it_stored(mixed):
     """A hundred objects of all kinds of storage, also after the node was killed."""
     make, _ = mixed
@@ -80,7 +86,7 @@ def test_a_processor_without_avx2_stores_what_others_read(tmp_path):
 exec {BIN / "holdfastd"} "$@"
 """)
     either.chmod(0o755)
-    cluster = Cluster(tmp_path / "cluster", 1, 4, holdfastd=either)
+    cluster = Cluster(tmp_path / "cluster", 1, 4, holdfastd=either, ready_within=READY_WITHIN)
     try:
         stored = fill(cluster.s3(), "plain", 20)
         large = os.urandom(20_000_000)
@@ -95,6 +101,7 @@ exec {BIN / "holdfastd"} "$@"
         cluster.down()
 
 
+@pytest.mark.arm
 @pytest.mark.long("CI runs a node for ARM alone, and the tests of what drives hold in the emulator")
 def test_both_architectures_are_one_cluster(mixed):
     """What one node stores the other returns. Then both exchange processors, and read the drives of the other."""

@@ -36,12 +36,17 @@ def needs_sabotage():
 
 
 def test_a_minute_of_torture():
-    """Goal: nothing is lost, stale or wrong under faults. Method: 45 seconds of clients and faults, seed 11."""
-    code, found = report("torture", "--minutes", 0.75, "--seed", 11)
-    assert (code, found["violations"]) == (0, []), json.dumps(found)
-    # How much is done in that time depends on the machine.
-    assert found["checked"] > 50 and len(found["faults"]) >= 2, json.dumps(found)
-    assert found["scrub"]["shards"] > 100, json.dumps(found)
+    """Goal: nothing is lost, stale or wrong under faults. Method: 45 seconds of clients and faults, seed 11. A
+    busy machine, which gets less done, goes on with further seeds."""
+    checked = shards = 0
+    for seed in range(11, 16):
+        code, found = report("torture", "--minutes", 0.75, "--seed", seed)
+        assert (code, found["violations"]) == (0, []), json.dumps(found)
+        assert len(found["faults"]) >= 2, json.dumps(found)
+        checked, shards = checked + found["checked"], shards + found["scrub"]["shards"]
+        if checked > 300 and shards > 100:
+            return
+    pytest.fail(f"only {checked} operations and {shards} shards were checked")
 
 
 @pytest.mark.parametrize("bug", ["read-below-quorum", "heal-stale-shard"])

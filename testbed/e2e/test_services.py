@@ -308,8 +308,11 @@ def read_as_others_do(archive: Path, folder: Path, settings: dict[str, dict]):
     shutil.rmtree(folder)
 
 
+EMULATED = pytest.param("arm64", marks=[pytest.mark.arm, pytest.mark.long("CI tries its own image")])
+
+
 @pytest.mark.timeout(1200)
-@pytest.mark.parametrize("arch", [NATIVE, pytest.param("arm64", marks=pytest.mark.long("CI tries its own image"))])
+@pytest.mark.parametrize("arch", [NATIVE] if NATIVE == "arm64" else [NATIVE, EMULATED])
 def test_compose_files_with_the_image_exchanged(folder, arch):
     """Each service starts, is healthy, serves with its keys, ends, and finds everything again in a new container. One
     test for all, for they share the image."""

@@ -22,7 +22,8 @@ def test_a_small_node_makes_large_bodies_wait(start, folder):
     Method: 256 MiB and twelve requests at a time, sixty uploads of 8 MiB that no client repeats."""
     keys, port = ("someuser", "somepassword"), free_port()
     env = {"HOLDFAST_ROOT_USER": keys[0], "HOLDFAST_ROOT_PASSWORD": keys[1]}
-    sizes = {"HOLDFAST_MEMORY": "256MiB", "HOLDFAST_REQUESTS": "12"}
+    # Huge pages, which CI goes without, count as on any node.
+    sizes = {"HOLDFAST_MEMORY": "256MiB", "HOLDFAST_REQUESTS": "12", "MIMALLOC_ALLOW_THP": "1"}
     node = start("--address", f"127.0.0.1:{port}", "--allow-root-disk", folder / "drive", env=env | sizes)
     wait_ready(node, port)
     s3 = client(f"http://127.0.0.1:{port}", *keys, attempts=1)

@@ -32,8 +32,11 @@ use crate::{
 /// notice is an index that is certified and wrong.
 const INDEX_FOLDER: &str = "index/sled";
 
-/// How long a node may take to do as it was told; an emulated one on a busy machine needs more than a minute to start.
-const TIMEOUT: Duration = Duration::from_secs(240);
+/// How long a node may take to obey a signal.
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// How long it may take to be ready; an emulated one on a busy machine needs more than a minute.
+const START_TIMEOUT: Duration = Duration::from_secs(240);
 
 /// Do something to a node.
 #[derive(clap::Args)]
@@ -255,7 +258,7 @@ fn record_gone(dir: &Path, node: usize, process: Process) -> Result<()> {
 /// Starts a node with the arguments it had, and waits until it is ready. The lock is not held while
 /// waiting: nodes that need each other to be ready may be started at the same time.
 fn start(dir: &Path, node: usize) -> Result<()> {
-    let deadline = Instant::now() + TIMEOUT;
+    let deadline = Instant::now() + START_TIMEOUT;
     let cluster = Cluster::update(dir, |cluster| {
         let place = cluster.place(node)?;
         if cluster.nodes[place].process().is_some_and(|process| process.is_alive()) {
