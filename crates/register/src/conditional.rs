@@ -20,7 +20,6 @@
 //! An open head is always adopted before the caller sees it, so no decision rests on what may not have
 //! happened, and no operation has to remember which others it absorbed.
 
-mod accepting;
 mod again;
 mod driving;
 mod phase;

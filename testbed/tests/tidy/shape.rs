@@ -8,8 +8,11 @@ use crate::{EDGES, imports, is_test_file, product, report, sources};
 const FILES_OF_A_TYPE_MAX: usize = 3;
 
 /// Assertions in a thousand lines of product code, at least: a contract that is not written down as one is found out by whoever breaks
-/// it.
+/// it. The aim is ten; these floors keep what is reached.
 const ASSERTIONS_MIN: &[(&str, usize)] = &[("crates/drive", 4), ("crates/engine", 6)];
+
+/// What stands among the product's sources for tests to use: its assertions are no contracts.
+const FOR_TESTS: [&str; 3] = ["device/sim/", "host/conformance.rs", "index/sled/faults.rs"];
 
 /// The sources of one member below its `src/`, tests left out.
 fn of_member(member: &str, all: &BTreeMap<String, String>) -> BTreeMap<String, String> {
@@ -21,8 +24,8 @@ fn of_member(member: &str, all: &BTreeMap<String, String>) -> BTreeMap<String, S
     .collect()
 }
 
-/// The type that an `impl` block without a trait is for.
-fn own_methods(line: &str) -> Option<&str> {
+/// The type that an `impl` block is for.
+fn implemented_type(line: &str) -> Option<&str> {
     let rest = line.strip_prefix("impl")?;
     let rest = match rest.strip_prefix('<') {
         Some(generics) => {
@@ -39,10 +42,9 @@ fn own_methods(line: &str) -> Option<&str> {
         }
         None => rest,
     };
-    let name = rest.trim_start();
-    let is_of_trait = line.contains(" for ");
+    let name = rest.split_once(" for ").map_or(rest, |(_, name)| name).trim_start();
     let end = name.find(|sign: char| !sign.is_alphanumeric() && sign != '_').unwrap_or(name.len());
-    (!is_of_trait && end > 0).then(|| &name[..end])
+    (end > 0).then(|| &name[..end])
 }
 
 #[test]
@@ -52,7 +54,7 @@ fn types_do_not_sprawl() {
         let mut homes: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
         for (file, text) in &all {
             if file.starts_with(&format!("{member}/src/")) {
-                for name in text.lines().filter_map(own_methods) {
+                for name in text.lines().filter_map(implemented_type) {
                     homes.entry(name.to_owned()).or_default().insert(file.clone());
                 }
             }
@@ -64,11 +66,11 @@ fn types_do_not_sprawl() {
 }
 
 #[test]
-fn own_methods_are_told_from_those_of_traits() {
-    assert_eq!(own_methods("impl<'a, T: Into<Vec<u8>>> Page<'a, T> {"), Some("Page"));
-    assert_eq!(own_methods("impl Drive {"), Some("Drive"));
-    assert_eq!(own_methods("impl fmt::Display for Drive {"), None);
-    assert_eq!(own_methods("    let implied = 1;"), None);
+fn methods_of_traits_count_for_their_type() {
+    assert_eq!(implemented_type("impl<'a, T: Into<Vec<u8>>> Page<'a, T> {"), Some("Page"));
+    assert_eq!(implemented_type("impl Drive {"), Some("Drive"));
+    assert_eq!(implemented_type("impl fmt::Display for Drive {"), Some("Drive"));
+    assert_eq!(implemented_type("    let implied = 1;"), None);
 }
 
 #[test]
@@ -87,7 +89,8 @@ fn modules_use_each_other_one_way() {
 fn contracts_are_asserted() {
     let (all, mut broken) = (sources(), Vec::new());
     for (member, least) in ASSERTIONS_MIN {
-        let own = of_member(member, &all);
+        let mut own = of_member(member, &all);
+        own.retain(|name, _| !FOR_TESTS.iter().any(|start| name.starts_with(start)));
         let lines: usize = own.values().map(|text| text.lines().count()).sum();
         let asserted: usize = own.values().map(|text| text.matches("assert").count()).sum();
         if asserted * 1_000 < lines * least {

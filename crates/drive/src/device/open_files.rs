@@ -85,6 +85,7 @@ impl OpenFiles {
         inner.let_go += 1;
         let closed = inner.open.remove(path);
         inner.line.retain(|name| **name != *path);
+        debug_assert_eq!(inner.line.len(), inner.open.len(), "a closed file leaves the line");
         drop(inner);
         // Behind the lock: a close may wait for the device.
         drop(closed);
@@ -118,6 +119,7 @@ impl OpenFiles {
             });
             inner.open.insert(path.clone(), open.clone());
             inner.line.push_back(path.clone());
+            debug_assert_eq!(inner.line.len(), inner.open.len(), "an open file is in line once");
             return Ok(open);
         }
     }

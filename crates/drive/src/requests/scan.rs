@@ -68,10 +68,15 @@ impl Decide for Scan {
             }
             // One key more than asked for shows that there is more, and that the last one is whole.
             match page.next {
-                Some(next) if keys.len() <= limit => start = next,
+                Some(next) if keys.len() <= limit => {
+                    debug_assert!(next > start, "a scan goes forward");
+                    start = next;
+                }
                 _ => break,
             }
         }
+        debug_assert!(keys.len() <= limit + 1, "one key more than asked for at most");
+        debug_assert!(keys.is_sorted_by(|a, b| key_of(&a.0) < key_of(&b.0)), "keys rise");
         let fitting = fitting(&keys, self.metadata).min(limit);
         let more = keys.len() > fitting;
         let (floor, counts) = (core.promises.floor, core.counts());
@@ -79,6 +84,7 @@ impl Decide for Scan {
         for (register, state) in keys.into_iter().take(fitting) {
             shown.push(scanned(&register, state, (floor, counts), self.metadata)?);
         }
+        debug_assert!(!more || !shown.is_empty(), "the next page begins behind a key of this one");
         Ok(DriveReply::Page(ScanPage { keys: shown, gaps, more, counts }))
     }
 }
@@ -138,7 +144,8 @@ fn add_register(
         keys.push((register, KeyState::default()));
     }
     if let Some((_, key)) = keys.last_mut() {
-        key.registers.insert(version, record.state.clone());
+        let before = key.registers.insert(version, record.state.clone());
+        debug_assert!(before.is_none(), "layers show a register once");
     }
 }
 

@@ -71,6 +71,7 @@ pub struct Fullness {
 impl Fullness {
     /// Takes note of a volume that comes, or of what changed of one.
     pub fn set(&mut self, fill: Fill) {
+        debug_assert!(fill.taken <= fill.blocks, "{fill:?}");
         let old = self.fills.insert(fill.volume, fill);
         if old.is_none_or(|old| old.blocks != fill.blocks) {
             old.iter().for_each(|old| self.count_size(old.blocks, false));
@@ -89,6 +90,11 @@ impl Fullness {
         }
         old.iter().for_each(|old| self.count(old, false));
         self.count(&fill, true);
+        debug_assert_eq!(self.by_percent.len(), self.fills.len(), "a volume has one rank");
+        debug_assert!(
+            self.open <= self.free && self.free <= self.blocks,
+            "sums are parts of each other"
+        );
     }
 
     /// A volume is not there any more.
@@ -98,6 +104,7 @@ impl Fullness {
         self.by_percent.remove(&(old.percent(), volume));
         self.closed.remove(&volume);
         self.count(&old, false);
+        debug_assert_eq!(self.by_percent.len(), self.fills.len(), "its rank goes with it");
     }
 
     fn count(&mut self, fill: &Fill, comes: bool) {

@@ -162,7 +162,7 @@ impl Node {
         let World { read, acknowledged, violation, excused, history, .. } = &self.world;
         // Constant in a search: what was asked for; and the trace, which is not kept.
         let World { config: _, bug: _, quorum: _, swarm: _, trace: _, .. } = &self.world;
-        // By their own fingerprints, in step (`in_step`).
+        // By their own fingerprints, in step (`fingerprints_are_in_step`).
         let World { drives: _, net: _, tasks: _, .. } = &self.world;
         let clients: Vec<_> = clients.iter().map(|c| (c.next, c.busy, c.skew, c.epoch)).collect();
         let whole = (now_micros, budgets, rng, clients, next_task, epoch);

@@ -76,6 +76,7 @@ impl Memtable {
         let at = self.spaces.partition_point(|(other, _)| *other < space);
         if self.spaces.get(at).is_none_or(|(other, _)| *other != space) {
             self.spaces.insert(at, (space, Tree::new()));
+            debug_assert!(self.spaces.is_sorted_by(|a, b| a.0 < b.0), "ranges rely on the order");
         }
         &mut self.spaces[at].1
     }
@@ -108,6 +109,7 @@ impl Memtable {
             Entry::Vacant(_) => (0, 0),
         };
         self.weight = self.weight + more - less;
+        debug_assert_eq!(self.weight == 0, self.len() == 0, "slots alone have weight");
         self.replay_micros += REPLAY_CHANGE_MICROS + u64::from(is_read) * REPLAY_READ_MICROS;
     }
 
@@ -123,6 +125,11 @@ impl Memtable {
             let gone = self.tree_mut(space_of(&key)).remove(&key).and_then(|slot| slot.value);
             self.weight -= SLOT_BYTES + key.len() as u64 + gone.map_or(0, |value| value.weight());
         }
+        debug_assert_eq!(
+            self.weight == 0,
+            self.len() == 0,
+            "what is dropped takes its weight along"
+        );
     }
 
     /// Slots in a range of keys.

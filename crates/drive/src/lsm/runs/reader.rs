@@ -135,6 +135,7 @@ impl Run {
 
     /// Block `number`, verified, without its checksum.
     fn block(&self, number: usize, keep: bool, mode: ReadMode) -> Result<Bytes, RunError> {
+        debug_assert!(!self.is_readable() || number < self.block_count(), "block {number}");
         if let Some(block) = self.env.cache.get(self.meta.id, number as u64) {
             return Ok(block);
         }
@@ -292,7 +293,13 @@ impl RunCursor {
                     self.items = None;
                     return Ok(None);
                 }
-                Ok(Some(item)) => return Ok(Some(item)),
+                Ok(Some(item)) => {
+                    debug_assert!(
+                        item.key >= self.start,
+                        "a cursor shows nothing before its start"
+                    );
+                    return Ok(Some(item));
+                }
             }
         }
     }
