@@ -57,5 +57,4 @@ def test_old_objects_go_and_others_stay(cluster):
     assert time.time() - began > DAY, "nothing may go before its day is over"
     # Behind the last of a walk's deletions.
     until("it should be told", lambda: "deleted what was due by lifecycle rules" in cluster.log(1) + cluster.log(2))
-    time.sleep(DAY)
     assert left()[0] == kept

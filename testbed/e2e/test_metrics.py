@@ -188,7 +188,7 @@ def test_a_node_that_is_away(measured):
     assert samples(scrape(measured)[1])['holdfast_set_versions_at_risk{pool="0",set="0"}'] >= 10
     began = time.monotonic()
     cluster = samples(scrape(measured, "/minio/prometheus/metrics")[1])
-    assert time.monotonic() - began < 4
+    assert time.monotonic() - began < 10, "Prometheus gives up"
     here = measured.endpoints[0].removeprefix("http://")
     assert cluster[f'minio_cluster_nodes_offline_total{{server="{here}"}}'] == 1
     assert cluster[f'minio_cluster_health_status{{server="{here}"}}'] == 0

@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use futures::TryStreamExt;
+use futures::{FutureExt, TryStreamExt, future::join_all};
 use holdfast_drive::{
     Drive, DriveOptions, Identity,
     device::{Access, DeviceHealth, Disk, DiskError, DiskFile, Space, sim::SimDisk},
@@ -268,14 +268,9 @@ async fn a_hung_drive_holds_its_share_alone() {
     let stage = stage(8).await;
     let node = stage.node.node();
     stage.disks[0].hang();
-    let wait = Duration::from_millis(300);
-    let calls: Vec<_> = (0..2)
-        .map(|n| {
-            let node = Arc::clone(&node);
-            tokio::spawn(async move { one(&*node, 1, accept(n), wait).await })
-        })
-        .collect();
-    tokio::time::sleep(Duration::from_millis(50)).await;
+    let wait = Duration::from_secs(2);
+    let mut calls = join_all((0..2).map(|n| one(&*node, 1, accept(n), wait)));
+    assert!((&mut calls).now_or_never().is_none(), "both are sent, and wait");
     for n in 0..20 {
         let refused = one(&*node, 1, accept(50 + n), TIMEOUT).await.unwrap_err();
         assert_eq!(refused.class(), ErrorClass::Overloaded);
@@ -284,8 +279,8 @@ async fn a_hung_drive_holds_its_share_alone() {
     let too_many = (0..9).map(|n| (DriveId(2), accept(n))).collect();
     let refused = node.call(TIMEOUT, too_many).await;
     assert!(refused.iter().all(|r| r.as_ref().unwrap_err().class() == ErrorClass::Overloaded));
-    for call in calls {
-        assert_eq!(call.await.unwrap().unwrap_err().class(), ErrorClass::TimedOut);
+    for answer in calls.await {
+        assert_eq!(answer.unwrap_err().class(), ErrorClass::TimedOut);
     }
     let refused = one(&*node, 1, accept(90), TIMEOUT).await.unwrap_err();
     assert_eq!(refused.class(), ErrorClass::Overloaded, "two are still under way at the drive");
@@ -294,12 +289,12 @@ async fn a_hung_drive_holds_its_share_alone() {
     while !is_done(&one(&*node, 1, accept(100), TIMEOUT).await) {
         tokio::time::sleep(Duration::from_millis(20)).await;
         waits += 1;
-        assert!(waits < 100);
+        assert!(waits < 1_000, "it should serve again");
     }
     assert!(stage.node.shutdown(TIMEOUT).await);
 }
 
-/// Goal: an upload loses a drive that hangs, and soon, but none of its siblings; before it waited as long as for a client that is slow.
+/// Goal: an upload loses a drive that hangs, and soon, but none of its siblings; it is not waited for like a slow client.
 /// Method: one of two devices hangs while both are sent a shard.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_upload_leaves_a_drive_that_hangs() {

@@ -16,7 +16,7 @@ use holdfast_types::{
 
 use crate::{
     double::{BROKEN, LATE, SLOW, SLOWEST, facts, failure},
-    rig::{SECOND, Server, config},
+    rig::{DEADLINE, SECOND, Server, config},
     streams::target,
 };
 
@@ -52,12 +52,12 @@ async fn every_request_gets_its_own_answer_in_order() {
         (DriveId(2), accept(1, 5000)),
         (DriveId(2), DriveRequest::Facts),
     ];
-    let results = client.call(SECOND, batch.clone()).await;
+    let results = client.call(DEADLINE, batch.clone()).await;
     let (first, last) = (Ok(facts(DriveId(1))), Ok(facts(DriveId(2))));
     assert_eq!(results, [first, Err(failure(BROKEN)), Ok(DriveReply::Done), last]);
     assert_eq!(*server.node.seen.lock(), batch);
     assert!(client.is_up());
-    assert!(client.call(SECOND, Vec::new()).await.is_empty());
+    assert!(client.call(DEADLINE, Vec::new()).await.is_empty());
 }
 
 /// Goal: a drive that is late holds up nobody's answers, and a peer that knows one answer a call gets one, whole.
@@ -68,7 +68,7 @@ async fn a_late_drive_holds_up_no_answers_but_its_own() {
     let client = server.client();
     let drives = [DriveId(1), SLOW, DriveId(2)];
     let batch: Vec<_> = drives.iter().map(|drive| (*drive, DriveRequest::Facts)).collect();
-    let mut answers = client.ask(SECOND, batch.clone());
+    let mut answers = client.ask(DEADLINE, batch.clone());
     let said = |place: usize| (place, Ok(facts(drives[place])));
     assert_eq!(answers.next().await.expect("some are there"), [said(0), said(2)]);
     assert_eq!(answers.next().await.expect("the late one"), [said(1)]);
@@ -79,7 +79,7 @@ async fn a_late_drive_holds_up_no_answers_but_its_own() {
     let config = config(server.address, 101);
     let session =
         ClientSession::open(Arc::new(config), &PeerActivity::default()).await.expect("let in");
-    let message = wire::call(SECOND, &batch);
+    let message = wire::call(DEADLINE, &batch);
     assert!(!message.parts, "as before there were parts");
     let reported = session.exchange(false).call(&message).await.expect("answered");
     assert!(reported.more.is_none() && reported.reply.places.is_empty());
@@ -93,7 +93,7 @@ async fn answers_come_in_as_many_parts_as_drives_are_late() {
     let server = Server::start().await;
     let drives = [SLOWEST, DriveId(1), SLOW];
     let batch = drives.map(|drive| (drive, DriveRequest::Facts)).into();
-    let parts: Vec<_> = server.client().ask(SECOND, batch).collect().await;
+    let parts: Vec<_> = server.client().ask(DEADLINE, batch).collect().await;
     let said = |place: usize| vec![(place, Ok(facts(drives[place])))];
     assert_eq!(parts, [said(1), said(2), said(0)]);
 }
@@ -104,7 +104,7 @@ async fn a_batch_beyond_a_message_goes_in_several() {
     let server = Server::start().await;
     let client = server.client();
     let batch: Vec<_> = (0..48).map(|n| (DriveId(1), accept(n, 1 << 20))).collect();
-    let results = client.call(10 * SECOND, batch.clone()).await;
+    let results = client.call(DEADLINE, batch.clone()).await;
     assert_eq!(results, vec![Ok(DriveReply::Done); 48]);
     assert!(*server.node.seen.lock() == batch, "requests arrive in order and whole");
     assert_eq!(server.node.calls.load(Ordering::SeqCst), 4, "16 MiB a message");
@@ -135,7 +135,7 @@ async fn startup_calls_carry_documents_and_typed_errors() {
 async fn a_node_that_only_takes_an_upload_is_heard() {
     let server = Server::start().await;
     let client = server.client();
-    assert!(client.call(SECOND, vec![(DriveId(1), DriveRequest::Facts)]).await[0].is_ok());
+    assert!(client.call(DEADLINE, vec![(DriveId(1), DriveRequest::Facts)]).await[0].is_ok());
     server.node.hang.store(true, Ordering::SeqCst);
     let quiet = client.heard();
     let upload = client.upload(vec![target(DriveId(1), 0)]).await.expect("it is opened");

@@ -27,7 +27,7 @@ pub const SLOW: DriveId = DriveId(0x510e);
 /// The drive whose answers come as much later again.
 pub const SLOWEST: DriveId = DriveId(0x510f);
 
-pub const LATE: Duration = Duration::from_millis(60);
+pub const LATE: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub struct Double {

@@ -28,6 +28,8 @@ use crate::double::Double;
 pub const SECRET: &[u8] = b"the secret of this cluster";
 pub const CLUSTER: ClusterId = ClusterId(77);
 pub const SECOND: Duration = Duration::from_secs(1);
+/// The deadline of calls that are to be answered, on a busy machine, too.
+pub const DEADLINE: Duration = Duration::from_secs(30);
 /// The clock of both sides, far from zero.
 pub const NOW_MICROS: u64 = 1_700_000_000_000_000;
 

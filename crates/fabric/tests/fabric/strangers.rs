@@ -26,13 +26,13 @@ use tonic::{
 };
 use tower::{Service, ServiceExt};
 
-use crate::rig::{CLUSTER, NOW_MICROS, SECOND, SECRET, Server, client};
+use crate::rig::{CLUSTER, DEADLINE, NOW_MICROS, SECRET, Server, client};
 
 /// Calls as a client changed by `change`; nothing may reach the drives. Returns what it is told.
 async fn reported(change: impl FnOnce(&mut RemoteConfig)) -> String {
     let server = Server::start().await;
     let client = client(server.address, 7, change);
-    let results = client.call(SECOND, vec![(DriveId(1), DriveRequest::Facts)]).await;
+    let results = client.call(DEADLINE, vec![(DriveId(1), DriveRequest::Facts)]).await;
     assert_eq!(server.node.calls.load(Ordering::SeqCst), 0);
     let error = results[0].as_ref().expect_err("refused");
     assert_eq!(error.class(), ErrorClass::Unavailable, "nothing was sent");
@@ -196,7 +196,7 @@ async fn a_stranger_is_refused_before_its_body_comes() {
     for method in ["Control/Exchange", "Bulk/Upload", "Bulk/ReadShard", "Startup/Propose"] {
         let path = format!("/holdfast.fabric.v1.{method}");
         let answer = held_open(&mut channel, &path, &key, 0).await;
-        let answer = tokio::time::timeout(SECOND, answer).await.expect("not waited for");
+        let answer = tokio::time::timeout(DEADLINE, answer).await.expect("not waited for");
         let answer = answer.expect("answered").expect("answered");
         let status = Status::from_header_map(answer.headers()).expect("refused");
         assert_eq!(status.code(), tonic::Code::PermissionDenied, "{method}");
@@ -217,7 +217,7 @@ async fn handshakes_held_open_keep_no_peer_out() {
         }
     }
     let client = server.client();
-    let answers = client.call(SECOND, vec![(DriveId(1), DriveRequest::Facts)]).await;
+    let answers = client.call(DEADLINE, vec![(DriveId(1), DriveRequest::Facts)]).await;
     assert!(answers[0].is_ok(), "{answers:?}");
     let still_open = held.iter().filter(|answer| !answer.is_finished()).count();
     assert!(still_open > 0, "the strangers are still there");
@@ -229,8 +229,8 @@ async fn a_clock_that_runs_away_later_is_noticed() {
     let server = Server::start().await;
     let client = server.client();
     let ask = vec![(DriveId(1), DriveRequest::Facts)];
-    assert!(client.call(SECOND, ask.clone()).await[0].is_ok());
+    assert!(client.call(DEADLINE, ask.clone()).await[0].is_ok());
     server.clock.advance_micros(limits::CLOCK_SKEW_MICROS_MAX + 1);
-    let error = client.call(SECOND, ask).await.remove(0).expect_err("refused");
+    let error = client.call(DEADLINE, ask).await.remove(0).expect_err("refused");
     assert!(error.to_string().contains("clocks"), "{error}");
 }
