@@ -13,7 +13,7 @@ use std::{
 };
 
 use futures::StreamExt as _;
-use holdfast_engine::{StoreError, line::Line};
+use holdfast_engine::{StoreError, wait_queue::WaitQueue};
 use holdfast_types::limits;
 use http::{Method, Response, Version, header, request::Parts};
 use hyper::body::Body as _;
@@ -58,7 +58,7 @@ const STRANGERS_SHARE: usize = 4;
 
 /// Bounds for requests on their way in.
 pub(crate) struct RequestAdmission {
-    line: Line,
+    line: WaitQueue,
     /// For what came of requests before anything can be done with it.
     pub(crate) held: MemoryBudget,
     /// For what came of HTTP/2 uploads that wait for their turn.
@@ -68,11 +68,11 @@ pub(crate) struct RequestAdmission {
     /// Bodies without a length, of those who signed them.
     unmeasured: WaitingRoom,
     /// Responses whose bodies are on their way.
-    leaving: Line,
+    leaving: WaitQueue,
     /// Anonymous requests, from their head to the last byte of their answer.
     strangers: Arc<Semaphore>,
     /// Those of them that are worked on.
-    strangers_line: Line,
+    strangers_line: WaitQueue,
 }
 
 /// The place of a request that nobody signed. It lasts until the answer is gone: strangers may read slowly.
@@ -103,14 +103,14 @@ impl RequestAdmission {
         let worked_on = (requests_max / STRANGERS_SHARE).max(1);
         let unread_bytes = held_bytes_max / UNREAD_BYTES_SHARE;
         Self {
-            line: Line::new(requests_max, waiting, limits::ADMISSION_WAIT),
+            line: WaitQueue::new(requests_max, waiting, limits::ADMISSION_WAIT),
             held: MemoryBudget::new(held_bytes_max - unread_bytes),
             waiting: MemoryBudget::new(held_bytes_max / WAITING_BYTES_SHARE),
             unread: WaitingRoom::new((unread_bytes / HELD_BYTES).clamp(1, ROOM_MAX)),
             unmeasured: WaitingRoom::new(ROOM_MAX),
-            leaving: Line::new(leaving, 0, limits::ADMISSION_WAIT),
+            leaving: WaitQueue::new(leaving, 0, limits::ADMISSION_WAIT),
             strangers: Arc::new(Semaphore::new(strangers)),
-            strangers_line: Line::new(worked_on, strangers, limits::ADMISSION_WAIT),
+            strangers_line: WaitQueue::new(worked_on, strangers, limits::ADMISSION_WAIT),
         }
     }
 

@@ -37,7 +37,7 @@ use crate::{
     config::GatewayConfig,
     error::{self, refusal_log::RefusalLog},
     health::{ClusterHealth, HealthQuestion},
-    identity::{Caller, Users, authority::Grounds, facts::signature_of, rules::RuleCache},
+    identity::{Caller, Users, authority::Authorizer, facts::signature_of, rules::RuleCache},
     minio_admin::{AdminRequest, MinioAdmin},
     ops::Operations,
     post_form,
@@ -76,7 +76,7 @@ struct GatewayParts {
     clock: Arc<dyn Clock>,
     random: Arc<dyn Random>,
     refusals: Arc<RefusalLog>,
-    grounds: Arc<Grounds>,
+    authorizer: Arc<Authorizer>,
     proxies: TrustedProxies,
     tokens: TokenService,
     scheme: &'static str,
@@ -98,7 +98,7 @@ pub fn service(store: Arc<dyn ObjectStore>, config: GatewayConfig) -> GatewaySer
         config.clock.clone(),
         config.random.clone(),
     );
-    let grounds = Arc::new(Grounds {
+    let authorizer = Arc::new(Authorizer {
         users,
         store: store.clone(),
         rules: RuleCache::default(),
@@ -111,14 +111,14 @@ pub fn service(store: Arc<dyn ObjectStore>, config: GatewayConfig) -> GatewaySer
     builder.set_validation(BucketNames);
     builder.set_auth(NoSecrets);
     let (clock, is_tls) = (config.clock.clone(), config.tls);
-    builder.set_access(AccessCheck { grounds: grounds.clone(), clock, is_tls });
+    builder.set_access(AccessCheck { authorizer: authorizer.clone(), clock, is_tls });
     let replay_guard = Arc::new(replay_guard(&config));
-    let minio = MinioAdmin::new(store, &config, replay_guard.clone(), grounds.clone());
+    let minio = MinioAdmin::new(store, &config, replay_guard.clone(), authorizer.clone());
     let health =
         ClusterHealth::new(config.admin.clone(), &(config.sizes)().node, config.clock.clone());
     let tokens = TokenService {
-        users: grounds.users.clone(),
-        region: grounds.region.clone(),
+        users: authorizer.users.clone(),
+        region: authorizer.region.clone(),
         clock: config.clock.clone(),
         random: config.random.clone(),
         web: config.web_identity,
@@ -146,7 +146,7 @@ pub fn service(store: Arc<dyn ObjectStore>, config: GatewayConfig) -> GatewaySer
         random: config.random,
         refusals: RefusalLog::new(config.clock.clone()),
         clock: config.clock,
-        grounds,
+        authorizer,
         activity: config.activity,
     };
     GatewayService { inner: Arc::new(inner) }
@@ -179,8 +179,8 @@ impl GatewayService {
     /// # Errors
     /// Why nobody is known to, in words.
     pub async fn caller(&self, parts: &Parts) -> Result<String, String> {
-        let access_key = caller::of(parts, &self.inner.grounds.users, self.now()).await?;
-        let allowed = self.inner.grounds.administers(&access_key, "admin:Prometheus").await;
+        let access_key = caller::of(parts, &self.inner.authorizer.users, self.now()).await?;
+        let allowed = self.inner.authorizer.administers(&access_key, "admin:Prometheus").await;
         match allowed {
             Ok(true) => Ok(access_key),
             Ok(false) => Err("the user's policies do not allow admin:Prometheus".to_owned()),
@@ -191,7 +191,7 @@ impl GatewayService {
     /// All who may sign requests.
     #[must_use]
     pub fn users(&self) -> &Arc<Users> {
-        &self.inner.grounds.users
+        &self.inner.authorizer.users
     }
 
     /// Whether a request's bucket stands in its host. Then its path is a key, whatever it looks like.
@@ -326,10 +326,10 @@ impl GatewayService {
             let place = inner.admission.unread(request_info.activity.client());
             body = Box::pin(read_in(&place, sts::hashed(&mut parts, body))).await?;
         }
-        let users = &inner.grounds.users;
+        let users = &inner.authorizer.users;
         let identity = authentication::verify(&parts, host, &query, users, self.now()).await?;
         let activity = &request_info.activity;
-        inner.grounds.introduce(activity, &identity.caller, &identity.access_key).await;
+        inner.authorizer.introduce(activity, &identity.caller, &identity.access_key).await;
         let address = address?;
         let asks_for_keys = context::asks_for_keys(&parts) && address.resource == Resource::Service;
         let sender = (&identity.caller, &**request_info);
@@ -402,7 +402,7 @@ impl GatewayService {
         // Tokens of identity providers speak for whoever asks for keys.
         if !context::asks_for_keys(parts) || *resource != Resource::Service {
             let witness = request_info.activity.witness();
-            self.inner.grounds.admit_stranger(&parts.method, resource, query, &witness).await?;
+            self.inner.authorizer.admit_stranger(&parts.method, resource, query, &witness).await?;
         }
         Ok(Some(place))
     }

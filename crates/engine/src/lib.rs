@@ -9,7 +9,7 @@
 //! |---|---|
 //! | [`api`], [`meta`], [`checksum`], `conditions`, [`error`] | what the gateway asks and is told; what is stored of an object |
 //! | [`settings`], `object_store` | settings of buckets, and the terms that requests go by; the trait [`ObjectStore`] |
-//! | [`line`], `knobs` | a bound, and the line of those that wait for it; what can be tuned |
+//! | [`wait_queue`], `knobs` | a bound, and the line of those that wait for it; what can be tuned |
 //! | `seams`, `task` | time, chance and nodes; where tasks are started |
 //! | [`waits`] | how long a request waits for drives |
 //! | `drives` | the drives of one set: who they are, how they fare, and the way to them |
@@ -33,7 +33,6 @@ mod drives;
 pub mod engine;
 pub mod error;
 mod knobs;
-pub mod line;
 pub mod meta;
 mod multipart;
 mod object;
@@ -44,6 +43,7 @@ mod seams;
 mod set;
 pub mod settings;
 mod task;
+pub mod wait_queue;
 pub mod waits;
 
 #[cfg(test)]

@@ -18,7 +18,7 @@ use std::{
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// Places, and the line of those that wait for them.
-pub struct Line {
+pub struct WaitQueue {
     places: Arc<Semaphore>,
     places_max: usize,
     waiting: AtomicUsize,
@@ -35,7 +35,7 @@ pub enum Crowded {
     Late,
 }
 
-impl Line {
+impl WaitQueue {
     /// So many places; so many may wait for them, each for so long.
     #[must_use]
     pub fn new(places: usize, waiting_max: usize, timeout: Duration) -> Self {
@@ -54,7 +54,7 @@ impl Line {
         if let Ok(places) = self.places.clone().try_acquire_many_owned(count) {
             return Ok(places);
         }
-        let waiting = InLine::of(&self.waiting);
+        let waiting = CountGuard::of(&self.waiting);
         if waiting.ahead >= self.waiting_max {
             return Err(Crowded::Full);
         }
@@ -65,7 +65,7 @@ impl Line {
 
     /// As [`Self::enter`], however long the line is and however long it takes: for somebody who was let in before.
     pub(crate) async fn enter_in_turn(&self, count: usize) -> OwnedSemaphorePermit {
-        let _waiting = InLine::of(&self.waiting);
+        let _waiting = CountGuard::of(&self.waiting);
         let turn = self.places.clone().acquire_many_owned(self.at_most_all(count)).await;
         turn.expect("a line is never closed")
     }
@@ -101,13 +101,13 @@ impl Line {
 }
 
 /// One of those that are counted, for as long as this lives.
-pub(crate) struct InLine<'a> {
+pub(crate) struct CountGuard<'a> {
     count: &'a AtomicUsize,
     /// How many there were before.
     ahead: usize,
 }
 
-impl<'a> InLine<'a> {
+impl<'a> CountGuard<'a> {
     /// One more.
     pub(crate) fn of(count: &'a AtomicUsize) -> Self {
         let ahead = count.fetch_add(1, Ordering::Relaxed);
@@ -115,7 +115,7 @@ impl<'a> InLine<'a> {
     }
 }
 
-impl Drop for InLine<'_> {
+impl Drop for CountGuard<'_> {
     fn drop(&mut self) {
         let before = self.count.fetch_sub(1, Ordering::Relaxed);
         debug_assert!(before > 0, "nobody leaves twice");
@@ -132,7 +132,7 @@ mod tests {
     /// Method: one place, two who may wait, three who come.
     #[tokio::test(start_paused = true)]
     async fn who_comes_late_waits_for_his_turn() {
-        let line = Line::new(1, 2, TIMEOUT);
+        let line = WaitQueue::new(1, 2, TIMEOUT);
         let first = line.enter(1).await.unwrap();
         let began = tokio::time::Instant::now();
         let leaves = async {
@@ -151,11 +151,11 @@ mod tests {
     /// Goal: whoever wants more than there is gets all of it; with no places at all nobody enters.
     #[tokio::test(start_paused = true)]
     async fn nobody_asks_for_more_than_there_is() {
-        let line = Line::new(10, 1, TIMEOUT);
+        let line = WaitQueue::new(10, 1, TIMEOUT);
         let all = line.enter(1_000).await.unwrap();
         assert_eq!((line.taken(), line.try_enter(1).is_none()), (10, true));
         drop(all);
         assert!(line.try_enter(10).is_some());
-        assert_eq!(Line::new(0, 1, TIMEOUT).enter(1).await.map(drop), Err(Crowded::Late));
+        assert_eq!(WaitQueue::new(0, 1, TIMEOUT).enter(1).await.map(drop), Err(Crowded::Late));
     }
 }

@@ -5,6 +5,8 @@
 //! signature --> [`Payload`] --> [`RequestBody`] --+--> uploads: past s3s, by an extension of the request
 //!                                                 +--> XML: read whole, then s3s
 //! ```
+//!
+//! Uploads pass s3s by because it would make a stream of bytes alone of them: their errors boxed, their trailers gone.
 
 use std::{
     pin::Pin,
@@ -70,7 +72,7 @@ impl RequestBody {
         Self(BodyFraming::Plain(s3s::Body::empty()))
     }
 
-    /// Puts the body where [`Self::of`] finds it. Through s3s it would be a stream of bytes alone: its errors boxed, its trailers gone.
+    /// Puts the body where [`Self::of`] finds it.
     pub(crate) fn detach(self, extensions: &mut http::Extensions) {
         extensions.insert(DetachedBody(Arc::new(Mutex::new(Some(self)))));
     }

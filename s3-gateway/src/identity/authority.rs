@@ -3,10 +3,10 @@
 //! The store asks it with the settings that the request goes out under, and again when drives know newer ones. So the same
 //! decision is made at the beginning, after a long upload, and under a bucket that changed meanwhile.
 
+mod authorizer;
 pub(crate) mod authorship;
 mod expected_owner;
 mod found;
-mod grounds;
 mod last_allowed;
 
 use std::{cell::Cell, fmt, sync::Arc};
@@ -23,7 +23,7 @@ use holdfast_iam::{
     Ask, Effect, ExplainedPolicy, Policies, PolicyDecision, Principal, directory::Directory,
 };
 
-pub(crate) use self::grounds::Grounds;
+pub(crate) use self::authorizer::Authorizer;
 use self::{found::FoundObject, last_allowed::LastAllowed};
 use crate::{
     activity::judgement::{JudgementTexts, Weight, Witness},
@@ -38,7 +38,7 @@ use crate::{
 
 /// What one request may do.
 pub(crate) struct Authority {
-    pub(crate) grounds: Arc<Grounds>,
+    pub(crate) authorizer: Arc<Authorizer>,
     pub(crate) caller: Caller,
     pub(crate) asked: Vec<AskedAction>,
     pub(crate) facts: Arc<RequestFacts>,
@@ -50,13 +50,13 @@ pub(crate) struct Authority {
 impl Authority {
     /// What a request that asks for all of `asked` may do; the first is what it is about.
     pub(crate) fn new(
-        grounds: Arc<Grounds>,
+        authorizer: Arc<Authorizer>,
         caller: Caller,
         asked: Vec<AskedAction>,
         facts: Arc<RequestFacts>,
         witness: Witness,
     ) -> Self {
-        Self { grounds, caller, asked, facts, witness, allowed: LastAllowed::default() }
+        Self { authorizer, caller, asked, facts, witness, allowed: LastAllowed::default() }
     }
 
     /// What the same request might do if somebody else had sent it.
@@ -82,7 +82,7 @@ impl Authority {
         if matches!(self.caller, Caller::Root | Caller::Anonymous) {
             return Ok(None);
         }
-        let directory = self.grounds.users.directory().await?;
+        let directory = self.authorizer.users.directory().await?;
         let known = self.caller.known_in(&directory, self.facts.now_micros());
         let gone = || StoreError::AccessDenied { message: "the access key has ended".to_owned() };
         let known = known.ok_or_else(gone)?;
@@ -135,7 +135,7 @@ impl Authority {
         if self.caller.is_root() {
             return Ok(());
         }
-        let settings = self.grounds.store.known_settings(&asked.bucket).await?;
+        let settings = self.authorizer.store.known_settings(&asked.bucket).await?;
         let verdict = self.decide(asked, &settings, Some(&FoundObject::of(meta))).await?;
         self.pronounce(asked, &verdict)
     }
@@ -148,7 +148,7 @@ impl Authority {
             return error;
         };
         let list = AskedAction::list(&asked.bucket, &asked.key);
-        let settings = match self.grounds.store.known_settings(&asked.bucket).await {
+        let settings = match self.authorizer.store.known_settings(&asked.bucket).await {
             Ok(settings) => settings,
             Err(error) => return error,
         };
@@ -224,7 +224,7 @@ impl Authority {
     async fn look(&self, asked: &AskedAction) -> Result<Option<FoundObject>, StoreError> {
         let (bucket, key) = (asked.bucket.clone(), Bytes::copy_from_slice(asked.key.as_bytes()));
         let get = GetObject { bucket, key, ..GetObject::default() };
-        match self.grounds.store.head_object(get).await {
+        match self.authorizer.store.head_object(get).await {
             Ok(found) => Ok(Some(FoundObject::of(&found.info.meta))),
             Err(StoreError::NoSuchKey { .. } | StoreError::NoSuchBucket { .. }) => Ok(None),
             Err(error) => Err(error),
@@ -237,11 +237,11 @@ impl Authority {
         settings: &BucketSettings,
         object: Option<&FoundObject>,
     ) -> Result<AccessVerdict, StoreError> {
-        let rules = self.grounds.rules.of(settings);
+        let rules = self.authorizer.rules.of(settings);
         if let Some(verdict) = self.of_no_user(asked, &rules, object) {
             return Ok(verdict);
         }
-        let users = &self.grounds.users;
+        let users = &self.authorizer.users;
         let verdict = self.of_known(asked, (settings, &rules), object, users.directory().await?);
         if verdict.is_allowed() {
             return Ok(verdict);
@@ -271,11 +271,11 @@ impl Authority {
         settings: &BucketSettings,
         object: Option<&FoundObject>,
     ) -> Result<AccessVerdict, StoreError> {
-        let rules = self.grounds.rules.of(settings);
+        let rules = self.authorizer.rules.of(settings);
         if let Some(verdict) = self.of_no_user(asked, &rules, object) {
             return Ok(verdict);
         }
-        let directory = self.grounds.users.directory().await?;
+        let directory = self.authorizer.users.directory().await?;
         Ok(self.of_known(asked, (settings, &rules), object, directory))
     }
 
@@ -307,7 +307,7 @@ impl Authority {
         asked: &AskedAction,
         settings: &BucketSettings,
     ) -> bool {
-        let rules = self.grounds.rules.of(settings);
+        let rules = self.authorizer.rules.of(settings);
         let verdict = self.of_no_user(asked, &rules, None);
         verdict.unwrap_or_else(|| self.of_user(asked, &rules, None, directory)).is_allowed()
     }
@@ -323,7 +323,7 @@ impl Authority {
             Caller::Root if rules.policy.is_none() => {
                 return Some(AccessVerdict::new(Effect::Allowed, Why::Root));
             }
-            Caller::Root => Sender::root(self.grounds.users.root()),
+            Caller::Root => Sender::root(self.authorizer.users.root()),
             _ if rules.flaw.is_some() => {
                 let flaw = rules.flaw.as_deref().unwrap_or_default();
                 let why = Why::Text(format!("the bucket is root's alone: {flaw}"));
@@ -377,7 +377,7 @@ impl Authority {
         let is_stranger = principal == Principal::Anonymous;
         // Whoever had root's name before root did gets nothing by it.
         let root =
-            Some(self.grounds.users.root()).filter(|root| principal != Principal::User(root));
+            Some(self.authorizer.users.root()).filter(|root| principal != Principal::User(root));
         let owner = if rules.owner.is_empty() { root.unwrap_or_default() } else { owner };
         let object_tags = object.map(|object| &object.tags[..]);
         let wants = Cell::new(false);
@@ -435,7 +435,7 @@ impl Authority {
 
     /// What of public access is blocked, by the bucket and by the cluster.
     pub(crate) fn block(&self, rules: &BucketRules) -> PublicAccessBlock {
-        match self.grounds.allows_public {
+        match self.authorizer.allows_public {
             true => rules.block,
             false => PublicAccessBlock::ALL,
         }

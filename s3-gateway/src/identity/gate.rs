@@ -13,7 +13,8 @@ use crate::{
     },
     error::{coded, denied, invalid, not_implemented, s3_error},
     identity::{
-        Authority, Caller, asks::AskedAction, authority::Grounds, facts::RequestFacts, verdict::Why,
+        Authority, Caller, asks::AskedAction, authority::Authorizer, facts::RequestFacts,
+        verdict::Why,
     },
     request::{
         context::Resource,
@@ -159,7 +160,7 @@ const PATHS: &[(&str, &str)] = &[
     ("perf/object", "admin:OBDInfo"),
 ];
 
-impl Grounds {
+impl Authorizer {
     /// Tells who sends a request. His name is looked up for listeners alone.
     pub(crate) async fn introduce(
         &self,
@@ -239,8 +240,8 @@ impl Grounds {
         facts: RequestFacts,
         witness: Witness,
     ) -> Result<bool, StoreError> {
-        let (grounds, asked, facts) = (self.clone(), Vec::new(), Arc::new(facts));
-        let authority = Authority::new(grounds, caller, asked, facts, witness);
+        let (authorizer, asked, facts) = (self.clone(), Vec::new(), Arc::new(facts));
+        let authority = Authority::new(authorizer, caller, asked, facts, witness);
         authority.may(&AskedAction::new(action, "*", ""), &BucketSettings::default()).await
     }
 

@@ -57,7 +57,7 @@ use crate::{
     body::{memory_budget::HeldBytes, request_body::RequestBody},
     config::{CredentialSource as _, GatewayConfig},
     error::{coded, not_implemented, s3_error},
-    identity::{Caller, authority::Grounds},
+    identity::{Caller, authority::Authorizer},
     ops::Operations,
     request::{
         context::RequestInfo,
@@ -123,7 +123,7 @@ impl MinioAdmin {
         store: Arc<dyn ObjectStore>,
         config: &GatewayConfig,
         replay_guard: Arc<ReplayGuard>,
-        grounds: Arc<Grounds>,
+        authorizer: Arc<Authorizer>,
     ) -> Self {
         Self {
             s3: Operations::new(store.clone(), config),
@@ -134,7 +134,7 @@ impl MinioAdmin {
             view: config.admin.clone(),
             reports: config.reports.clone(),
             users: UserAdmin {
-                grounds,
+                authorizer,
                 replay_guard: replay_guard.clone(),
                 random: config.random.clone(),
                 is_tls: config.tls,
@@ -244,7 +244,7 @@ impl MinioAdmin {
     }
 
     async fn secret(&self, request: &AdminRequest<'_>) -> S3Result<String> {
-        let users = &self.users.grounds.users;
+        let users = &self.users.authorizer.users;
         let secret = match request.parts.extensions.get::<Caller>() {
             Some(Caller::Session(session)) => {
                 let (directory, now) = (users.directory().await, self.clock.wall_micros());

@@ -82,11 +82,11 @@ pub(crate) async fn create(
 
 /// The user who sends the request; `None` for root, and for further keys of root.
 async fn user(gateway: &Gateway) -> S3Result<Option<String>> {
-    let Authority { grounds, caller, facts, .. } = &*gateway.authority;
+    let Authority { authorizer, caller, facts, .. } = &*gateway.authority;
     if caller.is_root() {
         return Ok(None);
     }
-    let directory = grounds.users.directory().await.map_err(s3_error)?;
+    let directory = authorizer.users.directory().await.map_err(s3_error)?;
     let known = caller.known_in(&directory, facts.now_micros());
     // A bucket that belongs to nobody in particular would be root's.
     let known = known.ok_or_else(|| denied("AccessDenied", None, &[]))?;
@@ -100,7 +100,7 @@ async fn first_settings(
     ownership: Option<ObjectOwnership>,
 ) -> S3Result<BTreeMap<String, String>> {
     let user = user(gateway).await?;
-    let owner = gateway.authority.grounds.owner_id(user.as_deref().unwrap_or_default());
+    let owner = gateway.authority.authorizer.owner_id(user.as_deref().unwrap_or_default());
     let named = NamedAcl::of_headers(headers, &owner).map_err(s3_error)?;
     let rules = BucketRules::default();
     let block = gateway.authority.block(&rules);
@@ -108,7 +108,8 @@ async fn first_settings(
     let acl = named.map(|named| named.acl).unwrap_or_default();
     let since = match &user {
         Some(user) => {
-            let directory = gateway.authority.grounds.users.directory().await.map_err(s3_error)?;
+            let directory =
+                gateway.authority.authorizer.users.directory().await.map_err(s3_error)?;
             directory.user(user).map(|user| user.created_micros.to_string())
         }
         None => None,
@@ -240,14 +241,14 @@ async fn visible(
     if authority.may_in_service(asked.action).await? {
         return store.list_buckets(prefix, &after, limit).await;
     }
-    let Authority { grounds, caller, facts, .. } = &**authority;
-    if let Some(why) = denial(&grounds.users, caller, asked.action, facts).await? {
+    let Authority { authorizer, caller, facts, .. } = &**authority;
+    if let Some(why) = denial(&authorizer.users, caller, asked.action, facts).await? {
         authority.tell(&asked, false, &why);
         let message = format!("{} on {}: {why}", asked.action, asked.resource());
         return Err(StoreError::AccessDenied { message });
     }
     // Who may not was looked up a moment ago: that counts for every bucket.
-    let directory = grounds.users.directory().await?;
+    let directory = authorizer.users.directory().await?;
     let mut seen = BucketPage::default();
     loop {
         let page = store.list_buckets(prefix, &after, PAGE_KEYS_MAX).await?;

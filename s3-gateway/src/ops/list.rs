@@ -152,10 +152,10 @@ async fn hide(gateway: &Gateway, bucket: &str, page: &mut ObjectPage) -> S3Resul
         let meta = ObjectMeta { headers: headers.unwrap_or_default(), ..ObjectMeta::default() };
         let key = String::from_utf8_lossy(&object.key);
         let asked = vec![asks::AskedAction::new("s3:GetObject", bucket, &key)];
-        let Authority { grounds, caller, facts, .. } = &*gateway.authority;
-        let (grounds, caller, facts) = (grounds.clone(), caller.clone(), facts.clone());
+        let Authority { authorizer, caller, facts, .. } = &*gateway.authority;
+        let (authorizer, caller, facts) = (authorizer.clone(), caller.clone(), facts.clone());
         // Who may not read one sees less, and is not refused.
-        let authority = Authority::new(grounds, caller, asked, facts, Witness::default());
+        let authority = Authority::new(authorizer, caller, asked, facts, Witness::default());
         async move { authority.check_read(&meta).await }
     });
     let may_read = join_all(may_read).await;

@@ -63,7 +63,7 @@ pub(crate) struct StoreNames {
 impl Gateway {
     /// A user as an owner, as listings show him; root when there is no name.
     pub(crate) fn owner_called(&self, name: &str) -> Owner {
-        let id = self.authority.grounds.owner_id(name).into_owned();
+        let id = self.authority.authorizer.owner_id(name).into_owned();
         let shown = if name.is_empty() { self.names.owner.display_name.as_str() } else { name };
         Owner { id: Some(id), display_name: Some(shown.to_owned()) }
     }
@@ -84,7 +84,7 @@ impl Gateway {
     /// What a bucket's settings say, as requests go by them now.
     pub(crate) async fn known_rules(&self, bucket: &str) -> S3Result<Arc<BucketRules>> {
         let settings = self.store.known_settings(bucket).await.map_err(s3_error)?;
-        Ok(self.authority.grounds.rules.of(&settings))
+        Ok(self.authority.authorizer.rules.of(&settings))
     }
 
     /// Whether the request may do one thing more to something that it asked for, by what is known of rights now.
@@ -98,7 +98,7 @@ impl Gateway {
     /// The same for a request that says in headers what it says in its body, or said when its upload began: policies hear of it,
     /// whichever way it came, and it needs the same rights.
     pub(crate) fn saying(&self, said: &[(&'static str, &str)]) -> Self {
-        let Authority { grounds, caller, asked, facts, witness, .. } = &*self.authority;
+        let Authority { authorizer, caller, asked, facts, witness, .. } = &*self.authority;
         let mut headers = facts.headers.clone();
         for &(name, value) in said {
             headers.remove(name);
@@ -114,8 +114,8 @@ impl Gateway {
             asked.extend(more);
         }
         let facts = Arc::new(RequestFacts { headers, ..RequestFacts::clone(facts) });
-        let (grounds, caller) = (grounds.clone(), caller.clone());
-        let authority = Authority::new(grounds, caller, asked, facts, witness.clone());
+        let (authorizer, caller) = (authorizer.clone(), caller.clone());
+        let authority = Authority::new(authorizer, caller, asked, facts, witness.clone());
         self.under(authority.into(), None)
     }
 

@@ -29,7 +29,7 @@ impl Gateway {
     /// What a bucket's settings say, as they were set last.
     pub(crate) async fn rules(&self, bucket: &str) -> S3Result<Arc<BucketRules>> {
         let settings = self.store.settings(bucket).await.map_err(s3_error)?;
-        Ok(self.authority.grounds.rules.of(&settings))
+        Ok(self.authority.authorizer.rules.of(&settings))
     }
 
     /// Changes one setting, or takes it away, if what else the bucket has allows it.

@@ -62,15 +62,15 @@ impl Terms for RequestTerms {
 impl RequestTerms {
     /// Fails when the bucket does not take the list that headers give it, or an object in it.
     fn check_list(&self, bucket: &str, settings: &BucketSettings) -> Result<(), StoreError> {
-        let Authority { grounds, asked, facts, .. } = &*self.authority;
+        let Authority { authorizer, asked, facts, .. } = &*self.authority;
         let gives = asked
             .first()
             .is_some_and(|asked| asked.bucket == bucket && GIVE_LISTS.contains(&asked.action));
         if !gives {
             return Ok(());
         }
-        let rules = grounds.rules.of(settings);
-        match NamedAcl::of_headers(&facts.headers, &grounds.owner_of(&rules))? {
+        let rules = authorizer.rules.of(settings);
+        match NamedAcl::of_headers(&facts.headers, &authorizer.owner_of(&rules))? {
             Some(named) => named.check(&rules, self.authority.block(&rules)),
             None => Ok(()),
         }

@@ -18,7 +18,7 @@ use crate::{
     error::{self, denied},
     identity::{
         Authority, Caller, asks,
-        authority::Grounds,
+        authority::Authorizer,
         facts::{RequestFacts, SignatureFacts},
         rules::names,
     },
@@ -34,7 +34,7 @@ use crate::{
 /// Finds out what a request asks for, and leaves its [`Authority`] for the operation. The store goes by it in every bucket;
 /// what concerns no bucket that is there is decided here.
 pub(crate) struct AccessCheck {
-    pub(crate) grounds: Arc<Grounds>,
+    pub(crate) authorizer: Arc<Authorizer>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) is_tls: bool,
 }
@@ -60,7 +60,7 @@ impl S3Access for AccessCheck {
             client: request.activity.client(),
             is_tls: self.is_tls,
             now: i64::try_from(self.clock.wall_micros() / 1_000_000).unwrap_or(i64::MAX),
-            region: self.grounds.region.clone(),
+            region: self.authorizer.region.clone(),
             signature: signature.unwrap_or_default(),
         };
         let query = pairs(context.uri().query().unwrap_or_default());
@@ -69,8 +69,8 @@ impl S3Access for AccessCheck {
             "DeleteObjects" => Vec::new(),
             _ => asks::of(action, &resource, &query, context.headers()),
         };
-        let (grounds, witness) = (self.grounds.clone(), request.activity.witness());
-        let authority = Arc::new(Authority::new(grounds, caller, asked, facts.into(), witness));
+        let (authorizer, witness) = (self.authorizer.clone(), request.activity.witness());
+        let authority = Arc::new(Authority::new(authorizer, caller, asked, facts.into(), witness));
         if operation == "CreateBucket" {
             check_new_bucket(&authority).await?;
         }

@@ -22,7 +22,7 @@ impl GatewayService {
         let known = known.ok_or_else(|| denied("AccessDenied", None, &[]))?;
         known.activity.name(activity::ADMIN);
         let (facts, witness) = (self.facts(&parts, known), known.activity.witness());
-        self.inner.grounds.check_path(&parts, facts, witness).await?;
+        self.inner.authorizer.check_path(&parts, facts, witness).await?;
         let request = S3Request {
             input: s3s::Body::empty(),
             method: parts.method,
@@ -52,7 +52,7 @@ impl GatewayService {
         known: &RequestInfo,
     ) -> S3Result<Response<s3s::Body>> {
         let (facts, witness) = (self.facts(request.parts, known), known.activity.witness());
-        self.inner.grounds.check_call(caller, request.path, facts, witness).await?;
+        self.inner.authorizer.check_call(caller, request.path, facts, witness).await?;
         let held = self.inner.account(caller).await;
         self.inner.minio.answer(request, incoming, held).await
     }
@@ -60,7 +60,7 @@ impl GatewayService {
     /// What policies may want to know of a request that is none of S3's.
     pub(super) fn facts(&self, parts: &Parts, request_info: &RequestInfo) -> RequestFacts {
         let (is_tls, client) = (self.inner.scheme == "https", request_info.activity.client());
-        let region = self.inner.grounds.region.clone();
+        let region = self.inner.authorizer.region.clone();
         RequestFacts::of(parts, client, is_tls, self.now(), region)
     }
 }

@@ -51,8 +51,8 @@ pub(super) async fn preflight(
     // No other request follows one that is refused, so that nobody else would notice newer rules.
     let rules = match resource.bucket().filter(|_| !resource.is_admin()) {
         Some(bucket) => {
-            let settings = inner.grounds.store.newest_settings(bucket).await;
-            inner.grounds.rules.of(&*settings.map_err(s3_error)?)
+            let settings = inner.authorizer.store.newest_settings(bucket).await;
+            inner.authorizer.rules.of(&*settings.map_err(s3_error)?)
         }
         None => Default::default(),
     };
@@ -96,8 +96,8 @@ pub(super) async fn tell_browser<B>(
     let Some(bucket) = resource.bucket().filter(|_| !resource.is_admin()) else {
         return answer;
     };
-    if let Ok(settings) = inner.grounds.store.known_settings(bucket).await {
-        let rules = inner.grounds.rules.of(&settings);
+    if let Ok(settings) = inner.authorizer.store.known_settings(bucket).await {
+        let rules = inner.authorizer.rules.of(&settings);
         let cors_headers = rules.cors.answer(&script.method, &script.headers);
         answer.headers_mut().extend(cors_headers.unwrap_or_default());
     }

@@ -56,7 +56,7 @@ impl GatewayService {
             Caller::Anonymous if read.signer().is_none() => {
                 let place = inner.admission.stranger_at_once()?;
                 let witness = request_info.activity.witness();
-                inner.grounds.admit_stranger(&Method::PUT, &object, &[], &witness).await?;
+                inner.authorizer.admit_stranger(&Method::PUT, &object, &[], &witness).await?;
                 Some(place)
             }
             _ => None,
@@ -78,7 +78,7 @@ impl GatewayService {
             signed_at: signed.as_ref().and_then(|signed| signed.signed_at),
         });
         let access_key = signed.map(|signed| signed.access_key).unwrap_or_default();
-        inner.grounds.introduce(&request_info.activity, &caller, &access_key).await;
+        inner.authorizer.introduce(&request_info.activity, &caller, &access_key).await;
         // The policy, which is signed, has covered every field.
         let covered = put.headers.keys().map(|name| name.as_str().to_owned()).collect();
         let (payload, signature) = (Payload::Plain, Signature(String::new()));
@@ -100,7 +100,7 @@ impl GatewayService {
     /// Who says to have signed a form, and his secret key.
     async fn signer_of(&self, form: &PostForm) -> S3Result<(Caller, Option<String>)> {
         let Some(signer) = form.signer() else { return Ok((Caller::Anonymous, None)) };
-        let users = &self.inner.grounds.users;
+        let users = &self.inner.authorizer.users;
         let known = users.signer(signer.access_key, signer.session_token).await;
         match known.map_err(s3_error)? {
             Some((caller, secret)) => Ok((caller, Some(secret))),

@@ -21,7 +21,7 @@ use crate::{
 impl GatewayParts {
     /// On whose account a request's bytes are held: its user's, whichever of his keys he takes.
     pub(super) async fn holder(&self, caller: &Caller) -> Arc<str> {
-        let users = &self.grounds.users;
+        let users = &self.authorizer.users;
         match caller {
             Caller::Anonymous => STRANGERS.into(),
             Caller::Root => users.root().into(),

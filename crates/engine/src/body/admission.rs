@@ -24,7 +24,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use crate::{
     error::StoreError,
     knobs::Knobs,
-    line::{Crowded, InLine, Line},
+    wait_queue::{CountGuard, Crowded, WaitQueue},
 };
 
 /// Clients that pause while others wait for room have one part in so many beside it.
@@ -80,13 +80,13 @@ pub(crate) enum RestorePurpose {
 pub(crate) struct Admission {
     /// Operations that clients have under way.
     operations: AtomicUsize,
-    short: Line,
-    long: Line,
+    short: WaitQueue,
+    long: WaitQueue,
     /// Bytes of clients that made way.
-    apart: Line,
-    kept: Line,
-    adopted: Line,
-    repaired: Line,
+    apart: WaitQueue,
+    kept: WaitQueue,
+    adopted: WaitQueue,
+    repaired: WaitQueue,
     stragglers: Arc<Mutex<Stragglers>>,
     stragglers_max: Stragglers,
 }
@@ -115,7 +115,8 @@ impl Drop for StragglerPermit {
 
 impl Admission {
     pub(crate) fn new(knobs: &Knobs) -> Self {
-        let line = |places, waiting_max| Line::new(places, waiting_max, limits::ADMISSION_WAIT);
+        let line =
+            |places, waiting_max| WaitQueue::new(places, waiting_max, limits::ADMISSION_WAIT);
         let units = units(knobs.body_bytes_max);
         let restored = self::units(knobs.restored_bytes_max);
         let adopted = restored / ADOPTED_SHARE;
@@ -137,8 +138,8 @@ impl Admission {
     }
 
     /// A client's operation, under way for as long as this lives.
-    pub(crate) fn operation(&self) -> InLine<'_> {
-        InLine::of(&self.operations)
+    pub(crate) fn operation(&self) -> CountGuard<'_> {
+        CountGuard::of(&self.operations)
     }
 
     /// Room for `bytes` of a body in memory; a request larger than all there is waits for all of it.
@@ -225,7 +226,7 @@ impl Admission {
         *self.stragglers.lock()
     }
 
-    const fn bodies(&self, length: Length) -> &Line {
+    const fn bodies(&self, length: Length) -> &WaitQueue {
         match length {
             Length::Short => &self.short,
             Length::Long => &self.long,

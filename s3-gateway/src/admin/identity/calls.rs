@@ -36,7 +36,8 @@ use super::{
     views,
 };
 use crate::{
-    error::not_implemented, identity::authority::Grounds, inventory::bucket_names, request::query,
+    error::not_implemented, identity::authority::Authorizer, inventory::bucket_names,
+    request::query,
 };
 
 /// An order, and the secret that it makes.
@@ -114,7 +115,7 @@ impl UserAdmin {
         let mut message = order.to_string();
         self.carry_out(request, order).await?;
         if let Some(user) = removed {
-            message.push_str(&left_by(&self.grounds, &user).await);
+            message.push_str(&left_by(&self.authorizer, &user).await);
         }
         match made {
             Some(made) => json(&made),
@@ -221,8 +222,8 @@ impl UserAdmin {
 }
 
 /// A clause about the buckets whose policies still name somebody; empty when there are none.
-async fn left_by(grounds: &Grounds, user: &str) -> String {
-    match naming(grounds, user).await {
+async fn left_by(authorizer: &Authorizer, user: &str) -> String {
+    match naming(authorizer, user).await {
         Ok(buckets) if buckets.is_empty() => String::new(),
         Ok(buckets) => format!(
             "; policies of these buckets still name him, and whoever gets his name: {}",
@@ -233,17 +234,17 @@ async fn left_by(grounds: &Grounds, user: &str) -> String {
 }
 
 /// Buckets whose policies name a user.
-async fn naming(grounds: &Grounds, user: &str) -> Result<Vec<String>, StoreError> {
+async fn naming(authorizer: &Authorizer, user: &str) -> Result<Vec<String>, StoreError> {
     let mut naming = Vec::new();
-    for names in bucket_names(&*grounds.store).await?.chunks(PAGE_KEYS_MAX) {
-        let settings = names.iter().map(|name| grounds.store.known_settings(name));
+    for names in bucket_names(&*authorizer.store).await?.chunks(PAGE_KEYS_MAX) {
+        let settings = names.iter().map(|name| authorizer.store.known_settings(name));
         for (name, settings) in names.iter().zip(join_all(settings).await) {
             let settings = match settings {
                 // It was removed meanwhile.
                 Err(StoreError::NoSuchBucket { .. }) => continue,
                 settings => settings?,
             };
-            let rules = grounds.rules.of(&settings);
+            let rules = authorizer.rules.of(&settings);
             if rules.policy.as_ref().is_some_and(|policy| policy.names(user)) {
                 naming.push(name.clone());
             }

@@ -37,7 +37,7 @@ pub(super) async fn decide(
     let caller = match question.user.as_str() {
         _ if question.is_anonymous => Caller::Anonymous,
         "" => asker.caller.clone(),
-        root if root == admin.grounds.users.root() => Caller::Root,
+        root if root == admin.authorizer.users.root() => Caller::Root,
         other => Caller::Key(other.into()),
     };
     if question.is_anonymous || !question.user.is_empty() {
@@ -50,10 +50,10 @@ pub(super) async fn decide(
         return Err(refusal(UsersError::Refused(missing)));
     }
     let (asked, facts) = (asked(question)?, facts(question, &asker.facts)?);
-    let (grounds, facts) = (admin.grounds.clone(), Arc::new(facts));
+    let (authorizer, facts) = (admin.authorizer.clone(), Arc::new(facts));
     let witness = Witness::default();
-    let authority = Authority::new(grounds, caller, Vec::new(), facts, witness);
-    let (settings, has_bucket) = settings_of(&admin.grounds, &asked.bucket).await?;
+    let authority = Authority::new(authorizer, caller, Vec::new(), facts, witness);
+    let (settings, has_bucket) = settings_of(&admin.authorizer, &asked.bucket).await?;
     let (verdict, is_absent) = authority.explain(&asked, &settings).await.map_err(s3_error)?;
     let note = match asked.bucket.as_str() {
         "*" => "",

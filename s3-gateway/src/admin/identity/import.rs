@@ -53,7 +53,7 @@ impl UserAdmin {
             // What comes in may deny something to those who are here.
             directory.import(&import, now).map(|imported| (imported, true))
         };
-        let mut imported = self.grounds.users.change(change).await.map_err(refusal)?;
+        let mut imported = self.authorizer.users.change(change).await.map_err(refusal)?;
         let by = rights::name_of(&authority, &directory);
         tracing::info!(by, "users imported: {} entries", imported.len());
         imported.extend(left_out);

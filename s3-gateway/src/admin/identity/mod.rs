@@ -34,7 +34,7 @@ use crate::{
     admin::replay_guard::ReplayGuard,
     error::{coded, denied, invalid, s3_error},
     identity::{
-        Authority, Caller, asks::AskedAction, authority::Grounds, facts::RequestFacts,
+        Authority, Caller, asks::AskedAction, authority::Authorizer, facts::RequestFacts,
         users::UsersError,
     },
     request::{context::RequestInfo, query},
@@ -48,7 +48,7 @@ const AHEAD_MICROS: u64 = 900_000_000;
 
 /// Changes the directory of users on behalf of those who may.
 pub(crate) struct UserAdmin {
-    pub(crate) grounds: Arc<Grounds>,
+    pub(crate) authorizer: Arc<Authorizer>,
     pub(crate) replay_guard: Arc<ReplayGuard>,
     pub(crate) random: Arc<dyn Random>,
     pub(crate) is_tls: bool,
@@ -63,18 +63,18 @@ impl UserAdmin {
             uri: request.uri.clone(),
             client: known.and_then(|known| known.activity.client()),
             is_tls: self.is_tls,
-            now: self.grounds.users.now_seconds(),
-            region: self.grounds.region.clone(),
+            now: self.authorizer.users.now_seconds(),
+            region: self.authorizer.region.clone(),
             signature: request.extensions.get().copied().unwrap_or_default(),
         };
         let caller = request.extensions.get::<Caller>().cloned().unwrap_or_default();
         let witness = known.map(|known| known.activity.witness()).unwrap_or_default();
-        Authority::new(self.grounds.clone(), caller, Vec::new(), Arc::new(facts), witness)
+        Authority::new(self.authorizer.clone(), caller, Vec::new(), Arc::new(facts), witness)
     }
 
     /// The directory as it is now: administrators see at each node what they have changed at another.
     pub(crate) async fn directory(&self) -> S3Result<Arc<Directory>> {
-        self.grounds.users.newest().await.map_err(s3_error)
+        self.authorizer.users.newest().await.map_err(s3_error)
     }
 
     /// Carries out an order that a request is, once, when whoever sent it may. What takes rights away is answered when it
@@ -90,7 +90,7 @@ impl UserAdmin {
         authority.witness = authority.witness.about(&order);
         let order = rights::check_order(&authority, &directory, order).await?;
         self.admit(request).await?;
-        let users = &self.grounds.users;
+        let users = &self.authorizer.users;
         let changed = users.change(|directory, now| {
             let changed = order.apply(directory, now)?;
             let takes_rights = changed.takes_rights;
@@ -111,7 +111,7 @@ impl UserAdmin {
 
     /// The change that ends all temporary keys of `parent`.
     pub(crate) fn end_sessions(&self, parent: Parent) -> Change {
-        let now = self.grounds.users.now_seconds().unsigned_abs() * 1_000_000;
+        let now = self.authorizer.users.now_seconds().unsigned_abs() * 1_000_000;
         Change::EndSessions { parent, before_micros: now + AHEAD_MICROS }
     }
 
@@ -189,8 +189,11 @@ fn code_of(error: &ChangeError) -> (&'static str, StatusCode) {
 }
 
 /// The settings of a bucket; those of a new one when there is none.
-async fn settings_of(grounds: &Grounds, bucket: &str) -> S3Result<(Arc<BucketSettings>, bool)> {
-    match grounds.store.newest_settings(bucket).await {
+async fn settings_of(
+    authorizer: &Authorizer,
+    bucket: &str,
+) -> S3Result<(Arc<BucketSettings>, bool)> {
+    match authorizer.store.newest_settings(bucket).await {
         Ok(settings) => Ok((settings, true)),
         Err(StoreError::NoSuchBucket { .. }) => Ok((Arc::default(), false)),
         Err(error) => Err(s3_error(error)),

@@ -195,7 +195,7 @@ pub(crate) fn own(authority: &Authority, directory: &Directory) -> Option<(Paren
 pub(super) fn name_of<'a>(authority: &'a Authority, directory: &'a Directory) -> &'a str {
     match &authority.caller {
         Caller::Anonymous => "nobody",
-        Caller::Root => authority.grounds.users.root(),
+        Caller::Root => authority.authorizer.users.root(),
         Caller::Key(access_key) => access_key,
         Caller::Session(session) => directory.name_of(&session.parent),
     }

@@ -1,4 +1,4 @@
-//! [`Grounds`]: what all decisions of a gateway rest on.
+//! [`Authorizer`]: what all decisions of a gateway rest on.
 
 use std::{borrow::Cow, sync::Arc};
 
@@ -10,7 +10,7 @@ use crate::identity::{
 };
 
 /// What all decisions of a gateway rest on.
-pub(crate) struct Grounds {
+pub(crate) struct Authorizer {
     pub(crate) users: Arc<Users>,
     /// The store as nobody's request sees it.
     pub(crate) store: Arc<dyn ObjectStore>,
@@ -23,7 +23,7 @@ pub(crate) struct Grounds {
     pub(crate) region: Arc<str>,
 }
 
-impl Grounds {
+impl Authorizer {
     /// The id of a bucket's owner.
     pub(crate) fn owner_of<'a>(&'a self, rules: &'a BucketRules) -> Cow<'a, str> {
         self.owner_id(&rules.owner)

@@ -29,7 +29,7 @@ impl Authority {
     /// The user who sends the request, by his lasting name; `None` for root and for strangers.
     pub(crate) async fn initiator(&self) -> Result<Option<String>, StoreError> {
         let Some(name) = self.user().await? else { return Ok(None) };
-        let directory = self.grounds.users.directory().await?;
+        let directory = self.authorizer.users.directory().await?;
         let made = directory.user(&name).map_or(0, |user| user.created_micros);
         Ok(Some(lasting_name(&name, made)))
     }
@@ -39,7 +39,7 @@ impl Authority {
         let (Some(sender), Some(asked)) = (self.initiator().await?, self.asked.first()) else {
             return Ok(None);
         };
-        let store = &self.grounds.store;
+        let store = &self.authorizer.store;
         let mut settings = store.known_settings(&asked.bucket).await?;
         let mut verdict = self.glance(asked, &settings).await?;
         if !verdict.is_allowed() {
@@ -47,7 +47,7 @@ impl Authority {
             settings = store.newest_settings(&asked.bucket).await?;
             verdict = self.glance(asked, &settings).await?;
         }
-        let is_owners = self.grounds.rules.of(&settings).is_owner_enforced;
+        let is_owners = self.authorizer.rules.of(&settings).is_owner_enforced;
         Ok(Some(sender).filter(|_| verdict.is_by_bucket() && !is_owners))
     }
 
@@ -65,7 +65,7 @@ impl Authority {
         let (Some(sender), Some(upload)) = (self.initiator().await?, upload) else {
             return Ok(false);
         };
-        let found = self.grounds.store.upload(&asked.bucket, asked.key.as_bytes(), upload).await;
+        let found = self.authorizer.store.upload(&asked.bucket, asked.key.as_bytes(), upload).await;
         match found {
             Ok(found) => Ok(found.attributes.headers.get(INITIATOR) == Some(&sender)),
             Err(StoreError::NoSuchUpload) => {

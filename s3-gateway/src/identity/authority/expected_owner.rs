@@ -3,7 +3,7 @@
 
 use holdfast_engine::{StoreError, settings::BucketSettings};
 
-use super::{Authority, Grounds};
+use super::{Authority, Authorizer};
 use crate::identity::asks::{self, AskedAction};
 
 /// Fails when the client expects another owner of a bucket, as that which the request is about or as the source of its copy.
@@ -12,7 +12,7 @@ pub(super) fn check(
     bucket: &str,
     settings: &BucketSettings,
 ) -> Result<(), StoreError> {
-    let Authority { grounds, asked, facts, .. } = authority;
+    let Authority { authorizer, asked, facts, .. } = authority;
     let is_target = asked.first().is_none_or(|asked| asked.bucket == bucket);
     let is_source = || asks::copied(&facts.headers).is_some_and(|source| source.bucket == bucket);
     let expected = [
@@ -20,7 +20,7 @@ pub(super) fn check(
         facts.headers.get("x-amz-source-expected-bucket-owner").filter(|_| is_source()),
     ];
     let mut expected = expected.into_iter().flatten();
-    if expected.all(|name| is_owner(grounds, name.as_bytes(), settings)) {
+    if expected.all(|name| is_owner(authorizer, name.as_bytes(), settings)) {
         return Ok(());
     }
     let why = "the bucket's owner is not the expected one";
@@ -33,8 +33,8 @@ pub(super) fn check(
 }
 
 /// Root is known by two names: that of lists, and his access key, which is his account for policies and STS.
-fn is_owner(grounds: &Grounds, name: &[u8], settings: &BucketSettings) -> bool {
-    let rules = grounds.rules.of(settings);
-    let is_account = rules.owner.is_empty() && name == grounds.users.root().as_bytes();
-    is_account || name == grounds.owner_of(&rules).as_bytes()
+fn is_owner(authorizer: &Authorizer, name: &[u8], settings: &BucketSettings) -> bool {
+    let rules = authorizer.rules.of(settings);
+    let is_account = rules.owner.is_empty() && name == authorizer.users.root().as_bytes();
+    is_account || name == authorizer.owner_of(&rules).as_bytes()
 }

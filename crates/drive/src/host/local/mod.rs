@@ -30,13 +30,13 @@ use crate::host::{
 };
 
 /// How long a request waits to be admitted: long enough for a burst to pass, short beside the
-/// deadline of a call. `ADMISSION_WAIT * 4 <= CALL_MICROS`.
-const ADMISSION_WAIT: Duration = Duration::from_millis(500);
+/// deadline of a call. `PERMIT_WAIT * 4 <= CALL_MICROS`.
+const PERMIT_WAIT: Duration = Duration::from_millis(500);
 
 /// What a caller hears that was not admitted in time.
 const CROWDED: &str = "too much is under way on this node; repeat later";
 
-const _: () = assert!(ADMISSION_WAIT.as_micros() as u64 * 4 <= limits::CALL_MICROS);
+const _: () = assert!(PERMIT_WAIT.as_micros() as u64 * 4 <= limits::CALL_MICROS);
 
 /// The drives of this process.
 #[derive(Clone)]
@@ -58,7 +58,7 @@ impl LocalNode {
     ) -> Result<OwnedSemaphorePermit, &'static str> {
         let count = u32::try_from(count).map_err(|_| "the request is larger than a node takes")?;
         let acquired = Arc::clone(kind).acquire_many_owned(count);
-        match tokio::time::timeout(ADMISSION_WAIT, acquired).await {
+        match tokio::time::timeout(PERMIT_WAIT, acquired).await {
             Ok(Ok(permit)) => Ok(permit),
             Ok(Err(_)) => Err("the node is shutting down"),
             Err(_) => Err(CROWDED),
