@@ -1,7 +1,6 @@
 """The scrub of real drives: rot that no reader meets is found, told of, healed, and each pass proves what it read."""
 
 import os
-import time
 
 import pytest
 from harness import until
@@ -70,8 +69,6 @@ def test_a_scrub_is_held_and_goes_on(cluster):
     until("all drives should read", lambda: states() == {"shards"}, details=states)
     cluster.adminctl("scrub", "pause", node=4)
     assert states() == {"paused"}
-    # A drive writes it down with its next tick, a fifth of a second later.
-    time.sleep(2)
     cluster.fault("kill-node", 2)
     cluster.fault("start-node", 2)
     held = scrub_status(cluster)

@@ -7,24 +7,23 @@ use super::{
     run, search,
 };
 
-/// Goal: the protocol holds. Method: some seconds of random walks over all configurations; longer ones
-/// are run by hand with `testbed model --seconds`.
+/// Goal: the protocol holds. Method: random walks over all configurations, the same on every machine; more are run by
+/// hand with `testbed model --seconds`.
 #[test]
 fn a_short_walk_breaks_nothing() {
     let parts = [
-        (Part::Register, 6),
-        (Part::Rot, 4),
-        (Part::Ahead, 4),
-        (Part::Replaced, 3),
-        (Part::Buckets, 2),
-        (Part::Settings, 2),
-        (Part::Uploads, 3),
+        (Part::Register, 6_000),
+        (Part::Rot, 5_000),
+        (Part::Ahead, 4_000),
+        (Part::Replaced, 6_000),
+        (Part::Buckets, 12_000),
+        (Part::Settings, 8_000),
+        (Part::Uploads, 8_000),
     ];
-    for (part, seconds) in parts {
-        let result = search(part, None, (1, ""), Duration::from_secs(seconds));
-        let broken: Vec<_> = result.violations.iter().map(|v| (v.seed, &v.property)).collect();
-        assert!(broken.is_empty(), "{part:?}: {broken:?}");
-        assert!(result.runs > 100, "{part:?}: {} runs only", result.runs);
+    for (part, walks) in parts {
+        for seed in 1..=walks {
+            assert_eq!(run(part, seed, None, false).violation, None, "{part:?}, seed {seed}");
+        }
     }
 }
 

@@ -33,6 +33,8 @@ pub enum Fault {
     SlowDown,
     /// Every answer takes [`SLOW`].
     Slow,
+    /// The answer to one HEAD, that of object 20, takes [`STALL`].
+    Stall,
     /// What is put is acknowledged and not kept.
     Forgetful,
     /// What is deleted is acknowledged and stays.
@@ -40,6 +42,9 @@ pub enum Fault {
 }
 
 const SLOW: std::time::Duration = std::time::Duration::from_millis(50);
+
+/// How long [`Fault::Stall`] lasts.
+pub(crate) const STALL: std::time::Duration = std::time::Duration::from_millis(300);
 
 /// The server's state.
 pub struct Store {
@@ -56,8 +61,14 @@ impl Store {
         *self.fault.lock().expect("lock") = fault;
     }
 
-    fn is_slow(&self) -> bool {
-        *self.fault.lock().expect("lock") == Fault::Slow
+    /// How long the answer to a request is held back.
+    fn delay(&self, request: &Request<()>) -> Option<std::time::Duration> {
+        let stalls = request.method() == Method::HEAD && request.uri().path().ends_with("0020");
+        match *self.fault.lock().expect("lock") {
+            Fault::Slow => Some(SLOW),
+            Fault::Stall if stalls => Some(STALL),
+            _ => None,
+        }
     }
 
     /// How many objects there are.
@@ -141,7 +152,7 @@ fn list(objects: &BTreeMap<String, Bytes>, query: &str, fault: Fault) -> String 
     let (prefix, after) = (get("prefix"), get("continuation-token"));
     let mut keys: Vec<&String> =
         objects.keys().filter(|key| key.starts_with(&prefix) && **key > after).collect();
-    if fault == Fault::LostKey && after.is_empty() {
+    if fault == Fault::LostKey && after.is_empty() && keys.len() > 3 {
         keys.remove(3);
     }
     let page = &keys[..keys.len().min(7)];
@@ -195,8 +206,8 @@ async fn serve(store: Arc<Store>) -> String {
                     let (parts, body) = request.into_parts();
                     let body = body.collect().await.expect("body").to_bytes();
                     let request = Request::from_parts(parts, ());
-                    if store.is_slow() {
-                        tokio::time::sleep(SLOW).await;
+                    if let Some(delay) = store.delay(&request) {
+                        tokio::time::sleep(delay).await;
                     }
                     let path = request.uri().path().strip_prefix("/bucket").expect("our bucket");
                     let key = path.trim_start_matches('/').to_owned();

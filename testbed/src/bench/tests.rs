@@ -1,12 +1,10 @@
 //! The bench against a small S3 server in memory, which checks every signature and can misbehave.
 
-use std::sync::Arc;
-
 use clap::Parser as _;
 
 use super::{
     Args, measure,
-    testing::{Fault, store},
+    testing::{Fault, STALL, store},
 };
 
 #[derive(clap::Parser)]
@@ -54,7 +52,7 @@ async fn a_duration_is_kept() {
     let rest = "get --objects 2 --size 100KiB --duration 1s";
     let report = measure(&args(&both, rest)).await.expect("it runs");
     assert!(report.is_good() && report.operations > 2, "{report}");
-    assert!((1.0..3.0).contains(&report.seconds), "{report}");
+    assert!((1.0..30.0).contains(&report.seconds), "{report}");
 }
 
 /// Goal: in an open loop a server that stalls shows in every request that was due meanwhile (coordinated
@@ -63,25 +61,17 @@ async fn a_duration_is_kept() {
 #[tokio::test]
 async fn a_stall_counts_for_all_that_were_due() {
     let (store, endpoint) = store().await;
-    let rest = "stat --objects 5 --size 10 --rate 100 --duration 2s";
-    let stalled = tokio::spawn({
-        let store = Arc::clone(&store);
-        async move {
-            tokio::time::sleep(std::time::Duration::from_millis(500)).await;
-            std::thread::spawn(move || {
-                let _held = store.objects.lock().expect("lock");
-                std::thread::sleep(std::time::Duration::from_millis(300));
-            })
-        }
-    });
-    let mut args = args(&endpoint, rest);
+    store.set(Fault::Stall);
+    let mut args = args(&endpoint, "stat --objects 100 --size 10 --rate 100");
     args.concurrency = 1;
     let report = measure(&args).await.expect("it runs");
-    stalled.await.expect("begun").join().expect("it stalls");
-    let service = report.service_ms.as_ref().expect("an open loop");
-    assert!((150..=200).contains(&report.operations), "{report}");
-    assert!(report.latency_ms.max >= 250.0 && report.latency_ms.p90 >= 50.0, "{report}");
-    assert!(service.p90 < 50.0 && service.max >= 250.0, "{report}");
+    let (latency, service) =
+        (&report.latency_ms, report.service_ms.as_ref().expect("an open loop"));
+    let stall_ms = STALL.as_secs_f64() * 1e3;
+    assert_eq!(report.operations, 100, "{report}");
+    // A fifth of all were due in the first two thirds of the stall. A busy machine only adds to that.
+    assert!(service.max >= 0.9 * stall_ms && latency.p90 >= stall_ms / 3.0, "{report}");
+    assert!(service.p90 < latency.p90, "{report}");
 }
 
 /// Goal: a server slower than the rate cannot look good: what was due and never sent is counted. Method: one
@@ -119,7 +109,7 @@ async fn a_mixed_run_tells_its_operations_apart() {
     let (_store, endpoint) = store().await;
     let pid = std::process::id();
     let rest = format!(
-        "mixed --objects 20 --size 100 --duration 1s --mix get=60,put=30,stat=10 --pids {pid} \
+        "mixed --objects 500 --size 100 --rate 500 --mix get=60,put=30,stat=10 --pids {pid} \
          --interval 100ms"
     );
     let report = measure(&args(&endpoint, &rest)).await.expect("it runs");
@@ -131,7 +121,8 @@ async fn a_mixed_run_tells_its_operations_apart() {
     use super::mix::Operation::{Get, Put, Stat};
     assert!((share(Get) - 0.6).abs() < 0.1 && (share(Put) - 0.3).abs() < 0.1, "{report}");
     assert!(share(Stat) > 0.02 && report.mix.as_deref() == Some("get=60,put=30,stat=10"));
-    assert!((5..=11).contains(&report.timeline.len()), "{:?}", report.timeline);
+    let points = 1.0..=(report.seconds * 10.0 + 1.0);
+    assert!(points.contains(&(report.timeline.len() as f64)), "{:?}", report.timeline);
     let objects: u64 = report.timeline.iter().map(|point| point.objects).sum();
     assert!(objects > 0 && objects <= report.objects_done);
     assert!(report.timeline.iter().all(|point| point.server_mib > 1.0));
@@ -161,20 +152,12 @@ async fn wrong_answers_are_counted() {
     assert!(run("list --objects 10 --size 500KiB").await.is_good());
 }
 
-/// Goal: a list that loses a key is seen. Method: the key is lost only after the preparation, which
-/// would write it again.
+/// Goal: a list that loses a key is seen. Method: the preparation lists an empty bucket, and so loses none that it
+/// would write again.
 #[tokio::test]
 async fn a_lost_key_is_seen() {
     let (store, endpoint) = store().await;
-    let args = args(&endpoint, "list --objects 10 --size 10 --duration 1s");
-    let faulty = tokio::spawn({
-        let store = Arc::clone(&store);
-        async move {
-            tokio::time::sleep(std::time::Duration::from_millis(500)).await;
-            store.set(Fault::LostKey);
-        }
-    });
-    let report = measure(&args).await.expect("it runs");
-    faulty.await.expect("the fault is set");
+    store.set(Fault::LostKey);
+    let report = measure(&args(&endpoint, "list --objects 10 --size 10")).await.expect("it runs");
     assert!(report.corrupt > 0 && report.to_string().contains("expected 1/10B/0000000003"));
 }

@@ -300,15 +300,15 @@ impl Coordinator {
         let mut talk = self.talk(at, None, machine);
         let mut answers = DecidedAnswers::default();
         let mut last: Option<Draft> = None;
-        let mut beginnings = 1;
+        let mut attempts = 1;
         let mut step = talk.machine.start();
         let outcome = loop {
             let current = match talk.run(step).await {
                 Pause::Done(Err(Failure::Unknown { .. }))
-                    if last.is_some() && self.begins_again(beginnings) =>
+                    if last.is_some() && self.begins_again(attempts) =>
                 {
                     let draft = last.clone().expect("just seen");
-                    beginnings += 1;
+                    attempts += 1;
                     drives = self.drives();
                     let machine = talk.machine.clone();
                     let machine = machine.again(drives, draft.entry(drives), drives.up);
@@ -350,8 +350,8 @@ impl Coordinator {
     }
 
     /// Whether a write of unknown effect is begun again: as the engine does, but now and then it has no time left.
-    fn begins_again(&self, beginnings: u32) -> bool {
-        beginnings < WRITE_ATTEMPTS_MAX && self.shared.borrow_mut().rng.chance(67)
+    fn begins_again(&self, attempts: u32) -> bool {
+        attempts < WRITE_ATTEMPTS_MAX && self.shared.borrow_mut().rng.chance(67)
     }
 
     /// The settled value, brought under a fresh ballot.
