@@ -15,7 +15,7 @@ use holdfast_types::{
 };
 
 use crate::{
-    double::{BROKEN, LATE, SLOW, SLOWEST, facts, failure},
+    double::{BROKEN, SLOW, SLOWEST, facts, failure},
     rig::{DEADLINE, SECOND, Server, config},
     streams::target,
 };
@@ -71,19 +71,26 @@ async fn a_late_drive_holds_up_no_answers_but_its_own() {
     let mut answers = client.ask(DEADLINE, batch.clone());
     let said = |place: usize| (place, Ok(facts(drives[place])));
     assert_eq!(answers.next().await.expect("some are there"), [said(0), said(2)]);
+    server.node.late.notify_one();
     assert_eq!(answers.next().await.expect("the late one"), [said(1)]);
     assert!(answers.next().await.is_none(), "each has its answer");
-    let late = client.ask(LATE / 2, batch.clone()).map(|part| part.len()).collect::<Vec<_>>().await;
-    assert_eq!(late, [2, 1], "the deadline holds for the late one, too");
 
     let config = config(server.address, 101);
     let session =
         ClientSession::open(Arc::new(config), &PeerActivity::default()).await.expect("let in");
     let message = wire::call(DEADLINE, &batch);
     assert!(!message.parts, "as before there were parts");
+    server.node.late.notify_one();
     let reported = session.exchange(false).call(&message).await.expect("answered");
     assert!(reported.more.is_none() && reported.reply.places.is_empty());
     assert_eq!(reported.reply.results.len(), 3);
+
+    let late = client.call(SECOND / 2, batch).await.remove(1).expect_err("nothing lets it go");
+    assert_eq!(
+        late.class(),
+        holdfast_types::ErrorClass::TimedOut,
+        "the deadline holds for it, too"
+    );
 }
 
 /// Goal: drives that are late one after the other are all heard. It happened that whoever waited for the third part of an answer
@@ -93,7 +100,8 @@ async fn answers_come_in_as_many_parts_as_drives_are_late() {
     let server = Server::start().await;
     let drives = [SLOWEST, DriveId(1), SLOW];
     let batch = drives.map(|drive| (drive, DriveRequest::Facts)).into();
-    let parts: Vec<_> = server.client().ask(DEADLINE, batch).collect().await;
+    let answers = server.client().ask(DEADLINE, batch);
+    let parts: Vec<_> = answers.inspect(|_| server.node.late.notify_one()).collect().await;
     let said = |place: usize| vec![(place, Ok(facts(drives[place])))];
     assert_eq!(parts, [said(1), said(2), said(0)]);
 }
@@ -142,10 +150,15 @@ async fn a_node_that_only_takes_an_upload_is_heard() {
     assert!(upload.finish().await[0].is_ok());
     let heard = client.heard();
     assert!(heard > quiet && heard.is_some(), "{heard:?} after {quiet:?}");
-    tokio::time::sleep(SECOND / 10).await;
-    let heard = client.heard();
-    tokio::time::sleep(SECOND / 5).await;
-    assert_eq!(client.heard(), heard);
+    // The last frames of the upload may still be on their way.
+    for _ in 0..100 {
+        let heard = client.heard();
+        tokio::time::sleep(SECOND / 5).await;
+        if client.heard() == heard {
+            return;
+        }
+    }
+    panic!("it is heard though nobody sends anything");
 }
 
 /// Goal: an operator's question comes to the node as it is, and the parts of its report come back in order. Method: a

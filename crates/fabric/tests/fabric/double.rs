@@ -17,22 +17,23 @@ use holdfast_drive_api::{
 };
 use holdfast_types::{DriveId, DriveState, ErrorClass};
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 
 /// The drive that refuses everything.
 pub const BROKEN: DriveId = DriveId(0xbad);
 
-/// The drive whose answers come [`LATE`] after those of the others.
+/// The drive whose answers come when [`Double::late`] lets them.
 pub const SLOW: DriveId = DriveId(0x510e);
 
-/// The drive whose answers come as much later again.
+/// The drive whose answers come after those, when it lets them, too.
 pub const SLOWEST: DriveId = DriveId(0x510f);
-
-pub const LATE: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub struct Double {
     pub calls: AtomicUsize,
     pub hang: AtomicBool,
+    /// Each notification lets one late part go.
+    pub late: Arc<Notify>,
     pub seen: Mutex<Vec<(DriveId, DriveRequest)>>,
     /// Finished uploads: all bytes of each target.
     pub shards: Arc<Mutex<Vec<(DriveId, Bytes)>>>,
@@ -87,11 +88,15 @@ impl Node for Double {
             |slow| -> AnswerPart { here.extract_if(.., |(at, _)| batch[*at].0 == slow).collect() };
         let late = [of(SLOW), of(SLOWEST)];
         self.seen.lock().extend(batch);
-        let late = stream::iter(late).then(|part| async {
-            if !part.is_empty() {
-                tokio::time::sleep(LATE).await;
+        let signal = self.late.clone();
+        let late = stream::iter(late).then(move |part| {
+            let signal = signal.clone();
+            async move {
+                if !part.is_empty() {
+                    signal.notified().await;
+                }
+                part
             }
-            part
         });
         let parts = stream::iter([here]).chain(late);
         parts.filter(|part| futures::future::ready(!part.is_empty())).boxed()
