@@ -33,7 +33,11 @@ pub fn read_id(bytes: &[u8], field: &'static str) -> Result<[u8; 16], WireError>
 /// A version as a field.
 #[must_use]
 pub fn version(version: VersionId) -> Bytes {
-    id(version.0.to_be_bytes())
+    if version == VersionId::NULL {
+        Bytes::from_static(&[0; 16])
+    } else {
+        id(version.0.to_be_bytes())
+    }
 }
 
 /// The inverse of [`version`].

@@ -26,7 +26,7 @@ use crate::{
         cut_off,
         idle_timeout::IDLE_MAX,
         memory_budget::{HeldBytes, MemoryBudget, STRANGERS},
-        waiting_room::{RoomPlace, WaitingRoom},
+        waiting_room::{RoomPermit, WaitingRoom},
     },
     error,
     post_form::HELD_BYTES,
@@ -115,7 +115,7 @@ impl RequestAdmission {
     }
 
     /// A place among bodies that are read before anybody knows whose they are.
-    pub(crate) fn unread(&self, client: Option<IpAddr>) -> RoomPlace<'_> {
+    pub(crate) fn unread(&self, client: Option<IpAddr>) -> RoomPermit<'_> {
         let network = client.map(|client| network(client).to_string());
         self.unread.enter(network.unwrap_or_default().into())
     }
@@ -212,7 +212,7 @@ impl RequestAdmission {
 /// # Errors
 /// What is wrong with it, or that others needed its place.
 pub(crate) async fn read_in<T>(
-    place: &RoomPlace<'_>,
+    place: &RoomPermit<'_>,
     reading: impl Future<Output = S3Result<T>>,
 ) -> S3Result<T> {
     let read = place.during(reading).await;

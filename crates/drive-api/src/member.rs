@@ -229,7 +229,7 @@ pub enum MemberRequest {
     /// -> [`MemberReply::Index`]
     ListIndex(ListIndex),
     /// -> `Accepted`
-    RepairPart(RepairPart),
+    RepairPart(Box<RepairPart>),
 }
 
 /// What they answer.

@@ -120,4 +120,4 @@ pub enum DriveReply {
 pub type DriveResult = Result<DriveReply, DriveError>;
 
 // A fifth of what a delete cost were copies in memory, many of them moves of these, when they were twice as large.
-const _: () = assert!(size_of::<DriveRequest>() <= 208 && size_of::<DriveResult>() <= 160);
+const _: () = assert!(size_of::<DriveRequest>() <= 176 && size_of::<DriveResult>() <= 160);

@@ -176,7 +176,9 @@ pub(crate) fn write(version: VersionId, entry: &Entry, own: HolderMask) -> Vec<(
         let entry = entry.clone();
         (drive, Command::Accept { version, entry, source })
     };
-    own.iter().map(accept).collect()
+    let mut commands = Vec::with_capacity(own.count().into());
+    commands.extend(own.iter().map(accept));
+    commands
 }
 
 /// Accept of `candidate` under `ballot` for every drive of `targets`; drives of `own` get their shard

@@ -152,6 +152,8 @@ impl RegisterState {
             }
         }
         let at = self.entries.partition_point(|old| old.entry.ballot > merged.entry.ballot);
+        // Most registers stay in a memtable with one entry, and a vector would make room for four.
+        self.entries.reserve_exact(1);
         self.entries.insert(at, merged);
         debug_assert!(self.entries.windows(2).all(|w| w[0].entry.ballot > w[1].entry.ballot));
         replaced

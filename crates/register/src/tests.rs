@@ -2,6 +2,7 @@
 //! checker's business (`testbed model`).
 
 pub mod matrix;
+mod memory;
 mod plain;
 mod rot;
 mod stories;

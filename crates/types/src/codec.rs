@@ -75,6 +75,19 @@ impl Writer {
         self.raw(bytes);
     }
 
+    /// Puts a varint in front of the bytes from `at` on: a length that is known once they are written.
+    pub fn insert_varint(&mut self, at: usize, value: u64) {
+        let end = self.len();
+        self.varint(value);
+        let varint_bytes = self.len() - end;
+        self.bytes[at..].rotate_right(varint_bytes);
+    }
+
+    /// Puts one byte in front of the bytes from `at` on.
+    pub fn insert_u8(&mut self, at: usize, value: u8) {
+        self.bytes.insert(at, value);
+    }
+
     /// Bytes written so far.
     #[must_use]
     pub fn len(&self) -> usize {
@@ -240,6 +253,22 @@ mod tests {
         assert_eq!(Reader::new(&[0x80, 0x00]).varint(), Err(CodecError::Varint));
         assert_eq!(Reader::new(&[0xff; 11]).varint(), Err(CodecError::Varint));
         assert_eq!(Reader::new(&[0x80]).varint(), Err(CodecError::Truncated));
+    }
+
+    /// Goal: a length that is put in afterwards makes the same bytes as one that was known. Method: blobs around the
+    /// lengths at which a varint grows, behind other bytes.
+    #[test]
+    fn what_is_inserted_stands_in_front() {
+        for length in [0, 1, 127, 128, 16_383, 16_384] {
+            let bytes: Vec<u8> = (0..length).map(|at| at as u8).collect();
+            let (mut known, mut inserted) = (Writer::from(vec![9]), Writer::from(vec![9]));
+            known.u8(7);
+            known.blob(&bytes);
+            inserted.raw(&bytes);
+            inserted.insert_varint(1, length);
+            inserted.insert_u8(1, 7);
+            assert_eq!(inserted.into_bytes(), known.into_bytes(), "{length}");
+        }
     }
 
     #[test]

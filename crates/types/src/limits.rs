@@ -1,5 +1,8 @@
 //! Every limit in one place, each with its reason. Limits of S3 cite the user guide's page
 //! "Amazon S3 multipart upload limits" or "Naming Amazon S3 objects".
+//!
+//! Gateway and engine both look at some of S3's limits. The gateway refuses what a request announces, before any of its body is
+//! sent and with S3's error. The engine also serves who announces nothing: forms, copies and background work.
 
 use std::time::Duration;
 

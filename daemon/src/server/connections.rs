@@ -132,7 +132,7 @@ pub struct ActiveBody(ActiveRequest);
 pub struct UntakenRefusal(Arc<ClientConnection>);
 
 /// A connection's place, given back when dropped.
-pub(crate) struct ConnectionPlace(pub Arc<ClientConnection>);
+pub(crate) struct ConnectionPermit(pub Arc<ClientConnection>);
 
 impl ClientConnections {
     /// Connections of clients that may be busy on `busy_max` of them.
@@ -152,7 +152,7 @@ impl ClientConnections {
 
     /// A place for a connection from `address`; `None` when all others are busy.
     #[must_use]
-    pub fn admit(self: &Arc<Self>, address: IpAddr) -> Option<ConnectionPlace> {
+    pub fn admit(self: &Arc<Self>, address: IpAddr) -> Option<ConnectionPermit> {
         let reserve = (self.busy_max / RESERVE_SHARE).max(RESERVE_MIN);
         let places = self.busy_max + reserve;
         let mut present = self.present.lock();
@@ -186,7 +186,7 @@ impl ClientConnections {
             cut: Notify::new(),
         });
         present.staying.insert(client.number, client.clone());
-        Some(ConnectionPlace(client))
+        Some(ConnectionPermit(client))
     }
 
     /// Ends the connections that have been within a head for longest.
@@ -477,7 +477,7 @@ impl Drop for UntakenRefusal {
     }
 }
 
-impl Drop for ConnectionPlace {
+impl Drop for ConnectionPermit {
     fn drop(&mut self) {
         self.0.has_spoken();
         self.0.clients.present.lock().remove(self.0.number);

@@ -27,7 +27,7 @@ use crate::{
     config::Listen,
     failure::FatalError,
     server::{
-        connections::{ClientConnection, ClientConnections, ConnectionPlace},
+        connections::{ClientConnection, ClientConnections, ConnectionPermit},
         idle_timeout::MonitoredStream,
         router::RequestRouter,
         tls,
@@ -175,7 +175,7 @@ impl ConnectionHandler {
     async fn open(
         self,
         stream: TcpStream,
-        place: ConnectionPlace,
+        place: ConnectionPermit,
         mut stop: watch::Receiver<bool>,
     ) {
         // Small responses are sent at once. A socket without this option works, too.

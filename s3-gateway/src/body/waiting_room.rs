@@ -39,7 +39,7 @@ struct Guest {
 }
 
 /// A place in the room, given back when dropped.
-pub(crate) struct RoomPlace<'r> {
+pub(crate) struct RoomPermit<'r> {
     room: &'r WaitingRoom,
     number: u64,
     guest: Arc<Guest>,
@@ -51,7 +51,7 @@ impl WaitingRoom {
     }
 
     /// A place for a body of `client`.
-    pub(crate) fn enter(&self, client: Arc<str>) -> RoomPlace<'_> {
+    pub(crate) fn enter(&self, client: Arc<str>) -> RoomPermit<'_> {
         let number = self.next.fetch_add(1, Relaxed);
         let guest = Arc::new(Guest { client, heard: AtomicU64::new(number), leave: Notify::new() });
         let mut present = self.present.lock();
@@ -61,7 +61,7 @@ impl WaitingRoom {
         {
             leaving.leave.notify_one();
         }
-        RoomPlace { room: self, number, guest }
+        RoomPermit { room: self, number, guest }
     }
 }
 
@@ -77,7 +77,7 @@ fn dispensable(present: &HashMap<u64, Arc<Guest>>) -> Option<u64> {
     last.map(|(number, _)| *number)
 }
 
-impl RoomPlace<'_> {
+impl RoomPermit<'_> {
     /// Reads the body; `None` when others needed the place meanwhile.
     pub(crate) async fn during<T>(&self, reading: impl Future<Output = T>) -> Option<T> {
         let mut reading = pin!(reading);
@@ -94,7 +94,7 @@ impl RoomPlace<'_> {
     }
 }
 
-impl Drop for RoomPlace<'_> {
+impl Drop for RoomPermit<'_> {
     fn drop(&mut self) {
         self.room.present.lock().remove(&self.number);
     }

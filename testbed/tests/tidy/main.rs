@@ -124,7 +124,7 @@ fn sources() -> BTreeMap<String, String> {
 
 /// The part of a file above its unit tests.
 fn product(text: &str) -> &str {
-    text.split("#[cfg(test)]\nmod tests").next().unwrap_or(text)
+    text.split("#[cfg(test)]\nmod tests {").next().unwrap_or(text)
 }
 
 fn is_test_file(name: &str) -> bool {
@@ -133,6 +133,14 @@ fn is_test_file(name: &str) -> bool {
 
 fn report(what: &str, broken: &[String]) {
     assert!(broken.is_empty(), "{what}:\n  {}", broken.join("\n  "));
+}
+
+/// It once ended at `mod tests;`, too, which stands among the first lines: no rule saw the rest of such a file.
+#[test]
+fn the_product_ends_where_tests_are_written_out() {
+    let named = "mod a;\n#[cfg(test)]\nmod tests;\n\nstruct Seen;\n";
+    assert_eq!(product(named), named);
+    assert_eq!(product("struct Seen;\n#[cfg(test)]\nmod tests {\n}\n"), "struct Seen;\n");
 }
 
 #[test]

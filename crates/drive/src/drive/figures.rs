@@ -69,7 +69,7 @@ impl DriveFigures {
                 free_segments: segments.free() as u64,
             },
             index: IndexFigures {
-                memtable_bytes: core.table.layers.memtable().weight(),
+                memtable_bytes: core.table.layers.weight(),
                 runs: runs.set().runs().len() as u64,
                 run_bytes: core.saved.run_bytes(),
                 cached_bytes: runs.resident_bytes() as u64,

@@ -85,8 +85,7 @@ impl Drive {
     /// As [`Self::handle`]; a request that still waits at `deadline` on the monotonic clock is not
     /// carried out.
     pub(crate) fn handle_by(&mut self, request: DriveRequest, deadline: u64, done: Completion) {
-        let task = Task::Request(Box::new(request), done);
-        self.parked.begin(&mut self.parts, task, deadline);
+        self.parked.request(&mut self.parts, request, done, deadline);
     }
 
     /// Opens a shard for reading blocks on an I/O thread. `done` is called once what it rests on is

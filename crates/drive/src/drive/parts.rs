@@ -209,8 +209,7 @@ impl Decider for Parts {
             Err(stop) if stop.is_for_now() => return Some((done, stop)),
             opened => {
                 let opened = self.core.named(opened);
-                let answer =
-                    Box::new(move |durable: Result<(), DriveError>| done(durable.and(opened)));
+                let answer = move |durable: Result<(), DriveError>| done(durable.and(opened));
                 self.core.commits.when(basis.batch(), answer);
             }
         }

@@ -17,6 +17,9 @@ use tokio::{
 
 use crate::log::commits::Completion;
 
+/// What admits one request to a node: as an operation, and for the bytes that it brings into the log, if any.
+pub type RequestPermits = [Option<OwnedSemaphorePermit>; 2];
+
 /// The answers of one batch.
 pub struct Gather {
     state: Mutex<GatherState>,
@@ -27,17 +30,14 @@ struct GatherState {
     results: Vec<Option<DriveResult>>,
     /// Of each request, given back when it is answered or dropped, all when the caller goes: what a
     /// hung drive holds on to is bounded by its own share (INV-ACTOR-2).
-    permits: Vec<Vec<OwnedSemaphorePermit>>,
+    permits: Vec<RequestPermits>,
     left: usize,
     complete: Option<oneshot::Sender<()>>,
 }
 
 impl Gather {
     /// A gathering of `count` answers, with what admits each, and what is told when all are there.
-    fn new(
-        count: usize,
-        permits: Vec<Vec<OwnedSemaphorePermit>>,
-    ) -> (Arc<Self>, oneshot::Receiver<()>) {
+    fn new(count: usize, permits: Vec<RequestPermits>) -> (Arc<Self>, oneshot::Receiver<()>) {
         let (complete, receiver) = oneshot::channel();
         let results = (0..count).map(|_| None).collect();
         let state =
@@ -53,7 +53,7 @@ impl Gather {
     /// What has been answered since this was asked last.
     fn take(&self) -> AnswerPart {
         let mut state = self.state.lock();
-        let mut part = Vec::with_capacity(state.results.len());
+        let mut part = Vec::with_capacity(state.results.iter().flatten().count());
         let results = state.results.iter_mut().enumerate();
         part.extend(results.filter_map(|(place, result)| Some((place, result.take()?))));
         part
@@ -101,7 +101,7 @@ impl Gathering {
     /// Of one answer from each of `drives`, at most `until` then; and the places to put them.
     pub fn new(
         drives: Vec<DriveId>,
-        permits: Vec<Vec<OwnedSemaphorePermit>>,
+        permits: Vec<RequestPermits>,
         until: Instant,
     ) -> (Self, Arc<Gather>) {
         let (gather, complete) = Gather::new(drives.len(), permits);
@@ -220,6 +220,7 @@ mod tests {
         let hearing = async {
             let (part, rest) = gathering.next().await.expect("the first");
             assert_eq!(part, [(0, Ok(DriveReply::Done))]);
+            assert_eq!(part.capacity(), 1, "a part has no room for the answers of others");
             assert_eq!(begun.elapsed().as_millis(), 25);
             let (part, rest) = rest.next().await.expect("the second");
             assert_eq!(
@@ -244,7 +245,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn permits_come_back_with_answers_or_with_the_caller() {
         let room = Arc::new(Semaphore::new(3));
-        let permits = || (0..2).map(|_| vec![room.clone().try_acquire_owned().unwrap()]).collect();
+        let permits = || (0..2).map(|_| [room.clone().try_acquire_owned().ok(), None]).collect();
         let share = room.clone().try_acquire_owned().unwrap();
         let (gathering, gather) = Gathering::new(DRIVES[..2].to_vec(), permits(), within(1_000));
         gather.reply(1, DRIVES[1]).completion(share)(Ok(DriveReply::Done));

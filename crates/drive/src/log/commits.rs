@@ -50,13 +50,10 @@ impl CommitWaiters {
     /// Lets `result` out once `batch` is durable.
     pub fn answer(&self, batch: u64, done: Completion, result: DriveResult) {
         let append = self.append_span(batch);
-        self.when(
-            batch,
-            Box::new(move |durable| {
-                drop(append);
-                done(durable.and(result));
-            }),
-        );
+        self.when(batch, move |durable| {
+            drop(append);
+            done(durable.and(result));
+        });
     }
 
     /// The span of waiting for a batch of the log to be written and synced; none for one that is.
@@ -69,7 +66,7 @@ impl CommitWaiters {
     }
 
     /// Runs `waiter` once `batch` is durable, or the drive is fenced.
-    pub fn when(&self, batch: u64, waiter: Waiter) {
+    pub fn when(&self, batch: u64, waiter: impl FnOnce(Result<(), DriveError>) + Send + 'static) {
         let verdict = {
             let mut inner = self.inner.lock();
             if let Some(cause) = &inner.fenced {
@@ -77,7 +74,7 @@ impl CommitWaiters {
             } else if batch <= inner.durable {
                 Ok(())
             } else {
-                inner.waiting.entry(batch).or_default().push(waiter);
+                inner.waiting.entry(batch).or_default().push(Box::new(waiter));
                 return;
             }
         };

@@ -225,12 +225,10 @@ impl Record {
 
     /// Appends the record but for inline bytes, which the caller appends next. Returns them.
     pub(crate) fn encode_head<'a>(&'a self, out: &mut Writer) -> &'a [u8] {
-        let mut body = Writer::with_capacity(256);
-        let (kind, tail) = self.encode_body(&mut body);
-        let body = body.into_bytes();
-        out.u8(kind);
-        out.varint((body.len() + tail.len()) as u64);
-        out.raw(&body);
+        let start = out.len();
+        let (kind, tail) = self.encode_body(out);
+        out.insert_varint(start, (out.len() - start + tail.len()) as u64);
+        out.insert_u8(start, kind);
         tail
     }
 

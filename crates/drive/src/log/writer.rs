@@ -88,6 +88,8 @@ pub(crate) struct LogWriter {
     generation: u64,
     batch_bytes_max: usize,
     pool: Arc<BufPool>,
+    /// Empty: room to encode a record in, kept from one that was appended to the next.
+    head: Vec<u8>,
     /// The segment that the last batch went to.
     current: Option<Segment>,
     /// Those that the log goes on in, by rising numbers: so numbers rise with the log.
@@ -120,6 +122,7 @@ impl LogWriter {
             generation,
             batch_bytes_max,
             pool: Arc::new(BufPool::new(BUFFER_BYTES, BUFFERS_KEPT)),
+            head: Vec::new(),
             current: None,
             ready: VecDeque::new(),
             begun: Vec::new(),
@@ -150,13 +153,17 @@ impl LogWriter {
     /// # Errors
     /// [`LogFull`] when no segment has room.
     pub fn append(&mut self, record: &Record, urgent: bool, now: u64) -> Result<Appended, LogFull> {
-        let mut head = Writer::with_capacity(512);
+        let mut head = Writer::from(std::mem::take(&mut self.head));
+        debug_assert!(head.is_empty(), "nothing is left of the record before");
         let tail = record.encode_head(&mut head);
-        let head = head.into_bytes();
+        let mut head = head.into_bytes();
         let bytes = head.len() + tail.len();
         self.make_room(bytes, now)?;
         let pending = self.pending.back_mut().expect("make_room leaves an open batch");
         pending.push(&self.pool, &head);
+        head.clear();
+        head.shrink_to(BLOCK);
+        self.head = head;
         let offset = pending.offset + pending.used as u64;
         pending.push(&self.pool, tail);
         pending.records += 1;

@@ -7,7 +7,6 @@ use bytes::Bytes;
 use crate::{
     index::keeper::IndexKeeper,
     lsm::{
-        prefetched::Missing,
         rot::RotRanges,
         runs::{ReadMode, RottenRange, RunError, RunItem, RunStore, set},
     },
@@ -28,6 +27,24 @@ pub enum BaseError {
     /// Nothing is wrong, but the answer is not in memory: an I/O thread has to bring this up first.
     #[error("look up record: it is not in memory")]
     Waits(Missing),
+}
+
+/// What a decision lacks.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Missing {
+    /// The values of single keys.
+    Keys(Vec<Bytes>),
+    /// All registers of the key that encodes so.
+    Prefix(Bytes),
+    /// A page of a range.
+    Page {
+        /// First key, inclusive.
+        start: Bytes,
+        /// First key not wanted.
+        end: Option<Bytes>,
+        /// Most records.
+        limit: usize,
+    },
 }
 
 /// A page of raw records.

@@ -11,7 +11,7 @@ use std::{collections::HashMap, sync::Arc};
 use bytes::Bytes;
 
 use crate::{
-    lsm::layers::{Base, BaseError, BasePage},
+    lsm::base::{Base, BaseError, BasePage, Missing},
     value::Value,
 };
 
@@ -20,24 +20,6 @@ pub type RawRecords = Vec<(Bytes, Bytes)>;
 
 /// The registers of one key.
 pub type KeyRegisters = Vec<(Bytes, Arc<Value>)>;
-
-/// What a decision lacks.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Missing {
-    /// The values of single keys.
-    Keys(Vec<Bytes>),
-    /// All registers of the key that encodes so.
-    Prefix(Bytes),
-    /// A page of a range.
-    Page {
-        /// First key, inclusive.
-        start: Bytes,
-        /// First key not wanted.
-        end: Option<Bytes>,
-        /// Most records.
-        limit: usize,
-    },
-}
 
 /// The base's answers that one decision asked for.
 #[derive(Default, Debug)]
@@ -157,7 +139,9 @@ mod tests {
             layers.set_base(base.clone());
             for asked in [2, 4] {
                 let keys = [&b"some key0123456789abcdef"[..], b"place"];
-                assert!(layers.key(b"some key").unwrap().items.is_empty());
+                assert!(
+                    layers.key(b"some key").unwrap().iter().all(|(_, found)| found.value.is_none())
+                );
                 for key in keys {
                     (0..3).for_each(|_| assert!(layers.get(key).unwrap().value.is_none()));
                     layers.put(Bytes::from_static(key), Some((*place()).clone()), 7, true);

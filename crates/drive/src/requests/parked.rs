@@ -31,8 +31,8 @@ use holdfast_types::{ErrorClass, RegisterKey};
 use crate::{
     log::commits::Completion,
     lsm::{
-        layers::{Base, BaseError},
-        prefetched::{Missing, Prefetched},
+        layers::{Base, BaseError, Missing},
+        prefetched::Prefetched,
     },
     state::{
         core::Core,
@@ -189,7 +189,6 @@ impl<D: Decider> ParkedTask<D> {
                 (Task::Work(work), stop)
             }
         };
-        assert!(stop.is_for_now(), "what is decided is not parked");
         Some((Self { task, deadline, prefetched, generation, rounds }, stop))
     }
 }
@@ -219,10 +218,29 @@ impl<D: Decider> Parked<D> {
         std::mem::take(&mut self.jobs)
     }
 
+    /// As [`Self::begin`]. Nearly always nobody waits and everything is in memory: then the request never becomes a task.
+    pub fn request(
+        &mut self,
+        decider: &mut D,
+        request: DriveRequest,
+        done: Completion,
+        deadline: u64,
+    ) {
+        if !self.waiting.is_empty() {
+            return self.begin(decider, Task::Request(Box::new(request), done), deadline);
+        }
+        decider.core().table.layers.forget_lookups();
+        let undecided = decider.request(&request, done);
+        decider.core().table.layers.forget_lookups();
+        let Some((done, stop)) = undecided else { return };
+        let mut waiting = ParkedTask::new(Task::Request(Box::new(request), done), deadline);
+        waiting.generation = decider.core().table.layers.base().1;
+        self.wait(decider, None, waiting, stop);
+    }
+
     /// Decides a task, now or when what it looks at is in memory. One that still waits at `deadline` on the monotonic clock is
     /// not carried out.
     pub fn begin(&mut self, decider: &mut D, task: Task<D>, deadline: u64) {
-        // The common case: nobody waits, and everything is in memory.
         let line = if self.waiting.is_empty() { None } else { task.line() };
         let waiting = ParkedTask::new(task, deadline);
         if let Some(line) = line.filter(|line| self.lines.contains_key(line)) {
@@ -261,6 +279,18 @@ impl<D: Decider> Parked<D> {
         let prefetched = decider.core().table.layers.lend(before);
         let Some((mut waiting, stop)) = undecided else { return true };
         waiting.prefetched = prefetched;
+        self.wait(decider, number, waiting, stop)
+    }
+
+    /// Parks a task (again) until what it lacks is there. `true` when it was given up instead.
+    fn wait(
+        &mut self,
+        decider: &mut D,
+        number: Option<u64>,
+        mut waiting: ParkedTask<D>,
+        stop: Rejection,
+    ) -> bool {
+        assert!(stop.is_for_now(), "what is decided is not parked");
         waiting.rounds += 1;
         if waiting.rounds > ROUNDS_MAX {
             let message = "the drive's state changed too often";

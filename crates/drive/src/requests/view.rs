@@ -9,7 +9,7 @@ use holdfast_types::{ErrorClass, Geometry, OperationId, ShardIndex};
 
 use crate::{
     log::commits::{CommitWaiters, Completion},
-    lsm::{layers::BaseError, prefetched::Missing},
+    lsm::layers::{BaseError, Missing},
     state::{
         core::Core,
         decision::{BasisBatch, DriveDecision, Rejection},

@@ -4,7 +4,7 @@ use holdfast_drive_api::DriveReply;
 use holdfast_register::Refusal;
 use holdfast_types::ErrorClass;
 
-use crate::lsm::{layers::BaseError, prefetched::Missing};
+use crate::lsm::layers::{BaseError, Missing};
 
 /// What was decided.
 pub(crate) type DriveDecision<T = DriveReply> = Result<T, Rejection>;

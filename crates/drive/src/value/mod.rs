@@ -233,7 +233,9 @@ pub(crate) fn encode_held(held: &Held, note: &Note, out: &mut Writer) {
     out.raw(&held.holders.0.to_be_bytes());
     out.u8(note.set_size);
     out.varint(note.at);
-    out.blob(&held.entry.to_bytes());
+    let start = out.len();
+    held.entry.encode(out);
+    out.insert_varint(start, (out.len() - start) as u64);
 }
 
 /// The inverse of [`encode_held`].

@@ -248,7 +248,7 @@ fn the_index_shows_what_is_missing_and_parts_are_brought() {
     let salt = Salt { operation: part.operation, drive: DRIVE, shard: ShardIndex(0) };
     let shards = encode_body(&geometry, &body, &[salt, salt]);
     let repair = |source| {
-        MemberRequest::RepairPart(RepairPart {
+        MemberRequest::RepairPart(Box::new(RepairPart {
             scope: scope(1),
             key: RegisterKey::object(BUCKET.id, "object"),
             version: VersionId::NULL,
@@ -256,7 +256,7 @@ fn the_index_shows_what_is_missing_and_parts_are_brought() {
             geometry,
             shard: ShardIndex(0),
             source,
-        })
+        }))
     };
     let missing = rig.member(repair(ShardSource::Held)).unwrap();
     assert_eq!(missing, DriveReply::Accepted(ShardStatus::Missing));

@@ -213,7 +213,8 @@ async fn a_hung_drive_costs_the_others_nothing() {
 /// its sibling on the same Arbiter answers while these wait.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_hung_look_up_holds_its_own_drive_alone() {
-    let small = DriveOptions { memtable_bytes_max: 8 << 10, ..options() };
+    let small_bytes = 8 << 10;
+    let small = DriveOptions { memtable_bytes_max: small_bytes, ..options() };
     let stage = stage_with(limits::BATCH_REQUESTS_MAX, small).await;
     let node = stage.node.node();
     for n in 0..40 {
@@ -224,15 +225,14 @@ async fn a_hung_look_up_holds_its_own_drive_alone() {
             }
         }
     }
-    let runs = |disk: &SimDisk| disk.files().iter().filter(|f| f.ends_with(".run")).count();
+    // What is still in memory then are the last keys: not those that are read below.
+    let in_memory = || stage.node.figures()[0].drive.as_ref().unwrap().index.memtable_bytes;
     let mut waited = 0;
-    while runs(&stage.disks[0]) == 0 || runs(&stage.disks[1]) == 0 {
+    while in_memory() > small_bytes {
         tokio::time::sleep(Duration::from_millis(20)).await;
         waited += 1;
-        assert!(waited < 500, "no checkpoint came");
+        assert!(waited < 1_000, "no checkpoint came");
     }
-    // The checkpoint ends a while after its file is there.
-    tokio::time::sleep(Duration::from_millis(600)).await;
     stage.disks[0].hang();
     let mut late = Vec::new();
     for n in 0..10 {

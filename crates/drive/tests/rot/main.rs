@@ -225,7 +225,7 @@ impl Rig {
 
     /// Brings the shard of a part that the object names.
     fn repair_part(&mut self, object: &Object, part: &Object, source: ShardSource) -> DriveResult {
-        self.call(DriveRequest::Member(MemberRequest::RepairPart(RepairPart {
+        self.call(DriveRequest::Member(MemberRequest::RepairPart(Box::new(RepairPart {
             scope: scope(),
             key: object.key.clone(),
             version: VersionId::NULL,
@@ -233,7 +233,7 @@ impl Rig {
             geometry: part.entry.geometry,
             shard: SHARD,
             source,
-        })))
+        }))))
     }
 
     /// Blocks of a shard, if they can be read.

@@ -88,7 +88,7 @@ impl StoredBody {
             shard: ShardIndex(shard),
             source,
         };
-        (self.slot_of(shard), DriveRequest::Member(MemberRequest::RepairPart(repair)))
+        (self.slot_of(shard), DriveRequest::Member(MemberRequest::RepairPart(Box::new(repair))))
     }
 
     /// Opens a stream of single blocks of a shard, from the `first` up to and with the `last`.

@@ -29,7 +29,7 @@ use tokio::sync::Notify;
 use crate::task;
 
 /// Which message a call may travel in: its node, and whether its drives are kept apart.
-type CorkLane = (u16, Option<DriveId>);
+pub(super) type CorkLane = (u16, Option<DriveId>);
 
 /// A call that waits for others.
 struct CorkedCall {
@@ -154,13 +154,13 @@ impl CorkQueue {
 /// Sends a message and gives each call its own answers.
 async fn send(message: CorkedMessage) {
     let CorkedMessage { node, deadline, held } = message;
-    let mut batch = Vec::new();
+    let mut batch = Vec::with_capacity(held.iter().map(|call| call.batch.len()).sum());
     // By call: the place of its first request.
     let mut firsts = Vec::with_capacity(held.len());
     let mut waiting = Vec::with_capacity(held.len());
     for call in held {
         firsts.push(batch.len());
-        waiting.push((AnswerPart::new(), call.answers));
+        waiting.push((AnswerPart::with_capacity(call.batch.len()), call.answers));
         batch.extend(call.batch);
     }
     assert!(

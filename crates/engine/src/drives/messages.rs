@@ -18,12 +18,13 @@ use holdfast_drive_api::{
     node::{AnswerPart, Answers},
 };
 use holdfast_register::Refusal;
-use holdfast_types::{DriveId, ErrorClass, SetEpoch};
+use holdfast_types::{DriveId, ErrorClass, SetEpoch, quorum::DRIVES_MAX};
 
 use crate::task;
 
 use super::{
-    SetDrives, cork,
+    SetDrives,
+    cork::{self, CorkLane},
     health::{AnswerKind, Wait},
     liveness,
     placement::Route,
@@ -35,8 +36,12 @@ pub(crate) type ShardRequests = Vec<(u8, DriveRequest)>;
 /// Answers by shard index.
 pub(crate) type ShardResults = Vec<(u8, DriveResult)>;
 
-/// A request to the drive in a slot, with the tag by which it is answered.
-type Tagged = (u8, usize, DriveRequest);
+/// Who is asked: the drive in a slot, whose answer comes under a tag.
+#[derive(Clone, Copy)]
+struct Recipient {
+    tag: u8,
+    slot: usize,
+}
 
 /// The set epoch that an answer says is newer than the request's.
 pub(crate) fn outdated(result: &DriveResult) -> Option<SetEpoch> {
@@ -48,15 +53,15 @@ pub(crate) fn outdated(result: &DriveResult) -> Option<SetEpoch> {
     }
 }
 
-/// A copy of a request that may be repeated under another set epoch: no ballot was drawn for it.
-fn unbound(request: &DriveRequest) -> Option<DriveRequest> {
-    match request {
+/// Whether a request may be repeated under another set epoch: no ballot was drawn for it.
+const fn is_unbound(request: &DriveRequest) -> bool {
+    matches!(
+        request,
         DriveRequest::Read(_)
-        | DriveRequest::Scan(_)
-        | DriveRequest::InstallBucket(_)
-        | DriveRequest::Member(MemberRequest::ListIndex(_)) => Some(request.clone()),
-        _ => None,
-    }
+            | DriveRequest::Scan(_)
+            | DriveRequest::InstallBucket(_)
+            | DriveRequest::Member(MemberRequest::ListIndex(_))
+    )
 }
 
 const fn scope_of(request: &mut DriveRequest) -> Option<&mut Scope> {
@@ -142,9 +147,8 @@ impl SetDrives {
         requests: ShardRequests,
         calls: &mut Calls,
     ) {
-        let slots =
-            requests.into_iter().map(|(shard, request)| (shard, route.slot_of(shard), request));
-        calls.pending.extend(self.messages(round, slots.collect(), true));
+        let recipient = |shard| Recipient { tag: shard, slot: route.slot_of(shard) };
+        calls.pending.extend(self.messages(round, requests, recipient, true));
     }
 
     /// As [`Self::send`], one request to each slot named; answers are by slot.
@@ -153,8 +157,8 @@ impl SetDrives {
         requests: Vec<(usize, DriveRequest)>,
         calls: &mut Calls,
     ) {
-        let tagged = requests.into_iter().map(|(slot, request)| (slot as u8, slot, request));
-        calls.pending.extend(self.messages(0, tagged.collect(), true));
+        let recipient = |slot| Recipient { tag: slot as u8, slot };
+        calls.pending.extend(self.messages(0, requests, recipient, true));
     }
 
     /// Sends one request to each slot named and gathers all answers, by slot.
@@ -169,24 +173,35 @@ impl SetDrives {
 
     /// One message a node; each answers by the tags of its requests. What is refused for an older set
     /// epoch is asked again under the newer one if it may be, and if this `is_first`.
-    fn messages(
+    fn messages<T: Copy>(
         self: &Arc<Self>,
         round: u32,
-        requests: Vec<Tagged>,
+        requests: Vec<(T, DriveRequest)>,
+        recipient: impl Fn(T) -> Recipient,
         is_first: bool,
     ) -> Vec<Hearing> {
         if requests.is_empty() {
             return Vec::new();
         }
         let members = self.members.now();
-        let mut groups: BTreeMap<(u16, usize), Vec<Tagged>> = BTreeMap::new();
-        for (tag, slot, request) in requests {
-            let alone = if self.health.is_slow(slot) { slot + 1 } else { 0 };
-            let group = (members.slots[slot].node.0, alone);
-            groups.entry(group).or_default().push((tag, slot, request));
+        // Requests are large, and a list that grows copies them: each lane's are counted first.
+        let mut lanes = [None; DRIVES_MAX as usize];
+        let mut counts: BTreeMap<CorkLane, usize> = BTreeMap::new();
+        for (to, _) in &requests {
+            let slot = recipient(*to).slot;
+            let member = &members.slots[slot];
+            let lane = || (member.node.0, self.health.is_slow(slot).then_some(member.drive));
+            *counts.entry(*lanes[slot].get_or_insert_with(lane)).or_default() += 1;
         }
-        let send = |group| SentMessage::send(self.clone(), round, group, is_first).hear();
-        groups.into_values().map(send).collect()
+        let mut messages: Vec<_> = counts.into_iter().map(OutgoingMessage::with_capacity).collect();
+        for (to, request) in requests {
+            let to = recipient(to);
+            let at = messages.partition_point(|message| Some(message.lane) < lanes[to.slot]);
+            messages[at].recipients.push(Some(to));
+            messages[at].batch.push((members.slots[to.slot].drive, request));
+        }
+        let send = |message| SentMessage::send(self.clone(), round, message, is_first).hear();
+        messages.into_iter().map(send).collect()
     }
 
     pub(crate) fn silence(&self, slot: usize) -> DriveResult {
@@ -220,12 +235,17 @@ impl SetDrives {
     }
 }
 
-/// A request that was sent and not answered.
-struct SentRequest {
-    tag: u8,
-    slot: usize,
-    /// To be asked again if it is refused for an older set epoch.
-    again: Option<DriveRequest>,
+/// The requests for one node, or for one slow drive, before they are sent.
+struct OutgoingMessage {
+    lane: CorkLane,
+    recipients: Vec<Option<Recipient>>,
+    batch: Vec<(DriveId, DriveRequest)>,
+}
+
+impl OutgoingMessage {
+    fn with_capacity((lane, count): (CorkLane, usize)) -> Self {
+        Self { lane, recipients: Vec::with_capacity(count), batch: Vec::with_capacity(count) }
+    }
 }
 
 /// How far the wait for a message has come.
@@ -244,7 +264,9 @@ struct SentMessage {
     round: u32,
     answers: Answers,
     /// By place in the message; `None` when it was answered.
-    asked: Vec<Option<SentRequest>>,
+    asked: Vec<Option<Recipient>>,
+    /// By place in the message: what is asked again if it is refused for an older set epoch. Empty when nothing is.
+    copies: Vec<Option<DriveRequest>>,
     /// Of answers whose latency is learnt: what it asks of all drives.
     kind: Option<AnswerKind>,
     begun: u64,
@@ -252,25 +274,20 @@ struct SentMessage {
 }
 
 impl SentMessage {
-    fn send(drives: Arc<SetDrives>, round: u32, group: Vec<Tagged>, is_first: bool) -> Self {
-        assert!(!group.is_empty(), "a message asks something");
-        let members = drives.members.now();
-        let first = &members.slots[group[0].1];
-        let alone = drives.health.is_slow(group[0].1).then_some(first.drive);
-        let lane = (first.node.0, alone);
-        let node = drives.nodes[first.node.get()].clone();
-        let kind = AnswerKind::of(&group[0].2);
-        let kind = kind.filter(|kind| group.iter().all(|(.., r)| AnswerKind::of(r) == Some(*kind)));
-        let mut asked = Vec::with_capacity(group.len());
-        let mut batch: Vec<(DriveId, DriveRequest)> = Vec::with_capacity(group.len());
-        for (tag, slot, request) in group {
-            let again = if is_first { unbound(&request) } else { None };
-            asked.push(Some(SentRequest { tag, slot, again }));
-            batch.push((members.slots[slot].drive, request));
+    fn send(drives: Arc<SetDrives>, round: u32, message: OutgoingMessage, is_first: bool) -> Self {
+        let OutgoingMessage { lane, recipients: asked, batch } = message;
+        assert!(!batch.is_empty(), "a message asks something");
+        let node = drives.nodes[usize::from(lane.0)].clone();
+        let requests = batch.iter().map(|(_, request)| request);
+        let kind = AnswerKind::of(&batch[0].1);
+        let kind = kind.filter(|kind| requests.clone().all(|r| AnswerKind::of(r) == Some(*kind)));
+        let mut copies = Vec::new();
+        if is_first && requests.clone().any(is_unbound) {
+            copies.extend(requests.map(|request| is_unbound(request).then(|| request.clone())));
         }
         let begun = drives.clock.monotonic_micros();
         let answers = cork::ask(node, lane, drives.deadline(Wait::Call), batch);
-        Self { drives, round, answers, asked, kind, begun, waited: Waited::Fresh }
+        Self { drives, round, answers, asked, copies, kind, begun, waited: Waited::Fresh }
     }
 
     /// Waits for the next answers.
@@ -279,11 +296,11 @@ impl SentMessage {
             let part = self.next().await;
             let took = self.drives.clock.monotonic_micros().saturating_sub(self.begun);
             if let Some(newest) = part.iter().filter_map(|(_, result)| outdated(result)).max() {
-                self.drives.refresh(newest).await;
+                Box::pin(self.drives.refresh(newest)).await;
             }
             let (results, again) = self.take(part, Duration::from_micros(took));
             let (drives, round) = (self.drives.clone(), self.round);
-            let mut more = drives.messages(round, again, false);
+            let mut more = drives.messages(round, again, |to| to, false);
             if self.asked.iter().any(Option::is_some) {
                 more.push(self.hear());
             }
@@ -292,18 +309,22 @@ impl SentMessage {
     }
 
     /// Learns from answers: results by tag, and what is to be asked again.
-    fn take(&mut self, part: AnswerPart, took: Duration) -> (ShardResults, Vec<Tagged>) {
+    fn take(
+        &mut self,
+        part: AnswerPart,
+        took: Duration,
+    ) -> (ShardResults, Vec<(Recipient, DriveRequest)>) {
         let mut results = Vec::with_capacity(part.len());
         let mut again = Vec::new();
         for (place, result) in part {
             let Some(asked) = self.asked[place].take() else { continue };
-            let SentRequest { tag, slot, again: request } = asked;
+            let Recipient { tag, slot } = asked;
             if let Some(kind) = self.kind.filter(|_| result.is_ok()) {
                 self.drives.health.sample(slot, kind, took);
             }
             self.drives.learn(slot, &result);
-            match request.filter(|_| outdated(&result).is_some()) {
-                Some(request) => again.push((tag, slot, self.renewed(request))),
+            match outdated(&result).and_then(|_| self.copies.get_mut(place)?.take()) {
+                Some(request) => again.push((asked, self.renewed(request))),
                 None => results.push((tag, result)),
             }
         }

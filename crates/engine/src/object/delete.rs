@@ -107,11 +107,9 @@ impl Objects {
             let left = doing.iter().enumerate().filter(|(_, one)| one.outcome.is_none());
             left.map(|(at, one)| (at, one.key.clone(), one.operation)).collect()
         };
-        let delete = |(_, key, operation): &(_, DeleteKey, _)| {
-            let (key, operation) = (key.clone(), *operation);
-            async move { self.delete_under(stamp, &key, operation, client).await }
-        };
-        let deletes = open.iter().map(delete);
+        let deletes = open
+            .iter()
+            .map(|(_, key, operation)| self.delete_under(stamp, key, *operation, client));
         let outcomes = cork::gathered(join_all(deletes)).await;
         let mut changed = None;
         let mut doing = doing.lock();
@@ -151,6 +149,7 @@ impl Objects {
             check_write(&delete.conditions, meta.as_ref())?;
             Ok(DraftDecision::Write(draft.clone(), deleted.clone()))
         };
-        set.update(stamp, key, VersionId::NULL, decide).await
+        // Boxed: a thousand deletes are under way for one request, and few have conditions.
+        Box::pin(set.update(stamp, key, VersionId::NULL, decide)).await
     }
 }

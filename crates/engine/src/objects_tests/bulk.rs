@@ -1,7 +1,7 @@
 //! Deletes in bulk.
 
 use bytes::Bytes;
-use holdfast_types::VersionId;
+use holdfast_types::{OperationId, VersionId};
 
 use super::{down, exists, put, with_bucket};
 use crate::{
@@ -73,4 +73,16 @@ async fn each_key_has_its_own_outcome() {
     assert!(matches!(too_many, Err(StoreError::InvalidArgument { .. })));
     let no_bucket = engine.store.delete_objects("none", vec![key("a")]).await;
     assert!(matches!(no_bucket, Err(StoreError::NoSuchBucket { .. })));
+}
+
+/// Goal: a key that is being deleted takes little memory. Each request has up to a thousand under way, and with 7.5 KB
+/// each, memory that the system had to supply anew slowed bulk deletes down. Method: the size of one's future.
+#[tokio::test(start_paused = true)]
+async fn a_delete_under_way_is_small() {
+    let (engine, _nodes) = with_bucket().await;
+    let (objects, buckets) = (&engine.store.objects, &engine.store.buckets);
+    let (stamp, client) = (buckets.scope("b").await.unwrap(), buckets.client_of("b"));
+    let key = key("k");
+    let bytes = size_of_val(&objects.delete_under(stamp, &key, OperationId(1), &client));
+    assert!(bytes <= 5 * 1024, "{bytes} bytes: box what is rare");
 }

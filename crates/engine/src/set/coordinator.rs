@@ -331,8 +331,7 @@ impl<M: Machine> QuorumCoordinator<M> {
 
     /// Waits for the next node's answers, at most until the grace is over.
     async fn hear(&mut self, grace_at: Option<Instant>) -> Step<M::Outcome> {
-        let others = self.drives().up(&self.route).into_iter().any(|shard| !self.asked.has(shard));
-        let timeout = self.timeout.filter(|_| others);
+        let timeout = self.timeout.filter(|_| self.has_unasked());
         let heard = match grace_at.map(task::until).or(timeout) {
             Some(wait) => self.calls.next_within(wait).await,
             None if self.leaves_stuck => self.next_unless_stuck().await,
@@ -376,6 +375,11 @@ impl<M: Machine> QuorumCoordinator<M> {
         }
     }
 
+    /// Whether drives that are up have not been asked.
+    fn has_unasked(&self) -> bool {
+        self.drives().up(&self.route).into_iter().any(|shard| !self.asked.has(shard))
+    }
+
     /// Whether none but stuck drives have not answered, and the set can write without them.
     fn waits_for_stuck(&self) -> bool {
         let drives = self.drives();
@@ -384,6 +388,7 @@ impl<M: Machine> QuorumCoordinator<M> {
     }
 
     fn take(&mut self, round: u32, results: Vec<(u8, DriveResult)>) {
+        self.replies.reserve_exact(results.len());
         for (shard, result) in results {
             self.heard_last = Some(shard);
             let reply = self.reply_of(shard, result);

@@ -169,7 +169,8 @@ impl Set {
         draft: Draft,
     ) -> Result<Ballot, StoreError> {
         let route = self.drives.route(&key)?;
-        self.write_on(scope, &route, version, draft).await
+        // Not by `write_on`: each async function on the way keeps a copy of the draft.
+        Writing::new(self, scope, &route, version).run(draft).await
     }
 
     /// As [`Self::write`], on a route that the caller knows.

@@ -18,7 +18,7 @@ use holdfast_types::{BucketStamp, OperationId, VersionId, limits, quorum::DRIVES
 use tokio::{sync::mpsc, time::Instant};
 
 use crate::{
-    drives::{SetDrives, placement::Route},
+    drives::{SetDrives, messages::Calls, placement::Route},
     task,
 };
 
@@ -84,7 +84,10 @@ pub(crate) async fn settle(drives: &Arc<SetDrives>, notes: Vec<Chosen>) {
             requests.push((note.route.slot_of(shard), DriveRequest::Settle(settle)));
         }
     }
-    drives.ask_slots(requests).await;
+    let mut calls = Calls::default();
+    drives.send_slots(requests, &mut calls);
+    // The answers say nothing: they are not gathered.
+    while calls.next().await.is_some() {}
 }
 
 struct SettleQueue {

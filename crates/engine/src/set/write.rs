@@ -56,14 +56,23 @@ enum AttemptOutcome {
     Again(Draft),
 }
 
+/// An attempt that may have left traces.
+struct UnknownAttempt {
+    machine: Blind,
+    /// Its shape.
+    staged: Arc<Staged>,
+    /// What a client would be told.
+    error: StoreError,
+}
+
 /// One blind write over its attempts.
 pub(super) struct Writing<'a> {
     set: &'a Set,
     scope: BucketStamp,
     route: &'a Route,
     version: VersionId,
-    /// What was attempted before and may have left traces, with its shape and what a client would be told.
-    unknown: Option<(Blind, Arc<Staged>, StoreError)>,
+    /// Boxed, for it is rare and large, and a bulk delete is a thousand writes at once.
+    unknown: Option<Box<UnknownAttempt>>,
     /// Times the set's membership was learnt anew.
     set_changes: u32,
     /// When no more attempts begin: some time after its first turn.
@@ -100,13 +109,14 @@ impl<'a> Writing<'a> {
     async fn attempt(&mut self, draft: Draft, last: bool) -> Result<AttemptOutcome, StoreError> {
         let unknown = self.unknown.take();
         if let Err(below) = self.drives().writable().await {
-            return Err(unknown.map_or(below, |(_, _, error)| error));
+            return Err(unknown.map_or(below, |unknown| unknown.error));
         }
         let traces = unknown.is_some();
-        let staged = self.stage(draft.clone(), unknown.as_ref()).await?;
+        let before = unknown.as_ref().map(|unknown| &unknown.staged);
+        let staged = self.stage(draft.clone(), before).await?;
         let is_other = |before: &Staged| before.draft.operation != staged.draft.operation;
         assert!(
-            unknown.as_ref().is_none_or(|(_, b, _)| Arc::ptr_eq(b, &staged) || is_other(b)),
+            before.is_none_or(|before| Arc::ptr_eq(before, &staged) || is_other(before)),
             "an operation has one shape"
         );
         let locks = &self.set.coordination.locks;
@@ -117,8 +127,9 @@ impl<'a> Writing<'a> {
         let drives = self.drives().seen(self.route);
         let own = staged.own(drives.up);
         let entry = staged.entry(Ballot::ZERO);
-        let machine = match unknown {
-            Some((before, ..)) => before.again(drives, entry, own),
+        // `unknown` lasts to the end of the attempt: its shape holds the body's room in memory.
+        let machine = match &unknown {
+            Some(unknown) => unknown.machine.clone().again(drives, entry, own),
             None => Blind::new(drives, self.version, entry, own),
         };
         let coordinator = QuorumCoordinator::new(self.set, self.scope, self.route, machine);
@@ -141,7 +152,9 @@ impl<'a> Writing<'a> {
             Err(failure @ Failure::Unknown { .. }) if again => {
                 let error = coordinator.explain(failure);
                 tracing::debug!(set = %self.set.index(), %error, "attempted again");
-                self.unknown = Some((coordinator.machine.clone(), staged.clone(), error));
+                let machine = coordinator.machine.clone();
+                self.unknown =
+                    Some(Box::new(UnknownAttempt { machine, staged: staged.clone(), error }));
                 Ok(AttemptOutcome::Again(staged.draft.once_more(self.drives().random.as_ref())))
             }
             Err(failure) => match Box::pin(coordinator.ended(failure, self.version)).await {
@@ -163,12 +176,10 @@ impl<'a> Writing<'a> {
     async fn stage(
         &self,
         draft: Draft,
-        unknown: Option<&(Blind, Arc<Staged>, StoreError)>,
+        before: Option<&Arc<Staged>>,
     ) -> Result<Arc<Staged>, StoreError> {
-        let draft = match unknown {
-            Some((_, staged, _))
-                if staged.is_reshapable() && !staged.is_misshaped(self.drives()) =>
-            {
+        let draft = match before {
+            Some(staged) if staged.is_reshapable() && !staged.is_misshaped(self.drives()) => {
                 return Ok(staged.clone());
             }
             Some(_) => {

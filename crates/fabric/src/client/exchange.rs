@@ -34,7 +34,7 @@ use crate::{
         auth::{Direction, FrameMac},
         fault::CallFault,
         frame::{HEADER_BYTES, MessageReader},
-        sealed::{self, FrameBody, FramePart, PartKind, PartMaker, QueuedPart, Sealer},
+        sealed::{self, FrameBody, FramePart, FrameSigner, PartKind, PartMaker, QueuedPart},
     },
 };
 
@@ -168,8 +168,8 @@ impl Exchange {
         let pending: PendingCalls = Arc::new(Mutex::new(Some(HashMap::new())));
         let stamped = signer.stamp();
         let mac = |direction| FrameMac::new(signer.key(), direction, stamped.number);
-        let sealer = Sealer::new(mac(Direction::Ask), signer.clock());
-        let body = FrameBody::new(Some(opening), waiting, Sending(pending.clone()), sealer);
+        let frame_signer = FrameSigner::new(mac(Direction::Ask), signer.clock());
+        let body = FrameBody::new(Some(opening), waiting, Sending(pending.clone()), frame_signer);
         let request = signed(signer, stamped, EXCHANGE_PATH, &[], Body::new(body));
         let messages = accepted(channel, request).await?;
         let reading = read(messages, mac(Direction::Answer), pending.clone(), broken);

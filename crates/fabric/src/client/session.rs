@@ -36,9 +36,9 @@ struct BulkConnection {
 
 /// A stream's place on its connection, given back when dropped.
 #[derive(Default)]
-pub struct StreamPlace(Arc<AtomicUsize>);
+pub struct StreamPermit(Arc<AtomicUsize>);
 
-impl Drop for StreamPlace {
+impl Drop for StreamPermit {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
@@ -127,11 +127,11 @@ impl ClientSession {
     }
 
     /// The bulk connection with the fewest streams.
-    pub fn bulk(&self) -> (Channel, StreamPlace) {
+    pub fn bulk(&self) -> (Channel, StreamPermit) {
         let least = self.bulk.iter().min_by_key(|c| c.streams.load(Ordering::Relaxed));
         let least = least.expect("a session has bulk connections");
         least.streams.fetch_add(1, Ordering::Relaxed);
-        (least.channel.clone(), StreamPlace(least.streams.clone()))
+        (least.channel.clone(), StreamPermit(least.streams.clone()))
     }
 
     /// Ends the session, because its peer is gone or does not know it any more.

@@ -25,7 +25,7 @@ use crate::{
 
 use super::{
     broken_stream,
-    session::{ClientSession, StreamPlace},
+    session::{ClientSession, StreamPermit},
     signer::{accepted, end_of, signed},
     stream_error,
 };
@@ -42,7 +42,7 @@ struct RemoteUpload {
     answer: MessageReader<Body>,
     /// The error that ended the stream early. Every later call returns it.
     ended: Option<DriveError>,
-    _place: StreamPlace,
+    _place: StreamPermit,
 }
 
 /// Opens an upload. Returns when the node has accepted it.
@@ -259,7 +259,7 @@ mod tests {
             queue,
             answer: MessageReader::new(Body::new(Full::new(message_frame(&reply)))),
             ended: None,
-            _place: StreamPlace::default(),
+            _place: StreamPermit::default(),
         });
         let node = async move {
             assert!(matches!(outgoing.recv().await, Some(OutgoingFrame::Message(..))));

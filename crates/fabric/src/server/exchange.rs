@@ -29,7 +29,7 @@ use crate::{
         auth::{Direction, FrameMac, check_clock},
         fault::malformed,
         frame::MessageReader,
-        sealed::{self, FrameBody, FramePart, PartKind, PartMaker, QueuedPart, Sealer},
+        sealed::{self, FrameBody, FramePart, FrameSigner, PartKind, PartMaker, QueuedPart},
     },
 };
 
@@ -62,10 +62,10 @@ where
     let permit = host.admit_stream()?;
     let (queue, outgoing) = mpsc::channel(CALLS_QUEUED);
     let mac = |direction| FrameMac::new(&admitted.key, direction, admitted.number);
-    let sealer = Sealer::new(mac(Direction::Answer), host.clock().clone());
+    let frame_signer = FrameSigner::new(mac(Direction::Answer), host.clock().clone());
     let serving = Serving { host: host.clone(), queue, mac: mac(Direction::Ask), _permit: permit };
     tokio::spawn(serving.run(messages));
-    Ok(grpc_answer(Body::new(FrameBody::new(None, outgoing, Answering, sealer))))
+    Ok(grpc_answer(Body::new(FrameBody::new(None, outgoing, Answering, frame_signer))))
 }
 
 /// A part of a reply, and the work that yields the rest.

@@ -77,7 +77,7 @@ pub(crate) fn read_request(message: v1::MemberRequest) -> Result<MemberRequest, 
         }),
         Kind::RepairPart(repair) => {
             let (key, version) = read_register(&repair.register)?;
-            MemberRequest::RepairPart(RepairPart {
+            MemberRequest::RepairPart(Box::new(RepairPart {
                 scope: read_scope(repair.scope.as_ref())?,
                 key,
                 version,
@@ -85,7 +85,7 @@ pub(crate) fn read_request(message: v1::MemberRequest) -> Result<MemberRequest, 
                 geometry: value::read_geometry(&repair.geometry)?,
                 shard: ShardIndex(value::narrow(repair.shard, "shard")?),
                 source: read_source(repair.source)?,
-            })
+            }))
         }
     })
 }

@@ -67,6 +67,19 @@ fn at<'a, T>(items: &'a [T], index: u32, field: &'static str) -> Result<&'a T, W
     items.get(index as usize).ok_or(WireError::Malformed(field))
 }
 
+/// Reads each of a list. Collecting results would know no length, and copy what it has whenever it grows.
+fn read_all<M, T>(
+    messages: impl IntoIterator<Item = M, IntoIter: ExactSizeIterator>,
+    mut read: impl FnMut(M) -> Result<T, WireError>,
+) -> Result<Vec<T>, WireError> {
+    let messages = messages.into_iter();
+    let mut all = Vec::with_capacity(messages.len());
+    for message in messages {
+        all.push(read(message)?);
+    }
+    Ok(all)
+}
+
 fn scope(scope: &Scope) -> v1::Scope {
     v1::Scope {
         bucket: value::stamp(&scope.bucket),

@@ -12,7 +12,7 @@ use holdfast_types::{DriveId, DriveIo, DriveState, HybridTime, OperationId, Shar
 
 use super::{
     error::{drive_error, read_drive_error},
-    member,
+    member, read_all,
     values::read_status,
 };
 
@@ -51,10 +51,10 @@ fn reply(reply: &DriveReply) -> v1::DriveReply {
         DriveReply::Pending(items) => {
             Reply::Pending(v1::PendingItems { items: items.iter().map(pending).collect() })
         }
-        DriveReply::Facts(known) => Reply::Facts(facts(known)),
+        DriveReply::Facts(known) => Reply::Facts(Box::new(facts(known))),
         DriveReply::Done => Reply::Done(true),
-        DriveReply::Scrub(status) => Reply::Scrub(super::scrub::status(status)),
-        DriveReply::Member(of_member) => Reply::Member(super::member::reply(of_member)),
+        DriveReply::Scrub(status) => Reply::Scrub(Box::new(super::scrub::status(status))),
+        DriveReply::Member(of_member) => Reply::Member(Box::new(super::member::reply(of_member))),
     };
     v1::DriveReply { reply: Some(kind) }
 }
@@ -71,10 +71,10 @@ fn read_reply(message: v1::DriveReply) -> Result<DriveReply, WireError> {
         Reply::Pending(list) => {
             DriveReply::Pending(list.items.iter().map(read_pending).collect::<Result<_, _>>()?)
         }
-        Reply::Facts(known) => DriveReply::Facts(read_facts(known)?),
+        Reply::Facts(known) => DriveReply::Facts(read_facts(*known)?),
         Reply::Done(_) => DriveReply::Done,
         Reply::Scrub(status) => DriveReply::Scrub(Box::new(super::scrub::read_status(&status)?)),
-        Reply::Member(of_member) => DriveReply::Member(super::member::read_reply(of_member)?),
+        Reply::Member(of_member) => DriveReply::Member(super::member::read_reply(*of_member)?),
     })
 }
 
@@ -102,7 +102,7 @@ fn read_view(message: v1::KeyView) -> Result<KeyView, WireError> {
     let mut registers = Registers::with_capacity(message.registers.len());
     for register in message.registers {
         let version = value::read_version(&register.version)?;
-        let entries = register.entries.iter().map(read_held).collect::<Result<_, _>>()?;
+        let entries = read_all(&register.entries, read_held)?;
         if registers.insert(version, RegisterState { entries }).is_some() {
             return Err(WireError::Malformed("view: a version named twice"));
         }
@@ -170,13 +170,10 @@ fn page(page: &ScanPage) -> v1::ScanPage {
 }
 
 fn read_page(message: v1::ScanPage) -> Result<ScanPage, WireError> {
-    // There may be a thousand of them. Collecting into a `Result` would grow the vector step by step, with a copy each
-    // time.
-    let mut keys = Vec::with_capacity(message.keys.len());
-    for v1::ScannedKey { name, view } in message.keys {
-        let view = read_view(view.ok_or(WireError::Missing("view"))?)?;
-        keys.push(ScannedKey { name, view });
-    }
+    let key = |v1::ScannedKey { name, view }| {
+        Ok(ScannedKey { name, view: read_view(view.ok_or(WireError::Missing("view"))?)? })
+    };
+    let keys = read_all(message.keys, key)?;
     Ok(ScanPage {
         keys,
         gaps: message.gaps.into_iter().map(member::read_gap).collect(),

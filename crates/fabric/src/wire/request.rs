@@ -14,7 +14,7 @@ use holdfast_types::{
 };
 
 use super::{
-    Tables, at, read_scope, scope,
+    Tables, at, read_all, read_scope, scope,
     values::{operation, read_source, source},
 };
 
@@ -52,7 +52,7 @@ pub fn read_call(message: v1::CallRequest) -> Result<CallParts, WireError> {
         let command = request.request.ok_or(WireError::Missing("request"))?;
         Ok((drive, read.request(command)?))
     };
-    let batch = message.requests.into_iter().map(one).collect::<Result<_, WireError>>()?;
+    let batch = read_all(message.requests, one)?;
     Ok((Duration::from_micros(message.deadline_micros), batch))
 }
 
@@ -245,8 +245,8 @@ impl DecodedRecords {
             return Err(WireError::TooLong("records"));
         }
         Ok(Self {
-            keys: keys.iter().map(|key| value::read_key(key)).collect::<Result<_, _>>()?,
-            entries: entries.iter().map(|e| value::read_entry(e)).collect::<Result<_, _>>()?,
+            keys: read_all(keys, |key| value::read_key(key))?,
+            entries: read_all(entries, |entry| value::read_entry(entry))?,
         })
     }
 

@@ -83,12 +83,12 @@ impl FramePart {
 }
 
 /// Makes the frames of one direction of a stream.
-pub(crate) struct Sealer {
+pub(crate) struct FrameSigner {
     mac: FrameMac,
     clock: Arc<dyn Clock>,
 }
 
-impl Sealer {
+impl FrameSigner {
     /// Frames under `mac`, stamped by `clock`.
     pub const fn new(mac: FrameMac, clock: Arc<dyn Clock>) -> Self {
         Self { mac, clock }
@@ -149,7 +149,7 @@ pub(crate) struct FrameBody<L: PartMaker> {
     opening: Option<Bytes>,
     queue: mpsc::Receiver<QueuedPart<L::Item>>,
     leaving: L,
-    sealer: Sealer,
+    frame_signer: FrameSigner,
     end: Option<Status>,
     ended: bool,
 }
@@ -160,9 +160,9 @@ impl<L: PartMaker> FrameBody<L> {
         opening: Option<Bytes>,
         queue: mpsc::Receiver<QueuedPart<L::Item>>,
         leaving: L,
-        sealer: Sealer,
+        frame_signer: FrameSigner,
     ) -> Self {
-        Self { opening, queue, leaving, sealer, end: None, ended: false }
+        Self { opening, queue, leaving, frame_signer, end: None, ended: false }
     }
 
     /// The waiting parts, up to a frame's size; pending when there are none. An end that follows them is kept.
@@ -203,7 +203,7 @@ impl<L: PartMaker + Unpin> Body for FrameBody<L> {
         }
         let parts = ready!(self.poll_parts(cx));
         if !parts.is_empty() {
-            return Poll::Ready(Some(Ok(Frame::data(self.sealer.seal(&parts)))));
+            return Poll::Ready(Some(Ok(Frame::data(self.frame_signer.seal(&parts)))));
         }
         self.ended = true;
         let end = self.end.take().expect("no parts and not pending: the end was met");
@@ -240,9 +240,9 @@ mod tests {
     #[test]
     fn frames_open_once_in_order_and_unchanged() {
         let (mac, mut theirs) = macs();
-        let mut sealer = Sealer::new(mac, Arc::new(ManualClock::at(5)));
+        let mut frame_signer = FrameSigner::new(mac, Arc::new(ManualClock::at(5)));
         let frames: Vec<Bytes> = (1..4)
-            .map(|n| sealer.seal(&[call(n).0, call(300 * n).0]).slice(HEADER_BYTES..))
+            .map(|n| frame_signer.seal(&[call(n).0, call(300 * n).0]).slice(HEADER_BYTES..))
             .collect();
         let skipped = open(&mut macs().1, frames[1].clone());
         assert!(skipped.is_err(), "a frame was left out");
@@ -282,9 +282,9 @@ mod tests {
     async fn what_waits_together_leaves_together() {
         use http_body_util::BodyExt;
         let (mac, mut theirs) = macs();
-        let sealer = Sealer::new(mac, Arc::new(ManualClock::at(5)));
+        let frame_signer = FrameSigner::new(mac, Arc::new(ManualClock::at(5)));
         let (sender, queue) = mpsc::channel(16);
-        let mut body = FrameBody::new(None, queue, Plain, sealer);
+        let mut body = FrameBody::new(None, queue, Plain, frame_signer);
         for batch in [vec![1], vec![2, 0, 3, 4], vec![5]] {
             for n in &batch {
                 sender.try_send(Ok(*n)).expect("room");

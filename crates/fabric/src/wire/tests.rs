@@ -154,7 +154,7 @@ fn members() -> Vec<MemberRequest> {
             end: Some(Bytes::from_static(b"e")),
             limit: 7,
         }),
-        MemberRequest::RepairPart(RepairPart {
+        MemberRequest::RepairPart(Box::new(RepairPart {
             scope: scope(),
             key: part,
             version: VersionId(5),
@@ -162,7 +162,7 @@ fn members() -> Vec<MemberRequest> {
             geometry: Geometry::new(3, 5, 1 << 20),
             shard: ShardIndex(4),
             source: ShardSource::Inline(Bytes::from_static(b"shard")),
-        }),
+        })),
     ]
 }
 

@@ -2,7 +2,7 @@
 
 use super::*;
 
-fn from(place: &ConnectionPlace) -> bool {
+fn from(place: &ConnectionPermit) -> bool {
     place.0.clients.present.lock().staying.contains_key(&place.0.number)
 }
 

@@ -25,7 +25,7 @@ use tokio::{
 
 use crate::host::{
     actor::{RequestBatch, Requests},
-    gather::{Gather, Gathering},
+    gather::{Gather, Gathering, RequestPermits},
     supervisor::{DriveRoute, DriveRoutes, NodeShared},
 };
 
@@ -69,7 +69,7 @@ impl LocalNode {
     async fn admit_batch(
         &self,
         batch: &[(DriveId, DriveRequest)],
-    ) -> Result<Vec<Vec<OwnedSemaphorePermit>>, &'static str> {
+    ) -> Result<Vec<RequestPermits>, &'static str> {
         let bytes: usize = batch.iter().map(|(_, request)| log_bytes(request)).sum();
         if batch.len() > limits::BATCH_REQUESTS_MAX || bytes > self.shared.limits.inline_bytes {
             return Err("the request is larger than a node takes");
@@ -77,8 +77,8 @@ impl LocalNode {
         let mut operations = Self::admit(&self.shared.operations, batch.len()).await?;
         let mut bytes = Self::admit(&self.shared.inline_bytes, bytes).await?;
         let part = |(_, request): &(DriveId, DriveRequest)| {
-            let operation = operations.split(1);
-            operation.into_iter().chain(bytes.split(log_bytes(request))).collect()
+            let brought = Some(log_bytes(request)).filter(|brought| *brought > 0);
+            [operations.split(1), brought.and_then(|brought| bytes.split(brought))]
         };
         Ok(batch.iter().map(part).collect())
     }
@@ -117,6 +117,8 @@ impl LocalNode {
         gather: &Arc<Gather>,
     ) {
         let mut asked: Vec<(&DriveRoute, Requests)> = Vec::with_capacity(routes.seats.len());
+        // Requests are large, and a list that grows copies them: each begins with room for an even share.
+        let share = batch.len().div_ceil(routes.seats.len().max(1));
         for (index, (drive, request)) in batch.into_iter().enumerate() {
             let reply = gather.reply(index, drive);
             match routes.route_to(drive) {
@@ -125,7 +127,11 @@ impl LocalNode {
                         let item = (request, reply.completion(permit));
                         match asked.iter_mut().find(|(other, _)| std::ptr::eq(*other, route)) {
                             Some((_, requests)) => requests.push(item),
-                            None => asked.push((route, vec![item])),
+                            None => {
+                                let mut requests = Vec::with_capacity(share);
+                                requests.push(item);
+                                asked.push((route, requests));
+                            }
                         }
                     }
                     // Its siblings are not held up by it.

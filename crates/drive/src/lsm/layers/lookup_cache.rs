@@ -18,8 +18,9 @@ const SINGLES_MAX: usize = 16;
 const VERSION_BYTES: usize = 16;
 
 /// The registers of one key by version, all there are.
-#[derive(Debug)]
+#[derive(Default, Debug)]
 struct SeenRegisters {
+    /// The encoded key; empty when none was looked up.
     prefix: Vec<u8>,
     found: Vec<([u8; VERSION_BYTES], Found)>,
 }
@@ -27,14 +28,21 @@ struct SeenRegisters {
 impl SeenRegisters {
     /// The version of a register that is one of them.
     fn version_of(&self, register: &[u8]) -> Option<[u8; VERSION_BYTES]> {
-        register.strip_prefix(&self.prefix[..])?.try_into().ok()
+        let version = register.strip_prefix(&self.prefix[..]).filter(|_| !self.prefix.is_empty());
+        version?.try_into().ok()
+    }
+
+    /// Forgets them, and keeps their room for the next key.
+    fn clear(&mut self) {
+        self.prefix.clear();
+        self.found.clear();
     }
 }
 
 /// What was looked up, as it stands by what was put since.
 #[derive(Default, Debug)]
 pub(crate) struct LookupCache {
-    registers: Option<SeenRegisters>,
+    registers: SeenRegisters,
     singles: Vec<(Bytes, Found)>,
     /// Keys beyond [`SINGLES_MAX`]: the places of an object's parts.
     more: HashMap<Bytes, Found>,
@@ -47,7 +55,7 @@ impl LookupCache {
         if let Some(found) = single.or_else(|| self.more.get(key)) {
             return Some(found.clone());
         }
-        let registers = self.registers.as_ref()?;
+        let registers = &self.registers;
         let version = registers.version_of(key)?;
         let found = registers.found.iter().find(|(seen, _)| *seen == version);
         Some(found.map(|(_, found)| found.clone()).unwrap_or_default())
@@ -65,12 +73,14 @@ impl LookupCache {
 
     /// Takes note of all registers of the key that encodes as `prefix`.
     pub(crate) fn note_registers(&mut self, prefix: &[u8], found: &[(Bytes, Found)]) {
-        let mut registers = SeenRegisters { prefix: prefix.to_vec(), found: Vec::new() };
-        let versions = found
-            .iter()
-            .filter_map(|(register, found)| Some((registers.version_of(register)?, found.clone())));
-        registers.found = versions.collect();
-        self.registers = Some(registers);
+        debug_assert!(!prefix.is_empty(), "no key encodes as nothing");
+        let registers = &mut self.registers;
+        registers.clear();
+        registers.prefix.extend_from_slice(prefix);
+        for (register, found) in found {
+            let version = registers.version_of(register);
+            registers.found.extend(version.map(|version| (version, found.clone())));
+        }
     }
 
     /// What is held for a key is this from now on.
@@ -80,7 +90,7 @@ impl LookupCache {
             *seen = found;
             return;
         }
-        let Some(registers) = &mut self.registers else { return };
+        let registers = &mut self.registers;
         let Some(version) = registers.version_of(key) else { return };
         match registers.found.iter_mut().find(|(seen, _)| *seen == version) {
             Some((_, seen)) => *seen = found,
@@ -90,9 +100,11 @@ impl LookupCache {
 
     /// Another decision begins, or what layers hold has changed otherwise.
     pub(crate) fn clear(&mut self) {
-        self.registers = None;
+        self.registers.clear();
         self.singles.clear();
         // With its room: few decisions need any.
-        self.more = HashMap::new();
+        if !self.more.is_empty() {
+            self.more = HashMap::new();
+        }
     }
 }

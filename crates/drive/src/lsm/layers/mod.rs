@@ -15,11 +15,11 @@ use itertools::{EitherOrBoth, Itertools};
 use parking_lot::Mutex;
 
 pub use self::memtable::{Memtable, MemtableEntry};
-pub use crate::lsm::base::{Base, BaseError, BasePage};
+pub use crate::lsm::base::{Base, BaseError, BasePage, Missing};
 
 use crate::{
     lsm::{
-        prefetched::{KeyRegisters, Missing, Prefetched},
+        prefetched::{KeyRegisters, Prefetched},
         rot::RotRanges,
         runs::RottenRange,
     },
@@ -80,6 +80,8 @@ pub(crate) struct Layers {
     /// What the decision being made has looked up.
     looked_up: Mutex<LookupCache>,
     generation: u64,
+    /// The value of all pending items.
+    pending: Arc<Value>,
 }
 
 impl Layers {
@@ -97,6 +99,7 @@ impl Layers {
             prefetched: Prefetched::default(),
             looked_up: Mutex::default(),
             generation: 0,
+            pending: Arc::new(Value::Pending),
         }
     }
 
@@ -123,9 +126,18 @@ impl Layers {
         &self.memtable
     }
 
+    /// Roughly the memory of all that is in no run yet: the memtable, and the one that is being written.
+    #[must_use]
+    pub(crate) fn weight(&self) -> u64 {
+        self.memtable.weight() + self.flushing.as_ref().map_or(0, |flushing| flushing.weight())
+    }
+
     /// Puts or removes a key. `was_absent` tells that nothing was held for it.
     pub fn put(&mut self, key: Bytes, value: Option<Value>, basis: u64, was_absent: bool) {
-        let value = value.map(Arc::new);
+        let value = value.map(|value| match value {
+            Value::Pending => self.pending.clone(),
+            value => Arc::new(value),
+        });
         self.looked_up.get_mut().put(&key, Found { value: value.clone(), basis });
         self.memtable.put(key, value, basis, was_absent && !self.replaying);
     }
@@ -303,13 +315,14 @@ impl Layers {
         Ok(found)
     }
 
-    /// All registers of the key that encodes as `prefix`.
+    /// All registers of the key that encodes as `prefix`, in order. Those that a memtable has removed are among them, with no value.
     ///
     /// # Errors
     /// When the base cannot say.
-    pub fn key(&self, prefix: &[u8]) -> Result<Page, BaseError> {
-        let end = prefix_end(prefix);
-        self.check_shown(prefix, end.as_deref())?;
+    pub fn key(&self, prefix: &[u8]) -> Result<Vec<(Bytes, Found)>, BaseError> {
+        if !self.rot.is_empty() {
+            self.check_shown(prefix, prefix_end(prefix).as_deref())?;
+        }
         let below = self.base_key(prefix)?.into_iter();
         let below = below.map(|(key, value)| (key, Found { value: Some(value), basis: 0 }));
         // A key has few registers.
@@ -324,12 +337,11 @@ impl Layers {
                 }
             }
         }
+        debug_assert!(found.is_sorted_by(|a, b| a.0 < b.0), "each register once, in order");
         if !self.replaying {
             self.looked_up.lock().note_registers(prefix, &found);
         }
-        let basis = found.iter().map(|(_, found)| found.basis).max().unwrap_or(0);
-        let items = found.into_iter().filter_map(|(key, found)| Some((key, found.value?)));
-        Ok(Page { items: items.collect(), basis, ..Page::default() })
+        Ok(found)
     }
 
     /// Records from `start` on, below `end`: some `wanted` of them. [`Page::next`] says where to go

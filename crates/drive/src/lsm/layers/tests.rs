@@ -121,8 +121,9 @@ proptest! {
             let (key, held) = (key(number), expected.get(&key(number)));
             let single = layers.get(&key).expect("a base in memory").value;
             prop_assert_eq!(single.as_deref(), held);
-            let all = layers.key(&key).expect("a base in memory").items;
-            prop_assert_eq!(all.first().map(|(_, value)| &**value), held);
+            let all = layers.key(&key).expect("a base in memory");
+            let all: Vec<_> = all.iter().filter_map(|(_, found)| found.value.as_deref()).collect();
+            prop_assert_eq!(all.first().copied(), held);
             prop_assert_eq!(all.len(), usize::from(held.is_some()));
         }
     }

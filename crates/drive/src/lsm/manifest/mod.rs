@@ -95,14 +95,14 @@ struct Kept {
     maps: MapRefs,
     /// What is there; of the newest one alone.
     volumes: RecordedBlocks,
-    segments: segments::Table,
+    segments: segments::SegmentTable,
 }
 
 impl Kept {
     fn of(checkpoint: &Checkpoint, maps: MapRefs, segments: segments::SegmentPages) -> Self {
         let runs = checkpoint.runs.iter().map(|run| run.id).collect();
         let volumes = checkpoint.volumes.clone();
-        let segments = segments::Table { pages: segments, map: checkpoint.segments.clone() };
+        let segments = segments::SegmentTable { pages: segments, map: checkpoint.segments.clone() };
         Self { sequence: checkpoint.sequence, log: checkpoint.log, runs, maps, volumes, segments }
     }
 }

@@ -50,7 +50,7 @@ pub type SegmentPages = BTreeMap<u32, SegmentPage>;
 
 /// The table of a kept manifest.
 #[derive(Debug)]
-pub struct Table {
+pub struct SegmentTable {
     /// Where it is.
     pub pages: SegmentPages,
     /// What it says.
@@ -79,7 +79,7 @@ pub fn store<'a>(
     disk: &dyn Disk,
     drive: DriveId,
     map: &SegmentMap,
-    kept: impl Iterator<Item = &'a Table> + Clone,
+    kept: impl Iterator<Item = &'a SegmentTable> + Clone,
     unread: &BTreeSet<u32>,
 ) -> Result<SegmentPages, DiskError> {
     let mut pages = SegmentPages::new();
@@ -239,7 +239,7 @@ mod tests {
 
     const DRIVE: DriveId = DriveId(5);
 
-    fn table(disk: &SimDisk, map: &SegmentMap, kept: &[Table]) -> Table {
+    fn table(disk: &SimDisk, map: &SegmentMap, kept: &[SegmentTable]) -> SegmentTable {
         let pages = store(disk, DRIVE, map, kept.iter(), &BTreeSet::new()).unwrap();
         let mut out = Writer::with_capacity(0);
         encode(map, &pages, &mut out);
@@ -247,7 +247,7 @@ mod tests {
         let (stands, named) = decode(&mut Reader::new(&bytes)).unwrap();
         let read = if named.is_empty() { stands } else { load(disk, DRIVE, &named).unwrap().0 };
         assert!(read == *map && named == pages);
-        Table { pages, map: map.clone() }
+        SegmentTable { pages, map: map.clone() }
     }
 
     /// Goal: what a manifest writes of a long table grows with what changed, and what the one before names stays as it was; a

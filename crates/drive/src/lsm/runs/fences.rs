@@ -1,4 +1,4 @@
-//! Fences: where each block of a run lies, and a key that parts it from the block before.
+//! Fence keys: where each block of a run lies, and a key that parts it from the block before.
 //!
 //! In memory for as long as the run is open, one a block, and there are millions of blocks: a fence is as short
 //! as it can be ([`fence_key`]), and of its key only what it does not share with the fence before is kept, so that
@@ -12,7 +12,7 @@ use holdfast_types::{
 
 use super::format::{BLOCK_BYTES_MAX, CHECKSUM_BYTES, KEY_BYTES_MAX, shared_bytes};
 
-/// Fences of which the first is whole: a search goes over half of them, some tenths of a microsecond.
+/// Fence keys of which the first is whole: a search goes over half of them, some tenths of a microsecond.
 const GROUP: usize = 16;
 
 /// No fence is longer in the file.
@@ -21,7 +21,7 @@ const FENCE_BYTES_MAX: usize = KEY_BYTES_MAX + 64;
 /// What a fence takes in memory, unless names are long and unlike each other.
 const USUAL_FENCE_BYTES: usize = 24;
 
-/// Fences that room is made for on a footer's word: those of 130 GB. More find room as they come.
+/// Fence keys that room is made for on a footer's word: those of 130 GB. More find room as they come.
 const EXPECTED_MAX: u64 = 1 << 24;
 
 /// Keyspace and bucket, with which a register's key begins.
@@ -63,7 +63,7 @@ pub(crate) struct BlockAt {
 
 /// The fences of a run.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Fences {
+pub(crate) struct FenceKeys {
     groups: Vec<FenceGroup>,
     /// Of each fence: length of its block varint; bytes that its key shares with the one before varint, 0 for the
     /// first of a group; the rest of the key blob.
@@ -80,7 +80,7 @@ struct FenceGroup {
     begin: u64,
 }
 
-impl Fences {
+impl FenceKeys {
     /// Adds the next block, which adjoins the last. Keys rise; this one has `shared` bytes of the one before, and no more.
     #[inline]
     fn push(&mut self, len: u32, key: &[u8], mut shared: usize) {
@@ -215,10 +215,10 @@ impl FenceCursor<'_> {
     }
 }
 
-/// Fences of a run that is written.
+/// Fence keys of a run that is written.
 #[derive(Debug, Default)]
 pub(crate) struct FencesWriter {
-    fences: Fences,
+    fences: FenceKeys,
     /// The key of the last fence.
     last: Vec<u8>,
     /// The highest ballot of each block.
@@ -235,7 +235,7 @@ impl FencesWriter {
 
     /// What was pushed.
     #[cfg(test)]
-    pub(super) const fn fences(&self) -> &Fences {
+    pub(super) const fn fences(&self) -> &FenceKeys {
         &self.fences
     }
 
@@ -273,7 +273,7 @@ impl FencesWriter {
 /// Reads the form of the file, in pieces of any length.
 #[derive(Debug)]
 pub(crate) struct FencesReader {
-    fences: Fences,
+    fences: FenceKeys,
     count: u64,
     /// The key of the last fence.
     last: Vec<u8>,
@@ -289,7 +289,7 @@ impl FencesReader {
         let expected = count.min(EXPECTED_MAX) as usize;
         let groups = Vec::with_capacity(expected.div_ceil(GROUP));
         let bytes = Vec::with_capacity(expected * USUAL_FENCE_BYTES);
-        let fences = Fences { groups, bytes, ..Fences::default() };
+        let fences = FenceKeys { groups, bytes, ..FenceKeys::default() };
         Self { fences, count, last: Vec::new(), rest: Vec::new() }
     }
 
@@ -332,7 +332,7 @@ impl FencesReader {
     ///
     /// # Errors
     /// [`CodecError`].
-    pub fn finish(mut self, end: u64) -> Result<Fences, CodecError> {
+    pub fn finish(mut self, end: u64) -> Result<FenceKeys, CodecError> {
         let mut input = Reader::new(&self.rest);
         input.blob()?;
         input.finish()?;
@@ -349,7 +349,7 @@ impl FencesReader {
 fn take_fence<'a>(
     input: &mut Reader<'a>,
     last: &[u8],
-    fences: &mut Fences,
+    fences: &mut FenceKeys,
 ) -> Result<&'a [u8], CodecError> {
     let (offset, len, key) = (input.varint()?, input.varint()?, input.blob()?);
     Ballot::decode(input)?;

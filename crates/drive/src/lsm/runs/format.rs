@@ -13,7 +13,7 @@
 //! ```
 //!
 //! `shared` bytes of a key are those of the item before it in the block. Every checksum is XXH3-128,
-//! seeded by drive, run and place ([`RunSeal`]), so that another run's bytes never verify.
+//! seeded by drive, run and place ([`RunSalt`]), so that another run's bytes never verify.
 
 use std::ops::Range;
 
@@ -53,29 +53,29 @@ pub enum RunPart {
     /// A data block.
     Block(u64),
     /// The fences.
-    Fences,
+    FenceKeys,
     /// The filter.
     Filter,
     /// The footer.
     Footer,
 }
 
-/// Seals the parts of one run.
+/// What goes into the checksums of one run's parts, so that those of another never verify.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct RunSeal {
+pub(crate) struct RunSalt {
     /// The drive.
     pub drive: DriveId,
     /// The run.
     pub run: RunId,
 }
 
-impl RunSeal {
+impl RunSalt {
     /// Begins the checksum of a part that is not in memory at once.
     #[must_use]
     pub fn begin(self, place: RunPart) -> PartChecksum {
         let (kind, number) = match place {
             RunPart::Block(number) => (0_u8, number),
-            RunPart::Fences => (1, 0),
+            RunPart::FenceKeys => (1, 0),
             RunPart::Filter => (2, 0),
             RunPart::Footer => (3, 0),
         };
@@ -290,7 +290,7 @@ pub(crate) struct Footer {
 impl Footer {
     /// The sealed form: [`FOOTER_BYTES`].
     #[must_use]
-    pub fn to_bytes(&self, seal: RunSeal) -> Vec<u8> {
+    pub fn to_bytes(&self, seal: RunSalt) -> Vec<u8> {
         let mut out = Writer::with_capacity(FOOTER_BYTES);
         out.raw(&MAGIC);
         out.id(seal.drive.to_bytes());
@@ -321,7 +321,7 @@ impl Footer {
     ///
     /// # Errors
     /// [`CodecError`] when the bytes are not the footer of this run of this drive.
-    pub fn from_bytes(bytes: &[u8], seal: RunSeal) -> Result<Self, CodecError> {
+    pub fn from_bytes(bytes: &[u8], seal: RunSalt) -> Result<Self, CodecError> {
         let body = seal.open(RunPart::Footer, bytes).ok_or(CodecError::Unknown("footer"))?;
         let mut input = Reader::new(body);
         if input.array::<8>()? != MAGIC {

@@ -19,13 +19,13 @@ use crate::{
 use super::{
     fences::{FencesReader, FencesWriter},
     filter::{FilterBuilder, Probe, filtered_part},
-    format::{BlockItems, CHECKSUM_BYTES, FOOTER_BYTES, Footer, RunPart, RunSeal, push_item},
+    format::{BlockItems, CHECKSUM_BYTES, FOOTER_BYTES, Footer, RunPart, RunSalt, push_item},
     *,
 };
 
 const DRIVE: DriveId = DriveId(7);
 const RUN: RunId = RunId(3);
-const SEAL: RunSeal = RunSeal { drive: DRIVE, run: RUN };
+const SEAL: RunSalt = RunSalt { drive: DRIVE, run: RUN };
 
 /// Items of `count` keys that share much and little.
 fn items(count: u64) -> Vec<RunItem> {
@@ -125,7 +125,7 @@ impl Parts {
             all.extend(part);
         };
         self.blocks.iter().enumerate().for_each(|(n, block)| add(RunPart::Block(n as u64), block));
-        add(RunPart::Fences, &self.fences);
+        add(RunPart::FenceKeys, &self.fences);
         add(RunPart::Filter, &self.filter);
         add(RunPart::Footer, &self.footer);
         all

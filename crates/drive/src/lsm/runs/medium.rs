@@ -87,7 +87,8 @@ impl Run {
             other => other?,
         }
         let Ok(footer) = Footer::from_bytes(&bytes, self.seal) else { return Ok(None) };
-        for (place, span) in [(RunPart::Fences, footer.fences), (RunPart::Filter, footer.filter)] {
+        for (place, span) in [(RunPart::FenceKeys, footer.fences), (RunPart::Filter, footer.filter)]
+        {
             let piece = self.env.sizes.io_bytes;
             if !read_section(&*body.file, (self.seal, place), span, piece, |_| true)? {
                 return Ok(None);

@@ -12,9 +12,9 @@ use crate::{
 
 use super::{
     ReadMode, RottenRange, RunEnv, RunError, RunItem, RunMeta,
-    fences::{Fences, FencesReader},
+    fences::{FenceKeys, FencesReader},
     filter::{Filter, Probe},
-    format::{BlockItems, FOOTER_BYTES, Footer, RunPart, RunSeal},
+    format::{BlockItems, FOOTER_BYTES, Footer, RunPart, RunSalt},
     section::{SectionSpan, read_section},
 };
 
@@ -22,7 +22,7 @@ use super::{
 /// [`RunError::Rotten`] for the whole range that the manifest knows of it.
 pub struct Run {
     pub(crate) meta: RunMeta,
-    pub(crate) seal: RunSeal,
+    pub(crate) seal: RunSalt,
     pub(crate) body: Option<RunFile>,
     pub(crate) env: Arc<RunEnv>,
     /// Rot that was met, each range once.
@@ -31,7 +31,7 @@ pub struct Run {
 
 pub(crate) struct RunFile {
     pub file: Arc<dyn DiskFile>,
-    pub fences: Fences,
+    pub fences: FenceKeys,
     filter: Option<Filter>,
 }
 
@@ -42,7 +42,7 @@ impl Run {
     /// # Errors
     /// [`RunError::Disk`] when the device fails.
     pub fn open(env: Arc<RunEnv>, meta: RunMeta) -> Result<Self, RunError> {
-        let seal = RunSeal { drive: env.drive, run: meta.id };
+        let seal = RunSalt { drive: env.drive, run: meta.id };
         let body = match open_body(&env, seal, &meta) {
             Err(error) if error.means_rot() => None,
             other => other?,
@@ -209,7 +209,7 @@ fn just_after(key: &[u8]) -> Bytes {
 
 /// Reads footer, fences and filter; `None` when footer or fences are rotten. A rotten filter is
 /// done without. Nothing but the file's own length bounds them.
-fn open_body(env: &RunEnv, seal: RunSeal, meta: &RunMeta) -> Result<Option<RunFile>, DiskError> {
+fn open_body(env: &RunEnv, seal: RunSalt, meta: &RunMeta) -> Result<Option<RunFile>, DiskError> {
     let file = env.disk.open(&meta.id.path(), Access::Cached)?;
     let Some(at) = meta.bytes.checked_sub(FOOTER_BYTES as u64) else { return Ok(None) };
     let mut bytes = vec![0; FOOTER_BYTES];
@@ -223,7 +223,7 @@ fn open_body(env: &RunEnv, seal: RunSeal, meta: &RunMeta) -> Result<Option<RunFi
     }
     let mut fences = FencesReader::new(footer.blocks);
     let take = |piece: &[u8]| fences.take(piece).is_ok();
-    if !read_section(&*file, (seal, RunPart::Fences), footer.fences, piece, take)? {
+    if !read_section(&*file, (seal, RunPart::FenceKeys), footer.fences, piece, take)? {
         return Ok(None);
     }
     let Ok(fences) = fences.finish(footer.fences.0) else { return Ok(None) };

@@ -6,7 +6,7 @@
 
 use crate::device::{AlignedBuf, DiskError, DiskErrorKind, DiskFile};
 
-use super::format::{CHECKSUM_BYTES, RunPart, RunSeal};
+use super::format::{CHECKSUM_BYTES, RunPart, RunSalt};
 
 /// Where a section lies: offset, and length with its checksum.
 pub type SectionSpan = (u64, u64);
@@ -18,7 +18,7 @@ pub type SectionSpan = (u64, u64);
 /// When the device fails.
 pub(crate) fn read_section(
     file: &dyn DiskFile,
-    (seal, place): (RunSeal, RunPart),
+    (seal, place): (RunSalt, RunPart),
     (offset, len): SectionSpan,
     piece_bytes: usize,
     mut take: impl FnMut(&[u8]) -> bool,

@@ -15,7 +15,7 @@ use super::{
     fences::{FencesWriter, fence_key},
     filter::FilterBuilder,
     format::{
-        BLOCK_BYTES_TARGET_MAX, Footer, KEY_BYTES_MAX, PartChecksum, RunPart, RunSeal, push_item,
+        BLOCK_BYTES_TARGET_MAX, Footer, KEY_BYTES_MAX, PartChecksum, RunPart, RunSalt, push_item,
     },
     section::SectionSpan,
 };
@@ -25,7 +25,7 @@ use super::{
 pub struct RunWriter {
     env: Arc<RunEnv>,
     file: Arc<dyn DiskFile>,
-    seal: RunSeal,
+    seal: RunSalt,
     filter: FilterBuilder,
     fences: FencesWriter,
     block: Writer,
@@ -61,7 +61,7 @@ impl RunWriter {
         };
         Ok(Self {
             file,
-            seal: RunSeal { drive: env.drive, run: id },
+            seal: RunSalt { drive: env.drive, run: id },
             filter: FilterBuilder::for_keys(items_max),
             fences: FencesWriter::default(),
             block: Writer::new(),
@@ -175,7 +175,7 @@ impl RunWriter {
         }
         let (fences, last) = (std::mem::take(&mut self.fences), self.meta.last.clone());
         let blocks = fences.blocks();
-        let fences = self.section(RunPart::Fences, |run, sealing| {
+        let fences = self.section(RunPart::FenceKeys, |run, sealing| {
             fences.write(&last, |piece| {
                 sealing.update(piece);
                 run.put(piece)

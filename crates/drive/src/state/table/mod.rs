@@ -164,10 +164,11 @@ impl Table {
     /// # Errors
     /// When the base cannot say.
     pub(crate) fn encoded_key(&self, key: &[u8]) -> Result<KeyFound, BaseError> {
-        let page = self.layers.key(key)?;
-        let mut found = KeyFound { basis: page.basis, ..KeyFound::default() };
-        for (register, value) in page.items {
-            let Some((version, record)) = as_register(&register, &value) else { continue };
+        let mut found = KeyFound::default();
+        for (register, Found { value, basis }) in &self.layers.key(key)? {
+            found.basis = found.basis.max(*basis);
+            let held = value.as_ref().and_then(|value| as_register(register, value));
+            let Some((version, record)) = held else { continue };
             found.state.registers.insert(version, record.state.clone());
         }
         Ok(found)

@@ -1,4 +1,4 @@
-//! Fences in memory and in the file.
+//! Fence keys in memory and in the file.
 
 use std::collections::BTreeSet;
 
