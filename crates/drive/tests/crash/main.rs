@@ -127,3 +127,12 @@ fn rot_is_an_error_never_another_answer() {
     let many = from_env("HOLDFAST_SEED").is_none() && from_env("HOLDFAST_SEQUENCES").is_none();
     assert!(!many || recounted > 100, "sequences have to meet rot in runs");
 }
+
+/// Goal: a pass of the scrub under which a run rots is not called complete. Method: two sequences beyond those of CI. In the
+/// first the pass owes shards that rot took. In the second it owed too little, and was called complete.
+#[test]
+fn no_pass_under_which_a_run_rots_is_complete() {
+    for seed in [1_006_847, 1_091_983] {
+        World::new(seed, Plan::Rot).run();
+    }
+}

@@ -16,7 +16,9 @@ use holdfast_drive_api::{
     RotRange, ShardRead, ShardSource, scrub::ScrubPhase,
 };
 use holdfast_register::ShardStatus;
-use holdfast_types::{DriveState, Geometry, OperationId, RegisterKey, SetEpoch, SetIndex};
+use holdfast_types::{
+    DriveState, Geometry, OperationId, RegisterKey, ScrubOrder, SetEpoch, SetIndex,
+};
 
 use crate::{
     model::Model,
@@ -262,6 +264,10 @@ impl World {
             let filled = self.ask_member(MemberRequest::Filled(Filled { epoch, ranges }));
             assert_eq!(filled, Ok(DriveReply::Done), "seed {seed}");
         }
+        self.background();
+        if self.drive().audit().is_err_and(|cause| cause.starts_with("what the scrub owes")) {
+            self.pass_ends_incomplete();
+        }
         for _ in 0..2 {
             self.background();
             let audit = self.drive().audit().and_then(|()| self.drive().audit_blocks());
@@ -271,6 +277,22 @@ impl World {
             self.drive = Some(self.open().unwrap_or_else(|error| panic!("seed {seed}: {error}")));
         }
         RECOUNTED.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// The ledger of a pass that was under way when a run rotted may differ from what there is. Such a pass proves nothing, and
+    /// says so at its end (INV-SCRUB-1).
+    fn pass_ends_incomplete(&mut self) {
+        let (seed, pass) = (self.seed, self.drive().scrub_status().pass.pass);
+        self.drive().handle(DriveRequest::Scrub(ScrubOrder::Resume), Box::new(|_| ()));
+        for _ in 0..100 {
+            self.clock.advance_micros(1_000_000);
+            self.background();
+            if let Some(last) = self.drive().scrub_status().last.filter(|last| last.pass == pass) {
+                assert!(!last.is_complete(), "seed {seed}: {last:?}");
+                return;
+            }
+        }
+        panic!("seed {seed}: the pass does not end: {:?}", self.drive().scrub_status());
     }
 
     fn ranges(&mut self) -> Vec<RotRange> {

@@ -303,6 +303,7 @@ impl Table {
             }
             Record::Rot(range) => {
                 self.highest = self.highest.max(range.highest);
+                self.usage.scrub.run_rotted();
                 self.layers.hide(RotRange { epoch: self.facts.set_epoch, ..range.clone() });
             }
             Record::Fill { epoch, floor } => {

@@ -112,6 +112,14 @@ impl Book {
         self.pass.found += u64::from(is_new && self.phase != ScrubPhase::Idle);
     }
 
+    /// Rot in a run was put on record. A replay over it may have kept places that the ledger had seen go, so that it owes too
+    /// little and proves nothing. The pass is not complete, as one that comes to such a run: how much it cannot read is not known.
+    pub(crate) fn run_rotted(&mut self) {
+        if self.phase == ScrubPhase::Shards {
+            self.pass.run_missed = self.pass.run_missed.max(1);
+        }
+    }
+
     /// The shards are behind it; what is owed now was missed. Runs up to `last_run` are next.
     pub fn begin_runs(&mut self, last_run: u64) {
         assert_eq!(self.phase, ScrubPhase::Shards, "runs are read behind the shards");
