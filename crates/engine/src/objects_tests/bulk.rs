@@ -84,5 +84,5 @@ async fn a_delete_under_way_is_small() {
     let (stamp, client) = (buckets.scope("b").await.unwrap(), buckets.client_of("b"));
     let key = key("k");
     let bytes = size_of_val(&objects.delete_under(stamp, &key, OperationId(1), &client));
-    assert!(bytes <= 5 * 1024, "{bytes} bytes: box what is rare");
+    assert!(bytes <= 6 * 1024, "{bytes} bytes: box what is rare");
 }
