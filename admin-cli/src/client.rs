@@ -41,13 +41,13 @@ pub(crate) enum ClientError {
     NoCredentials,
     #[error("endpoint {endpoint} is not of the form http://HOST:PORT or https://HOST:PORT")]
     BadEndpoint { endpoint: String },
-    #[error("reach {endpoint}: {detail}")]
+    #[error("cannot reach {endpoint}: {detail}")]
     Unreachable { endpoint: String, detail: String },
-    #[error("the node answered {code}: {message}")]
+    #[error("the node returned {code}: {message}")]
     Refused { code: String, message: String },
     #[error("{0}")]
     Authorities(#[from] TlsError),
-    #[error("the answer is not one of Holdfast's: {detail}")]
+    #[error("the response is not a valid Holdfast response: {detail}")]
     Strange { detail: String },
     #[error("{0}")]
     Unknown(String),
@@ -58,13 +58,13 @@ pub(crate) enum ClientError {
     Forgotten(String),
     #[error("{0}")]
     Wrong(String),
-    #[error("write {path}: {detail}")]
+    #[error("cannot write {path}: {detail}")]
     NotWritten { path: String, detail: String },
-    #[error("write what was answered: {0}")]
+    #[error("cannot write the output: {0}")]
     Output(#[from] std::io::Error),
-    #[error("no node carried it out:\n{0}")]
+    #[error("the command failed on every node:\n{0}")]
     Nobody(String),
-    #[error("not every node carried it out:\n{0}")]
+    #[error("the command failed on some nodes:\n{0}")]
     Some(String),
 }
 
@@ -80,49 +80,60 @@ impl ClientError {
     pub(crate) fn cure(&self) -> &'static str {
         match self {
             Self::NoCredentials => {
-                "set HOLDFAST_ROOT_USER and HOLDFAST_ROOT_PASSWORD, or give --user and --password"
+                "set HOLDFAST_ROOT_USER and HOLDFAST_ROOT_PASSWORD, or pass --user and --password"
             }
-            Self::BadEndpoint { .. } => "give --endpoint http(s)://HOST:PORT of any node",
-            Self::Authorities(_) => "give the authority's certificate (PEM) as --ca FILE",
+            Self::BadEndpoint { .. } => {
+                "pass the address of any node as --endpoint http(s)://HOST:PORT"
+            }
+            Self::Authorities(_) => "pass the CA certificate (PEM) as --ca FILE",
             Self::Unreachable { .. } => {
-                "check that holdfastd runs there, with TLS for https:// (--ca names its authority), or give \
-                 --endpoint of another node"
+                "check that holdfastd is running there (with TLS for https://; --ca sets the CA \
+                 certificate), or pass another node as --endpoint"
             }
             Self::Refused { code, .. } => match code.as_str() {
                 "InvalidAccessKeyId" | "SignatureDoesNotMatch" => {
-                    "check user and password: root's are those that the nodes were started with"
+                    "check the user and password; the root credentials are the ones that the \
+                     nodes were started with"
                 }
                 "AccessDenied" => {
-                    "sign as root, or have an administrator give you the right by `adminctl policy attach`"
+                    "use the root credentials, or ask an administrator to grant the permission \
+                     with `adminctl policy attach`"
                 }
-                "XMinioAdminNoSuchUser" => "`adminctl user list` shows who there is",
-                "XMinioAdminNoSuchGroup" => "`adminctl group list` shows what there is",
-                "XMinioAdminNoSuchPolicy" => "`adminctl policy list` shows what there is",
-                "XMinioInvalidIAMCredentials" => "`adminctl accesskey list` shows what there is",
+                "XMinioAdminNoSuchUser" => "run `adminctl user list` to see all users",
+                "XMinioAdminNoSuchGroup" => "run `adminctl group list` to see all groups",
+                "XMinioAdminNoSuchPolicy" => "run `adminctl policy list` to see all policies",
+                "XMinioInvalidIAMCredentials" => {
+                    "run `adminctl accesskey list` to see all access keys"
+                }
                 "XMinioMalformedIAMPolicy" => {
-                    "mend the document; `adminctl policy show readwrite` shows the form"
+                    "fix the policy document; `adminctl policy show readwrite` prints an example"
                 }
-                "RequestTimeTooSkewed" => "set the clock of this machine by NTP",
+                "RequestTimeTooSkewed" => "synchronize this machine's clock with NTP",
                 "NoSuchBucket" | "NoSuchKey" | "NoSuchVersion" => {
-                    "check the names of bucket and key"
+                    "check the bucket name and the object key"
                 }
-                "InvalidArgument" => "check what was given; --help names what is expected",
-                "NotImplemented" => "ask a node that has drives, of this version of Holdfast",
-                _ => "see why on that node (`journalctl -u holdfast`), and try again",
+                "InvalidArgument" => "check the arguments; --help describes them",
+                "NotImplemented" => {
+                    "use a node that has drives and runs the same Holdfast version as adminctl"
+                }
+                _ => "check the log on that node (`journalctl -u holdfast`) and retry",
             },
-            Self::Strange { .. } => "check that --endpoint is a node of this version of Holdfast",
-            Self::Nobody(_) => "see why on these nodes (`journalctl -u holdfast`), and try again",
-            Self::Forgotten(_) => {
-                "`adminctl status request` without an id shows what is remembered; `adminctl status problems` what is wrong now"
+            Self::Strange { .. } => {
+                "check that --endpoint is a node that runs the same Holdfast version as adminctl"
             }
-            Self::Wrong(_) => "--help names what is expected",
-            Self::NotWritten { .. } => "give another file as --out FILE",
-            Self::Output(_) => "write it to a place with room",
-            Self::Some(_) => "repeat it when all nodes are there",
-            Self::Missing("user", _) => "`adminctl user list` shows who there is",
-            Self::Missing("group", _) => "`adminctl group list` shows what there is",
-            Self::Missing("policy", _) => "`adminctl policy list` shows what there is",
-            Self::Missing(..) => "`adminctl accesskey list` shows what there is",
+            Self::Nobody(_) => "check the logs on these nodes (`journalctl -u holdfast`) and retry",
+            Self::Forgotten(_) => {
+                "run `adminctl status request` without an ID to list the recorded requests, or \
+                 `adminctl status problems` to list current problems"
+            }
+            Self::Wrong(_) => "see --help for the expected arguments",
+            Self::NotWritten { .. } => "choose another file with --out FILE",
+            Self::Output(_) => "redirect the output to a file system with free space",
+            Self::Some(_) => "run the command again when all nodes are online",
+            Self::Missing("user", _) => "run `adminctl user list` to see all users",
+            Self::Missing("group", _) => "run `adminctl group list` to see all groups",
+            Self::Missing("policy", _) => "run `adminctl policy list` to see all policies",
+            Self::Missing(..) => "run `adminctl accesskey list` to see all access keys",
             Self::Unknown(_) => "look it up with `drive list`, `set list` or `quarantine list`",
         }
     }
@@ -259,7 +270,10 @@ impl Client {
                 refused => return Err(refused),
             }
         }
-        Err(self.unreachable("each request comes to another node: name one by its own address"))
+        Err(self.unreachable(
+            "each request is routed to a different node; use one node's own address instead of \
+             the load balancer",
+        ))
     }
 
     /// Sends an order with a ticket, so that nobody can send a captured one again.
@@ -288,7 +302,7 @@ impl Client {
         &self,
         exchange: impl Future<Output = Result<T, ClientError>>,
     ) -> Result<T, ClientError> {
-        let late = |_| self.unreachable(format!("no answer within {:?}", self.timeout));
+        let late = |_| self.unreachable(format!("no response within {:?}", self.timeout));
         tokio::time::timeout(self.timeout, exchange).await.map_err(late)?
     }
 
@@ -360,9 +374,10 @@ impl Client {
         let stream = TcpStream::connect(&self.address).await.map_err(|e| self.unreachable(e))?;
         let Some(tls) = &self.tls else { return self.talk(stream).await };
         let name = roots::server_name(&self.host)?;
-        let stream = tls.connect(name, stream).await.map_err(|error| {
-            self.unreachable(explain(&error, &self.endpoint, "the file that --ca names"))
-        })?;
+        let stream = tls
+            .connect(name, stream)
+            .await
+            .map_err(|error| self.unreachable(explain(&error, &self.endpoint, "the --ca file")))?;
         self.talk(stream).await
     }
 
@@ -438,11 +453,11 @@ mod tests {
     fn refusals_say_what_the_server_said() {
         let xml = b"<Error><Code>NoSuchKey</Code><Message>key does not exist</Message></Error>";
         let text = refusal(StatusCode::NOT_FOUND, xml).to_string();
-        assert_eq!(text, "the node answered NoSuchKey: key does not exist");
+        assert_eq!(text, "the node returned NoSuchKey: key does not exist");
         let xml = b"<Message>zzz is no drive&apos;s id &amp;lt; &lt;</Message>";
         let text = refusal(StatusCode::BAD_REQUEST, xml).to_string();
-        assert_eq!(text, "the node answered 400: zzz is no drive's id &lt; <");
+        assert_eq!(text, "the node returned 400: zzz is no drive's id &lt; <");
         let text = refusal(StatusCode::BAD_GATEWAY, b"<html>").to_string();
-        assert_eq!(text, "the node answered 502: 502 Bad Gateway");
+        assert_eq!(text, "the node returned 502: 502 Bad Gateway");
     }
 }

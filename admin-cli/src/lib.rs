@@ -62,24 +62,26 @@ use holdfast_types::{
 use metrics::MetricsCommand;
 use serde::{Serialize, de::DeserializeOwned};
 
-/// Asks a Holdfast cluster how it is, and tells it what to do about drives. Exit code 0 means that it answered, however ill it is.
+/// Inspect and manage a Holdfast cluster.
+///
+/// Exit code 0 means that the command ran, even if it reports an unhealthy cluster. The checks
+/// `health`, `status stop`, `preflight` and `perf` exit with code 1 when they fail.
 #[derive(Parser)]
 #[command(name = "adminctl", version)]
 struct Arguments {
     /// S3 endpoint of any node.
     #[arg(long, global = true, env = "HOLDFAST_ENDPOINT", default_value = environment::ENDPOINT)]
     endpoint: String,
-    /// The authority (PEM) that the endpoint's certificate is checked against, for https://; those of the
-    /// operating system when left out.
+    /// CA certificate (PEM) for verifying an https:// endpoint. Defaults to the system's CAs.
     #[arg(long, global = true, env = "HOLDFAST_CA", value_name = "FILE")]
     ca: Option<PathBuf>,
-    /// Print JSON for programs instead of tables for people.
+    /// Print JSON instead of tables.
     #[arg(long, global = true)]
     json: bool,
     /// Access key.
     #[arg(long, global = true, env = "HOLDFAST_ROOT_USER")]
     user: Option<String>,
-    /// Secret key. The environment keeps it out of the list of processes.
+    /// Secret key. Prefer the environment variable, which is not visible in the process list.
     #[arg(
         long,
         global = true,
@@ -94,118 +96,129 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum AdminCommand {
-    /// Whether a node takes writes: exit code 0 when it does. Needs no credentials; for containers and scripts.
+    /// Check that a node accepts writes (exit code 0 if it does). Needs no credentials, so it suits
+    /// container health checks and scripts.
     Health,
-    /// How full the cluster is, what is wrong, and whether the node asked may stop now.
+    /// Show capacity, current problems, and whether the node is safe to stop.
     Status(status::StatusArgs),
-    /// The requests of all nodes' clients, a line each as they end, until Ctrl-C.
+    /// Stream client requests from all nodes, one line per completed request, until Ctrl-C.
     Trace(trace::Trace),
-    /// What requests, drives and the network do now, until Ctrl-C.
+    /// Show live request, drive and network activity until Ctrl-C.
     #[command(subcommand)]
     Top(top::Top),
-    /// How fast the cluster is, while it serves: tests take half of a drive or network card at most.
+    /// Benchmark a live cluster. The tests use at most half of a drive's or NIC's throughput.
     #[command(subcommand)]
     Perf(perf::Perf),
-    /// Help for those who look for a fault.
+    /// Collect diagnostic data for troubleshooting.
     #[command(subcommand)]
     Support(support::Support),
-    /// Check whether this machine is fit for a node: processors, drives, network, clock. Needs no daemon. With --nodes,
-    /// check all nodes through their daemons, and the network between them. Exit code 1 when something failed.
+    /// Check that this machine is ready to run a node: CPUs, drives, network and clock.
+    ///
+    /// Works without a running daemon. With --nodes, checks all nodes through their daemons, and
+    /// the network between them. Exits with code 1 if a check fails.
     Preflight(preflight::Preflight),
-    /// The cluster as a whole.
+    /// Show cluster information and limits, or wipe a cluster.
     #[command(subcommand)]
     Cluster(ClusterCommand),
-    /// Drives.
+    /// List, prepare and replace drives, or take them offline.
     #[command(subcommand)]
     Drive(DriveCommand),
-    /// Sets.
+    /// Inspect and recover erasure sets.
     #[command(subcommand)]
     Set(SetCommand),
-    /// Rebuilding and healing, at every node.
+    /// Monitor and control healing and drive rebuilds on all nodes.
     #[command(subcommand)]
     Heal(HealCommand),
-    /// The scrub of every drive, at every node: each live byte is read again, and rot that no reader met
-    /// is found and healed.
+    /// Monitor and control the scrub, which rereads all live data on every drive to find and heal
+    /// silent corruption (bit rot).
     #[command(subcommand)]
     Scrub(ScrubCommand),
-    /// Versions that too few good shards are left of to restore them. Nothing of them is deleted.
+    /// Inspect object versions that have too few intact shards to be restored. Their remaining
+    /// shards are kept.
     #[command(subcommand)]
     Quarantine(QuarantineCommand),
-    /// Objects.
+    /// Show where an object is stored.
     #[command(subcommand)]
     Object(ObjectCommand),
-    /// Users: who may sign requests, besides root.
+    /// Manage users.
     #[command(subcommand)]
     User(users::UserCommand),
-    /// Groups of users who share policies.
+    /// Manage groups of users that share policies.
     #[command(subcommand)]
     Group(users::GroupCommand),
-    /// Policies: what users and groups may do.
+    /// Manage IAM policies, and find out why a request is allowed or denied.
     #[command(subcommand)]
     Policy(users::PolicyCommand),
-    /// Access keys of users, for applications.
+    /// Manage access keys (service accounts) for applications.
     #[command(subcommand, name = "accesskey")]
     AccessKey(users::AccessKeyCommand),
-    /// Figures for Prometheus.
+    /// Show Prometheus metrics, or create a token for scraping them.
     #[command(subcommand)]
     Metrics(MetricsCommand),
 }
 
 #[derive(Subcommand)]
 enum ClusterCommand {
-    /// Nodes, pools, sets, capacity, and how many more failures each set survives.
+    /// Show nodes, pools, erasure sets, capacity, and how many more failures each set tolerates.
     Info,
-    /// What each node takes on at a time and how large it makes things, and what that follows from.
+    /// Show each node's concurrency limits and buffer sizes, and the resources that they are
+    /// derived from.
     Sizes,
-    /// Remove a cluster's files from this machine's drives, for good. Needs no daemon, and refuses while one runs. Shows
-    /// what goes, and asks for the cluster's id.
+    /// Permanently delete a cluster's files from this machine's drives.
+    ///
+    /// Refuses to run while a daemon is running. Lists the data to be deleted, then asks you to
+    /// confirm with the cluster ID.
     Wipe(wipe::Wipe),
 }
 
 #[derive(Subcommand)]
 enum DriveCommand {
-    /// Every drive with its state.
+    /// List all drives and their states.
     List,
-    /// Give this machine's empty data drives file systems, mounts and an owner. Needs no daemon. Shows the plan first,
-    /// leaves what is done, and never touches a disk that holds anything, unless it is named twice.
+    /// Format and mount this machine's empty data drives, and set their owner.
+    ///
+    /// Works without a running daemon. Shows the plan first and skips steps that are already done.
+    /// Never erases a disk that contains data, unless you pass it both as DEVICE and with --erase.
     Prepare(prepare::PrepareArgs),
-    /// One drive.
+    /// Show one drive.
     Show {
-        /// Its id, or its path when that is the only one of its kind.
+        /// Drive ID, or the drive's path if no other drive has the same path.
         drive: String,
     },
-    /// Take a drive out of service until it is put back or its node restarts.
+    /// Take a drive offline until you bring it back online or its node restarts.
     Offline {
-        /// Its id, or its path.
+        /// Drive ID, or the drive's path if no other drive has the same path.
         drive: String,
     },
-    /// Put it back.
+    /// Bring an offline drive back online.
     Online {
-        /// Its id, or its path.
+        /// Drive ID, or the drive's path if no other drive has the same path.
         drive: String,
     },
-    /// Set a drive's files aside and rebuild it as a new drive in its folder.
+    /// Move a drive's files aside and rebuild it as a new drive in the same directory.
     Replace {
-        /// Its id, or its path.
+        /// Drive ID, or the drive's path if no other drive has the same path.
         drive: String,
     },
 }
 
 #[derive(Subcommand)]
 enum SetCommand {
-    /// Every set, how much it survives, and what is being rebuilt.
+    /// List all erasure sets with their failure tolerance and running rebuilds.
     List,
-    /// One set with its drives.
+    /// Show one erasure set and its drives.
     Show {
-        /// Its index.
+        /// Index of the erasure set.
         set: u32,
     },
-    /// Give up drives that are gone for good, more of them than the set can do without. What has too few
-    /// shards left is lost, and listed by the rebuilds of the drives that take their places.
+    /// Recover an erasure set that has permanently lost more drives than it tolerates.
+    ///
+    /// Objects with too few remaining shards are lost. The rebuilds of the replacement drives list
+    /// them.
     Recover {
-        /// Its index.
+        /// Index of the erasure set.
         set: u32,
-        /// The ids of the drives that are gone.
+        /// IDs of the permanently lost drives.
         #[arg(long, required = true, num_args = 1..)]
         dead: Vec<String>,
     },
@@ -213,17 +226,17 @@ enum SetCommand {
 
 #[derive(Subcommand)]
 enum HealCommand {
-    /// Heal what can be healed now; rebuilding begins by itself.
+    /// Start healing now. Drive rebuilds start automatically.
     Start,
-    /// What is rebuilt and healed, how fast, and how long it takes.
+    /// Show the progress, throughput and remaining time of rebuilds and healing.
     Status,
-    /// Hold rebuilding, until a node restarts.
+    /// Pause rebuilds. A node resumes them when it restarts.
     Pause,
-    /// Let it go on.
+    /// Resume a paused scrub.
     Resume,
-    /// Bound what rebuilding brings at each node, until it restarts.
+    /// Limit rebuild throughput on each node, until that node restarts.
     Rate {
-        /// Bytes a second, as 50000000, 50M or 48MiB; 0: no bound.
+        /// Bytes per second, such as 50000000, 50M or 48MiB. Use 0 for no limit.
         #[arg(value_parser = parse_bytes)]
         bytes: u64,
     },
@@ -231,17 +244,18 @@ enum HealCommand {
 
 #[derive(Subcommand)]
 enum ScrubCommand {
-    /// Begin a pass now; one that is held goes on. Passes begin by themselves every seven days.
+    /// Start a scrub pass now, or resume a paused one. A pass starts automatically every seven
+    /// days.
     Start,
-    /// How far each drive is, what it found, and when it last read every live byte.
+    /// Show each drive's progress, the corruption found, and its last complete pass.
     Status,
-    /// Hold it.
+    /// Pause the scrub.
     Pause,
-    /// Let it go on.
+    /// Resume a paused scrub.
     Resume,
-    /// How fast each drive reads.
+    /// Set the scrub's read rate on each drive.
     Rate {
-        /// Bytes a second, as 50000000, 50M or 48MiB.
+        /// Bytes per second, such as 50000000, 50M or 48MiB.
         #[arg(value_parser = parse_bytes)]
         bytes: u64,
     },
@@ -249,31 +263,33 @@ enum ScrubCommand {
 
 #[derive(Subcommand)]
 enum QuarantineCommand {
-    /// What every node has on record: what is whole again, or was overwritten or deleted, leaves by itself.
+    /// List the quarantined versions on all nodes. An entry disappears when the version is healed,
+    /// overwritten or deleted.
     List,
-    /// One object.
+    /// Show the quarantined versions of one object.
     Show {
-        /// The bucket.
+        /// Bucket name.
         bucket: String,
-        /// The key.
+        /// Object key.
         key: String,
     },
-    /// Try to restore it at once, and say what came of it: after drives that were away are back, say.
+    /// Try to restore an object now and report the result, for example after offline drives have
+    /// come back.
     Restore {
-        /// The bucket.
+        /// Bucket name.
         bucket: String,
-        /// The key.
+        /// Object key.
         key: String,
     },
 }
 
 #[derive(Subcommand)]
 enum ObjectCommand {
-    /// Where each shard of an object lies.
+    /// Show where each shard of an object is stored.
     Locate {
-        /// The bucket.
+        /// Bucket name.
         bucket: String,
-        /// The key.
+        /// Object key.
         key: String,
     },
 }
@@ -354,7 +370,7 @@ fn refuse(error: &str) -> ExitCode {
 fn print(text: &str, code: ExitCode) -> ExitCode {
     match writeln!(std::io::stdout(), "{text}") {
         Err(error) if error.kind() != ErrorKind::BrokenPipe => {
-            eprintln!("adminctl: write what was answered: {error}");
+            eprintln!("adminctl: cannot write the output: {error}");
             ExitCode::FAILURE
         }
         _ => code,

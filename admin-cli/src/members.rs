@@ -26,7 +26,7 @@ pub(crate) async fn drive(
         DriveCommand::Online { drive } => (drive, Some("online")),
         DriveCommand::Replace { drive } => (drive, Some("replace")),
         DriveCommand::List | DriveCommand::Prepare(_) => {
-            return Err(ClientError::Unknown("no drive is named".to_owned()));
+            return Err(ClientError::Unknown("no drive was specified".to_owned()));
         }
     };
     let view: ClusterView = client.view("/_admin/v1/cluster").await?;
@@ -132,7 +132,7 @@ fn find<'a>(drives: &'a [DriveView], wanted: &str) -> Result<&'a DriveView, Clie
     match (at.next(), at.next()) {
         (Some(found), None) => Ok(found),
         (Some(_), Some(_)) => Err(ClientError::Unknown(format!(
-            "several nodes have a drive at {wanted}: give its id"
+            "several nodes have a drive at {wanted}; use the drive ID instead"
         ))),
         (None, _) => Err(ClientError::Unknown(format!("there is no drive {wanted}"))),
     }

@@ -11,14 +11,16 @@ const DAY_SECONDS: u64 = 86_400;
 
 #[derive(Subcommand)]
 pub(crate) enum MetricsCommand {
-    /// Print a token by which Prometheus may read the metrics of every node. Needs no node: it is sealed with the secret key, and
-    /// holds for as long as that does.
+    /// Print a bearer token that lets Prometheus scrape every node.
+    ///
+    /// Works without a running node. The token is signed with the secret key and is valid only as
+    /// long as that key is.
     Token {
-        /// Let it expire after so many days.
+        /// Make the token expire after this many days.
         #[arg(long, value_parser = clap::value_parser!(u64).range(1..=36_500))]
         days: Option<u64>,
     },
-    /// The figures of the node that is asked, as Prometheus reads them.
+    /// Print the node's metrics in Prometheus text format.
     Show,
 }
 

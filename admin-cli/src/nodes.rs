@@ -21,7 +21,7 @@ const LINK_TIME: Duration = Duration::from_millis(300);
 const LINK_BYTES: u64 = 16 << 20;
 
 /// What is told of a name that was misspelt.
-const STRANGER: &str = "no node of this cluster";
+const STRANGER: &str = "not a node of this cluster";
 
 /// The checks, and whether none failed.
 pub(crate) async fn run(
@@ -56,8 +56,9 @@ pub(crate) async fn report(client: Client, names: &[String]) -> Result<Report, C
             _ if !is_wanted(&url) => {}
             Ok(facts) => nodes.push(facts),
             Err(strange) => {
-                let why =
-                    error.unwrap_or_else(|| format!("its release tells other facts: {strange}"));
+                let why = error.unwrap_or_else(|| {
+                    format!("its report is from an incompatible release: {strange}")
+                });
                 silent.push((url, why));
             }
         }
@@ -80,7 +81,7 @@ pub(crate) async fn report(client: Client, names: &[String]) -> Result<Report, C
 /// Whether all nodes answer the one that was asked. Others may know that a node `runs` which does not.
 fn daemons(count: usize, silent: &[(String, String)], runs: impl Fn(&str) -> bool) -> Check {
     let line = |(node, why): &(String, String)| match runs(node) {
-        true => format!("{node} answers others, but not the node that was asked: {why}"),
+        true => format!("{node} responds to other nodes, but not to the endpoint node: {why}"),
         false => format!("{node}: {why}"),
     };
     let (strange, known): (Vec<_>, Vec<_>) = silent.iter().partition(|(_, why)| why == STRANGER);
@@ -88,13 +89,13 @@ fn daemons(count: usize, silent: &[(String, String)], runs: impl Fn(&str) -> boo
     let cures = [
         (!strange.is_empty()).then_some("adminctl cluster info"),
         (!down.is_empty()).then_some("systemctl status holdfast"),
-        (!cut_off.is_empty()).then_some("# look at the firewalls between these nodes"),
+        (!cut_off.is_empty()).then_some("# check the firewalls between these nodes"),
     ];
     let (verdict, found) = match silent {
-        [] => (CheckVerdict::Pass, format!("{count} answer")),
+        [] => (CheckVerdict::Pass, format!("{count} responding")),
         _ => (CheckVerdict::Fail, silent.iter().map(line).collect::<Vec<_>>().join("\n")),
     };
-    let why = "a node that does not answer takes no part, and its machine is not checked";
+    let why = "an unreachable node does not serve the cluster, and its machine cannot be checked";
     let cure = cures.into_iter().flatten().collect::<Vec<_>>().join("\n");
     Check { name: "daemons", verdict, found, why, cure }
 }
@@ -102,7 +103,7 @@ fn daemons(count: usize, silent: &[(String, String)], runs: impl Fn(&str) -> boo
 /// `storage-node{1...8}` as eight names.
 fn expand(names: &[String]) -> Result<Vec<String>, ClientError> {
     let wrong = |error: holdfast_placement::PlacementError| {
-        ClientError::Wrong(format!("read --nodes: {error}; {}", error.cure()))
+        ClientError::Wrong(format!("invalid --nodes: {error}; {}", error.cure()))
     };
     let mut all = Vec::new();
     for name in names {
@@ -152,7 +153,7 @@ mod tests {
         let failed = daemons(1, &silent, |node| node == "n8");
         assert_eq!(failed.verdict, CheckVerdict::Fail);
         assert!(
-            failed.found.starts_with("n8 answers others")
+            failed.found.starts_with("n8 responds to other nodes")
                 && failed.found.ends_with("\nn9: refused")
         );
         assert!(failed.cure.contains("firewall") && failed.cure.contains("systemctl"));

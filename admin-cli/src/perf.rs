@@ -32,47 +32,48 @@ const TIMEOUT: Duration = Duration::from_secs(86_400);
 
 #[derive(Subcommand)]
 pub(crate) enum Perf {
-    /// Write and read a file beside each drive's data, one drive of a node at a time. The file is gone afterwards. Full
-    /// drives are left out.
+    /// Measure drive throughput by writing and reading a temporary file, one drive per node at a
+    /// time. Full drives are skipped.
     Drive(DriveTest),
-    /// Have every node send to every other.
+    /// Measure network throughput and latency between every pair of nodes.
     Net(NetTest),
-    /// Write objects through every node, read them, and remove them with their buckets (holdfast-perf-N).
+    /// Measure PUT and GET throughput through every node. The test objects and their buckets
+    /// (holdfast-perf-N) are deleted afterwards.
     Object(ObjectTest),
 }
 
 #[derive(clap::Args)]
 pub(crate) struct DriveTest {
-    /// Bytes of the file, as 512M or 4GiB.
+    /// Size of the test file, such as 512M or 4GiB.
     #[arg(long, default_value = "256MiB", value_parser = parse_bytes)]
     size: u64,
-    /// How long writing may take, and reading.
+    /// Time limit for the write phase, and again for the read phase.
     #[arg(long, default_value = "5s", value_parser = parse_duration)]
     duration: Duration,
 }
 
 #[derive(clap::Args)]
 pub(crate) struct NetTest {
-    /// The most bytes that are sent at a time.
+    /// Maximum size of one transfer.
     #[arg(long, default_value = "64MiB", value_parser = parse_bytes)]
     size: u64,
-    /// How long each node receives from each other.
+    /// Duration of the test for each pair of nodes, in each direction.
     #[arg(long, default_value = "1s", value_parser = parse_duration)]
     duration: Duration,
 }
 
 #[derive(clap::Args)]
 pub(crate) struct ObjectTest {
-    /// Bytes of an object, as 64KiB or 16MiB.
+    /// Object size, such as 64KiB or 16MiB.
     #[arg(long, default_value = "16MiB", value_parser = parse_bytes)]
     size: u64,
-    /// How long writing takes, and reading.
+    /// Duration of the write phase, and again of the read phase.
     #[arg(long, default_value = "5s", value_parser = parse_duration)]
     duration: Duration,
 }
 
 pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
-    let expected = |_| "a time as 500ms, 10s or 2m is expected".to_owned();
+    let expected = |_| "expected a duration such as 500ms, 10s or 2m".to_owned();
     humantime::parse_duration(text.trim()).map_err(expected)
 }
 
@@ -161,9 +162,9 @@ fn judgement(what: &str, figures: &[(String, u64)]) -> String {
         return format!("{what}: {usual}");
     }
     if below <= SLOWER_PERCENT_MAX {
-        return format!("{what}: {usual} in the middle, the slowest {below} % below");
+        return format!("{what}: median {usual}, the slowest is {below} % below it");
     }
-    format!("{what}: {slowest} is {below} % below the median of {usual}: look at it")
+    format!("{what}: {slowest} is {below} % below the median of {usual}; investigate it")
 }
 
 fn drive_rows(drives: &[DriveSpeedView]) -> String {
@@ -211,7 +212,7 @@ fn matrix(links: &[NodeLink]) -> String {
         let cells = names.keys().map(|to| number(figure(by_ends.get(&(&**from, &**to)))));
         rows.add_row(std::iter::once(Cell::new(name)).chain(cells));
     }
-    let mut lines = vec!["Gbit/s / ms until an answer".to_owned(), rows.to_string()];
+    let mut lines = vec!["throughput in Gbit/s / latency in ms".to_owned(), rows.to_string()];
     lines.extend(failures(links));
     lines.push(slowest_link(links));
     lines.join("\n")
@@ -239,11 +240,11 @@ fn failures(links: &[NodeLink]) -> Vec<String> {
 fn slowest_link(links: &[NodeLink]) -> String {
     let good = || links.iter().filter(|link| link.error.is_empty());
     let Some(slowest) = good().min_by_key(|link| link.bits_per_second) else {
-        return "no way between nodes was measured".to_owned();
+        return "no link between nodes was measured".to_owned();
     };
     let usual = median(good().map(|link| link.bits_per_second));
     let below = percent_below(slowest.bits_per_second, usual);
-    let advice = if below > SLOWER_PERCENT_MAX { ": look at it" } else { "" };
+    let advice = if below > SLOWER_PERCENT_MAX { "; investigate it" } else { "" };
     format!(
         "slowest: from {} to {}, {}, {below} % below the median{advice}",
         slowest.from,
@@ -253,7 +254,7 @@ fn slowest_link(links: &[NodeLink]) -> String {
 }
 
 fn object_rows(nodes: &[ObjectSpeedView]) -> String {
-    let mut rows = table(&["NODE", "", "OBJECTS", "RATE", "HALF WITHIN", "SLOWEST"]);
+    let mut rows = table(&["NODE", "", "OBJECTS", "RATE", "MEDIAN", "SLOWEST"]);
     let good: Vec<_> = nodes.iter().filter(|node| node.error.is_empty()).collect();
     let millis = |micros: u64| number(format!("{:.1} ms", micros as f64 / 1e3));
     for node in &good {
@@ -295,18 +296,18 @@ mod tests {
         let mut drives = vec![drive("/a", 1000 << 20, ""), drive("/b", 900 << 20, "")];
         drives.push(drive("/c", 950 << 20, ""));
         assert!(
-            drive_rows(&drives)
-                .contains("writes: 950.0 MiB/s in the middle, the slowest 5 % below")
+            drive_rows(&drives).contains("writes: median 950.0 MiB/s, the slowest is 5 % below it")
         );
         drives.push(drive("/d", 500 << 20, ""));
         drives.push(drive("/e", 0, "it is full"));
         let text = drive_rows(&drives);
         assert!(
-            text.contains("writes: /d is 44 % below the median of 900.0 MiB/s: look at it"),
+            text.contains("writes: /d is 44 % below the median of 900.0 MiB/s; investigate it"),
             "{text}"
         );
         assert!(
-            text.contains("/e: not tested: it is full") && text.contains("reads: 1.0 GiB/s in"),
+            text.contains("/e: not tested: it is full")
+                && text.contains("reads: median 1.0 GiB/s,"),
             "{text}"
         );
     }
@@ -337,7 +338,7 @@ mod tests {
             links.push(NodeLink { from, to, error: "gone".to_owned(), ..NodeLink::default() });
         }
         assert_eq!(failures(&links), ["http://d:9000: not tested: gone"]);
-        assert!(matrix(&[]).ends_with("no way between nodes was measured"));
+        assert!(matrix(&[]).ends_with("no link between nodes was measured"));
     }
 
     #[test]

@@ -18,12 +18,12 @@ pub(crate) struct Preflight {
     /// The user that the service runs as.
     #[arg(long, default_value = "holdfast", value_name = "USER")]
     owner: String,
-    /// Check these nodes, as 'storage-node{1...8}', or without names all nodes of the cluster, through their daemons.
-    /// Needs the endpoint of one of them, and its keys.
+    /// Check these nodes through their daemons, for example 'storage-node{1...8}'. Without names,
+    /// check all nodes of the cluster. Needs credentials and the endpoint of one node.
     #[arg(long, num_args = 0.., value_name = "NODES", conflicts_with_all = ["volumes", "owner"])]
     pub(crate) nodes: Option<Vec<String>>,
-    /// Check nothing. Write what only root can read of drives and cards to this file, for the node, which runs without
-    /// root. The unit holdfast-hardware does that.
+    /// Instead of running checks, save the drive and NIC details that only root can read to this
+    /// file, for the unprivileged daemon. The holdfast-hardware systemd unit runs this.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["volumes", "owner", "nodes"])]
     save_hardware: Option<PathBuf>,
 }
@@ -33,7 +33,7 @@ pub(crate) fn run(asked: &Preflight, json: bool) -> ExitCode {
     if let Some(file) = &asked.save_hardware {
         return match save(&Hardware::gather(&Computer::here()), file) {
             Ok(()) => ExitCode::SUCCESS,
-            Err(error) => crate::refuse(&format!("write {}: {error}", file.display())),
+            Err(error) => crate::refuse(&format!("cannot write {}: {error}", file.display())),
         };
     }
     let nodes = match asked.volumes.nodes() {

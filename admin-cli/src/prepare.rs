@@ -22,40 +22,41 @@ use holdfast_preflight::{
 const FSTAB: &str = "/etc/fstab";
 
 /// What to do after a failure.
-const AGAIN: &str = "Repeat the command when the cause is gone: it goes on where it was";
+const AGAIN: &str = "Fix the cause and run the command again; it continues where it stopped";
 
 /// What is asked.
 #[derive(clap::Args)]
 pub(crate) struct PrepareArgs {
-    /// Show what would be done, and do nothing.
+    /// Show the plan without changing anything.
     #[arg(long)]
     dry_run: bool,
-    /// Do it without asking.
+    /// Do not ask for confirmation.
     #[arg(long)]
     yes: bool,
-    /// Take only drives of this size, as 15.36TB.
+    /// Use only drives of this size, such as 15.36TB.
     #[arg(long, value_parser = parse_size)]
     size: Option<u64>,
-    /// What mount points begin with; a number follows.
+    /// Prefix of the mount points. The drive's number is appended.
     #[arg(long, default_value = "/mnt/holdfast", value_name = "PATH", value_parser = a_path)]
     mount_prefix: String,
-    /// What labels begin with; the same number follows.
+    /// Prefix of the file system labels. The drive's number is appended.
     #[arg(long, default_value = "HOLDFAST", value_name = "TEXT", value_parser = a_label)]
     label_prefix: String,
     /// The user that the service runs as.
     #[arg(long, default_value = "holdfast", value_name = "USER")]
     owner: String,
-    /// A device whose data may be lost. It has to be among the devices as well.
+    /// Allow the existing data on this device to be erased. The device must also be passed as a
+    /// DEVICE argument.
     #[arg(long, value_name = "DEVICE")]
     erase: Vec<PathBuf>,
-    /// Let NVMe drives erase all that they hold before they get file systems (`nvme format --ses=1`). Nothing brings it
-    /// back.
+    /// Securely erase NVMe drives before formatting them (`nvme format --ses=1`). This cannot be
+    /// undone.
     #[arg(long)]
     secure_erase: bool,
-    /// The table of file systems to add to.
+    /// The fstab file to add entries to.
     #[arg(long, default_value = FSTAB, value_name = "FILE", hide = true)]
     fstab: PathBuf,
-    /// Whole disks, as /dev/nvme1n1. All empty ones when left out.
+    /// Whole disks, such as /dev/nvme1n1. Defaults to all empty disks.
     #[arg(value_name = "DEVICE")]
     devices: Vec<PathBuf>,
 }
@@ -66,7 +67,7 @@ fn a_path(text: &str) -> Result<String, String> {
     if is_fit {
         Ok(text.to_owned())
     } else {
-        Err("an absolute path of plain letters is expected".to_owned())
+        Err("expected an absolute path that contains only letters, digits and / _ . -".to_owned())
     }
 }
 
@@ -78,7 +79,7 @@ fn a_label(text: &str) -> Result<String, String> {
     if is_fit {
         Ok(text.to_owned())
     } else {
-        Err("letters, dashes and underscores are expected, no digit last".to_owned())
+        Err("expected letters, digits, dashes and underscores, not ending in a digit".to_owned())
     }
 }
 
@@ -148,14 +149,14 @@ fn planned(
         devices,
     };
     let table = std::fs::read_to_string(&asked.fstab);
-    let table = table.map_err(|error| format!("read {}: {error}", asked.fstab.display()))?;
+    let table = table.map_err(|error| format!("cannot read {}: {error}", asked.fstab.display()))?;
     let mounts = MountTables::gather(machine).with_fstab(&table);
     let look = |disk: holdfast_preflight::gather::DiskFacts| {
         let is_asked = request.devices.is_empty() || request.devices.contains(&disk.name);
         // What the system is on is none of our business.
         let contents = match is_asked && !disk.is_system() && disk.bytes > 0 {
             true => device::contents(machine, &disk),
-            false => Err("nobody looked at it".to_owned()),
+            false => Err("the disk was not inspected".to_owned()),
         };
         (disk, contents)
     };
@@ -188,10 +189,10 @@ fn shown(plan: &Plan, owner: &str) -> String {
         } = job;
         text += &format!("/dev/{disk}  {}  {label}  {point}\n", decimal(*bytes));
         if job.is_done() {
-            text += "    is ready, and left as it is\n";
+            text += "    already prepared, no changes\n";
         }
         if let Some(lost) = erases {
-            text += &format!("    LOSES {lost}\n");
+            text += &format!("    ERASES {lost}\n");
         }
         if *secure_erase {
             text += "    ERASES the whole drive: this cannot be undone\n";
@@ -208,7 +209,7 @@ fn shown(plan: &Plan, owner: &str) -> String {
         }
     }
     for (disk, reason) in &plan.left {
-        text += &format!("/dev/{disk}  left alone: {reason}\n");
+        text += &format!("/dev/{disk}  skipped: {reason}\n");
     }
     printable(text.trim_end())
 }
@@ -220,15 +221,15 @@ fn agree(yes: bool, loses: bool) -> Result<(), String> {
     }
     let stdin = std::io::stdin();
     if !stdin.is_terminal() {
-        return Err("nothing was done: add --yes to do this".to_owned());
+        return Err("nothing was changed; add --yes to apply this plan".to_owned());
     }
-    let lost = if loses { "Data is lost for good. " } else { "" };
-    eprint!("{lost}Type yes to go on: ");
+    let lost = if loses { "Data will be lost permanently. " } else { "" };
+    eprint!("{lost}Type yes to continue: ");
     let _ = std::io::stderr().flush();
     let mut answer = String::new();
     let read = stdin.read_line(&mut answer);
     match read.is_ok() && answer.trim() == "yes" {
         true => Ok(()),
-        false => Err("nothing was done".to_owned()),
+        false => Err("nothing was changed".to_owned()),
     }
 }

@@ -81,9 +81,11 @@ fn of(
             views.iter().filter(|view| !view.error.is_empty()).map(|view| &*view.node).collect();
         let silent = match silent.is_empty() {
             true => String::new(),
-            false => format!("; {} say nothing", silent.join(", ")),
+            false => format!("; no status from {}", silent.join(", ")),
         };
-        return Err(ClientError::Unknown(format!("no node has {bucket}/{key} on record{silent}")));
+        return Err(ClientError::Unknown(format!(
+            "{bucket}/{key} is not quarantined on any node{silent}"
+        )));
     }
     Ok(found)
 }
@@ -95,7 +97,8 @@ fn name(row: &QuarantineRow) -> String {
 
 /// A line for each version. Below them, the nodes that do not answer, or have more than they keep.
 fn rows(views: &[QuarantineView]) -> String {
-    let mut rows = table(&["NODE", "SET", "BUCKET/KEY (VERSION)", "GOOD", "NEEDS", "SINCE", "WHY"]);
+    let mut rows =
+        table(&["NODE", "SET", "BUCKET/KEY (VERSION)", "GOOD", "NEEDS", "SINCE", "REASON"]);
     let mut text = Vec::new();
     // Several nodes may have one version on record, each for another reason.
     let mut known: BTreeMap<(u32, String), (&QuarantineRow, Vec<&str>)> = BTreeMap::new();
@@ -122,10 +125,13 @@ fn rows(views: &[QuarantineView]) -> String {
     }
     for view in views {
         if !view.error.is_empty() {
-            text.push(format!("{} says nothing: {}", view.node, view.error));
+            text.push(format!("no status from {}: {}", view.node, view.error));
         }
         if view.refused > 0 {
-            text.push(format!("{}: the record is full; there are more", view.node));
+            text.push(format!(
+                "{}: the quarantine list is full, so more versions are affected than are shown",
+                view.node
+            ));
         }
     }
     format!("{rows}\n{}", text.join("\n"))
@@ -160,8 +166,8 @@ mod tests {
         for line in [
             "b/x (null)",
             "b/z (null)",
-            "http://c says nothing: hung",
-            "http://d: the record is full",
+            "no status from http://c: hung",
+            "http://d: the quarantine list is full",
         ] {
             assert!(text.contains(line), "{line}\n{text}");
         }
@@ -169,6 +175,6 @@ mod tests {
             of(&views, "b", "x").unwrap().into_iter().map(|view| view.node).collect();
         assert_eq!(nodes, ["http://a", "http://b"]);
         let error = of(&views, "b", "none").unwrap_err().to_string();
-        assert!(error.contains("http://c say nothing"), "{error}");
+        assert!(error.contains("no status from http://c"), "{error}");
     }
 }

@@ -46,12 +46,12 @@ fn rows(view: &ScrubView) -> String {
         "TIME LEFT",
         "RATE",
         "FOUND",
-        "LAST WHOLE PASS",
+        "LAST COMPLETE PASS",
     ]);
     let mut text = Vec::new();
     for row in &view.drives {
         let left = row.seconds_left.map_or_else(String::new, |left| format!("{left} s"));
-        let state = if row.error.is_empty() { &row.state } else { "silent" };
+        let state = if row.error.is_empty() { &row.state } else { "unreachable" };
         rows.add_row([
             Cell::new(&row.node),
             Cell::new(&row.path),
@@ -74,14 +74,14 @@ fn whole(pass: &ScrubPassView) -> String {
     let took = pass.finished_at.saturating_sub(pass.started_at);
     let read = bytes(pass.bytes + pass.run_bytes);
     let (at, shards, found) = (moment(pass.finished_at), pass.shards, pass.found);
-    format!("{at}, pass {}: {shards} shards, {read} in {took} s, {found} rotten", pass.pass)
+    format!("{at}, pass {}: {shards} shards, {read} in {took} s, {found} corrupt", pass.pass)
 }
 
 /// The problems of a drive that an operator has to know of.
 fn trouble(row: &ScrubRow) -> Option<String> {
     let place = format!("{}{}", row.node, row.path);
     if !row.error.is_empty() {
-        return Some(format!("{place} says nothing: {}", row.error));
+        return Some(format!("no status from {place}: {}", row.error));
     }
     let last = row.last.as_ref().filter(|last| !last.complete)?;
     let (shards, missed) = (last.shards_missed, bytes(last.bytes_missed));
@@ -100,7 +100,7 @@ mod tests {
         let silent = ScrubRow { path: "/b".into(), error: "hung".into(), ..ScrubRow::default() };
         let text = rows(&ScrubView { drives: vec![row, silent] });
         assert!(text.contains("never") && text.contains("pass 3 did not read 2 shards"), "{text}");
-        assert!(text.contains("/b says nothing: hung"), "{text}");
+        assert!(text.contains("no status from /b: hung"), "{text}");
         let whole =
             ScrubPassView { pass: 4, complete: true, shards: 7, ..ScrubPassView::default() };
         let row = ScrubRow {

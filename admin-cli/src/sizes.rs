@@ -31,7 +31,7 @@ pub(crate) async fn sizes(client: &Client, json: bool) -> Result<String, ClientE
 fn rows(views: &[SizesView]) -> String {
     let mut nodes = table(&[
         "NODE",
-        "MEMORY OF",
+        "MEMORY SOURCE",
         "MEMORY",
         "PROCESSORS",
         "OPEN FILES",
@@ -40,7 +40,7 @@ fn rows(views: &[SizesView]) -> String {
         "LOGS",
         "STREAMS",
         "RESTORED",
-        "ALL BOUNDS",
+        "TOTAL OF LIMITS",
     ]);
     let mut drives = table(&[
         "NODE",
@@ -84,7 +84,7 @@ fn rows(views: &[SizesView]) -> String {
         }
     }
     let silent = views.iter().filter(|view| !view.error.is_empty());
-    let silent = silent.map(|view| format!("\n{} says nothing: {}", view.node, view.error));
+    let silent = silent.map(|view| format!("\nno status from {}: {}", view.node, view.error));
     format!("{nodes}\n{drives}{}", silent.collect::<String>())
 }
 
@@ -128,7 +128,7 @@ mod tests {
             "/mnt/a",
             "15.0 TiB",
             "7 d",
-            "http://n2 says nothing: it is away",
+            "no status from http://n2: it is away",
         ] {
             assert!(text.contains(reported), "{reported}: {text}");
         }

@@ -27,14 +27,14 @@ use crate::{
 
 #[derive(Subcommand)]
 pub(crate) enum Support {
-    /// Gather versions, settings without secrets, the state of all nodes, their machines, logs and failed requests into an
-    /// archive of text and JSON.
+    /// Create an archive of text and JSON files with the versions, settings (without secrets),
+    /// state, hardware, logs and failed requests of all nodes.
     Bundle(Bundle),
 }
 
 #[derive(clap::Args)]
 pub(crate) struct Bundle {
-    /// The archive; holdfast-support-DATE.tar.gz here when left out.
+    /// Output file. Defaults to holdfast-support-DATE.tar.gz in the current directory.
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
 }
@@ -43,20 +43,21 @@ pub(crate) struct Bundle {
 const METRICS_TIME: Duration = Duration::from_secs(5);
 
 /// What the archive says of itself.
-const ABOUT: &str = "What one node of a Holdfast cluster knew, and what every node told of itself.
+const ABOUT: &str =
+    "Holdfast support bundle: the cluster as seen by one node, and each node's own report.
 
-status.txt       how full it is, what is wrong, whether the node asked may stop
-preflight.txt    whether the machines are fit, and the network between them
+status.txt       capacity, problems, and whether the endpoint node is safe to stop
+preflight.txt    checks of the machines and the network between them
 cluster.json     nodes, pools, sets, drives
-scrub.json       how far each drive's scrub is
+scrub.json       scrub progress of each drive
 NODE/state.json     release, healing, quarantine, sizes
 NODE/machine.json   settings without secrets, and the machine
 NODE/requests.json  slow and failed requests of the last 15 minutes
 NODE/log.txt        the last lines of its log
-NODE/metrics.txt    its metrics, when it shows them
-errors.txt       what could not be had
+NODE/metrics.txt    its metrics, if they are enabled
+errors.txt       anything that could not be collected
 
-Secrets are left out. Names of buckets, keys, hosts and clients are not.
+Secrets are removed. Bucket names, object keys, host names and client names are included.
 ";
 
 /// A file of the archive.
@@ -80,7 +81,7 @@ pub(crate) async fn bundle(client: &Client, asked: &Bundle) -> Result<String, Cl
         detail: error.to_string(),
     })?;
     Ok(format!(
-        "{path}: {count} files, {}; look through it before you pass it on",
+        "{path}: {count} files, {}; review the contents before you share it",
         show_bytes(bytes)
     ))
 }

@@ -18,7 +18,7 @@ pub(crate) fn print<T: Serialize + ?Sized>(
 
 /// Nodes, pools, sets.
 pub(crate) fn cluster(view: &ClusterView) -> String {
-    let mut nodes = table(&["NODE", "ANSWERS", "DRIVES"]);
+    let mut nodes = table(&["NODE", "ONLINE", "DRIVES"]);
     for node in &view.nodes {
         let answers = if node.answers { "yes" } else { "no" };
         nodes.add_row([Cell::new(&node.node), Cell::new(answers), number(node.drives)]);
@@ -37,7 +37,8 @@ pub(crate) fn cluster(view: &ClusterView) -> String {
     let serving = view.drives.iter().filter(|drive| drive.state.serves()).count();
     let warnings: String = view.warnings.iter().map(|one| format!("\nwarning: {one}")).collect();
     format!(
-        "cluster {}, layout generation {}, {serving} of {} drives serve\n{nodes}\n{pools}\n{sets}{warnings}",
+        "cluster {}, layout generation {}, {serving} of {} drives \
+         serving\n{nodes}\n{pools}\n{sets}{warnings}",
         view.cluster,
         view.layout_generation,
         view.drives.len()
@@ -72,31 +73,43 @@ pub(crate) fn sets(sets: &[SetView]) -> String {
     let uneven = uneven.map(|set| {
         let (set, nodes) = (set.set, &set.uneven);
         format!(
-            "\nset {set} is unevenly spread: {nodes}; a node that has more of its drives takes more with it when it dies"
+            "\nset {set} is unevenly spread: {nodes}; losing a node with more drives costs the \
+             set more of its redundancy"
         )
     });
     let stopped = sets.iter().filter(|set| !set.cure.is_empty());
-    let stopped = stopped.map(|set| format!("\nset {} takes no writes: {}", set.set, set.cure));
+    let stopped =
+        stopped.map(|set| format!("\nset {} cannot accept writes: {}", set.set, set.cure));
     format!("{rows}{}", uneven.chain(stopped).collect::<String>())
 }
 
 /// Rebuilds and workers of every node.
 pub(crate) fn heal(nodes: &[HealView]) -> String {
     let mut rebuilds = table(&[
-        "NODE", "PATH", "PHASE", "SEEN", "OF", "BROUGHT", "RATE", "LEFT", "WHOLE", "SHORT", "ERROR",
+        "NODE",
+        "PATH",
+        "PHASE",
+        "SCANNED",
+        "TOTAL",
+        "REBUILT",
+        "RATE",
+        "LEFT",
+        "INTACT",
+        "INCOMPLETE",
+        "ERROR",
     ]);
-    let mut workers = table(&["NODE", "WORKER", "DOING", "DONE", "LEFT", "ERROR"]);
+    let mut workers = table(&["NODE", "WORKER", "ACTIVITY", "DONE", "LEFT", "ERROR"]);
     let mut text = Vec::new();
     for node in nodes {
         if !node.error.is_empty() {
-            text.push(format!("{} says nothing: {}", node.node, node.error));
+            text.push(format!("no status from {}: {}", node.node, node.error));
         }
         if node.paused {
-            text.push(format!("{} holds rebuilding", node.node));
+            text.push(format!("{} has paused rebuilds", node.node));
         }
         if node.bytes_per_second > 0 {
             let rate = bytes(node.bytes_per_second);
-            text.push(format!("{} rebuilds at {rate} a second at most", node.node));
+            text.push(format!("{} limits rebuilds to {rate} per second", node.node));
         }
         for rebuild in &node.rebuilds {
             let left = rebuild.seconds_left.map_or_else(String::new, |left| format!("{left} s"));
@@ -115,9 +128,7 @@ pub(crate) fn heal(nodes: &[HealView]) -> String {
             ]);
             for short in &rebuild.short {
                 let (key, good, why, path) = (&short.key, short.good, &short.why, &rebuild.path);
-                text.push(format!(
-                    "{key}: {good} good shards when {path} was looked through; {why}"
-                ));
+                text.push(format!("{key}: {good} good shards when {path} was scanned; {why}"));
             }
         }
         for worker in &node.workers {
@@ -163,7 +174,7 @@ fn detail(drive: &DriveView) -> String {
 
 /// Every shard of an object.
 pub(crate) fn object(view: &ObjectView) -> String {
-    let mut rows = table(&["SHARD", "KIND", "PART", "STATE", "NODE", "PATH", "PLACE"]);
+    let mut rows = table(&["SHARD", "KIND", "PART", "STATE", "NODE", "PATH", "LOCATION"]);
     for shard in &view.shards {
         let kind = if shard.shard < view.data_shards { "data" } else { "parity" };
         rows.add_row([

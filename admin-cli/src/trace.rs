@@ -37,31 +37,31 @@ const LINE_BYTES_MAX: usize = 1 << 20;
 /// Which requests are shown: those that fit every condition. In texts, * stands for any characters.
 #[derive(clap::Args)]
 pub(crate) struct Trace {
-    /// The operation, as GetObject, put or *Acl; several with commas.
+    /// Show only these operations (comma-separated), such as GetObject, put or *Acl.
     #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = OperationsParser)]
     call: Vec<String>,
-    /// The status, as 404 or 5xx; several with commas.
+    /// Show only these HTTP status codes (comma-separated), such as 404 or 5xx.
     #[arg(long, value_delimiter = ',', value_parser = parse_status)]
     status: Vec<String>,
-    /// Those that took at least so long, as 100ms or 2s.
+    /// Show only requests that took at least this long, such as 100ms or 2s.
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     slower: Option<Duration>,
-    /// The node that answered, by its URL or host.
+    /// Show only requests served by this node (URL or host name).
     #[arg(long)]
     node: Option<String>,
-    /// The bucket.
+    /// Show only requests to this bucket.
     #[arg(long)]
     bucket: Option<String>,
-    /// The client's address.
+    /// Show only requests from this client address.
     #[arg(long, value_name = "IP")]
     client: Option<String>,
-    /// Those that failed.
+    /// Show only failed requests.
     #[arg(long)]
     errors: bool,
 }
 
 fn parse_status(text: &str) -> Result<String, String> {
-    let wrong = || "a status as 404, or a class of them as 5xx, is expected".to_owned();
+    let wrong = || "expected a status code such as 404, or a class such as 5xx".to_owned();
     is_status(text).then(|| text.to_owned()).ok_or_else(wrong)
 }
 
@@ -108,7 +108,7 @@ async fn print_all(
     };
     loop {
         let ended = print_lines(&mut feed, json).await?;
-        let why = format!("{ended}; what clients do until it is back is not shown");
+        let why = format!("{ended}; requests are not shown until the node is back");
         print(&notice(why, false), json)?;
         feed = reconnect(client, query).await?;
         print(&notice(String::new(), true), json)?;
@@ -123,15 +123,15 @@ async fn print_lines(feed: &mut Incoming, json: bool) -> Result<String, ClientEr
             print(&line, json)?;
         }
         if lines.0.len() > LINE_BYTES_MAX {
-            return Ok(format!("it sent a line of more than {LINE_BYTES_MAX} bytes"));
+            return Ok(format!("the node sent a line of more than {LINE_BYTES_MAX} bytes"));
         }
         match tokio::time::timeout(QUIET_MAX, feed.frame()).await {
             Ok(Some(Ok(frame))) => {
                 lines.0.extend_from_slice(&frame.into_data().unwrap_or_default());
             }
             Ok(Some(Err(error))) => return Ok(error.to_string()),
-            Ok(None) => return Ok("it is ending".to_owned()),
-            Err(_) => return Ok(format!("it said nothing for {QUIET_MAX:?}")),
+            Ok(None) => return Ok("the node is shutting down".to_owned()),
+            Err(_) => return Ok(format!("the node sent nothing for {QUIET_MAX:?}")),
         }
     }
 }
@@ -206,7 +206,7 @@ fn request_text(request: &RequestView) -> String {
     };
     let fault = match (error.as_str(), request.is_complete) {
         ("", true) => String::new(),
-        ("", false) => " (broken off)".to_owned(),
+        ("", false) => " (interrupted)".to_owned(),
         (code, _) => format!(" ({code})"),
     };
     let client = match request.user.as_str() {
@@ -222,9 +222,11 @@ fn request_text(request: &RequestView) -> String {
 fn notice_text(notice: &FeedNotice) -> String {
     let FeedNotice { node, missed, error, is_back } = notice;
     match (missed, is_back) {
-        (1.., _) => format!("{node}: {missed} requests are not shown, for they came too fast"),
+        (1.., _) => {
+            format!("{node}: {missed} requests are not shown because they arrived too fast")
+        }
         (0, true) => format!("{node} is back"),
-        (0, false) => format!("{node} tells nothing for now: {error}"),
+        (0, false) => format!("no trace from {node} for now: {error}"),
     }
 }
 
@@ -260,7 +262,7 @@ mod tests {
         request["user"] = "ann".into();
         assert!(shown(&request).contains(" ann@10.0.0.7 photos/"));
         request["is_complete"] = false.into();
-        assert!(shown(&request).ends_with(" (broken off)"));
+        assert!(shown(&request).ends_with(" (interrupted)"));
         request["error"] = "NoSuchKey".into();
         assert!(shown(&request).ends_with(" (NoSuchKey)"));
         request["bucket"] = "".into();
@@ -274,7 +276,9 @@ mod tests {
         };
         assert!(notice("missed", 7.into()).contains("n2:9000: 7 requests are not shown"));
         assert_eq!(notice("is_back", true.into()), "http://n2:9000 is back");
-        assert!(notice("error", "cut".into()).ends_with("tells nothing for now: cut"));
+        assert!(
+            notice("error", "cut".into()).ends_with("no trace from http://n2:9000 for now: cut")
+        );
     }
 
     /// Goal: lines are whole, however the bytes come. Method: a line in pieces, between empty ones.

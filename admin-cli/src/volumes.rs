@@ -16,8 +16,8 @@ const SETTING: &str = "HOLDFAST_VOLUMES";
 /// Volumes of a command.
 #[derive(clap::Args)]
 pub(crate) struct Volumes {
-    /// The cluster's volumes, as `holdfastd server` takes them: 'http://storage-node{1...8}:9000/mnt/holdfast{1...8}'.
-    /// HOLDFAST_VOLUMES when left out.
+    /// The cluster's volumes, in the syntax of `holdfastd server`, such as
+    /// 'http://storage-node{1...8}:9000/mnt/holdfast{1...8}'. Defaults to HOLDFAST_VOLUMES.
     #[arg(long, num_args = 1.., value_name = "VOLUMES")]
     volumes: Vec<String>,
 }

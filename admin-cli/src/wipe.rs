@@ -30,7 +30,7 @@ use crate::volumes::Volumes;
 pub(crate) struct Wipe {
     #[command(flatten)]
     volumes: Volumes,
-    /// The cluster's id, for scripts: nothing is asked then.
+    /// Cluster ID. Skips the confirmation prompt, for use in scripts.
     #[arg(long, value_name = "ID")]
     cluster: Option<String>,
 }
@@ -50,7 +50,7 @@ struct WipedFolder {
 /// Looks, asks and removes.
 pub(crate) fn run(asked: &Wipe, json: bool) -> ExitCode {
     let nodes = asked.volumes.nodes().and_then(|nodes| match nodes.is_empty() {
-        true => Err("name the cluster's --volumes".to_owned()),
+        true => Err("specify the cluster's volumes with --volumes".to_owned()),
         false => Ok(nodes),
     });
     match nodes {
@@ -71,16 +71,19 @@ fn wiped(nodes: &[NamedNode], named: Option<&str>, json: bool) -> Result<String,
         |drives: &[WipedFolder]| serde_json::to_string_pretty(drives).expect("texts are JSON");
     let Some(first) = drives.first() else {
         if !folders.iter().any(|path| Path::new(path).is_dir()) {
-            return Err("this machine has no folder of these volumes: check --volumes".to_owned());
+            return Err("none of the volumes' directories exists on this machine; check --volumes"
+                .to_owned());
         }
-        let text = "nothing to wipe: no folder of these volumes has files of Holdfast here";
+        let text =
+            "nothing to wipe: the volumes' directories on this machine contain no Holdfast files";
         return Ok(if json { as_json(&drives) } else { text.to_owned() });
     };
     let cluster = first.cluster.clone();
     if let Some(other) = drives.iter().find(|drive| drive.cluster != cluster) {
         let (one, path, other) = (&first.path, &other.path, &other.cluster);
         return Err(format!(
-            "{one} is of cluster {cluster}, {path} of cluster {other}: name the volumes of one cluster. Nothing was removed"
+            "{one} belongs to cluster {cluster}, but {path} belongs to cluster {other}; specify \
+             the volumes of one cluster only. Nothing was removed"
         ));
     }
     peers::check_stopped(nodes)?;
@@ -88,19 +91,21 @@ fn wiped(nodes: &[NamedNode], named: Option<&str>, json: bool) -> Result<String,
     agree(&cluster, named)?;
     for drive in &drives {
         remove(Path::new(&drive.path), &drive.inventory).map_err(|error| {
-            format!("{}: {error}. Repeat the command: it goes on where it was", drive.path)
+            format!("{}: {error}. Run the command again; it continues where it stopped", drive.path)
         })?;
         eprintln!("{}: removed", printable(&drive.path));
     }
-    let text =
-        || format!("cluster {cluster} is gone from {} folders of this machine", drives.len());
+    let text = || {
+        format!("cluster {cluster} was removed from {} directories on this machine", drives.len())
+    };
     Ok(if json { as_json(&drives) } else { text() })
 }
 
 /// A folder with files of Holdfast, claimed; `None` when it has none.
 fn drive(path: &str) -> Result<Option<WipedFolder>, String> {
     let folder = Path::new(path);
-    let failed = |error: std::io::Error| format!("look into {path}: {error}. Nothing was removed");
+    let failed =
+        |error: std::io::Error| format!("cannot read {path}: {error}. Nothing was removed");
     let claim = match File::open(folder) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
         opened => opened.map_err(failed)?,
@@ -110,7 +115,8 @@ fn drive(path: &str) -> Result<Option<WipedFolder>, String> {
         Ok(()) => {}
         Err(Errno::WOULDBLOCK) => {
             return Err(format!(
-                "a daemon uses {path}: systemctl stop holdfast. Nothing was removed"
+                "a daemon is using {path}; stop it with `systemctl stop holdfast`. Nothing was \
+                 removed"
             ));
         }
         Err(error) => return Err(failed(error.into())),
@@ -120,7 +126,10 @@ fn drive(path: &str) -> Result<Option<WipedFolder>, String> {
         return Ok(None);
     }
     let cluster = files::cluster_of(folder).ok_or_else(|| {
-        format!("{path} has files of a drive, which do not say of which cluster: look at them, and remove them by hand. Nothing was removed")
+        format!(
+            "{path} contains drive files without a cluster ID; inspect them and remove them \
+             manually. Nothing was removed"
+        )
     })?;
     Ok(Some(WipedFolder { path: path.to_owned(), cluster, inventory, _claim: claim }))
 }
@@ -130,7 +139,7 @@ fn shown(drives: &[WipedFolder]) -> String {
         let FolderInventory { bytes, files, others } = &drive.inventory;
         let stay = match others.len() {
             0 => String::new(),
-            count => format!("; {count} of others stay, as {}", others[0].display()),
+            count => format!("; {count} unrelated files are kept, such as {}", others[0].display()),
         };
         let (path, cluster) = (&drive.path, &drive.cluster);
         format!("{path}  cluster {cluster}  {} in {} files{stay}\n", decimal(*bytes), files.len())
@@ -143,17 +152,17 @@ fn agree(cluster: &str, named: Option<&str>) -> Result<(), String> {
     let typed = match named {
         Some(named) => named.to_owned(),
         None if std::io::stdin().is_terminal() => {
-            eprint!("These objects are lost for good. Type the cluster's id to go on: ");
+            eprint!("These objects will be lost permanently. Type the cluster ID to continue: ");
             let _ = std::io::stderr().flush();
             let mut typed = String::new();
             // Without an answer nothing was typed.
             let _ = std::io::stdin().read_line(&mut typed);
             typed
         }
-        None => return Err("nothing was removed: give --cluster ID to do this".to_owned()),
+        None => return Err("nothing was removed; pass --cluster ID to confirm".to_owned()),
     };
     match typed.trim() == cluster {
         true => Ok(()),
-        false => Err(format!("nothing was removed: the cluster is {cluster}")),
+        false => Err(format!("nothing was removed: the ID does not match cluster {cluster}")),
     }
 }

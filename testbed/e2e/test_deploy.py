@@ -113,7 +113,7 @@ def test_drives_are_prepared_once_and_lose_nothing(folder, disks):
     system = Path(run("findmnt", "--noheadings", "--output", "SOURCE", "/").stdout.strip())
     if system.is_block_device():
         for more in ((), ("--erase", system)):
-            assert "left" not in machine.refused("--dry-run", system, *more)
+            assert "skipped" not in machine.refused("--dry-run", system, *more)
     assert "mkfs.xfs" in machine.prepare("--dry-run", *disks).stdout
     assert "--yes" in machine.refused(*disks)
     assert (folder / "one").read_bytes()[:4096] == before and not machine.point(1).exists()
@@ -127,7 +127,7 @@ def test_drives_are_prepared_once_and_lose_nothing(folder, disks):
         assert (device, kind) == (disk, "xfs") and "noatime" in options
         assert machine.point(number).owner() == OWNER
     table = machine.fstab.read_bytes()
-    assert "left as it is" in machine.prepare("--yes", *disks).stdout
+    assert "already prepared" in machine.prepare("--yes", *disks).stdout
     assert machine.fstab.read_bytes() == table
 
     # In use, it is never erased; out of use, only on a double order. A drive of ours is mounted again as it is.
@@ -167,10 +167,10 @@ def test_a_drive_erases_itself_when_that_is_asked(folder, disks):
     """Refused for a disk that is no NVMe drive. One with data erases itself when it is named twice, and only then:
     nothing else removes the signature that `mkfs.xfs` would refuse."""
     machine, disk = Machine(folder), "/dev/nvme9n1"
-    assert "no NVMe drive" in machine.refused("--yes", "--secure-erase", disks[0])
+    assert "not an NVMe drive" in machine.refused("--yes", "--secure-erase", disks[0])
     run("mkfs.ext4", "-q", "-L", "old", disks[0])
     machine.before = ("unshare", "--mount", "--propagation=private", "sh", "-c", AS_NVME, "sh", folder, disks[0])
-    assert "it holds ext4" in machine.refused("--yes", "--secure-erase", disk)
+    assert "it contains ext4" in machine.refused("--yes", "--secure-erase", disk)
     twice = ("--secure-erase", disk, "--erase", disk)
     plan = machine.prepare("--dry-run", *twice).stdout
     assert "cannot be undone" in plan and f"nvme format {disk} --ses=1" in plan
@@ -202,11 +202,11 @@ def test_a_cluster_is_wiped_and_nothing_else(folder, disks, start):
         return run(*wiping, volumes, *args, check=False)
 
     running = wipe("--cluster", cluster)
-    assert running.returncode == 1 and "a daemon uses" in running.stderr
+    assert running.returncode == 1 and "a daemon is using" in running.stderr
     daemon.stop(signal.SIGTERM)
     with socket.create_server(("127.0.0.2", port)):
         others = run(*wiping, volumes.replace("127.0.0.1", "127.0.0.{1...2}"), "--cluster", cluster, check=False)
-    assert others.returncode == 1 and "127.0.0.2 answers" in others.stderr, "another node runs"
+    assert others.returncode == 1 and "127.0.0.2 is still listening" in others.stderr, "another node runs"
     (machine.point(1) / "volumes" / "notes.txt").write_text("mine")
     for wrong in ((), ("--cluster", "0" * 32), ("--cluster", cluster[:8])):
         refused = wipe(*wrong)

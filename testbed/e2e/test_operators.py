@@ -37,14 +37,14 @@ def test_a_request_is_explained(small):
     answer = small.s3(2).put_object(Bucket="bkt", Key="some/key", Body=os.urandom(3 << 20))
     request = answer["ResponseMetadata"]["HTTPHeaders"]["x-amz-request-id"]
     reported = small.adminctl("status", "request", request, node=3).stdout
-    assert reported.startswith(f"PutObject /bkt/some/key at {small.endpoints[1]} took ") and "in drives" in reported, (
+    assert reported.startswith(f"PutObject /bkt/some/key at {small.endpoints[1]} took ") and "for drives" in reported, (
         reported
     )
     view = small.ask("status", "request", request.lower())
     known = sum(view["times"][part] for part in ("queued_micros", "receiving_micros", "drives_micros"))
     assert 0 < known <= view["duration_micros"] and view["times"]["drives_micros"] > 0, view
     unknown = small.adminctl("status", "request", "F" * 16, check=False)
-    assert unknown.returncode == 1 and "no node remembers" in unknown.stderr, unknown
+    assert unknown.returncode == 1 and "no node has a record" in unknown.stderr, unknown
     with pytest.raises(small.s3(1).exceptions.NoSuchKey):
         small.s3(1).get_object(Bucket="bkt", Key="none")
     assert "/bkt/none" in small.adminctl("status", "request").stdout
@@ -88,9 +88,9 @@ def test_machines_are_compared(small):
     named = small.endpoints[1].removeprefix("http://")
     keys = ("--user", small.facts["access_key"], "--password", small.facts["secret_key"])
     asked = run(BIN / "adminctl", "--endpoint", "http://127.0.0.1:1", *keys, "preflight", "--nodes", named, check=False)
-    assert "daemons" in asked.stdout and "1 answer" in asked.stdout, asked
+    assert "daemons" in asked.stdout and "1 responding" in asked.stdout, asked
     strange = small.adminctl("preflight", "--nodes", "storage-node{1...2}", check=False)
-    assert strange.returncode == 1 and "storage-node2: no node of this cluster" in strange.stdout, strange
+    assert strange.returncode == 1 and "storage-node2: not a node of this cluster" in strange.stdout, strange
     assert not [line for line in strange.stdout.splitlines() if line.startswith("pass")], strange.stdout
 
 
@@ -135,7 +135,7 @@ def test_one_node_may_stop_and_two_may_not(small):
     until("the health check should agree", lambda: maintenance(small, 1) == 412)
     assert "would stop" in must_not().stdout and not small.ask("status")["stop"]["may_stop"]
     problems = small.adminctl("status", "problems").stdout
-    assert f"{small.endpoints[3]} does not answer (" in problems, problems
+    assert f"{small.endpoints[3]} is unreachable (" in problems, problems
     nobody = small.adminctl("status", "stop", "nobody", check=False)
     assert nobody.returncode == 1 and "`adminctl cluster info` lists the nodes" in nobody.stderr, nobody
     ways = small.adminctl("perf", "net", "--duration", "50ms", check=False)

@@ -168,7 +168,7 @@ def test_nodes_that_go_away_are_told(watched, adminctl):
     for node in (2, 1):
         trace.line("seen/before", lambda s3=s3[node - 1]: answers(s3, "before"))
         watched.fault("kill-node", node)
-        assert "tells nothing for now" in trace.line(watched.endpoints[node - 1])
+        assert "no trace from" in trace.line(watched.endpoints[node - 1])
         watched.fault("start-node", node)
         trace.line(f"{watched.endpoints[node - 1]} is back")
         trace.line(f"seen/after{node}", lambda s3=s3[node - 1], node=node: answers(s3, f"after{node}"))

@@ -70,15 +70,15 @@ class Road:
 
     def plan_drives(self, said):
         assert said.count("mkfs.xfs -L HOLDFAST1 /dev/nvme2n1") == len(NODES)
-        assert "/dev/nvme3n1  left alone: it holds ext4 with the label old; to lose that, give " in said
+        assert "/dev/nvme3n1  skipped: it contains ext4 with the label old; to erase it, pass " in said
 
     def prepare_drives(self, said):
         assert (said.count("ready: 2 drives"), said.count("ready: 1 drive\n")) == (len(NODES) - 1, 1)
 
     def erase(self, said):
-        assert "LOSES ext4 with the label old" in said
+        assert "ERASES ext4 with the label old" in said
         again = self.type(f"all adminctl drive prepare --size {VALUES['15.36TB']} --yes")
-        assert again.count("is ready, and left as it is") == 2 * len(NODES)
+        assert again.count("already prepared, no changes") == 2 * len(NODES)
 
     def preflight(self, said):
         assert "FAIL" not in said
@@ -93,13 +93,18 @@ class Road:
         pass
 
     def ask(self, said):
-        assert "16 of 16 drives serve" in said and "warning" not in said
+        assert "16 of 16 drives serving" in said and "warning" not in said
         written = "all test -s /run/holdfast/hardware.json"
         until("root should read drives and cards", lambda: self.machines.typed(written)[0] == 0)
 
     def compare(self, said):
         assert "FAIL" not in said and "WARN  same" not in said
-        for found in ("8 answer", "56 ways between nodes", "8 host names alike", "a daemon listens on 7"):
+        for found in (
+            "8 responding",
+            "56 links between nodes",
+            "8 host names resolved identically",
+            "a daemon listens on 7",
+        ):
             assert found in said, found
         # What a node cannot ask by itself.
         for found in ("2 drives, at most 3 % worn", "packets of 9000 bytes reach 7 other nodes"):
@@ -117,7 +122,7 @@ class Road:
         self.type("head -c 3000000 /dev/urandom > body && s3 --upload-file body https://storage-node6:9000/first/body")
         self.machines.boot(5)
         self.type("ssh root@storage-node5 systemctl start holdfast")
-        until("all drives should serve", lambda: "16 of 16 drives serve" in self.type("adminctl cluster info"))
+        until("all drives should serve", lambda: "16 of 16 drives serving" in self.type("adminctl cluster info"))
         self.type("s3 https://storage-node5:9000/first/body | cmp body")
         files = self.type("adminctl support bundle --out bundle.tar.gz && tar -tzf bundle.tar.gz")
         assert files.count("/log.txt") == len(NODES) and "errors.txt" not in files
@@ -136,7 +141,7 @@ class Road:
         self.type("grep 'All 2 runs succeeded' both.html")
 
     def turn_tls_on(self, said):
-        assert "16 of 16 drives serve" in self.type("adminctl cluster info")
+        assert "16 of 16 drives serving" in self.type("adminctl cluster info")
 
     def upgrade(self, said):
         assert said.count("Setting up holdfast (1:") == said.count("\nactive\n") == len(NODES)
@@ -144,7 +149,7 @@ class Road:
         self.type(f"export CLUSTER={self.info()['cluster']}")
 
     def wipe(self, said):
-        assert said.count("is gone from 2 folders of this machine") == len(NODES)
+        assert said.count("was removed from 2 directories on this machine") == len(NODES)
 
 
 KNOWN = {

@@ -30,19 +30,21 @@ const SAMPLE: u64 = 4 << 10;
 pub(super) fn name_of(machine: &Computer, path: &Path) -> Known<String> {
     let shown = path.display();
     let real = fs::canonicalize(path).map_err(|error| match error.kind() {
-        ErrorKind::NotFound => format!("there is no {shown}: lsblk --nodeps shows the disks"),
+        ErrorKind::NotFound => {
+            format!("{shown} does not exist; run `lsblk --nodeps` to list the disks")
+        }
         _ => format!("{shown}: {error}"),
     })?;
     let found = fs::metadata(&real).map_err(|error| format!("{shown}: {error}"))?;
     if !found.file_type().is_block_device() {
-        return Err(format!("{shown} is no disk: lsblk --nodeps shows them"));
+        return Err(format!("{shown} is not a disk; run `lsblk --nodeps` to list the disks"));
     }
     // A node of another name may be made anywhere: the number says which disk it is.
     let number = format!("{}:{}", major(found.rdev()), minor(found.rdev()));
     let mut names = machine.names("/sys/block").into_iter();
     names
         .find(|name| machine.text(&format!("/sys/block/{name}/dev")).as_ref() == Ok(&number))
-        .ok_or_else(|| format!("{shown} is no whole disk: name the disk, not a partition"))
+        .ok_or_else(|| format!("{shown} is not a whole disk; pass the disk, not a partition"))
 }
 
 /// What lies on a disk.
@@ -52,10 +54,10 @@ pub(super) fn name_of(machine: &Computer, path: &Path) -> Known<String> {
 pub(super) fn contents(machine: &Computer, disk: &DiskFacts) -> Known<DiskContents> {
     let path = format!("/dev/{}", disk.name);
     let file = File::open(&path).map_err(|error| match error.kind() {
-        ErrorKind::PermissionDenied => "disks are for root: run this with sudo".to_owned(),
-        _ => format!("open {path}: {error}"),
+        ErrorKind::PermissionDenied => "only root can read disks; run this with sudo".to_owned(),
+        _ => format!("cannot open {path}: {error}"),
     })?;
-    if is_empty(file).map_err(|error| format!("read {path}: {error}"))? {
+    if is_empty(file).map_err(|error| format!("cannot read {path}: {error}"))? {
         return Ok(DiskContents::Nothing);
     }
     let run = machine.live().run(&["blkid", "--probe", "--output", "export", &path])?;
@@ -65,7 +67,7 @@ pub(super) fn contents(machine: &Computer, disk: &DiskFacts) -> Known<DiskConten
         (Some(kind), Some(label), _) => DiskContents::Labelled { kind, label },
         (Some(kind), None, _) => DiskContents::Other(format!("{kind} without a label")),
         (None, _, Some(table)) => DiskContents::Other(format!("a partition table ({table})")),
-        (None, ..) => DiskContents::Other("data of an unknown kind".to_owned()),
+        (None, ..) => DiskContents::Other("unrecognized data".to_owned()),
     })
 }
 

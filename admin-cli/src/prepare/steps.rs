@@ -48,7 +48,7 @@ pub(super) fn carry_out(
             let made = if job.formats { seen.and_then(|()| format(job)) } else { Ok(()) };
             let took = begun.elapsed().as_secs();
             if made.is_ok() && job.formats {
-                eprintln!("{}: file system {} made after {took} s", job.disk, job.label);
+                eprintln!("{}: file system {} created after {took} s", job.disk, job.label);
             }
             made
         };
@@ -68,7 +68,7 @@ pub(super) fn carry_out(
     }
     let lines: Vec<String> = sound.iter().filter_map(|job| job.fstab.clone()).collect();
     if let Err(error) = add_lines(table, &lines) {
-        failed.push(format!("write {}: {error}", table.display()));
+        failed.push(format!("cannot write {}: {error}", table.display()));
         return failed;
     }
     // Where there is no systemd or udev, nobody has to be told.
@@ -93,10 +93,13 @@ fn is_as_planned(job: &DrivePlan) -> Result<(), String> {
     let exclusive = i32::try_from(OFlags::EXCL.bits()).expect("a flag of open");
     let file = OpenOptions::new().read(true).write(true).custom_flags(exclusive).open(&path);
     let file = file.map_err(|error| format!("{path} is in use: {error}"))?;
-    let is_empty = device::is_empty(file).map_err(|error| format!("read {path}: {error}"))?;
+    let is_empty =
+        device::is_empty(file).map_err(|error| format!("cannot read {path}: {error}"))?;
     match is_empty || job.erases.is_some() {
         true => Ok(()),
-        false => Err(format!("{path} has got data since the plan was made: left alone")),
+        false => Err(format!(
+            "{path} was skipped because data was written to it after the plan was shown"
+        )),
     }
 }
 
@@ -121,7 +124,7 @@ fn run(command: &[&str]) -> Result<(), String> {
     let ran = Command::new(program).args(arguments).stdin(Stdio::null()).output();
     let ran = ran.map_err(|error| match error.kind() {
         io::ErrorKind::NotFound => format!("{program} is not installed"),
-        _ => format!("start {program}: {error}"),
+        _ => format!("cannot start {program}: {error}"),
     })?;
     let said = String::from_utf8_lossy(&ran.stderr);
     let named = command.join(" ");
@@ -131,7 +134,7 @@ fn run(command: &[&str]) -> Result<(), String> {
 fn mount(job: &DrivePlan, table: &Path, (user, group): (u32, u32)) -> Result<(), String> {
     let point = &job.point;
     if job.mounts {
-        fs::create_dir_all(point).map_err(|error| format!("make {point}: {error}"))?;
+        fs::create_dir_all(point).map_err(|error| format!("cannot create {point}: {error}"))?;
         let table = table.display().to_string();
         run(&["mount", "--fstab", &table, point])?;
     }
@@ -167,7 +170,7 @@ fn add_lines(table: &Path, lines: &[String]) -> io::Result<()> {
     fs::rename(&new, &table)?;
     let folder = table.parent().expect("a file is in a folder");
     let more = counted(lines.len(), "line");
-    eprintln!("{}: {more} more; as it was: {}", table.display(), backup.display());
+    eprintln!("{}: added {more}; backup: {}", table.display(), backup.display());
     File::open(folder)?.sync_all()
 }
 

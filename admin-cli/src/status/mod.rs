@@ -29,18 +29,20 @@ pub(crate) struct StatusArgs {
 
 #[derive(Subcommand)]
 enum StatusQuestion {
-    /// How full is it?
+    /// Show used and free capacity.
     Capacity,
-    /// What is wrong? A line each, the worst first.
+    /// List current problems, most severe first.
     Problems,
-    /// May a node stop now, with writes going on? Exit code 0 when it may, 1 when not.
+    /// Check whether a node can be stopped without interrupting writes. Exits with code 0 if it
+    /// can, and 1 if not.
     Stop {
-        /// The node, by its URL or host; the one asked when left out.
+        /// URL or host name of the node. Defaults to the node at --endpoint.
         node: Option<String>,
     },
-    /// Why was a request slow?
+    /// Explain why a request was slow, or list the slowest and the failed requests.
     Request {
-        /// Its id, which clients get as x-amz-request-id. The slowest and those that failed when left out.
+        /// Request ID from the x-amz-request-id response header. Omit it to list the slowest and
+        /// the failed requests.
         id: Option<String>,
     },
 }
@@ -180,7 +182,7 @@ fn find(cluster: &ClusterView, named: &str) -> Result<String, ClientError> {
         (None, _) => Err(ClientError::Wrong(format!(
             "there is no node {named}: `adminctl cluster info` lists the nodes"
         ))),
-        _ => Err(ClientError::Wrong(format!("several nodes are at {named}: add the port"))),
+        _ => Err(ClientError::Wrong(format!("several nodes run on {named}; add the port"))),
     }
 }
 

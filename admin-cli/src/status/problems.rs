@@ -52,13 +52,14 @@ pub(super) fn find(cluster: &ClusterView, nodes: &[NodeConditionView]) -> Vec<Pr
 
 fn stopped(cluster: &ClusterView) -> Vec<Problem> {
     let sets = cluster.sets.iter().filter(|set| set.write_failures_left.is_none());
-    let sets = sets.map(|set| problem(format!("set {} takes no writes", set.set), &set.cure));
+    let sets = sets.map(|set| problem(format!("set {} cannot accept writes", set.set), &set.cure));
     let away = cluster.nodes.iter().filter(|node| !node.answers && node.drives > 0);
     let away = away.map(|node| {
-        let cure = "see why on that node (`journalctl -u holdfast`); restart it, or put its drives into other nodes";
+        let cure = "check the log on that node (`journalctl -u holdfast`); restart the node, or \
+                    move its drives to other nodes";
         let why = Some(&node.detail).filter(|detail| !detail.is_empty());
         let why = why.map(|detail| format!(" ({detail})")).unwrap_or_default();
-        problem(format!("{} does not answer{why}", node.node), cure)
+        problem(format!("{} is unreachable{why}", node.node), cure)
     });
     sets.chain(away).collect()
 }
@@ -70,8 +71,8 @@ fn is_away(cluster: &ClusterView, url: &str) -> bool {
 
 fn beyond_repair(node: &NodeConditionView) -> Option<Problem> {
     let count = node.quarantine.entries.len();
-    let what = format!("{} knows {count} versions that cannot be restored", node.node);
-    (count > 0).then(|| problem(what, "`adminctl quarantine list` names them"))
+    let what = format!("{} reports {count} versions that cannot be restored", node.node);
+    (count > 0).then(|| problem(what, "`adminctl quarantine list` lists them"))
 }
 
 /// Drives that do not serve at nodes that answer, those that say something, and those that are being rebuilt.
@@ -84,7 +85,7 @@ fn drives(cluster: &ClusterView) -> Vec<Problem> {
             (DriveState::Rebuilding, _) => {
                 found.push(problem(
                     format!("{place} is being rebuilt"),
-                    "`adminctl heal status` says how far it is",
+                    "`adminctl heal status` shows the progress",
                 ));
             }
             (serving, "") if serving.serves() => {}
@@ -103,8 +104,9 @@ fn weak(cluster: &ClusterView) -> Vec<Problem> {
     for set in &cluster.sets {
         // A single drive can never lose one.
         if set.write_failures_left == Some(0) && set.drives > 1 {
-            let what = format!("set {} takes no writes after the next failure", set.set);
-            found.push(problem(what, "bring back what is missing first"));
+            let what =
+                format!("set {} will stop accepting writes if one more drive fails", set.set);
+            found.push(problem(what, "bring the missing drives or nodes back first"));
         }
         let full = fullest(cluster, set.set);
         // Objects have little room, and do not take it themselves.
@@ -114,8 +116,11 @@ fn weak(cluster: &ClusterView) -> Vec<Problem> {
         });
         if let Some(drive) = crowded {
             found.push(problem(
-                format!("files of others fill the disk of drive {}{}", drive.node, drive.path),
-                "make room there, or give the drive a disk of its own",
+                format!(
+                    "files that do not belong to Holdfast fill the disk of drive {}{}",
+                    drive.node, drive.path
+                ),
+                "free up space there, or give the drive a dedicated disk",
             ));
         } else if full >= FULL_PERCENT {
             found.push(problem(
@@ -132,7 +137,7 @@ fn failures(node: &NodeConditionView) -> Vec<Problem> {
     let NodeConditionView { node: url, heal, error, failed_requests, .. } = node;
     let mut found = Vec::new();
     if !error.is_empty() {
-        found.push(problem(format!("{url} says nothing of itself"), error));
+        found.push(problem(format!("no status from {url}"), error));
     }
     if *failed_requests > 0 {
         let least = if *failed_requests < REMEMBERED_MAX { "" } else { "at least " };
@@ -146,10 +151,11 @@ fn failures(node: &NodeConditionView) -> Vec<Problem> {
 
 fn heal_errors(heal: &HealView) -> impl Iterator<Item = String> {
     let rebuilds = heal.rebuilds.iter().filter(|rebuild| !rebuild.error.is_empty());
-    let rebuilds = rebuilds.map(|one| format!("does not rebuild {}: {}", one.path, one.error));
+    let rebuilds = rebuilds.map(|one| format!("cannot rebuild {}: {}", one.path, one.error));
     let workers = heal.workers.iter().filter(|worker| !worker.error.is_empty());
-    let workers = workers.map(|one| format!("has work left for its {}: {}", one.name, one.error));
-    let held = heal.paused.then(|| "holds rebuilding: `adminctl heal resume`".to_owned());
+    let workers =
+        workers.map(|one| format!("has unfinished work in its {} worker: {}", one.name, one.error));
+    let held = heal.paused.then(|| "has paused rebuilds: run `adminctl heal resume`".to_owned());
     rebuilds.chain(workers).chain(held)
 }
 
@@ -204,12 +210,12 @@ mod tests {
         assert_eq!(
             lines,
             [
-                "set 1 takes no writes",
-                "http://b does not answer (it speaks TLS)",
-                "http://a knows 1 versions that cannot be restored",
+                "set 1 cannot accept writes",
+                "http://b is unreachable (it speaks TLS)",
+                "http://a reports 1 versions that cannot be restored",
                 "drive http://a/d is faulty",
                 "drive http://a/d is being rebuilt",
-                "set 0 takes no writes after the next failure",
+                "set 0 will stop accepting writes if one more drive fails",
                 "3 requests failed at http://a in the last 15 minutes",
                 "on one disk",
             ]

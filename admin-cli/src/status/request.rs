@@ -25,19 +25,23 @@ pub(super) async fn explain(
     let requests = requests.map(serde_json::from_value).collect::<Result<Vec<RequestView>, _>>()?;
     match (id, &requests[..]) {
         (Some(id), []) => Err(ClientError::Forgotten(format!(
-            "no node remembers request {id}: it is older than 15 minutes, or neither failed nor was among the slowest"
+            "no node has a record of request {id}; nodes keep only the failed and the slowest \
+             requests of the last 15 minutes"
         ))),
         (Some(_), [request, ..]) => print(json, request, || sentence(request)),
         (None, _) => print(json, &requests, || list(&requests)),
     }
 }
 
-/// `GetObject /b/k at http://n1:9000 took 3.20 s and got 200: 3.10 s in drives (http://n3:9000/d5), ...`.
+/// `GetObject /b/k at http://n1:9000 took 3.20 s and returned 200: 3.10 s waiting for drives`.
 fn sentence(request: &RequestView) -> String {
     let RequestView { operation, path, node, status, error, duration_micros, .. } = request;
     let code = if error.is_empty() { String::new() } else { format!(" {error}") };
     let took = time(*duration_micros);
-    format!("{operation} {path} at {node} took {took} and got {status}{code}: {}", shares(request))
+    format!(
+        "{operation} {path} at {node} took {took} and returned {status}{code}: {}",
+        shares(request)
+    )
 }
 
 /// What took how long, the longest first. What took less than a hundredth is left out.
@@ -45,21 +49,21 @@ fn shares(request: &RequestView) -> String {
     let times = &request.times;
     let in_drives = times.drives_micros + times.reading_micros;
     let known = [
-        (times.queued_micros, "until its turn came".to_owned()),
-        (times.receiving_micros, "waiting for the client's bytes".to_owned()),
+        (times.queued_micros, "waiting in the queue".to_owned()),
+        (times.receiving_micros, "receiving the request body".to_owned()),
         (
             in_drives,
             match times.late_drives.join(", ") {
-                late if late.is_empty() => "in drives".to_owned(),
-                late => format!("in drives, last {late}"),
+                late if late.is_empty() => "waiting for drives".to_owned(),
+                late => format!("waiting for drives, slowest {late}"),
             },
         ),
-        (request.sending_micros(), "until the client had taken the response".to_owned()),
+        (request.sending_micros(), "sending the response".to_owned()),
     ];
     let sum: u64 = known.iter().map(|(micros, _)| micros).sum();
     let rest = request.duration_micros.saturating_sub(sum);
     let mut shares = Vec::from(known);
-    shares.push((rest, "in the node itself".to_owned()));
+    shares.push((rest, "processing on the node".to_owned()));
     shares.retain(|(micros, _)| *micros * 100 > request.duration_micros);
     shares.sort_by_key(|(micros, _)| std::cmp::Reverse(*micros));
     let shown = shares.iter().map(|(micros, what)| format!("{} {what}", time(*micros)));
@@ -68,7 +72,7 @@ fn shares(request: &RequestView) -> String {
 
 fn list(requests: &[RequestView]) -> String {
     if requests.is_empty() {
-        return "no client asked for anything in the last 15 minutes".to_owned();
+        return "no client requests in the last 15 minutes".to_owned();
     }
     let mut shown: Vec<&RequestView> = requests.iter().collect();
     // Failures of nodes first, then by time.
@@ -116,9 +120,10 @@ mod tests {
         };
         assert_eq!(
             sentence(&request),
-            "GetObject /b/k at http://n1 took 4.00 s and got 503 SlowDown: 3.10 s in drives, last http://n3/d5; \
-             500.0 ms until the client had taken the response; 200.0 ms until its turn came; 200.0 ms in the node itself"
+            "GetObject /b/k at http://n1 took 4.00 s and returned 503 SlowDown: 3.10 s waiting for \
+             drives, slowest http://n3/d5; 500.0 ms sending the response; \
+             200.0 ms waiting in the queue; 200.0 ms processing on the node"
         );
-        assert!(list(&[request]).contains("3.10 s in drives"));
+        assert!(list(&[request]).contains("3.10 s waiting for drives"));
     }
 }

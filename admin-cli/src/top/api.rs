@@ -104,11 +104,11 @@ pub(super) fn text(rates: &ApiRates) -> String {
         "REQUESTS/S",
         "4XX/S",
         "5XX/S",
-        "HALF WITHIN",
-        "99 % WITHIN",
+        "MEDIAN",
+        "P99",
         "IN",
         "OUT",
-        "UNDER WAY",
+        "IN FLIGHT",
     ]);
     for row in &rates.operations {
         let longest = || row.durations.keys().rev().nth(1).copied().unwrap_or_default();
@@ -130,7 +130,7 @@ pub(super) fn text(rates: &ApiRates) -> String {
             number(row.in_flight),
         ]);
     }
-    let silent = rates.silent.iter().map(|node| format!("\nwithout {node}"));
+    let silent = rates.silent.iter().map(|node| format!("\nno data from {node}"));
     format!("{rows}{}", silent.collect::<String>())
 }
 

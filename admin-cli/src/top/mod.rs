@@ -32,20 +32,20 @@ const SCREEN: (u16, u16) = (24, 80);
 
 #[derive(Subcommand)]
 pub(crate) enum Top {
-    /// Requests by operation, at all nodes: how many, how many failed, how long they took.
+    /// Show request rate, error rate and latency by S3 operation, across all nodes.
     Api(Refresh),
-    /// Drives, the busiest first: reads, writes, and how long requests wait for them.
+    /// Show reads, writes and wait times per drive, busiest first.
     Drive(Refresh),
-    /// What nodes send each other, most first.
+    /// Show traffic between nodes, highest first.
     Net(Refresh),
 }
 
 #[derive(clap::Args)]
 pub(crate) struct Refresh {
-    /// How long a measurement takes, as 500ms or 10s.
+    /// Sampling interval, such as 500ms or 10s.
     #[arg(long, value_name = "TIME", default_value = "1s", value_parser = parse_interval)]
     interval: Duration,
-    /// Measure once. So it is with --json, and where no terminal shows it.
+    /// Print one sample and exit. This is implied with --json or if the output is not a terminal.
     #[arg(long)]
     once: bool,
 }
@@ -53,7 +53,9 @@ pub(crate) struct Refresh {
 fn parse_interval(text: &str) -> Result<Duration, String> {
     let interval = parse_duration(text)?;
     let is_possible = (INTERVAL_MIN..=INTERVAL_MAX).contains(&interval);
-    is_possible.then_some(interval).ok_or_else(|| "100ms to 1h are possible".to_owned())
+    is_possible
+        .then_some(interval)
+        .ok_or_else(|| "expected an interval from 100ms to 1h".to_owned())
 }
 
 /// Shows measurements until the process is ended, or returns the only one.

@@ -65,7 +65,7 @@ pub(super) fn text(flows: &Flows) -> String {
         let sent = format!("{}/s", show_bytes(*bytes as u64));
         rows.add_row([Cell::new(&names[from]), Cell::new(&names[to]), number(sent)]);
     }
-    let silent = flows.silent.iter().map(|node| format!("\nwithout {node}"));
+    let silent = flows.silent.iter().map(|node| format!("\nno data from {node}"));
     format!("{rows}{}", silent.collect::<String>())
 }
 

@@ -6,192 +6,195 @@ use std::path::PathBuf;
 
 use clap::{Arg, Args, Subcommand};
 
-/// What can be done about users.
+/// Manage users.
 #[derive(Subcommand)]
 pub(crate) enum UserCommand {
-    /// Every user with his policies and groups.
+    /// List all users with their policies and groups.
     List,
-    /// One user with his access keys.
+    /// Show a user and their access keys.
     Show {
-        /// His name.
+        /// User name.
         name: String,
     },
-    /// Make a user. He may do nothing until he has a policy, by himself or by a group.
+    /// Create a user. A new user has no permissions until a policy is attached to them or to one of
+    /// their groups.
     Add {
-        /// His name, which is his access key: 3 to 128 characters.
+        /// User name, which is also the user's access key (3 to 128 characters).
         name: String,
         #[command(flatten)]
         secret: SecretSource,
-        /// A policy that he gets. May be given several times.
+        /// Policy to attach to the user. Can be repeated.
         #[arg(long = "policy", value_name = "POLICY")]
         policies: Vec<String>,
-        /// A group that he comes into. May be given several times.
+        /// Group to add the user to. Can be repeated.
         #[arg(long = "group", value_name = "GROUP")]
         groups: Vec<String>,
     },
-    /// Give a user another secret key. His further access keys keep theirs.
+    /// Change a user's secret key. Their additional access keys are not affected.
     SetPassword {
-        /// His name.
+        /// User name.
         name: String,
         #[command(flatten)]
         secret: SecretSource,
     },
-    /// Let him and his access keys sign again.
+    /// Enable a disabled user and their access keys.
     Enable {
-        /// His name.
+        /// User name.
         name: String,
     },
-    /// Keep him and his access keys from signing.
+    /// Disable a user and their access keys.
     Disable {
-        /// His name.
+        /// User name.
         name: String,
     },
-    /// Remove him with his access keys. His buckets stay.
+    /// Delete a user and their access keys. Their buckets are kept.
     Remove {
-        /// His name.
+        /// User name.
         name: String,
     },
-    /// End all his temporary keys.
+    /// Revoke all temporary credentials (STS sessions) of a user.
     EndSessions {
-        /// His name.
+        /// User name.
         name: String,
     },
-    /// Take in users, groups, policies and access keys that MinIO or another cluster has exported. What is here stays.
+    /// Import users, groups, policies and access keys that were exported from MinIO or another
+    /// cluster. Existing entries are kept.
     Import {
-        /// The archive: `mc admin cluster iam export` writes it.
+        /// Archive created by `mc admin cluster iam export`.
         archive: PathBuf,
-        /// What root was called there: his access keys become root's here.
+        /// Name of the root user in the source cluster. That user's access keys are assigned to
+        /// this cluster's root user.
         #[arg(long = "root", value_name = "NAME")]
         roots: Vec<String>,
     },
 }
 
-/// Where a secret key comes from: this file, else whoever sits at the terminal. When there is none, one is made and shown
-/// once.
+/// The secret key is read from this file, or else from the terminal. Without either, a key is
+/// generated and shown once.
 #[derive(Args)]
 pub(crate) struct SecretSource {
-    /// A file whose first line is the secret key; `-`: the standard input.
+    /// Read the secret key from the first line of this file, or from standard input for `-`.
     #[arg(long, value_name = "FILE")]
     pub(crate) password_file: Option<PathBuf>,
 }
 
-/// What can be done about groups.
+/// Manage groups.
 #[derive(Subcommand)]
 pub(crate) enum GroupCommand {
-    /// Every group with its members and policies.
+    /// List all groups with their members and policies.
     List,
-    /// One group.
+    /// Show one group.
     Show {
-        /// Its name.
+        /// Group name.
         name: String,
     },
-    /// Bring users into a group, which is made if there is none.
+    /// Add users to a group. The group is created if it does not exist.
     Add {
-        /// Its name.
+        /// Group name.
         name: String,
-        /// Their names.
+        /// User names.
         #[arg(required = true)]
         users: Vec<String>,
     },
-    /// Take users out of a group; without any, remove the group when nobody is in it.
+    /// Remove users from a group. Without user names, delete the group, which must be empty.
     Remove {
-        /// Its name.
+        /// Group name.
         name: String,
-        /// Their names.
+        /// User names.
         users: Vec<String>,
     },
-    /// Give members the group's policies again.
+    /// Enable a group, so that its policies apply to its members again.
     Enable {
-        /// Its name.
+        /// Group name.
         name: String,
     },
-    /// Take the group's policies away from its members.
+    /// Disable a group, so that its policies no longer apply to its members.
     Disable {
-        /// Its name.
+        /// Group name.
         name: String,
     },
 }
 
-/// What can be done about policies.
+/// Manage policies.
 #[derive(Subcommand)]
 pub(crate) enum PolicyCommand {
-    /// Every policy, and who has it.
+    /// List all policies and the users and groups that they are attached to.
     List,
-    /// The document of a policy.
+    /// Print a policy document.
     Show {
-        /// Its name.
+        /// Policy name.
         name: String,
     },
-    /// Make a policy, or replace it for all who have it.
+    /// Create a policy, or replace it everywhere it is attached.
     Set {
-        /// Its name.
+        /// Policy name.
         name: String,
-        /// A file with the document, JSON as AWS has it; `-`: the standard input.
+        /// File with the policy document in AWS IAM JSON format, or `-` for standard input.
         file: PathBuf,
     },
-    /// Remove a policy that nobody has.
+    /// Delete a policy that is not attached to any user or group.
     Remove {
-        /// Its name.
+        /// Policy name.
         name: String,
     },
-    /// Give policies to a user or a group.
+    /// Attach policies to a user or a group.
     Attach {
-        /// Their names.
+        /// Policy names.
         #[arg(required = true)]
         policies: Vec<String>,
-        /// The user who gets them.
+        /// User to attach the policies to.
         #[arg(long, value_name = "USER", required_unless_present = "to_group")]
         to: Option<String>,
-        /// The group that gets them.
+        /// Group to attach the policies to.
         #[arg(long, value_name = "GROUP", conflicts_with = "to")]
         to_group: Option<String>,
     },
-    /// Take policies away from a user or a group.
+    /// Detach policies from a user or a group.
     Detach {
-        /// Their names.
+        /// Policy names.
         #[arg(required = true)]
         policies: Vec<String>,
-        /// The user who has them.
+        /// User to detach the policies from.
         #[arg(long, value_name = "USER", required_unless_present = "from_group")]
         from: Option<String>,
-        /// The group that has them.
+        /// Group to detach the policies from.
         #[arg(long, value_name = "GROUP", conflicts_with = "from")]
         from_group: Option<String>,
     },
-    /// Whether somebody may do something, and what decides it: policies of users, groups and buckets, access control
-    /// lists.
+    /// Explain whether a request would be allowed or denied, and which user policy, group policy,
+    /// bucket policy or ACL decides it.
     Explain(Explain),
 }
 
-/// Who would do what to what.
+/// The request to evaluate.
 //
 // `--user` is somebody else here than on the rest of the command line. For that, the option of whoever signs has another
 // name in this command.
 #[derive(Args)]
 #[command(arg = Arg::new("user").long("sign-as").hide(true))]
 pub(crate) struct Explain {
-    /// The user or access key; whoever asks when left out.
+    /// User or access key to evaluate. Defaults to the caller.
     #[arg(long = "user", value_name = "USER")]
     named: Option<String>,
-    /// The same as --user.
+    /// Alias for --user.
     #[arg(long = "for", value_name = "USER")]
     pub(crate) whom: Option<String>,
-    /// Those who do not sign, instead of a user.
+    /// Evaluate an anonymous (unsigned) request instead of a user's.
     #[arg(long, conflicts_with = "whom")]
     pub(crate) anonymous: bool,
-    /// What he would do: s3:GetObject.
+    /// Action to evaluate, such as s3:GetObject.
     #[arg(long)]
     pub(crate) action: String,
-    /// To what: BUCKET or BUCKET/KEY.
+    /// Resource to evaluate: BUCKET or BUCKET/KEY.
     #[arg(long, default_value = "", hide_default_value = true)]
     pub(crate) resource: String,
-    /// The address that he would come from; yours when left out.
+    /// Source IP address of the request. Defaults to your own.
     #[arg(long, value_name = "ADDRESS", default_value = "", hide_default_value = true)]
     pub(crate) source_ip: String,
-    /// The prefix that he would list.
+    /// Prefix of a list request.
     #[arg(long, default_value = "", hide_default_value = true)]
     pub(crate) prefix: String,
-    /// Where the names of the list end: / for one folder.
+    /// Delimiter of a list request, such as / to list one directory level.
     #[arg(long, default_value = "", hide_default_value = true)]
     pub(crate) delimiter: String,
 }
@@ -209,48 +212,50 @@ impl Explain {
     }
 }
 
-/// What can be done about access keys.
+/// Manage access keys.
 #[derive(Subcommand)]
 pub(crate) enum AccessKeyCommand {
-    /// Access keys of a user, or all that you may see.
+    /// List a user's access keys, or all access keys that you have permission to see.
     List {
-        /// His name.
+        /// User name.
         #[arg(value_name = "USER")]
         owner: Option<String>,
     },
-    /// One access key with the policy that limits it.
+    /// Show an access key and the policy that restricts it.
     Show {
-        /// The key.
+        /// Access key ID.
         access_key: String,
     },
-    /// Make an access key for an application. Its secret key is shown once.
+    /// Create an access key for an application. The secret key is shown only once.
     Create {
-        /// Whose it will be; yours when left out.
+        /// User who will own the key. Defaults to the caller.
         #[arg(value_name = "USER")]
         owner: Option<String>,
-        /// When it ends: after a time (90d, 12h), or on a day (2030-12-31). Never when left out.
+        /// Expiry, as a duration (90d, 12h) or a date (2030-12-31). By default the key never
+        /// expires.
         #[arg(long, value_name = "TIME")]
         expires: Option<String>,
-        /// A file with a policy that limits the key; without it the key may do what its user may.
+        /// File with a policy that restricts the key. Without it, the key has all permissions of
+        /// its user.
         #[arg(long, value_name = "FILE")]
         policy: Option<PathBuf>,
-        /// What it is for, in at most 32 characters.
+        /// Name that describes the key's purpose (at most 32 characters).
         #[arg(long, default_value = "", hide_default_value = true)]
         name: String,
     },
-    /// Let it sign again.
+    /// Enable a disabled access key.
     Enable {
-        /// The key.
+        /// Access key ID.
         access_key: String,
     },
-    /// Keep it from signing.
+    /// Disable an access key.
     Disable {
-        /// The key.
+        /// Access key ID.
         access_key: String,
     },
-    /// Remove it.
+    /// Delete an access key.
     Remove {
-        /// The key.
+        /// Access key ID.
         access_key: String,
     },
 }

@@ -26,7 +26,7 @@ pub(super) fn secret(source: &SecretSource, name: &str) -> Result<SecretText, Cl
     let line = text.lines().next().unwrap_or_default();
     if line.is_empty() && source.password_file.is_some() {
         return Err(ClientError::Wrong(
-            "the first line of the secret key's file is empty".to_owned(),
+            "the first line of the --password-file is empty".to_owned(),
         ));
     }
     Ok(SecretText(line.to_owned()))
@@ -34,7 +34,7 @@ pub(super) fn secret(source: &SecretSource, name: &str) -> Result<SecretText, Cl
 
 /// Asks at the terminal, which does not show what is typed.
 fn asked(name: &str) -> io::Result<String> {
-    eprint!("secret key of {name} (empty: one is made): ");
+    eprint!("secret key for {name} (leave empty to generate one): ");
     io::stderr().flush()?;
     let stdin = io::stdin();
     let shown = tcgetattr(&stdin)?;
@@ -60,7 +60,7 @@ pub(super) fn text(path: &Path) -> Result<String, ClientError> {
 }
 
 pub(super) fn unreadable(path: &Path, error: &io::Error) -> ClientError {
-    ClientError::Wrong(format!("read {}: {error}", path.display()))
+    ClientError::Wrong(format!("cannot read {}: {error}", path.display()))
 }
 
 /// Seconds since 1970.
@@ -81,7 +81,11 @@ pub(super) fn end(text: &str) -> Result<u64, ClientError> {
             humantime::parse_rfc3339_weak(&day).ok()
         }
     };
-    let wrong = || ClientError::Wrong(format!("{text} is no time: write 90d, 12h or 2030-12-31"));
+    let wrong = || {
+        ClientError::Wrong(format!(
+            "{text} is not a duration or a date; use a value such as 90d, 12h or 2030-12-31"
+        ))
+    };
     ends.and_then(since_1970).ok_or_else(wrong)
 }
 

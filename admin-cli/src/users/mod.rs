@@ -63,7 +63,7 @@ pub(crate) async fn user(
             }
             let next = format!("adminctl policy attach readwrite --to {name}");
             return Ok(format!(
-                "{confirmation}\n{name} may do nothing yet: give a policy by `{next}`"
+                "{confirmation}\n{name} has no permissions yet; attach a policy with `{next}`"
             ));
         }
         UserCommand::SetPassword { name, secret } => {
@@ -244,7 +244,8 @@ async fn waiting<T>(answer: impl Future<Output = T>) -> T {
         Ok(answer) => answer,
         Err(_) => {
             eprintln!(
-                "this may take rights away: the answer comes when it holds at every node, after 3 seconds"
+                "this change may revoke permissions; waiting about 3 seconds until it takes \
+                 effect on every node"
             );
             answer.await
         }

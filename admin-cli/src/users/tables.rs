@@ -10,9 +10,11 @@ use crate::tables::{moment, number, table};
 
 pub(super) fn users(users: &[UserView]) -> String {
     if users.is_empty() {
-        return "there are no users but root: make one with `adminctl user add NAME --policy readwrite`".to_owned();
+        return "there are no users except root; create one with `adminctl user add NAME --policy \
+             readwrite`"
+            .to_owned();
     }
-    let mut rows = table(&["USER", "STATE", "POLICIES", "GROUPS", "ACCESS KEYS", "MADE"]);
+    let mut rows = table(&["USER", "STATE", "POLICIES", "GROUPS", "ACCESS KEYS", "CREATED"]);
     for user in users {
         rows.add_row([
             Cell::new(&user.user),
@@ -28,7 +30,7 @@ pub(super) fn users(users: &[UserView]) -> String {
 
 pub(super) fn groups(groups: &[GroupView]) -> String {
     if groups.is_empty() {
-        return "there are no groups: make one with `adminctl group add NAME USER`".to_owned();
+        return "there are no groups; create one with `adminctl group add NAME USER`".to_owned();
     }
     let mut rows = table(&["GROUP", "STATE", "POLICIES", "MEMBERS"]);
     for group in groups {
@@ -57,10 +59,10 @@ pub(super) fn policies(policies: &[PolicyView]) -> String {
 
 pub(super) fn access_keys(keys: &[AccessKeyView]) -> String {
     if keys.is_empty() {
-        return "no access keys: make one with `adminctl accesskey create USER --name WHAT-FOR`"
+        return "no access keys; create one with `adminctl accesskey create USER --name PURPOSE`"
             .to_owned();
     }
-    let mut rows = table(&["ACCESS KEY", "USER", "STATE", "LIMITED", "NAME", "ENDS"]);
+    let mut rows = table(&["ACCESS KEY", "USER", "STATE", "LIMITED", "NAME", "EXPIRES"]);
     let now = input::now();
     for key in keys {
         let ends = if key.expires_at == 0 { "never".to_owned() } else { moment(key.expires_at) };
@@ -79,7 +81,7 @@ pub(super) fn access_keys(keys: &[AccessKeyView]) -> String {
 /// A new key with its secret.
 pub(super) fn made(made: &MadeKeyView) -> String {
     format!(
-        "access key: {}\nsecret key: {}\nkeep the secret key now: nobody is shown it again",
+        "access key: {}\nsecret key: {}\nsave the secret key now; it will not be shown again",
         made.access_key, made.secret_key.0
     )
 }
@@ -93,7 +95,7 @@ pub(super) fn decision(decision: &DecisionView) -> String {
 
 pub(super) fn imported(entries: &[ImportedView]) -> String {
     let count = |outcome: &str| entries.iter().filter(|entry| entry.outcome == outcome).count();
-    let mut rows = table(&["KIND", "NAME", "OUTCOME", "WHY"]);
+    let mut rows = table(&["KIND", "NAME", "OUTCOME", "REASON"]);
     for entry in entries.iter().filter(|entry| entry.outcome != "added") {
         rows.add_row([&entry.kind, &entry.name, &entry.outcome, &entry.why]);
     }

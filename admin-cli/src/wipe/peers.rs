@@ -26,8 +26,9 @@ pub(super) fn check_stopped(nodes: &[NamedNode]) -> Result<(), String> {
     });
     running.map_or(Ok(()), |NamedNode { host, port, .. }| {
         Err(format!(
-            "{host} answers at port {port}: stop all nodes first, with systemctl stop holdfast. To remove the files of this \
-             machine alone, name its folders without hosts. Nothing was removed"
+            "{host} is still listening on port {port}; stop all nodes first with `systemctl stop \
+             holdfast`. To wipe only this machine, specify its directories without host names. \
+             Nothing was removed"
         ))
     })
 }

@@ -93,7 +93,7 @@ fn check(name: &'static str, why: &'static str, fine: String, findings: Vec<Find
     let passed = findings.iter().filter(|finding| finding.verdict == CheckVerdict::Pass).count();
     let others = match passed {
         0 => String::new(),
-        passed => format!("\nas it should be: {passed} of {}", findings.len()),
+        passed => format!("\npassed: {passed} of {}", findings.len()),
     };
     let is_bad = matches!(verdict, CheckVerdict::Warn | CheckVerdict::Fail);
     debug_assert!(
@@ -118,7 +118,7 @@ fn as_root_read(mut check: Check, ago: Option<u64>) -> Check {
     if is_old {
         let time = if hours < 48 { counted(hours, "hour") } else { counted(hours / 24, "day") };
         check.verdict = check.verdict.max(CheckVerdict::Unknown);
-        check.found += &format!("\nroot read this {time} ago");
+        check.found += &format!("\nthis hardware data was collected {time} ago");
     }
     if is_old || !check.cure.is_empty() {
         check.cure = format!("{}\n{READ_AGAIN}", check.cure).trim_start().to_owned();

@@ -104,9 +104,11 @@ impl Computer {
         match read {
             Ok(_) => Ok(bytes),
             Err(error) => Err(match error.kind() {
-                ErrorKind::NotFound => format!("there is no {path}"),
-                ErrorKind::PermissionDenied => format!("{path} is for root: run this with sudo"),
-                _ => format!("read {path}: {error}"),
+                ErrorKind::NotFound => format!("{path} does not exist"),
+                ErrorKind::PermissionDenied => {
+                    format!("only root can read {path}; run this with sudo")
+                }
+                _ => format!("cannot read {path}: {error}"),
             }),
         }
     }
@@ -126,7 +128,7 @@ impl Computer {
     /// Why there is none.
     pub fn number(&self, path: &str) -> Known<u64> {
         let text = self.text(path)?;
-        text.parse().map_err(|_| format!("{path} says {text:?}, which is no number"))
+        text.parse().map_err(|_| format!("{path} contains {text:?}, which is not a number"))
     }
 
     /// The names in a folder, in order; none when it cannot be read.

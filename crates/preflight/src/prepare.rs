@@ -131,10 +131,10 @@ impl Plan {
     /// Why a disk that was named cannot be taken, or why there is no place for one. Then nothing is done.
     pub fn new(request: &PrepareRequest, found: &ExistingSetup<'_>) -> Result<Self, String> {
         if let Some(lost) = request.erase.iter().find(|name| !request.devices.contains(name)) {
-            return Err(format!("--erase {lost}: name the device itself as well, {lost}"));
+            return Err(format!("--erase {lost}: also pass {lost} as a DEVICE argument"));
         }
         if let Some(name) = request.devices.iter().find(|name| found.disk(name).is_none()) {
-            return Err(format!("{name} is no whole disk of this machine"));
+            return Err(format!("{name} is not a whole disk on this machine"));
         }
         let mut plan = Self::default();
         let mut new = Vec::new();
@@ -157,7 +157,7 @@ impl Plan {
         let mut places = 1..=PLACES_MAX;
         for (disk, erases) in new {
             let is_free = |place: &u32| request.is_free(*place, found, &plan.jobs);
-            let place = places.find(is_free).ok_or("there is no place left for a drive")?;
+            let place = places.find(is_free).ok_or("no drive number is free for another drive")?;
             let job = request.job(disk, place, found)?;
             let job = DrivePlan { erases, formats: true, mounts: true, owns: true, ..job };
             plan.jobs.push(DrivePlan { secure_erase: request.secure_erase, ..job });
@@ -167,7 +167,8 @@ impl Plan {
         if let Some([one, other]) = twice {
             let (label, one, other) = (&one.label, &one.disk, &other.disk);
             return Err(format!(
-                "{one} and {other} both have the label {label}: give one another number, xfs_admin -L LABEL /dev/{other}"
+                "{one} and {other} both have the label {label}; give one of them another number \
+                 with `xfs_admin -L LABEL /dev/{other}`"
             ));
         }
         Ok(plan)
@@ -236,7 +237,7 @@ impl PrepareRequest {
         let is_named = self.devices.contains(&disk.name);
         let may_erase = is_named && self.erase.contains(&disk.name);
         if disk.is_system() {
-            return left("the machine's own system is on it".to_owned());
+            return left("it is the system disk".to_owned());
         }
         let own_place = match contents {
             Ok(DiskContents::Labelled { kind, label }) if kind == "xfs" => self.place(label),
@@ -246,24 +247,27 @@ impl PrepareRequest {
             return match own_place {
                 Some(place) if *mounted == self.point(place) && !may_erase => DiskFate::Ours(place),
                 _ if is_named => {
-                    left(format!("it is mounted at {mounted}: umount {} first", word(mounted)))
+                    left(format!("it is mounted at {mounted}; run umount {} first", word(mounted)))
                 }
                 _ => left(format!("it is mounted at {mounted}")),
             };
         }
         if let Some(holder) = disk.holders.first() {
-            return left(format!("{holder} is made of it"));
+            return left(format!("it is in use by {holder}"));
         }
         let unfit = [
             (disk.bytes == 0, "it has no medium"),
             (disk.is_read_only, "it is read-only"),
-            (disk.is_removable && !is_named, "it can be taken out; to use it, name it"),
+            (
+                disk.is_removable && !is_named,
+                "it is removable; to use it, pass it as a DEVICE argument",
+            ),
         ];
         if let Some((_, reason)) = unfit.iter().find(|(is_so, _)| *is_so) {
             return left((*reason).to_owned());
         }
         if let Some(wanted) = self.bytes.filter(|wanted| !is_about(disk.bytes, *wanted)) {
-            return left(format!("it has {}, not {}", decimal(disk.bytes), decimal(wanted)));
+            return left(format!("its size is {}, not {}", decimal(disk.bytes), decimal(wanted)));
         }
         let holds = match contents {
             Err(reason) => return left(reason.clone()),
@@ -278,7 +282,7 @@ impl PrepareRequest {
             Some(place) if !may_erase && disk.partitions.is_empty() => DiskFate::Ours(place),
             _ if may_erase => DiskFate::New(Some(holds)),
             _ => left(format!(
-                "it holds {holds}; to lose that, give /dev/{0} --erase /dev/{0}",
+                "it contains {holds}; to erase it, pass /dev/{0} --erase /dev/{0}",
                 disk.name
             )),
         }
@@ -291,8 +295,8 @@ impl PrepareRequest {
         }
         if !disk.is_nvme() {
             return Some(
-                "it is no NVMe drive, and --secure-erase is for these alone: erase it with hdparm (SATA) or sg_sanitize \
-                 (SAS), then leave the option out"
+                "it is not an NVMe drive, which --secure-erase requires; erase it with hdparm \
+                 (SATA) or sg_sanitize (SAS), then omit the option"
                     .to_owned(),
             );
         }
@@ -302,7 +306,7 @@ impl PrepareRequest {
             |other: &&DiskFacts| other.name != disk.name && drive(&other.name) == drive(&disk.name);
         let other = found.disks.iter().map(|(disk, _)| disk).find(is_part)?;
         Some(format!(
-            "{} is on the same drive, which may erase both: leave --secure-erase out",
+            "{} is a namespace of the same drive and could be erased too; omit --secure-erase",
             other.name
         ))
     }
@@ -317,7 +321,7 @@ impl PrepareRequest {
         let (label, point) = (self.label(place), self.point(place));
         if label.len() > LABEL_BYTES_MAX {
             return Err(format!(
-                "the label {label} is longer than the {LABEL_BYTES_MAX} bytes of XFS"
+                "the label {label} exceeds the XFS limit of {LABEL_BYTES_MAX} bytes"
             ));
         }
         let source = format!("LABEL={label}");
@@ -334,7 +338,7 @@ impl PrepareRequest {
         let is_mounted = disk.mounts.contains(&point);
         let folder = (found.point)(&point);
         if folder.is_some_and(|folder| folder.has_files) && !is_mounted {
-            return Err(format!("{point} has files, which a drive mounted there would hide"));
+            return Err(format!("{point} contains files, which mounting a drive there would hide"));
         }
         // Who owns an unmounted file system is seen when it is mounted.
         let owns = !is_mounted || folder.is_none_or(|folder| folder.owner != self.owner);

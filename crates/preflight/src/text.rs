@@ -79,7 +79,7 @@ pub fn parse_size(text: &str) -> Result<u64, String> {
         text[..end].trim().parse::<f64>().ok().filter(|count| *count > 0.0 && *count < 1e18);
     let bytes =
         count.zip(factor).map(|(count, factor)| count * factor).filter(|bytes| *bytes < 1e18);
-    bytes.map(|bytes| bytes as u64).ok_or_else(|| "a size as 15.36TB is expected".to_owned())
+    bytes.map(|bytes| bytes as u64).ok_or_else(|| "expected a size such as 15.36TB".to_owned())
 }
 
 #[cfg(test)]

@@ -27,11 +27,13 @@ impl ClockFacts {
             return clock;
         }
         let is_kept = ask(&["timedatectl", "show", "--property=NTPSynchronized", "--value"]);
-        let is_kept = is_kept.and_then(|text| match text.trim() {
-            "yes" => Ok(true),
-            "no" => Ok(false),
-            _ => Err("neither chrony nor systemd tells whether the clock is kept".to_owned()),
-        });
+        let is_kept =
+            is_kept.and_then(|text| match text.trim() {
+                "yes" => Ok(true),
+                "no" => Ok(false),
+                _ => Err("neither chrony nor systemd reports whether the clock is synchronised"
+                    .to_owned()),
+            });
         let status = ask(&["timedatectl", "timesync-status"]).unwrap_or_default();
         Self { is_kept, offset: timesync(&status) }
     }

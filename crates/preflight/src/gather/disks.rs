@@ -121,7 +121,7 @@ fn disk(machine: &Computer, mounts: &MountTables, name: String) -> Option<DiskFa
         holders: layers.split_off(first_holder),
         mounts: mounted,
         has_swap,
-        health: Err("nobody asked it".to_owned()),
+        health: Err("the drive's health was not queried".to_owned()),
         name,
     })
 }

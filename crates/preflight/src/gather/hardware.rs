@@ -64,19 +64,21 @@ impl Hardware {
     fn read(machine: &Computer) -> Known<Self> {
         let text = machine.text(HARDWARE_FILE).map_err(|_| {
             format!(
-                "for root alone: `adminctl preflight` on that machine tells it, and `{READ_AGAIN}` tells its node"
+                "only root can read this: run `adminctl preflight` on that machine, or \
+                 `{READ_AGAIN}` to make it available to the node"
             )
         })?;
         let sized = Some(text).filter(|text| text.len() <= FILE_BYTES_MAX);
         let known = sized.and_then(|text| serde_json::from_str(&text).ok());
-        known.ok_or_else(|| format!("{HARDWARE_FILE} is not what root writes there: {READ_AGAIN}"))
+        known
+            .ok_or_else(|| format!("{HARDWARE_FILE} is not valid; recreate it with `{READ_AGAIN}`"))
     }
 
     fn health(&self, machine: &Computer, name: &str) -> Known<DiskHealth> {
         let drive = self.drives.get(name);
         let same = drive.filter(|drive| drive.sequence == sequence(machine, name));
         same.map_or_else(
-            || Err(format!("{name} came after root looked: {READ_AGAIN}")),
+            || Err(format!("{name} was added after the last hardware scan; run `{READ_AGAIN}`")),
             |drive| drive.health.clone(),
         )
     }
@@ -109,8 +111,10 @@ pub(super) fn complete(
                     (read.transfers.clone(), read.port_payload_max);
             }
             Ok(None) => {
-                card.transfers =
-                    Err(format!("{} came after root looked: {READ_AGAIN}", card.address));
+                card.transfers = Err(format!(
+                    "{} was added after the last hardware scan; run `{READ_AGAIN}`",
+                    card.address
+                ));
             }
             Err(reason) => card.transfers = Err(reason),
         }

@@ -63,7 +63,9 @@ impl Kernel {
             governors: governors(machine),
             iommu: iommu(machine),
             huge_pages: pages.and_then(|text| {
-                chosen(&text).ok_or_else(|| format!("the kernel says {text:?} of huge pages"))
+                chosen(&text).ok_or_else(|| {
+                    format!("the kernel reports an unknown huge page setting: {text:?}")
+                })
             }),
             swappiness: machine.number("/proc/sys/vm/swappiness"),
             has_swap: machine.text("/proc/swaps").is_ok_and(|text| text.lines().count() > 1),
@@ -94,8 +96,7 @@ fn governors(machine: &Computer) -> Known<BTreeMap<String, usize>> {
             *found.entry(governor).or_default() += 1;
         }
     }
-    let reason =
-        "the kernel does not set the processors' speed here: firmware or a hypervisor does";
+    let reason = "the CPU frequency is controlled by firmware or a hypervisor, not by the kernel";
     if found.is_empty() { Err(reason.to_owned()) } else { Ok(found) }
 }
 

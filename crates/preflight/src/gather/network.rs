@@ -147,7 +147,7 @@ fn peer(machine: &Computer, node: &NamedNode, own: &[IpAddr], routes: &IpRoutes)
         .and_then(|name| machine.number(&format!("{INTERFACES}/{name}/mtu")).ok());
     let packets = other.map(|address| match mtu {
         Some(mtu) => full_packets(machine, address, mtu),
-        None => FullPackets::Unknown(format!("no interface is known that leads to {address}")),
+        None => FullPackets::Unknown(format!("no interface has a known route to {address}")),
     });
     let (host, port) = (node.host.clone(), node.port);
     Peer { host, port, addresses, is_here, interface, mtu, contact, packets }
@@ -165,7 +165,7 @@ fn full_packets(machine: &Computer, address: IpAddr, mtu: u64) -> FullPackets {
         Ok(run) if run.is_success => FullPackets::Arrive,
         Ok(_) => match arrives(56) {
             Ok(run) if run.is_success => FullPackets::Vanish,
-            _ => FullPackets::Unknown(format!("{address} answers no echo request")),
+            _ => FullPackets::Unknown(format!("{address} does not respond to ping")),
         },
     }
 }

@@ -87,7 +87,7 @@ fn is_address(part: &str) -> bool {
 fn link(machine: &Computer, folder: &str, which: &str) -> Known<PciLink> {
     let speed = machine.text(&format!("{folder}/{which}_link_speed"))?;
     let width = machine.text(&format!("{folder}/{which}_link_width"))?;
-    parse_link(&speed, &width).ok_or_else(|| format!("its link is {speed:?} x{width}"))
+    parse_link(&speed, &width).ok_or_else(|| format!("unrecognized PCIe link: {speed:?} x{width}"))
 }
 
 /// `16.0 GT/s PCIe` and `4`. A link that is down has `Unknown` and 0.
@@ -100,9 +100,9 @@ fn parse_link(speed: &str, width: &str) -> Option<PciLink> {
 
 fn transfers(config: &[u8]) -> Known<Transfers> {
     if config.len() <= 64 {
-        return Err("the configuration of PCI devices is for root: run this with sudo".to_owned());
+        return Err("only root can read the PCI configuration; run this with sudo".to_owned());
     }
-    let none = || "the device has no capability of PCI Express".to_owned();
+    let none = || "the device has no PCI Express capability".to_owned();
     let at = |place: usize| config.get(place).copied();
     let word = |place: usize| Some(u16::from_le_bytes([at(place)?, at(place + 1)?]));
     let mut place = at(CAPABILITY_LIST).map(usize::from).ok_or_else(none)?;

@@ -16,8 +16,8 @@ pub(super) fn all(
     root_read_ago: Option<u64>,
 ) -> Vec<Check> {
     let nothing = match has_folders {
-        true => "the drives' folders are on no disk that can be asked",
-        false => "no data drives are known: name the --volumes",
+        true => "the drive directories are not on a disk that can be queried",
+        false => "no data drives are known; pass --volumes",
     };
     vec![links(data), alike(data, nothing), as_root_read(health(data, nothing), root_read_ago)]
 }
@@ -27,13 +27,13 @@ fn link(disk: &DiskFacts) -> Finding {
     let Some(pci) = &disk.pci else {
         return Finding::unknown(format!("{name}: no PCI device is known"));
     };
-    pcie::link(name, pci, "the drive, its cable or riser")
+    pcie::link(name, pci, "the drive, its cable or its riser")
         .unwrap_or_else(|reason| Finding::unknown(format!("{name}: {reason}")))
 }
 
 fn links(data: &[&DiskFacts]) -> Check {
-    let why =
-        "a drive on a slow link holds up its whole set, for an object waits for its slowest shards";
+    let why = "a drive on a slow link slows its whole erasure set, because an object waits for its \
+         slowest shards";
     let nvme: Vec<&&DiskFacts> = data.iter().filter(|disk| disk.is_nvme()).collect();
     if nvme.is_empty() {
         return idle("drive-link", why, "there are no NVMe data drives");
@@ -45,8 +45,8 @@ fn links(data: &[&DiskFacts]) -> Check {
 }
 
 fn alike(data: &[&DiskFacts], nothing: &str) -> Check {
-    let why =
-        "a set is as large and as fast as its worst drive; mixed firmware fails in mixed ways";
+    let why = "an erasure set is limited by its smallest and slowest drive, and mixed firmware \
+               makes failures harder to diagnose";
     if data.is_empty() {
         return idle("drives-alike", why, nothing);
     }
@@ -72,9 +72,12 @@ fn alike(data: &[&DiskFacts], nothing: &str) -> Check {
     for (kind, names) in &kinds {
         let is_slow = kind.starts_with("hard disk");
         let (verdict, cure) = match (is_slow, kinds.len()) {
-            (true, _) => (CheckVerdict::Warn, "# replace hard disks by NVMe drives"),
+            (true, _) => (CheckVerdict::Warn, "# replace the hard disks with NVMe drives"),
             (false, 1) => (CheckVerdict::Pass, ""),
-            _ => (CheckVerdict::Warn, "# replace the odd ones, or expect the pace of the slowest"),
+            _ => (
+                CheckVerdict::Warn,
+                "# replace the drives that differ, or expect the speed of the slowest",
+            ),
         };
         findings.push(Finding::new(verdict, format!("{}: {kind}", names.join(" ")), cure));
     }
@@ -82,7 +85,7 @@ fn alike(data: &[&DiskFacts], nothing: &str) -> Check {
 }
 
 fn health(data: &[&DiskFacts], nothing: &str) -> Check {
-    let why = "a new cluster should not begin with drives that are about to be replaced";
+    let why = "a new cluster should not start with drives that will soon need replacing";
     if data.is_empty() {
         return idle("drive-health", why, nothing);
     }
@@ -96,8 +99,8 @@ fn health(data: &[&DiskFacts], nothing: &str) -> Check {
                 Finding::new(CheckVerdict::Unknown, reason, cure)
             }
             Ok(health) if health.is_critical => {
-                let text = format!("{name} warns that it fails");
-                Finding::new(CheckVerdict::Fail, text, format!("# replace it\n{log}"))
+                let text = format!("{name} reports a critical health warning");
+                Finding::new(CheckVerdict::Fail, text, format!("# replace the drive\n{log}"))
             }
             Ok(health) if health.used_percent >= 90 || health.media_errors > 0 => {
                 let (used, errors) = (health.used_percent, health.media_errors);

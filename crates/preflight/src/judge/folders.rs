@@ -25,39 +25,46 @@ pub(super) fn all(facts: &MachineFacts, owner: &str) -> Vec<Check> {
     let checks: [(&str, &str, String, FolderCheck<'_>); 6] = [
         (
             "drives-mounted",
-            "without its own disk a drive would fill the system's, and be lost together with others",
-            format!("{}, each on a disk of its own", counted(count, "folder")),
+            "without a dedicated disk, a drive fills the system disk and fails together with \
+             other drives",
+            format!("{}, each on a dedicated disk", counted(count, "drive")),
             &|folder| mounted(folder, folders, &facts.left_out),
         ),
         (
             "file-system",
-            "drives allocate large files in advance and sync small writes; XFS is what that was measured on",
+            "drives preallocate large files and sync small writes, and this was benchmarked on XFS",
             format!("{count} with XFS"),
             &kind,
         ),
         (
             "fstab",
-            "a drive has to be back after a restart, whichever name its device has then; a dead one must not hold the start",
+            "a drive must be mounted after a reboot even if its device name changes, and a dead \
+             drive must not block the boot",
             format!("{count} mounted by label"),
             &|folder| fstab::planned(folder, &new_labels),
         ),
-        ("noatime", "otherwise reads cause writes", format!("{count} with noatime"), &noatime),
+        (
+            "noatime",
+            "without noatime, reads cause writes",
+            format!("{count} with noatime"),
+            &noatime,
+        ),
         (
             "drive-owner",
-            "the service runs as a user of its own, who has to write there",
-            format!("{count} belong to {owner}"),
+            "the service runs as its own user, which needs write access to the drives",
+            format!("{count} owned by {owner}"),
             &|folder| owned(folder, owner, has_owner),
         ),
         (
             "drive-room",
-            "a drive that begins nearly full refuses writes",
+            "a drive that starts nearly full will soon reject writes",
             format!("at least {} free on each", decimal(smallest.unwrap_or_default())),
             &room,
         ),
     ];
     let make = |(name, why, fine, look): (&'static str, &'static str, String, FolderCheck<'_>)| {
         match folders.is_empty() {
-            true => idle(name, why, "no folders of drives are known: name the --volumes"),
+            true => idle(name, why, "no drive directories are known; pass --volumes"),
             false => check(name, why, fine, folders.iter().map(look).collect()),
         }
     };
@@ -68,9 +75,10 @@ pub(super) fn all(facts: &MachineFacts, owner: &str) -> Vec<Check> {
 
 /// Whether the volumes name every drive that was prepared.
 fn named(facts: &MachineFacts) -> Check {
-    let (name, why) = ("drives-named", "a cluster keeps the number of drives that it begins with");
+    let (name, why) =
+        ("drives-named", "a cluster keeps the number of drives that it first starts with");
     let left_out = |path: &String| {
-        let text = format!("{path} is prepared, and the volumes do not name it");
+        let text = format!("{path} is prepared but is missing from the volumes");
         Finding::new(
             CheckVerdict::Warn,
             text,
@@ -78,13 +86,13 @@ fn named(facts: &MachineFacts) -> Check {
         )
     };
     if facts.folders.is_empty() {
-        return idle(name, why, "no folders of drives are known: name the --volumes");
+        return idle(name, why, "no drive directories are known; pass --volumes");
     }
     let mut findings: Vec<Finding> = facts.left_out.iter().map(left_out).collect();
     if findings.is_empty() {
         findings.push(Finding::pass());
     }
-    check(name, why, "all that are prepared".to_owned(), findings)
+    check(name, why, "all prepared drives are in the volumes".to_owned(), findings)
 }
 
 fn mounted(folder: &Folder, all: &[Folder], left_out: &BTreeSet<String>) -> Finding {
@@ -95,10 +103,10 @@ fn mounted(folder: &Folder, all: &[Folder], left_out: &BTreeSet<String>) -> Find
                 ("nothing is mounted there", format!("mount {}", word(&entry.point)))
             }
             (None, Err(_), Some(other)) => (
-                "there is no such folder",
-                format!("# correct the volumes: what is prepared begins with {other}"),
+                "the directory does not exist",
+                format!("# correct the volumes: the first prepared drive is {other}"),
             ),
-            _ => ("it is on the system's disk", "adminctl drive prepare".to_owned()),
+            _ => ("the directory is on the system disk", "adminctl drive prepare".to_owned()),
         };
         return Finding::new(CheckVerdict::Fail, format!("{path}: {text}"), cure);
     }
@@ -114,7 +122,11 @@ fn mounted(folder: &Folder, all: &[Folder], left_out: &BTreeSet<String>) -> Find
     match all.iter().find(|other| other.path != *path && shares(other)) {
         Some(other) => {
             let text = format!("{path} shares its disk with {}", other.path);
-            Finding::new(CheckVerdict::Fail, text, "# name one folder of each disk in the volumes")
+            Finding::new(
+                CheckVerdict::Fail,
+                text,
+                "# list only one directory per disk in the volumes",
+            )
         }
         None => Finding::pass(),
     }
@@ -124,8 +136,8 @@ fn kind(folder: &Folder) -> Finding {
     on_own(folder, |mount| match mount.kind.as_str() {
         "xfs" => Finding::pass(),
         other => {
-            let cure =
-                "# it works; for the measured speed give new disks to adminctl drive prepare";
+            let cure = "# this works, but for the benchmarked speed format new disks with adminctl \
+                 drive prepare";
             Finding::new(CheckVerdict::Warn, format!("{}: {other}", folder.path), cure)
         }
     })
@@ -139,7 +151,7 @@ fn noatime(folder: &Folder) -> Finding {
             if folder.planned.as_ref().is_none_or(|entry| has_it(&entry.options)) {
                 return Finding::pass();
             }
-            let text = format!("{}: without noatime from the next restart on", folder.path);
+            let text = format!("{}: noatime will be lost at the next reboot", folder.path);
             let cure = format!("# add noatime to the line of {} in /etc/fstab", folder.path);
             return Finding::new(CheckVerdict::Warn, text, cure);
         }
@@ -162,7 +174,7 @@ fn owned(folder: &Folder, owner: &str, has_owner: bool) -> Finding {
         format!("useradd --system --no-create-home --shell /usr/sbin/nologin {}\n", word(owner));
     let make = if has_owner { "" } else { &make };
     let cure = format!("{make}chown {}: {}", word(owner), word(path));
-    Finding::new(CheckVerdict::Fail, format!("{path} belongs to {}", folder.owner), cure)
+    Finding::new(CheckVerdict::Fail, format!("{path} is owned by {}", folder.owner), cure)
 }
 
 fn room(folder: &Folder) -> Finding {
@@ -176,7 +188,7 @@ fn room(folder: &Folder) -> Finding {
             Finding::new(CheckVerdict::Warn, text, format!("du -xh --max-depth=1 {}", word(path)))
         }
         Ok(room) if room.inodes_free < INODES_FREE_MIN => {
-            let text = format!("{path}: only {} more files can be made", room.inodes_free);
+            let text = format!("{path}: only {} inodes are free", room.inodes_free);
             Finding::new(CheckVerdict::Warn, text, format!("df -i {}", word(path)))
         }
         Ok(_) => Finding::pass(),

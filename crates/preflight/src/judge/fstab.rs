@@ -61,7 +61,7 @@ pub(super) fn planned(folder: &Folder, new: &NewLabels) -> Finding {
     let finding = |verdict, text: String| Finding::new(verdict, text, cure(folder, new));
     let Some(entry) = &folder.planned else {
         return on_own(folder, |mount| match mount.kind.as_str() {
-            "zfs" => Finding::unknown(format!("{path}: ZFS mounts it, not /etc/fstab")),
+            "zfs" => Finding::unknown(format!("{path}: mounted by ZFS, not by /etc/fstab")),
             _ => finding(CheckVerdict::Fail, format!("{path}: not in /etc/fstab")),
         });
     };
@@ -70,10 +70,16 @@ pub(super) fn planned(folder: &Folder, new: &NewLabels) -> Finding {
     let named = source.strip_prefix("LABEL=");
     let other = folder.label.as_deref().filter(|has| named.is_some_and(|named| named != *has));
     if source.ends_with(['=', '/']) {
-        finding(CheckVerdict::Fail, format!("{path}: by {source}, which names no drive"))
+        finding(
+            CheckVerdict::Fail,
+            format!("{path}: mounted by {source}, which does not identify a drive"),
+        )
     } else if let Some(label) = other {
         let has = if label.is_empty() { "no label".to_owned() } else { format!("label {label}") };
-        finding(CheckVerdict::Fail, format!("{path}: by {source}, and its file system has {has}"))
+        finding(
+            CheckVerdict::Fail,
+            format!("{path}: mounted by {source}, but its file system has {has}"),
+        )
     } else if is_named(&["LABEL=", "/dev/disk/by-label/"]) {
         if entry.options.iter().any(|option| option == "nofail") {
             return Finding::pass();
@@ -81,10 +87,13 @@ pub(super) fn planned(folder: &Folder, new: &NewLabels) -> Finding {
         let cure = format!("# add nofail to the line of {path} in /etc/fstab");
         Finding::new(CheckVerdict::Warn, format!("{path}: without nofail"), cure)
     } else if is_named(&["UUID=", "PARTUUID=", "PARTLABEL=", "/dev/disk/"]) {
-        let text = format!("{path}: by {source}; a replaced drive would need another line");
+        let text = format!(
+            "{path}: mounted by {source}; a replacement drive would need a new fstab entry"
+        );
         finding(CheckVerdict::Warn, text)
     } else {
-        let text = format!("{path}: by {source}, which is another drive after some restarts");
+        let text =
+            format!("{path}: mounted by {source}, which can be a different drive after a reboot");
         finding(CheckVerdict::Fail, text)
     }
 }
@@ -94,8 +103,8 @@ fn cure(folder: &Folder, new: &NewLabels) -> String {
     let path = &folder.path;
     let Some((mount, label)) = folder.mount.as_ref().zip(folder.label.as_ref()) else {
         return format!(
-            "# write LABEL=... for {path} in /etc/fstab, with the label that its file system has:\n\
-             lsblk --output NAME,LABEL,MOUNTPOINT"
+            "# mount {path} by LABEL=... in /etc/fstab, using the label of its file \
+             system:\nlsblk --output NAME,LABEL,MOUNTPOINT"
         );
     };
     let (label, label_it) = match new.get(&mount.point) {
@@ -107,7 +116,7 @@ fn cure(folder: &Folder, new: &NewLabels) -> String {
         Some(entry) if entry.source == format!("LABEL={label}") => String::new(),
         Some(entry) => {
             let (line, old) = (entry.line, &entry.source);
-            format!("# in line {line} of /etc/fstab, write {source} in the place of {old}")
+            format!("# in line {line} of /etc/fstab, replace {old} with {source}")
         }
         None => {
             let (point, kind) = (escape(&mount.point), &mount.kind);

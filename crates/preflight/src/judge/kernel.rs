@@ -43,7 +43,8 @@ fn governor(kernel: &Kernel) -> Check {
             }
         }
     };
-    let why = "requests are short: a processor that slows down in between is slow when the next one comes";
+    let why =
+        "requests are short, so a CPU that slows down between them adds latency to the next one";
     single("cpu-governor", why, finding)
 }
 
@@ -60,7 +61,7 @@ pub(super) fn boot_with(parameter: &str) -> String {
     format!(
         "mkdir -p {folder}\n\
          echo '{variable}=\"${variable} {parameter}\"' > {folder}/holdfast-{name}.cfg && update-grub\n\
-         # then restart the machines, one after the other"
+         # then restart the machines one at a time"
     )
 }
 
@@ -80,7 +81,7 @@ fn iommu(kernel: &Kernel) -> Check {
         (Iommu::Absent, None) => Finding::unknown("no IOMMU is in use here"),
         (_, Some(parameter)) => Finding::new(CheckVerdict::Pass, parameter, ""),
         (Iommu::Passing, None) => {
-            Finding::new(CheckVerdict::Pass, "it passes transfers by default", "")
+            Finding::new(CheckVerdict::Pass, "passthrough is the default", "")
         }
         (Iommu::Translating, None) => match &kernel.command_line {
             Ok(_) => {
@@ -90,7 +91,8 @@ fn iommu(kernel: &Kernel) -> Check {
             Err(reason) => Finding::unknown(reason),
         },
     };
-    let why = "otherwise each transfer of a drive or card has its addresses mapped and unmapped, which bounds the rate";
+    let why = "without passthrough, every drive and NIC transfer is mapped and unmapped, which \
+               limits throughput";
     single("iommu", why, finding)
 }
 
@@ -103,20 +105,22 @@ fn huge_pages(kernel: &Kernel) -> Check {
         }
         Ok(other) => Finding::new(CheckVerdict::Pass, other, ""),
     };
-    let why = "with `always` threads wait while memory is put in order, and the node holds more than it planned with";
+    let why = "with `always`, threads stall during memory compaction and the node uses more memory \
+         than planned";
     single("huge-pages", why, finding)
 }
 
 fn swappiness(kernel: &Kernel) -> Check {
     let finding = match &kernel.swappiness {
-        _ if !kernel.has_swap => Finding::new(CheckVerdict::Pass, "nothing to swap to", ""),
+        _ if !kernel.has_swap => Finding::new(CheckVerdict::Pass, "no swap is configured", ""),
         Err(reason) => Finding::unknown(reason),
         Ok(value) if *value <= SWAPPINESS_MAX => {
             Finding::new(CheckVerdict::Pass, value.to_string(), "")
         }
         Ok(value) => Finding::new(CheckVerdict::Warn, value.to_string(), set("vm.swappiness", 1)),
     };
-    let why = "what a node keeps in memory is what requests need; one that has to be read from swap is late";
+    let why =
+        "requests need the data that a node keeps in memory, and reading it from swap delays them";
     single("swappiness", why, finding)
 }
 
@@ -138,14 +142,16 @@ fn at_least(value: &Known<u64>, least: u64, otherwise: CheckVerdict, name: &str)
 
 fn open_files(kernel: &Kernel) -> Check {
     let finding = at_least(&kernel.open_files, OPEN_FILES, CheckVerdict::Fail, "fs.nr_open");
-    let why = "the service asks for 1,048,576 open files, and does not start when the kernel allows fewer";
+    let why = "the service requests a limit of 1,048,576 open files and does not start if the \
+               kernel allows fewer";
     single("open-files", why, finding)
 }
 
 fn open_files_of_all(kernel: &Kernel) -> Check {
     let finding =
         at_least(&kernel.open_files_of_all, 2 * OPEN_FILES, CheckVerdict::Warn, "fs.file-max");
-    let why = "a node with many clients takes the files that the rest of the machine needs";
+    let why =
+        "a node with many clients can use up the file handles that the rest of the machine needs";
     single("open-files-of-all", why, finding)
 }
 
@@ -160,7 +166,7 @@ pub(super) fn clock(clock: &ClockFacts) -> Check {
         Err(reason) => Finding::unknown(reason),
         Ok(false) => {
             let keep = "apt-get install --yes chrony\nchronyc waitsync 30 && chronyc tracking";
-            Finding::new(CheckVerdict::Fail, text("no time server keeps it"), keep)
+            Finding::new(CheckVerdict::Fail, text("not synchronised with a time server"), keep)
         }
         Ok(true) if off > OFFSET_MAX => {
             Finding::new(CheckVerdict::Fail, text("synchronised"), SET_CLOCK)
@@ -170,6 +176,7 @@ pub(super) fn clock(clock: &ClockFacts) -> Check {
         }
         Ok(true) => Finding::new(CheckVerdict::Pass, text("synchronised"), ""),
     };
-    let why = "nodes whose clocks differ by 10 s refuse each other, and clients sign requests by the time";
+    let why = "nodes reject each other if their clocks differ by 10 s, and request signatures \
+               depend on the time";
     single("clock", why, finding)
 }

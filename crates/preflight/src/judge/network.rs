@@ -13,7 +13,7 @@ use crate::{
 /// The largest read request that PCI Express knows.
 const READ_REQUEST: u32 = 4_096;
 
-const NO_NODES: &str = "no nodes are named: give --volumes";
+const NO_NODES: &str = "no nodes are specified; pass --volumes";
 
 pub(super) fn all(network: &NetworkFacts, root_read_ago: Option<u64>) -> Vec<Check> {
     let card = as_root_read(card(network), root_read_ago);
@@ -22,9 +22,9 @@ pub(super) fn all(network: &NetworkFacts, root_read_ago: Option<u64>) -> Vec<Che
 
 fn card(network: &NetworkFacts) -> Check {
     let why =
-        "a card in a slow slot, or one that reads memory in small pieces, does not reach its speed";
+        "a NIC in a slow slot, or with a small PCIe read request size, cannot reach its full speed";
     let Some(interface) = network.fastest() else {
-        return idle("network-card", why, "no interface tells its speed here");
+        return idle("network-card", why, "no network interface reports its speed");
     };
     let Interface { name, megabits, cards, .. } = interface;
     let speed = megabits.unwrap_or_default() / 1_000;
@@ -35,7 +35,7 @@ fn card(network: &NetworkFacts) -> Check {
 /// One finding for a card. Virtual machines do not tell its link, which is no fault.
 fn link_and_transfers(pci: &PciDevice) -> Finding {
     let transfers = transfers(pci);
-    match pcie::link(&pci.address, pci, "the card or its riser") {
+    match pcie::link(&pci.address, pci, "the NIC or its riser") {
         Ok(link) if link.verdict != CheckVerdict::Pass => Finding::new(
             link.verdict.max(transfers.verdict),
             format!("{}\n{}", link.text, transfers.text),
@@ -77,7 +77,7 @@ fn shown(addresses: &[IpAddr]) -> String {
 }
 
 fn names(network: &NetworkFacts) -> Check {
-    let why = "nodes find each other, and each itself, by the names of the volumes";
+    let why = "nodes find each other, and identify themselves, by the host names in the volumes";
     if network.peers.is_empty() {
         return idle("host-names", why, NO_NODES);
     }
@@ -90,10 +90,11 @@ fn names(network: &NetworkFacts) -> Check {
             Err(reason) => {
                 let cure =
                     format!("# add {host} to DNS or to /etc/hosts of every node\n{}", look_up());
-                Finding::new(CheckVerdict::Fail, format!("{host} has no address: {reason}"), cure)
+                Finding::new(CheckVerdict::Fail, format!("{host} does not resolve: {reason}"), cure)
             }
             Ok(all) if all.iter().any(IpAddr::is_loopback) && !is_alone => {
-                let text = format!("{host} is {}, which only this machine reaches", shown(all));
+                let text =
+                    format!("{host} resolves to {}, which other machines cannot reach", shown(all));
                 let cure = format!(
                     "sed -i '/^127\\.0\\.1\\.1[[:space:]]/d' /etc/hosts\n\
                      # add {host} with its address in the data network to DNS or to /etc/hosts\n{}",
@@ -115,15 +116,16 @@ fn names(network: &NetworkFacts) -> Check {
 }
 
 fn data_network(network: &NetworkFacts) -> Check {
-    let why = "every object crosses the network; by the management network it would be some hundred times slower";
+    let why = "every object crosses the network, and a management network can be hundreds of times \
+         slower";
     if network.peers.is_empty() {
         return idle("data-network", why, NO_NODES);
     }
     if network.peers.iter().all(|peer| peer.is_here) {
-        return idle("data-network", why, "no other node is named");
+        return idle("data-network", why, "no other node is specified");
     }
     let Some(fastest) = network.fastest() else {
-        return idle("data-network", why, "no interface tells its speed here");
+        return idle("data-network", why, "no network interface reports its speed");
     };
     let speed_of = |name: &String| {
         let known = network.interfaces.iter().find(|interface| interface.name == *name);
@@ -132,7 +134,7 @@ fn data_network(network: &NetworkFacts) -> Check {
     let look = |peer: &Peer| {
         let host = &peer.host;
         let (Some(interface), Ok(addresses)) = (&peer.interface, &peer.addresses) else {
-            return Finding::unknown(format!("{host}: no way to it is known"));
+            return Finding::unknown(format!("{host}: no route is known"));
         };
         match speed_of(interface) {
             speed if speed >= fastest.megabits => Finding::pass(),
@@ -141,13 +143,15 @@ fn data_network(network: &NetworkFacts) -> Check {
             )),
             Some(speed) => {
                 let text = format!(
-                    "{host} is {}, over {interface} with {speed} Mbps instead of {} with {}",
+                    "{host} resolves to {} and is reached over {interface} at {speed} Mbps \
+                     instead of {} at {}",
                     shown(addresses),
                     fastest.name,
                     fastest.megabits.unwrap_or_default()
                 );
                 let cure = format!(
-                    "# give {host} its address in the network of {} in DNS or /etc/hosts\nip -brief address show dev {}",
+                    "# make {host} resolve to its address on the network of {}, in DNS or \
+                     /etc/hosts\nip -brief address show dev {}",
                     fastest.name,
                     word(&fastest.name)
                 );
@@ -156,16 +160,16 @@ fn data_network(network: &NetworkFacts) -> Check {
         }
     };
     let speed = fastest.megabits.unwrap_or_default() / 1_000;
-    let fine = format!("all nodes over {} with {speed} Gbps", fastest.name);
+    let fine = format!("all nodes over {} at {speed} Gbps", fastest.name);
     check("data-network", why, fine, network.peers.iter().map(look).collect())
 }
 
 fn ports(network: &NetworkFacts) -> Check {
-    let why = "nodes talk to each other at the port that clients use";
+    let why = "nodes connect to each other on the same port that clients use";
     let asked: Vec<(&Peer, &Contact)> =
         network.peers.iter().filter_map(|peer| Some((peer, peer.contact.as_ref()?))).collect();
     if asked.is_empty() {
-        return idle("ports", why, "no other node is named");
+        return idle("ports", why, "no other node is specified");
     }
     let look = |(peer, contact): &(&Peer, &Contact)| {
         let (host, port) = (&peer.host, peer.port);
@@ -176,11 +180,12 @@ fn ports(network: &NetworkFacts) -> Check {
                     peer.addresses.iter().flatten().next().filter(|_| peer.interface.is_none());
                 let cure = match address {
                     Some(address) => format!(
-                        "# no interface of this machine leads to {host}: give one an address in its network\n\
-                         ip route get {address}"
+                        "# this machine has no route to {host}; give an interface an address on \
+                         that network\nip route get {address}"
                     ),
                     None => format!(
-                        "# see that {host} is up, and open port {port} in its firewall: ufw allow {port}/tcp"
+                        "# check that {host} is up, and open port {port} in its firewall: ufw \
+                         allow {port}/tcp"
                     ),
                 };
                 Finding::new(CheckVerdict::Fail, format!("{host}:{port}: {reason}"), cure)
@@ -194,11 +199,11 @@ fn ports(network: &NetworkFacts) -> Check {
 
 fn packets(network: &NetworkFacts) -> Check {
     let why =
-        "a switch or node with a smaller MTU drops full packets without a word, and transfers hang";
+        "a switch or node with a smaller MTU silently drops full-size packets, and transfers hang";
     let asked: Vec<(&Peer, &FullPackets)> =
         network.peers.iter().filter_map(|peer| Some((peer, peer.packets.as_ref()?))).collect();
     if asked.is_empty() {
-        return single("mtu", why, Finding::unknown("no other node is named"));
+        return single("mtu", why, Finding::unknown("no other node is specified"));
     }
     let look = |(peer, packets): &(&Peer, &FullPackets)| match packets {
         FullPackets::Arrive => Finding::pass(),

@@ -32,11 +32,11 @@ const OWN_SETTINGS: [&str; 2] = ["HOLDFAST_ADDRESS", "HOLDFAST_CERTS_DIR"];
 const PARTS_NAMED: usize = 2;
 
 /// How nodes come to the same settings.
-const COPY_SETTINGS: &str = "# copy /etc/default/holdfast from a node where it is right, then, on one node after the other:\n\
-                             systemctl restart holdfast";
+const COPY_SETTINGS: &str = "# copy /etc/default/holdfast from a correctly configured node, then \
+                             run on one node at a time:\nsystemctl restart holdfast";
 
 /// Why machines were not compared.
-const NO_OTHER: &str = "fewer than two nodes answered, so that nothing was compared";
+const NO_OTHER: &str = "nothing was compared because fewer than two nodes responded";
 
 type NodeNames = BTreeMap<String, String>;
 
@@ -91,7 +91,7 @@ fn merged(like: &Check, found: &[(&str, Check)], apart: &[String]) -> Check {
         .collect();
     lines.extend_from_slice(apart);
     if good > 0 && apart.is_empty() {
-        lines.push(format!("as it should be on {}", counted(good, "node")));
+        lines.push(format!("passed on {}", counted(good, "node")));
     }
     let cures = other.iter().filter(|(_, check)| !check.cure.is_empty());
     let cures: Vec<String> =
@@ -118,24 +118,24 @@ fn between(nodes: &[NodeFacts], links: &[NodeLink], names: &NodeNames) -> Vec<Ch
     vec![
         alike(
             "same-release",
-            "neighbouring releases serve together, others do not",
-            "# install the same package on all nodes, and restart one after the other",
+            "only consecutive releases can run together in a cluster",
+            "# install the same package on all nodes, and restart them one at a time",
             nodes,
             names,
             release,
         ),
         alike(
             "same-system",
-            "a node that behaves otherwise is hard to explain",
-            "# install the same system on all nodes, and update it",
+            "differences between operating systems make problems hard to diagnose",
+            "# install the same operating system on all nodes, and update it",
             nodes,
             names,
             system,
         ),
         alike(
             "same-size",
-            "the weakest node sets the pace of all",
-            "# give the weaker nodes as much, or expect their pace",
+            "the weakest node limits the speed of the whole cluster",
+            "# upgrade the weaker nodes to match, or expect their speed",
             nodes,
             names,
             size,
@@ -175,7 +175,7 @@ fn alike(
 }
 
 fn settings(nodes: &[NodeFacts], names: &NodeNames) -> Check {
-    let why = "clients may reach any node, and have to find the same store there";
+    let why = "clients can connect to any node, so all nodes must behave the same";
     let all: BTreeSet<&String> = nodes.iter().flat_map(|node| node.settings.keys()).collect();
     let mut findings: Vec<Finding> =
         unlike(nodes).map(|text| Finding::new(CheckVerdict::Fail, text, COPY_SETTINGS)).collect();
@@ -197,7 +197,7 @@ fn settings(nodes: &[NodeFacts], names: &NodeNames) -> Check {
         let is_compared = nodes.len() > 1;
         findings.push(if is_compared { Finding::pass() } else { Finding::unknown(NO_OTHER) });
     }
-    check("same-settings", why, "alike on all nodes".to_owned(), findings)
+    check("same-settings", why, "identical on all nodes".to_owned(), findings)
 }
 
 /// What nodes say of each other's secrets, as far as half of them say it: a node that has another password finds that all others
@@ -218,7 +218,7 @@ fn difference(name: &str, groups: &BTreeMap<&str, Vec<&str>>) -> String {
     let is_everywhere = |part: &&str| lists.iter().all(|list| list.contains(part));
     if lists.iter().flatten().all(&is_everywhere) {
         let nodes: Vec<String> = groups.values().map(|nodes| nodes.join(", ")).collect();
-        return format!("{name} has another order on {}", nodes.join(" than on "));
+        return format!("{name} is in a different order on {}", nodes.join(" than on "));
     }
     let has_common = lists[0].iter().any(is_everywhere);
     let one = |(value, nodes): (&&str, &Vec<&str>)| {
@@ -245,14 +245,14 @@ fn difference(name: &str, groups: &BTreeMap<&str, Vec<&str>>) -> String {
 fn measured(links: &[NodeLink]) -> Result<Vec<&NodeLink>, Finding> {
     let good: Vec<&NodeLink> = links.iter().filter(|link| link.error.is_empty()).collect();
     if good.is_empty() {
-        Err(Finding::unknown("no way between nodes was measured"))
+        Err(Finding::unknown("no link between nodes was measured"))
     } else {
         Ok(good)
     }
 }
 
 fn clocks(links: &[NodeLink], names: &NodeNames) -> Check {
-    let (name, why) = ("clocks", "nodes whose clocks differ by 10 s refuse each other");
+    let (name, why) = ("clocks", "nodes reject each other if their clocks differ by 10 s");
     let links = match measured(links) {
         Ok(links) => links,
         Err(finding) => return single(name, why, finding),
@@ -267,14 +267,15 @@ fn clocks(links: &[NodeLink], names: &NodeNames) -> Check {
         _ if seconds > OFFSET_USUAL => CheckVerdict::Warn,
         _ => CheckVerdict::Pass,
     };
-    let cure = format!("# on the one of them that is wrong:\n{SET_CLOCK}");
+    let cure = format!("# on the node whose clock is wrong:\n{SET_CLOCK}");
     let cure = if verdict == CheckVerdict::Pass { String::new() } else { cure };
     single(name, why, Finding::new(verdict, text, cure))
 }
 
 /// Whether host names lead to the same addresses everywhere. What a node calls itself is its own matter.
 fn addresses(nodes: &[NodeFacts], names: &NodeNames) -> Check {
-    let why = "a name that leads elsewhere on one node takes its data over another network, or to another machine";
+    let why = "if a name resolves differently on one node, that node sends data over the wrong \
+               network or to the wrong machine";
     let mut of_host: BTreeMap<&str, BTreeMap<String, Vec<&str>>> = BTreeMap::new();
     for node in nodes {
         for peer in node.facts.network.peers.iter().filter(|peer| !peer.is_here) {
@@ -288,24 +289,26 @@ fn addresses(nodes: &[NodeFacts], names: &NodeNames) -> Check {
         }
     }
     if of_host.is_empty() {
-        return single("same-addresses", why, Finding::unknown("no other node is named"));
+        return single("same-addresses", why, Finding::unknown("no other node is specified"));
     }
     let look = |(host, found): (&&str, &BTreeMap<String, Vec<&str>>)| {
         if found.len() < 2 {
             return Finding::pass();
         }
         let each = found.iter().map(|(shown, nodes)| format!("{shown} on {}", nodes.join(", ")));
-        let text = format!("{host} is {}", each.collect::<Vec<_>>().join("; "));
-        let cure = format!("# give {host} one address on all nodes\ngetent ahosts {}", word(host));
+        let text = format!("{host} resolves to {}", each.collect::<Vec<_>>().join("; "));
+        let cure = format!(
+            "# make {host} resolve to the same address on all nodes\ngetent ahosts {}",
+            word(host)
+        );
         Finding::new(CheckVerdict::Fail, text, cure)
     };
-    let fine = format!("{} alike on all nodes", counted(of_host.len(), "host name"));
+    let fine = format!("{} resolved identically on all nodes", counted(of_host.len(), "host name"));
     check("same-addresses", why, fine, of_host.iter().map(look).collect())
 }
 
 fn reach(links: &[NodeLink], names: &NodeNames) -> Check {
-    let why =
-        "a node that another one does not reach is down for it, and its drives are missing there";
+    let why = "a node that cannot reach another node treats it and its drives as offline";
     let look = |link: &NodeLink| match link.error.as_str() {
         "" => Finding::pass(),
         error => {
@@ -313,20 +316,21 @@ fn reach(links: &[NodeLink], names: &NodeNames) -> Check {
             let cure = format!("# open the port of {from} for {to} in every firewall between them");
             Finding::new(
                 CheckVerdict::Fail,
-                format!("{to} gets nothing from {from}: {error}"),
+                format!("{to} receives nothing from {from}: {error}"),
                 cure,
             )
         }
     };
     if links.is_empty() {
-        return single("fabric", why, Finding::unknown("no way between nodes was measured"));
+        return single("fabric", why, Finding::unknown("no link between nodes was measured"));
     }
-    let fine = format!("{} between nodes, each way by itself", counted(links.len(), "way"));
+    let fine = format!("{} between nodes, counting each direction", counted(links.len(), "link"));
     check("fabric", why, fine, links.iter().map(look).collect())
 }
 
 fn bandwidth(links: &[NodeLink], names: &NodeNames) -> Check {
-    let (name, why) = ("bandwidth", "every object waits for the slowest way that its shards take");
+    let (name, why) =
+        ("bandwidth", "every object waits for the slowest link that its shards cross");
     let links = match measured(links) {
         Ok(links) => links,
         Err(finding) => return single(name, why, finding),
@@ -336,14 +340,14 @@ fn bandwidth(links: &[NodeLink], names: &NodeNames) -> Check {
     let below = percent_below(slowest.bits_per_second, usual);
     let (from, to) = (&names[&slowest.from], &names[&slowest.to]);
     let text = format!(
-        "{} in the middle; slowest from {from} to {to}, {}",
+        "median {}; slowest from {from} to {to}, {}",
         gigabits(usual),
         gigabits(slowest.bits_per_second)
     );
     let finding = match below > SLOWER_PERCENT_MAX {
         true => {
             let cure = format!(
-                "# look at cables, ports and interfaces of {from} and {to}\nip -statistics link"
+                "# check the cables, ports and interfaces of {from} and {to}\nip -statistics link"
             );
             Finding::new(CheckVerdict::Warn, text, cure)
         }
@@ -362,7 +366,7 @@ fn latency(links: &[NodeLink], names: &NodeNames) -> Check {
     let longest = links.iter().max_by_key(|link| link.latency_micros).expect("there is one");
     let (from, to) = (&names[&longest.from], &names[&longest.to]);
     let text = format!(
-        "{:.2} ms in the middle; longest from {to} to {from}, {:.2} ms",
+        "median {:.2} ms; highest from {to} to {from}, {:.2} ms",
         usual as f64 / 1e3,
         longest.latency_micros as f64 / 1e3
     );
@@ -370,7 +374,7 @@ fn latency(links: &[NodeLink], names: &NodeNames) -> Check {
         longest.latency_micros > LATENCY_MICROS_MAX && longest.latency_micros / 3 > usual;
     let finding = match is_detour {
         true => {
-            let cure = format!("# look at the way between them, from {to}:\ntracepath {from}");
+            let cure = format!("# check the route between them, on {to}:\ntracepath {from}");
             Finding::new(CheckVerdict::Warn, text, cure)
         }
         false => Finding::new(CheckVerdict::Pass, text, ""),

@@ -26,11 +26,12 @@ pub(super) fn link(name: &str, pci: &PciDevice, seated: &str) -> Known<Finding> 
     Ok(if reached(own) {
         Finding::pass()
     } else if reached(common) {
-        let text = format!("{text}; its slot does {}", show(port));
-        let cure = format!("# a faster slot, or a setting of the firmware\n{look}");
+        let text = format!("{text}; its slot supports {}", show(port));
+        let cure =
+            format!("# use a faster slot, or check the slot's firmware (BIOS) settings\n{look}");
         Finding::new(CheckVerdict::Warn, text, cure)
     } else {
-        let cure = format!("# seat {seated} anew, then look again\n{look}");
+        let cure = format!("# reseat {seated}, then check again\n{look}");
         Finding::new(CheckVerdict::Fail, text, cure)
     })
 }

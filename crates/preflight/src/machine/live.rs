@@ -40,12 +40,12 @@ impl Surroundings for Here {
             .spawn()
             .map_err(|error| match error.kind() {
                 ErrorKind::NotFound => format!("{program} is not installed"),
-                _ => format!("start {program}: {error}"),
+                _ => format!("cannot start {program}: {error}"),
             })?;
         let output = child.stdout.take().map(collect);
         let complaints = child.stderr.take().map(collect);
         let status = end_of(&mut child)
-            .ok_or_else(|| format!("{program} did not end within {PROGRAM_TIME_MAX:?}"))?;
+            .ok_or_else(|| format!("{program} did not finish within {PROGRAM_TIME_MAX:?}"))?;
         let text = |reader: Option<JoinHandle<String>>| {
             reader.and_then(|reader| reader.join().ok()).unwrap_or_default()
         };
@@ -70,7 +70,7 @@ impl Surroundings for Here {
     }
 
     fn room(&self, folder: &str) -> Known<FreeSpace> {
-        let strange = |error: std::io::Error| format!("look at {folder}: {error}");
+        let strange = |error: std::io::Error| format!("cannot inspect {folder}: {error}");
         let owner = std::fs::metadata(folder).map_err(strange)?.uid();
         let found = rustix::fs::statvfs(folder).map_err(|error| strange(error.into()))?;
         Ok(FreeSpace {

@@ -212,7 +212,8 @@ fn only_what_gets_a_file_system_erases_itself() {
     assert!(twice.jobs[0].secure_erase && twice.jobs[0].erases.is_some());
     let ready = plan(one(labelled("xfs", "HOLDFAST1")), &["nvme1n1"], &[]).expect("a plan");
     assert!(!ready.jobs[0].secure_erase, "it is prepared");
-    for (names, reason) in [(["sda", "sdb"], "no NVMe drive"), (["nvme1n1", "nvme1n2"], "both")] {
+    for (names, reason) in [(["sda", "sdb"], "not an NVMe drive"), (["nvme1n1", "nvme1n2"], "both")]
+    {
         let disks = || names.map(|name| disk(name, DiskContents::Nothing)).to_vec();
         let left = plan(disks(), &[], &[]).expect("a plan");
         assert_eq!((left.jobs.len(), left.left.len()), (0, 3), "{left:?}");
@@ -228,7 +229,7 @@ fn places_that_are_taken_are_refused() {
     let empty = || vec![disk("nvme1n1", DiskContents::Nothing)];
     let mut scene = Scene::new(empty());
     scene.points.push(("/mnt/holdfast1".to_owned(), Point { owner: 0, has_files: true }));
-    assert!(scene.plan(&request(&[], &[])).expect_err("files").contains("has files"));
+    assert!(scene.plan(&request(&[], &[])).expect_err("files").contains("contains files"));
     let mut scene = Scene::new(empty());
     let entry = |source: &str| FstabEntry {
         line: 1,
@@ -247,8 +248,8 @@ fn places_that_are_taken_are_refused() {
     let sized = |bytes| Scene::new(empty()).plan(&size(bytes)).expect("a plan");
     assert_eq!(sized(15_360_000_000_000).jobs.len(), 1);
     let other = sized(7_680_000_000_000);
-    let is_reported = other.left.iter().any(|(_, why)| why == "it has 15.36 TB, not 7.68 TB");
+    let is_reported = other.left.iter().any(|(_, why)| why == "its size is 15.36 TB, not 7.68 TB");
     assert!(other.jobs.is_empty() && is_reported, "{other:?}");
     let long = PrepareRequest { label_prefix: "HOLDFASTHOLD".to_owned(), ..request(&[], &[]) };
-    assert!(Scene::new(empty()).plan(&long).expect_err("long").contains("longer"));
+    assert!(Scene::new(empty()).plan(&long).expect_err("long").contains("exceeds"));
 }

@@ -49,7 +49,7 @@ const DIFFERENCES: [(Fault, &str, CheckVerdict, &str); 13] = [
         |nodes, _| set_volumes(nodes, ["/1 /2", "/2 /1", "/1 /2"]),
         "same-settings",
         CheckVerdict::Warn,
-        "another order on storage-node1, storage-node3 than on storage-node2\n",
+        "a different order on storage-node1, storage-node3 than on storage-node2\n",
     ),
     (
         // The first has another password: it says so of all others, and they of it.
@@ -79,7 +79,7 @@ const DIFFERENCES: [(Fault, &str, CheckVerdict, &str); 13] = [
         |_, links| links[4].error = "refused".to_owned(),
         "fabric",
         CheckVerdict::Fail,
-        "storage-node3 gets nothing from storage-node2: refused",
+        "storage-node3 receives nothing from storage-node2: refused",
     ),
     (
         |_, links| links[0].bits_per_second /= 10,
@@ -91,7 +91,7 @@ const DIFFERENCES: [(Fault, &str, CheckVerdict, &str); 13] = [
         |_, links| links[5].latency_micros = 9_000,
         "latency",
         CheckVerdict::Warn,
-        "longest from storage-node2 to storage-node3, 9.00 ms",
+        "highest from storage-node2 to storage-node3, 9.00 ms",
     ),
 ];
 

@@ -36,13 +36,9 @@ fn a_drive_is_back_after_a_restart() {
                 "findfs 'LABEL=my data' && printf '\\n%s\\n' 'LABEL=my\\040data /mnt/holdfast2 xfs defaults,noatime,nofail 0 0' >> /etc/fstab",
             ],
         ),
-        (Some("LABEL="), "", &[LABEL_IT, "write LABEL=HOLDFAST2 in the place of LABEL="]),
+        (Some("LABEL="), "", &[LABEL_IT, "replace LABEL= with LABEL=HOLDFAST2"]),
         (Some("LABEL=HOLDFAST2"), "", &[LABEL_IT]),
-        (
-            Some("LABEL=HOLDFAST2"),
-            "LABEL=DATA",
-            &["write LABEL=DATA in the place of LABEL=HOLDFAST2"],
-        ),
+        (Some("LABEL=HOLDFAST2"), "LABEL=DATA", &["replace LABEL=HOLDFAST2 with LABEL=DATA"]),
     ];
     for (at, text) in SOUND.into_iter().enumerate() {
         for (source, label, expected) in table {

@@ -62,10 +62,10 @@ fn a_bare_machine_is_told_what_to_do() {
         "nvme1n1: 8 GT/s x4 instead of 16 GT/s x4",
         "GRUB_CMDLINE_LINUX=\"$GRUB_CMDLINE_LINUX iommu.passthrough=1\"",
         "MaxReadReq 512 instead of 4096",
-        "storage-node1 is 127.0.1.1",
-        "storage-node2 is 192.168.7.2, over eno1 with 1000 Mbps instead of enP1s0f0 with 200000",
+        "storage-node1 resolves to 127.0.1.1",
+        "192.168.7.2 and is reached over eno1 at 1000 Mbps instead of enP1s0f0 at 200000",
         "storage-node3: packets of 9000 bytes do not arrive",
-        "nvme2n1 warns that it fails",
+        "nvme2n1 reports a critical health warning",
     ] {
         assert!(text.contains(reported), "{reported}\n{text}");
     }
@@ -285,7 +285,7 @@ fn volumes_name_what_is_prepared() {
         assert!(report.text().contains("/mnt/holdfast2 is prepared"), "{}", report.text());
         nodes.iter_mut().for_each(|node| node.folders = vec!["/mnt/holdfst1".to_owned()]);
         let report = judged(text, &nodes).text();
-        assert!(report.contains("what is prepared begins with /mnt/holdfast1"), "{report}");
+        assert!(report.contains("the first prepared drive is /mnt/holdfast1"), "{report}");
     }
 }
 

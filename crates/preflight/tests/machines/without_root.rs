@@ -70,7 +70,10 @@ fn a_node_knows_what_root_read() {
         let alone = judged_by_node(text, 4_600, None);
         assert_eq!(odd(&alone), NOTHING);
         for reported in reported(&alone) {
-            assert!(reported.starts_with("for root alone: `adminctl preflight`"), "{reported}");
+            assert!(
+                reported.starts_with("only root can read this: run `adminctl preflight`"),
+                "{reported}"
+            );
             assert_eq!(reported.trim_end().lines().count(), 1, "{reported}");
         }
 
@@ -78,7 +81,7 @@ fn a_node_knows_what_root_read() {
         assert_eq!(odd(&late), NOTHING);
         for reported in reported(&late) {
             assert!(
-                reported.contains("root read this 4 days ago") && reported.ends_with(READ_AGAIN),
+                reported.contains("was collected 4 days ago") && reported.ends_with(READ_AGAIN),
                 "{reported}"
             );
         }
@@ -112,7 +115,7 @@ fn a_new_drive_is_not_taken_for_the_old_one() {
     let file = read_by_root(&but(ALTRA, number, "7"));
     assert_eq!(odd(&judged_by_node(&but(ALTRA, number, "7"), 1_001, Some(&file))), [MTU]);
     let [reported, _] = reported(&judged_by_node(&but(ALTRA, number, "8"), 1_001, Some(&file)));
-    assert!(reported.starts_with("nvme1n1 came after root looked"), "{reported}");
+    assert!(reported.starts_with("nvme1n1 was added after the last hardware scan"), "{reported}");
 }
 
 /// Goal: no content of the file does harm. Method: torn, other JSON, more than anybody reads; then text that moves a cursor.
@@ -124,7 +127,7 @@ fn an_odd_file_is_as_none() {
         let report = judged_by_node(ALTRA, 1_001, Some(odd_file));
         assert_eq!(odd(&report), NOTHING);
         let [reported, _] = reported(&report);
-        assert!(reported.contains("is not what root writes there"), "{reported}");
+        assert!(reported.contains("is not valid; recreate it"), "{reported}");
     }
     let healthy = r#"{"Ok":{"is_critical":false,"used_percent":0,"media_errors":0}}"#;
     let rude = file.replacen(healthy, r#"{"Err":"\u001b[2J"}"#, 1);
