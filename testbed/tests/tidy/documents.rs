@@ -108,6 +108,8 @@ fn diary(page: &str) -> Vec<String> {
     let is_date = |at: &[u8]| {
         at.starts_with(b"20") && is_digit(&at[..4]) && at[4] == b'-' && is_digit(&at[5..])
     };
+    // The version of the IAM policy language, which every example policy has to contain.
+    let page = page.replace("2012-10-17", "");
     let dates = page.as_bytes().windows(7).filter(|at| is_date(at));
     let dates = dates.map(|at| String::from_utf8_lossy(at).into_owned());
     let words: Vec<&str> = page.split_whitespace().collect();
