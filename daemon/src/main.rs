@@ -35,8 +35,8 @@ fn main() -> ExitCode {
     let failure = match ended {
         Ok(Ending::Restart) => {
             let error = program.start_again();
-            let cause = format!("start {} again: {error}", program.path().display());
-            FatalError::new(cause, "start the node by hand")
+            let cause = format!("cannot restart {}: {error}", program.path().display());
+            FatalError::new(cause, "start the node manually")
         }
         Ok(Ending::Stop) if std::env::var_os("NOTIFY_SOCKET").is_some() => {
             return ExitCode::from(STOPPED);
@@ -44,7 +44,7 @@ fn main() -> ExitCode {
         Ok(Ending::Stop | Ending::Signal) => return ExitCode::SUCCESS,
         Err(failure) => failure,
     };
-    eprintln!("holdfastd: {}\n  cure: {}", failure.cause, failure.cure);
+    eprintln!("holdfastd: {}\n  fix: {}", failure.cause, failure.cure);
     ExitCode::FAILURE
 }
 
@@ -73,7 +73,7 @@ fn variables() -> HashMap<String, String> {
 /// Checks that another start would find its settings and certificates: files may have changed, or be root's alone, whom
 /// this process has left.
 fn check_start() -> Result<(), FatalError> {
-    let fatal = |error: clap::Error| FatalError::new(error.to_string(), "start the node by hand");
+    let fatal = |error: clap::Error| FatalError::new(error.to_string(), "start the node manually");
     let mut cli = Cli::of(std::env::args_os()).map_err(fatal)?;
     let translated = translate(variables(), &mut cli)?;
     let (_, config) = read(&cli, &translated).map_err(|it| translated.in_their_words(it))?;
@@ -96,7 +96,8 @@ fn read(cli: &Cli, translated: &Translated) -> Result<(Environment, Config), Fat
         settled.check_new_store()?;
         SettingsFiles::read(&settled.settings).check_volumes(&settled.settings)?;
     }
-    let base = std::env::current_dir().map_err(|e| machine("read the working directory", e))?;
+    let base =
+        std::env::current_dir().map_err(|e| machine("cannot read the working directory", e))?;
     let is_folder = |name: &str| Path::new(name).is_dir();
     let config = Config::read(cli, &settled.settings, &base.to_string_lossy(), &is_folder)?;
     Ok((settled, Config { is_for_minio: translated.is_used(), ..config }))
@@ -107,7 +108,7 @@ fn run_with(cli: &Cli, translated: &Translated) -> Result<Ending, FatalError> {
     plant(&env)?;
     let handed_over = handover::leave_root(&config)?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
-    let runtime = runtime.map_err(|e| machine("start threads", e))?;
+    let runtime = runtime.map_err(|e| machine("cannot start threads", e))?;
     let within = runtime.enter();
     let telemetry = telemetry::start(&env, config.listen.port)?;
     drop(within);
@@ -116,7 +117,7 @@ fn run_with(cli: &Cli, translated: &Translated) -> Result<Ending, FatalError> {
         notes.into_iter().map(|note| translated.in_their_words(FatalError::new(note, "")).cause);
     translated.notes.iter().cloned().chain(notes).for_each(|note| tracing::warn!("{note}"));
     let outcome = runtime.block_on(async {
-        let stop = stop_signal().map_err(|e| machine("listen to signals", e))?;
+        let stop = stop_signal().map_err(|e| machine("cannot install signal handlers", e))?;
         run::run(config, &env, stop, Arc::new(check_start)).await
     });
     telemetry.end();
@@ -165,7 +166,7 @@ fn plant(env: &HashMap<String, String>) -> Result<(), FatalError> {
     let Some(name) = env.get("HOLDFAST_SABOTAGE") else { return Ok(()) };
     let bug = holdfast_types::sabotage::named(name).ok_or_else(|| {
         FatalError::new(
-            format!("plant {name}: there is no such bug"),
+            format!("cannot plant {name}: there is no such bug"),
             "see `testbed torture --help`",
         )
     })?;
@@ -180,7 +181,7 @@ fn plant(env: &HashMap<String, String>) -> Result<(), FatalError> {
     match env.get("HOLDFAST_SABOTAGE") {
         None => Ok(()),
         Some(name) => Err(FatalError::new(
-            format!("plant {name}: this build holds no sabotage"),
+            format!("cannot plant {name}: this build does not have the sabotage feature"),
             "build holdfastd with `--features sabotage`",
         )),
     }

@@ -164,8 +164,8 @@ impl Process {
         let clock: Arc<dyn Clock> = Arc::new(SystemClock::default());
         if clock.wall_micros() < EARLIEST_MICROS {
             return Err(FatalError::new(
-                "read the clock: it shows a day before this software was made",
-                "set the clock by NTP, then start again",
+                "the system clock is wrong: it shows a date before this software was released",
+                "synchronize the clock with NTP, then start the node again",
             ));
         }
         let defaults = matches!(config.role, Role::Server { defaults: true, .. });
@@ -419,7 +419,7 @@ impl Process {
         self.ending.cancel();
         running.stop_listener.send_replace(true);
         if let Err(error) = running.listener.await {
-            tracing::warn!("end listener: {error}");
+            tracing::warn!("the listener failed while stopping: {error}");
         }
         if let Some(reconciler) = running.reconciler {
             reconciler.abort();
@@ -428,14 +428,14 @@ impl Process {
         if let Some(drives) = running.drives
             && !drives.shutdown(CLOSE_TIMEOUT).await
         {
-            tracing::warn!("some drives did not close in time; what they acknowledged is safe");
+            tracing::warn!("some drives did not close in time; all acknowledged writes are safe");
         }
         tracing::info!("stopped");
     }
 
     fn tell(&self, state: &str) {
         if let Err(error) = notify(self.notify_socket.as_deref(), state) {
-            tracing::warn!("tell systemd {state}: {error}");
+            tracing::warn!("cannot notify systemd of {state}: {error}");
         }
     }
 }

@@ -29,7 +29,7 @@ impl WebResponse {
     pub async fn bytes(self, bytes_max: usize) -> Result<Bytes, String> {
         let body = Limited::new(self.body, bytes_max).collect().await;
         let body = body.map_err(|error| match error.is::<LengthLimitError>() {
-            true => format!("the answer has more than {bytes_max} bytes"),
+            true => format!("the response is larger than {bytes_max} bytes"),
             false => error.to_string(),
         });
         Ok(body?.to_bytes())
@@ -59,7 +59,7 @@ pub async fn send(
     let name = roots::server_name(host).map_err(|error| error.to_string())?;
     let stream = tls.connect(name, stream).await;
     // Without the path, which may be as good as a password.
-    let (place, of_system) = (format!("https://{host}"), "those that the operating system trusts");
+    let (place, of_system) = (format!("https://{host}"), "the system's CA store");
     exchange(stream.map_err(|error| explain(&error, &place, of_system))?, request).await
 }
 

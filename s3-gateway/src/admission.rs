@@ -194,7 +194,7 @@ impl RequestAdmission {
         let pieces = std::mem::take(body).map(|piece| piece.map_err(|error| cut_off(&error)));
         let reading = tokio::time::timeout(IDLE_MAX, held.collect(pieces, UNMEASURED_BYTES_MAX, 1));
         let whole = read_in(&place, async {
-            let late = "the body did not come in time; announce its Content-Length";
+            let late = "the body did not arrive in time; send a Content-Length header";
             let late = |_| error::coded("RequestTimeout", http::StatusCode::BAD_REQUEST, late);
             reading.await.map_err(late)?.map_err(error::s3_error)
         });
@@ -216,7 +216,9 @@ pub(crate) async fn read_in<T>(
     reading: impl Future<Output = S3Result<T>>,
 ) -> S3Result<T> {
     let read = place.during(reading).await;
-    read.unwrap_or_else(|| Err(overloaded("others needed the place of a body that did not come")))
+    read.unwrap_or_else(|| {
+        Err(overloaded("the body did not arrive, and other requests needed its slot"))
+    })
 }
 
 /// What one client has to himself: an address, and with IPv6 a network of them.

@@ -95,7 +95,7 @@ pub(crate) fn named_checksum(
         .filter_map(|(algorithm, value)| Some(extra_checksums::named(algorithm, value?)));
     match (given.next(), given.next()) {
         (first, None) => Ok(first),
-        _ => Err(invalid("InvalidRequest", "one checksum is expected, several are given")),
+        _ => Err(invalid("InvalidRequest", "expected one checksum, but got several")),
     }
 }
 

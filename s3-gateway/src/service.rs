@@ -443,7 +443,7 @@ impl GatewayService {
             self.inner.hosts.forget();
         }
         answer.map_err(|error| {
-            let message = format!("answer request: {error:?}");
+            let message = format!("cannot handle the request: {error:?}");
             error::s3_error(StoreError::Internal { message })
         })
     }

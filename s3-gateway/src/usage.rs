@@ -140,7 +140,7 @@ impl UsageCounter {
                     counted.last = Some(Arc::new(usage));
                     (counted.ended, counted.took) = (now, now.saturating_sub(began));
                 }
-                Err(error) => tracing::warn!("count objects: {error}"),
+                Err(error) => tracing::warn!("cannot count objects: {error}"),
             }
         });
         task.map(drop).boxed().shared()

@@ -59,7 +59,7 @@ def scrub_all(cluster: Cluster, node: int = 1) -> list[dict[str, Any]]:
     """Orders a pass through a node and waits for its end on every drive; what each says of it."""
     before = {row["drive"]: row["pass"] for row in scrub_status(cluster)}
     reported = cluster.adminctl("scrub", "start", node=node).stdout
-    assert "told 16 of 16 drives" in reported, reported
+    assert "sent to 16 of 16 drives" in reported, reported
 
     def done() -> list[dict[str, Any]]:
         last = [(row["drive"], row["last"]) for row in scrub_status(cluster, node=3)]

@@ -56,5 +56,5 @@ def test_old_objects_go_and_others_stay(cluster):
     until("what is old should be gone", lambda: left() == (kept, ["tmp/upload"]), details=left)
     assert time.time() - began > DAY, "nothing may go before its day is over"
     # Behind the last of a walk's deletions.
-    until("it should be told", lambda: "deleted what was due by lifecycle rules" in cluster.log(1) + cluster.log(2))
+    until("it should be told", lambda: "lifecycle rules deleted expired items" in cluster.log(1) + cluster.log(2))
     assert left()[0] == kept

@@ -160,7 +160,7 @@ def test_a_drive_that_comes_back_older_is_taken_in_anew(cluster):
         shutil.rmtree(path)
         copy.rename(path)
     wait_taken_in(cluster, {path: identity})
-    assert "older than the others remember" in cluster.log(2), cluster.log(2)[-4000:]
+    assert "older than the other drives expect" in cluster.log(2), cluster.log(2)[-4000:]
     assert (path / "aside" / "1" / "identity").exists(), "its files are kept for people"
     wait_full_width(cluster, "stale", bodies)
     assert_served_everywhere(cluster, "stale", bodies)

@@ -141,10 +141,10 @@ def test_who_may_read(measured):
     refused = {
         "neither a token": {"Accept": "*/*"},
         "expired": {"Authorization": f"Bearer {token(measured, exp=int(time.time()))}"},
-        "access key that it names": {"Authorization": f"Bearer {token(measured, sub='somebody')}"},
+        "secret key of its access key": {"Authorization": f"Bearer {token(measured, sub='somebody')}"},
         "malformed": {"Authorization": "Bearer a.b"},
         "secret key": {"Authorization": f"Bearer {token(measured)[:-4]}AAAA"},
-        "does not hold": signed(keys[0], "wrong-secret"),
+        "signature is not valid": signed(keys[0], "wrong-secret"),
     }
     for why, headers in refused.items():
         for path in ("/_metrics", "/minio/v2/metrics/cluster", "/minio/v2/metrics/bucket"):

@@ -63,7 +63,7 @@ def test_a_container_without_a_volume_is_refused(container):
     daemon = container.start("server", "/data", "--address", f"127.0.0.1:{free_port()}", env=env)
     assert daemon.ended() == 1
     said = daemon.output()
-    assert "vanishes with it" in said and "-v holdfast-data:/data" in said, said
+    assert "is lost when the container is removed" in said and "-v holdfast-data:/data" in said, said
 
 
 @needs_root
@@ -83,7 +83,7 @@ def test_a_container_that_starts_again_without_its_disk(container):
     container.bind("/data", "./not-mounted/disk/minio")
     assert start().ended() == 1
     said = container.daemon.output()
-    assert "this container had a drive there" in said and "--force-recreate" in said, said
+    assert "this container used to have a drive there" in said and "--force-recreate" in said, said
     assert os.listdir(container.dir / "not-mounted/disk/minio") == []
     container.remove()
     container.make({"/data": "./not-mounted/disk/minio"})
@@ -100,7 +100,7 @@ def test_data_of_minio_is_left_alone(container):
     address = f"127.0.0.1:{free_port()}"
     daemon = container.start("minio", "server", "/data", "--address", address, volume="old", env=env)
     assert daemon.ended() == 1
-    assert "data of MinIO" in daemon.output() and "`mc mirror old new`" in daemon.output(), daemon.output()
+    assert "contains MinIO data" in daemon.output() and "`mc mirror old new`" in daemon.output(), daemon.output()
     assert sorted(os.listdir(kept)) == [".minio.sys", "bucket"]
 
 

@@ -262,7 +262,7 @@ def test_mc_looks_after_the_cluster(cluster, mc, tmp_path):
     assert "0/2 objects" in mc("admin", "heal", "--recursive", "store/docs")
     assert "minio_cluster_drive_online_total" in mc("admin", "prometheus", "metrics", "store")
     assert "Active" in mc("admin", "decommission", "status", "store")
-    assert "no node is called" in mc("admin", "logs", "store", "nowhere", fails=True)
+    assert "there is no node named" in mc("admin", "logs", "store", "nowhere", fails=True)
     assert "OpenTelemetry" in run(*mc.command, "admin", "trace", "--call", "storage", "store", check=False).stdout
     seen, s3 = tmp_path / "trace", cluster.s3(2)
     with (
@@ -353,7 +353,7 @@ def test_mc_saves_settings_of_buckets(cluster, mc, tmp_path):
     with zipfile.ZipFile(archive, "a") as more:
         more.writestr("kept/quota.json", '{"quota": 5, "quotatype": "hard"}')
     reported = json.loads(mc("--json", "admin", "cluster", "bucket", "import", "store", archive))["kept"]
-    assert "locked" in reported["olock"]["error"] and "drives" in reported["quota"]["error"], reported
+    assert "Object Lock" in reported["olock"]["error"] and "quotas" in reported["quota"]["error"], reported
     mc("rb", "store/kept")
 
 

@@ -70,7 +70,7 @@ def test_speed_is_measured_beside_clients(small):
     reported, _ = load.communicate(timeout=120)
     assert load.returncode == 0 and json.loads(reported)["errors"] == 0, reported
     full = small.adminctl("perf", "drive", "--size", "60TiB", check=False)
-    assert full.returncode == 1 and "bytes is" in full.stderr, full
+    assert full.returncode == 1 and "but must be from 1 to" in full.stderr, full
     full = small.adminctl("perf", "drive", "--size", "64GiB", "--duration", "1ms", check=False)
     assert full.returncode in (0, 1) and ("not tested" in full.stdout) == (full.returncode == 1), full
     for wrong in (("drive", "--size", "0"), ("net", "--duration", "5"), ("object", "--size", "-1")):

@@ -144,7 +144,7 @@ def test_a_user_who_may_not_write_beside_the_disks(machine, has_state):
     machine.as_service()
     s3 = machine.serve()
     s3.create_bucket(Bucket="kept")
-    assert ("nothing says that a disk belongs at" in machine.stop()) != has_state
+    assert ("there is no record that a disk belongs at" in machine.stop()) != has_state
     for n, place in enumerate(machine.places):
         machine.pull(n)
         os.chown(place, SERVICE, SERVICE)
@@ -177,7 +177,7 @@ def test_disks_that_are_mounted_late_take_their_places_back(machine):
         machine.pull(n)
     machine.mount("-t", "tmpfs", "-o", "size=3g", "data", machine.srv)
     machine.serve("--allow-root-disk")
-    assert "a new, empty store is made in" in machine.daemon.output()
+    assert "creating a new, empty store in" in machine.daemon.output()
     s3.create_bucket(Bucket="meanwhile")
 
     def noted():
@@ -198,7 +198,7 @@ def test_disks_that_are_mounted_late_take_their_places_back(machine):
 
     machine.until("it should serve its disks", serves_them)
     said = machine.stop()
-    assert "the disks of all drives were mounted late" in said and "below the mounts" in said, said
+    assert "the disks of all drives were mounted late" in said and "hidden by the mounts" in said, said
     assert noted() == known, "no drive of the other cluster was noted there"
 
 

@@ -82,7 +82,7 @@ def test_what_nobody_can_restore_is_on_record_until_it_is_gone(cluster):
     table = cluster.adminctl("quarantine", "list", node=3).stdout
     assert "lost/beyond (null)" in table, table
     reported = cluster.adminctl("quarantine", "restore", "lost", "beyond", node=2).stdout
-    assert "still short: 11 good shards of the 12" in reported, reported
+    assert "still incomplete: 11 good shards of the 12" in reported, reported
     until("the record should be on the drives", lambda: is_kept(cluster), details=lambda: on_record(cluster))
     for node in (1, 2, 3, 4):
         cluster.fault("stop-node", node)

@@ -58,7 +58,7 @@ def test_volumes_that_cannot_be_are_refused_in_one_line(start, folder):
         assert why in daemon.output(), daemon.output()
         os.truncate(daemon.log, 0)
 
-    refused(folder / "real", folder / "link", why="are the same folder")
+    refused(folder / "real", folder / "link", why="are the same directory")
     assert os.listdir(folder / "real") == []
     daemon = start(*options, f"{folder}/d{{1...4}}", env=ENV)
     wait_ready(daemon, port)
@@ -157,7 +157,7 @@ def test_one_wrong_clock_stops_nobody_else(trio, ahead):
     for node, port in zip(right, trio.ports[:2], strict=True):
         wait_ready(node, port)
     assert wrong.ended() != 0
-    assert "compare clocks" in wrong.output(), wrong.output()[-2000:]
+    assert "clock check with" in wrong.output(), wrong.output()[-2000:]
 
 
 def test_clocks_that_were_ahead_once(trio, ahead):

@@ -150,7 +150,7 @@ def test_requests_at_other_nodes_are_seen(watched, adminctl):
     assert all(json.loads(line)["status"] == 404 for line in failed.seen), failed.seen
     assert interrupted(trace.process) == (-signal.SIGINT, ""), "Ctrl-C ends it quietly"
     nobody = watched.adminctl("trace", "--node", "nobody", check=False)
-    assert nobody.returncode == 1 and "no node is called nobody" in nobody.stderr, nobody
+    assert nobody.returncode == 1 and "there is no node named nobody" in nobody.stderr, nobody
 
 
 def test_a_closed_pipe_ends_it_while_nothing_happens(adminctl):
@@ -233,7 +233,9 @@ def test_the_audit_log_has_every_request_and_no_secret(watched, receiver):
     until("a new file should have the next request", lambda: reported(watched, 1, "moved"))
     until("the server should have both", lambda: {"signed", "moved"} <= {r.get("key") for r in receiver.requests})
     assert receiver.posts > REFUSED and any(r.get("operation") == "CreateBucket" for r in receiver.requests)
-    assert "it answered 500" in (log := watched.log(1) + watched.log(2)) and "takes the audit log again" in log
+    assert (
+        "the server returned 500" in (log := watched.log(1) + watched.log(2)) and "accepts the audit log again" in log
+    )
     signature = next(value for name, value in parse_qsl(urlsplit(url).query) if name.endswith("Signature"))
     text = moved.read_text() + file.read_text() + json.dumps(receiver.requests)
     assert not [secret for secret in (TOKEN, signature, *watched.secrets) if secret in text]

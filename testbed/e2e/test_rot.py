@@ -124,7 +124,7 @@ def test_rot_in_a_run_heals(cluster):
     rot_runs(cluster, ((2, 1), (3, 2)), two_places)
 
     def all_filled():
-        return all("ranges of rot are filled" in cluster.log(node) for node in (2, 3))
+        return all("corrupt key ranges are restored" in cluster.log(node) for node in (2, 3))
 
     until("ranges of rot should be filled", all_filled, details=lambda: [cluster.log(node)[-6000:] for node in (2, 3)])
 
@@ -196,12 +196,12 @@ def test_rot_of_places_heals(cluster):
             key = next(keys)
             got = cluster.s3(node).get_object(Bucket="places", Key=key)["Body"].read()
             assert digest(got) == digest(bodies[key]), (node, key)
-        return all("ranges of rot are healed" in cluster.log(node) for node in (2, 3))
+        return all("corrupt key ranges are healed" in cluster.log(node) for node in (2, 3))
 
     until("ranges of rot should be healed", all_healed, details=lambda: [cluster.log(node)[-6000:] for node in (2, 3)])
     for node in (2, 3):
-        assert "places and pending items that rot hid are known again" in cluster.log(node)
-        assert "all that is held was counted anew" in cluster.log(node)
+        assert "pending items that were lost to corruption are recovered" in cluster.log(node)
+        assert "space usage was recomputed" in cluster.log(node)
 
     def healers():
         workers = [worker for view in cluster.ask("heal", "status") for worker in view["workers"]]

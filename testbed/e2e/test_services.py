@@ -249,7 +249,7 @@ def play(service: Service, container: Container, settings: dict, s3, is_first: b
     assert run("curl", "--silent", "--fail", url).stdout == "kept"
 
     look_at_rights(container, service)
-    assert is_first or "belongs to user" not in daemon.output(), "nothing is left to give"
+    assert is_first or "now owned by user" not in daemon.output(), "nothing is left to give"
 
     # `docker stop` reaches the node also where a shell started it, unless that stays for other commands.
     is_first_process = is_node(Path(f"/proc/{daemon.process.pid}"))
@@ -341,4 +341,4 @@ def test_compose_files_with_the_image_exchanged(folder, arch):
         lives = {service.project: pool.submit(live, *prepared(service)) for service in services}
     reported = {project: life.result() for project, life in lives.items()}
     if arch == NATIVE:
-        assert reported["PostHog"].count("had an empty folder") == 3, "each bucket is told of once"
+        assert reported["PostHog"].count("contained an empty directory") == 3, "each bucket is told of once"

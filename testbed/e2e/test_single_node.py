@@ -24,7 +24,7 @@ def test_first_start_serves_and_keeps_what_it_took(start):
     wait_ready(daemon, port)
     text = daemon.output()
     assert f":{port}" in text and "aws" in text, text
-    assert text.count("a new, empty store is made in") == 1, text
+    assert text.count("creating a new, empty store in") == 1, text
     user = re.search(r"HOLDFAST_ROOT_USER\S*[=:]\s*(\S+)|[Aa]ccess key[:\s]+(\S+)", text)
     secret = re.search(r"HOLDFAST_ROOT_PASSWORD\S*[=:]\s*(\S+)|[Ss]ecret key[:\s]+(\S+)", text)
     assert user and secret, text
@@ -41,7 +41,7 @@ def test_first_start_serves_and_keeps_what_it_took(start):
         for key, body in bodies.items():
             assert s3.get_object(Bucket="first", Key=key)["Body"].read() == body
         assert sorted(o["Key"] for o in s3.list_objects_v2(Bucket="first")["Contents"]) == sorted(bodies)
-    assert daemon.output().count("a new, empty store is made in") == 1
+    assert daemon.output().count("creating a new, empty store in") == 1
 
 
 def test_health_needs_no_credentials_and_everything_else_does(start, folder):

@@ -88,9 +88,9 @@ def test_orders_under_systemd(typed):
 
 def test_settings_of_minio_count_where_ours_name_no_drives(typed):
     """A node that has drives of ours ignores what was left over, and says so. Without them it takes MinIO's place."""
-    assert "/etc/default/minio: no effect, for this node's drives are not named there" in typed(
+    assert "/etc/default/minio: no effect, because it does not list this node's drives" in typed(
         "journalctl -u holdfast"
     )
     said = typed(IN_ITS_PLACE)
     assert "<ListAllMyBucketsResult" in said and "\nmanifest\n" in said, said
-    assert "MINIO_VOLUMES is taken for HOLDFAST_VOLUMES" in typed("journalctl -u holdfast")
+    assert "MINIO_VOLUMES is used as HOLDFAST_VOLUMES" in typed("journalctl -u holdfast")

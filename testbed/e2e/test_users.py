@@ -150,7 +150,7 @@ def test_names_outlast_users(cluster):
     root = cluster.s3(1)
     root.create_bucket(Bucket="left")
     root.put_bucket_policy(Bucket="left", Policy=json.dumps(ALL_OF_PHOTOS | {"Statement": said}))
-    assert adminctl(cluster, "user", "remove", "iris").strip().endswith("whoever gets his name: left")
+    assert adminctl(cluster, "user", "remove", "iris").strip().endswith("a new user with the same name: left")
     question = ("policy", "explain", "--user", "iris", "--action", "s3:GetObject", "--resource", "left/k")
     assert "there is no `iris`" in adminctl(cluster, *question, fails=True)
 
@@ -178,7 +178,7 @@ def test_users_make_keys_for_their_applications(cluster, tmp_path):
     s3 = client(cluster.endpoints[1], *key, attempts=1)
     assert s3.get_object(Bucket="photos", Key="a.jpg")["Body"].read() == b"a"
     assert refused(s3.put_object, Bucket="photos", Key="b.jpg") == "AccessDenied"
-    assert "limited" in adminctl(cluster, "accesskey", "create", login=key, fails=True)
+    assert "restricted" in adminctl(cluster, "accesskey", "create", login=key, fails=True)
     assert "admin:CreateUser" in adminctl(cluster, "user", "add", "mallory", login=login, fails=True)
     shown = adminctl(cluster, "accesskey", "list", login=login)
     assert "viewer" in shown and key[1] not in shown

@@ -114,6 +114,6 @@ pub trait ShardUpload: Send {
 /// What is said for a drive that has not answered in time.
 #[must_use]
 pub fn unanswered(drive: DriveId) -> DriveError {
-    let message = "no answer within the deadline; the effect is unknown";
+    let message = "no response within the deadline; the effect is unknown";
     DriveError::failed(drive, ErrorClass::TimedOut, message)
 }

@@ -8,19 +8,19 @@ use crate::device::DiskError;
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum DriveFault {
     /// The device failed.
-    #[error("use drive: {0}")]
+    #[error("drive I/O failed: {0}")]
     Disk(#[from] DiskError),
     /// There is no identity: the drive was never formatted, or was wiped.
     #[error(
-        "open drive {path}: it is blank; if it replaces a lost drive, its set takes it in by itself, else \
-         check that the right file system is mounted"
+        "cannot open drive {path}: it is blank; if it replaces a lost drive, its set admits it \
+         automatically, otherwise check that the correct file system is mounted"
     )]
     Blank {
         /// Its folder.
         path: String,
     },
     /// It is formatted already.
-    #[error("format drive {path}: it is formatted already, as {drive}")]
+    #[error("cannot format drive {path}: it is already formatted as drive {drive}")]
     Formatted {
         /// Its folder.
         path: String,
@@ -29,7 +29,8 @@ pub enum DriveFault {
     },
     /// It belongs to another cluster.
     #[error(
-        "open drive {path}: it belongs to cluster {found}, not {expected}; take it out, or have its files set aside and a new drive made here: `adminctl drive replace {path}`"
+        "cannot open drive {path}: it belongs to cluster {found}, not {expected}; remove it, or \
+         move its files aside and create a new drive here with `adminctl drive replace {path}`"
     )]
     Foreign {
         /// Its folder.
@@ -41,8 +42,8 @@ pub enum DriveFault {
     },
     /// What it remembers is incomplete: an acknowledged record may be gone.
     #[error(
-        "open drive {path}: its memory is lost ({cause}); its files are left as they are, the set goes \
-         on without it until it is taken in anew"
+        "cannot open drive {path}: it may have lost acknowledged writes ({cause}); its files are \
+         left untouched, and the set continues without it until it is added again as a new drive"
     )]
     Amnesic {
         /// Its folder.
@@ -52,8 +53,9 @@ pub enum DriveFault {
     },
     /// Its medium does not give back what it cannot do without.
     #[error(
-        "open drive {path}: {cause}; to save what it holds, unmount it, copy the device and mount the copy; or have its files \
-         set aside and a new drive made here: `adminctl drive replace {path}`"
+        "cannot open drive {path}: {cause}; to save its data, unmount it, copy the device and \
+         mount the copy; or move its files aside and create a new drive here with `adminctl \
+         drive replace {path}`"
     )]
     Unread {
         /// Its folder.
@@ -64,7 +66,7 @@ pub enum DriveFault {
         is_log: bool,
     },
     /// Bytes on it are of a format this version does not know, or contradict each other.
-    #[error("read {what} of drive {path}: {cause}; was it written by a newer version?")]
+    #[error("cannot read {what} of drive {path}: {cause}; was it written by a newer version?")]
     Unreadable {
         /// Its folder.
         path: String,
@@ -75,7 +77,8 @@ pub enum DriveFault {
     },
     /// A sync failed: nothing is known of the media any more.
     #[error(
-        "drive {path} is fenced: {cause}; restart its node after a check of the device, or replace it"
+        "drive {path} is fenced: {cause}; check the device and restart its node, or replace the \
+         drive"
     )]
     Fenced {
         /// Its folder.

@@ -26,7 +26,7 @@ pub enum StoreError {
     #[error("upload does not exist")]
     NoSuchUpload,
     /// S3: BucketAlreadyOwnedByYou.
-    #[error("bucket {bucket} exists and is yours")]
+    #[error("bucket {bucket} already exists and you own it")]
     BucketExists {
         /// The bucket asked for.
         bucket: String,
@@ -43,7 +43,7 @@ pub enum StoreError {
 
     /// A drive knows a newer stamp of the bucket, or its phase does not take the request. Never
     /// leaves the engine: the request starts again under the current stamp.
-    #[error("the bucket changed meanwhile")]
+    #[error("the bucket changed during the request")]
     BucketChanged {
         /// What the drive knows.
         current: holdfast_types::BucketStamp,
@@ -51,7 +51,7 @@ pub enum StoreError {
 
     /// A drive has adopted a newer epoch of its set. Never leaves the engine: the request starts again
     /// under the newer membership.
-    #[error("the set's drives changed meanwhile")]
+    #[error("the set's drives changed during the request")]
     SetChanged {
         /// What the drive has adopted.
         current: holdfast_types::SetEpoch,
@@ -60,7 +60,7 @@ pub enum StoreError {
     /// Drives refuse a change: their copies of the upload's register are in no phase that allows it. That is no
     /// word about whether there is such an upload (INV-UPLOAD-5). Never leaves the engine: whoever meets it
     /// looks at the upload.
-    #[error("the upload is in no phase for this")]
+    #[error("the upload's current state does not allow this")]
     UploadNotOpen,
 
     /// S3: AccessDenied, by the [terms](crate::settings::Terms) that a request goes by.
@@ -86,7 +86,7 @@ pub enum StoreError {
         modified_micros: u64,
     },
     /// S3: 409 ConditionalRequestConflict: another writer won meanwhile; repeat.
-    #[error("another write to the key came in between")]
+    #[error("a concurrent write to the key interfered")]
     ConditionalConflict,
 
     // ---- the request is wrong ----------------------------------------------------------------
@@ -115,7 +115,7 @@ pub enum StoreError {
         number: u16,
     },
     /// S3: InvalidPart.
-    #[error("part {number} was not found, or its entity tag or checksum does not match")]
+    #[error("part {number} was not found, or its ETag or checksum does not match")]
     InvalidPart {
         /// The part.
         number: u16,
@@ -124,7 +124,7 @@ pub enum StoreError {
     #[error("parts are not in ascending order")]
     InvalidPartOrder,
     /// S3: InvalidRange, with the size for `Content-Range: bytes */N`.
-    #[error("range lies outside the object")]
+    #[error("the range is outside the object")]
     InvalidRange {
         /// Bytes of the object.
         size: u64,
@@ -185,7 +185,7 @@ pub enum StoreError {
 
 /// A register holds what cannot be read.
 pub(crate) fn damaged(register: &RegisterKey, error: &CodecError) -> StoreError {
-    StoreError::Internal { message: format!("read {register:?}: {error}") }
+    StoreError::Internal { message: format!("cannot read {register:?}: {error}") }
 }
 
 impl StoreError {

@@ -113,7 +113,7 @@ impl ObjectMeta {
     pub(crate) fn of(candidate: Option<&Candidate>) -> Result<Option<Self>, StoreError> {
         let live = candidate.filter(|found| found.entry.kind == EntryKind::Put);
         let damaged = |error: CodecError| StoreError::Internal {
-            message: format!("read record of object: {error}"),
+            message: format!("cannot read the object's metadata: {error}"),
         };
         live.map(|found| Self::from_bytes(&found.entry.metadata).map_err(damaged)).transpose()
     }

@@ -7,7 +7,8 @@ use holdfast_types::{DriveId, ErrorClass, OperationId, ShardIndex};
 pub enum BlockError {
     /// Fewer bytes than a checksum and one byte of payload.
     #[error(
-        "open block {block} of operation {operation}, shard {shard} on drive {drive}: only {len} bytes"
+        "invalid block {block} of operation {operation}, shard {shard} on drive {drive}: only \
+         {len} bytes"
     )]
     TooShort {
         /// Whose bytes.
@@ -23,7 +24,8 @@ pub enum BlockError {
     },
     /// The bytes are rotten, or belong to another operation, drive, shard or block.
     #[error(
-        "open block {block} of operation {operation}, shard {shard} on drive {drive}: checksum differs"
+        "invalid block {block} of operation {operation}, shard {shard} on drive {drive}: \
+         checksum differs"
     )]
     Checksum {
         /// Whose bytes.
@@ -49,7 +51,7 @@ impl BlockError {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ErasureError {
     /// More blocks are lost than the code bears. Ask other drives, then give up.
-    #[error("restore stripe {stripe}: need {need} of its payloads, have {have}")]
+    #[error("cannot restore stripe {stripe}: need {need} of its payloads, have {have}")]
     TooFewShards {
         /// The stripe.
         stripe: u64,
@@ -60,7 +62,9 @@ pub enum ErasureError {
     },
     /// The payloads are not those of one stripe of this geometry: a verified block has another
     /// length than its entry says.
-    #[error("restore stripe {stripe}: shard {shard} has {have} bytes of payload, expected {need}")]
+    #[error(
+        "cannot restore stripe {stripe}: shard {shard} has {have} bytes of payload, expected {need}"
+    )]
     WrongLength {
         /// The stripe.
         stripe: u64,
@@ -73,7 +77,7 @@ pub enum ErasureError {
     },
     /// The stripe or the shard does not exist in this geometry, or the number of payloads differs
     /// from the number of shards.
-    #[error("restore stripe {stripe}: outside the geometry")]
+    #[error("cannot restore stripe {stripe}: outside the geometry")]
     OutOfRange {
         /// The stripe.
         stripe: u64,

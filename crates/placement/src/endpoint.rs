@@ -53,7 +53,7 @@ impl Endpoint {
             host: authority.to_owned(),
         })?;
         if path.contains(['?', '#']) {
-            let cause = "a query or fragment stands behind the path";
+            let cause = "the path is followed by a query or fragment";
             return Err(PlacementError::Path { argument: argument.to_owned(), cause });
         }
         Ok(Self { node: Some(node), path: parse_path(argument, path)? })
@@ -136,7 +136,7 @@ fn parse_path(argument: &str, path: &str) -> Result<String, PlacementError> {
     let components = path.strip_prefix("./").filter(|_| !is_url).unwrap_or(path);
     let components = components.strip_prefix('/').unwrap_or(components);
     if components.is_empty() {
-        return refuse("the path names no folder");
+        return refuse("the path does not name a directory");
     }
     if path.len() > PATH_BYTES_MAX {
         return refuse("the path is too long");

@@ -8,16 +8,16 @@ use holdfast_types::ErrorClass;
 pub enum PlacementError {
     // ---- the operator changes an argument ----------------------------------------------------
     /// No arguments at all.
-    #[error("read volumes: none given")]
+    #[error("invalid volumes: none given")]
     NoVolumes,
     /// Braces that are not `{a...b}`.
-    #[error("read volume {argument}: braces must hold a range like {{1...8}}")]
+    #[error("invalid volume {argument}: braces must contain a range like {{1...8}}")]
     Braces {
         /// The argument.
         argument: String,
     },
     /// Bounds that are neither decimal nor hexadecimal numbers.
-    #[error("read volume {argument}: {range} is not a range of decimal or hexadecimal numbers")]
+    #[error("invalid volume {argument}: {range} is not a range of decimal or hexadecimal numbers")]
     RangeBounds {
         /// The argument.
         argument: String,
@@ -25,7 +25,7 @@ pub enum PlacementError {
         range: String,
     },
     /// The first bound is above the second.
-    #[error("read volume {argument}: range {range} ends before it begins")]
+    #[error("invalid volume {argument}: range {range} ends before it begins")]
     RangeOrder {
         /// The argument.
         argument: String,
@@ -33,7 +33,7 @@ pub enum PlacementError {
         range: String,
     },
     /// Zero padding that leaves open how wide the numbers are.
-    #[error("read volume {argument}: range {range} pads its bounds to different widths")]
+    #[error("invalid volume {argument}: range {range} pads its bounds to different widths")]
     RangePadding {
         /// The argument.
         argument: String,
@@ -41,7 +41,7 @@ pub enum PlacementError {
         range: String,
     },
     /// More drives than a cluster has.
-    #[error("read volume {argument}: expands to more than {max} drives")]
+    #[error("invalid volume {argument}: expands to more than {max} drives")]
     TooMany {
         /// The argument.
         argument: String,
@@ -49,7 +49,7 @@ pub enum PlacementError {
         max: usize,
     },
     /// A scheme other than `http` and `https`.
-    #[error("read volume {argument}: scheme {scheme} is not supported")]
+    #[error("invalid volume {argument}: scheme {scheme} is not supported")]
     Scheme {
         /// The argument.
         argument: String,
@@ -57,7 +57,7 @@ pub enum PlacementError {
         scheme: String,
     },
     /// A host or port that is none.
-    #[error("read volume {argument}: {host} is not a host with an optional port")]
+    #[error("invalid volume {argument}: {host} is not a host with an optional port")]
     Host {
         /// The argument.
         argument: String,
@@ -65,7 +65,7 @@ pub enum PlacementError {
         host: String,
     },
     /// A path that names no folder.
-    #[error("read volume {argument}: {cause}")]
+    #[error("invalid volume {argument}: {cause}")]
     Path {
         /// The argument.
         argument: String,
@@ -73,49 +73,57 @@ pub enum PlacementError {
         cause: &'static str,
     },
     /// Several volumes that nothing clear separates.
-    #[error("read volumes: {argument} looks like a list, and would be one folder of that name")]
+    #[error(
+        "invalid volumes: {argument} looks like a list, but would be used as a single directory \
+         name"
+    )]
     Separator {
         /// What was given.
         argument: String,
     },
     /// A wildcard that no shell replaced.
-    #[error("read volume {argument}: no folder is called so, and wildcards are not looked up")]
+    #[error(
+        "invalid volume {argument}: no directory has this name, and wildcards are not expanded"
+    )]
     Wildcard {
         /// The argument.
         argument: String,
     },
     /// What a shell would have put in.
-    #[error("read volume {argument}: only a shell knows what ~ and $ stand for")]
+    #[error("invalid volume {argument}: ~ and $ are only expanded by a shell")]
     Unexpanded {
         /// The argument.
         argument: String,
     },
     /// A device.
-    #[error("read volume {argument}: it would be a device, and drives are folders")]
+    #[error("invalid volume {argument}: this is a device path, but a drive must be a directory")]
     Device {
         /// The argument.
         argument: String,
     },
     /// A host, and no scheme before it.
-    #[error("read volume {argument}: it begins with a host and has no http:// before it")]
+    #[error("invalid volume {argument}: it begins with a host name but has no http:// prefix")]
     NoScheme {
         /// The argument.
         argument: String,
     },
     /// A comment behind the volumes.
-    #[error("read volumes: {argument} begins a comment, and would be a volume")]
+    #[error(
+        "invalid volumes: {argument} looks like the start of a comment, but would be used as a \
+         volume"
+    )]
     Comment {
         /// Where it begins.
         argument: String,
     },
     /// A path that a space has cut in two.
-    #[error("read volumes: {argument} is not a whole path, and the others are")]
+    #[error("invalid volumes: {argument} is not an absolute path, but the others are")]
     Space {
         /// The odd one.
         argument: String,
     },
     /// Arguments with and without ranges.
-    #[error("read volumes: {pattern} has a range and {plain} has none")]
+    #[error("invalid volumes: {pattern} has a range and {plain} has none")]
     MixedNotation {
         /// One with a range.
         pattern: String,
@@ -123,7 +131,7 @@ pub enum PlacementError {
         plain: String,
     },
     /// Arguments with and without hosts.
-    #[error("read volumes: {url} names a host and {path} names none")]
+    #[error("invalid volumes: {url} names a host and {path} names none")]
     MixedHosts {
         /// One with a host.
         url: String,
@@ -131,7 +139,7 @@ pub enum PlacementError {
         path: String,
     },
     /// Arguments with http and with https.
-    #[error("read volumes: {http} is without TLS and {https} is with it")]
+    #[error("invalid volumes: {http} does not use TLS, but {https} does")]
     MixedSchemes {
         /// One with http.
         http: String,
@@ -139,13 +147,13 @@ pub enum PlacementError {
         https: String,
     },
     /// The same drive twice.
-    #[error("read volumes: {endpoint} is named twice")]
+    #[error("invalid volumes: {endpoint} is listed twice")]
     Duplicate {
         /// The drive.
         endpoint: String,
     },
     /// One folder of one host for two nodes.
-    #[error("read volumes: folder {path} of host {host} is given to two nodes")]
+    #[error("invalid volumes: directory {path} on host {host} is assigned to two nodes")]
     SharedFolder {
         /// The host.
         host: String,
@@ -153,7 +161,7 @@ pub enum PlacementError {
         path: String,
     },
     /// Hosts of one pool with different numbers of drives.
-    #[error("plan sets: {host} has {have} drives where {other} has {need}")]
+    #[error("cannot form erasure sets: {host} has {have} drives, but {other} has {need}")]
     Uneven {
         /// One node.
         host: String,
@@ -166,7 +174,8 @@ pub enum PlacementError {
     },
     /// No set size divides the pool.
     #[error(
-        "plan sets: no set of 2 to 16 drives divides {hosts} hosts with {drives} drives each evenly"
+        "cannot form erasure sets: {hosts} hosts with {drives} drives each cannot be divided \
+         evenly into sets of 2 to 16 drives"
     )]
     SetSize {
         /// Hosts of the pool.
@@ -177,29 +186,29 @@ pub enum PlacementError {
 
     // ---- the document is damaged or not ours -------------------------------------------------
     /// Not a layout document.
-    #[error("read layout document: {cause}")]
+    #[error("invalid layout document: {cause}")]
     DocumentSyntax {
         /// What the parser met.
         cause: String,
     },
     /// A format of another release.
-    #[error("read layout document: format version {found} is unknown")]
+    #[error("invalid layout document: format version {found} is unknown")]
     DocumentVersion {
         /// The version found.
         found: u64,
     },
     /// Changed after it was written.
-    #[error("read layout document: checksum differs")]
+    #[error("invalid layout document: checksum differs")]
     DocumentChecksum,
     /// Well formed, but not a layout.
-    #[error("read layout document: {cause}")]
+    #[error("invalid layout document: {cause}")]
     DocumentInvalid {
         /// What is wrong, and with what.
         cause: String,
     },
 
     /// A drive of a set is to be replaced while another one does not count yet.
-    #[error("replace a drive: drive {drive} ({path}) of its set is still being rebuilt")]
+    #[error("cannot replace the drive: drive {drive} ({path}) of its set is still being rebuilt")]
     MemberRebuilding {
         /// The drive that does not count yet.
         drive: holdfast_types::DriveId,
@@ -213,7 +222,7 @@ impl PlacementError {
     #[must_use]
     pub const fn cure(&self) -> &'static str {
         match self {
-            Self::NoVolumes => "name the drives, for example /mnt/holdfast{1...4}",
+            Self::NoVolumes => "specify the drives, for example /mnt/holdfast{1...4}",
             Self::Braces { .. } => "write ranges with three dots, for example {1...8}, not nested",
             Self::RangeBounds { .. } => {
                 "give both bounds as decimal digits or hexadecimal digits of one case"
@@ -223,37 +232,42 @@ impl PlacementError {
             Self::TooMany { .. } => "check the ranges' bounds",
             Self::Scheme { .. } => "use http://, or https:// with --certs-dir",
             Self::Host { .. } => "write http://host:port/path, without user, query or fragment",
-            Self::Path { .. } => "give the folder of one drive, for example /mnt/holdfast1",
+            Self::Path { .. } => "specify the directory of one drive, for example /mnt/holdfast1",
             Self::Separator { .. } => {
-                "separate volumes by spaces, or write a range, for example /data/d{1...4}"
+                "separate volumes with spaces, or write a range, for example /data/d{1...4}"
             }
             Self::Wildcard { .. } => "write a range, for example /data/d{1...4}",
             Self::Device { .. } => {
-                "make a file system on it (mkfs.xfs), mount that, and name the mount point"
+                "create a file system on it (mkfs.xfs), mount it, and specify the mount point"
             }
-            Self::Unexpanded { .. } => "write the whole path, from / on",
+            Self::Unexpanded { .. } => "use the absolute path",
             Self::NoScheme { .. } => "write http://host:port/path, or https://host:port/path",
             Self::Comment { .. } => "put the comment on a line of its own, before the setting",
             Self::Space { .. } => {
-                "a space separates volumes: put quotes around a path that holds one, or name a \
-                 folder without"
+                "spaces separate volumes; put quotes around a path that contains a space, or use \
+                 a path without spaces"
             }
             Self::MixedNotation { .. } => {
-                "give every pool as one argument with ranges, or every drive as one without"
+                "specify either every pool as one argument with ranges, or every drive as one \
+                 argument without ranges"
             }
             Self::MixedSchemes { .. } => "write https:// for every node, or http:// for every node",
-            Self::MixedHosts { .. } => "name the host of every drive, or of none (a single node)",
-            Self::Duplicate { .. } => "name every drive once",
-            Self::SharedFolder { .. } => "give each node of a host folders of its own",
-            Self::Uneven { .. } => "give every node of a pool equally many drives",
+            Self::MixedHosts { .. } => {
+                "specify a host for every drive, or for none (a single node)"
+            }
+            Self::Duplicate { .. } => "list every drive only once",
+            Self::SharedFolder { .. } => "give each node on a host its own directories",
+            Self::Uneven { .. } => "give every node of a pool the same number of drives",
             Self::SetSize { .. } => {
-                "use numbers of hosts and drives with a common structure, for example 4, 8, 12 or \
+                "use host and drive counts that divide evenly into sets, for example 4, 8, 12 or \
                  16 hosts, or split the hosts into several pools"
             }
-            Self::MemberRebuilding { .. } => "wait until it counts, or bring it back",
+            Self::MemberRebuilding { .. } => {
+                "wait until the rebuild finishes, or bring the drive back"
+            }
             Self::DocumentVersion { .. } => "run the release that wrote it, or a newer one",
             Self::DocumentSyntax { .. } | Self::DocumentChecksum | Self::DocumentInvalid { .. } => {
-                "take the document from another drive of the cluster; it is never edited by hand"
+                "copy the document from another drive of the cluster; never edit it by hand"
             }
         }
     }

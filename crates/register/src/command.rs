@@ -151,7 +151,7 @@ pub enum Failure {
     #[error("refused: {0}")]
     Refused(Refusal),
     /// Other writers won too often; nothing was written.
-    #[error("other writers won {attempts} times")]
+    #[error("concurrent writes took precedence {attempts} times")]
     Contended {
         /// Ballots tried.
         attempts: u32,

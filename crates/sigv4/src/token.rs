@@ -18,10 +18,10 @@ pub enum TokenFlaw {
     #[error("the token is malformed")]
     Malformed,
     /// It names another algorithm. A token may not choose how it is checked (RFC 8725, 3.1).
-    #[error("the token is not sealed by HS512")]
+    #[error("the token is not signed with HS512")]
     Algorithm,
     /// Somebody else made it, or changed it.
-    #[error("the token is not sealed with the secret key of the access key that it names")]
+    #[error("the token is not signed with the secret key of its access key")]
     Seal,
     /// Its time is over.
     #[error("the token has expired")]

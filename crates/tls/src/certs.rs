@@ -186,7 +186,7 @@ fn authorities(dir: &Path) -> Result<Vec<(PathBuf, Vec<u8>)>, TlsError> {
         }
     }
     if paths.len() > AUTHORITY_FILES_MAX {
-        return Err(unreadable(format!("{} files are too many", paths.len())));
+        return Err(unreadable(format!("too many files ({})", paths.len())));
     }
     paths.sort();
     paths.into_iter().map(|path| read(&path).map(|bytes| (path, bytes))).collect()
@@ -263,9 +263,9 @@ mod tests {
         );
         refused("it is encrypted");
         put(KEY, &good.certificate);
-        refused("no private key");
+        refused("no usable private key");
         put(KEY, &authority.issue(&["localhost"], 30).key);
-        refused("is not that of");
+        refused("does not match");
         put(KEY, &good.key);
         put(CERTIFICATE, "rubbish");
         refused("no PEM certificate");

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TlsError {
     /// A file or folder cannot be read.
-    #[error("read {}: {cause}", .path.display())]
+    #[error("cannot read {}: {cause}", .path.display())]
     Unreadable {
         /// The file.
         path: PathBuf,
@@ -14,7 +14,7 @@ pub enum TlsError {
         cause: String,
     },
     /// A file holds no certificate.
-    #[error("read {}: it holds no PEM certificate: {cause}", .path.display())]
+    #[error("cannot use {}: it contains no PEM certificate: {cause}", .path.display())]
     NoCertificate {
         /// The file.
         path: PathBuf,
@@ -22,7 +22,7 @@ pub enum TlsError {
         cause: String,
     },
     /// The key's file holds no key that can be used.
-    #[error("read {}: it holds no private key that can be used: {cause}", .path.display())]
+    #[error("cannot use {}: it contains no usable private key: {cause}", .path.display())]
     NoKey {
         /// The file.
         path: PathBuf,
@@ -30,7 +30,7 @@ pub enum TlsError {
         cause: String,
     },
     /// Certificate and key do not belong together.
-    #[error("read {}: its key is not that of {}", .key.display(), .certificate.display())]
+    #[error("cannot use {}: its key does not match {}", .key.display(), .certificate.display())]
     Mismatch {
         /// The certificate's file.
         certificate: PathBuf,
@@ -38,7 +38,7 @@ pub enum TlsError {
         key: PathBuf,
     },
     /// A certificate's time is over or has not come.
-    #[error("read {}: the certificate {state} {at}", .path.display())]
+    #[error("cannot use {}: the certificate {state} {at}", .path.display())]
     Untimely {
         /// The file.
         path: PathBuf,
@@ -48,19 +48,19 @@ pub enum TlsError {
         at: String,
     },
     /// The folder has no authorities.
-    #[error("read {}: no certificate of an authority is there", .path.display())]
+    #[error("cannot use {}: no CA certificate was found there", .path.display())]
     NoAuthorities {
         /// The folder.
         path: PathBuf,
     },
     /// A name that no certificate can be for.
-    #[error("check certificates of {host}: that is no host name or address")]
+    #[error("cannot check certificates for {host}: that is not a host name or IP address")]
     Name {
         /// The name.
         host: String,
     },
     /// The certificate is for other names.
-    #[error("read {}: the certificate is not for {host}", .path.display())]
+    #[error("cannot use {}: the certificate is not valid for {host}", .path.display())]
     OtherName {
         /// The file.
         path: PathBuf,
@@ -75,26 +75,28 @@ impl TlsError {
     pub const fn cure(&self) -> &'static str {
         match self {
             Self::Unreadable { .. } => {
-                "put public.crt and private.key (PEM) there, readable for this user, or leave \
-                 --certs-dir out to serve without TLS"
+                "put public.crt and private.key (PEM) there, readable by this user, or omit \
+                 --certs-dir to serve without TLS"
             }
             Self::NoCertificate { .. } => {
-                "write the certificate in PEM (-----BEGIN CERTIFICATE-----), the node's own first"
+                "provide the certificate in PEM format (-----BEGIN CERTIFICATE-----), with the \
+                 node's own certificate first"
             }
             Self::NoKey { .. } => {
-                "write the key in PEM, unencrypted (`openssl pkey -in OLD -out NEW` asks for the \
-                 passphrase): ECDSA P-256 or P-384, Ed25519, or RSA of 2048 to 4096 bits"
+                "provide the key in PEM format, unencrypted (`openssl pkey -in OLD -out NEW` \
+                 asks for the passphrase): ECDSA P-256 or P-384, Ed25519, or RSA of 2048 to 4096 \
+                 bits"
             }
-            Self::Mismatch { .. } => "put the key there that the certificate was issued for",
+            Self::Mismatch { .. } => "use the private key that the certificate was issued for",
             Self::Untimely { .. } => "renew the certificate, or correct this machine's clock",
             Self::NoAuthorities { .. } => {
-                "put the certificate of the authority that issued the nodes' certificates there; a \
-                 self-signed one is its own"
+                "put the certificate of the CA that issued the nodes' certificates there; for a \
+                 self-signed certificate, use that certificate"
             }
-            Self::Name { .. } => "write a host name or an IP address",
+            Self::Name { .. } => "use a host name or an IP address",
             Self::OtherName { .. } => {
-                "issue it with that name or address among its subject alternative names, or start the \
-                 nodes with the names that it has"
+                "reissue it with that name or address among its subject alternative names, or \
+                 start the nodes with the names that it contains"
             }
         }
     }

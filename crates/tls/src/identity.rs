@@ -55,7 +55,7 @@ impl IdentityFiles {
         let mut folders: Vec<PathBuf> =
             folders.filter(|path| !is_hidden(path) && path.join(CERTIFICATE).exists()).collect();
         if folders.len() > FURTHER_MAX {
-            return Err(unreadable(format!("{} folders are too many", folders.len())));
+            return Err(unreadable(format!("too many directories ({})", folders.len())));
         }
         folders.sort();
         folders.iter().map(|folder| Self::read(folder)).collect()
@@ -113,7 +113,7 @@ impl ServedCertificate {
 
 fn day(at: Option<UnixTime>) -> String {
     let at = at.and_then(|at| OffsetDateTime::from_unix_timestamp(at.as_secs() as i64).ok());
-    at.map_or("an unknown day".to_owned(), |at| at.date().to_string())
+    at.map_or("an unknown date".to_owned(), |at| at.date().to_string())
 }
 
 /// Reads the certificate and the key that belongs to it. The key's own certificate goes first, wherever it stands in

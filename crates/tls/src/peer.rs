@@ -21,21 +21,22 @@ fn explain_tls(error: &Error, url: &str, authorities: &str) -> String {
     match error {
         Error::InvalidCertificate(why) => explain_certificate(why, url, authorities),
         Error::InvalidMessage(InvalidMessage::InvalidContentType) => format!(
-            "{url} answers without TLS: set HOLDFAST_CERTS_DIR there, or write http:// if it is meant to"
+            "{url} responds without TLS; set HOLDFAST_CERTS_DIR there, or use http:// if that is \
+             intended"
         ),
         Error::NoApplicationProtocol
         | Error::AlertReceived(AlertDescription::NoApplicationProtocol) => {
-            format!("{url} speaks TLS but not HTTP/2: is it a node of Holdfast?")
+            format!("{url} supports TLS but not HTTP/2; is it a Holdfast node?")
         }
-        other => format!("TLS with {url}: {other}"),
+        other => format!("TLS with {url} failed: {other}"),
     }
 }
 
 fn explain_certificate(why: &CertificateError, url: &str, authorities: &str) -> String {
     match why {
         CertificateError::UnknownIssuer | CertificateError::BadSignature => format!(
-            "the certificate of {url} is of no authority known here: put that authority's certificate \
-             into {authorities}"
+            "the certificate of {url} is signed by an unknown CA; put that CA's certificate into \
+             {authorities}"
         ),
         CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
             format!("the certificate of {url} has expired: renew it there")
@@ -47,12 +48,13 @@ fn explain_certificate(why: &CertificateError, url: &str, authorities: &str) -> 
         }
         CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
             format!(
-                "the certificate of {url} is not for that host: issue it with the host among its \
-                 subject alternative names"
+                "the certificate of {url} is not valid for that host; reissue it with the host \
+                 among its subject alternative names"
             )
         }
         CertificateError::Other(why) if why.to_string().contains("CaUsedAsEndEntity") => format!(
-            "the certificate of {url} is one of an authority (CA:TRUE): issue the node one of its own"
+            "the certificate of {url} is a CA certificate (CA:TRUE); issue a server certificate \
+             for the node"
         ),
         other => format!("the certificate of {url} is not accepted: {other}"),
     }

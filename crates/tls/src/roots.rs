@@ -25,7 +25,7 @@ pub(crate) fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
     let unreadable = |cause: String| TlsError::Unreadable { path: path.to_owned(), cause };
     let length = fs::metadata(path).map_err(|error| unreadable(error.to_string()))?.len();
     if length > FILE_BYTES_MAX {
-        return Err(unreadable(format!("{length} bytes are too many for a PEM file")));
+        return Err(unreadable(format!("{length} bytes is too large for a PEM file")));
     }
     fs::read(path).map_err(|error| unreadable(error.to_string()))
 }
@@ -56,7 +56,7 @@ pub(crate) fn certificates(
     let read: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&plain_pem(pem)).collect();
     match read {
         Err(error) => Err(none(error.to_string())),
-        Ok(none_there) if none_there.is_empty() => Err(none("no such section".to_owned())),
+        Ok(none_there) if none_there.is_empty() => Err(none("no matching PEM section".to_owned())),
         Ok(some) => Ok(some),
     }
 }
@@ -101,7 +101,7 @@ pub fn client_config(ca: Option<&Path>, alpn: &[&[u8]]) -> Result<Arc<ClientConf
 /// [`TlsError`] when `pem` holds no certificate.
 pub fn client_config_of(pem: &[u8], alpn: &[&[u8]]) -> Result<Arc<ClientConfig>, TlsError> {
     let mut store = RootCertStore::empty();
-    trust(&mut store, Path::new("the authorities that were given"), pem)?;
+    trust(&mut store, Path::new("the given CA certificates"), pem)?;
     Ok(trusting(store, alpn))
 }
 

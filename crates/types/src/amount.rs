@@ -29,11 +29,10 @@ pub fn parse_bytes(text: &str) -> Result<u64, String> {
     let unit = UNITS.iter().find(|(name, _)| *name == unit).map(|(_, bytes)| *bytes);
     let unit = unit.ok_or_else(|| {
         let written = text[digits.len()..].trim();
-        format!("{written} is no unit: K, M, G, T, KiB, MiB, GiB or TiB")
+        format!("{written} is not a known unit; use K, M, G, T, KiB, MiB, GiB or TiB")
     })?;
-    let count: u64 =
-        digits.parse().map_err(|_| "a whole number of bytes is expected".to_owned())?;
-    count.checked_mul(unit).ok_or_else(|| "that is more than can be counted".to_owned())
+    let count: u64 = digits.parse().map_err(|_| "expected a whole number of bytes".to_owned())?;
+    count.checked_mul(unit).ok_or_else(|| "the number is too large".to_owned())
 }
 
 /// An amount for people: binary units with one decimal.
@@ -61,7 +60,7 @@ mod tests {
         assert_eq!(read, meant.map(Ok));
         let bad = ["", "M", "1.5M", "10X", "-3", "99999999999G", "G1", "1 2"];
         assert!(bad.iter().all(|bad| parse_bytes(bad).is_err()));
-        assert!(parse_bytes("10X").unwrap_err().contains("X is no unit"));
+        assert!(parse_bytes("10X").unwrap_err().contains("X is not a known unit"));
     }
 
     #[test]

@@ -7,19 +7,19 @@ use bytes::Bytes;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum CodecError {
     /// The input ended inside a field.
-    #[error("decode record: input ends inside a field")]
+    #[error("cannot decode record: input ends inside a field")]
     Truncated,
     /// A varint does not fit its type, or is not in its shortest form.
-    #[error("decode record: malformed varint")]
+    #[error("cannot decode record: malformed varint")]
     Varint,
     /// A field holds a value that its type does not know.
-    #[error("decode record: unknown {0}")]
+    #[error("cannot decode record: unknown {0}")]
     Unknown(&'static str),
     /// Bytes are left after the last field.
-    #[error("decode record: trailing bytes")]
+    #[error("cannot decode record: trailing bytes")]
     Trailing,
     /// A length is beyond its limit.
-    #[error("decode record: {0} beyond its limit")]
+    #[error("cannot decode record: {0} exceeds its limit")]
     TooLong(&'static str),
 }
 

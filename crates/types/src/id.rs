@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 /// A string that is not an identifier: not exactly 32 hex digits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("parse identifier: expected 32 hex digits")]
+#[error("invalid ID: expected 32 hex digits")]
 pub struct ParseIdError;
 
 macro_rules! id128 {

@@ -28,8 +28,8 @@ impl LogFile {
     pub(super) fn open(path: &Path) -> Result<Self, FatalError> {
         let file = open(path).map_err(|error| {
             FatalError::new(
-                format!("open HOLDFAST_AUDIT_FILE: {}: {error}", path.display()),
-                "name a file in a folder that is there and that this process may write to",
+                format!("cannot open HOLDFAST_AUDIT_FILE: {}: {error}", path.display()),
+                "choose a file in an existing directory that this process can write to",
             )
         })?;
         Ok(Self { path: path.to_owned(), file: Some(file) })

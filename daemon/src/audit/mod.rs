@@ -120,7 +120,8 @@ impl Audit {
         self.tasks.close();
         if tokio::time::timeout(END_TIMEOUT, self.tasks.wait()).await.is_err() {
             tracing::warn!(
-                "the last requests are missing in the audit log: a receiver did not take them"
+                "the last requests are missing from the audit log because a target did not \
+                 accept them before shutdown"
             );
         }
     }
@@ -198,7 +199,7 @@ async fn deliver(queue: Arc<AuditQueue>, mut receiver: Box<dyn Receiver>) {
         let mut pause = PAUSE_MIN;
         while let Err(Undelivered { why, is_final }) = receiver.deliver(&documents).await {
             if !std::mem::replace(&mut has_failed, true) {
-                tracing::warn!("write the audit log to {place}: {why}");
+                tracing::warn!("cannot write the audit log to {place}: {why}");
             }
             if is_final {
                 refused += documents.len();
@@ -209,7 +210,7 @@ async fn deliver(queue: Arc<AuditQueue>, mut receiver: Box<dyn Receiver>) {
         }
         if std::mem::take(&mut has_failed) {
             let refused = std::mem::take(&mut refused);
-            tracing::info!("{place} takes the audit log again; it refused {refused} documents");
+            tracing::info!("{place} accepts the audit log again; it rejected {refused} entries");
         }
     }
 }

@@ -62,7 +62,8 @@ impl AuditQueue {
         let mut waiting = self.waiting.lock();
         if waiting.missing == 0 {
             tracing::warn!(
-                "{} is behind: requests are missing in its audit log, which says how many",
+                "{} cannot keep up: audit entries are being dropped, and the audit log records \
+                 how many",
                 self.place
             );
         }
@@ -93,7 +94,7 @@ impl AuditQueue {
                 let missing = std::mem::take(&mut waiting.missing);
                 if missing > 0 {
                     tracing::warn!(
-                        "{} has caught up; {missing} requests are missing in its audit log",
+                        "{} has caught up; {missing} requests are missing from its audit log",
                         self.place
                     );
                 }

@@ -57,11 +57,11 @@ impl Receiver for Webhook {
 
     async fn deliver(&mut self, documents: &[Bytes]) -> Result<(), Undelivered> {
         let posted = tokio::time::timeout(TIMEOUT, self.post(array(documents))).await;
-        let posted = posted.unwrap_or_else(|_| Err(format!("no answer within {TIMEOUT:?}")));
+        let posted = posted.unwrap_or_else(|_| Err(format!("no response within {TIMEOUT:?}")));
         match posted {
             Ok(status) if status.is_success() => Ok(()),
             Ok(status) => Err(Undelivered {
-                why: format!("it answered {status}"),
+                why: format!("the server returned {status}"),
                 is_final: is_final(status),
             }),
             Err(why) => Err(Undelivered { why, is_final: false }),

@@ -80,7 +80,7 @@ pub(crate) fn my_index(layout: &Layout, url: &str) -> Result<NodeIndex, FatalErr
     let alone = (layout.nodes.len() == 1).then_some(NodeIndex(0));
     layout.node(url).or(alone).ok_or_else(|| {
         FatalError::new(
-            format!("find {url} in the cluster's layout: it has no such node"),
+            format!("cannot find node {url} in the cluster's layout"),
             format!(
                 "start the node with the volumes and at the address that the cluster was formatted with; {BEGIN_ANEW}"
             ),
@@ -211,7 +211,7 @@ fn from_wire(drives: Vec<v1::SurveyedDrive>) -> Vec<SurveyedFolder> {
     let one = |message: v1::SurveyedDrive| {
         let found = found(&message).unwrap_or_else(|why| {
             FolderContents::Unusable(format!(
-                "its node describes it in a way not understood here: {why}"
+                "its node reported a state that this release does not understand: {why}"
             ))
         });
         SurveyedFolder { path: message.path, found }
@@ -241,7 +241,7 @@ impl StartupNode {
                     match tokio::time::timeout(SURVEY_TIMEOUT, peer.survey(Vec::new())).await {
                         Ok(Ok(reply)) => Ok(from_wire(reply.drives)),
                         Ok(Err(error)) => Err(peer.why_down().unwrap_or_else(|| error.to_string())),
-                        Err(_) => Err("it does not answer".to_owned()),
+                        Err(_) => Err("no response".to_owned()),
                     };
                 NodeSurvey { url: peer.name().to_owned(), drives }
             }
@@ -299,14 +299,14 @@ async fn form(members: &[StartupNode], document: &LayoutDocument) -> Result<(), 
     let kept = join_all(members.iter().map(|member| member.propose(document))).await;
     let refused: Vec<String> = kept.into_iter().filter_map(Result::err).collect();
     if !refused.is_empty() {
-        return Err(format!("propose the layout: {}", refused.join("; ")));
+        return Err(format!("cannot propose the layout: {}", refused.join("; ")));
     }
     let cluster = document.layout.cluster;
     tracing::info!(%cluster, "{}", tell_new(&document.layout));
     let done = join_all(members.iter().map(|member| member.commit(document))).await;
     for why in done.into_iter().filter_map(Result::err) {
         // Each node completes its own drives when it starts. This node must complete its own.
-        tracing::warn!("format drives: {why}");
+        tracing::warn!("cannot format the drives: {why}");
     }
     Ok(())
 }
@@ -333,10 +333,10 @@ pub(crate) fn check_clocks<'a>(
     match skewed.first() {
         Some((url, why)) if most => Err(FatalError::new(
             format!(
-                "compare clocks with {url}: {why}; {} of {all} other nodes say so",
+                "clock check with {url} failed: {why}; {} of {all} other nodes report this",
                 skewed.len()
             ),
-            "set the clocks of all nodes by NTP, then start again",
+            "synchronize the clocks of all nodes with NTP, then start the node again",
         )),
         _ => Ok(()),
     }
@@ -370,8 +370,8 @@ pub(crate) async fn fetch_layout(
             .iter()
             .filter_map(|node| Some(format!("{} ({})", node.url, node.drives.as_ref().err()?)));
         let away: Vec<_> = away.collect();
-        let what = if answers { "no node has a layout yet" } else { "no node answers" };
-        reports.waiting(&format!("{what}; away: {}", away.join(", ")));
+        let what = if answers { "no node has a layout yet" } else { "no node responds" };
+        reports.waiting(&format!("{what}; unreachable: {}", away.join(", ")));
         tokio::time::sleep(LOOK_AGAIN).await;
     }
 }
@@ -470,7 +470,7 @@ mod tests {
             let survey = |(n, is): (usize, char)| NodeSurvey {
                 url: format!("http://n{n}:9000"),
                 drives: match is {
-                    's' => Err(format!("authenticate call: {SKEW_MARK} by 60 s")),
+                    's' => Err(format!("authentication failed: {SKEW_MARK} by 60 s")),
                     'o' => Ok(Vec::new()),
                     _ => Err("connection refused".to_owned()),
                 },

@@ -66,7 +66,10 @@ pub(crate) fn host_and_port(url: &str) -> Result<(String, u16), FatalError> {
     let split = Scheme::of_url(url).and_then(|_| authority_of(url).rsplit_once(':'));
     let parsed = split.and_then(|(host, port)| Some((host, port.parse().ok()?)));
     let (host, port) = parsed.ok_or_else(|| {
-        FatalError::new(format!("read node URL {url}: no host and port"), "write http://host:port")
+        FatalError::new(
+            format!("invalid node URL {url}: the host or port is missing"),
+            "use the form http://host:port",
+        )
     })?;
     Ok((host.trim_start_matches('[').trim_end_matches(']').to_owned(), port))
 }
@@ -100,12 +103,18 @@ pub(crate) fn find_me(
     let failure = match mine[..] {
         [place] => return Ok(place),
         [] => FatalError::new(
-            format!("find this node among {}: none is at port {port} of this machine", some(urls)),
+            format!(
+                "cannot find this node among {}: none of them is this machine at port {port}",
+                some(urls)
+            ),
             "check the hosts and ports of the volumes, that the names resolve here, and --address",
         ),
         [first, second, ..] => FatalError::new(
-            format!("find this node: {} and {} are both it", urls[first], urls[second]),
-            "name every node once, or give each its own address with --address IP:PORT",
+            format!(
+                "cannot identify this node: both {} and {} refer to it",
+                urls[first], urls[second]
+            ),
+            "list every node only once, or give each node its own address with --address IP:PORT",
         ),
     };
     Err(failure.in_setting("HOLDFAST_VOLUMES").in_setting("HOLDFAST_ADDRESS"))
@@ -205,7 +214,7 @@ mod tests {
     fn no_node_and_two_nodes_are_refused() {
         let hosts = urls(&["http://n1:9000", "http://n3:9000", "http://lost:9000"]);
         let failure = find_me(&hosts, listen(None, 9000), &known()).expect_err("not among them");
-        assert!(failure.cause.contains("none is at port 9000"), "{failure}");
+        assert!(failure.cause.contains("none of them is this machine at port 9000"), "{failure}");
         let twice = urls(&["http://n2:9000", "http://10.0.0.2:9000"]);
         let failure = find_me(&twice, listen(None, 9000), &known()).expect_err("twice");
         assert!(failure.cause.contains("both"), "{failure}");

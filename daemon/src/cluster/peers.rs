@@ -146,7 +146,7 @@ impl ClusterNodes {
         let away: Vec<_> = away
             .map(|peer| format!("{} ({})", peer.name(), peer.why_down().unwrap_or_default()))
             .collect();
-        Some(format!("{short}; away: {}", away.join(", ")))
+        Some(format!("{short}; unreachable: {}", away.join(", ")))
     }
 }
 

@@ -35,9 +35,9 @@ impl fmt::Display for Listen {
 pub(super) fn parse(text: &str) -> Result<Listen, FatalError> {
     let wrong = |why: &str| {
         FatalError::new(
-            format!("read address {text}: {why}"),
-            "write an address or name of this machine and a port, as in 10.0.0.1:9000 or [::1]:9000, or :9000 for \
-             all addresses",
+            format!("invalid address {text}: {why}"),
+            "use an address or host name of this machine and a port, such as 10.0.0.1:9000 or \
+             [::1]:9000, or :9000 for all addresses",
         )
         .in_setting("HOLDFAST_ADDRESS")
     };
@@ -57,9 +57,9 @@ pub(super) fn parse(text: &str) -> Result<Listen, FatalError> {
 /// and clients on the machine ask 127.0.0.1.
 fn address_of(host: &str) -> Result<IpAddr, String> {
     let found = (host, 0).to_socket_addrs();
-    let found = found.map_err(|error| format!("{host} has no address: {error}"))?;
+    let found = found.map_err(|error| format!("{host} does not resolve: {error}"))?;
     let own = found.map(|address| address.ip()).filter(|ip| is_own(*ip));
-    own.min_by_key(IpAddr::is_ipv6).ok_or_else(|| format!("{host} leads to another machine"))
+    own.min_by_key(IpAddr::is_ipv6).ok_or_else(|| format!("{host} resolves to another machine"))
 }
 
 #[cfg(test)]
@@ -88,7 +88,7 @@ mod tests {
             ("localhost", "not HOST:PORT"),
             ("localhost:0", "not HOST:PORT"),
             ("fd00::1:9001", "not HOST:PORT"),
-            (&nobody, "has no address"),
+            (&nobody, "does not resolve"),
         ] {
             let failure = parse(text).expect_err(text);
             assert!(failure.cause.contains(why), "{failure}");

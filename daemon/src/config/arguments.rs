@@ -59,7 +59,7 @@ fn check_word(word: &str) -> Result<(), clap::Error> {
     match ["server", "gateway"].iter().find(is_meant) {
         Some(command) if word == *command || !Path::new(word).is_dir() => {
             let message =
-                format!("{word} is no command: write {command}, or ./{word} for a folder\n");
+                format!("{word} is not a command; use {command}, or ./{word} for a directory\n");
             Err(Cli::command().error(ErrorKind::InvalidSubcommand, message))
         }
         _ => Ok(()),

@@ -58,8 +58,9 @@ impl AuditSettings {
             (None, None) => None,
             (None, Some(_)) => {
                 return Err(FatalError::new(
-                    "read settings: HOLDFAST_AUDIT_WEBHOOK_TOKEN is set and HOLDFAST_AUDIT_WEBHOOK is not",
-                    "set both, or none",
+                    "invalid settings: HOLDFAST_AUDIT_WEBHOOK_TOKEN is set and \
+                     HOLDFAST_AUDIT_WEBHOOK is not",
+                    "set both or neither",
                 ));
             }
         };
@@ -74,8 +75,9 @@ impl AuditSettings {
 fn parse_url(text: &str) -> Result<Uri, FatalError> {
     web_url(text).ok_or_else(|| {
         FatalError::new(
-            "read settings: HOLDFAST_AUDIT_WEBHOOK is not the URL of a web server",
-            "write http://HOST:PORT/PATH or https://HOST/PATH; a password goes into HOLDFAST_AUDIT_WEBHOOK_TOKEN",
+            "invalid settings: HOLDFAST_AUDIT_WEBHOOK is not an HTTP or HTTPS URL",
+            "use http://HOST:PORT/PATH or https://HOST/PATH; put credentials in \
+             HOLDFAST_AUDIT_WEBHOOK_TOKEN",
         )
     })
 }
@@ -86,8 +88,8 @@ fn parse_token(text: &str) -> Result<NodeSecret, FatalError> {
         return Ok(NodeSecret(text.to_owned()));
     }
     Err(FatalError::new(
-        "read settings: HOLDFAST_AUDIT_WEBHOOK_TOKEN cannot be a token",
-        format!("use at least {PASSWORD_CHARS_MIN} letters, digits or signs"),
+        "invalid settings: HOLDFAST_AUDIT_WEBHOOK_TOKEN is not a valid token",
+        format!("use at least {PASSWORD_CHARS_MIN} letters, digits or symbols"),
     ))
 }
 

@@ -6,18 +6,22 @@ use clap::{Args, Parser, Subcommand};
 
 /// Holdfast: an S3 object store for clusters of nodes with local drives.
 ///
-/// Environment: HOLDFAST_VOLUMES, HOLDFAST_ADDRESS, HOLDFAST_NODES, HOLDFAST_ROOT_USER,
-/// HOLDFAST_ROOT_PASSWORD, HOLDFAST_CLUSTER_SECRET, HOLDFAST_CLUSTER_SECRET_OLD, HOLDFAST_CERTS_DIR, HOLDFAST_DOMAIN, HOLDFAST_REGION,
-/// HOLDFAST_ARBITERS, HOLDFAST_MEMORY, HOLDFAST_REQUESTS, HOLDFAST_METRICS, HOLDFAST_AUDIT_FILE, HOLDFAST_AUDIT_WEBHOOK,
-/// HOLDFAST_AUDIT_WEBHOOK_TOKEN, HOLDFAST_OPENID_CONFIG_URL, HOLDFAST_OPENID_CLIENT_ID, HOLDFAST_OPENID_CLAIM_NAME,
-/// HOLDFAST_PUBLIC_ACCESS, HOLDFAST_TRUSTED_PROXIES, HOLDFAST_LOG, HOLDFAST_LOG_FORMAT. Flags beat it. Settings of MinIO are taken where these are not set.
+/// Environment variables: HOLDFAST_VOLUMES, HOLDFAST_ADDRESS, HOLDFAST_NODES, HOLDFAST_ROOT_USER,
+/// HOLDFAST_ROOT_PASSWORD, HOLDFAST_CLUSTER_SECRET, HOLDFAST_CLUSTER_SECRET_OLD,
+/// HOLDFAST_CERTS_DIR, HOLDFAST_DOMAIN, HOLDFAST_REGION, HOLDFAST_ARBITERS, HOLDFAST_MEMORY,
+/// HOLDFAST_REQUESTS, HOLDFAST_METRICS, HOLDFAST_AUDIT_FILE, HOLDFAST_AUDIT_WEBHOOK,
+/// HOLDFAST_AUDIT_WEBHOOK_TOKEN, HOLDFAST_OPENID_CONFIG_URL, HOLDFAST_OPENID_CLIENT_ID,
+/// HOLDFAST_OPENID_CLAIM_NAME, HOLDFAST_PUBLIC_ACCESS, HOLDFAST_TRUSTED_PROXIES, HOLDFAST_LOG,
+/// HOLDFAST_LOG_FORMAT.
+///
+/// Flags override environment variables. If a variable is not set, its MinIO equivalent is used.
 #[derive(Parser, Debug, Clone, Default)]
 #[command(name = "holdfastd", version, args_conflicts_with_subcommands = true)]
 pub struct Cli {
-    /// What to be; a server when left out.
+    /// The role to run. Defaults to `server`.
     #[command(subcommand)]
     pub command: Option<DaemonCommand>,
-    /// As a server.
+    /// Options of the default `server` role.
     #[command(flatten)]
     pub server: ServerArgs,
     /// Flags that only MinIO has, with their values, and the volumes: `MINIO_OPTS` may have the same.
@@ -72,24 +76,25 @@ impl Cli {
 /// What a process can be.
 #[derive(Subcommand, Debug, Clone)]
 pub enum DaemonCommand {
-    /// A node with drives that serves S3.
+    /// Run a storage node, which serves S3 and stores data on its local drives.
     Server(ServerArgs),
-    /// A gateway without drives: serves S3 from the drives of the cluster's nodes.
+    /// Run a gateway, which has no drives and serves S3 from the drives of the cluster's nodes.
     Gateway(GatewayArgs),
 }
 
 /// What nodes and gateways are told alike.
 #[derive(Args, Debug, Clone, Default)]
 pub struct CommonArgs {
-    /// Where to listen: an address or name of this machine, and a port; :PORT for all addresses [default: :9000]
+    /// Address or host name of this machine, and port, to listen on. Use :PORT for all addresses
+    /// [default: :9000]
     #[arg(long, value_name = "HOST:PORT")]
     pub address: Option<String>,
-    /// Serve TLS, to clients and between nodes: a folder with public.crt and private.key, and CAs/ with the
-    /// authorities of the other nodes' certificates
+    /// Enable TLS for clients and between nodes. The directory contains public.crt, private.key,
+    /// and CAs/ with the CA certificates that signed the other nodes' certificates
     #[arg(long, short = 'S', value_name = "DIR")]
     pub certs_dir: Option<PathBuf>,
-    /// Name below which clients find buckets, as in BUCKET.store.example; several with commas. Below localhost they
-    /// always do
+    /// Domains for virtual-hosted-style requests such as BUCKET.store.example (comma-separated).
+    /// BUCKET.localhost always works
     #[arg(long, value_name = "NAME")]
     pub domain: Vec<String>,
 }
@@ -100,12 +105,13 @@ pub struct ServerArgs {
     /// What gateways are told, too.
     #[command(flatten)]
     pub common: CommonArgs,
-    /// Accept drive folders on the root file system, and several on one file system (development, tests).
+    /// Allow drive directories on the root file system, and several drives on one file system (for
+    /// development and tests).
     #[arg(long)]
     pub allow_root_disk: bool,
-    /// The cluster's drives, the same on all nodes: one argument a pool, as in
-    /// http://node{1...8}:9000/mnt/holdfast{1...8}, or folders of this node alone [default:
-    /// ./holdfast-data/drive{1...4}]
+    /// The cluster's drives, identical on all nodes. Each argument is one pool, such as
+    /// http://node{1...8}:9000/mnt/holdfast{1...8}. For a single node, pass local directories
+    /// [default: ./holdfast-data/drive{1...4}]
     #[arg(value_name = "VOLUMES")]
     pub volumes: Vec<String>,
 }
@@ -116,7 +122,7 @@ pub struct GatewayArgs {
     /// What nodes are told, too.
     #[command(flatten)]
     pub common: CommonArgs,
-    /// Nodes of the cluster, as in http://node{1...8}:9000; one that answers is enough
+    /// Nodes of the cluster, such as http://node{1...8}:9000. One reachable node is enough
     #[arg(long, value_name = "URL", num_args = 1..)]
     pub nodes: Vec<String>,
 }

@@ -28,8 +28,8 @@ fn domain(text: &str) -> Result<String, FatalError> {
         return Ok(name);
     }
     Err(FatalError::new(
-        format!("read domain {text}: it is no name that other names can be below"),
-        "write the name that clients know the store by, as in --domain store.example or \
+        format!("invalid domain {text}: expected a DNS name that can have subdomains"),
+        "use the DNS name that clients connect to, such as --domain store.example or \
          HOLDFAST_DOMAIN=store.example,s3.internal",
     ))
 }

@@ -125,17 +125,17 @@ impl Environment {
     /// # Errors
     /// [`FatalError`] that names the setting.
     pub fn check_new_store(&self) -> Result<(), FatalError> {
-        let no_volumes = "read settings: no volumes are set";
+        let no_volumes = "invalid settings: no volumes are set";
         let is_blank = |c: char| c.is_whitespace() || ['"', '\''].contains(&c);
         if let Some(volumes) = self.settings.get("HOLDFAST_VOLUMES") {
             if !volumes.trim_matches(is_blank).is_empty() {
                 return Ok(());
             }
             let cause = format!("{no_volumes}: HOLDFAST_VOLUMES is empty");
-            return Err(FatalError::new(cause, "name the drives' folders there, or take it out"));
+            return Err(FatalError::new(cause, "set it to the drive directories, or unset it"));
         }
         if self.get("HOLDFAST_NODES").is_some() {
-            let cause = format!("{no_volumes}; HOLDFAST_NODES is, which gateways read");
+            let cause = format!("{no_volumes}; HOLDFAST_NODES is set, but only gateways use it");
             return Err(FatalError::new(
                 cause,
                 "start `holdfastd gateway`, or set HOLDFAST_VOLUMES",
@@ -143,8 +143,8 @@ impl Environment {
         }
         if let Some(name) = self.strangers.first() {
             return Err(FatalError::new(
-                format!("{no_volumes}; {name} is, and nobody reads it"),
-                format!("write HOLDFAST_VOLUMES if that is meant, or take {name} out"),
+                format!("{no_volumes}; {name} is set, but it is not a known setting"),
+                format!("rename it to HOLDFAST_VOLUMES if that is what you meant, or unset {name}"),
             ));
         }
         // What it names is told when the volumes are read.
@@ -158,9 +158,9 @@ impl Environment {
         // Files for MinIO always name a folder.
         self.settings.keys().filter(is_theirs).min().map_or(Ok(()), |name| {
             Err(FatalError::new(
-                format!("{no_volumes}; {name} is, which goes with folders that are named"),
-                "name the drives' folders in MINIO_VOLUMES, or behind `server`; for a store in ./holdfast-data, take \
-                 the variables of MinIO out",
+                format!("{no_volumes}; {name} is set, which requires explicit drive directories"),
+                "list the drive directories in MINIO_VOLUMES or after `server`; to use \
+                 ./holdfast-data instead, unset the MinIO variables",
             ))
         })
     }
@@ -169,8 +169,8 @@ impl Environment {
         let plain = name.trim();
         if let Some(exported) = plain.strip_prefix("export ").filter(|it| it.starts_with(PREFIX)) {
             return Err(FatalError::new(
-                format!("read settings: `export` is part of the name of {exported}"),
-                "write NAME=value: only a shell knows `export`",
+                format!("invalid settings: `export` is part of the name of {exported}"),
+                "write NAME=value; only a shell understands `export`",
             ));
         }
         let upper = plain.to_ascii_uppercase();
@@ -196,7 +196,7 @@ impl Environment {
             return Err(misspelt(name, &format!("{PREFIX}{known}{in_file}")));
         }
         self.strangers.push(name.to_owned());
-        self.notes.push(format!("{name} is set, and no setting is called so"));
+        self.notes.push(format!("{name} is set, but it is not a known setting"));
         Ok(())
     }
 
@@ -240,22 +240,22 @@ impl Environment {
         let Some(path) = self.get(&in_file) else { return Ok(()) };
         if self.get(name).is_some() {
             return Err(FatalError::new(
-                format!("read settings: {name} and {in_file} are both set"),
-                "leave one of them out",
+                format!("invalid settings: {name} and {in_file} are both set"),
+                "unset one of them",
             ));
         }
         let text = read(path).map_err(|error| {
             FatalError::new(
-                format!("read {in_file}: {path}: {error}"),
-                "name a file that this user may read, with the text alone in it",
+                format!("cannot read {in_file}: {path}: {error}"),
+                "use a file that this user can read and that contains only the value",
             )
         })?;
         // Editors add a byte order mark and line ends. They are no part of a secret.
         let text = text.trim_start_matches('\u{feff}').trim_end_matches(['\n', '\r']).to_owned();
         if text.is_empty() || text.contains('\n') || text.starts_with(PREFIX) {
             return Err(FatalError::new(
-                format!("read {in_file}: {path} holds more, or less, than the secret"),
-                "put the secret alone into it, on one line",
+                format!("invalid {in_file}: {path} is empty or contains more than the secret"),
+                "put only the secret in the file, on one line",
             ));
         }
         self.settings.insert(name.to_owned(), text);
@@ -268,8 +268,9 @@ impl Environment {
         let Some(value) = self.get(&name) else { return Ok(()) };
         if value.ends_with('\r') {
             return Err(FatalError::new(
-                format!("read settings: {name} ends with a carriage return"),
-                "the file of settings has Windows line ends: `sed -i 's/\\r$//' FILE` takes them out",
+                format!("invalid settings: {name} ends with a carriage return"),
+                "the settings file has Windows line endings; remove them with `sed -i 's/\\r$//' \
+                 FILE`",
             ));
         }
         // Lists of volumes and nodes have their own parser.
@@ -288,12 +289,13 @@ impl Environment {
             let filter = filter.trim().to_owned();
             self.settings.insert(name.clone(), filter);
             self.notes
-                .push(format!("{name} is read up to ` #`: a comment needs a line of its own"));
+                .push(format!("{name} is only read up to ` #`; put comments on their own line"));
             return Ok(());
         }
         match quoted.map(str::to_owned) {
             Some(_) if is_secret => self.notes.push(format!(
-                "{name} begins and ends with a quote, which is part of it: what `docker --env-file` reads needs none"
+                "{name} begins and ends with a quote, which is part of the value; do not quote \
+                 values in a `docker --env-file`"
             )),
             Some(inner) => {
                 self.settings.insert(name.clone(), inner);
@@ -302,7 +304,7 @@ impl Environment {
         }
         if comment {
             self.notes.push(format!(
-                "{name} holds ` #` and what follows: a comment needs a line of its own"
+                "{name} includes ` #` and the text after it; put comments on their own line"
             ));
         }
         Ok(())
@@ -312,7 +314,8 @@ impl Environment {
     fn note_known_password(&mut self) {
         if self.get("HOLDFAST_ROOT_PASSWORD") == Some("minioadmin") {
             self.notes.push(
-                "root's password is minioadmin, which everybody knows: choose another".to_owned(),
+                "the root password is the well-known default minioadmin; choose another one"
+                    .to_owned(),
             );
         }
     }
@@ -320,8 +323,8 @@ impl Environment {
 
 fn misspelt(name: &str, right: &str) -> FatalError {
     FatalError::new(
-        format!("read settings: {name} is not known; {right} is, and is not set"),
-        format!("write {right}, or take {name} out"),
+        format!("invalid settings: {name} is not a known setting, and {right} is not set"),
+        format!("rename it to {right}, or unset {name}"),
     )
 }
 

@@ -40,8 +40,11 @@ pub(crate) fn root_keys(folder: &Path) -> Result<(RootKeys, bool), FatalError> {
             Ok((RootKeys { user: user.to_owned(), password: password.to_owned() }, are_new))
         }
         _ => Err(FatalError::new(
-            format!("read {}: it is not two lines", folder.join("credentials").display()),
-            "write the access key and the secret key into it, or remove it to get new ones",
+            format!(
+                "invalid credentials file {}: expected two lines",
+                folder.join("credentials").display()
+            ),
+            "write the access key and the secret key into it, or remove it to generate new ones",
         )),
     }
 }
@@ -61,7 +64,12 @@ pub fn cluster_secret(folder: &Path) -> Result<NodeSecret, FatalError> {
 /// [`FatalError`] when the kernel has no randomness.
 pub(crate) fn passing_secret() -> Result<NodeSecret, FatalError> {
     let drawn = draw_secret(SECRET_CHARS).map(NodeSecret);
-    drawn.map_err(|error| FatalError::new(format!("draw a secret: {error}"), "check the machine"))
+    drawn.map_err(|error| {
+        FatalError::new(
+            format!("cannot generate a secret: {error}"),
+            "check the system's random number source",
+        )
+    })
 }
 
 /// An access key of letters and digits, which needs no quoting anywhere.
@@ -99,8 +107,8 @@ fn kept(
     };
     read_or_make().map_err(|error| {
         FatalError::new(
-            format!("keep {}: {error}", path.display()),
-            "make the folder writable for this user, or start elsewhere",
+            format!("cannot save {}: {error}", path.display()),
+            "make the directory writable for this user, or start in another directory",
         )
     })
 }
@@ -169,7 +177,7 @@ fn is_open(file: &Path) -> bool {
 pub(crate) fn greeting(endpoint: &str, root: &RootKeys, file: &Path, shows_secret: bool) -> String {
     let (user, file) = (&root.user, file.display());
     let (secret, value) = match shows_secret {
-        true => (format!("{}\n  (kept in {file})", root.password), root.password.clone()),
+        true => (format!("{}\n  (saved in {file})", root.password), root.password.clone()),
         false => (format!("the second line of {file}"), format!("$(sed -n 2p {file})")),
     };
     format!(

@@ -146,12 +146,12 @@ impl Translated {
     ) {
         let setting = format!("HOLDFAST_{ours}");
         if is_open(ours) && !self.has(ours) {
-            self.log_lines.push(format!("{theirs} is taken for {setting}"));
+            self.log_lines.push(format!("{theirs} is used as {setting}"));
             self.variables.insert(setting, value);
             self.sources.push((ours, theirs.to_owned()));
         } else if !value.trim().is_empty() && self.get(&setting) != Some(&value) {
             let by = if is_open(ours) { self.variable_of(&setting) } else { "the command line" };
-            self.notes.push(format!("{theirs}: no effect, for {by} decides it"));
+            self.notes.push(format!("{theirs}: no effect, because {by} takes precedence"));
         }
     }
 
@@ -172,14 +172,14 @@ impl Translated {
         let Some(path) = self.get("MINIO_CONFIG_ENV_FILE").map(secret_path) else { return Ok(()) };
         let text = read(&path).map_err(|error| {
             FatalError::new(
-                format!("read MINIO_CONFIG_ENV_FILE: {path}: {error}"),
-                "name a file that this user may read, or take the setting out",
+                format!("cannot read MINIO_CONFIG_ENV_FILE: {path}: {error}"),
+                "use a file that this user can read, or unset the variable",
             )
         })?;
         for Assignment { line, name, value, .. } in env_file::of_minio(&text) {
             if value.contains(" #") {
                 self.notes.push(format!(
-                    "{path} line {line}: what stands behind the # is a part of {name}, as in MinIO"
+                    "{path} line {line}: the text after # is part of {name}, as in MinIO"
                 ));
             }
             self.variables.insert(name, value);
@@ -238,7 +238,7 @@ impl Translated {
         }
         let line = |(meaning, names): (&str, BTreeSet<&str>)| {
             let names: Vec<&str> = names.into_iter().collect();
-            format!("{}: no effect, for {meaning}", names.join(", "))
+            format!("{}: no effect, because {meaning}", names.join(", "))
         };
         let lines: Vec<String> = by_meaning.into_iter().map(line).collect();
         self.notes.extend(lines);
@@ -271,7 +271,7 @@ pub fn is_empty(certs: &Path, is_missing: impl Fn(&str) -> bool) -> bool {
 #[must_use]
 pub fn without_tls(theirs: &str, certs: &Path) -> String {
     format!(
-        "{theirs}: no effect, for {} has no certificates: S3 is served without TLS",
+        "{theirs}: no effect, because {} has no certificates; S3 is served without TLS",
         certs.display()
     )
 }
@@ -332,7 +332,7 @@ mod tests {
         for (theirs, ours) in twins {
             let found = translate(&[(theirs, "sesame")]).expect(theirs);
             assert_eq!(found.get(&format!("HOLDFAST_{ours}")), Some("sesame"), "{theirs}");
-            assert_eq!(found.log_lines, [format!("{theirs} is taken for HOLDFAST_{ours}")]);
+            assert_eq!(found.log_lines, [format!("{theirs} is used as HOLDFAST_{ours}")]);
             let name = format!("HOLDFAST_{ours}");
             let own = [(theirs, "sesame"), (name.as_str(), "own")];
             assert_eq!(taken(&own, ours).as_deref(), Some("own"));
@@ -429,13 +429,16 @@ mod tests {
         assert_eq!(notes.len(), 6, "{notes:#?}");
         let has = |text: &str| notes.iter().any(|note| note.contains(text));
         assert!(has(
-            "MINIO_BROWSER, MINIO_CONSOLE_ADDRESS: no effect, for there is no web console"
+            "MINIO_BROWSER, MINIO_CONSOLE_ADDRESS: no effect, because there is no web console"
         ));
-        assert!(has("MINIO_COLOUR: no effect") && has("no events are sent"), "{notes:#?}");
+        assert!(
+            has("MINIO_COLOUR: no effect") && has("event notifications are not supported"),
+            "{notes:#?}"
+        );
         assert!(has(
-            "CORS_ALLOW_ORIGIN: no effect, for each bucket has its own rules: `mc cors set"
+            "CORS_ALLOW_ORIGIN: no effect, because CORS is configured per bucket: `mc cors set"
         ));
-        assert!(has("REQUESTS_MAX: no effect, for HOLDFAST_REQUESTS bounds"), "{notes:#?}");
+        assert!(has("REQUESTS_MAX: no effect, because HOLDFAST_REQUESTS limits"), "{notes:#?}");
     }
 
     /// Goal: a refusal names the setting that the user wrote. Method: a failure about a key that was taken.
@@ -459,8 +462,9 @@ mod tests {
             ("MINIO_REGION", "us"),
         ]);
         let expected = [
-            "MINIO_REGION: no effect, for HOLDFAST_REGION decides it",
-            "MINIO_ROOT_PASSWORD: no effect, for root's keys are those of HOLDFAST_ROOT_USER",
+            "MINIO_REGION: no effect, because HOLDFAST_REGION takes precedence",
+            "MINIO_ROOT_PASSWORD: no effect, because the root credentials come from \
+             HOLDFAST_ROOT_USER",
         ];
         assert_eq!(found.expect("read").notes, expected);
         let half = translate(&[("MINIO_ACCESS_KEY", "admin")]).expect("read");

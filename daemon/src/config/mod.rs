@@ -196,8 +196,8 @@ impl Config {
         let defaults = matches!(self.role, Role::Server { defaults: true, .. });
         if self.root.is_none() && !defaults {
             return Err(FatalError::new(
-                "read settings: no root credentials are set",
-                "set HOLDFAST_ROOT_USER and HOLDFAST_ROOT_PASSWORD, alike on all nodes",
+                "invalid settings: no root credentials are set",
+                "set HOLDFAST_ROOT_USER and HOLDFAST_ROOT_PASSWORD to the same values on all nodes",
             )
             .in_setting("HOLDFAST_ROOT_USER")
             .in_setting("MINIO_ROOT_USER"));
@@ -205,9 +205,9 @@ impl Config {
         let alone = matches!(self.role, Role::Server { .. }) && self.node_urls().len() < 2;
         if self.secret.is_none() && !alone {
             return Err(FatalError::new(
-                "read settings: the cluster has several nodes and no cluster secret is set",
-                "set HOLDFAST_CLUSTER_SECRET to the same random text on all nodes, for example from \
-                 `openssl rand -hex 32`",
+                "invalid settings: the cluster has several nodes and no cluster secret is set",
+                "set HOLDFAST_CLUSTER_SECRET to the same random string on all nodes, for example \
+                 from `openssl rand -hex 32`",
             ));
         }
         self.check_scheme()
@@ -222,18 +222,17 @@ impl Config {
         };
         let failure = match scheme {
             Scheme::Http => FatalError::new(
-                format!(
-                    "read settings: {other} is to be reached over TLS and no certificates are given"
-                ),
-                "give the folder with public.crt, private.key and CAs/ as --certs-dir or \
-                 HOLDFAST_CERTS_DIR, or write http://",
+                format!("invalid settings: {other} uses TLS, but no certificates are configured"),
+                "set --certs-dir or HOLDFAST_CERTS_DIR to the directory with public.crt, \
+                 private.key and CAs/, or use http://",
             ),
             Scheme::Https => FatalError::new(
                 format!(
-                    "read settings: certificates are given ({}) and {other} is without TLS",
+                    "invalid settings: certificates are configured ({}), but {other} does not \
+                     use TLS",
                     self.certs_dir.as_deref().unwrap_or(Path::new("")).display()
                 ),
-                "write https:// for every node, or leave --certs-dir and HOLDFAST_CERTS_DIR out",
+                "use https:// for every node, or remove --certs-dir and HOLDFAST_CERTS_DIR",
             ),
         };
         Err(failure.in_setting("HOLDFAST_VOLUMES").in_setting("HOLDFAST_NODES"))
@@ -273,21 +272,23 @@ fn check_defaults<'a>(
 ) -> Result<(), FatalError> {
     let theirs = ["MINIO_VOLUMES", "MINIO_ENDPOINTS"].into_iter();
     if let Some((name, theirs)) = theirs.filter_map(|name| Some((name, env(name)?))).next() {
-        let go_on = "take it out to go on with the drives in ./holdfast-data, or ";
+        let go_on = "unset it to keep using the drives in ./holdfast-data, or ";
         let go_on = if are_there { go_on } else { "" };
         return Err(FatalError::new(
-            format!("read settings: no volumes are set; {name} is ({theirs}) and is not read"),
             format!(
-                "{go_on}set HOLDFAST_VOLUMES to the drives that are meant; they need to be empty, for data of MinIO \
-                 is not read"
+                "invalid settings: no volumes are set; {name} is set ({theirs}) but is not used"
+            ),
+            format!(
+                "{go_on}set HOLDFAST_VOLUMES to the drives to use; they must be empty, because \
+                 Holdfast does not read MinIO's data"
             ),
         ));
     }
     // `/` is the working directory of a service whose unit names none.
     if env("NOTIFY_SOCKET").is_some() && base == "/" && !are_there {
         return Err(FatalError::new(
-            "read settings: no volumes are set for this service",
-            "set HOLDFAST_VOLUMES in /etc/default/holdfast, as NAME=value: systemd passes over lines \
+            "invalid settings: no volumes are set for this service",
+            "set HOLDFAST_VOLUMES in /etc/default/holdfast, as NAME=value: systemd ignores lines \
              that begin with `export`",
         ));
     }
@@ -308,8 +309,8 @@ fn gateway<'a>(
             // The URL is checked by parsing the URL of a drive on that node.
             let node = Endpoint::parse(&format!("{url}/drive"))?.node.ok_or_else(|| {
                 FatalError::new(
-                    format!("read nodes: {url} is not the URL of a node"),
-                    "write http://host:port or https://host:port",
+                    format!("invalid nodes: {url} is not a node URL"),
+                    "use the form http://host:port or https://host:port",
                 )
                 .in_setting("HOLDFAST_NODES")
             })?;
@@ -320,8 +321,8 @@ fn gateway<'a>(
     }
     if nodes.is_empty() {
         return Err(FatalError::new(
-            "read nodes: a gateway has no drives and no nodes are named",
-            "name some with --nodes http://node{1...4}:9000 or HOLDFAST_NODES",
+            "invalid settings: a gateway has no drives, and no nodes are specified",
+            "pass --nodes http://node{1...4}:9000, or set HOLDFAST_NODES",
         ));
     }
     Ok(Role::Gateway { nodes })
@@ -418,7 +419,7 @@ mod tests {
             "{bare}"
         );
         let plain = read(&["http://n{1...4}/d{1...4}"], &certs).expect_err("in the clear");
-        assert!(plain.cause.contains("without TLS") && plain.cure.contains("https://"), "{plain}");
+        assert!(plain.cause.contains("not use TLS") && plain.cure.contains("https://"), "{plain}");
     }
 
     /// Goal: every refusal says what is wrong and what to do, a line each, and shows no secret.
@@ -445,12 +446,12 @@ mod tests {
                 vec![("HOLDFAST_MEMORY", "2 GiBs")],
                 "HOLDFAST_MEMORY is 2 GiBs: GiBs is no unit",
             ),
-            (&[], vec![("HOLDFAST_MEMORY", "1M")], "needs more"),
+            (&[], vec![("HOLDFAST_MEMORY", "1M")], "too little"),
             (&[], vec![("HOLDFAST_REQUESTS", "many")], "HOLDFAST_REQUESTS"),
             (&[], vec![("HOLDFAST_SCALE", "1/0")], "HOLDFAST_SCALE"),
             (&[], vec![("HOLDFAST_METRICS", "yes")], "HOLDFAST_METRICS"),
             (&["gateway"], with(&[SECRET]), "no nodes"),
-            (&["gateway", "--nodes", "/folder"], with(&[SECRET]), "not the URL"),
+            (&["gateway", "--nodes", "/folder"], with(&[SECRET]), "not a node URL"),
             (&["gateway", "--nodes", "http://n1"], with(&[]), "no cluster secret"),
         ];
         for (args, env, why) in vectors {

@@ -28,21 +28,21 @@ fn parse_count(name: &str, text: &str, most: usize) -> Result<usize, FatalError>
     let number = text.parse().ok().filter(|number| (1..=most).contains(number));
     number.ok_or_else(|| {
         FatalError::new(
-            format!("read settings: {name} is {text}"),
-            format!("use a number from 1 to {most}, or leave it out"),
+            format!("invalid settings: {name} is {text}"),
+            format!("use a number from 1 to {most}, or unset it"),
         )
     })
 }
 
 pub(super) fn parse_memory(text: &str) -> Result<u64, FatalError> {
-    let cure = "write an amount, as in 2GiB, 512M or 4000000000, of at least 256MiB; or leave it out, and it is \
-                that of the machine or container";
+    let cure = "use a size of at least 256MiB, such as 2GiB, 512M or 4000000000; or unset it to \
+                use the memory of the machine or container";
     let wrong = |why: String| {
-        FatalError::new(format!("read settings: HOLDFAST_MEMORY is {text}: {why}"), cure)
+        FatalError::new(format!("invalid settings: HOLDFAST_MEMORY is {text}: {why}"), cure)
     };
     match parse_bytes(text) {
         Ok(bytes) if bytes >= MEMORY_BYTES_MIN => Ok(bytes),
-        Ok(_) => Err(wrong("a node needs more".to_owned())),
+        Ok(_) => Err(wrong("that is too little for a node".to_owned())),
         Err(why) => Err(wrong(why)),
     }
 }
@@ -51,8 +51,8 @@ pub(super) fn parse_scale(text: &str) -> Result<u32, FatalError> {
     let number = text.strip_prefix("1/").unwrap_or(text).parse().ok();
     number.filter(|number| (1..=SCALE_MAX).contains(number)).ok_or_else(|| {
         FatalError::new(
-            format!("read settings: HOLDFAST_SCALE is {text}"),
-            "write 1/N, as in 1/1024, in tests, and leave it out elsewhere",
+            format!("invalid settings: HOLDFAST_SCALE is {text}"),
+            "use 1/N, such as 1/1024, and only in tests",
         )
     })
 }

@@ -11,8 +11,11 @@ use crate::failure::FatalError;
 pub(super) fn parse(text: &str) -> Result<TrustedProxies, FatalError> {
     TrustedProxies::read(text).map_err(|odd| {
         FatalError::new(
-            format!("read settings: HOLDFAST_TRUSTED_PROXIES names {odd}, which is no address"),
-            "write the addresses or networks of your balancers, as in 10.0.0.5,10.1.0.0/16",
+            format!(
+                "invalid settings: HOLDFAST_TRUSTED_PROXIES contains {odd}, which is not an IP \
+                 address or network"
+            ),
+            "list the addresses or networks of your load balancers, such as 10.0.0.5,10.1.0.0/16",
         )
     })
 }

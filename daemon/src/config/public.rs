@@ -8,8 +8,8 @@ pub(super) fn parse_metrics(text: &str) -> Result<bool, FatalError> {
         "public" => Ok(true),
         "private" | "jwt" => Ok(false),
         _ => Err(FatalError::new(
-            format!("read settings: HOLDFAST_METRICS is {text}"),
-            "write public, so that everybody may read /_metrics, or private: root alone may",
+            format!("invalid settings: HOLDFAST_METRICS is {text}"),
+            "use public to let anyone read /_metrics, or private to require authentication",
         )),
     }
 }
@@ -20,8 +20,9 @@ pub(super) fn parse_access(text: &str) -> Result<bool, FatalError> {
         "on" => Ok(true),
         "off" => Ok(false),
         _ => Err(FatalError::new(
-            format!("read settings: HOLDFAST_PUBLIC_ACCESS is {text}"),
-            "write off, so that no bucket and no object can be public, or on: their owners decide",
+            format!("invalid settings: HOLDFAST_PUBLIC_ACCESS is {text}"),
+            "use off to block public access to all buckets and objects, or on to let their \
+             owners decide",
         )),
     }
 }

@@ -15,8 +15,9 @@ pub(super) fn parse(text: &str) -> Result<String, FatalError> {
         return Ok(text.to_owned());
     }
     Err(FatalError::new(
-        format!("read settings: HOLDFAST_REGION is {text}"),
-        "write letters, digits and dashes, as in eu-north-1, or leave it out: clients may sign for any region",
+        format!("invalid settings: HOLDFAST_REGION is {text}"),
+        "use letters, digits and dashes, such as eu-north-1, or unset it; clients can sign for \
+         any region",
     ))
 }
 

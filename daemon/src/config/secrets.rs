@@ -54,22 +54,26 @@ pub(super) fn root_keys(
         (Some(user), Some(password)) => (user, password),
         _ => {
             return Err(FatalError::new(
-                "read settings: only one of HOLDFAST_ROOT_USER and HOLDFAST_ROOT_PASSWORD is set",
+                "invalid settings: only one of HOLDFAST_ROOT_USER and HOLDFAST_ROOT_PASSWORD is \
+                 set",
                 "set both",
             ));
         }
     };
     if password.chars().count() < PASSWORD_CHARS_MIN {
         return Err(FatalError::new(
-            format!("read settings: HOLDFAST_ROOT_PASSWORD is shorter than {PASSWORD_CHARS_MIN}"),
+            format!(
+                "invalid settings: HOLDFAST_ROOT_PASSWORD is shorter than {PASSWORD_CHARS_MIN} \
+                 characters"
+            ),
             format!("choose one of at least {PASSWORD_CHARS_MIN} characters"),
         ));
     }
     let in_signatures = |c: char| c.is_ascii_graphic() && c != '/' && c != ',' && c != '=';
     if user.len() < 3 || !user.chars().all(in_signatures) {
         return Err(FatalError::new(
-            "read settings: HOLDFAST_ROOT_USER cannot be an access key",
-            "use at least 3 letters, digits or signs, without spaces, '/', ',' and '='",
+            "invalid settings: HOLDFAST_ROOT_USER is not a valid access key",
+            "use at least 3 letters, digits or symbols, without spaces, '/', ',' or '='",
         ));
     }
     Ok(Some(RootKeys { user: user.to_owned(), password: password.to_owned() }))
@@ -85,8 +89,8 @@ pub(super) fn cluster_secret<'a>(
 ) -> Result<Option<NodeSecret>, FatalError> {
     match env(name) {
         Some(text) if text.len() < SECRET_BYTES_MIN => Err(FatalError::new(
-            format!("read settings: {name} is shorter than {SECRET_BYTES_MIN}"),
-            "use a random text, for example from `openssl rand -hex 32`",
+            format!("invalid settings: {name} is shorter than {SECRET_BYTES_MIN} bytes"),
+            "use a random string, for example from `openssl rand -hex 32`",
         )),
         text => Ok(text.map(|text| NodeSecret(text.to_owned()))),
     }

@@ -108,8 +108,9 @@ impl SettingsFiles {
         let found = names.iter().find_map(|name| self.place(name, None));
         found.map_or(Ok(()), |place| {
             Err(FatalError::new(
-                format!("read settings: no volumes are set: {}", place.describe()),
-                "take `export` out of that line, or name the drives' folders behind `holdfastd server`",
+                format!("invalid settings: no volumes are set: {}", place.describe()),
+                "remove `export` from that line, or list the drive directories after `holdfastd \
+                 server`",
             ))
         })
     }
@@ -141,7 +142,7 @@ impl SettingLine {
             SettingState::InForce => format!("{name} is at {line}"),
             SettingState::Empty => format!("{name} is empty at {line}"),
             SettingState::PassedOver => {
-                format!("{name} is at {line}, which systemd passes over because of `export`")
+                format!("{name} is at {line}, which systemd ignores because of `export`")
             }
         }
     }
@@ -234,10 +235,7 @@ HOLDFAST_ADDRESS=:2
             let set = HashMap::from([(name.to_owned(), "/mnt/d1".to_owned())]);
             let exported = files(&format!("A=1\nexport {name}=/mnt/d1\n"));
             let origin = exported.check_volumes(&HashMap::new()).expect_err(name);
-            assert!(
-                origin.cause.contains("holdfast line 2, which systemd passes over"),
-                "{origin}"
-            );
+            assert!(origin.cause.contains("holdfast line 2, which systemd ignores"), "{origin}");
             assert_eq!(exported.check_volumes(&set), Ok(()));
             assert_eq!(files(&format!("{name}=/mnt/d1\n")).check_volumes(&HashMap::new()), Ok(()));
         }
@@ -260,7 +258,12 @@ HOLDFAST_ADDRESS=:2
             ("write IP:PORT", "PORT", "9000", none.clone()),
             ("read HOLDFAST_ADDRESS", "HOLDFAST_ADDRESS", ":2", at(13)),
             ("read HOLDFAST_ADDRESS", "HOLDFAST_ADDRESS", ":1", none.clone()),
-            ("read HOLDFAST_LOG=###", "HOLDFAST_LOG", "###", " (/etc/default/minio line 3)".into()),
+            (
+                "invalid HOLDFAST_LOG=###",
+                "HOLDFAST_LOG",
+                "###",
+                " (/etc/default/minio line 3)".into(),
+            ),
             ("line /etc/default/minio line 3, HOLDFAST_LOG", "HOLDFAST_LOG", "###", none),
         ];
         for (cause, name, value, expected) in table {
@@ -279,7 +282,7 @@ HOLDFAST_ADDRESS=:2
                         /etc/default/holdfast line 8)";
         assert_eq!(origin(both, &variables, &[]), expected);
         let exported = origin(FatalError::new("no domain", "set HOLDFAST_DOMAIN"), &[], &[]);
-        assert!(exported.contains("line 11, which systemd passes over"), "{exported}");
+        assert!(exported.contains("line 11, which systemd ignores"), "{exported}");
         let address = || FatalError::new("in use", "choose another").in_setting("HOLDFAST_ADDRESS");
         let variables = [("HOLDFAST_ADDRESS", ":2")];
         assert_eq!(origin(address(), &variables, &[]), " (/etc/default/holdfast line 13)");

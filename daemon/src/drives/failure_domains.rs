@@ -52,8 +52,8 @@ fn tell(
     let (count, first) = (drives.len(), &drives[0].1);
     let lost = if count == all { "everything is" } else { "all of them are" };
     format!(
-        "{count} drives of {host} are on one {kind} ({disk}), the first of them {first}: {lost} lost with that {kind}; give each \
-         drive a disk of its own"
+        "{count} drives of {host} are on one {kind} ({disk}), starting with {first}: {lost} lost \
+         if that {kind} fails; give each drive a dedicated disk"
     )
 }
 
@@ -68,8 +68,9 @@ fn lone_hosts(layout: &Layout) -> Option<String> {
     let lone: BTreeSet<_> = hosts.iter().filter(|hosts| hosts.len() == 1).flatten().collect();
     (lone.len() > 1).then(|| {
         format!(
-            "{} hosts are each a pool of their own: what is on one of them is gone while it is; volumes of all hosts in one argument \
-             make one pool of them (http://node{{1...4}}:9000/mnt/holdfast{{1...4}})",
+            "{} hosts each form a separate pool, so a host's data is unavailable while that host \
+             is down; to form one pool, put the volumes of all hosts in one argument \
+             (http://node{{1...4}}:9000/mnt/holdfast{{1...4}})",
             lone.len()
         )
     })
@@ -134,7 +135,7 @@ mod tests {
     fn a_pool_for_each_host_is_told() {
         let lone = planned(&["http://n1/d{1...4}", "http://n2/d{1...4}"]);
         let warnings = of_cluster(&lone, &Incarnations::default());
-        assert!(warnings[0].contains("2 hosts are each a pool of their own"), "{warnings:?}");
+        assert!(warnings[0].contains("2 hosts each form a separate pool"), "{warnings:?}");
         let none = Vec::<String>::new();
         for volumes in [&["http://n{1...2}/d{1...4}"][..], &["/d{1...2}", "/e{1...2}"]] {
             assert_eq!(of_cluster(&planned(volumes), &Incarnations::default()), none);

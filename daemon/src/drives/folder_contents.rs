@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// The message for [`FolderContents::Remains`].
-pub(crate) const REMAINS: &str = "it has files of a drive, but no identity";
+pub(crate) const REMAINS: &str = "it contains drive files but no identity file";
 
 /// What MinIO has in each of its folders.
 const MINIO: &str = ".minio.sys";
@@ -97,13 +97,15 @@ fn look(path: &str) -> FolderContents {
                     None => FolderContents::Blank,
                     Some(_) if names.iter().all(|name| is_remains(name)) => FolderContents::Remains,
                     Some(_) if names.iter().any(|name| name == MINIO) => FolderContents::Unusable(
-                        "it holds data of MinIO (.minio.sys), which Holdfast does not read and leaves as it is; give this \
-                         drive an empty folder or volume, let MinIO serve the old one beside it, and copy the objects: \
-                         `mc mirror old new` (docs/minio.md)"
+                        "it contains MinIO data (.minio.sys), which Holdfast does not read or \
+                         change; give this drive an empty directory or volume, keep MinIO \
+                         running on the old one, and copy the objects with `mc mirror old new` \
+                         (docs/minio.md)"
                             .to_owned(),
                     ),
                     Some(name) => FolderContents::Unusable(format!(
-                        "it is no drive of Holdfast and not empty ({name} is there); give the drive a folder of its own"
+                        "it is not a Holdfast drive and is not empty (it contains {name}); give \
+                         the drive a dedicated directory"
                     )),
                 },
             },

@@ -96,7 +96,7 @@ impl Folders {
             let lost = |path: &&String| missing.get(*path).is_some_and(|why| !why.may_come);
             if let Some(path) = paths.iter().find(lost) {
                 let FatalError { cause, cure, .. } = missing[path].why.clone();
-                let failure = FatalError::new(format!("use drive {path}: {cause}"), cure);
+                let failure = FatalError::new(format!("cannot use drive {path}: {cause}"), cure);
                 return Err(failure.in_setting("HOLDFAST_VOLUMES"));
             }
             for path in paths.iter().filter(|path| !missing.contains_key(*path)) {
@@ -107,9 +107,9 @@ impl Folders {
         check_distinct(&paths)?;
         if !paths.is_empty() && paths.iter().all(|path| is_taken(path)) {
             let failure = FatalError::new(
-                format!("use drive {}: another process uses it", paths[0]),
-                "stop that process (`fuser -v` on the folder names it), or give this node folders of \
-                 its own",
+                format!("cannot use drive {}: another process is using it", paths[0]),
+                "stop that process (`fuser -v DIRECTORY` shows it), or give this node its own \
+                 directories",
             );
             return Err(failure.in_setting("HOLDFAST_VOLUMES"));
         }
@@ -204,12 +204,12 @@ impl Folders {
                 }
                 FolderContents::Remains => return Err(format!("{}: {REMAINS}", surveyed.path)),
                 FolderContents::Formatted { drive, .. } => {
-                    return Err(format!("{} is formatted already, as {drive}", surveyed.path));
+                    return Err(format!("{} is already formatted as drive {drive}", surveyed.path));
                 }
             }
         }
         for path in &self.paths {
-            make(path).map_err(|error| format!("make {path}: {error}"))?;
+            make(path).map_err(|error| format!("cannot create {path}: {error}"))?;
             let disk = RealDisk::new(path).map_err(|error| error.to_string())?;
             replace_file(&disk, PROPOSED, &document.bytes).map_err(|error| error.to_string())?;
         }
@@ -253,7 +253,7 @@ impl Folders {
     ) -> Result<(), String> {
         let _alone = self.alone();
         if survey_folder(path) != FolderContents::Blank {
-            return Err(format!("format drive {path}: it is not blank"));
+            return Err(format!("cannot format drive {path}: it is not empty"));
         }
         let disk = RealDisk::new(path).map_err(|error| error.to_string())?;
         replace_file(&disk, LAYOUT, &document.bytes).map_err(|error| error.to_string())?;
@@ -290,7 +290,7 @@ impl Folders {
             file.sync_all()?;
             fs::remove_file(&trial)
         };
-        write().map_err(|error| format!("write to {path}: {error}"))
+        write().map_err(|error| format!("cannot write to {path}: {error}"))
     }
 
     /// The folders where no new drive may be made. When a person ordered one, the location of the last drive does not
@@ -319,13 +319,14 @@ impl Folders {
     pub fn set_aside(&self, path: &str) -> Result<(), String> {
         let _alone = self.alone();
         let failed =
-            |error: std::io::Error| format!("set the files of drive {path} aside: {error}");
+            |error: std::io::Error| format!("cannot move the files of drive {path} aside: {error}");
         let root = Path::new(path);
         let aside = root.join(ASIDE);
         let free = (1..=ASIDE_MAX).map(|n| aside.join(n.to_string())).find(|to| !to.exists());
         let to = free.ok_or_else(|| {
             format!(
-                "{path}/{ASIDE} is full; look through it and move elsewhere what is still needed"
+                "{path}/{ASIDE} is full; review its contents and move anything that is still \
+                 needed elsewhere"
             )
         })?;
         let mut names = Vec::new();
@@ -336,7 +337,7 @@ impl Folders {
                 names.push(name);
             } else if !HARMLESS.contains(&text.as_str()) {
                 return Err(format!(
-                    "set the files of drive {path} aside: {text} is not a drive's"
+                    "cannot move the files of drive {path} aside: {text} is not a drive file"
                 ));
             }
         }
@@ -364,7 +365,7 @@ impl Folders {
             let written = RealDisk::new(&surveyed.path)
                 .and_then(|disk| replace_file(&disk, LAYOUT, &document.bytes));
             if let Err(error) = written {
-                tracing::warn!(path = surveyed.path, %error, "write the layout");
+                tracing::warn!(path = surveyed.path, %error, "cannot write the layout");
             }
         }
     }
@@ -407,7 +408,7 @@ impl Folders {
             Some((slot.drive, set.index))
         });
         let Some((drive, set)) = of_this_folder else {
-            return Err(format!("format drive {path}: the layout has no drive there"));
+            return Err(format!("cannot format drive {path}: the layout has no drive there"));
         };
         let identity = Identity {
             drive,
@@ -432,12 +433,16 @@ fn take_buckets(path: &str) -> Result<(), FatalError> {
         Ok(()) => Ok(()),
         // A full disk may keep no folders, and its drive serves nevertheless. Beside its files they do no harm.
         Err(error) if is_drive => {
-            tracing::warn!(path, %error, "take the folders that ask for buckets");
+            tracing::warn!(path, %error, "cannot turn empty directories into buckets");
             Ok(())
         }
         Err(error) => Err(FatalError::new(
-            format!("use drive {path}: take the folders that ask for buckets: {error}"),
-            "let this user write there, or remove the empty folders and make the buckets with an S3 client",
+            format!(
+                "cannot use drive {path}: its empty directories cannot be turned into buckets: \
+                 {error}"
+            ),
+            "give this user write access there, or remove the empty directories and create the \
+             buckets with an S3 client",
         )),
     }
 }

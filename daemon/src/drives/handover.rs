@@ -84,21 +84,21 @@ fn hand_over(
             && store.is_none()
             && let FolderContents::Unusable(why) = survey_folder(&folder.to_string_lossy())
         {
-            strange.push(format!("use drive {}: {why}", folder.display()));
+            strange.push(format!("cannot use drive {}: {why}", folder.display()));
             continue;
         }
         open_way(folder, user);
         if is_others {
             let (path, id) = (folder.display(), user.uid.as_raw());
             log_lines.push(match give(folder, user) {
-                Ok(()) => format!("{path} belongs to user {id} now, with all that is in it"),
-                Err(error) => format!("give {path} to user {id}: {error}"),
+                Ok(()) => format!("{path} and its contents are now owned by user {id}"),
+                Err(error) => format!("cannot change the owner of {path} to user {id}: {error}"),
             });
         }
     }
     // Without a drive the node ends. Root tells why, for the user may not see what is there.
     match strange.first().filter(|_| strange.len() == folders.len()) {
-        Some(line) => Err(FatalError::of_line(line, "give the drive a folder of its own")),
+        Some(line) => Err(FatalError::of_line(line, "give the drive a dedicated directory")),
         None => Ok(log_lines),
     }
 }
@@ -208,7 +208,7 @@ mod tests {
         assert_eq!(owner("closed/drive/log/1"), 0, "nobody looked into the folder");
 
         fs::create_dir_all(at("minio/.minio.sys")).expect("made");
-        let refused = start(&at("minio")).expect_err("it is no drive");
+        let refused = start(&at("minio")).expect_err("it is not a Holdfast drive");
         assert!(refused.cause.contains(".minio.sys"), "{refused}");
         assert_eq!((owner("minio"), owner("minio/.minio.sys")), (0, 0));
     }

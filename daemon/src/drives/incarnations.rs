@@ -201,8 +201,9 @@ impl Incarnations {
         let is_new = self.known().unnoted.insert(point.to_owned());
         if is_new && needs_note(point) {
             tracing::warn!(
-                "nothing says that a disk belongs at {0}, so that a start without it may take the folder for a new drive: add a \
-                 line to /etc/fstab, or let this user write to /var/lib/holdfast ({error})",
+                "there is no record that a disk belongs at {0}, so starting without the disk \
+                 could format the directory as a new drive; add an entry to /etc/fstab, or let \
+                 this user write to /var/lib/holdfast ({error})",
                 point.display()
             );
         }
@@ -293,7 +294,7 @@ impl Incarnations {
         }
         // No drive is formatted yet. The file is written with the next change, or the next look of the reconciler.
         self.known().is_dirty = true;
-        why.map_or(Ok(()), |why| Err(format!("keep how often drives were opened: {why}")))
+        why.map_or(Ok(()), |why| Err(format!("cannot save the drives' open counts: {why}")))
     }
 }
 

@@ -59,7 +59,7 @@ fn open(
         clock,
     };
     start_supervisor(config).map_err(|error| {
-        FatalError::new(error.to_string(), "raise the limit of threads of this user (`ulimit -u`)")
+        FatalError::new(error.to_string(), "raise this user's thread limit (`ulimit -u`)")
     })
 }
 
@@ -131,7 +131,7 @@ impl DriveOpener<'_> {
             // Disks may have been mounted since the process began.
             known.read(folders.paths());
             if let Err(why) = folders.commit(&wanted, me) {
-                tracing::warn!("format drives: {why}");
+                tracing::warn!("cannot format the drives: {why}");
             }
             folders.survey()
         };
@@ -143,7 +143,9 @@ impl DriveOpener<'_> {
         let drives =
             open(layout, me, &surveyed, arbiters, clock, faults, incarnations, self.sizes)?;
         if !drives.opened(OPEN_TIMEOUT).await {
-            tracing::warn!("some drives are still being opened; they join when they are");
+            tracing::warn!(
+                "some drives are still being opened; they will join when they are ready"
+            );
         }
         startup.folders.release();
         for facts in drives.drives(OPEN_TIMEOUT).await {

@@ -268,31 +268,31 @@ impl DrivePath<'_> {
     fn tell_exchange(&self) -> FatalError {
         FatalError::new(
             format!(
-                "this container had a drive there, in {} of a disk, and now has the empty folder {} of the host",
+                "this container used to have a drive there, in {} on a disk, but now has the \
+                 empty host directory {}",
                 self.was_lent.as_deref().unwrap_or_default(),
                 self.ground.within
             ),
-            "mount the disk at the host and start the container again; if an empty store is meant, make the container \
-             anew (`docker compose up --force-recreate`)",
+            "mount the disk on the host and restart the container; if you want an empty store, \
+             recreate the container (`docker compose up --force-recreate`)",
         )
     }
 
     /// `has_engine` says that an engine makes the container, with all that is mounted there.
     fn tell(&self, why: Objection, has_engine: bool) -> FatalError {
         // What an engine mounts stands in no fstab.
-        let unplanned = if has_engine { "" } else { " (/etc/fstab has no line for it)" };
+        let unplanned = if has_engine { "" } else { " (/etc/fstab has no entry for it)" };
         let (what, mut cure) = match why {
             Objection::Closed(failure) if self.ground.is_own() => return failure,
             Objection::Exchanged => return self.tell_exchange(),
             Objection::Closed(failure) => (
-                format!("nothing is mounted there{unplanned}, and this user may not write there"),
-                format!("mount a drive there; if the folder itself is meant, {}", failure.cure),
+                format!("nothing is mounted there{unplanned}, and this user cannot write there"),
+                format!("mount a drive there; to use the directory itself, {}", failure.cure),
             ),
             Objection::ExpectedMount(expected) => tell_expected(&expected, unplanned),
             Objection::Elsewhere => {
                 let on = self.ground.point.display();
-                let what =
-                    format!("its disk is missing{unplanned}, and the folder is one of {on}");
+                let what = format!("its disk is missing{unplanned}, and the directory is on {on}");
                 (what, "mount it".to_owned())
             }
             Objection::System => (
@@ -301,7 +301,8 @@ impl DrivePath<'_> {
             ),
             Objection::Shared => (
                 format!(
-                    "no disk is mounted there{unplanned}: it is a folder of {}, where other drives of this node belong, too",
+                    "no disk is mounted there{unplanned}: it is a directory on {}, which other \
+                     drives of this node also use",
                     self.ground.point.display()
                 ),
                 allowed(
@@ -309,26 +310,28 @@ impl DrivePath<'_> {
                 ),
             ),
             Objection::Lent => (
-                format!("it is the folder {} of the host, not a disk", self.ground.within),
+                format!("it is the host directory {}, not a disk", self.ground.within),
                 allowed("mount a drive there"),
             ),
             Objection::Passing => (
-                "no volume is mounted there, and what a container keeps in its own layer vanishes with it"
+                "no volume is mounted there, and data in a container's writable layer is lost \
+                 when the container is removed"
                     .to_owned(),
                 allowed("mount a drive there"),
             ),
         };
         if has_engine {
             cure = format!(
-                "start the container with a volume (`-v holdfast-data:{0}`) or, when it is mounted at the host, with a \
-                 disk (`-v /mnt/DISK:{0}`); or {cure}",
+                "start the container with a volume (`-v holdfast-data:{0}`) or with a disk that \
+                 is mounted on the host (`-v /mnt/DISK:{0}`); or {cure}",
                 self.path
             );
         }
         if self.past.is_there() {
             cure = format!(
-                "{cure}; the drive serves as soon as its file system is mounted, and a new one takes its place only when one is \
-                 mounted there or `adminctl drive replace` orders it"
+                "{cure}; the drive comes online as soon as its file system is mounted, and is \
+                 replaced only when a new disk is mounted there or you run `adminctl drive \
+                 replace`"
             );
         }
         if let Some(hint) = permissions::hidden_from_services(Path::new(self.path)) {
@@ -347,9 +350,9 @@ fn tell_expected(expected: &ExpectedMount, unplanned: &str) -> (String, String) 
         None if unplanned.is_empty() => (String::new(), "mount the disk there".to_owned()),
         None => (unplanned.to_owned(), "add one, and mount the disk there".to_owned()),
     };
-    let was = if note.is_some() { ", where a drive was" } else { "" };
+    let was = if note.is_some() { ", where a drive used to be" } else { "" };
     if let Some(note) = note {
-        cure = format!("{cure}; if none belongs there any more, remove {}", note.display());
+        cure = format!("{cure}; if no drive belongs there any more, remove {}", note.display());
     }
     (format!("nothing is mounted at {point}{place}{was}"), cure)
 }
@@ -453,8 +456,8 @@ pub(crate) fn check_distinct(paths: &[String]) -> Result<(), FatalError> {
         let Ok(found) = fs::metadata(path) else { continue };
         if let Some(first) = known.insert((found.dev(), found.ino()), path) {
             let failure = FatalError::new(
-                format!("use drives {first} and {path}: they are the same folder"),
-                "name each drive once, and check links and mounts",
+                format!("cannot use drives {first} and {path}: they are the same directory"),
+                "list each drive only once, and check for symlinks and bind mounts",
             );
             return Err(failure.in_setting("HOLDFAST_VOLUMES"));
         }

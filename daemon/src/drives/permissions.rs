@@ -102,28 +102,29 @@ fn tell(folder: &Path, obstacle: &Obstacle, (user, group): (u32, u32)) -> FatalE
     let (cause, mut cure) = match obstacle {
         Obstacle::Hidden(above) => {
             let above = above.display();
-            let cure = format!("let it pass: `chmod a+x {above}`");
-            (format!("permission denied: user {name} may not look into {above}"), cure)
+            let cure = format!("allow access: `chmod a+x {above}`");
+            (format!("permission denied: user {name} cannot access {above}"), cure)
         }
         Obstacle::Owner(owner) => (
             format!(
-                "permission denied: it belongs to {}, and this process runs as {name}",
+                "permission denied: it is owned by {}, but this process runs as {name}",
                 users.name_of(*owner)
             ),
-            format!("give it to {name}: `chown -R {user}:{group} {path}`"),
+            format!("make {name} the owner: `chown -R {user}:{group} {path}`"),
         ),
         Obstacle::Mode => (
-            format!("permission denied: its mode lets user {name} not write there"),
-            format!("let it: `chmod -R u+rwX {path}`"),
+            format!("permission denied: its mode does not allow user {name} to write"),
+            format!("allow writing: `chmod -R u+rwX {path}`"),
         ),
         Obstacle::Absent => (
-            format!("permission denied: it is not there, and user {name} may not make it"),
-            format!("make it: `mkdir -p {path} && chown {user}:{group} {path}`"),
+            format!("permission denied: it does not exist, and user {name} cannot create it"),
+            format!("create it: `mkdir -p {path} && chown {user}:{group} {path}`"),
         ),
         Obstacle::ReadOnly => (
             "its file system is read-only".to_owned(),
             format!(
-                "see why (`dmesg`), then make it writable: `mount -o remount,rw {path}`, or mount it without `ro`"
+                "find the cause (`dmesg`), then make it writable: `mount -o remount,rw {path}`, \
+                 or mount it without `ro`"
             ),
         ),
     };
@@ -143,7 +144,8 @@ pub(crate) fn hidden_from_services(path: &Path) -> Option<String> {
 fn setting_that_hides(path: &Path) -> Option<String> {
     let (above, setting) = HIDDEN.iter().find(|(above, _)| path.starts_with(above))?;
     Some(format!(
-        "a service does not see {above} as it is: say `{setting}=no` in its unit (`systemctl edit holdfast`)"
+        "systemd restricts the service's access to {above}: set `{setting}=no` in its unit \
+         (`systemctl edit holdfast`)"
     ))
 }
 
@@ -171,7 +173,7 @@ mod tests {
             }
         }
         let others = message(Obstacle::Owner(0));
-        assert!(others.contains("it belongs to root, and this process runs as "), "{others}");
+        assert!(others.contains("it is owned by root, but this process runs as "), "{others}");
         let home = setting_that_hides(Path::new("/home/disks/d1")).expect("hidden");
         assert!(home.contains("ProtectHome=no"), "{home}");
         assert_eq!(setting_that_hides(Path::new("/homes/d1")), None);

@@ -29,7 +29,7 @@ pub fn load(folders: &Folders) -> Vec<QuarantineRow> {
 pub fn keep(folders: &Folders, rows: &[QuarantineRow]) -> Result<(), String> {
     let bytes = serde_json::to_vec(rows).map_err(|error| error.to_string())?;
     match folders.keep(QUARANTINE, &bytes) {
-        (0, Some(why)) => Err(format!("keep the record of what cannot be restored: {why}")),
+        (0, Some(why)) => Err(format!("cannot save the quarantine list: {why}")),
         _ => Ok(()),
     }
 }

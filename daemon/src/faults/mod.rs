@@ -74,7 +74,7 @@ impl Faults {
 
     /// Those whose control files lie in `folder`.
     fn watching(folder: PathBuf) -> Arc<Self> {
-        tracing::warn!(folder = %folder.display(), "faults may be brought about in this process");
+        tracing::warn!(folder = %folder.display(), "fault injection is enabled in this process");
         let faults = Arc::new(Self { folder: Some(folder), ..Self::default() });
         let watched = Arc::downgrade(&faults);
         std::thread::spawn(move || {
@@ -126,9 +126,9 @@ impl Faults {
             switch.0.store(wanted, Ordering::Relaxed);
             let confirmed = if wanted { fs::write(&seen, "") } else { fs::remove_file(&seen) };
             if let Err(error) = confirmed {
-                tracing::debug!(%error, "tell that a fault was seen");
+                tracing::debug!(%error, "cannot acknowledge an injected fault");
             }
-            tracing::warn!(name, wanted, "a fault was told");
+            tracing::warn!(name, wanted, "a fault was injected");
         }
     }
 

@@ -7,12 +7,13 @@ use http::request::Parts;
 use super::MetricsPage;
 
 /// What is told of a request that is not root's.
-const CURE: &str = "Send the token that `adminctl metrics token` prints, or `mc admin prometheus generate ALIAS`, as \
-                    `Authorization: Bearer TOKEN`; or sign the request with root's keys";
+const CURE: &str = "Send the token from `adminctl metrics token` or `mc admin prometheus \
+                    generate ALIAS` as `Authorization: Bearer TOKEN`, or sign the request with \
+                    the root credentials";
 
 /// What is told besides, of a page that names buckets, and of others.
 const NAMES_BUCKETS: &str =
-    "These metrics name buckets: HOLDFAST_METRICS does not make them public.";
+    "These metrics contain bucket names, so HOLDFAST_METRICS does not make them public.";
 const CAN_BE_PUBLIC: &str = "Or set HOLDFAST_METRICS=public on every node.";
 
 /// Decides who may read metrics.
@@ -42,6 +43,6 @@ impl MetricsAccess {
         }
         let Err(why) = self.gateway.caller(parts).await else { return Ok(()) };
         let more = if names_buckets { NAMES_BUCKETS } else { CAN_BE_PUBLIC };
-        Err(format!("refused: {why}\nMetrics are for root. {CURE}. {more}\n"))
+        Err(format!("refused: {why}\nMetrics require authentication. {CURE}. {more}\n"))
     }
 }

@@ -28,7 +28,7 @@ pub fn families(
         Some((set.index.0.into(), &seat.facts))
     });
     let mut all = vec![
-        MetricFamily::gauge("holdfast_ready", "1 while the node takes requests.")
+        MetricFamily::gauge("holdfast_ready", "1 if the node is ready for requests.")
             .alone(load.is_ready),
     ];
     all.extend(of_peers(sources));
@@ -39,11 +39,12 @@ pub fn families(
     all.push(
         MetricFamily::gauge(
             "holdfast_quarantine_versions",
-            "Versions with too few good shards on all drives together, on record at this node.",
+            "Object versions that this node has quarantined because too few intact shards remain.",
         )
         .alone(versions),
     );
-    let help = "Versions that were not entered, for the record was full.";
+    let help =
+        "Object versions that could not be quarantined because the quarantine list was full.";
     all.push(MetricFamily::counter("holdfast_quarantine_refused_total", help).alone(refused));
     all
 }
@@ -52,18 +53,15 @@ fn of_peers(sources: &MetricSources) -> Vec<MetricFamily> {
     let peers =
         || sources.peers.iter().map(|peer| (labels([("peer", authority_of(peer.name()))]), peer));
     vec![
-        MetricFamily::gauge("holdfast_peer_up", "1 while this node is connected to the other.")
+        MetricFamily::gauge("holdfast_peer_up", "1 if this node is connected to the peer.")
             .with(peers().map(|(of, peer)| (of, peer.is_up()))),
         MetricFamily::counter(
             "holdfast_peer_received_bytes_total",
-            "Bytes that came as answers from it.",
+            "Response bytes received from the peer.",
         )
         .with(peers().map(|(of, peer)| (of, peer.traffic().received_bytes()))),
-        MetricFamily::counter(
-            "holdfast_peer_sent_bytes_total",
-            "Bytes that went there as requests.",
-        )
-        .with(peers().map(|(of, peer)| (of, peer.traffic().sent_bytes()))),
+        MetricFamily::counter("holdfast_peer_sent_bytes_total", "Request bytes sent to the peer.")
+            .with(peers().map(|(of, peer)| (of, peer.traffic().sent_bytes()))),
     ]
 }
 
@@ -89,25 +87,32 @@ fn of_sets(view: Option<&ClusterView>, own: &[(u32, &DriveFacts)]) -> Vec<Metric
     }
     let left = |failures: Option<u32>| failures.map_or(STOPPED, f64::from);
     vec![
-        MetricFamily::gauge("holdfast_set_drives", "Drives of the set.")
+        MetricFamily::gauge("holdfast_set_drives", "Drives in the erasure set.")
             .with(each(sets, |set| set.drives)),
-        MetricFamily::gauge("holdfast_set_drives_serving", "Those that serve.")
-            .with(each(sets, |set| set.drives_serving)),
-        MetricFamily::gauge("holdfast_set_drives_rebuilding", "Those that are being rebuilt.")
-            .with(each(sets, |set| set.drives_rebuilding)),
+        MetricFamily::gauge(
+            "holdfast_set_drives_serving",
+            "Drives in the erasure set that are online.",
+        )
+        .with(each(sets, |set| set.drives_serving)),
+        MetricFamily::gauge(
+            "holdfast_set_drives_rebuilding",
+            "Drives in the erasure set that are being rebuilt.",
+        )
+        .with(each(sets, |set| set.drives_rebuilding)),
         MetricFamily::gauge(
             "holdfast_set_write_failures_left",
-            "Drives that may still fail while writes go on; -1 when they have stopped.",
+            "Further drive failures that writes tolerate; -1 if writes have stopped.",
         )
         .with(each(sets, |set| left(set.write_failures_left))),
         MetricFamily::gauge(
             "holdfast_set_read_failures_left",
-            "Drives that may still fail while reads go on; -1 when they have stopped.",
+            "Further drive failures that reads tolerate; -1 if reads have stopped.",
         )
         .with(each(sets, |set| left(set.read_failures_left))),
         MetricFamily::gauge(
             "holdfast_set_versions_at_risk",
-            "Versions and parts that lack a shard: all of them while a drive is away or being rebuilt.",
+            "Versions and parts that lack a shard. Counts all of them while a drive is offline \
+             or being rebuilt.",
         )
         .with(each(sets, |set| at_risk(set, own)).filter_map(|(of, risk)| Some((of, risk?)))),
     ]
@@ -120,17 +125,26 @@ fn of_healing(sources: &MetricSources) -> Vec<MetricFamily> {
         heal.workers.iter().map(move |worker| (of(worker), figure(worker)))
     };
     vec![
-        MetricFamily::counter("holdfast_heal_items_total", "Items that a worker has worked off.")
-            .with(workers(|worker| worker.done.number())),
+        MetricFamily::counter(
+            "holdfast_heal_items_total",
+            "Items that the heal worker has processed.",
+        )
+        .with(workers(|worker| worker.done.number())),
         MetricFamily::gauge(
             "holdfast_heal_items_left",
-            "Items that it left for later in its last pass.",
+            "Items that the heal worker deferred in its last pass.",
         )
         .with(workers(|worker| worker.left.number())),
-        MetricFamily::gauge("holdfast_heal_failing", "1 when its last pass met an error.")
-            .with(workers(|worker| (!worker.error.is_empty()).number())),
-        MetricFamily::gauge("holdfast_rebuild_paused", "1 while an operator holds rebuilds.")
-            .alone(heal.paused),
+        MetricFamily::gauge(
+            "holdfast_heal_failing",
+            "1 if the heal worker's last pass had an error.",
+        )
+        .with(workers(|worker| (!worker.error.is_empty()).number())),
+        MetricFamily::gauge(
+            "holdfast_rebuild_paused",
+            "1 while rebuilds are paused by an operator.",
+        )
+        .alone(heal.paused),
     ]
 }
 
@@ -157,7 +171,7 @@ fn of_rebuilds(views: &[RebuildView]) -> Vec<MetricFamily> {
             .with(each(|view| (!is_done(view)).number())),
         MetricFamily::gauge(
             "holdfast_rebuild_phase_ratio",
-            "How much of the rebuild's phase is done.",
+            "Completed fraction of the current rebuild phase.",
         )
         .with(each(|view| {
             let all = view.registers.max(view.seen).max(1);
@@ -165,7 +179,7 @@ fn of_rebuilds(views: &[RebuildView]) -> Vec<MetricFamily> {
         })),
         MetricFamily::counter(
             "holdfast_rebuild_restored_bytes_total",
-            "Bytes that it brought to the drive.",
+            "Bytes that the rebuild has restored to the drive.",
         )
         .with(each(|view| view.bytes.number())),
     ]

@@ -52,33 +52,36 @@ fn of_drives(sources: &MetricSources, seats: &[SeatFigures]) -> Vec<MetricFamily
     vec![
         MetricFamily::gauge(
             "holdfast_drive_info",
-            "1; the labels name the drive at a path and its set.",
+            "Always 1. The labels identify the drive at a path and its erasure set.",
         )
         .with(info),
         MetricFamily::gauge(
             "holdfast_drive_state",
-            "1 for the state that the drive is in, 0 for others.",
+            "1 for the drive's current state, 0 for the other states.",
         )
         .with(states),
-        MetricFamily::gauge("holdfast_drive_capacity_bytes", "Bytes of its file system.")
-            .with(serving(seats, |drive| drive.facts.capacity_bytes)),
-        MetricFamily::gauge("holdfast_drive_used_bytes", "Live bytes of shards.")
+        MetricFamily::gauge(
+            "holdfast_drive_capacity_bytes",
+            "Size of the drive's file system in bytes.",
+        )
+        .with(serving(seats, |drive| drive.facts.capacity_bytes)),
+        MetricFamily::gauge("holdfast_drive_used_bytes", "Bytes used by live shards.")
             .with(serving(seats, |drive| drive.facts.used_bytes)),
-        MetricFamily::gauge("holdfast_drive_free_bytes", "Bytes that new objects may take.")
+        MetricFamily::gauge("holdfast_drive_free_bytes", "Bytes available for new objects.")
             .with(serving(seats, |drive| drive.facts.free_bytes)),
         MetricFamily::gauge(
             "holdfast_drive_versions",
-            "Versions and parts that it has a record of.",
+            "Object versions and parts recorded on the drive.",
         )
         .with(serving(seats, |drive| drive.facts.registers)),
         MetricFamily::gauge(
             "holdfast_drive_repairs",
-            "Versions that it knows to lack shards somewhere.",
+            "Object versions that the drive knows to lack shards on other drives.",
         )
         .with(serving(seats, |drive| drive.facts.repairs)),
         MetricFamily::gauge(
             "holdfast_drive_requests_waiting",
-            "Requests that wait for a look-up or room.",
+            "Requests waiting for a lookup or for buffer space.",
         )
         .with(serving(seats, |drive| drive.waiting)),
     ]
@@ -88,7 +91,7 @@ fn of_devices(seats: &[SeatFigures]) -> Vec<MetricFamily> {
     let open = || seats.iter().filter(|seat| seat.drive.is_some());
     let mut times = MetricFamily::histogram(
         "holdfast_drive_call_seconds",
-        "Time that the drive's threads waited for its device.",
+        "Time that the drive's threads spent waiting for the device.",
     );
     let seconds_max: Vec<f64> = CALL_BOUNDS.map(|power| (1_u64 << power) as f64 / MICROS).collect();
     for seat in open() {
@@ -102,25 +105,22 @@ fn of_devices(seats: &[SeatFigures]) -> Vec<MetricFamily> {
     }
     vec![
         times,
-        MetricFamily::gauge("holdfast_drive_calls_in_flight", "Calls to its device under way.")
+        MetricFamily::gauge("holdfast_drive_calls_in_flight", "Device I/O calls in flight.")
             .with(open().map(|seat| (of_path(&seat.facts.path), seat.calls.under_way))),
         MetricFamily::gauge(
             "holdfast_drive_queue_length",
-            "Jobs that wait for one of its threads.",
+            "Jobs waiting for one of the drive's I/O threads.",
         )
         .with(open().map(|seat| (of_path(&seat.facts.path), seat.queue))),
-        MetricFamily::counter("holdfast_drive_flushes_total", "Flushes of its device.")
+        MetricFamily::counter("holdfast_drive_flushes_total", "Device flushes.")
             .with(serving(seats, |drive| drive.facts.syncs)),
         MetricFamily::counter(
             "holdfast_drive_errors_total",
-            "Reads, writes and flushes that its device failed since the drive was opened.",
+            "Failed device reads, writes and flushes since the drive was opened.",
         )
         .with(serving(seats, |drive| drive.errors)),
-        MetricFamily::gauge(
-            "holdfast_drive_bad_sectors",
-            "Sectors that its device does not give back.",
-        )
-        .with(serving(seats, |drive| drive.bad_sectors)),
+        MetricFamily::gauge("holdfast_drive_bad_sectors", "Unreadable sectors on the device.")
+            .with(serving(seats, |drive| drive.bad_sectors)),
     ]
 }
 
@@ -128,17 +128,17 @@ fn of_logs(seats: &[SeatFigures]) -> Vec<MetricFamily> {
     vec![
         MetricFamily::counter(
             "holdfast_log_batches_total",
-            "Batches written since the drive was made.",
+            "Log batches written since the drive was formatted.",
         )
         .with(serving(seats, |drive| drive.log.batches)),
         MetricFamily::gauge(
             "holdfast_log_waiting_bytes",
-            "Bytes of records that wait to be written.",
+            "Bytes of log records waiting to be written.",
         )
         .with(serving(seats, |drive| drive.log.waiting_bytes)),
-        MetricFamily::gauge("holdfast_log_segments", "Segments of the log, free ones included.")
+        MetricFamily::gauge("holdfast_log_segments", "Log segments, including free ones.")
             .with(serving(seats, |drive| drive.log.segments)),
-        MetricFamily::gauge("holdfast_log_free_segments", "Segments in which nothing lives.")
+        MetricFamily::gauge("holdfast_log_free_segments", "Log segments without live data.")
             .with(serving(seats, |drive| drive.log.free_segments)),
     ]
 }
@@ -147,17 +147,23 @@ fn of_indexes(seats: &[SeatFigures]) -> Vec<MetricFamily> {
     vec![
         MetricFamily::gauge(
             "holdfast_index_memtable_bytes",
-            "Bytes of records that are in no run yet.",
+            "Bytes of records not yet written to a sorted run.",
         )
         .with(serving(seats, |drive| drive.index.memtable_bytes)),
-        MetricFamily::gauge("holdfast_index_runs", "Sorted runs.")
+        MetricFamily::gauge("holdfast_index_runs", "Sorted runs in the drive's index.")
             .with(serving(seats, |drive| drive.index.runs)),
-        MetricFamily::gauge("holdfast_index_run_bytes", "Bytes of the runs on the drive.")
+        MetricFamily::gauge("holdfast_index_run_bytes", "Bytes of sorted runs on the drive.")
             .with(serving(seats, |drive| drive.index.run_bytes)),
-        MetricFamily::gauge("holdfast_index_cached_bytes", "Bytes of the runs in memory.")
-            .with(serving(seats, |drive| drive.index.cached_bytes)),
-        MetricFamily::counter("holdfast_index_faults_total", "Times that an index was set aside.")
-            .with(serving(seats, |drive| drive.facts.index_faults)),
+        MetricFamily::gauge(
+            "holdfast_index_cached_bytes",
+            "Bytes of sorted runs cached in memory.",
+        )
+        .with(serving(seats, |drive| drive.index.cached_bytes)),
+        MetricFamily::counter(
+            "holdfast_index_faults_total",
+            "Times that the index was discarded after a fault.",
+        )
+        .with(serving(seats, |drive| drive.facts.index_faults)),
     ]
 }
 
@@ -167,18 +173,21 @@ fn of_scrubs(seats: &[SeatFigures]) -> Vec<MetricFamily> {
         Some((of_path(&seat.facts.path), pass.finished_at as f64 / MICROS))
     });
     vec![
-        MetricFamily::gauge("holdfast_scrub_paused", "1 while an operator holds the scrub.")
+        MetricFamily::gauge("holdfast_scrub_paused", "1 while the scrub is paused by an operator.")
             .with(serving(seats, |drive| drive.scrub.paused)),
-        MetricFamily::gauge("holdfast_scrub_left_bytes", "Bytes that this pass has not read yet.")
-            .with(serving(seats, |drive| drive.scrub.owed.bytes + drive.scrub.runs_left)),
+        MetricFamily::gauge(
+            "holdfast_scrub_left_bytes",
+            "Bytes that the current scrub pass has not read yet.",
+        )
+        .with(serving(seats, |drive| drive.scrub.owed.bytes + drive.scrub.runs_left)),
         MetricFamily::gauge(
             "holdfast_scrub_rotten_shards",
-            "Shards found rotten in this pass or the last.",
+            "Corrupt shards found in the current or last scrub pass.",
         )
         .with(serving(seats, |drive| drive.scrub.pass.found)),
         MetricFamily::gauge(
             "holdfast_scrub_complete_timestamp_seconds",
-            "When a pass last ended that had read every live byte; not there before the first.",
+            "End time of the last complete scrub pass. Absent until the first one ends.",
         )
         .with(complete),
     ]

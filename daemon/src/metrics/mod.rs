@@ -174,7 +174,7 @@ impl Metrics {
             return text_response(StatusCode::FORBIDDEN, why);
         }
         let Ok(_place) = self.scrapes.try_acquire() else {
-            let why = format!("{SCRAPES_MAX} scrapes are under way: try again\n");
+            let why = format!("{SCRAPES_MAX} scrapes are already in progress; retry later\n");
             return text_response(StatusCode::SERVICE_UNAVAILABLE, why);
         };
         let families = match page {
@@ -186,8 +186,8 @@ impl Metrics {
             MetricsPage::MinioBuckets => minio::of_all_buckets(&self.sources, &self.gateway).await,
             MetricsPage::MinioCluster => minio::of_cluster(&self.sources, &self.gateway).await,
             MetricsPage::Unknown => {
-                let why = "Version 3 of MinIO's metrics is not there. Scrape /minio/v2/metrics/cluster, or \
-                           /_metrics on every node.\n";
+                let why = "MinIO metrics version 3 is not supported. Scrape \
+                           /minio/v2/metrics/cluster, or /_metrics on every node.\n";
                 return text_response(StatusCode::NOT_FOUND, why.to_owned());
             }
         };

@@ -95,23 +95,29 @@ fn open_descriptors() -> u64 {
 pub fn families(sources: &MetricSources, process: &ProcessFigures) -> Vec<MetricFamily> {
     let version = labels([("version", env!("CARGO_PKG_VERSION"))]);
     vec![
-        MetricFamily::gauge("holdfast_build_info", "1; the label names the version.")
+        MetricFamily::gauge("holdfast_build_info", "Always 1. The label contains the version.")
             .with([(version, true)]),
-        MetricFamily::gauge("holdfast_process_start_time_seconds", "When the process began.")
-            .alone(sources.began_at as f64 / 1e6),
-        MetricFamily::counter("holdfast_process_cpu_seconds_total", "Time of processors.")
-            .alone(process.cpu_seconds),
+        MetricFamily::gauge(
+            "holdfast_process_start_time_seconds",
+            "Start time of the process in seconds since the Unix epoch.",
+        )
+        .alone(sources.began_at as f64 / 1e6),
+        MetricFamily::counter(
+            "holdfast_process_cpu_seconds_total",
+            "CPU time of the process in seconds.",
+        )
+        .alone(process.cpu_seconds),
         MetricFamily::gauge("holdfast_process_threads", "Threads.").alone(process.threads),
-        MetricFamily::gauge("holdfast_process_resident_memory_bytes", "Bytes in memory.")
+        MetricFamily::gauge("holdfast_process_resident_memory_bytes", "Resident memory in bytes.")
             .alone(process.resident_bytes),
         MetricFamily::gauge(
             "holdfast_process_max_memory_bytes",
-            "Memory that the node plans with.",
+            "Memory budget of the node in bytes.",
         )
         .alone(sources.sizes.current().machine.memory_bytes),
-        MetricFamily::gauge("holdfast_process_open_fds", "Open descriptors.")
+        MetricFamily::gauge("holdfast_process_open_fds", "Open file descriptors.")
             .alone(process.open_files),
-        MetricFamily::gauge("holdfast_process_max_fds", "Descriptors that may be open.")
+        MetricFamily::gauge("holdfast_process_max_fds", "Limit on open file descriptors.")
             .alone(process.open_files_max),
     ]
 }

@@ -43,32 +43,35 @@ pub fn families(sources: &MetricSources, load: &ListenerLoad) -> Vec<MetricFamil
         [("connections", load.refused_connections), ("load", sources.activity.slowed_down())];
     let refused = refused.map(|(reason, count)| (labels([("reason", reason)]), count));
     vec![
-        MetricFamily::counter(
-            "holdfast_s3_requests_total",
-            "Requests that have ended, by outcome.",
-        )
-        .with(outcomes),
-        MetricFamily::gauge("holdfast_s3_requests_in_flight", "Requests under way.")
+        MetricFamily::counter("holdfast_s3_requests_total", "Completed requests, by outcome.")
+            .with(outcomes),
+        MetricFamily::gauge("holdfast_s3_requests_in_flight", "Requests in flight.")
             .with(each(|counters| &counters.in_flight)),
-        MetricFamily::gauge("holdfast_s3_requests_max", "Requests worked on at a time; more wait.")
-            .alone(sources.sizes.current().requests),
-        MetricFamily::counter("holdfast_s3_refused_total", "Requests refused for lack of room.")
-            .with(refused),
-        MetricFamily::counter("holdfast_s3_received_bytes_total", "Bytes of the requests' bodies.")
+        MetricFamily::gauge(
+            "holdfast_s3_requests_max",
+            "Limit on concurrent requests. Further requests are queued.",
+        )
+        .alone(sources.sizes.current().requests),
+        MetricFamily::counter(
+            "holdfast_s3_refused_total",
+            "Requests rejected because the node was overloaded.",
+        )
+        .with(refused),
+        MetricFamily::counter("holdfast_s3_received_bytes_total", "Request body bytes received.")
             .with(each(|counters| &counters.received_bytes)),
-        MetricFamily::counter("holdfast_s3_sent_bytes_total", "Bytes of the responses' bodies.")
+        MetricFamily::counter("holdfast_s3_sent_bytes_total", "Response body bytes sent.")
             .with(each(|counters| &counters.sent_bytes)),
         times(
             MetricFamily::histogram(
                 "holdfast_s3_first_byte_seconds",
-                "Time until the response begins.",
+                "Time to the first byte of the response.",
             ),
             |counters| &counters.first_byte,
         ),
         times(
             MetricFamily::histogram(
                 "holdfast_s3_duration_seconds",
-                "Time until the response is gone.",
+                "Time until the response was completely sent.",
             ),
             |counters| &counters.duration,
         ),

@@ -39,28 +39,27 @@ fn find<'a>(set: &impl Fn(&str) -> Option<&'a str>, notes: &mut Vec<String>) -> 
     if !exporters.clone().any(|name| name == "otlp") {
         if let Some(other) = exporters.find(|name| *name != "none") {
             notes.push(format!(
-                "OTEL_TRACES_EXPORTER is {other}: spans leave by otlp alone, none are sent"
+                "OTEL_TRACES_EXPORTER is {other}, but only otlp is supported; no spans are sent"
             ));
         }
         return None;
     }
     if let Some(other) = either(set, "PROTOCOL").filter(|name| *name != "grpc") {
         notes.push(format!(
-            "OTEL_EXPORTER_OTLP_PROTOCOL is {other}: spans leave by gRPC alone, none are sent; set it to grpc and name \
-             the collector's port for it (4317)"
+            "OTEL_EXPORTER_OTLP_PROTOCOL is {other}, but only gRPC is supported, so no spans are \
+             sent; set it to grpc and use the collector's gRPC port (4317)"
         ));
         return None;
     }
     let endpoint = url(named, either(set, "INSECURE"));
     if !["http://", "https://"].iter().any(|scheme| endpoint.starts_with(scheme)) {
-        notes.push(format!(
-            "the collector {named} is not reached by http or https: no spans are sent"
-        ));
+        notes.push(format!("the collector {named} is not an http or https URL; no spans are sent"));
         return None;
     }
     if either(set, "CLIENT_CERTIFICATE").is_some() {
         notes.push(
-            "OTEL_EXPORTER_OTLP_CLIENT_CERTIFICATE is set: no certificate is shown to collectors"
+            "OTEL_EXPORTER_OTLP_CLIENT_CERTIFICATE is set, but client certificates are not \
+             supported"
                 .to_owned(),
         );
     }
@@ -85,7 +84,9 @@ fn url(named: &str, insecure: Option<&str>) -> String {
 fn sampling<'a>(set: &impl Fn(&str) -> Option<&'a str>, notes: &mut Vec<String>) -> Sampling {
     let (name, argument) = (set("OTEL_TRACES_SAMPLER"), set("OTEL_TRACES_SAMPLER_ARG"));
     Sampling::read(name, argument).unwrap_or_else(|cause| {
-        notes.push(format!("{cause}: all that clients do not decide themselves is traced"));
+        notes.push(format!(
+            "{cause}: every request is traced unless its client made a sampling decision"
+        ));
         Sampling::default()
     })
 }

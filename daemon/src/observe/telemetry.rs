@@ -74,7 +74,7 @@ pub fn start(env: &HashMap<String, String>, port: u16) -> Result<Telemetry, Fata
     let filter = set("HOLDFAST_LOG").unwrap_or(LOG_DEFAULT);
     let mut filter = EnvFilter::try_new(filter).map_err(|error| {
         FatalError::new(
-            format!("read HOLDFAST_LOG={filter}: {error}"),
+            format!("invalid HOLDFAST_LOG={filter}: {error}"),
             "set it to a level, or to levels by target: info,holdfast_engine=debug",
         )
     })?;
@@ -85,7 +85,7 @@ pub fn start(env: &HashMap<String, String>, port: u16) -> Result<Telemetry, Fata
         None | Some("text") => LogFormat::Text,
         Some("json") => LogFormat::Json,
         Some(other) => {
-            let cause = format!("read HOLDFAST_LOG_FORMAT={other}: it is no format");
+            let cause = format!("invalid HOLDFAST_LOG_FORMAT={other}: unknown format");
             return Err(FatalError::new(cause, "set it to text or json"));
         }
     };
@@ -222,7 +222,7 @@ impl Telemetry {
         if let Some(provider) = self.0
             && let Err(error) = provider.shutdown_with_timeout(FLUSH_TIMEOUT)
         {
-            eprintln!("holdfastd: send the last spans: {error}");
+            eprintln!("holdfastd: cannot send the last spans: {error}");
         }
     }
 }

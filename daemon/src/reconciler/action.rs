@@ -31,8 +31,8 @@ use crate::{
 };
 
 /// What is said of a drive that the cluster gave up.
-const REPLACED: &str = "it was replaced while it was away; `adminctl drive replace` sets its files aside and takes it in as \
-     a new drive";
+const REPLACED: &str = "it was replaced while it was offline; run `adminctl drive replace` to \
+                        move its files aside and add it as a new drive";
 
 /// What is to be done about a seat.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -105,8 +105,8 @@ impl ObservedState<'_> {
                 SeatAction::Fail { drive, state: DriveState::Offline, reason: reason.to_owned() }
             }
             (true, Some(drive), Some(DesiredState::Renew)) => {
-                let reason =
-                    "it is older than the other drives remember it: a new one takes its place";
+                let reason = "its data is older than the other drives expect, so it is being \
+                              replaced with a new drive";
                 SeatAction::Fail { drive, state: DriveState::Faulty, reason: reason.to_owned() }
             }
             (true, Some(drive), desired) => match self.layout.slot_of(drive) {
@@ -149,18 +149,18 @@ impl ObservedState<'_> {
             FolderContents::Formatted { cluster, .. } if self.is_late(*cluster) => {
                 fail(late_disks::tell(*cluster))
             }
-            FolderContents::Formatted { drive: there, .. } => {
-                fail(format!("drive {there} is in its folder now; mount the right file system"))
-            }
+            FolderContents::Formatted { drive: there, .. } => fail(format!(
+                "its directory now contains drive {there}; mount the correct file system"
+            )),
             FolderContents::Blank | FolderContents::Proposed(_) | FolderContents::Remains => {
                 let how = if self.is_covered {
                     "another disk was mounted over it"
                 } else {
                     "it was wiped"
                 };
-                fail(format!("{how} while it served; a new drive takes its place"))
+                fail(format!("{how} while it was online; it is being replaced with a new drive"))
             }
-            FolderContents::Missing(why) => fail(format!("it is not there any more: {why}")),
+            FolderContents::Missing(why) => fail(format!("it has disappeared: {why}")),
             // The device fails, which reads and writes will report.
             FolderContents::Unusable(_) => SeatAction::Nothing,
         }
@@ -221,29 +221,31 @@ impl ObservedState<'_> {
         if let Some((node, path)) = inventory.folder_of(drive, (self.me, &seat.path)) {
             let node = &self.layout.nodes[node.get()].url;
             return SeatAction::Explain(format!(
-                "drive {drive} is in this folder and in {node}{path}; a copy of a drive must never serve: take one of \
-                 them out"
+                "drive {drive} is both in this directory and in {node}{path}; a copy of a drive \
+                 must never be used, so remove one of them"
             ));
         }
         match (last == self.me, self.layout.slot_of(drive)) {
             (_, None) => SeatAction::Nothing,
             (true, Some((set, _))) if set.drives.len() == 1 => SeatAction::Explain(format!(
-                "drive {drive} has forgotten a part of what it held, and its data is nowhere else: its files stay as they are; \
-                 `adminctl drive replace` sets them aside and begins with an empty drive"
+                "drive {drive} has lost part of its data, and no other copy exists, so its files \
+                 are left untouched; `adminctl drive replace` moves them aside and starts with \
+                 an empty drive"
             )),
             (true, Some((set, _))) => {
                 SeatAction::Replace { set: set.index, gone: drive, set_aside: true }
             }
             (false, _) if is_amnesic => SeatAction::Explain(format!(
-                "drive {drive} was opened at {before} since this was it; put that one here and tell `adminctl drive \
-                 online`, or `adminctl drive replace`, which sets these files aside and takes a new drive in"
+                "this is an outdated copy of drive {drive}, which was later opened at {before}; \
+                 move that one here and run `adminctl drive online`, or run `adminctl drive \
+                 replace` to move these files aside and add a new drive"
             )),
             (false, _)
                 if inventory.silent().any(|node| node == last) && !inventory.is_timed_out =>
             {
                 SeatAction::Explain(format!(
-                    "drive {drive} was last at {before}, which does not answer; if it stays silent, the drive is \
-                     served here within a minute"
+                    "drive {drive} was last at {before}, which is unreachable; if it stays \
+                     unreachable, the drive comes online here within a minute"
                 ))
             }
             _ => SeatAction::TakeOver(drive, last),
@@ -255,8 +257,8 @@ impl ObservedState<'_> {
         let Some(inventory) = self.inventory else { return SeatAction::LookAround };
         let missing = inventory.missing_for((self.me, path), self.layout, self.incarnations);
         let Some((set, at)) = missing else {
-            let free =
-                "the folder is free, and no drive is missing for it: each is in another folder";
+            let free = "the directory is empty, but no drive is missing: every drive is in another \
+                 directory";
             return SeatAction::Explain(free.to_owned());
         };
         let gone = set.drives[at].drive;
@@ -264,15 +266,15 @@ impl ObservedState<'_> {
         let url = |node: NodeIndex| &self.layout.nodes[node.get()].url;
         if inventory.silent().any(|node| node == last) {
             return SeatAction::Explain(format!(
-                "drive {gone} was last at {}, which does not answer: start that node, put the drive here, or give it up with \
-                 `adminctl set recover`",
+                "drive {gone} was last at {}, which is unreachable; start that node, move the \
+                 drive here, or declare it lost with `adminctl set recover`",
                 url(last)
             ));
         }
         match inventory.silent().next().filter(|_| !inventory.is_timed_out) {
             Some(node) => SeatAction::Explain(format!(
-                "drive {gone} may have been moved to {}, which does not answer; if it stays silent, a new drive takes \
-                 its place within a minute",
+                "drive {gone} may have been moved to {}, which is unreachable; if it stays \
+                 unreachable, a new drive replaces it within a minute",
                 url(node)
             )),
             None => SeatAction::Replace { set: set.index, gone, set_aside },

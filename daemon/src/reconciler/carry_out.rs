@@ -58,7 +58,8 @@ impl Reconciler {
                     .take_in(set, drive)
                     .await
                     .map_err(|error| error.to_string())?;
-                tracing::info!(path = seat.path, %drive, "the others took a new drive in");
+                tracing::info!(path = seat.path, %drive, "a new drive was admitted to its \
+                     erasure set");
                 Ok(())
             }
             SeatAction::Replace { set, gone, set_aside } => {
@@ -67,7 +68,8 @@ impl Reconciler {
                 let can = self.engine.membership.check_replaceable(set, gone, holdings).await;
                 can.map_err(|error| error.to_string())?;
                 if holdings == Holdings::Unread {
-                    tracing::warn!(%gone, "bad sectors keep a drive closed: a new one takes its place");
+                    tracing::warn!(%gone, "a drive cannot be opened because of bad sectors; \
+                                           replacing it with a new drive");
                 }
                 let path = seat.path.clone();
                 let tried = self.blocking(move |folders| folders.try_place(&path, is_ordered));
@@ -141,7 +143,7 @@ impl Reconciler {
         let format = move |folders: &Folders| folders.format_joining(&path, fresh, set, &document);
         let formatted = self.blocking(format).await;
         if formatted.is_ok() {
-            tracing::info!(path = seat.path, %gone, %fresh, "a new drive takes a slot over");
+            tracing::info!(path = seat.path, %gone, %fresh, "a new drive replaces a lost drive");
             self.history.unborn.remove(&fresh);
         } else {
             self.history.unborn.insert(fresh);
@@ -173,7 +175,9 @@ impl Reconciler {
         while is_open() {
             if begun.elapsed() > CLOSE_WAIT {
                 return Err(
-                    "its device holds its files; they are set aside when it lets go".to_owned()
+                    "its files are still in use by the device; they will be moved aside when \
+                     they are released"
+                        .to_owned(),
                 );
             }
             tokio::time::sleep(CLOSE_POLL).await;

@@ -47,9 +47,10 @@ pub fn successor(
 #[must_use]
 pub fn tell(found: ClusterId) -> String {
     format!(
-        "its disk was mounted late, over a folder in which this node had made another drive: it belongs to cluster {found}; mount \
-         the disks of the other drives, too, and restart the node, which serves them then; what was written meanwhile is in \
-         the folder below the mount"
+        "its disk was mounted late, over a directory in which this node had already created \
+         another drive: the disk belongs to cluster {found}; mount the disks of the other drives \
+         too, and restart the node to use them; data written in the meantime is in the directory \
+         hidden by the mount"
     )
 }
 
@@ -57,8 +58,9 @@ pub fn tell(found: ClusterId) -> String {
 #[must_use]
 pub(crate) fn farewell(served: ClusterId, next: ClusterId) -> String {
     format!(
-        "the disks of all drives were mounted late, over the folders in which this node had made cluster {served}: it starts again, \
-         and serves cluster {next}, which is on them; what was written meanwhile is in the same folders below the mounts"
+        "the disks of all drives were mounted late, over the directories in which this node had \
+         created cluster {served}; restarting to serve cluster {next}, which is on the disks; \
+         data written in the meantime is in the directories hidden by the mounts"
     )
 }
 

@@ -69,7 +69,7 @@ const UNREAD_MAX: Duration = Duration::from_secs(600);
 
 /// What is added to the reason of a drive that did not open, and may the next time.
 const TRIED_AGAIN: &str =
-    "its node opens it again within two minutes, or at once by `adminctl drive online`";
+    "its node retries opening it within two minutes, or run `adminctl drive online` to retry now";
 
 /// Reconciles the drives of a node.
 pub(crate) struct Reconciler {
@@ -295,7 +295,7 @@ impl Reconciler {
             self.drives.explain(at, &why);
         }
         if self.history.troubles.get(&at) != Some(&why) {
-            tracing::warn!(path = seat.path, "look after a drive: {why}");
+            tracing::warn!(path = seat.path, "drive maintenance failed: {why}");
             self.history.troubles.insert(at, why);
         }
     }
@@ -303,7 +303,7 @@ impl Reconciler {
     /// Reports why a seat does not serve.
     fn explain(&self, at: usize, seat: &SeatReport, reason: &str) {
         if seat.reason != reason {
-            tracing::warn!(path = seat.path, "a folder is not served: {reason}");
+            tracing::warn!(path = seat.path, "a drive directory is not in service: {reason}");
             self.drives.explain(at, reason);
         }
     }
@@ -315,7 +315,7 @@ impl Reconciler {
         let can =
             self.engine.membership.check_replaceable(set.index, drive, Holdings::Served).await;
         if let Err(error) = &can {
-            tracing::info!(%drive, %error, "a drive is to be replaced, and needed");
+            tracing::info!(%drive, %error, "a drive is due for replacement but is still needed");
         }
         can.is_ok()
     }
@@ -371,13 +371,15 @@ impl Reconciler {
             match last.place.filter(|place| layout.node(&place.node) != Some(self.me)) {
                 None => {
                     tracing::error!(
-                        %drive, count, remembered, "a drive is older than the others remember it: it is replaced"
+                        %drive, count, remembered, "a drive's data is older than the other \
+                             drives expect; replacing it"
                     );
                     self.desired_states.set(drive, Some(DesiredState::Renew));
                 }
                 Some(place) => {
                     let reason = format!(
-                        "it was opened at {}{} since: this is an older copy; take it out",
+                        "this is an outdated copy of a drive that was later opened at {}{}; \
+                         remove it",
                         place.node, place.path
                     );
                     let seat =

@@ -122,9 +122,12 @@ impl NodeParts {
         };
         one(async move {
             match tokio::time::timeout(MACHINE_TIME, tokio::task::spawn_blocking(gather)).await {
-                Ok(gathered) => gathered.map_err(|error| format!("look at the machine: {error}")),
+                Ok(gathered) => {
+                    gathered.map_err(|error| format!("cannot inspect the machine: {error}"))
+                }
                 Err(_) => Err(format!(
-                    "look at the machine: no end within {MACHINE_TIME:?}; a disk may hang"
+                    "inspecting the machine did not finish within {MACHINE_TIME:?}; a disk may \
+                     be hanging"
                 )),
             }
         })

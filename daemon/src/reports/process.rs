@@ -66,7 +66,7 @@ impl ProcessReports {
                 checked.as_ref().map_err(FatalError::line)?;
             }
             if let Some(ending) = ending {
-                tracing::info!(?ending, "ordered by an operator");
+                tracing::info!(?ending, "stop or restart requested by an operator");
                 orders.give(ending);
             }
             Ok(view)

@@ -101,7 +101,7 @@ impl PeerFeed {
                 let ended = match documents.next().await {
                     Some(Ok(document)) => return document,
                     Some(Err(error)) => error,
-                    None => "it is ending".to_owned(),
+                    None => "the node is shutting down".to_owned(),
                 };
                 self.documents = None;
                 self.is_away = true;

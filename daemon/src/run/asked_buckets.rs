@@ -13,12 +13,13 @@ impl Running {
             for name in blocking(path, |path| bucket_folders::requested(&path)).await {
                 match self.engine.store.create_bucket(&name, "").await {
                     Ok(_) => tracing::info!(
-                        "bucket {name} is made, for {path} had an empty folder of this name"
+                        "created bucket {name} because {path} contained an empty directory with \
+                         that name"
                     ),
                     Err(StoreError::BucketExists { .. }) => {}
                     Err(error) => {
                         tracing::warn!(
-                            "make bucket {name}, for which {path} had a folder: {error}"
+                            "cannot create bucket {name} for the empty directory in {path}: {error}"
                         );
                         continue;
                     }

@@ -71,7 +71,8 @@ impl HealthCheck {
             (Self::Live, _) => return plain(StatusCode::OK, "live\n"),
             (Self::Ready, _) if is_ready => return plain(ready, "ready\n"),
             (Self::Ready, _) => {
-                let why = "starting, draining, or writes lack drives: the log says which\n";
+                let why = "the node is starting, is draining, or has too few drives for writes; \
+                           see the log\n";
                 return plain(ready, why);
             }
             (Self::MinioLive, _) => bare(StatusCode::OK),

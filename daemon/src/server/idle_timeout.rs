@@ -42,7 +42,7 @@ impl<S> MonitoredStream<S> {
         }
         let sleep = || Box::pin(tokio::time::sleep(READER_IDLE));
         ready!(self.idle.get_or_insert_with(sleep).as_mut().poll(cx));
-        let message = format!("the client took nothing for {READER_IDLE:?}");
+        let message = format!("the client read nothing for {READER_IDLE:?}");
         Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, message)))
     }
 }

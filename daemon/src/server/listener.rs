@@ -70,7 +70,9 @@ pub async fn bind(listen: Listen) -> Result<TcpListener, FatalError> {
             return bound.map_err(|error| not_bound(listen, &error));
         }
         if !is_reported {
-            tracing::info!("waiting: {listen} is in use, perhaps by a process that is ending");
+            tracing::info!(
+                "waiting: {listen} is in use, perhaps by a process that is shutting down"
+            );
             is_reported = true;
         }
         tokio::time::sleep(PORT_AGAIN).await;
@@ -94,12 +96,13 @@ async fn try_bind(listen: Listen) -> std::io::Result<TcpListener> {
 fn not_bound(listen: Listen, error: &std::io::Error) -> FatalError {
     let cure = match error.kind() {
         std::io::ErrorKind::AddrInUse => {
-            "stop what listens there (`ss -ltnp` shows it), or choose another --address"
+            "stop the process that listens there (`ss -ltnp` shows it), or choose another --address"
         }
         std::io::ErrorKind::AddrNotAvailable => "choose an address of this machine",
         _ => "choose another --address, or check the permissions of this user",
     };
-    FatalError::new(format!("listen at {listen}: {error}"), cure).in_setting("HOLDFAST_ADDRESS")
+    FatalError::new(format!("cannot listen on {listen}: {error}"), cure)
+        .in_setting("HOLDFAST_ADDRESS")
 }
 
 /// Serves connections until `stop`. Then it accepts no more of them, and open ones have [`DRAIN`] to complete their
@@ -125,7 +128,7 @@ pub async fn serve(
             Ok(accepted) => accepted,
             Err(error) => {
                 if failed.is_due() {
-                    tracing::warn!("accept connection: {error}");
+                    tracing::warn!("cannot accept a connection: {error}");
                 }
                 tokio::time::sleep(ACCEPT_PAUSE).await;
                 continue;
@@ -134,7 +137,9 @@ pub async fn serve(
         let Some(place) = clients.admit(address.ip()) else {
             router.note_refused();
             if full.is_due() {
-                tracing::warn!("all {connections} connections are busy: more are closed at once");
+                tracing::warn!(
+                    "all {connections} connections are busy; new connections are closed immediately"
+                );
             }
             continue;
         };
@@ -145,7 +150,7 @@ pub async fn serve(
     open.close();
     let drained = tokio::time::timeout(DRAIN, open.wait()).await;
     if drained.is_err() {
-        tracing::warn!("some connections did not end within {DRAIN:?}; they are cut");
+        tracing::warn!("some connections did not finish within {DRAIN:?} and were closed");
     }
 }
 
@@ -192,7 +197,7 @@ impl ConnectionHandler {
         };
         match shaken {
             Ok(stream) => self.converse(stream, client, stop).await,
-            Err(error) => tracing::debug!("shake hands: {error}"),
+            Err(error) => tracing::debug!("TLS handshake failed: {error}"),
         }
     }
 
@@ -217,7 +222,7 @@ impl ConnectionHandler {
                 }
             } => {
                 if client.is_within_head() {
-                    return tracing::debug!("a request did not come to its end in time");
+                    return tracing::debug!("a request was not received completely in time");
                 }
                 client.dismiss();
                 connection.as_mut().graceful_shutdown();

@@ -81,7 +81,8 @@ impl NodeAdmin {
         let seat = seat.or_else(|| seats.iter().find(is_its));
         let unknown = || StoreError::InvalidArgument {
             message: format!(
-                "drive {drive} is in no folder of this node; ask the node that `adminctl drive list` names"
+                "drive {drive} is not on this node; use the node that `adminctl drive list` \
+                 shows for it"
             ),
         };
         let seat = seat.ok_or_else(unknown)?;
@@ -128,18 +129,20 @@ impl AdminView for NodeAdmin {
         match action {
             AdminAction::DriveOffline(drive) => {
                 let spare = self.spare_of(drive).await;
-                let confirmation = self.desired(drive, DesiredState::Offline, "taken out")?;
+                let confirmation =
+                    self.desired(drive, DesiredState::Offline, "will be taken offline")?;
                 Ok(match spare {
                     Some((set, Some(0) | None)) => {
                         format!(
-                            "{confirmation}; set {set} takes no writes until it, or another, is back"
+                            "{confirmation}; set {set} cannot accept writes until this drive or \
+                             another one is back"
                         )
                     }
                     _ => confirmation,
                 })
             }
             AdminAction::DriveOnline(drive) => {
-                self.desired(drive, DesiredState::Online, "put back")
+                self.desired(drive, DesiredState::Online, "will be brought online")
             }
             AdminAction::DriveReplace(drive) => {
                 let serves = |seat: &SeatReport| seat.drive == Some(drive) && seat.serves;
@@ -151,7 +154,7 @@ impl AdminView for NodeAdmin {
                 self.desired(
                     drive,
                     DesiredState::Replace,
-                    "files set aside, a new drive in its place",
+                    "will have its files moved aside and be replaced with a new drive",
                 )
             }
             other => AdminView::act(self.engine.as_ref(), other).await,

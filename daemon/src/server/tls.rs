@@ -58,11 +58,11 @@ pub async fn accept(
         let mut first = [0];
         if stream.peek(&mut first).await? > 0 && first[0] != HANDSHAKE_RECORD {
             let _ = tokio::time::timeout(FAREWELL_TIMEOUT, turn_away(&mut stream)).await;
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "it speaks without TLS"));
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "the client does not use TLS"));
         }
         acceptor.accept(stream).await
     };
-    let late = |_| Err(io::Error::new(io::ErrorKind::TimedOut, "no TLS handshake in time"));
+    let late = |_| Err(io::Error::new(io::ErrorKind::TimedOut, "the TLS handshake timed out"));
     tokio::time::timeout(HANDSHAKE_TIMEOUT, shaken).await.unwrap_or_else(late)
 }
 
@@ -165,12 +165,12 @@ pub async fn renew(certs: Option<Arc<Certs>>) {
                 remind_of(&certs);
                 said.clear();
             }
-            Ok(false) if asked => tracing::info!("certificates are the same as before"),
+            Ok(false) if asked => tracing::info!("certificates are unchanged"),
             Ok(false) => said.clear(),
             Err(error) => {
-                let text = format!("reload certificates: {error}; {}", error.cure());
+                let text = format!("cannot reload the certificates: {error}; {}", error.cure());
                 if asked || text != said {
-                    tracing::warn!("{text}; the ones from before stay in use");
+                    tracing::warn!("{text}; the previous certificates stay in use");
                 }
                 said = text;
             }
@@ -180,6 +180,9 @@ pub async fn renew(certs: Option<Arc<Certs>>) {
 
 fn remind_of(certs: &Certs) {
     if let Some(day) = certs.expires_within(NEAR_ITS_END) {
-        tracing::warn!(expires = day, "the certificate is near its end: renew it");
+        tracing::warn!(
+            expires = day,
+            "the certificate expires soon (it is near its end of validity); renew it"
+        );
     }
 }

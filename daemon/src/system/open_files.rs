@@ -45,8 +45,8 @@ pub(crate) fn take_all() -> usize {
         tracing::warn!(
             files,
             connections,
-            "few open files are allowed, so few connections are let in at a time; raise the limit \
-             (`ulimit -Hn`, LimitNOFILE)"
+            "the open file limit is low, which limits concurrent connections; raise it (`ulimit \
+             -Hn`, LimitNOFILE)"
         );
     }
     connections

@@ -47,7 +47,7 @@ pub fn memory(set: Option<u64>) -> MemoryLimit {
     match set {
         Some(bytes) if bytes > found.bytes => {
             tracing::warn!(
-                "HOLDFAST_MEMORY is {}, and the {} has {}: that is what the node plans with",
+                "HOLDFAST_MEMORY is {}, but the {} has only {}; using the smaller value",
                 show_bytes(bytes),
                 found.of,
                 show_bytes(found.bytes)
@@ -179,7 +179,7 @@ impl NodeSizes {
             requests = now.requests,
             bodies = show_bytes(now.body_bytes),
             all_bounds = show_bytes(now.bounded_bytes()),
-            "sizes of this node"
+            "node limits"
         );
         Arc::new(sizes)
     }
@@ -207,7 +207,7 @@ impl NodeSizes {
             volumes = show_bytes(drive.volumes.max),
             memtable = show_bytes(drive.overlay_bytes),
             cache = show_bytes(drive.cache_bytes),
-            "sizes of a drive"
+            "drive limits"
         );
         drive.options()
     }

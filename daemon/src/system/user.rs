@@ -64,10 +64,13 @@ impl SystemUser {
         };
         change().map_err(|error| {
             FatalError::new(
-                format!("become user {}, as which this image serves: {error}", uid.as_raw()),
                 format!(
-                    "leave the container the capabilities CHOWN, SETGID and SETUID, or start it as a user of your own \
-                     (`--user {}:{}`) who owns the drives",
+                    "cannot switch to user {}, which this image runs as: {error}",
+                    uid.as_raw()
+                ),
+                format!(
+                    "keep the container's CHOWN, SETGID and SETUID capabilities, or start it as \
+                     a user that owns the drives (`--user {}:{}`)",
                     uid.as_raw(),
                     gid.as_raw()
                 ),

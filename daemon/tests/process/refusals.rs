@@ -13,7 +13,7 @@ fn refusal(folder: &Path, args: &[&str], env: &[(&str, &str)]) -> String {
     assert_eq!(output.status.code(), Some(1), "{args:?}: {said}");
     let lines: Vec<_> = said.lines().filter(|line| !line.contains("INFO")).collect();
     assert_eq!(lines.len(), 2, "{args:?}: {said}");
-    assert!(lines[0].starts_with("holdfastd: ") && lines[1].starts_with("  cure: "), "{said}");
+    assert!(lines[0].starts_with("holdfastd: ") && lines[1].starts_with("  fix: "), "{said}");
     said
 }
 
@@ -24,7 +24,7 @@ fn refusals_are_two_lines_and_exit_1() {
     let taken = TcpListener::bind("127.0.0.1:0").expect("bound");
     let address = taken.local_addr().expect("bound").to_string();
     let said = refusal(dir.path(), &["--address", &address], &[]);
-    assert!(said.contains("listen at") && said.contains(&address), "{said}");
+    assert!(said.contains("cannot listen on") && said.contains(&address), "{said}");
     assert!(!dir.path().join("holdfast-data/drive1").exists(), "nothing was made");
     assert!(refusal(dir.path(), &["/d{1..4}"], &keys).contains("three dots"));
     let short = [("HOLDFAST_ROOT_USER", USER), ("HOLDFAST_ROOT_PASSWORD", "1234567")];
@@ -54,7 +54,7 @@ fn folders_in_use_are_refused() {
     let address = format!("127.0.0.1:{}", free_port());
     let second = ["server", "--allow-root-disk", "--address", &address, &volumes];
     let said = refusal(dir.path(), &second, &keys);
-    assert!(said.contains("another process uses it") && said.contains("/d1"), "{said}");
+    assert!(said.contains("another process is using it") && said.contains("/d1"), "{said}");
     first.kill();
     Node::start_with_keys(dir.path(), free_port(), &args).wait_ready();
 }

@@ -28,7 +28,8 @@ fn a_node_with_other_settings_is_named() {
         node.wait_ready();
     });
     let reported = format!(
-        "http://127.0.0.1:{} was started with another HOLDFAST_DOMAIN and HOLDFAST_ROOT_PASSWORD than this node",
+        "http://127.0.0.1:{} was started with a different HOLDFAST_DOMAIN and \
+         HOLDFAST_ROOT_PASSWORD than this node",
         ports[1]
     );
     wait_for_log(dir.path(), ports[0], &reported);
@@ -37,7 +38,7 @@ fn a_node_with_other_settings_is_named() {
     assert!(status == 200 && view.contains(&reported), "{status} {view}");
     for port in ports {
         let log = fs::read_to_string(dir.path().join(format!("log-{port}"))).expect("a log");
-        assert!(log.contains("was started with another"), "both are told: {log}");
+        assert!(log.contains("was started with a different"), "both are told: {log}");
         assert!(!log.contains(OTHER_PASSWORD), "{log}");
     }
 }

@@ -215,7 +215,7 @@ fn a_drive_whose_folder_was_in_use_is_opened_when_it_is_free() {
             std::thread::sleep(Duration::from_millis(200));
         }
     };
-    shows("another process uses it", 1);
+    shows("another process is using it", 1);
     shows("\"state\":\"healthy\"", 3);
     drop(folder);
     shows("\"state\":\"healthy\"", 4);

@@ -154,13 +154,13 @@ fn a_peer_that_cannot_be_spoken_to_is_explained() {
     let ports = [free_port(), free_port()];
     let _secure = start(dir, "https", ports, 0, Some(&certs));
     let open = start(dir, "http", ports, 1, None);
-    wait_for_log(dir, ports[1], "it speaks TLS: start this process with --certs-dir");
-    wait_for_log(dir, ports[0], "answers without TLS: set HOLDFAST_CERTS_DIR");
+    wait_for_log(dir, ports[1], "it uses TLS; start this process with --certs-dir");
+    wait_for_log(dir, ports[0], "responds without TLS; set HOLDFAST_CERTS_DIR");
     drop(open);
     let others = dir.join("others");
     let (foreign, _) = certificates(&others, &Authority::new());
     let _foreign = start(dir, "https", ports, 1, Some(&foreign));
-    wait_for_log(dir, ports[1], "is of no authority known here: put that authority's certificate");
+    wait_for_log(dir, ports[1], "is signed by an unknown CA; put that CA's certificate");
 }
 
 /// Goal: bad certificates are refused before anything is done, in two lines. Method: the binary with a
@@ -181,9 +181,9 @@ fn bad_certificates_are_refused_at_the_start() {
     let vectors = [
         (dir.join("missing"), "public.crt: No such file"),
         (folder("old", &["127.0.0.1"], -9), "expired on"),
-        (mismatched, "its key is not that of"),
-        (folder("named", &["node1"], 30), "the certificate is not for 127.0.0.1"),
-        (alone, "no certificate of an authority"),
+        (mismatched, "its key does not match"),
+        (folder("named", &["node1"], 30), "the certificate is not valid for 127.0.0.1"),
+        (alone, "no CA certificate"),
     ];
     let ports = [free_port(), free_port()];
     let volumes = volumes(dir, "https", ports);
@@ -199,7 +199,7 @@ fn bad_certificates_are_refused_at_the_start() {
         let said = String::from_utf8_lossy(&output.stderr);
         assert_eq!(output.status.code(), Some(1), "{why}: {said}");
         assert_eq!(said.lines().count(), 2, "{why}: {said}");
-        assert!(said.contains(why) && said.contains("  cure: "), "{why}: {said}");
+        assert!(said.contains(why) && said.contains("  fix: "), "{why}: {said}");
     }
     assert!(!dir.join(format!("{}-0", ports[0])).exists(), "nothing was made");
 }

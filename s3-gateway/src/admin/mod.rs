@@ -117,7 +117,7 @@ pub trait AdminView: Send + Sync + 'static {
     /// Changes something; one line on what was done.
     async fn act(&self, action: AdminAction) -> Result<String, StoreError> {
         let _ = action;
-        Err(StoreError::Unsupported { what: "administration here" })
+        Err(StoreError::Unsupported { what: "the admin API on this node" })
     }
 }
 
@@ -147,35 +147,38 @@ impl AdminView for Engine {
         Ok(match action {
             AdminAction::Scrub(ScrubOrder::Rate(0)) => {
                 let message =
-                    "a rate is one byte a second at least; `pause` holds the scrub".to_owned();
+                    "the rate must be at least one byte per second; use `pause` to pause the scrub"
+                        .to_owned();
                 return Err(StoreError::InvalidArgument { message });
             }
             AdminAction::Scrub(order) => summary(&self.scrubs.order(order).await)?,
             AdminAction::HealStart => {
                 self.workers.heal_now().await;
-                "healed what could be healed".to_owned()
+                "healed everything that can be healed now".to_owned()
             }
             AdminAction::HealPause(paused) => {
                 self.rebuilds.pause(paused);
-                if paused { "rebuilding is held" } else { "rebuilding goes on" }.to_owned()
+                if paused { "rebuilds are paused" } else { "rebuilds are resumed" }.to_owned()
             }
             AdminAction::HealRate(bytes) => {
                 self.rebuilds.limit(bytes);
-                format!("rebuilding may bring {bytes} bytes a second (0: no bound)")
+                format!("rebuilds are limited to {bytes} bytes per second (0 means no limit)")
             }
             AdminAction::QuarantineRestore(register) => self.quarantine.restore(&register).await?,
             AdminAction::SetRecover { set, dead } => {
                 let epoch = self.membership.recover_set(set, &dead).await?.epoch.0;
                 format!(
-                    "set {set} goes on under epoch {epoch}; put blank drives in the places of the {} \
-                     given up, or empty their folders",
+                    "set {set} is recovered with epoch {epoch}; replace the {} lost drives with \
+                     empty ones, or empty their directories",
                     dead.len()
                 )
             }
             AdminAction::DriveOffline(_)
             | AdminAction::DriveOnline(_)
             | AdminAction::DriveReplace(_) => {
-                return Err(StoreError::Unsupported { what: "drives at a node without any" });
+                return Err(StoreError::Unsupported {
+                    what: "drive commands on a node without drives",
+                });
             }
         })
     }
@@ -184,8 +187,11 @@ impl AdminView for Engine {
 /// One line on how many drives took an order, and which did not; an error when none did.
 fn summary(view: &ScrubView) -> Result<String, StoreError> {
     let silent: Vec<_> = view.drives.iter().filter(|row| !row.error.is_empty()).collect();
-    let mut lines =
-        vec![format!("told {} of {} drives", view.drives.len() - silent.len(), view.drives.len())];
+    let mut lines = vec![format!(
+        "sent to {} of {} drives",
+        view.drives.len() - silent.len(),
+        view.drives.len()
+    )];
     lines.extend(silent.iter().map(|row| format!("{}{}: {}", row.node, row.path, row.error)));
     let message = lines.join("\n");
     if silent.len() == view.drives.len() {
@@ -220,7 +226,9 @@ impl S3Route for AdminRoute {
     }
 
     async fn call(&self, request: S3Request<Body>) -> S3Result<S3Response<Body>> {
-        let Some(view) = &self.view else { return Err(not_implemented("administration here")) };
+        let Some(view) = &self.view else {
+            return Err(not_implemented("the admin API on this node"));
+        };
         if request.method == Method::POST {
             let order = match questions::ordered(&request.uri)? {
                 Some(question) => AdminPost::Measure(question),
@@ -237,11 +245,11 @@ impl S3Route for AdminRoute {
             return Ok(S3Response::new(Body::from(done)));
         }
         if request.method != Method::GET {
-            return Err(not_implemented("this method on an administrative path"));
+            return Err(not_implemented("this method on an admin API path"));
         }
         if request.uri.path() == "/_admin/v1/requests" {
             let reports = self.reports.as_ref();
-            let reports = reports.ok_or_else(|| not_implemented("reports of nodes here"))?;
+            let reports = reports.ok_or_else(|| not_implemented("node reports on this node"))?;
             return reports::requests(&**reports, named(&request.uri, "filter").ok()).await;
         }
         if let Some(question) = questions::asked(&request.uri) {
@@ -263,7 +271,7 @@ impl S3Route for AdminRoute {
                 let found = view.locate(&bucket, key.as_bytes()).await;
                 serde_json::to_vec(&found.map_err(error::s3_error)?)
             }
-            _ => return Err(not_implemented("this administrative path")),
+            _ => return Err(not_implemented("this admin API path")),
         };
         let json = json.map_err(s3s::S3Error::internal_error)?;
         let mut answer = S3Response::new(Body::from(json));
@@ -276,7 +284,7 @@ impl AdminRoute {
     /// The answers of all nodes, as they come.
     async fn ask_all(&self, question: &NodeQuestion) -> S3Result<S3Response<Body>> {
         let reports = self.reports.as_ref();
-        let reports = reports.ok_or_else(|| not_implemented("reports of nodes here"))?;
+        let reports = reports.ok_or_else(|| not_implemented("node reports on this node"))?;
         Ok(S3Response::new(reports::body(reports.ask_all(question).await)))
     }
 }
@@ -309,12 +317,12 @@ fn action(uri: &Uri) -> S3Result<AdminAction> {
             let dead = named(uri, "dead")?.split(',').map(drive_id).collect::<S3Result<_>>()?;
             AdminAction::SetRecover { set: SetIndex(set), dead }
         }
-        _ => return Err(not_implemented("this administrative path")),
+        _ => return Err(not_implemented("this admin API path")),
     })
 }
 
 fn drive_id(text: &str) -> S3Result<DriveId> {
-    let wrong = |_| invalid("InvalidArgument", format!("{text} is no drive's id"));
+    let wrong = |_| invalid("InvalidArgument", format!("{text} is not a drive ID"));
     text.parse().map_err(wrong)
 }
 

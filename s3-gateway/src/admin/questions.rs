@@ -46,7 +46,9 @@ pub(super) fn ordered(uri: &Uri) -> S3Result<Option<NodeQuestion>> {
     let number = |name: &str, most: u64| {
         let text = named(uri, name)?;
         let number = text.parse::<u64>().ok().filter(|number| (1..=most).contains(number));
-        let wrong = || invalid("InvalidArgument", format!("{name} is {text}, not 1 to {most}"));
+        let wrong = || {
+            invalid("InvalidArgument", format!("{name} is {text}, but must be from 1 to {most}"))
+        };
         number.ok_or_else(wrong)
     };
     let bytes = number("bytes", TestBounds::BYTES_MAX)?;

@@ -150,7 +150,7 @@ impl ReplayGuard {
         let request_info = extensions.get::<Arc<RequestInfo>>();
         let host = request_info.map_or("", |request_info| request_info.host.as_str());
         let signature = extensions.get::<Signature>();
-        let signature = signature.ok_or_else(|| not_implemented("an order without signature"))?;
+        let signature = signature.ok_or_else(|| not_implemented("an unsigned admin request"))?;
         self.admit(signature, ticket, signed_at, host, room_of(extensions)).await
     }
 
@@ -164,31 +164,39 @@ impl ReplayGuard {
         room: usize,
     ) -> S3Result<()> {
         if let Some(ticket) = ticket {
-            let message = "the ticket is not of this node, or was used: ask for another one";
+            let message = "the ticket is from another node or was already used; request a new one";
             let holds = self.tickets.take(ticket);
             return if holds { Ok(()) } else { Err(refused("StaleTicket", message)) };
         }
         let Some(signed_at) = signed_at else {
-            return Err(invalid("InvalidRequest", "sign an order by its headers, with x-amz-date"));
+            return Err(invalid(
+                "InvalidRequest",
+                "admin requests must be signed in the headers, with x-amz-date",
+            ));
         };
         // Presigned URLs may live longer than orders are remembered.
         let oldest = self.clock.wall_micros().saturating_sub(SIGNATURE_MICROS / 2);
         if signed_at < self.began.as_str() || signed_at < dated(oldest).as_str() {
             return Err(refused(
                 "RequestExpired",
-                "it was signed long ago, or before this node began: sign again; if that does not help, the clock of whoever signs is \
-                 behind this node's",
+                "the request was signed too long ago, or before this node started; sign it \
+                 again, and if that does not help, check whether the client's clock is behind \
+                 this node's",
             ));
         }
         let latest = self.clock.wall_micros() + AHEAD_MICROS_MAX;
         if signed_at > dated(latest).as_str() {
             return Err(refused(
                 "RequestTimeTooSkewed",
-                "the clock of whoever signs is ahead of this node's by more than 5 s: set it, or ask for a ticket",
+                "the client's clock is more than 5 s ahead of this node's; correct it, or \
+                 request a ticket",
             ));
         }
         if self.others.iter().any(|other| other == host) {
-            return Err(refused("AccessDenied", format!("the order is for {host}: send it there")));
+            return Err(refused(
+                "AccessDenied",
+                format!("this admin request was signed for {host}; send it there"),
+            ));
         }
         // The signature covers the host: the same order to each node by its name is one for each. What it does not cover,
         // such as the number of spaces in a header, does not make another order.
@@ -211,11 +219,12 @@ fn room_of(extensions: &Extensions) -> usize {
 fn new_only(remembered: ReplayVerdict) -> S3Result<()> {
     match remembered {
         ReplayVerdict::New => Ok(()),
-        ReplayVerdict::Known => {
-            Err(refused("AccessDenied", "the order was sent before: sign it again"))
-        }
+        ReplayVerdict::Known => Err(refused(
+            "AccessDenied",
+            "this admin request was already received; sign it again and retry",
+        )),
         ReplayVerdict::NoRoom => {
-            let message = "too many orders in a short time: try again later";
+            let message = "too many admin requests in a short time; retry later";
             Err(coded("SlowDown", StatusCode::SERVICE_UNAVAILABLE, message))
         }
     }
@@ -284,10 +293,10 @@ mod tests {
         let here = beside(&clock, 1, &[&there]);
         assert_eq!(send(&here, "balancer", "20231114T221320Z", None), Ok(()));
         let again = send(&there, "balancer", "20231114T221320Z", None);
-        assert!(again.expect_err("it was told").contains("before"));
+        assert!(again.expect_err("it was told").contains("already received"));
         assert_eq!(send(&there, "balancer", "20231114T221321Z", None), Ok(()));
         let again = send(&here, "balancer", "20231114T221321Z", None);
-        assert!(again.expect_err("it asked").contains("before"));
+        assert!(again.expect_err("it asked").contains("already received"));
         // The same second, the same action, to each node by its name: two orders.
         assert_eq!(send(&here, "node1:9000", "20231114T221322Z", None), Ok(()));
         assert_eq!(send(&there, "node3:9000", "20231114T221322Z", None), Ok(()));
@@ -317,7 +326,9 @@ mod tests {
         let date = "20231114T221320Z";
         assert_eq!(send(&here, "node1:9000", date, None), Ok(()));
         clock.advance_micros(SIGNATURE_MICROS / 2 - 1);
-        assert!(send(&here, "node1:9000", date, None).expect_err("again").contains("before"));
+        assert!(
+            send(&here, "node1:9000", date, None).expect_err("again").contains("already received")
+        );
         assert!(send(&here, "node1:9000", "20231114T221320Z  ", None).is_err(), "spaces");
         assert_eq!(send(&here, "node1:9000", "20231114T221321Z", None), Ok(()));
         assert!(
@@ -326,7 +337,9 @@ mod tests {
         let ahead = send(&here, "node1:9000", "20231114T223000Z", None);
         assert!(ahead.expect_err("a quarter of an hour later").contains("ahead"));
         let restarted = node(&clock, 1);
-        assert!(send(&restarted, "node1:9000", date, None).expect_err("old").contains("began"));
+        assert!(
+            send(&restarted, "node1:9000", date, None).expect_err("old").contains("node started")
+        );
     }
 
     /// Goal: users who send orders without end keep nobody but each other from it. Method: one user fills the room.

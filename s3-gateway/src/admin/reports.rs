@@ -77,14 +77,17 @@ pub(crate) async fn requests(
     let filter =
         filter.map_or_else(|| Ok(RequestFilter::default()), |text| serde_json::from_str(&text));
     let filter =
-        filter.map_err(|error| invalid("InvalidArgument", format!("read filter: {error}")))?;
+        filter.map_err(|error| invalid("InvalidArgument", format!("invalid filter: {error}")))?;
     if let Some(wrong) = filter.statuses.iter().find(|status| !is_status(status)) {
-        return Err(invalid("InvalidArgument", format!("{wrong} is no status: write 404 or 5xx")));
+        return Err(invalid(
+            "InvalidArgument",
+            format!("{wrong} is not a status code such as 404 or 5xx"),
+        ));
     }
     let node = filter.node.clone();
     let answered = nodes.ask_all(&NodeQuestion::Requests(filter)).await;
     if answered.is_empty() {
-        return Err(invalid("InvalidArgument", format!("no node is called {node}")));
+        return Err(invalid("InvalidArgument", format!("there is no node named {node}")));
     }
     let mut answer = S3Response::new(body(answered));
     let headers = [(header::CONTENT_TYPE, "application/x-ndjson"), (UNBUFFERED, "no")];

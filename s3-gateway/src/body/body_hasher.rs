@@ -179,7 +179,9 @@ impl DedicatedHasher {
 }
 
 fn lost() -> StoreError {
-    StoreError::Internal { message: "hash body: the hashing thread ended early".to_owned() }
+    StoreError::Internal {
+        message: "cannot hash the body: the hashing thread ended early".to_owned(),
+    }
 }
 
 #[cfg(test)]

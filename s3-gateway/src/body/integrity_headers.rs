@@ -100,7 +100,7 @@ fn length(headers: &HeaderMap) -> S3Result<Option<u64>> {
         false => "content-length",
     };
     let Some(length) = text(headers, name) else { return Ok(None) };
-    let bad = |_| invalid("InvalidArgument", format!("content length {length:?} is no number"));
+    let bad = |_| invalid("InvalidArgument", format!("content length {length:?} is not a number"));
     length.parse().map(Some).map_err(bad)
 }
 
@@ -123,7 +123,7 @@ fn refuse_unknown(headers: &HeaderMap) -> S3Result<()> {
         let of_known = Algorithm::ALL.into_iter().map(header_name);
         let known = || of_known.chain(NO_CHECKSUMS).any(|known| known.eq_ignore_ascii_case(name));
         if is_checksum && !known() {
-            let message = format!("{name}: a checksum of a kind that this server does not know");
+            let message = format!("{name}: this checksum algorithm is not supported");
             return Err(invalid("InvalidRequest", message));
         }
     }
@@ -160,7 +160,11 @@ fn checksum(headers: &HeaderMap) -> S3Result<Option<(Algorithm, ChecksumSource)>
     match (&found, asked) {
         (Some((algorithm, _)), Some(asked)) if *algorithm != asked => Err(invalid(
             "InvalidRequest",
-            format!("algorithm {} was announced, {} was sent", asked.name(), algorithm.name()),
+            format!(
+                "checksum algorithm {} was declared, but {} was sent",
+                asked.name(),
+                algorithm.name()
+            ),
         )),
         _ => Ok(found),
     }

@@ -66,7 +66,7 @@ impl HeldBytes {
         let own = taken.by.get(&self.holder).copied().unwrap_or_default().saturating_add(bytes);
         if own > self.budget.bytes_max.saturating_sub(all).saturating_mul(SHARE) {
             return Err(StoreError::Overloaded {
-                message: "too many bytes are held of requests: try again".to_owned(),
+                message: "too much request data is buffered on this node; retry later".to_owned(),
             });
         }
         taken.bytes = all;

@@ -41,7 +41,7 @@ impl UploadBody {
     fn take_in(&mut self, bytes: &Bytes) -> Result<(), StoreError> {
         self.seen += bytes.len() as u64;
         if self.announced.length.is_some_and(|length| self.seen > length) {
-            return Err(rejected("IncompleteBody", "the body is longer than announced"));
+            return Err(rejected("IncompleteBody", "the body is longer than its declared length"));
         }
         self.lane.push(bytes);
         Ok(())
@@ -84,7 +84,7 @@ impl UploadBody {
         let name = self.announced.checksum.as_ref().map(|(algorithm, _)| header_name(*algorithm));
         let value = name.and_then(|name| self.source.trailer(name)).map(str::to_owned);
         value.ok_or_else(|| {
-            rejected("MalformedTrailerError", "the announced checksum trailer did not come")
+            rejected("MalformedTrailerError", "the declared checksum trailer is missing")
         })
     }
 

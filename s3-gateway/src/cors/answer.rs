@@ -94,11 +94,11 @@ impl CorsRules {
     fn obstacle(&self, question: &CorsQuestion<'_>) -> &'static str {
         let of_origin = || self.0.iter().filter(|rule| rule.origin(question.origin).is_some());
         if of_origin().next().is_none() {
-            "no CORS rule names this origin"
+            "no CORS rule matches this origin"
         } else if !of_origin().any(|rule| rule.has_method(question.method)) {
-            "no CORS rule allows this origin the method"
+            "no CORS rule allows this method for this origin"
         } else {
-            "no CORS rule allows this origin and method all of the headers"
+            "no CORS rule allows all requested headers for this origin and method"
         }
     }
 }
@@ -289,10 +289,10 @@ mod tests {
             (&some, "a", "", "", 400, "Invalid Access-Control-Request-Method: null"),
             (&some, "a", "PATCH", "", 400, "Invalid Access-Control-Request-Method: PATCH"),
             (&none, "a", "GET", "", 403, "CORSResponse: CORS is not enabled for this bucket."),
-            (&some, "b", "GET", "", 403, "no CORS rule names this origin"),
-            (&some, "a", "PUT", "", 403, "no CORS rule allows this origin the method"),
-            (&some, "a", "GET", "x-a, x-b", 403, "no CORS rule allows this origin and method all"),
-            (&some, "a", "GET", &many, 403, "no CORS rule allows this origin and method all"),
+            (&some, "b", "GET", "", 403, "no CORS rule matches this origin"),
+            (&some, "a", "PUT", "", 403, "no CORS rule allows this method for this origin"),
+            (&some, "a", "GET", "x-a, x-b", 403, "no CORS rule allows all requested headers"),
+            (&some, "a", "GET", &many, 403, "no CORS rule allows all requested headers"),
         ] {
             let asked = [
                 ("origin", origin),

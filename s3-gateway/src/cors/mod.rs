@@ -66,13 +66,14 @@ impl CorsRules {
     /// S3's error for the first that it would refuse.
     pub fn new(rules: Vec<CorsRule>) -> S3Result<Self> {
         if rules.is_empty() || rules.len() > RULES_MAX {
-            let detail = format!("a CORS configuration has 1 to {RULES_MAX} rules");
+            let detail = format!("a CORS configuration must have 1 to {RULES_MAX} rules");
             return Err(invalid("MalformedXML", detail));
         }
         rules.iter().try_for_each(check)?;
         let stored = serde_json::to_vec(&rules).map_or(usize::MAX, |json| json.len());
         if stored > BYTES_MAX {
-            let message = format!("the CORS rules have {stored} bytes, {BYTES_MAX} are allowed");
+            let message =
+                format!("the CORS rules are {stored} bytes long, but the limit is {BYTES_MAX}");
             return Err(invalid("InvalidRequest", message));
         }
         Ok(Self(rules))
@@ -136,11 +137,13 @@ impl From<CorsRules> for CORSConfiguration {
 fn check(rule: &CorsRule) -> S3Result<()> {
     let refused = |message: String| Err(invalid("InvalidRequest", message));
     if rule.allowed_origins.is_empty() || rule.allowed_methods.is_empty() {
-        let detail = "a CORS rule has at least one AllowedOrigin and one AllowedMethod";
+        let detail = "a CORS rule must have at least one AllowedOrigin and one AllowedMethod";
         return Err(invalid("MalformedXML", detail));
     }
     if rule.id.as_ref().is_some_and(|id| id.chars().count() > ID_CHARACTERS_MAX) {
-        return refused(format!("a CORS rule's ID has at most {ID_CHARACTERS_MAX} characters"));
+        return refused(format!(
+            "a CORS rule's ID must have at most {ID_CHARACTERS_MAX} characters"
+        ));
     }
     let unknown = rule.allowed_methods.iter().find(|name| !METHODS.contains(&name.as_str()));
     if let Some(method) = unknown {
@@ -190,9 +193,13 @@ mod tests {
         let good = || rule("https://*.example.com", "GET");
         let of = |list: &str| vec![list.to_owned()];
         let rows = [
-            (vec![], "MalformedXML", "a CORS configuration has 1 to 100 rules"),
-            (vec![good(); 101], "MalformedXML", "a CORS configuration has 1 to 100 rules"),
-            (vec![good(), CorsRule::default()], "MalformedXML", "a CORS rule has at least one"),
+            (vec![], "MalformedXML", "a CORS configuration must have 1 to 100 rules"),
+            (vec![good(); 101], "MalformedXML", "a CORS configuration must have 1 to 100 rules"),
+            (
+                vec![good(), CorsRule::default()],
+                "MalformedXML",
+                "a CORS rule must have at least one",
+            ),
             (
                 vec![rule("*", "PATCH")],
                 "InvalidRequest",
@@ -227,7 +234,7 @@ mod tests {
             (
                 vec![CorsRule { allowed_headers: of(&"h".repeat(BYTES_MAX)), ..good() }],
                 "InvalidRequest",
-                "the CORS rules have",
+                "the CORS rules are",
             ),
         ];
         for (rules, code, message) in rows {

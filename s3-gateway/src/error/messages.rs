@@ -97,9 +97,7 @@ pub(crate) fn message_and_detail<'t>(code: &str, text: &'t str) -> (&'t str, Opt
     };
     let (message, detail) = match (of(OF_CODES), text) {
         (Some(sentence), said) => (sentence, if said == sentence { "" } else { said }),
-        (None, "") => {
-            (of(OTHERWISE).unwrap_or("The request was refused by its form: see the code"), "")
-        }
+        (None, "") => (of(OTHERWISE).unwrap_or("The request is malformed; see the error code"), ""),
         (None, said) => match NUMBERS.iter().find(|(begins, _)| said.starts_with(begins)) {
             Some((_, sentence)) => (*sentence, said),
             None => match said.strip_prefix(DENIED) {

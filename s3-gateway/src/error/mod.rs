@@ -59,20 +59,24 @@ fn message_of(error: &StoreError) -> String {
         | StoreError::InvalidArgument { message }
         | StoreError::InvalidRequest { message } => message.clone(),
         StoreError::BelowQuorum { .. } => {
-            format!("{error}; bring the missing drives back, or repeat later")
+            format!("{error}; bring the missing drives back, or retry later")
         }
-        StoreError::Overloaded { .. } => format!("{error}; repeat later, with fewer at once"),
+        StoreError::Overloaded { .. } => {
+            format!("{error}; retry later with fewer concurrent requests")
+        }
         StoreError::Unknown { .. } => {
-            format!("{error}; the request may have taken effect: look, then repeat")
+            format!("{error}; the request may have taken effect, so check before you retry")
         }
         // What to do comes first: every drive of the set has a line in what follows.
         StoreError::Full { message } => {
             format!("no space: delete objects, or move some to another cluster ({message})")
         }
-        StoreError::ConditionalConflict => format!("{error}; look at the key, then repeat"),
+        StoreError::ConditionalConflict => {
+            format!("{error}; check the object's current state, then retry")
+        }
         StoreError::Internal { message } => {
-            tracing::error!(%message, "request failed by a defect");
-            "the server's log names it under this request id".to_owned()
+            tracing::error!(%message, "request failed with an internal error");
+            "the server log has details under this request ID".to_owned()
         }
         _ => error.to_string(),
     }
@@ -149,7 +153,7 @@ pub(crate) fn detail_of(error: &S3Error) -> Option<&str> {
 
 /// The error for a text that cannot be a bucket's name.
 pub(crate) fn bucket_name(name: &str) -> S3Error {
-    let detail = "a name has 3 to 63 lower-case letters, digits, dots and hyphens";
+    let detail = "a bucket name must have 3 to 63 lower-case letters, digits, dots and hyphens";
     with_elements(invalid("InvalidBucketName", detail), &[("BucketName", name)])
 }
 

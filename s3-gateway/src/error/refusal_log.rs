@@ -91,7 +91,8 @@ pub(crate) fn note_signature(host: &str, path: &str) {
     log(|RequestInfo { request_id, method, .. }, left_out| {
         tracing::warn!(
             %method, host, path, request_id, left_out,
-            "signature refused: wrong secret key, or a proxy in front that changes Host or path"
+            "signature refused: wrong secret key, or a proxy that changes the Host header or the \
+             path"
         );
     });
 }
@@ -103,7 +104,8 @@ pub(crate) fn note_host(host: &str) {
         let path = cut(path);
         tracing::warn!(
             %method, host, path, request_id, left_out,
-            "host refused: it may begin with a bucket's name; start the nodes with --domain (HOLDFAST_DOMAIN)"
+            "host refused: this may be a virtual-hosted-style request; start the nodes with \
+             --domain (HOLDFAST_DOMAIN)"
         );
     });
 }

@@ -84,7 +84,9 @@ impl Authority {
         }
         let directory = self.authorizer.users.directory().await?;
         let known = self.caller.known_in(&directory, self.facts.now_micros());
-        let gone = || StoreError::AccessDenied { message: "the access key has ended".to_owned() };
+        let gone = || StoreError::AccessDenied {
+            message: "the access key expired or was revoked".to_owned(),
+        };
         let known = known.ok_or_else(gone)?;
         Ok((!known.is_root_child).then(|| known.user.to_owned()))
     }
@@ -95,7 +97,11 @@ impl Authority {
         let (verdict, _) = self.explain(&asked, &BucketSettings::default()).await?;
         match verdict.is_allowed() {
             true => self.tell(&asked, true, &verdict.why),
-            false => self.tell(&asked, true, &"everybody sees the buckets that he may list"),
+            false => self.tell(
+                &asked,
+                true,
+                &"every user can see the buckets that they are allowed to list",
+            ),
         }
         Ok(verdict.is_allowed())
     }
@@ -154,7 +160,9 @@ impl Authority {
         };
         match self.may(&list, &settings).await {
             Ok(true) => error,
-            Ok(false) => self.refusal("only who may list it learns whether the object is there"),
+            Ok(false) => self.refusal(
+                "permission to list the bucket is required to learn whether an object exists",
+            ),
             Err(error) => error,
         }
     }
@@ -197,7 +205,9 @@ impl Authority {
     ) -> Result<(AccessVerdict, bool), StoreError> {
         let (verdict, is_absent) = self.explain_by_rules(asked, settings).await?;
         if verdict.is_open() && self.is_initiator(asked, settings).await? {
-            let why = Why::Text("whoever began an upload may end it and see its parts".to_owned());
+            let why = Why::Text(
+                "the user who started an upload can abort it and list its parts".to_owned(),
+            );
             return Ok((AccessVerdict::new(Effect::Allowed, why), is_absent));
         }
         Ok((verdict, is_absent))
@@ -326,7 +336,7 @@ impl Authority {
             Caller::Root => Sender::root(self.authorizer.users.root()),
             _ if rules.flaw.is_some() => {
                 let flaw = rules.flaw.as_deref().unwrap_or_default();
-                let why = Why::Text(format!("the bucket is root's alone: {flaw}"));
+                let why = Why::Text(format!("only root can access the bucket: {flaw}"));
                 return Some(AccessVerdict::new(Effect::Denied, why));
             }
             Caller::Anonymous => Sender::STRANGER,
@@ -487,7 +497,9 @@ impl Terms for Authority {
         };
         match self.asked.iter().find(is_it) {
             Some(asked) => self.check_found(asked, found).await,
-            None => Err(StoreError::AccessDenied { message: "it was not asked for".to_owned() }),
+            None => Err(StoreError::AccessDenied {
+                message: "the request was not authorized for this action".to_owned(),
+            }),
         }
     }
 }

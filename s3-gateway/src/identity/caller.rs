@@ -77,7 +77,7 @@ impl Caller {
         match directory.user(user) {
             Some(user) if !user.is_enabled => "the user is disabled",
             _ if key.is_some_and(|key| !key.is_enabled) => "the access key is disabled",
-            _ => "the access key is not valid any more",
+            _ => "the access key is no longer valid",
         }
     }
 }

@@ -285,7 +285,8 @@ impl Authorizer {
             return Ok(());
         }
         let action = action_of(&order_of(name, &facts.uri)).ok_or_else(|| {
-            let sentence = format!("{name} is not there: adminctl --help lists what there is");
+            let sentence =
+                format!("{name} is not supported; adminctl --help lists the available commands");
             coded("NotImplemented", StatusCode::NOT_IMPLEMENTED, sentence)
         })?;
         self.check(caller, action, facts, witness).await
@@ -305,7 +306,7 @@ impl Authorizer {
             return Ok(());
         }
         let row = PATHS.iter().find(|(known, _)| *known == path);
-        let (_, action) = row.ok_or_else(|| not_implemented("this administrative path"))?;
+        let (_, action) = row.ok_or_else(|| not_implemented("this admin API path"))?;
         self.check(&caller, action, facts, witness).await
     }
 }
@@ -341,7 +342,7 @@ fn unsigned(witness: &Witness) -> S3Error {
         why: Why::Nothing.to_string(),
         ..JudgementTexts::default()
     });
-    let detail = "nothing here is public: sign the request";
+    let detail = "this resource is not public; sign the request";
     denied("AccessDenied", None, &[("Detail", detail)])
 }
 

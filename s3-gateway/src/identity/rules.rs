@@ -125,18 +125,18 @@ impl BucketRules {
                     rules.is_policy_public = policy.is_public();
                     rules.policy = Some(policy);
                 }
-                Err(error) => flaws.push(format!("read its policy: {error}")),
+                Err(error) => flaws.push(format!("its policy cannot be read: {error}")),
             }
         }
         match Acl::named(get(names::ACL).unwrap_or_default()) {
             Some(acl) => rules.acl = acl,
-            None => flaws.push("its access control list has an unknown name".to_owned()),
+            None => flaws.push("its ACL is unknown".to_owned()),
         }
         rules.is_owner_enforced = get(names::OWNERSHIP) == Some("BucketOwnerEnforced");
         let mut json = |name| {
             let text = get(name)?;
             serde_json::from_str::<serde_json::Value>(text)
-                .map_err(|error| flaws.push(format!("read its {name}: {error}")))
+                .map_err(|error| flaws.push(format!("its {name} cannot be read: {error}")))
                 .ok()
         };
         let (block, cors) = (json(names::PUBLIC_ACCESS_BLOCK), json(names::CORS));

@@ -108,7 +108,7 @@ impl Users {
                 let Some(users) = users.upgrade() else { return };
                 let began = users.clock.boottime_micros();
                 if let Err(error) = users.confirmed_since(began).await {
-                    tracing::debug!(%error, "cannot look at the directory of users");
+                    tracing::debug!(%error, "cannot check the user directory");
                 }
             }
         });
@@ -167,13 +167,14 @@ impl Users {
             Document::Changed(document, bytes) => {
                 let read = Directory::read(&bytes, self.keys().await?, &roots);
                 let unreadable = |error| StoreError::Internal {
-                    message: format!("read the directory of users: {error}"),
+                    message: format!("cannot read the user directory: {error}"),
                 };
                 let directory = read.map_err(unreadable)?;
                 if directory.user(self.root()).is_some() {
                     tracing::warn!(
                         name = self.root(),
-                        "a user has root's name: his own secret key does not sign any more; give root another name, or remove the user"
+                        "a user has the same name as root, so that user's secret key no longer \
+                         works; rename root or remove the user"
                     );
                 }
                 (document, directory)
@@ -205,7 +206,7 @@ impl Users {
                 return Ok(outcome);
             }
         }
-        let message = "others changed the users again and again".to_owned();
+        let message = "too many concurrent changes to users; retry".to_owned();
         Err(StoreError::Overloaded { message }.into())
     }
 

@@ -51,8 +51,10 @@ impl fmt::Display for Why {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Policy(reason) | Self::BucketPolicy(reason) => reason.fmt(f),
-            Self::List(of, acl) => write!(f, "the {of}'s access control list is {}", acl.name()),
-            Self::Writer => f.write_str("he wrote it when the bucket alone let him"),
+            Self::List(of, acl) => write!(f, "the {of}'s ACL is {}", acl.name()),
+            Self::Writer => f.write_str(
+                "the user uploaded the object with write access granted only by the bucket",
+            ),
             Self::Root => f.write_str("root needs no policy"),
             Self::Nothing => f.write_str("nothing allows it"),
             Self::Text(why) => f.write_str(why),

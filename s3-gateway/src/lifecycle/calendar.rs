@@ -69,7 +69,8 @@ pub(super) async fn is_open(
         let is_closed = now < seen.closed_until;
         if is_closed && seen.closed_until != kept.closed_until {
             tracing::warn!(
-                "the last look at lifecycle rules was more than {SILENT_DAYS} days ago: check the clocks; nothing is deleted for a day"
+                "lifecycle rules last ran more than {SILENT_DAYS} days ago; check the clocks; \
+                 expiration is paused for one day"
             );
         }
         return Ok((!is_closed).then_some(now));

@@ -23,7 +23,7 @@ const DAY_SECONDS: i64 = 24 * 60 * 60;
 /// S3's error for the first fault.
 pub(crate) fn check(rules: &mut [LifecycleRule]) -> S3Result<()> {
     if rules.is_empty() || rules.len() > RULES_MAX {
-        return malformed(format!("a lifecycle configuration has 1 to {RULES_MAX} rules"));
+        return malformed(format!("a lifecycle configuration must have 1 to {RULES_MAX} rules"));
     }
     let mut ids = BTreeSet::new();
     for id in rules.iter().filter_map(id_of) {
@@ -53,13 +53,13 @@ fn id_of(rule: &LifecycleRule) -> Option<&str> {
 
 fn check_rule(rule: &LifecycleRule) -> S3Result<()> {
     if ![ExpirationStatus::ENABLED, ExpirationStatus::DISABLED].contains(&rule.status.as_str()) {
-        return malformed("the Status of a rule is Enabled or Disabled");
+        return malformed("a rule's Status must be Enabled or Disabled");
     }
     let narrowed = match (&rule.filter, &rule.prefix) {
         (Some(filter), None) => check_filter(filter)?,
         (None, Some(_)) => None,
         // Whoever means the whole bucket says so.
-        _ => return malformed("a rule has a Filter, which may be empty, or else a Prefix"),
+        _ => return malformed("a rule must have either a Filter, which may be empty, or a Prefix"),
     };
     let (uploads, noncurrent) =
         (&rule.abort_incomplete_multipart_upload, &rule.noncurrent_version_expiration);
@@ -99,11 +99,11 @@ fn check_filter(filter: &LifecycleRuleFilter) -> S3Result<Option<&'static str>> 
         || tag.is_some();
     // Conditions side by side all count, as at Ceph.
     if and.is_some() && has_others {
-        return malformed("what is in a Filter beside its And belongs into that");
+        return malformed("a Filter with an And must have all its conditions inside the And");
     }
     // It may come of a template that was not filled in, and would name everything.
     if and.as_ref().is_some_and(|and| *and == LifecycleRuleAndOperator::default()) {
-        return malformed("an And has conditions");
+        return malformed("an And must contain conditions");
     }
     let and = and.clone().unwrap_or_default();
     let has_tags = tag.is_some() || and.tags.is_some_and(|tags| !tags.is_empty());
@@ -126,7 +126,7 @@ fn check_expiration(expiration: &LifecycleExpiration) -> S3Result<()> {
         }
         (None, None, Some(_)) => Ok(()),
         _ => malformed(
-            "an Expiration has Days, a Date or ExpiredObjectDeleteMarker, and one of them",
+            "an Expiration must have exactly one of Days, Date and ExpiredObjectDeleteMarker",
         ),
     }
 }

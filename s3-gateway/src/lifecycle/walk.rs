@@ -84,9 +84,7 @@ async fn run(store: Weak<dyn ObjectStore>, clock: Arc<dyn Clock>, day: Duration,
         if let Some(ended) = walking.take_if(|walking| walking.is_finished())
             && let Ok(Err(error)) = ended.await
         {
-            tracing::warn!(
-                "look for what lifecycle rules delete: {error}; tried again in a minute"
-            );
+            tracing::warn!("the lifecycle scan failed: {error}; retrying in a minute");
             looked = None;
         }
         let walk = clock.wall_micros() / (day_micros / WALKS_A_DAY);
@@ -95,7 +93,7 @@ async fn run(store: Weak<dyn ObjectStore>, clock: Arc<dyn Clock>, day: Duration,
             match calendar::is_open(&store, &*clock, day_micros).await {
                 Ok(open) => (looked, next) = (Some(walk), open.map(|now| (walk, now))),
                 Err(error) => {
-                    tracing::debug!(%error, "the calendar of lifecycle rules is looked at again");
+                    tracing::debug!(%error, "cannot check the lifecycle schedule; will retry");
                 }
             }
         }
@@ -164,14 +162,18 @@ impl Walking {
         let ended = self.bucket(bucket, &mut done).await;
         let Done { objects, uploads, failed, why } = done;
         if objects + uploads > 0 {
-            tracing::info!(bucket, objects, uploads, "deleted what was due by lifecycle rules");
+            tracing::info!(bucket, objects, uploads, "lifecycle rules deleted expired items");
         }
         if failed > 0 {
-            tracing::warn!(bucket, failed, "not deleted, though due by lifecycle rules: {why}");
+            tracing::warn!(
+                bucket,
+                failed,
+                "lifecycle rules could not delete some expired items: {why}"
+            );
         }
         match ended {
             Ok(()) | Err(StoreError::NoSuchBucket { .. }) => {}
-            Err(error) => tracing::warn!(bucket, "delete what is due by lifecycle rules: {error}"),
+            Err(error) => tracing::warn!(bucket, "cannot apply lifecycle rules: {error}"),
         }
     }
 
@@ -180,7 +182,7 @@ impl Walking {
         let Some(text) = settings.get(names::LIFECYCLE) else { return Ok(()) };
         let read = Schedule::read(text, self.day);
         let schedule = read.map_err(|error| {
-            let message = format!("read them: {}", error.message().unwrap_or_default());
+            let message = format!("cannot read the rules: {}", error.message().unwrap_or_default());
             StoreError::Internal { message }
         })?;
         let store = self.store.under(Arc::new(Unchanged(text.to_owned())));
@@ -278,7 +280,7 @@ impl Terms for Unchanged {
         if settings.get(names::LIFECYCLE) == Some(&self.0) {
             return Ok(());
         }
-        let message = "the rules have changed; the next walk goes by the new ones".to_owned();
+        let message = "the rules have changed; the next scan uses the new ones".to_owned();
         Err(StoreError::AccessDenied { message })
     }
 

@@ -31,7 +31,7 @@ pub(super) async fn read(
     };
     let body = held.collect(incoming, bytes_max, copies).await.map_err(s3_error)?;
     let body = body.ok_or_else(|| {
-        let message = format!("the body of this call has at most {bytes_max} bytes");
+        let message = format!("the body of this request must not exceed {bytes_max} bytes");
         invalid("EntityTooLarge", message)
     })?;
     if takes_archive(call) {

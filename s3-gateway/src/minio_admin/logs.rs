@@ -30,16 +30,19 @@ pub(super) async fn follow(
         Ok(0) => usize::MAX,
         Ok(last) => last,
         Err(_) if limit.is_empty() => usize::MAX,
-        Err(_) => return Err(invalid("InvalidArgument", format!("limit is no number: {limit}"))),
+        Err(_) => {
+            return Err(invalid("InvalidArgument", format!("limit is not a number: {limit}")));
+        }
     };
     let nodes = admin.reports.as_ref();
-    let nodes = nodes.ok_or_else(|| refusals::refused("this node hears nothing of the others"))?;
+    let nodes =
+        nodes.ok_or_else(|| refusals::refused("this node cannot get reports from other nodes"))?;
     let cluster = cluster::uuid(&admin.cluster().await?.cluster);
     let wanted = RequestFilter { node: node.to_owned(), ..RequestFilter::default() };
     let mut answered = nodes.ask_all(&NodeQuestion::LogFeed).await;
     answered.retain(|one| wanted.takes_node(&one.node));
     if answered.is_empty() {
-        return Err(invalid("InvalidArgument", format!("no node is called {node}")));
+        return Err(invalid("InvalidArgument", format!("there is no node named {node}")));
     }
     let logs = answered.into_iter().filter_map(|one| one.report.ok());
     let words = LineContext { cluster, clock: admin.clock.clone() };

@@ -222,7 +222,8 @@ impl MinioAdmin {
 
     /// The cluster as adminctl shows it.
     async fn cluster(&self) -> S3Result<ClusterView> {
-        let view = self.view.as_ref().ok_or_else(|| not_implemented("administration here"))?;
+        let view =
+            self.view.as_ref().ok_or_else(|| not_implemented("the admin API on this node"))?;
         Ok(view.cluster().await)
     }
 
@@ -280,7 +281,7 @@ fn call_of(path: &str) -> S3Result<&str> {
         _ => Err(coded(
             "XMinioAdminVersionMismatch",
             StatusCode::UPGRADE_REQUIRED,
-            "versions 3 and 4 of the administration are answered here",
+            "only admin API versions 3 and 4 are supported",
         )),
     }
 }

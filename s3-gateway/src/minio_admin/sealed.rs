@@ -203,7 +203,7 @@ impl SealedBodies {
     /// Opens a body that whoever has `secret` has sealed.
     pub(super) async fn open(&self, secret: String, sealed: bytes::Bytes) -> S3Result<Vec<u8>> {
         let opened = self.derive(move || open(secret.as_bytes(), &sealed)).await?;
-        let message = "the body is not sealed with the secret key that signed the request";
+        let message = "the body is not encrypted with the secret key that signed the request";
         opened.ok_or_else(|| invalid("XMinioAdminConfigBadJSON", message))
     }
 
@@ -218,7 +218,7 @@ impl SealedBodies {
             work()
         });
         work.await.map_err(|error| {
-            let message = format!("seal body: {error}");
+            let message = format!("cannot encrypt or decrypt the body: {error}");
             error::s3_error(holdfast_engine::StoreError::Internal { message })
         })
     }

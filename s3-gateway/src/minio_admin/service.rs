@@ -67,13 +67,13 @@ pub(super) async fn order(
         "restart" => true,
         "stop" => false,
         "freeze" | "unfreeze" => return Err(refusals::refused(refusals::FREEZE)),
-        _ => return Err(invalid("InvalidArgument", format!("action is {action:?}"))),
+        _ => return Err(invalid("InvalidArgument", format!("unknown action {action:?}"))),
     };
     let (Some(reports), Some(view)) = (admin.reports.clone(), admin.view.clone()) else {
-        return Err(refusals::refused("this node hears nothing of the others"));
+        return Err(refusals::refused("this node cannot get reports from other nodes"));
     };
     let Ok(turn) = admin.service_turn.clone().try_lock_owned() else {
-        let message = "a restart is under way: wait until it is over";
+        let message = "a restart is already in progress; wait until it finishes";
         return Err(coded("OperationAborted", StatusCode::CONFLICT, message));
     };
     if !is_dry {
@@ -135,7 +135,7 @@ impl Nodes {
         let (mut outcomes, mut missing) = (Vec::new(), None);
         for node in others.into_iter().chain([here.clone()]) {
             if let Some(missing) = &missing {
-                outcomes.push((node, Err(format!("not restarted, for {missing} is not back"))));
+                outcomes.push((node, Err(format!("not restarted because {missing} is not back"))));
                 continue;
             }
             let outcome = self.restart_one(&node, node == here).await;
@@ -144,7 +144,7 @@ impl Nodes {
             }
             let reported = outcome.and_then(|is_back| {
                 let seconds = BACK_WAIT.as_secs();
-                is_back.then_some(()).ok_or(format!("not back after {seconds} s: see its log"))
+                is_back.then_some(()).ok_or(format!("not back after {seconds} s; check its log"))
             });
             outcomes.push((node, reported));
         }
@@ -158,7 +158,7 @@ impl Nodes {
                 tokio::time::sleep(LOOK_AGAIN).await;
             }
         };
-        let why = "not restarted, for writes would stop without it";
+        let why = "not restarted because writes would stop without it";
         tokio::time::timeout(BACK_WAIT, spared).await.map_err(|_| why.to_owned())?;
         let before = self.give(node.to_owned(), ProcessOrder::Restart).await.1?;
         let is_back = async {
@@ -194,7 +194,7 @@ impl Nodes {
 /// The process that a node tells of.
 async fn process(said: NodeReport) -> (String, Result<ProcessView, String>) {
     let view = async {
-        let document = said.report?.next().await.ok_or("it said nothing")??;
+        let document = said.report?.next().await.ok_or("the node did not respond")??;
         serde_json::from_slice(&document).map_err(|error| error.to_string())
     };
     (said.node, view.await)

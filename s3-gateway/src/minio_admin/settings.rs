@@ -33,13 +33,13 @@ const UNNAMED: &str = "_";
 pub(super) fn help(request: &AdminRequest<'_>) -> S3Result<Value> {
     let (system, key) = (request.value("subSys"), request.value("key"));
     let (name, description) = match system {
-        "" => (REGION, "where the store says that it is"),
-        REGION if matches!(key, "" | "name") => ("name", "the region that HeadBucket names"),
+        "" => (REGION, "the location of the cluster"),
+        REGION if matches!(key, "" | "name") => ("name", "the region that HeadBucket returns"),
         _ => return Err(unknown(system)),
     };
     Ok(json!({
         "subSys": system,
-        "description": if system.is_empty() { "" } else { "where the store says that it is" },
+        "description": if system.is_empty() { "" } else { "the location of the cluster" },
         "multipleTargets": false,
         "keysHelp": [{
             "key": name,
@@ -77,7 +77,7 @@ pub(super) async fn secret_answer(
         "idp-config/openid/_" => {
             let settings = provider_settings(admin).await?;
             if settings.is_empty() {
-                return Err(refusals::refused("no identity provider is set up"));
+                return Err(refusals::refused("no identity provider is configured"));
             }
             let info = settings.into_iter().map(
                 |(key, value)| json!({ "key": key, "value": value, "isCfg": true, "isEnv": true }),
@@ -102,7 +102,9 @@ async fn provider_settings(admin: &MinioAdmin) -> S3Result<Vec<(&'static str, St
         serde_json::from_slice::<BTreeMap<String, String>>(&said).map_err(|error| error.to_string())
     };
     let mut settings = said.and_then(read).map_err(|why| {
-        s3_error(StoreError::Internal { message: format!("read the node's settings: {why}") })
+        s3_error(StoreError::Internal {
+            message: format!("cannot read the node's settings: {why}"),
+        })
     })?;
     let known = OPENID.into_iter();
     Ok(known.filter_map(|(ours, theirs)| Some((theirs, settings.remove(ours)?))).collect())

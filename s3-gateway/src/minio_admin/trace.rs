@@ -26,8 +26,8 @@ const SPACE_EVERY: Duration = Duration::from_secs(1);
 const DRIVE_CALLS: u32 = 2;
 const S3_CALLS: u32 = 4;
 
-const ONLY_CLIENTS: &str =
-    "only requests of clients are traced here: OpenTelemetry shows what nodes and drives do in one";
+const ONLY_CLIENTS: &str = "only client requests can be traced; use OpenTelemetry to see the \
+                            node and drive activity within a request";
 
 /// A duration as Go writes it: `1m30.5s`, `100ms`.
 fn duration(text: &str) -> Option<Duration> {
@@ -61,15 +61,17 @@ pub(super) async fn follow(
         return Ok(refusal(admin));
     }
     let text = request.value("threshold");
-    let threshold = duration(text)
-        .ok_or_else(|| invalid("InvalidArgument", format!("threshold is no duration: {text}")))?;
+    let threshold = duration(text).ok_or_else(|| {
+        invalid("InvalidArgument", format!("threshold is not a duration: {text}"))
+    })?;
     let filter = RequestFilter {
         errors_only: request.is_true("err"),
         duration_micros_min: u64::try_from(threshold.as_micros()).unwrap_or(u64::MAX),
         ..RequestFilter::default()
     };
     let nodes = admin.reports.as_ref();
-    let nodes = nodes.ok_or_else(|| refusals::refused("this node hears nothing of requests"))?;
+    let nodes =
+        nodes.ok_or_else(|| refusals::refused("request tracing is not available on this node"))?;
     let reports = nodes.ask_all(&NodeQuestion::Requests(filter)).await;
     let requests = reports.into_iter().filter_map(|node| node.report.ok());
     let lines = requests.map(|requests| {

@@ -10,7 +10,7 @@ use crate::usage::Usage;
 pub(super) fn add_totals(info: &mut Value, usage: Option<&Usage>) {
     let Some(usage) = usage else {
         for name in ["buckets", "objects", "usage"] {
-            info[name] = json!({ "error": "the first count is under way" });
+            info[name] = json!({ "error": "the first usage scan is in progress" });
         }
         return;
     };

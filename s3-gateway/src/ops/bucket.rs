@@ -47,11 +47,12 @@ pub(crate) async fn create(
         return Err(bucket_name(&input.bucket));
     }
     if is_reserved(&input.bucket) {
-        let message = "the bucket's name begins or ends with what S3 keeps for itself";
+        let message = "the bucket name has a prefix or suffix that S3 reserves";
         return Err(invalid("InvalidBucketName", message));
     }
     if input.bucket == MINIO && gateway.store.bucket(MINIO).await.is_err() {
-        let message = "the name minio is kept for paths such as /minio/health/live: choose another";
+        let message = "the bucket name minio is reserved for paths such as /minio/health/live; \
+                       choose another name";
         return Err(invalid("InvalidBucketName", message));
     }
     let configuration = input.create_bucket_configuration;
@@ -66,7 +67,10 @@ pub(crate) async fn create(
         .map(|location| location.as_str().to_owned())
         .unwrap_or_default();
     if location.len() > LOCATION_BYTES_MAX || !location.is_ascii() {
-        return Err(invalid("InvalidLocationConstraint", "the location constraint is no region"));
+        return Err(invalid(
+            "InvalidLocationConstraint",
+            "the location constraint is not a valid region",
+        ));
     }
     let settings = first_settings(gateway, &request.headers, input.object_ownership).await?;
     match gateway.store.create_bucket_with(&input.bucket, &location, settings.clone()).await {
@@ -139,7 +143,9 @@ async fn check_own(
     let lacks = |name: &&str| asked.get(*name).is_some_and(|text| has.get(name) != Some(text));
     match [names::ACL, names::OWNERSHIP].into_iter().find(lacks) {
         None => Ok(()),
-        Some(name) => Err(exists(format!("you own the bucket, and it has another {name}"))),
+        Some(name) => {
+            Err(exists(format!("you already own the bucket, and it has a different {name}")))
+        }
     }
 }
 

@@ -24,11 +24,11 @@ pub(crate) async fn one(
     let conditions = conditions::of_write(&OriginalHeaders::of(&request))?;
     let input = request.input;
     if input.if_match_size.is_some() || input.if_match_last_modified_time.is_some() {
-        return Err(not_implemented("deleting on condition of size or time"));
+        return Err(not_implemented("conditional delete by size or time"));
     }
     if minio_extensions::is_forced(&request.headers) {
         if input.version_id.is_some() || !conditions.is_empty() {
-            return Err(not_implemented("deleting what is below a key on a condition"));
+            return Err(not_implemented("conditional delete of a prefix"));
         }
         // `a//` is below `a/`, where others may have objects.
         let slash = if input.key.ends_with('/') { "" } else { "/" };
@@ -73,7 +73,7 @@ pub(crate) async fn many(
     let quiet = input.delete.quiet.unwrap_or(false);
     let objects = input.delete.objects;
     if objects.is_empty() || objects.len() > PAGE_KEYS_MAX {
-        let message = format!("name 1 to {PAGE_KEYS_MAX} keys to delete");
+        let message = format!("specify 1 to {PAGE_KEYS_MAX} keys to delete");
         return Err(invalid("MalformedXML", message));
     }
     if objects.iter().any(|object| object.key.is_empty()) {
@@ -165,7 +165,7 @@ async fn judge(
 
 fn to_delete(object: &ObjectIdentifier) -> S3Result<api::DeleteKey> {
     if object.size.is_some() || object.last_modified_time.is_some() {
-        return Err(not_implemented("deleting on condition of size or time"));
+        return Err(not_implemented("conditional delete by size or time"));
     }
     if object.key.len() > holdfast_types::limits::KEY_BYTES_MAX {
         return Err(s3_error(StoreError::KeyTooLong));

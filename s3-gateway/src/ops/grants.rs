@@ -74,7 +74,7 @@ impl NamedAcl {
             return Err(StoreError::InvalidRequest { message: message.to_owned() });
         }
         let unknown =
-            || StoreError::InvalidArgument { message: format!("no canned ACL is {name}") };
+            || StoreError::InvalidArgument { message: format!("{name} is not a canned ACL") };
         let acl = Acl::named(name).ok_or_else(unknown)?;
         Ok(Some(Self { acl, is_owners: name == OF_THE_OWNER }))
     }
@@ -114,8 +114,8 @@ impl NamedAcl {
             [(Whom::Signers, Permission::READ)] => Some(Acl::AuthenticatedRead),
             _ => None,
         };
-        let message = "only grants of canned ACLs are kept, which leave the owner FULL_CONTROL: give single users their \
-                       rights by a policy";
+        let message = "only grants that match a canned ACL and leave the owner FULL_CONTROL are \
+                       supported; use a policy to grant permissions to individual users";
         let acl = acl.ok_or_else(|| rejected("AccessControlListNotSupported", message))?;
         Ok(Self { acl, is_owners: acl == Acl::Private })
     }
@@ -138,7 +138,7 @@ impl NamedAcl {
             return Err(rejected("AccessControlListNotSupported", ""));
         }
         if self.acl.is_public() && block.block_acls {
-            let message = "public access control lists are blocked".to_owned();
+            let message = "public ACLs are blocked".to_owned();
             return Err(StoreError::AccessDenied { message });
         }
         Ok(())

@@ -24,7 +24,7 @@ pub(crate) async fn put(
 ) -> S3Result<S3Response<PutBucketLifecycleConfigurationOutput>> {
     let input = request.input;
     if input.transition_default_minimum_object_size.is_some_and(|size| size.as_str() != SMALLEST) {
-        return Err(not_implemented("a storage class for each object"));
+        return Err(not_implemented("transition to another storage class"));
     }
     let configuration = input.lifecycle_configuration;
     let mut configuration =

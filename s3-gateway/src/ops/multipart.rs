@@ -88,7 +88,7 @@ fn is_composite(kind: &ChecksumType) -> S3Result<bool> {
     match kind.as_str() {
         ChecksumType::COMPOSITE => Ok(true),
         ChecksumType::FULL_OBJECT => Ok(false),
-        _ => Err(invalid("InvalidRequest", "x-amz-checksum-type is COMPOSITE or FULL_OBJECT")),
+        _ => Err(invalid("InvalidRequest", "x-amz-checksum-type must be COMPOSITE or FULL_OBJECT")),
     }
 }
 
@@ -97,7 +97,7 @@ fn is_composite(kind: &ChecksumType) -> S3Result<bool> {
 fn announced_size(headers: &http::HeaderMap) -> S3Result<Option<u64>> {
     let Some(value) = headers.get("x-amz-mp-object-size") else { return Ok(None) };
     let size = value.to_str().ok().and_then(|text| text.trim().parse().ok());
-    size.map(Some).ok_or_else(|| invalid("InvalidArgument", "x-amz-mp-object-size is no number"))
+    size.map(Some).ok_or_else(|| invalid("InvalidArgument", "x-amz-mp-object-size is not a number"))
 }
 
 pub(crate) fn shown_type(upload: &UploadInfo) -> Option<ChecksumType> {
@@ -161,13 +161,13 @@ async fn as_begun(gateway: &Gateway, complete: &api::CompleteUpload) -> S3Result
 
 fn completed(listed: Vec<CompletedPart>) -> S3Result<Vec<api::CompletedPart>> {
     if listed.is_empty() || listed.len() > PARTS_MAX {
-        let message = format!("name 1 to {PARTS_MAX} parts to complete the upload of");
+        let message = format!("specify 1 to {PARTS_MAX} parts to complete the upload");
         return Err(invalid("MalformedXML", message));
     }
     let parts = listed.into_iter().map(|part| {
         let number = part.part_number.map(part_number).transpose()?;
         let (Some(number), Some(tag)) = (number, part.e_tag) else {
-            return Err(invalid("MalformedXML", "every part has a PartNumber and an ETag"));
+            return Err(invalid("MalformedXML", "every part must have a PartNumber and an ETag"));
         };
         let checksum = any_checksum!(part);
         Ok(api::CompletedPart { number, etag: tag.into_value(), checksum })
@@ -189,7 +189,7 @@ pub(crate) async fn abort(
 ) -> S3Result<S3Response<AbortMultipartUploadOutput>> {
     let input = request.input;
     if input.if_match_initiated_time.is_some() {
-        return Err(crate::error::not_implemented("aborting on condition of time"));
+        return Err(crate::error::not_implemented("conditional abort by initiation time"));
     }
     let upload = upload_id(&input.upload_id)?;
     let key = input.key.as_bytes();
@@ -214,13 +214,14 @@ pub(crate) async fn list(
     let key_marker = input.key_marker.unwrap_or_default();
     // Without a key marker the upload-id marker is ignored (S3: ListMultipartUploads).
     let upload_marker = input.upload_id_marker.filter(|marker| !marker.is_empty());
-    let after_upload =
-        match &upload_marker {
-            Some(marker) if !key_marker.is_empty() => Some(marker.parse().map_err(|_| {
-                invalid("InvalidArgument", "the upload-id marker is not one of ours")
-            })?),
-            _ => None,
-        };
+    let after_upload = match &upload_marker {
+        Some(marker) if !key_marker.is_empty() => Some(
+            marker
+                .parse()
+                .map_err(|_| invalid("InvalidArgument", "the upload-id marker is not valid"))?,
+        ),
+        _ => None,
+    };
     let bytes = |text: &Option<String>| Bytes::from(text.clone().unwrap_or_default());
     let list = api::ListUploads {
         bucket: input.bucket.clone(),

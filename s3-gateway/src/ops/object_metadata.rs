@@ -53,7 +53,8 @@ pub(crate) fn from_request(
     let bytes: usize = user.iter().map(|(name, value)| name.len() + value.len()).sum();
     if bytes > USER_METADATA_BYTES_MAX {
         let message = format!(
-            "user metadata has {bytes} bytes of names and values, {USER_METADATA_BYTES_MAX} are allowed"
+            "user metadata has {bytes} bytes of names and values, but the limit is \
+             {USER_METADATA_BYTES_MAX}"
         );
         return Err(invalid("MetadataTooLarge", message));
     }

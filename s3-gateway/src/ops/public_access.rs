@@ -55,7 +55,7 @@ pub(crate) async fn put_ownership(
 ) -> S3Result<S3Response<PutBucketOwnershipControlsOutput>> {
     let input = request.input;
     let [rule] = &input.ownership_controls.rules[..] else {
-        return Err(invalid("MalformedXML", "ownership controls have one rule"));
+        return Err(invalid("MalformedXML", "ownership controls must have exactly one rule"));
     };
     let ownership = rule.object_ownership.as_str().to_owned();
     check_ownership(&ownership)?;

@@ -269,7 +269,7 @@ impl http_body::Body for OutgoingBody {
         }
         if let Some(Err(error)) = &item {
             // The status line has been sent. hyper cuts the connection, which is all that a client can notice.
-            tracing::warn!(%error, "reading an object failed half-way");
+            tracing::warn!(%error, "reading an object failed after the response had started");
         }
         Poll::Ready(item.map(|item| item.map(Frame::data)))
     }

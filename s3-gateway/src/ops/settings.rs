@@ -41,7 +41,7 @@ impl Gateway {
         check: &(dyn Fn(&BucketRules) -> Result<(), StoreError> + Send + Sync),
     ) -> S3Result<()> {
         if self.authority.caller.is_anonymous() {
-            let detail = "whoever signs nothing changes no settings";
+            let detail = "anonymous requests cannot change bucket settings";
             return Err(denied("AccessDenied", None, &[("Detail", detail)]));
         }
         let known = self.store.settings(bucket).await.map_err(s3_error)?;

@@ -152,7 +152,7 @@ fn checked(pairs: impl Iterator<Item = (String, String)>, most: usize) -> S3Resu
         }
     }
     if tags.len() > most {
-        return refused(&format!("there are {} tags, and {most} are allowed", tags.len()));
+        return refused(&format!("there are {} tags, but the limit is {most}", tags.len()));
     }
     Ok(tags)
 }

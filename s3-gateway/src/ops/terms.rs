@@ -43,7 +43,7 @@ impl Terms for RequestTerms {
         }
         let mut asked = self.authority.asked.iter();
         if !asked.any(|asked| asked.bucket == bucket) {
-            let message = format!("the request did not ask for anything in {bucket}");
+            let message = format!("the request was not authorized for bucket {bucket}");
             return Err(StoreError::AccessDenied { message });
         }
         self.check_list(bucket, settings)

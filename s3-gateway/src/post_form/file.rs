@@ -44,7 +44,7 @@ impl PostedFile {
         self.seen += bytes.len() as u64;
         let most = self.sizes.end();
         if self.seen > *most {
-            let message = format!("the form's file may have {most} bytes");
+            let message = format!("the uploaded file must not exceed {most} bytes");
             return Err(StoreError::BodyRejected { code: "EntityTooLarge", message });
         }
         Ok(bytes)
@@ -55,7 +55,7 @@ impl PostedFile {
         if seen < *least {
             return Err(rejected(
                 "EntityTooSmall",
-                &format!("the form's file has {seen} bytes, and must have {least}"),
+                &format!("the uploaded file has {seen} bytes, but must have at least {least}"),
             ));
         }
         self.progress = FileProgress::Ended;

@@ -127,7 +127,7 @@ impl FormBody {
             Some(Ok(piece)) => self.splitter.push(piece),
             Some(Err(error)) => return Poll::Ready(Err(cut_off(&error))),
             None => {
-                let detail = "the form ended before the boundary behind its file";
+                let detail = "the form ended before the boundary after its file";
                 return Poll::Ready(Err(rejected("IncompleteBody", detail)));
             }
         }

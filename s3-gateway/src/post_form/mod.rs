@@ -106,7 +106,7 @@ impl PostForm {
         let mut body = FormBody::new(body, &boundary(headers)?);
         let reading = tokio::time::timeout(IDLE_MAX, Fields::read(&mut body)).await;
         let fields = reading
-            .map_err(|_| invalid("RequestTimeout", "the form's fields did not come in time"))??;
+            .map_err(|_| invalid("RequestTimeout", "the form's fields did not arrive in time"))??;
         if fields.required("key")?.is_empty() {
             return Err(argument("User key must have a length greater than 0.", "key"));
         }
@@ -156,7 +156,7 @@ fn boundary(headers: &HeaderMap) -> S3Result<String> {
     let boundary = boundary.map(|(_, value)| value);
     boundary
         .filter(|text| (1..=BOUNDARY_MAX).contains(&text.len()))
-        .ok_or_else(|| malformed("the Content-Type names no boundary of 1 to 70 characters"))
+        .ok_or_else(|| malformed("the Content-Type must have a boundary of 1 to 70 characters"))
 }
 
 fn malformed(detail: &str) -> S3Error {

@@ -23,9 +23,8 @@ impl PartHead {
             .map_err(|_| malformed("the name of a field or file is not UTF-8"))?;
         let mut disposition = None;
         for line in head.split("\r\n") {
-            let (name, value) = line
-                .split_once(':')
-                .ok_or_else(|| malformed("a line of a part's head has no colon"))?;
+            let (name, value) =
+                line.split_once(':').ok_or_else(|| malformed("a part header has no colon"))?;
             match name.to_ascii_lowercase().as_str() {
                 "content-disposition" => disposition = Some(value),
                 "content-transfer-encoding" => check_encoding(value.trim())?,
@@ -35,7 +34,7 @@ impl PartHead {
         let parameters = disposition.and_then(parameters).unwrap_or_default();
         let of =
             |name: &str| parameters.iter().find(|(known, _)| known == name).map(|(_, value)| value);
-        let field = of("name").ok_or_else(|| malformed("a part names no field"))?;
+        let field = of("name").ok_or_else(|| malformed("a part has no field name"))?;
         let named = of("filename").cloned().or_else(|| of("filename*").map(|coded| decoded(coded)));
         let file_name = named.as_deref().and_then(|path| path.rsplit(['/', '\\']).next());
         Ok(Self {
@@ -89,7 +88,7 @@ fn check_encoding(encoding: &str) -> S3Result<()> {
     if PLAIN.iter().any(|plain| encoding.eq_ignore_ascii_case(plain)) {
         return Ok(());
     }
-    Err(malformed("a part has a Content-Transfer-Encoding: send it as it is"))
+    Err(malformed("Content-Transfer-Encoding is not supported; send the part unencoded"))
 }
 
 #[cfg(test)]

@@ -158,14 +158,15 @@ impl FormRule {
             return Ok(Self::Field(FormCondition { operator, field, value: text(value)? }));
         }
         let Some([operator, one, other]) = rule.as_array().map(Vec::as_slice) else {
-            return Err(format!("{rule} is no condition: it has not three elements"));
+            return Err(format!("{rule} is not a valid condition: it must have three elements"));
         };
         let operator = match text(operator)?.to_ascii_lowercase().as_str() {
             "eq" => FormOperator::Eq,
             "starts-with" => FormOperator::StartsWith,
             "content-length-range" => {
                 let sizes = size(one).zip(size(other)).filter(|(min, max)| min <= max);
-                let (min, max) = sizes.ok_or_else(|| format!("{rule} is no range of sizes"))?;
+                let (min, max) =
+                    sizes.ok_or_else(|| format!("{rule} is not a valid size range"))?;
                 return Ok(Self::Sizes(min..=max));
             }
             _ => return Err(format!("{rule} has an unknown operator")),
@@ -173,7 +174,7 @@ impl FormRule {
         let field = text(one)?.to_ascii_lowercase();
         let field = field
             .strip_prefix('$')
-            .ok_or_else(|| format!("{rule} names no field: $ is missing"))?;
+            .ok_or_else(|| format!("{rule} does not refer to a field: the $ is missing"))?;
         Ok(Self::Field(FormCondition { operator, field: field.to_owned(), value: text(other)? }))
     }
 }

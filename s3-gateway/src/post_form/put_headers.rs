@@ -60,7 +60,7 @@ pub(super) fn of(fields: &Fields) -> S3Result<HeaderMap> {
             "tagging" => ("x-amz-tagging", tags(value)?),
             _ if is_header(field) => (field, value.to_owned()),
             _ if is_of_a_store(field) => {
-                return Err(not_implemented(&format!("the form's field {field}")));
+                return Err(not_implemented(&format!("the form field {field}")));
             }
             _ => continue,
         };
@@ -68,11 +68,11 @@ pub(super) fn of(fields: &Fields) -> S3Result<HeaderMap> {
         if value.is_empty() && !name.starts_with(METADATA) {
             continue;
         }
-        let bad = || argument(format!("the form's field {field} cannot be a header"), field);
+        let bad = || argument(format!("the form field {field} is not a valid header"), field);
         let header = HeaderName::from_bytes(name.as_bytes()).map_err(|_| bad())?;
         let value = HeaderValue::from_bytes(value.as_bytes()).map_err(|_| bad())?;
         if headers.insert(header, value).is_some() {
-            return Err(invalid("InvalidArgument", format!("the form says {name} in two fields")));
+            return Err(invalid("InvalidArgument", format!("the form sets {name} in two fields")));
         }
     }
     Ok(headers)
@@ -96,8 +96,9 @@ fn tags(xml: &str) -> S3Result<String> {
     let mut reader = Deserializer::new(xml.as_bytes());
     let tagging =
         Tagging::deserialize(&mut reader).and_then(|tags| reader.expect_eof().map(|()| tags));
-    let tagging =
-        tagging.map_err(|_| invalid("MalformedXML", "the form's field tagging is no Tagging"))?;
+    let tagging = tagging.map_err(|_| {
+        invalid("MalformedXML", "the form field tagging is not a valid Tagging document")
+    })?;
     let pairs = tagging.tag_set.into_iter();
     let pairs = pairs.map(|tag| (tag.key.unwrap_or_default(), tag.value.unwrap_or_default()));
     Ok(text::query(&pairs.collect::<Vec<_>>()))

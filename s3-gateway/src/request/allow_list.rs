@@ -314,7 +314,7 @@ fn may_stay(reads: bool, name: &str, value: &str) -> bool {
 /// something that s3s does not read; `x-id` tells them apart.
 fn refuse_another_meaning(operation: &str, query: &[Pair<'_>]) -> S3Result<()> {
     match query.iter().find(|(name, value)| name == "x-id" && value != operation) {
-        Some((_, meant)) => Err(not_implemented(&format!("{meant}, asked for as {operation},"))),
+        Some((_, meant)) => Err(not_implemented(&format!("{meant}, requested as {operation},"))),
         None => Ok(()),
     }
 }
@@ -322,7 +322,7 @@ fn refuse_another_meaning(operation: &str, query: &[Pair<'_>]) -> S3Result<()> {
 /// s3s would answer `list-type=3` as version 1.
 fn refuse_list_type(operation: &str, query: &[Pair<'_>]) -> S3Result<()> {
     if operation == "ListObjects" && query.iter().any(|(name, _)| name == "list-type") {
-        return Err(invalid("InvalidArgument", "list-type can only be 2, and once"));
+        return Err(invalid("InvalidArgument", "list-type must be 2 and appear only once"));
     }
     Ok(())
 }
@@ -369,7 +369,7 @@ fn unwanted(operation: &str, name: &str, of_s3: bool, kind: &str) -> s3s::S3Erro
         };
     }
     let hint = match name {
-        "partNumber" | "uploadId" => ": an upload's part is named by partNumber and uploadId both",
+        "partNumber" | "uploadId" => ": a part of an upload needs both partNumber and uploadId",
         _ => "",
     };
     invalid("InvalidArgument", format!("{operation} does not take the {kind} {name}{hint}"))

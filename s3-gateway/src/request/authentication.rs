@@ -74,7 +74,7 @@ impl VerifiedRequest {
         check_payload_name(payload)?;
         let payload = match payload {
             Some(name) if framing(name).is_some_and(|(signed, _)| signed) => {
-                let detail = "chunks are signed, and the request is not";
+                let detail = "the chunks are signed, but the request is not";
                 return Err(denied("AccessDenied", None, &[("Detail", detail)]));
             }
             payload => self::payload(payload, || unreachable!("refused above")),
@@ -177,11 +177,11 @@ async fn signer(
 /// Checks that the signature can only be for this one host.
 fn check_host(headers: &HeaderMap, host: &str) -> S3Result<()> {
     if headers.get_all(header::HOST).iter().nth(1).is_some() {
-        return Err(invalid("InvalidRequest", "the request names two hosts"));
+        return Err(invalid("InvalidRequest", "the request specifies two hosts"));
     }
     // White space is not signed: whoever captured the request could add some, and it would be another host.
     if host.contains(char::is_whitespace) {
-        return Err(invalid("InvalidRequest", "the host has white space"));
+        return Err(invalid("InvalidRequest", "the host contains white space"));
     }
     Ok(())
 }
@@ -210,7 +210,8 @@ pub(crate) fn version_2_refused() -> S3Error {
     // s3cmd compares this message, and returns to version 4 when it reads it.
     let message = "The authorization mechanism you have provided is not supported. Please use \
                    AWS4-HMAC-SHA256.";
-    let detail = "version 2 signs URLs and forms of buckets alone: set signature_version = s3v4";
+    let detail = "Signature Version 2 is supported only for presigned URLs and POST forms on \
+                  buckets; set signature_version = s3v4";
     with_elements(invalid("InvalidRequest", message), &[("Detail", detail)])
 }
 
@@ -223,7 +224,7 @@ fn by_header(parts: &Parts, now: i64) -> S3Result<SignedRequest<'_>> {
         text.transpose().map_err(|_| invalid("InvalidArgument", "Authorization is not UTF-8"))?;
     let text = text.map(str::trim).unwrap_or_default();
     if text.is_empty() {
-        let detail = "anonymous access is off: sign the request";
+        let detail = "anonymous access is disabled; sign the request";
         return Err(denied("AccessDenied", None, &[("Detail", detail)]));
     }
     let Some(fields) = text.strip_prefix(ALGORITHM) else {
@@ -460,10 +461,12 @@ fn mismatch(
     };
     let missing = claim.headers.iter().find(|name| !comes(name));
     let detail = match missing {
-        Some(name) => format!("the signature covers the header {name}, which did not come"),
+        Some(name) => {
+            format!("the signature covers the header {name}, which is missing from the request")
+        }
         None => format!(
-            "check the secret key; a proxy in front must pass Host and path on as clients send them: here Host is \
-             {host}, and the path {path}"
+            "check the secret key; a proxy must forward the Host header and the path unchanged: \
+             this node received Host {host} and path {path}"
         ),
     };
     let query = signed_query(query);

@@ -32,7 +32,7 @@ pub(crate) async fn of(parts: &Parts, users: &Users, now: i64) -> Result<String,
             .await;
     identity.map(|identity| identity.access_key).map_err(|error| {
         let why = error.message().unwrap_or_else(|| error.code().as_str());
-        format!("the signature does not hold: {why}")
+        format!("the signature is not valid: {why}")
     })
 }
 

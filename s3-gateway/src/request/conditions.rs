@@ -86,7 +86,7 @@ fn tags(original: &OriginalHeaders<'_>, name: &str) -> S3Result<Option<EtagCondi
     let Some(value) = original.get(name).filter(|value| !value.is_empty()) else { return Ok(None) };
     let condition = value.to_str().ok().and_then(parsed_tags);
     condition.map(Some).ok_or_else(|| {
-        let message = format!("header {name} is neither *, nor entity tags");
+        let message = format!("header {name} must be * or a list of ETags");
         invalid("InvalidArgument", message)
     })
 }

@@ -15,16 +15,16 @@ pub(crate) const FORCE_DELETE: &str = "x-minio-force-delete";
 /// Parameters of reads that ask for something else than objects, with what that is.
 const OTHER_READS: [(&str, &str); 6] = [
     ("events", "listening for events"),
-    ("replication-check", "replication by the store"),
-    ("replication-metrics", "replication by the store"),
-    ("replication-reset", "replication by the store"),
-    ("replication-reset-status", "replication by the store"),
+    ("replication-check", "server-side replication"),
+    ("replication-metrics", "server-side replication"),
+    ("replication-reset", "server-side replication"),
+    ("replication-reset-status", "server-side replication"),
     ("lambdaArn", "transforming objects"),
 ];
 
 /// Headers that ask for a change of the bytes, where the client says `true`.
 const TRANSFORMED: [(&str, &str); 2] = [
-    ("x-minio-extract", "reading inside of zip files"),
+    ("x-minio-extract", "reading inside zip files"),
     ("x-amz-meta-snowball-auto-extract", "unpacking archives"),
 ];
 

@@ -50,7 +50,7 @@ pub(crate) fn take_response_headers(parts: &mut Parts, query: &mut Vec<Pair<'_>>
         return Ok(());
     }
     for (name, value) in query.iter().filter(|(name, _)| name.starts_with("response-")) {
-        let bad = |_| invalid("InvalidArgument", format!("{name} cannot be a header's value"));
+        let bad = |_| invalid("InvalidArgument", format!("{name} is not a valid header value"));
         let value = HeaderValue::from_bytes(value.as_bytes()).map_err(bad)?;
         if name == "response-expires" {
             parts.extensions.insert(AskedExpires(value));

@@ -7,21 +7,21 @@ use crate::error::{coded, not_implemented};
 /// Parts of operations' names, each with a clause about it.
 const INSTEAD: &[(&str, &str)] = &[
     ("Versioning", "each object has one version"),
-    ("Notification", "a client that lists from time to time finds what is new"),
-    ("Replication", "a client copies what is new, as mc mirror"),
+    ("Notification", "list the bucket periodically to find new objects"),
+    ("Replication", "use a client such as mc mirror to copy new objects"),
     ("Encryption", "objects are not encrypted on the drives"),
-    ("ObjectLock", "objects cannot be locked"),
-    ("ObjectRetention", "objects cannot be locked"),
-    ("ObjectLegalHold", "objects cannot be locked"),
-    ("SelectObjectContent", "read the object, and search it at the client"),
-    ("RestoreObject", "every object can be read at once"),
+    ("ObjectLock", "Object Lock is not supported"),
+    ("ObjectRetention", "Object Lock is not supported"),
+    ("ObjectLegalHold", "Object Lock is not supported"),
+    ("SelectObjectContent", "download the object and query it on the client"),
+    ("RestoreObject", "objects are never archived and can always be read"),
 ];
 
 /// The error for an operation that is not served.
 pub(super) fn refused(operation: &str) -> S3Error {
     if operation == "GetObjectTorrent" {
         // S3 has given it up, too. Clients take this for an object without one.
-        return coded("NoSuchKey", http::StatusCode::NOT_FOUND, "no object has a torrent");
+        return coded("NoSuchKey", http::StatusCode::NOT_FOUND, "torrents are not supported");
     }
     let mut error = not_implemented(operation);
     let known = INSTEAD.iter().find(|(part, _)| operation.contains(part));

@@ -93,7 +93,7 @@ fn check_signed_resource(signed: &Resource, resource: &Resource) -> S3Result<()>
     if signed == resource {
         return Ok(());
     }
-    let detail = "the signature is for another bucket or key than host and path name";
+    let detail = "the signature is for a different bucket or key than the host and path refer to";
     Err(denied("SignatureDoesNotMatch", None, &[("Detail", detail)]))
 }
 
@@ -128,16 +128,20 @@ fn refuse_no_service(method: &Method, address: &Address, query: &[Pair<'_>]) -> 
         return Err(ambiguous_host());
     }
     if *method == Method::GET {
-        let message = "this lists objects, and no bucket is named";
+        let message = "listing objects requires a bucket name";
         return Err(invalid("InvalidArgument", message));
     }
-    Err(coded("MethodNotAllowed", http::StatusCode::METHOD_NOT_ALLOWED, "no bucket is named"))
+    Err(coded(
+        "MethodNotAllowed",
+        http::StatusCode::METHOD_NOT_ALLOWED,
+        "the request has no bucket name",
+    ))
 }
 
 /// The error for a host that may begin with a bucket's name.
 pub(crate) fn ambiguous_host() -> S3Error {
-    let detail = "the host may begin with a bucket's name: start the nodes with --domain (HOLDFAST_DOMAIN) and the name \
-                  under which buckets are, or the store's own name; or address buckets in the path";
+    let detail = "this may be a virtual-hosted-style request; start the nodes with --domain \
+         (HOLDFAST_DOMAIN) set to the cluster's domain name, or use path-style requests";
     invalid("InvalidHostHeader", detail)
 }
 
@@ -164,7 +168,9 @@ fn take_signature_off(parts: &mut Parts, query: &mut Vec<Pair<'_>>) -> S3Result<
         if !counts || is_nothing || parts.headers.contains_key(&lower) {
             continue;
         }
-        let bad = |_| invalid("InvalidArgument", format!("query parameter {lower} is no header"));
+        let bad = |_| {
+            invalid("InvalidArgument", format!("query parameter {lower} is not a valid header"))
+        };
         let header = HeaderName::from_bytes(lower.as_bytes()).map_err(|_| bad(()))?;
         let value = HeaderValue::from_bytes(value.as_bytes()).map_err(|_| bad(()))?;
         parts.headers.insert(header, value);
@@ -217,14 +223,14 @@ pub(crate) fn unsupported(name: &str, value: &str) -> Option<S3Error> {
         "bucket-object-lock-enabled" => Some(header_not_implemented("object lock")),
         _ if name.starts_with("object-lock-") => Some(header_not_implemented("object lock")),
         "bucket-namespace" if value != "global" => {
-            Some(header_not_implemented("a namespace of buckets other than global"))
+            Some(header_not_implemented("a bucket namespace other than global"))
         }
         "object-annotation-directive" if !matches!(value, "COPY" | "EXCLUDE") => {
-            Some(header_not_implemented("this directive for annotations"))
+            Some(header_not_implemented("this annotation directive"))
         }
         "write-offset-bytes" => Some(header_not_implemented("appending to objects")),
         "storage-class" if value != "STANDARD" => {
-            let detail = format!("storage class {value} is not available: STANDARD is");
+            let detail = format!("storage class {value} is not available; use STANDARD");
             Some(invalid("InvalidStorageClass", detail))
         }
         _ => None,

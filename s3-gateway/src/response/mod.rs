@@ -104,7 +104,7 @@ pub(crate) fn of_error(mut error: S3Error) -> Response<s3s::Body> {
     let elements = elements.map(|ErrorElements(elements)| ErrorElements(elements.clone()));
     error.set_source(Box::new(ErrorElements(Vec::new())));
     let mut answer = error.to_http_response().unwrap_or_else(|error| {
-        tracing::error!(%error, "an error could not be written as XML");
+        tracing::error!(%error, "cannot serialize an error as XML");
         let mut answer = Response::new(s3s::Body::empty());
         *answer.status_mut() = StatusCode::INTERNAL_SERVER_ERROR;
         answer

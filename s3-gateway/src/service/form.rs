@@ -43,7 +43,7 @@ impl GatewayService {
         if form.uri.query().is_some_and(|query| !query.is_empty()) {
             return Err(invalid(
                 "InvalidArgument",
-                "a form is posted to its bucket without a query",
+                "a form must be posted to the bucket URL without a query string",
             ));
         }
         inner.hosts.check(&request_info.host, &address, false).await?;
@@ -119,5 +119,5 @@ fn with_own(mut headers: HeaderMap, own: &HeaderMap) -> HeaderMap {
 }
 
 fn bad_key(_: http::Error) -> s3s::S3Error {
-    invalid("InvalidURI", "the key makes no path")
+    invalid("InvalidURI", "the key is not a valid path")
 }

@@ -49,9 +49,9 @@ use crate::{
 
 /// What can be asked for, and why it is granted.
 const ACTIONS: [(&str, &str); 3] = [
-    ("GetCallerIdentity", "whoever signs may ask who he is"),
-    ("AssumeRole", "everybody may have temporary keys of his own"),
-    ("AssumeRoleWithWebIdentity", "the identity provider vouches for him"),
+    ("GetCallerIdentity", "any authenticated caller can query their own identity"),
+    ("AssumeRole", "any user can request temporary credentials for themselves"),
+    ("AssumeRoleWithWebIdentity", "the identity provider authenticates the caller"),
 ];
 
 /// Parameters that are taken, and those without an effect here: there are no roles, and tokens are verified by the provider's keys
@@ -135,7 +135,7 @@ pub(crate) async fn hashed(parts: &mut Parts, body: Body) -> S3Result<Body> {
     let whole = tokio::time::timeout(IDLE_MAX, Limited::new(body, BODY_BYTES_MAX).collect()).await;
     let whole = whole.ok().and_then(Result::ok);
     let whole =
-        whole.ok_or_else(|| invalid("InvalidRequest", "the form is cut short or too long"))?;
+        whole.ok_or_else(|| invalid("InvalidRequest", "the form is truncated or too long"))?;
     let bytes = whole.to_bytes();
     if !parts.headers.contains_key("x-amz-content-sha256") {
         let hash = hex::encode(Sha256::digest(&bytes));
@@ -332,7 +332,7 @@ impl TokenService {
         let found = self.users.find(find).await.map_err(s3_error)?;
         found.map(drop).ok_or_else(|| {
             let names = named.join(", ");
-            invalid("InvalidParameterValue", format!("there is no policy called {names}"))
+            invalid("InvalidParameterValue", format!("there is no policy named {names}"))
         })
     }
 
@@ -364,7 +364,7 @@ fn action_of(form: &[Pair<'_>]) -> S3Result<(&'static str, &'static str)> {
     let named = query::value(form, "Action").unwrap_or_default();
     let known = ACTIONS.into_iter().find(|(known, _)| *known == named);
     let (action, granted) =
-        known.ok_or_else(|| not_implemented(&format!("the action {named:?} of STS")))?;
+        known.ok_or_else(|| not_implemented(&format!("the STS action {named:?}")))?;
     // A signature in the URL has its own.
     let is_signatures =
         |name: &str| name.get(..6).is_some_and(|start| start.eq_ignore_ascii_case("x-amz-"));
@@ -385,15 +385,16 @@ fn unsigned() -> s3s::S3Error {
 }
 
 fn no_sessions() -> s3s::S3Error {
-    let detail =
-        "users open sessions with their own secret key: not by further keys or temporary ones";
+    let detail = "AssumeRole requires the user's own credentials, not an additional access key or \
+         temporary credentials";
     denied("AccessDenied", None, &[("Detail", detail)])
 }
 
 fn duration<'f>(field: &impl Fn(&str) -> Option<&'f str>) -> S3Result<u64> {
     let Some(text) = field(SESSION_SECONDS) else { return Ok(SECONDS_DEFAULT) };
     let seconds = text.parse::<u64>().ok().filter(|seconds| *seconds <= 365 * 86_400);
-    seconds.ok_or_else(|| invalid("ValidationError", "DurationSeconds is 900 to 31536000"))
+    seconds
+        .ok_or_else(|| invalid("ValidationError", "DurationSeconds must be from 900 to 31536000"))
 }
 
 async fn read(mut body: RequestBody) -> S3Result<String> {

@@ -36,5 +36,5 @@ pub(crate) fn read<T: for<'xml> Deserialize<'xml>>(text: &[u8]) -> S3Result<T> {
 }
 
 fn defect(error: &dyn std::fmt::Display) -> S3Error {
-    s3_error(StoreError::Internal { message: format!("write XML: {error}") })
+    s3_error(StoreError::Internal { message: format!("cannot write XML: {error}") })
 }

@@ -170,9 +170,11 @@ impl Inside {
         let shown = String::from_utf8_lossy(text);
         match self {
             Self::Elements if !text.trim_ascii().is_empty() => {
-                Err(malformed(&format!("{shown:?} stands where elements do")))
+                Err(malformed(&format!("found text {shown:?} where elements are expected")))
             }
-            Self::Number if !is_integer(text) => Err(malformed(&format!("{shown:?} is no number"))),
+            Self::Number if !is_integer(text) => {
+                Err(malformed(&format!("{shown:?} is not a number")))
+            }
             _ => Ok(()),
         }
     }
@@ -203,7 +205,8 @@ pub(crate) fn check(xml: &[u8]) -> Result<(), StoreError> {
                 continue;
             }
             Ok(Event::CData(_)) if known.is_some() => {
-                let message = "text in CDATA is not read: write it as it is, with &lt; and &amp;";
+                let message =
+                    "CDATA is not supported; send plain text, escaped with &lt; and &amp;";
                 return Err(malformed(message));
             }
             // Whatever had an element in it holds elements.

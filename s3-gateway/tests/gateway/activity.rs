@@ -180,11 +180,13 @@ async fn requests_are_told_with_what_decided_them() {
         ),
         (
             by_ann("GET", "/"),
-            "user ann allowed, s3:ListAllMyBuckets *: everybody sees the buckets that he may list",
+            "user ann allowed, s3:ListAllMyBuckets *: every user can see the buckets that they \
+             are allowed to list",
         ),
         (
             by_ann("GET", "/bkt/b").header("x-amz-expected-bucket-owner", "bob"),
-            "user ann refused, s3:GetObject bkt/b: the bucket's owner is not the expected one",
+            "user ann refused, s3:GetObject bkt/b: the bucket owner does not match the expected \
+             owner",
         ),
         (Call::new("GET", "/bkt/a").by("bob"), "  refused,  : "),
     ] {
@@ -283,13 +285,16 @@ async fn temporary_keys_are_told_with_why() {
     session.secret_key = given.tag("SecretAccessKey");
     let mut reported = activity.listen();
     let role = "sts:AssumeRole *";
-    let own =
-        "users open sessions with their own secret key: not by further keys or temporary ones";
+    let own = "AssumeRole requires the user's own credentials, not an additional access key or \
+         temporary credentials";
     for (call, is_signed, expected) in [
         (
             asked.clone().by("ann"),
             true,
-            format!("user ann allowed, {role}: everybody may have temporary keys of his own"),
+            format!(
+                "user ann allowed, {role}: any user can request temporary credentials for \
+                 themselves"
+            ),
         ),
         (session, true, format!("session ann refused, {role}: {own}")),
         (asked, false, format!("anonymous  refused, {role}: the request has no signature")),

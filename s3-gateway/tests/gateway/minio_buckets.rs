@@ -118,7 +118,7 @@ async fn what_is_not_kept_is_named() {
     };
     assert_eq!(error("bkt", "policy"), "");
     assert!(error("bkt", "versioning").contains("one version"));
-    assert!(error("bkt", "quota").contains("drives"));
+    assert!(error("bkt", "quota").contains("quotas are not supported"));
     assert!(error("bkt", "tagging").contains("TagValue"), "& stands in no tag");
     assert_ne!(error("other", "policy"), "", "it is for another bucket");
     let others = reported["bkt"]["error"].as_str().unwrap_or_default();

@@ -163,7 +163,7 @@ async fn the_others_stay_when_one_is_lost() {
     assert_eq!(happened(&three), "restart n2");
     let errors: Vec<_> = results(&answer).into_iter().map(|(_, error)| error).collect();
     assert!(errors[0].starts_with("not back after"), "{errors:?}");
-    assert_eq!(errors[1..], ["not restarted, for n2:9000 is not back"; 2]);
+    assert_eq!(errors[1..], ["not restarted because n2:9000 is not back"; 2]);
 }
 
 /// Goal: an order is carried out once, by who may give it; looking changes nothing. Method: `stop` twice, a dry run, and a

@@ -57,7 +57,7 @@ async fn parameters_that_are_not_there_are_refused_by_name() {
         ("AssumeRole&TransitiveTagKeys.member.1=team", "AssumeRole with TransitiveTagKeys"),
         ("AssumeRole&PolicyArns.member.1.arn=a", "AssumeRole with PolicyArns"),
         ("AssumeRole&SourceIdentity=ann", "AssumeRole with SourceIdentity"),
-        ("GetSessionToken", "the action \"GetSessionToken\" of STS"),
+        ("GetSessionToken", "the STS action \"GetSessionToken\""),
     ] {
         let answer = form(&format!("Action={asked}")).send(&harness).await;
         answer.refused(501, "NotImplemented");
@@ -145,6 +145,6 @@ async fn tokens_name_policies_that_are_there() {
         let asked = form(&format!("Action=AssumeRoleWithWebIdentity&WebIdentityToken={token}"));
         let answer = asked.send_unsigned(&harness).await;
         assert_eq!(answer.status, status, "{token}");
-        assert_eq!(answer.text().contains("there is no policy called raedonly"), status == 400);
+        assert_eq!(answer.text().contains("there is no policy named raedonly"), status == 400);
     }
 }

@@ -209,7 +209,12 @@ async fn limited_keys_give_nobody_anything() {
         ] {
             let answer = sent(&order).await;
             assert_eq!(answer.status == 200, may, "{who}: {order:?}: {}", answer.text());
-            assert_eq!(answer.text().contains("limited or temporary"), !may, "{}", answer.text());
+            assert_eq!(
+                answer.text().contains("restricted access key or temporary"),
+                !may,
+                "{}",
+                answer.text()
+            );
         }
         let exported = call("GET", "/minio/admin/v3/export-iam").send(&on).await;
         let imported = call("POST", &format!("{CALLS}/users/import")).body("PK").send(&on).await;
@@ -393,7 +398,7 @@ async fn decisions_are_explained() {
         (get("alice", "films/b", "10.1.2.3"), false, "nothing", "no such bucket"),
         (get(ACCESS_KEY, "arn:aws:s3:::photos/a.jpg", ""), true, "root needs no policy", ""),
         (strangers("photos/a.jpg"), false, "nothing allows it", ""),
-        (strangers("photos/public"), true, "the object's access control list is public-read", ""),
+        (strangers("photos/public"), true, "the object's ACL is public-read", ""),
     ] {
         let decision: DecisionView = view(&post(&on, &root(), "decision", &question).await);
         assert_eq!(decision.is_allowed, is_allowed, "{decision:?}");
@@ -445,7 +450,10 @@ async fn users_move_with_their_keys() {
         failed.map(|entry| (entry.name, entry.why)).collect::<Vec<_>>()
     };
     let by_carl = failed(import(&carl).await);
-    assert_eq!(by_carl, [(of_root.0.clone(), "root's keys are imported by root alone".to_owned())]);
+    assert_eq!(
+        by_carl,
+        [(of_root.0.clone(), "only root can import root's access keys".to_owned())]
+    );
     assert_eq!(
         [lists(&alice).await, lists(&of_alice).await, lists(&of_root).await],
         [200, 200, 403]
@@ -454,5 +462,9 @@ async fn users_move_with_their_keys() {
     assert_eq!(lists(&of_root).await, 200);
     let broken =
         call(&root(), "POST", &format!("{CALLS}/users/import")).body("PK").send(&here).await;
-    assert!(broken.status == 400 && broken.text().contains("no zip archive"), "{}", broken.text());
+    assert!(
+        broken.status == 400 && broken.text().contains("not a zip archive"),
+        "{}",
+        broken.text()
+    );
 }

@@ -31,7 +31,7 @@ const PRIORITIES: usize = 3;
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum PoolRefusal {
     /// The queue of its priority is full.
-    #[error("too much waits for the drive")]
+    #[error("the drive's I/O queue is full")]
     Full,
     /// The drive is being closed.
     #[error("the drive is being closed")]

@@ -79,13 +79,13 @@ impl RealDisk {
         let name = root.display().to_string();
         let found = fs::metadata(&root).map_err(|e| failed("open", &name, &e))?;
         if !found.is_dir() {
-            let message = "not a folder";
+            let message = "not a directory";
             return Err(DiskError::new(DiskErrorKind::Failed, "open", &name, message));
         }
         let claim = FolderLock::of(&root).map_err(|e| match e.kind() {
             ErrorKind::ResourceBusy => {
                 let message =
-                    "another process uses it; find it with `fuser -v` and stop one of them";
+                    "another process is using it; find it with `fuser -v` and stop one of them";
                 DiskError::new(DiskErrorKind::Failed, "open", &name, message)
             }
             _ => failed("open", &name, &e),
@@ -245,7 +245,7 @@ impl Disk for RealDisk {
     }
 
     fn create_dir(&self, folder: &str) -> Result<(), DiskError> {
-        fs::create_dir_all(self.at(folder)).map_err(|e| failed("create folder", folder, &e))
+        fs::create_dir_all(self.at(folder)).map_err(|e| failed("create directory", folder, &e))
     }
 
     fn sync_dir(&self, folder: &str) -> Result<(), DiskError> {
@@ -255,7 +255,7 @@ impl Disk for RealDisk {
             Err(error) if is_exhausted(&error) => self.device.claim.sync_file_system(),
             Err(error) => Err(error),
         };
-        synced.map_err(|e| failed("sync folder", folder, &e))
+        synced.map_err(|e| failed("sync directory", folder, &e))
     }
 
     fn space(&self) -> Result<Space, DiskError> {

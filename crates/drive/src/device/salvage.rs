@@ -85,7 +85,7 @@ impl Sectors {
 
     /// Nothing of the device can be read any more.
     fn fail(&self, error: &DiskError) -> DiskError {
-        let message = format!("{}, and nothing else of the device can be read", error.message);
+        let message = format!("{}, and nothing else on the device can be read", error.message);
         let failed = DiskError { kind: DiskErrorKind::Failed, message, ..error.clone() };
         self.inner.lock().failure.get_or_insert_with(|| failed.to_string());
         failed
@@ -97,7 +97,7 @@ impl Sectors {
         if inner.lost.len() < NOTED_MAX && inner.lost.insert((error.path.clone(), block)) {
             self.noted.store(inner.lost.len(), Ordering::Relaxed);
             drop(inner);
-            tracing::warn!(%error, block, "a sector cannot be read: it counts as rot");
+            tracing::warn!(%error, block, "a sector cannot be read and is treated as corrupt");
         }
     }
 

@@ -262,8 +262,8 @@ impl Drop for Call {
 pub fn reason(own: Latency) -> String {
     let took = own.effective() / 1000;
     format!(
-        "its device takes {took} ms where its siblings are far quicker; look at its kernel log and SMART \
-         values, replace it if that goes on"
+        "its device takes {took} ms, much longer than the node's other drives; check the kernel \
+         log and its SMART values, and replace it if this continues"
     )
 }
 

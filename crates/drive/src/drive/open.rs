@@ -224,8 +224,8 @@ fn check_age(disk: &dyn Disk, open_count: u64, opened_before: u64) -> Result<(),
     }
     let path = disk.name().to_owned();
     let cause = format!(
-        "it is older than the others remember it: this is its opening {open_count}, they know of \
-         {opened_before}; was a copy put back?"
+        "its data is older than the other drives expect: its open count is {open_count}, but \
+         they have seen {opened_before}; was it restored from a copy?"
     );
     Err(DriveFault::Amnesic { path, cause })
 }
@@ -296,7 +296,7 @@ fn manifest_fault(disk: &dyn Disk, error: ManifestError) -> DriveFault {
         }
         ManifestError::Absent => DriveFault::Amnesic { path, cause: error.to_string() },
         unread @ ManifestError::Unreadable { .. } => {
-            let cause = format!("{unread}; if a newer version wrote them, start that one");
+            let cause = format!("{unread}; if a newer version wrote them, run that version");
             DriveFault::Unread { path, cause, is_log: false }
         }
     }

@@ -34,7 +34,7 @@ use crate::{
 
 /// What a drive says of itself before the others have taken it in.
 const JOINING: &str =
-    "it is new here and waits for the other drives of its set to take it in; bring them back";
+    "it is new and is waiting for the other drives of its set to admit it; bring them back online";
 
 /// Everything that decides. Each component owns its state, and gets the core.
 pub(crate) struct Parts {
@@ -141,7 +141,8 @@ impl Parts {
         };
         let reason = match fenced {
             Some(cause) => format!(
-                "its device failed ({cause}); restart its node after a check, or replace it"
+                "its device failed ({cause}); check the device and restart its node, or replace \
+                 the drive"
             ),
             None if facts.standing == Standing::Joining => JOINING.to_owned(),
             None => suspicion.or_else(|| notice(core, self.lsm.notice())).unwrap_or_default(),

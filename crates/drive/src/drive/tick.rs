@@ -159,7 +159,8 @@ impl Drive {
     /// Takes ranges off the record that are healed.
     fn retire_rot(&mut self) {
         let Some(ranges) = self.parts.lsm.take_retired() else { return };
-        tracing::info!(drive = %self.parts.core.id(), ranges = ranges.len(), "ranges of rot are healed");
+        tracing::info!(drive = %self.parts.core.id(), ranges = ranges.len(), "corrupt key ranges \
+             are healed");
         let record = Record::Healed(ranges);
         self.work(move |parts| parts.core.record_or_leave(&record));
     }

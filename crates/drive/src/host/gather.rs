@@ -177,8 +177,8 @@ impl AnswerSlot {
 impl Drop for AnswerSlot {
     fn drop(&mut self) {
         if let Some(gather) = self.gather.take() {
-            let message = "the request was dropped on its way (a late one, a full queue, or a drive that \
-                           is being opened again); its effect is unknown";
+            let message = "the request was dropped (it was late, a queue was full, or the drive \
+                           is being reopened); its effect is unknown";
             gather.put(
                 self.index,
                 Err(DriveError::failed(self.drive, ErrorClass::TimedOut, message)),

@@ -163,7 +163,7 @@ impl IndexKeeper {
         self.late.lock().awaited = None;
         let fresh = position == Lsn::default();
         if self.wants_rebuild() && !fresh {
-            tracing::warn!(%error, "the index is built anew from the runs");
+            tracing::warn!(%error, "rebuilding the index from the sorted runs");
         }
         false
     }
@@ -203,7 +203,8 @@ impl IndexKeeper {
     pub fn distrust(&self, error: &IndexError) {
         let Some(index) = self.trusted.write().take() else { return };
         self.faults.fetch_add(1, Ordering::Relaxed);
-        tracing::warn!(%error, "the index is set aside: the runs answer while it is built anew");
+        tracing::warn!(%error, "the index was discarded; lookups use the sorted runs while it is \
+                                rebuilt");
         self.wants_rebuild.store(true, Ordering::Release);
         self.close(index);
     }
@@ -272,7 +273,7 @@ impl IndexKeeper {
         let built = self.build(store);
         if let Err(error) = &built {
             self.late.lock().awaited = None;
-            tracing::warn!(%error, "the index could not be built: the runs answer");
+            tracing::warn!(%error, "the index could not be built; lookups use the sorted runs");
         }
         built.is_ok()
     }
@@ -345,7 +346,7 @@ impl IndexKeeper {
             return Ok(None);
         };
         if let Some(key) = disagreement(&shown, (&runs, more)) {
-            let what = format!("the runs say something else of {}", key.escape_ascii());
+            let what = format!("the sorted runs disagree about {}", key.escape_ascii());
             return Err(IndexError::Mismatch { what });
         }
         let last = runs.last().map(|item| item.key.clone());

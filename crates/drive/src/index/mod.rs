@@ -87,25 +87,25 @@ pub struct IndexScanPage {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum IndexError {
     /// A record or page is not what was written.
-    #[error("read index: {what}")]
+    #[error("read index failed: {what}")]
     Damaged {
         /// What was found.
         what: String,
     },
     /// The certificate and the content disagree, or there is no certificate.
-    #[error("open index: {what}")]
+    #[error("open index failed: {what}")]
     Mismatch {
         /// What was found.
         what: String,
     },
     /// The store under the index failed or panicked.
-    #[error("use index: {what}")]
+    #[error("use index failed: {what}")]
     Failed {
         /// What it said.
         what: String,
     },
     /// The store under the index makes no progress.
-    #[error("use index: no progress within {waited_ms} ms")]
+    #[error("use index failed: no progress within {waited_ms} ms")]
     Stalled {
         /// How long was waited.
         waited_ms: u64,

@@ -102,7 +102,8 @@ impl CommitWaiters {
         let waiting = std::mem::take(&mut inner.waiting);
         drop(inner);
         if !was_fenced {
-            tracing::error!(drive = %self.drive, cause, "the drive has failed, and serves nothing until it is opened again");
+            tracing::error!(drive = %self.drive, cause, "the drive has failed and is out of \
+                 service until it is reopened");
         }
         for waiter in waiting.into_values().flatten() {
             waiter(Err(self.fence_error(cause)));
@@ -112,7 +113,7 @@ impl CommitWaiters {
     /// The error a fenced drive answers.
     #[must_use]
     pub(crate) fn fence_error(&self, cause: &str) -> DriveError {
-        let message = format!("fenced, for its device failed: {cause}");
+        let message = format!("fenced because its device failed: {cause}");
         DriveError::failed(self.drive, ErrorClass::Unavailable, message)
     }
 }

@@ -257,13 +257,15 @@ impl ReplayWalk {
         }
         if let Some(segment) = self.lost_end()? {
             let path = disk.name().to_owned();
-            let cause =
-                format!("bad sectors in segment {segment}, where batch {} may lie", end.batch);
+            let cause = format!(
+                "bad sectors in segment {segment}, where batch {} may be stored",
+                end.batch
+            );
             return Err(DriveFault::Unread { path, cause, is_log: true });
         }
         if end.batch == self.start && self.start > 1 {
             // A manifest is stored after its batches: the first one behind it may well be missing.
-            tracing::debug!(batch = end.batch, "the log holds nothing behind the checkpoint");
+            tracing::debug!(batch = end.batch, "the log has no records after the checkpoint");
         }
         for id in &self.visited {
             self.files[id].file.sync()?;

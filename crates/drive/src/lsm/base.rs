@@ -16,16 +16,16 @@ use crate::{
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum BaseError {
     /// It cannot be known.
-    #[error("look up record: {cause}")]
+    #[error("record lookup failed: {cause}")]
     Failed {
         /// What was found.
         cause: String,
     },
     /// The run block that knew is rotten, or was (INV-RUN-1).
-    #[error("look up record: rot hid what is known of it")]
+    #[error("record lookup failed: its metadata is corrupt")]
     Rotten(RottenRange),
     /// Nothing is wrong, but the answer is not in memory: an I/O thread has to bring this up first.
-    #[error("look up record: it is not in memory")]
+    #[error("record lookup failed: it is not in memory")]
     Waits(Missing),
 }
 

@@ -160,7 +160,7 @@ impl Defragmentation {
                 Some(DefragmentationNext::Condemn { shard, _token: token })
             }
             DefragmentationStep::Copied { copied: Err(error), .. } => {
-                tracing::info!(drive = %core.id(), %error, "a shard stays where it is");
+                tracing::info!(drive = %core.id(), %error, "a shard could not be moved");
                 self.bar_victim(core);
                 None
             }
@@ -302,7 +302,7 @@ impl Defragmentation {
             Some(suspect) => verification.look_at(suspect, Box::new(|_| ())),
             None => {
                 let operation = shard.operation;
-                tracing::warn!(drive = %core.id(), %operation, "a rotten shard is not moved");
+                tracing::warn!(drive = %core.id(), %operation, "a corrupt shard was not moved");
             }
         }
         Ok(())

@@ -74,7 +74,8 @@ impl Erasing {
     pub fn erase(&mut self, core: &mut Core, bucket: BucketId) -> Result<(), Rejection> {
         match self.erase_page(core, bucket) {
             Err(Rejection::Failed(_, cause)) => {
-                tracing::warn!(drive = %core.id(), %bucket, cause, "deleted bucket left for later");
+                tracing::warn!(drive = %core.id(), %bucket, cause, "cleanup of a deleted bucket \
+                     is deferred");
                 // The others have their turn; the next open comes back to this one.
                 self.next_bucket();
                 Ok(())

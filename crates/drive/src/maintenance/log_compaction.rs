@@ -175,7 +175,8 @@ impl LogCompaction {
         if wrong.is_empty() {
             return;
         }
-        tracing::error!(drive = %core.id(), count = wrong.len(), "moved shards do not read back: they are moved once more");
+        tracing::error!(drive = %core.id(), count = wrong.len(), "moved shards failed \
+             verification; moving them again");
         if emptying.failed > 0 {
             emptying.not_before = again_at;
         }

@@ -126,7 +126,8 @@ impl Recount {
             core.record(&Record::Recount { pending }, true)?;
             let ranges: Vec<RotRange> = core.table.layers.rot().to_recount().cloned().collect();
             let count = ranges.len();
-            tracing::info!(drive = %core.id(), ranges = count, "places and pending items that rot hid are counted anew");
+            tracing::info!(drive = %core.id(), ranges = count, "recomputing shard locations and \
+                 pending items that were lost to corruption");
             self.walk = Some(RecountWalk { at: Bytes::from_static(&[1]), ranges });
             self.pending_of = filled;
             return Ok(Some(0));
@@ -195,7 +196,8 @@ impl Recount {
             return Err(stop);
         }
         tracing::info!(
-            drive = %core.id(), ranges = count, "places and pending items that rot hid are known again"
+            drive = %core.id(), ranges = count, "shard locations and pending items that were \
+                                                 lost to corruption are recovered"
         );
         // What of deleted buckets named a hidden place could not go.
         erasing.again(core);
@@ -232,7 +234,7 @@ impl Recount {
         let Recounted { registers, repairs, shards, used_bytes } = counted;
         tracing::info!(
             drive = %core.id(), blocks, registers, repairs, shards, used_bytes, ?before,
-            "all that is held was counted anew: blocks that nothing names are free"
+            "space usage was recomputed; unreferenced blocks are freed"
         );
         let waits = self.leaked.take();
         let mut runs = waits.map(|(_, runs)| runs).unwrap_or_default();

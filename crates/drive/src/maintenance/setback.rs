@@ -34,7 +34,8 @@ impl Setback {
         (self.times > 0).then(|| {
             let (times, cause) = (self.times, &self.cause);
             format!(
-                "{what} failed {times} times ({cause}): nothing is lost, and it is tried again; if that goes on, replace it"
+                "{what} failed {times} times ({cause}); no data is lost and it will be retried; \
+                 if this continues, replace the drive"
             )
         })
     }

@@ -121,7 +121,7 @@ impl Verification {
             return Ok(missing);
         }
         if self.is_full() {
-            let message = "verify: too many shards wait to be looked at";
+            let message = "verify: too many shards are waiting for verification";
             return Err(Rejection::Failed(ErrorClass::Overloaded, message.to_owned()));
         }
         let batch = basis.batch();
@@ -244,7 +244,8 @@ impl Verification {
         let verdict = match found {
             Err(error) if error.class() == ErrorClass::Damaged => {
                 let (suspect, _) = self.known.get(&operation)?;
-                tracing::warn!(drive = %core.id(), %operation, rot = error.to_string(), "a shard is rotten: missing from now on");
+                tracing::warn!(drive = %core.id(), %operation, rot = error.to_string(), "a shard \
+                     is corrupt and is now treated as missing");
                 let (register, place) = (suspect.register.clone(), suspect.record.place.clone());
                 return Some(LostShard { register, operation, place });
             }
@@ -307,10 +308,10 @@ fn restore_headers(reader: &ShardReader, key: &RegisterKey) {
     match reader.restore_headers(key) {
         Ok(0) => {}
         Ok(count) => {
-            tracing::warn!(drive = %reader.drive, count, "rotten headers of extents are written anew");
+            tracing::warn!(drive = %reader.drive, count, "corrupt extent headers were rewritten");
         }
         Err(error) => {
-            tracing::warn!(drive = %reader.drive, %error, "the header of an extent is not written");
+            tracing::warn!(drive = %reader.drive, %error, "cannot write an extent header");
         }
     }
 }

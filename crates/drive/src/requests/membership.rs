@@ -132,7 +132,7 @@ impl DriveMembership {
         }
         if core.table.layers.is_flushing() {
             // It holds slots of before, which are read without their position.
-            let message = "fill: a memtable is being written; ask again";
+            let message = "fill: a memtable is being written; retry";
             return Err(Rejection::Failed(ErrorClass::Overloaded, message.to_owned()));
         }
         let known = core.table.highest.max(core.table.facts.floor);

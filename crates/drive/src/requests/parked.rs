@@ -46,7 +46,7 @@ use crate::{
 const ROUNDS_MAX: u32 = 64;
 
 /// What a request hears whose deadline passed while it waited: it was not carried out.
-const LATE: &str = "what it looks at could not be read within the deadline; its device may hang";
+const LATE: &str = "the metadata could not be read within the deadline; the device may be hanging";
 
 /// Called with a shard's reader.
 pub type ShardDone = Box<dyn FnOnce(Result<ShardReader, DriveError>) + Send>;
@@ -158,7 +158,7 @@ impl<D> Task<D> {
         match self {
             Self::Request(_, done) => core.answer(BasisBatch::default(), Err(stop), done),
             Self::Shard(_, done) => done(core.named(Err(stop))),
-            Self::Work(_) => tracing::warn!(drive = %core.id(), "background work is given up"),
+            Self::Work(_) => tracing::warn!(drive = %core.id(), "background work was abandoned"),
         }
     }
 
@@ -334,7 +334,7 @@ impl<D: Decider> Parked<D> {
             || self.bytes + bytes > core.options.pending_bytes_max;
         // Background work is bounded by itself.
         if is_full && !matches!(waiting.task, Task::Work(_)) {
-            waiting.task.give_up(core, ErrorClass::Overloaded, "too much waits for the device");
+            waiting.task.give_up(core, ErrorClass::Overloaded, "the device's I/O queue is full");
             return None;
         }
         let number = self.next;
@@ -371,7 +371,7 @@ impl<D: Decider> Parked<D> {
     /// No thread took a look-up: too much waits for the device.
     pub(crate) fn load_refused(&mut self, decider: &mut D, number: u64) {
         let class = ErrorClass::Overloaded;
-        self.end(decider, number, class, "too much waits for the device");
+        self.end(decider, number, class, "the device's I/O queue is full");
     }
 
     /// A segment came, or none will: who waits for room is decided anew, in order.

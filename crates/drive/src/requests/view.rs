@@ -68,7 +68,7 @@ impl WantedShard {
         match self.reader.read(0, blocks) {
             Ok(bytes) => Some(InlineShard { operation: self.operation, shard: self.shard, bytes }),
             Err(error) => {
-                tracing::warn!(%error, "leave an inline shard out");
+                tracing::warn!(%error, "omitting an inline shard that cannot be read");
                 None
             }
         }

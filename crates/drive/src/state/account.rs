@@ -51,9 +51,9 @@ pub(crate) fn complete(
     let account = SpaceAccount::of(&layers).map_err(|error| uncounted(error.to_string()))?;
     // What is hidden on record is never answered as it was, and names nothing.
     if let Some(met) = layers.take_met().pop() {
-        let cause = "neither its manifests nor its runs say which blocks are taken";
+        let cause = "neither its manifests nor its runs record which blocks are in use";
         return Err(uncounted(format!(
-            "{cause}: run {} and pages that both name are rotten",
+            "{cause}: run {} and pages that both manifests refer to are corrupt",
             met.run.0
         )));
     }

@@ -106,7 +106,7 @@ impl Core {
         if may || self.table.facts.standing != Standing::Joining {
             return Ok(());
         }
-        let message = "it is new in its set, and the others have not taken it in yet";
+        let message = "it is new in its set, and the other drives have not admitted it yet";
         Err(Rejection::Failed(ErrorClass::Unavailable, message.to_owned()))
     }
 }

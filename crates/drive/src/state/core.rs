@@ -46,8 +46,8 @@ use super::{
 const REPEATED_MICROS: u64 = 60_000_000;
 
 /// What is said where no file can be opened: there may be room enough.
-pub(crate) const NO_DESCRIPTOR: &str =
-    "the process has no descriptor left; raise its limit of open files (`ulimit -n`, LimitNOFILE)";
+pub(crate) const NO_DESCRIPTOR: &str = "the process is out of file descriptors; raise its limit \
+                                        of open files (`ulimit -n`, LimitNOFILE)";
 
 /// What is known of the device.
 pub(crate) struct DeviceRoom {
@@ -159,10 +159,10 @@ impl Core {
             None => Rejection::NoRoom,
             Some(DiskErrorKind::Exhausted) => Rejection::Failed(
                 ErrorClass::Unavailable,
-                format!("write to the log: {NO_DESCRIPTOR}"),
+                format!("cannot write to the log: {NO_DESCRIPTOR}"),
             ),
             Some(_) => {
-                let message = "no room for another log segment (the node's log says why)";
+                let message = "no space for another log segment (see the node's log for the cause)";
                 Rejection::Failed(ErrorClass::Full, message.to_owned())
             }
         }
@@ -269,7 +269,7 @@ impl Core {
             // Both are parked, not answered; should one slip through, the caller repeats.
             Rejection::Waits(_) | Rejection::NoRoom => {
                 debug_assert!(false, "a decision that waits is not answered");
-                let message = "it waits for its device";
+                let message = "it is waiting for its device";
                 DriveError::failed(self.id(), ErrorClass::Overloaded, message)
             }
         })

@@ -17,7 +17,7 @@ pub(crate) fn notice(core: &Core, of_runs: Option<String>) -> Option<String> {
 /// A process that has no descriptor for the next segment.
 fn of_files(core: &Core) -> Option<String> {
     let is_exhausted = core.room.no_segment == Some(DiskErrorKind::Exhausted);
-    is_exhausted.then(|| format!("it takes no more writes: {NO_DESCRIPTOR}"))
+    is_exhausted.then(|| format!("it cannot accept writes: {NO_DESCRIPTOR}"))
 }
 
 fn of_space(core: &Core) -> Option<String> {
@@ -26,7 +26,9 @@ fn of_space(core: &Core) -> Option<String> {
         (false, 0) => "deletes and small objects only",
         _ => return None,
     };
-    Some(format!("it is full and takes {takes}: delete objects, or make room in its file system"))
+    Some(format!(
+        "it is full and accepts {takes}; delete objects, or free up space in its file system"
+    ))
 }
 
 /// Bad sectors (INV-DISK-2).
@@ -34,8 +36,8 @@ fn of_sectors(core: &Core) -> Option<String> {
     let count = core.disk.health().bad_sectors;
     (count > 0).then(|| {
         format!(
-            "its device does not give back some sectors ({count}): what they held is brought from the other drives of \
-             its set; if there are ever more, replace it"
+            "its device has unreadable sectors ({count}); their data is restored from the other \
+             drives of its set; if the number grows, replace the drive"
         )
     })
 }
@@ -46,15 +48,15 @@ fn of_rot(core: &Core) -> Option<String> {
     let count = ranges.iter().filter(|range| range.is_unfilled()).count();
     if count > 0 {
         return Some(format!(
-            "rot in its records hid what it knew of {count} ranges of keys, about which it answers \
-             nothing until they are filled from the other drives of its set"
+            "its metadata is corrupt for {count} key ranges, which it does not serve until they \
+             are restored from the other drives of its set"
         ));
     }
     let filled = ranges.len();
     (filled > 0).then(|| {
         format!(
-            "rot in its records hid what it knew of {filled} ranges of keys; it knows them again, and \
-             what is missing is brought; if that goes on, replace it"
+            "its metadata was corrupt for {filled} key ranges; they are restored, and missing \
+             shards are being healed; if this happens again, replace the drive"
         )
     })
 }
@@ -65,8 +67,8 @@ fn of_clocks(core: &Core) -> Option<String> {
     (ahead > limits::CLOCK_SKEW_MICROS_MAX).then(|| {
         let minutes = ahead.div_ceil(60_000_000);
         format!(
-            "it took writes when clocks were {minutes} min ahead of now: nothing is lost, and each write \
-             takes one more message until then"
+            "it accepted writes while clocks were {minutes} min ahead of the current time; no \
+             data is lost, but each write needs one extra message until that time is reached"
         )
     })
 }

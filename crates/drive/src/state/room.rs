@@ -63,7 +63,7 @@ impl Core {
         let is_crowded = self.log.pending_bytes() > self.options.pending_bytes_max
             || self.table.layers.memtable().weight() > 2 * self.options.memtable_bytes_max;
         if is_crowded {
-            let message = "too much waits for the log, or for a run";
+            let message = "too many writes are waiting for the log or for a sorted run";
             return Err(Rejection::Failed(ErrorClass::Overloaded, message.to_owned()));
         }
         Ok(())

@@ -27,7 +27,7 @@ pub(crate) fn record_of(core: &Core, met: &RottenRange) -> Option<Record> {
     }
     tracing::error!(
         drive = %core.id(), run = met.run.0, keys = ?range.start,
-        "a run is rotten: nothing is known here of keys from there on"
+        "a sorted run is corrupt; this drive has lost the metadata of a key range"
     );
     Some(Record::Rot(range))
 }
@@ -67,7 +67,8 @@ pub(crate) fn disown(table: &mut Table, volumes: &VolumeSet) -> Result<(), BaseE
         }
     }
     for (operation, record) in void {
-        tracing::warn!(%operation, "a place that rot left standing has another owner since");
+        tracing::warn!(%operation, "a shard location left over from corruption has since been \
+                                    reused");
         table.disown(operation, &record);
     }
     Ok(())

@@ -371,7 +371,7 @@ impl VolumeUpload {
                 break extent;
             }
             if !self.grows {
-                let message = "no room for a copy";
+                let message = "no space for a copy";
                 return Err(DriveError::failed(self.shared.drive, ErrorClass::Full, message));
             }
             self.shared.volumes.grow().map_err(|error| {

@@ -139,7 +139,7 @@ fn a_checkpoint_that_fails_is_tried_again() {
         rig.clock.advance_micros(1_000_000);
     }
     assert_eq!(runs_of(&disk), 0);
-    assert!(rig.drive.facts().reason.contains("writing its state out failed"));
+    assert!(rig.drive.facts().reason.contains("writing a checkpoint failed"));
     check_all(&mut rig, 50);
     rig.reopen();
     check_all(&mut rig, 50);
@@ -170,7 +170,7 @@ fn a_manifest_that_does_not_read_back_is_not_used() {
         rig.clock.advance_micros(3_600_000_000);
     }
     assert_eq!(manifests(), before);
-    assert!(rig.drive.facts().reason.contains("writing its state out failed"));
+    assert!(rig.drive.facts().reason.contains("writing a checkpoint failed"));
     check_all(&mut rig, 100);
     rig.reopen();
     check_all(&mut rig, 100);

@@ -343,7 +343,7 @@ async fn a_hung_drive_is_suspect_and_slows_nobody() {
         assert!(began.elapsed() < Duration::from_secs(20), "it should be suspect");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
-    assert!(state(0).await.reason.contains("siblings"));
+    assert!(state(0).await.reason.contains("node's other drives"));
     assert_eq!(state(1).await.state, DriveState::Healthy);
     assert!(n > 0 && !writer.is_finished(), "the sibling waited for it");
     stage.disks[0].resume();

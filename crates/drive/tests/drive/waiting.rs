@@ -329,7 +329,7 @@ fn a_process_without_descriptors_fences_nothing() {
     let refused: Vec<_> = heard.iter().filter_map(|(_, result)| result.as_ref().err()).collect();
     assert_eq!(refused.len(), 3, "those that waited for the segment");
     let names_it = |error: &&DriveError| {
-        error.class() == ErrorClass::Unavailable && error.to_string().contains("no descriptor")
+        error.class() == ErrorClass::Unavailable && error.to_string().contains("file descriptors")
     };
     assert!(refused.iter().all(names_it), "{refused:?}");
 }

@@ -84,7 +84,7 @@ fn a_rotten_run_block_is_silence_for_its_keys_and_is_told() {
         assert!(!rig.index().1.is_empty(), "a walk that leaves keys out says so");
         let facts = rig.drive.facts();
         assert!(
-            facts.state.serves() && facts.reason.contains("rot in its records"),
+            facts.state.serves() && facts.reason.contains("its metadata is corrupt"),
             "{}",
             facts.reason
         );

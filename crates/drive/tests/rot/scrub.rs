@@ -242,7 +242,7 @@ fn rot_in_a_run_is_found_and_no_pass_over_it_is_complete() {
     let last = rig.scrub_through().last.unwrap();
     assert!(!last.is_complete() && last.run_missed > 0, "{last:?}");
     rig.pass_a_tick();
-    assert!(rig.drive.facts().reason.contains("rot in its records"));
+    assert!(rig.drive.facts().reason.contains("its metadata is corrupt"));
     assert_eq!(rig.drive.scrub_status().complete.unwrap().pass, 1);
 }
 

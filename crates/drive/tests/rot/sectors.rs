@@ -218,7 +218,7 @@ fn a_device_that_reads_nothing_is_faulty() {
     );
     let facts = rig.drive.facts();
     assert_eq!(facts.state, DriveState::Faulty);
-    assert!(facts.reason.contains("nothing else of the device can be read"), "{}", facts.reason);
+    assert!(facts.reason.contains("nothing else on the device can be read"), "{}", facts.reason);
     assert!(
         matches!(rig.opened().map(|_| ()), Err(DriveFault::Disk(_))),
         "not taken for lost memory"

@@ -147,7 +147,10 @@ impl Admission {
         if let Some(room) = self.at_once(length, units(bytes)) {
             return Ok(Permit::of(room));
         }
-        admitted(self.bodies(length).enter(units(bytes)).await, "bytes of bodies in memory")
+        admitted(
+            self.bodies(length).enter(units(bytes)).await,
+            "request and response bodies in memory",
+        )
     }
 
     /// Room to keep a body for longer than it is needed, if there is any.
@@ -178,7 +181,7 @@ impl Admission {
     /// Room beside that of [`Self::bytes`], at once or not at all, for a client that sends nothing while others wait.
     pub(crate) fn apart(&self, bytes: usize) -> Result<Permit, StoreError> {
         let room = self.apart.try_enter(units(bytes)).ok_or_else(|| {
-            let message = "too many clients pause in the midst of their bodies".to_owned();
+            let message = "too many clients have stalled in the middle of a body".to_owned();
             StoreError::Overloaded { message }
         })?;
         Ok(Permit::of(room))
@@ -199,7 +202,7 @@ impl Admission {
                 None => &self.adopted,
             },
         };
-        admitted(line.enter(units).await, "bytes of shards that are restored")
+        admitted(line.enter(units).await, "shards being restored in memory")
     }
 
     /// What clients have under way: operations, and one more for every [`STREAM_BYTES`] of streamed bodies in memory. The
@@ -244,10 +247,10 @@ fn admitted(
 ) -> Result<Permit, StoreError> {
     let refused = |crowded| {
         let why = match crowded {
-            Crowded::Full => "and many wait already",
-            Crowded::Late => "for longer than clients wait",
+            Crowded::Full => "and the queue is full",
+            Crowded::Late => "and the request timed out in the queue",
         };
-        StoreError::Overloaded { message: format!("bound on {what} reached, {why}") }
+        StoreError::Overloaded { message: format!("limit on {what} reached, {why}") }
     };
     entered.map(Permit::of).map_err(refused)
 }
@@ -285,7 +288,7 @@ mod tests {
             assert!(admission.is_contested(&all) && !admission.is_contested(&short));
             assert!(admission.bytes(Length::Short, 30 << 10).await.is_ok());
             let refused = admission.bytes(Length::Long, 1 << 20).await.unwrap_err().to_string();
-            assert!(refused.contains("many wait already"), "{refused}");
+            assert!(refused.contains("the queue is full"), "{refused}");
             assert_eq!(began.elapsed(), Duration::ZERO);
         };
         let (waited, ()) = tokio::join!(waiting, others);

@@ -96,7 +96,7 @@ impl<'a> InlineBody<'a> {
 
     fn decode(&self) -> Result<Bytes, StoreError> {
         let geometry = self.candidate.entry.geometry;
-        let failed = |e| StoreError::Internal { message: format!("decode body: {e}") };
+        let failed = |e| StoreError::Internal { message: format!("decode body failed: {e}") };
         let mut pieces = decode_stripe(&geometry, 0, &self.payloads).map_err(failed)?;
         if pieces.len() == 1 {
             return Ok(pieces.swap_remove(0));

@@ -123,7 +123,7 @@ impl BodyReader {
             if now != taken || buffer.is_wanted() {
                 (taken, since) = (now, task::after(silence));
             } else if task::until(since).is_zero() {
-                let message = format!("the client took nothing for {silence:?}");
+                let message = format!("the client read nothing for {silence:?}");
                 return StoreError::BodyRejected { code: "RequestTimeout", message };
             }
         }

@@ -59,7 +59,8 @@ impl Bodies {
             for shard in shards {
                 let wanted = ShardIndex(*shard);
                 let payload = restore_payload(&geometry, stripe, &payloads, wanted);
-                let failed = |e| StoreError::Internal { message: format!("restore shard: {e}") };
+                let failed =
+                    |e| StoreError::Internal { message: format!("restore shard failed: {e}") };
                 let mut payload = payload.map_err(failed)?;
                 if planted(Bug::HealStaleShard) {
                     payload.reverse();
@@ -203,7 +204,7 @@ impl Sinks {
             };
             match drives.node_of(slot).upload(vec![upload]).await {
                 Ok(stream) => drop(sinks.uploads.insert(*shard, stream)),
-                Err(error) => tracing::debug!(%error, "restored shard finds no place"),
+                Err(error) => tracing::debug!(%error, "no drive accepted the restored shard"),
             }
         }
         sinks

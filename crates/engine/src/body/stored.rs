@@ -64,7 +64,7 @@ impl StoredBody {
     /// The error of a shard whose block did not come in time.
     pub(crate) fn late(&self, shard: u8) -> DriveError {
         let drive = self.drives().slot(self.slot_of(shard)).drive;
-        DriveError::failed(drive, ErrorClass::TimedOut, "no block in time")
+        DriveError::failed(drive, ErrorClass::TimedOut, "timed out waiting for a block")
     }
 
     /// Takes note that a shard could not be read: its drive is told, when it may be the shard's fault.

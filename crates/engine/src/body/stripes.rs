@@ -206,7 +206,7 @@ impl StripeReader {
             let data = needed.filter_map(|shard| payloads[usize::from(shard)].clone());
             return Ok(trim(data.collect(), from, &self.wanted));
         }
-        let damaged = |e| StoreError::Internal { message: format!("decode stripe: {e}") };
+        let damaged = |e| StoreError::Internal { message: format!("decode stripe failed: {e}") };
         let bytes = if geometry.stripe_len(stripe) > HEAVY_BYTES {
             let decode = move || decode_stripe(&geometry, stripe, &payloads);
             task::heavy(decode).await.map_err(damaged)?

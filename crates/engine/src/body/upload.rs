@@ -283,5 +283,5 @@ async fn unless_stuck<T>(
 /// That a node let a stream wait too long.
 fn late(drives: &SetDrives, route: &Route) -> DriveError {
     let drive = drives.slot(route.slots[0]).drive;
-    DriveError::failed(drive, ErrorClass::TimedOut, "its node took no bytes in time")
+    DriveError::failed(drive, ErrorClass::TimedOut, "timed out sending data to its node")
 }

@@ -42,7 +42,7 @@ impl Buckets {
                 tokio::time::sleep(every).await;
                 let Some(buckets) = buckets.upgrade() else { return };
                 if let Err(error) = buckets.clean_up(node).await {
-                    tracing::info!(%error, "sweep of deleted buckets left for later");
+                    tracing::info!(%error, "cleanup of deleted buckets is deferred");
                 }
             }
         });
@@ -86,7 +86,8 @@ impl Buckets {
                 tracing::info!(%bucket, "bucket is unknown to the registry, and was not deleted");
                 return;
             }
-            tracing::info!(%bucket, drive = %drives.place(slot), "drive is told of a deletion");
+            tracing::info!(%bucket, drive = %drives.place(slot), "notified a drive of a bucket \
+                 deletion");
             let gone = DriveRequest::InstallBucket(drives.scope(BucketStamp::gone(bucket)));
             // What fails is told again by the next sweep.
             drives.ask_slots(vec![(slot, gone)]).await;

@@ -78,7 +78,8 @@ impl RegistryWrites<'_> {
 /// The error of a change that the registry shows already. Whoever finds it there must not take it for being in force.
 fn unenforced(error: StoreError) -> StoreError {
     let StoreError::BelowQuorum { set, need, have, detail } = error else { return error };
-    let consequence = "the bucket has its new settings, and requests may go by those before until they are set again";
+    let consequence = "the new bucket settings are stored, but requests may use the previous \
+                       ones until you set them again";
     StoreError::BelowQuorum { set, need, have, detail: format!("{consequence}; {detail}") }
 }
 
@@ -87,8 +88,9 @@ fn check_size(record: &BucketRecord) -> Result<(), StoreError> {
     if bytes <= SETTINGS_BYTES_MAX {
         return Ok(());
     }
-    let message =
-        format!("the bucket's settings would take {bytes} bytes, at most {SETTINGS_BYTES_MAX}");
+    let message = format!(
+        "the bucket's settings would take {bytes} bytes, but the limit is {SETTINGS_BYTES_MAX}"
+    );
     Err(StoreError::InvalidRequest { message })
 }
 
@@ -251,7 +253,7 @@ impl Buckets {
     /// Changes settings, unless the request's terms or `edit` refuse.
     pub(crate) async fn configure(&self, name: &str, edit: &Edit<'_>) -> Result<(), StoreError> {
         let lock = self.configuring.take(&RegisterKey::bucket(name), TURN_TIMEOUT).await;
-        let busy = "others change the bucket's settings, one after the other: try again";
+        let busy = "too many concurrent changes to the bucket's settings; retry";
         let _turn = lock.ok_or_else(|| StoreError::Overloaded { message: busy.to_owned() })?;
         let change = BucketChange::configure(self.sets.draw_operation());
         self.change(name, change, &RegistryWrites::Edited(edit)).await.map(|_| ())
@@ -348,7 +350,8 @@ pub(crate) async fn is_gone(
         Presence::There => Ok(false),
         Presence::Gone => Ok(true),
         Presence::Undecided => Err(StoreError::Overloaded {
-            message: "whether the bucket is empty cannot be told while it is written to".to_owned(),
+            message: "cannot determine whether the bucket is empty while it is being written to"
+                .to_owned(),
         }),
         Presence::Unheard { have, need } => Err(set.drives.below_quorum(need, have, &[])),
     }

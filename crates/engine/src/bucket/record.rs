@@ -154,7 +154,9 @@ impl BucketRecord {
 
 /// A record of that bucket that is damaged.
 pub(super) fn damaged(name: &str, error: CodecError) -> StoreError {
-    StoreError::Internal { message: format!("read registry entry of bucket {name}: {error}") }
+    StoreError::Internal {
+        message: format!("cannot read the registry entry of bucket {name}: {error}"),
+    }
 }
 
 #[cfg(test)]

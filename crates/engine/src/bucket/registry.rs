@@ -94,7 +94,8 @@ impl Buckets {
                     self.remembered.forget(bucket, stamp);
                 }
                 Err(StoreError::BucketChanged { .. }) => {
-                    let message = "the bucket's settings changed again and again".to_owned();
+                    let message =
+                        "the bucket's settings changed repeatedly during the request".to_owned();
                     return Err(StoreError::Overloaded { message });
                 }
                 outcome => return outcome,

@@ -49,7 +49,7 @@ pub(super) fn probe(drives: &Arc<SetDrives>, slot: usize) {
         if is_gone {
             // A drive may have been replaced by one of another node meanwhile.
             let silent = slots.into_iter().filter(|slot| drives.slot(*slot).node == asked);
-            drives.take_for_stuck(silent, "its node says nothing");
+            drives.take_for_stuck(silent, "its node does not respond");
         }
         drives.health.end_asking(first);
     });

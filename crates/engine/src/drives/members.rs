@@ -173,7 +173,8 @@ impl SetDrives {
         let known: HashSet<_> = before.slots.iter().map(|slot| slot.drive).collect();
         for slot in set.drives.iter().filter(|slot| !known.contains(&slot.drive)) {
             let (drive, path) = (slot.drive, &slot.path);
-            tracing::info!(set = %self.index, epoch = set.epoch.0, %drive, path, "a drive took a slot over");
+            tracing::info!(set = %self.index, epoch = set.epoch.0, %drive, path, "a drive \
+                 replaced another in its set");
         }
         true
     }
@@ -182,7 +183,7 @@ impl SetDrives {
     pub(crate) fn locate(&self, places: &Places) {
         for Slot { drive, node, path, .. } in self.members.locate(places) {
             let node = self.nodes[node.get()].name();
-            tracing::info!(set = %self.index, %drive, node, %path, "a drive is at another place");
+            tracing::info!(set = %self.index, %drive, node, %path, "a drive has moved");
         }
     }
 
@@ -208,7 +209,10 @@ impl SetDrives {
             {
                 match SetLayout::from_bytes(document) {
                     Ok(set) => drop(self.learn_membership(&set)),
-                    Err(error) => tracing::error!(set = %self.index, %error, "read membership"),
+                    Err(error) => {
+                        tracing::error!(set = %self.index, %error, "cannot read the set's \
+                             membership")
+                    }
                 }
             }
         }

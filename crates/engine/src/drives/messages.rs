@@ -206,7 +206,7 @@ impl SetDrives {
 
     pub(crate) fn silence(&self, slot: usize) -> DriveResult {
         let drive = self.slot(slot).drive;
-        Err(DriveError::failed(drive, ErrorClass::TimedOut, "no answer from its node in time"))
+        Err(DriveError::failed(drive, ErrorClass::TimedOut, "its node did not respond in time"))
     }
 
     /// Takes an answer into account for the set's view of its drives.
@@ -361,7 +361,7 @@ impl SentMessage {
             }
             self.waited = Waited::Gone;
             let late = self.asked.iter().flatten().map(|asked| asked.slot);
-            drives.take_for_stuck(late, "it has not answered for long");
+            drives.take_for_stuck(late, "it has not responded for a long time");
         }
         let part = tokio::time::timeout(drives.deadline(Wait::Carrier), self.answers.next()).await;
         part.ok().flatten().unwrap_or_else(|| self.silence())

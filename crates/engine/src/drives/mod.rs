@@ -234,7 +234,8 @@ impl SetDrives {
     /// The same when drives are full.
     pub(crate) fn full(&self, need: u8, have: u8, why: &[(usize, String)]) -> StoreError {
         let (set, missing) = (self.index, self.missing(why));
-        let message = format!("set {set} needs {need} drives with room, and has {have}: {missing}");
+        let message =
+            format!("set {set} needs {need} drives with free space, but has {have}: {missing}");
         StoreError::Full { message }
     }
 
@@ -251,7 +252,7 @@ impl SetDrives {
 }
 
 /// Why a drive does not show what lies in a gap.
-pub(crate) const HIDDEN: &str = "rot in its records hid what it knew";
+pub(crate) const HIDDEN: &str = "its metadata is corrupt";
 
 /// What a drive's failure says to a person: how it failed, and why.
 pub(crate) fn describe(error: &DriveError) -> String {

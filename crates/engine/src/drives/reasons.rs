@@ -31,8 +31,8 @@ impl Reasons {
     pub(crate) const fn crowd(self) -> Option<&'static str> {
         match self {
             Self { full: true, .. } | Self { absent: true, .. } => None,
-            Self { outbid: true, .. } => Some("other writes of the key came in between"),
-            Self { busy: true, .. } => Some("its drives have more to do than they can take"),
+            Self { outbid: true, .. } => Some("concurrent writes to the key interfered"),
+            Self { busy: true, .. } => Some("its drives are overloaded"),
             _ => None,
         }
     }
@@ -58,8 +58,8 @@ mod tests {
             answers.iter().for_each(|error| reasons.note(error));
             reasons.crowd()
         };
-        assert!(crowd(&[&outbid, &busy]).is_some_and(|why| why.contains("other writes")));
-        assert!(crowd(&[&busy]).is_some_and(|why| why.contains("more to do")));
+        assert!(crowd(&[&outbid, &busy]).is_some_and(|why| why.contains("concurrent writes")));
+        assert!(crowd(&[&busy]).is_some_and(|why| why.contains("are overloaded")));
         assert_eq!(crowd(&[&outbid, &failed(ErrorClass::TimedOut)]), None);
         assert_eq!(crowd(&[&busy, &failed(ErrorClass::Full)]), None);
         assert_eq!(crowd(&[&refused(Refusal::UploadLost)]), None);

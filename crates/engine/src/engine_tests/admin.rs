@@ -60,7 +60,7 @@ async fn drives_that_hang_do_not_count() {
     assert!(world.put("k", &pattern(1, 5_000)).await.is_err());
     let set = world.engine.overview.cluster().await.sets[0].clone();
     assert_eq!((set.write_failures_left, set.read_failures_left), (None, Some(0)), "{set:?}");
-    assert!(set.cure.contains("2 of its drives do not answer in time"), "{}", set.cure);
+    assert!(set.cure.contains("2 of its drives do not respond in time"), "{}", set.cure);
     let index = holdfast_types::SetIndex(0);
     let membership = &world.engine.membership;
     assert!(membership.check_replaceable(index, drives[2].1, Holdings::Served).await.is_err());

@@ -123,7 +123,7 @@ async fn ranges_on_several_drives() {
         hide(&drives[at], first, end);
     }
     let short = fill(0).await.unwrap_err();
-    assert!(short.contains("rot") && unfilled(&drives[0]) == 1, "{short}");
+    assert!(short.contains("corrupt") && unfilled(&drives[0]) == 1, "{short}");
     assert!(fill(1).await.is_err() && fill(2).await.is_err(), "three of four have lost k10");
     check_but(&world, 10).await;
 }

@@ -61,6 +61,6 @@ async fn lists_are_whole_beside_gaps() {
     for limit in [1, 7, 100] {
         let short = scanned(&world, limit).await.unwrap_err();
         assert!(matches!(&short, StoreError::BelowQuorum { need: 2, have: 1, .. }), "{short}");
-        assert!(short.to_string().contains("rot"), "{short}");
+        assert!(short.to_string().contains("corrupt"), "{short}");
     }
 }

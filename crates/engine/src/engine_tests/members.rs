@@ -188,7 +188,7 @@ async fn a_drive_is_given_up_when_the_set_can_do_without() {
     let only = alone.drives()[0].1;
     let refused =
         alone.engine.membership.check_replaceable(SET, only, Holdings::Served).await.unwrap_err();
-    assert!(refused.to_string().contains("nowhere else"), "{refused}");
+    assert!(refused.to_string().contains("no other copy"), "{refused}");
     assert!(alone.engine.membership.check_replaceable(SET, only, Holdings::Lost).await.is_ok());
 
     let world = World::new(4, 1);
@@ -211,7 +211,7 @@ async fn a_drive_is_given_up_when_the_set_can_do_without() {
     let refused = can(0, Holdings::Served).await.unwrap_err().to_string();
     assert!(refused.contains("rebuilt"), "{refused}");
     let gone = can(1, Holdings::Lost).await.unwrap_err().to_string();
-    assert!(gone.contains("no member"), "{gone}");
+    assert!(gone.contains("longer a member"), "{gone}");
 
     // Two that failed do not wait for each other; what rot hid from one may lie on the other alone.
     let world = World::new(6, 1);
@@ -222,7 +222,7 @@ async fn a_drive_is_given_up_when_the_set_can_do_without() {
     };
     drives[4].0.with_drive(drives[4].1, |d| d.hide(register("a"), register("z")));
     let refused = can(0).await.unwrap_err().to_string();
-    assert!(refused.contains("rot hid"), "{refused}");
+    assert!(refused.contains("corrupt metadata"), "{refused}");
     drives[..2].iter().for_each(|(node, drive)| node.set_down(*drive, true));
     assert!(can(0).await.is_ok() && can(1).await.is_ok());
 }
@@ -282,7 +282,7 @@ async fn a_set_is_recovered_by_an_operators_word() {
     let ids: Vec<DriveId> = lost.iter().map(|(_, drive)| *drive).collect();
     let refused = world.engine.membership.recover_set(SET, &ids[..1]).await.unwrap_err();
     assert!(
-        matches!(&refused, StoreError::InvalidArgument { message } if message.contains("serves"))
+        matches!(&refused, StoreError::InvalidArgument { message } if message.contains("is online"))
     );
     for (node, drive) in &lost {
         node.set_down(*drive, true);
@@ -290,7 +290,7 @@ async fn a_set_is_recovered_by_an_operators_word() {
     let refused =
         world.engine.membership.recover_set(SET, &ids[..3]).await.unwrap_err().to_string();
     assert!(
-        refused.contains("name them, too") && refused.contains(&ids[3].to_string()),
+        refused.contains("add them to --dead") && refused.contains(&ids[3].to_string()),
         "{refused}"
     );
     let before = world.engine.sets().all()[0].membership().epoch;

@@ -53,5 +53,5 @@ async fn drives_are_found_where_they_are() {
     assert_eq!(view.sets[0].uneven, "3 at http://node1:9000, 1 at http://node2:9000");
     let of = |id: DriveId| view.drives.iter().find(|drive| drive.drive == id.to_string()).unwrap();
     assert_eq!(of(mine[0]).moved_from, "");
-    assert!(of(theirs[0]).detail.contains("is in its folder now"), "{:?}", of(theirs[0]));
+    assert!(of(theirs[0]).detail.contains("its directory now contains"), "{:?}", of(theirs[0]));
 }

@@ -68,7 +68,7 @@ async fn what_nobody_can_restore_is_on_record_until_it_is_gone() {
     assert!(world.get("mended").await.unwrap() == pattern(3, 200_000));
 
     let reported = world.engine.quarantine.restore(&rows[2].register).await.unwrap();
-    assert!(reported.starts_with("still short: 1 good shards of the 2"), "{reported}");
+    assert!(reported.starts_with("still incomplete: 1 good shards of the 2"), "{reported}");
     world.put("overwritten", &pattern(4, 100)).await.unwrap();
     world.delete("deleted").await.unwrap();
     heal(&world).await;
@@ -122,6 +122,6 @@ async fn what_is_whole_again_leaves_the_record() {
     let rows = world.engine.quarantine.rows();
     assert_eq!((rows.len(), rows[0].since, &rows[0].operation), (1, 77, &row.operation));
     let reported = world.engine.quarantine.restore(&row.register).await.unwrap();
-    assert!(reported.starts_with("whole again"), "{reported}");
+    assert!(reported.starts_with("restored: "), "{reported}");
     assert_eq!(on_record(&world).await, []);
 }

@@ -92,7 +92,7 @@ impl UploadParts<'_> {
             Swept::Clean => Ok(true),
             Swept::Kept => Ok(false),
             Swept::Undecided => {
-                let message = "free parts: the object is being written".to_owned();
+                let message = "cannot free the parts: the object is being written".to_owned();
                 Err(StoreError::Unknown { message })
             }
             Swept::Unheard { have, need } => Err(set.drives.below_quorum(need, have, &[])),
@@ -142,7 +142,7 @@ impl Uploads {
             loop {
                 let Some(uploads) = uploads.upgrade() else { return };
                 if let Err(error) = uploads.clean_up().await {
-                    tracing::info!(%error, "sweep of finished uploads left for later");
+                    tracing::info!(%error, "cleanup of finished uploads is deferred");
                 }
                 drop(uploads);
                 tokio::time::sleep(SWEEP_EVERY * nodes).await;

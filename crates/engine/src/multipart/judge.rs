@@ -96,7 +96,10 @@ fn misnamed(error: Misnamed) -> StoreError {
         Misnamed::Part(number) => StoreError::InvalidPart { number },
         Misnamed::Order => StoreError::InvalidPartOrder,
         Misnamed::Count(count) => {
-            let message = format!("{count} parts named; 1 to {} make an object", limits::PARTS_MAX);
+            let message = format!(
+                "{count} parts were specified, but an object must have 1 to {}",
+                limits::PARTS_MAX
+            );
             StoreError::InvalidArgument { message }
         }
     }
@@ -128,13 +131,15 @@ pub(crate) fn assemble(
         return Err(StoreError::EntityTooLarge);
     }
     if let Some(announced) = announced.size.filter(|announced| *announced != size) {
-        let message = format!("the parts make {size} bytes, {announced} were announced");
+        let message = format!("the parts total {size} bytes, but {announced} were declared");
         return Err(StoreError::InvalidRequest { message });
     }
     let checksum = object_checksum(upload, &chosen)?;
     check_value(checksum.as_ref(), announced)?;
     let etag = multipart_etag(chosen.iter().map(|part| part.record.part.etag.as_str()))
-        .ok_or_else(|| StoreError::Internal { message: "a part's tag is no MD5".to_owned() })?;
+        .ok_or_else(|| StoreError::Internal {
+            message: "a part's ETag is not an MD5".to_owned(),
+        })?;
     let mut headers = upload.headers.clone();
     headers.remove(INITIATOR);
     let meta = ObjectMeta {
@@ -171,7 +176,7 @@ fn matches(found: &FrozenPart, named: &CompletedPart) -> bool {
 fn check_kind(upload: &UploadRecord, announced: &AnnouncedObject) -> Result<(), StoreError> {
     let mismatch = |expected: &str, actual: &str| {
         let message =
-            format!("the upload was created with checksum {expected}, {actual} was announced");
+            format!("the upload was created with checksum {expected}, but {actual} was declared");
         Err(StoreError::InvalidRequest { message })
     };
     let of_upload = upload.checksum_algorithm.as_deref().unwrap_or(Algorithm::DEFAULT.name());
@@ -219,7 +224,7 @@ fn check_value(computed: Option<&Checksum>, announced: &AnnouncedObject) -> Resu
         if announced.checksum.is_none() && announced.composite.is_none() {
             return Ok(());
         }
-        let message = "the parts have no checksums of one kind to compare with the announced one";
+        let message = "the parts do not all have a checksum of the declared algorithm";
         return Err(StoreError::InvalidRequest { message: message.to_owned() });
     };
     let Some(announced) = &announced.checksum else { return Ok(()) };
@@ -229,7 +234,7 @@ fn check_value(computed: Option<&Checksum>, announced: &AnnouncedObject) -> Resu
     }
     Err(StoreError::BodyRejected {
         code: "BadDigest",
-        message: format!("the {} of the parts is not the one announced", computed.algorithm),
+        message: format!("the {} of the parts does not match the declared one", computed.algorithm),
     })
 }
 

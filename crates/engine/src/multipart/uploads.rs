@@ -30,7 +30,8 @@ impl Uploads {
         }
         let named = create.checksum_algorithm.as_deref();
         let algorithm = named.map(|name| Algorithm::by_name(name).ok_or(name)).transpose();
-        let algorithm = algorithm.map_err(|name| invalid(format!("checksum algorithm {name}")))?;
+        let algorithm =
+            algorithm.map_err(|name| invalid(format!("unknown checksum algorithm {name}")))?;
         if let Some(algorithm) = algorithm.filter(|kind| !kind.allows(create.checksum_composite)) {
             let kind = if create.checksum_composite { "COMPOSITE" } else { "FULL_OBJECT" };
             return Err(invalid(format!("{} checksums cannot be {kind}", algorithm.name())));
@@ -205,7 +206,7 @@ pub(crate) fn check_number(number: u16) -> Result<(), StoreError> {
     if (1..=limits::PARTS_MAX).contains(&usize::from(number)) {
         return Ok(());
     }
-    Err(invalid(format!("part number {number}; 1 to {}", limits::PARTS_MAX)))
+    Err(invalid(format!("part number {number} is not between 1 and {}", limits::PARTS_MAX)))
 }
 
 /// A part whose checksum is of another kind than the upload's could not become part of the whole's: said
@@ -214,9 +215,8 @@ fn check_kind(upload: &UploadRecord, sent: Option<Algorithm>) -> Result<(), Stor
     match (upload.checksum_algorithm.as_deref(), sent) {
         (Some(expected), Some(sent)) if sent.name() != expected => {
             let sent = sent.name();
-            let message = format!(
-                "the upload was created with checksum {expected}, the part came with {sent}"
-            );
+            let message =
+                format!("the upload was created with checksum {expected}, but the part has {sent}");
             Err(StoreError::InvalidRequest { message })
         }
         _ => Ok(()),

@@ -102,7 +102,8 @@ impl Copies {
 
 fn wanted_algorithm(copy: &CopyObject) -> Result<Option<Algorithm>, StoreError> {
     let Some(name) = copy.checksum_algorithm.as_deref() else { return Ok(None) };
-    let unknown = || StoreError::InvalidArgument { message: format!("checksum algorithm {name}") };
+    let unknown =
+        || StoreError::InvalidArgument { message: format!("unknown checksum algorithm {name}") };
     Algorithm::by_name(name).map(Some).ok_or_else(unknown)
 }
 

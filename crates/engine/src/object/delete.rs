@@ -71,7 +71,11 @@ impl Objects {
         keys: Vec<DeleteKey>,
     ) -> Result<Vec<Result<Deleted, StoreError>>, StoreError> {
         if keys.len() > limits::PAGE_KEYS_MAX {
-            let message = format!("{} keys, at most {}", keys.len(), limits::PAGE_KEYS_MAX);
+            let message = format!(
+                "{} keys were specified, but the limit is {}",
+                keys.len(),
+                limits::PAGE_KEYS_MAX
+            );
             return Err(StoreError::InvalidArgument { message });
         }
         let mut distinct: Vec<Doing> = Vec::with_capacity(keys.len());

@@ -89,7 +89,7 @@ impl Objects {
                 Err(error) => failed = Some((operation, error)),
             }
         }
-        let message = "the object was overwritten again and again while it was read".to_owned();
+        let message = "the object was overwritten repeatedly while it was being read".to_owned();
         Err(failed.map_or(StoreError::Overloaded { message }, |(_, error)| error))
     }
 

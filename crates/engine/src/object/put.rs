@@ -57,7 +57,8 @@ impl Objects {
             let (key, draft) = (key.clone(), draft.clone());
             async move {
                 if current.id != stamp.id {
-                    let message = "the bucket was deleted and made anew meanwhile".to_owned();
+                    let message =
+                        "the bucket was deleted and recreated during the request".to_owned();
                     return Err(StoreError::Overloaded { message });
                 }
                 if conditions.is_empty() {

@@ -228,7 +228,8 @@ async fn is_everywhere(part: StoredBody) -> bool {
 /// The error for an object that no single body may hold, while a drive lacks some of it.
 fn too_large(set: &Set) -> StoreError {
     let (need, down) = (set.drives.n(), set.drives.health.down_count());
-    let detail = "headers of an object beyond 5 GiB change while every drive holds all of it";
+    let detail = "the metadata of an object larger than 5 GiB can only be changed while all its \
+                  shards are available";
     StoreError::BelowQuorum {
         set: set.index(),
         need,

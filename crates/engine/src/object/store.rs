@@ -242,7 +242,7 @@ impl ObjectStore for Store {
 fn overtaken(error: StoreError) -> StoreError {
     match error {
         StoreError::ConditionalConflict => StoreError::Overloaded {
-            message: "other requests for the bucket came in between too often".to_owned(),
+            message: "too many concurrent requests for the bucket interfered".to_owned(),
         },
         other => other,
     }

@@ -102,10 +102,10 @@ async fn rebuilt_without_a_part(nodes: usize, drives: usize, late: Duration) {
         rows.iter().map(|row| (row.key.as_str(), row.part, row.good, row.need)).collect();
     assert_eq!(reported, [("big", None, 1, 2), ("big", Some(2), 1, 2)]);
     let reported = engine.quarantine.restore(&rows[0].register).await.unwrap();
-    assert!(reported.starts_with("still short: 1 good shards of the 2"), "{reported}");
+    assert!(reported.starts_with("still incomplete: 1 good shards of the 2"), "{reported}");
 }
 
-/// Goal: drives that lack different parts restore them for each other, and "whole again" is said when every drive has every
+/// Goal: drives that lack different parts restore them for each other, and "restored" is said when every drive has every
 /// part. Method: each part is lost on two of four drives, so that no drive has all; the object is put on record by hand.
 #[tokio::test(start_paused = true)]
 async fn parts_lost_here_and_there_are_restored() {
@@ -117,7 +117,7 @@ async fn parts_lost_here_and_there_are_restored() {
     }
     engine.quarantine.load(vec![row(&key, operation)]);
     let reported = engine.quarantine.restore(&row(&key, operation).register).await.unwrap();
-    assert!(reported.starts_with("whole again"), "{reported}");
+    assert!(reported.starts_with("restored: "), "{reported}");
     for node in &nodes {
         assert!(parts.iter().all(|part| has(node, *part)));
     }

@@ -161,7 +161,7 @@ async fn settings_that_reach_too_few_drives_are_told_to() {
         let StoreError::BelowQuorum { set: SetIndex(1), need: 3, have: 2, detail } = &error else {
             panic!("{error:?}")
         };
-        for word in ["may go by those before until they are set again", "node3", "node4"] {
+        for word in ["may use the previous ones until you set them again", "node3", "node4"] {
             assert!(detail.contains(word), "{detail}");
         }
         assert!(!detail.contains("node1"), "{detail}");

@@ -106,8 +106,8 @@ fn explain_displaced(drives: &mut [DriveView]) {
     for view in drives.iter_mut().filter(|view| !view.state.serves()) {
         if let Some(other) = taken.get(&place(view)) {
             view.detail = format!(
-                "drive {other} is in its folder now; put it into the folder that became free, or a blank drive, which \
-                 takes its place"
+                "its directory now contains drive {other}; mount this drive, or an empty disk to \
+                 replace it, in the directory that became free"
             );
         }
     }
@@ -182,26 +182,31 @@ fn cure(set: &Set, drives: &[&DriveView]) -> String {
     let (count, index) = (gone.len(), set.index());
     if left < quorum.read() {
         return format!(
-            "{count} of its drives do not serve, and too few are left to go on without them: bring some back"
+            "{count} of its drives are out of service, and too few are left to recover without \
+             them; bring some back"
         );
     }
     if left < quorum.write() && !named.is_empty() {
         return format!(
-            "{count} of its drives do not serve, more than it can do without: bring them back (`adminctl drive list` says what \
-             each lacks) or, when they are gone for good, give them up: adminctl set recover {index} --dead {named}"
+            "{count} of its drives are out of service, more than it tolerates; bring them back \
+             (`adminctl drive list` shows the causes) or, if they are permanently lost, run: \
+             adminctl set recover {index} --dead {named}"
         );
     }
     let hanging = drives.iter().filter(|drive| hangs(set, drive)).count();
     if hanging > 0 {
         return format!(
-            "{hanging} of its drives do not answer in time: look at their devices, restart their nodes or replace them"
+            "{hanging} of its drives do not respond in time; check their devices, restart their \
+             nodes or replace them"
         );
     }
     if drives.iter().any(|drive| drive.state.serves() && is_full(drive)) {
-        return "drives are full: delete objects, or make room in their file systems".to_owned();
+        return "drives are full: delete objects, or free up space in their file systems"
+            .to_owned();
     }
     if count > 0 {
-        return "too few of its drives are whole: bring back those that do not serve".to_owned();
+        return "too few of its drives are healthy; bring back the drives that are out of service"
+            .to_owned();
     }
-    "a drive is being rebuilt: it goes on by itself".to_owned()
+    "a drive is being rebuilt; writes resume automatically".to_owned()
 }

@@ -63,7 +63,7 @@ impl PartRepair<'_> {
             lacking.iter().filter_map(|shard| Some((*shard, restored.source(*shard)?))).collect();
         let homeless = lacking.iter().find(|shard| restored.source(**shard).is_none());
         let homeless = homeless.map(|shard| {
-            let why = (part.slot_of(*shard), "a part found no place".to_owned());
+            let why = (part.slot_of(*shard), "no drive accepted a part".to_owned());
             self.bodies.drives.below_quorum(1, 0, &[why])
         });
         let (_, refused) = self.ask(part, sources).await?;

@@ -127,7 +127,7 @@ impl QuarantineRecords {
     fn leave(&mut self, key: &RegisterKey, version: VersionId, how: &Retried) {
         if self.entries.remove(&(key.clone(), version)).is_some() {
             self.changes += 1;
-            tracing::info!(?key, %version, ?how, "out of quarantine");
+            tracing::info!(?key, %version, ?how, "released from quarantine");
         }
     }
 
@@ -262,13 +262,13 @@ impl Quarantine {
         let entry =
             place.as_ref().and_then(|place| self.records.lock().entries.get(place).cloned());
         let (Some((key, version)), Some(entry)) = (place, entry) else {
-            let message = "this node has no such version on record".to_owned();
+            let message = "this version is not quarantined on this node".to_owned();
             return Err(StoreError::InvalidArgument { message });
         };
         Ok(match self.retry(&key, version, entry).await {
-            Retried::Whole => "whole again: every drive has its shard".to_owned(),
-            Retried::Gone => "gone: it was overwritten or deleted meanwhile".to_owned(),
-            Retried::Short(why) => format!("still short: {why}"),
+            Retried::Whole => "restored: every drive has its shard".to_owned(),
+            Retried::Gone => "gone: it has been overwritten or deleted".to_owned(),
+            Retried::Short(why) => format!("still incomplete: {why}"),
         })
     }
 
@@ -327,7 +327,9 @@ impl Quarantine {
         }
         let Census { good, need, silent, .. } = after;
         let why = tried.err().map_or_else(String::new, |error| format!("; {error}"));
-        let why = format!("{good} good shards of the {need} it needs, {silent} drives silent{why}");
+        let why = format!(
+            "{good} good shards of the {need} it needs, {silent} drives not responding{why}"
+        );
         let now = QuarantinedVersion::new(entry.operation, entry.since_micros, &after, why.clone());
         self.enter(key.clone(), version, now);
         Ok(Retried::Short(why))

@@ -42,7 +42,7 @@ impl Scrubs {
                 Some(Ok(DriveReply::Scrub(status))) => row(status, seat),
                 Some(Ok(_)) => silent("unexpected reply".to_owned()),
                 Some(Err(error)) => silent(error.clone()),
-                None => silent("it is not asked".to_owned()),
+                None => silent("it was not queried".to_owned()),
             }
         };
         let mut drives = Vec::new();

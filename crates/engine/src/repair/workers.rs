@@ -295,7 +295,7 @@ impl Workers {
             self.quarantine.suspect(set, stamp, place, item.operation, error).await;
         }
         if let Err(error) = &outcome {
-            tracing::debug!(job = job.name(), key = ?item.key, %error, "item left for later");
+            tracing::debug!(job = job.name(), key = ?item.key, %error, "heal item deferred");
         }
         outcome
     }

@@ -246,7 +246,7 @@ impl<M: Machine> QuorumCoordinator<M> {
             match self.request(shard, command, &restored) {
                 Some(request) => requests.push((shard, request)),
                 None => {
-                    self.failures.push((self.slot(shard), "its shard is not at hand".to_owned()));
+                    self.failures.push((self.slot(shard), "its shard is not available".to_owned()));
                     self.replies.push_back((round, shard, Reply::Silent));
                 }
             }

@@ -62,7 +62,8 @@ impl<M: Machine> QuorumCoordinator<M> {
             }
             // Drives forget what they accepted, and when they start again.
             Failure::Unknown { need, have } if have >= need && self.failures.is_empty() => {
-                let message = "no drive can tell any more whether the write took effect".to_owned();
+                let message =
+                    "it can no longer be determined whether the write took effect".to_owned();
                 StoreError::Unknown { message }
             }
             Failure::Unknown { need, have } => {
@@ -79,7 +80,7 @@ impl<M: Machine> QuorumCoordinator<M> {
                 why
             }
             Failure::Contended { attempts } => StoreError::Overloaded {
-                message: format!("other writers of the key won {attempts} times"),
+                message: format!("concurrent writes to the key took precedence {attempts} times"),
             },
         }
     }

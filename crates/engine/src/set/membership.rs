@@ -146,8 +146,9 @@ impl MembersOf<'_> {
         let Some(candidate) = current.filter(|c| c.entry.kind == EntryKind::Put) else {
             return Ok(known);
         };
-        let damaged =
-            |e| StoreError::Internal { message: format!("read membership register: {e}") };
+        let damaged = |e| StoreError::Internal {
+            message: format!("cannot read the membership register: {e}"),
+        };
         let stored = SetLayout::from_bytes(&candidate.entry.metadata).map_err(damaged)?;
         Ok(if stored.epoch > known.epoch { stored } else { known })
     }
@@ -240,7 +241,7 @@ impl Membership {
                 return Ok(known.clone());
             }
             let slot = known.slot_of(gone).ok_or_else(|| StoreError::InvalidArgument {
-                message: format!("drive {gone} is no member of set {set} any more"),
+                message: format!("drive {gone} is no longer a member of set {set}"),
             })?;
             let wrong = |e: holdfast_placement::PlacementError| StoreError::InvalidArgument {
                 message: e.to_string(),
@@ -271,7 +272,7 @@ impl Membership {
         let known = drives.members.now().set.clone();
         let slot = known.slot_of(gone);
         let slot =
-            slot.ok_or_else(|| wrong(format!("drive {gone} is no member of set {set} any more")))?;
+            slot.ok_or_else(|| wrong(format!("drive {gone} is no longer a member of set {set}")))?;
         let answers_itself = answers.iter().any(|(at, answer)| *at == slot && answer.is_ok());
         let is_needed = match holdings {
             Holdings::Served => answers_itself && !known.drives[slot].rebuilding,
@@ -280,7 +281,7 @@ impl Membership {
         };
         if is_needed && drives.n() == 1 {
             return Err(wrong(format!(
-                "drive {gone} is the only one of set {set}: its data is nowhere else"
+                "drive {gone} is the only drive of set {set}, so no other copy of its data exists"
             )));
         }
         let next = known.with_replaced(slot, gone).map_err(|error| wrong(error.to_string()))?;
@@ -291,12 +292,12 @@ impl Membership {
                 Ok(_) if next.drives[*other].rebuilding => "it is being rebuilt".to_owned(),
                 // From memory it answers all the same.
                 Ok(_) if drives.health.is_down(*other) || drives.health.is_stuck(*other) => {
-                    "it does not answer in time".to_owned()
+                    "it does not respond in time".to_owned()
                 }
                 Ok(DriveReply::Member(MemberReply::Membership { unfilled, .. }))
                     if is_needed && *unfilled > 0 =>
                 {
-                    "what rot hid from it is being filled".to_owned()
+                    "its corrupt metadata is being restored".to_owned()
                 }
                 Ok(_) => continue,
             };
@@ -313,8 +314,10 @@ impl Membership {
         }
         let (other, why) = match lacking::besides(drives, slot).await {
             Ok(None) => return Ok(()),
-            Ok(Some(other)) => (other, "it lacks versions, which may be on the drive alone"),
-            Err(other) => (other, "it does not tell what it lacks"),
+            Ok(Some(other)) => {
+                (other, "it lacks versions that may exist only on the drive to be replaced")
+            }
+            Err(other) => (other, "it does not report which versions it lacks"),
         };
         Err(drives.below_quorum(need, have - 1, &[(other, why.to_owned())]))
     }
@@ -340,7 +343,7 @@ impl Membership {
         for drive in dead {
             let slot = known.slot_of(*drive);
             let slot =
-                slot.ok_or_else(|| wrong(format!("drive {drive} is no member of set {set}")))?;
+                slot.ok_or_else(|| wrong(format!("drive {drive} is not a member of set {set}")))?;
             gone.push((slot, DriveId::draw(self.sets.seams.random.as_ref())));
         }
         let is_dead = |slot: usize| gone.iter().any(|(dead, _)| *dead == slot);
@@ -350,7 +353,7 @@ impl Membership {
                 Ok(_) if is_dead(slot) => {
                     let place = drives.place(slot);
                     return Err(wrong(format!(
-                        "{place} serves; only drives that are gone are given up"
+                        "{place} is online; only lost drives can be declared dead"
                     )));
                 }
                 Err(error) if !is_dead(slot) => missing.push((slot, describe(&error))),
@@ -362,7 +365,8 @@ impl Membership {
                 format!("{} ({}: {why})", known.drives[*slot].drive, drives.place(*slot))
             };
             return Err(wrong(format!(
-                "these do not answer either; bring them back or, when they are gone for good, name them, too: {}",
+                "these drives do not respond either; bring them back or, if they are permanently \
+                 lost, add them to --dead: {}",
                 missing.iter().map(drive).collect::<Vec<_>>().join(", ")
             )));
         }
@@ -386,7 +390,7 @@ impl Membership {
         let drives = &handle.drives;
         let membership = drives.members.now().set.clone();
         let slot = membership.slot_of(drive).ok_or_else(|| StoreError::InvalidArgument {
-            message: format!("drive {drive} is no member of set {set}"),
+            message: format!("drive {drive} is not a member of set {set}"),
         })?;
         let collected = MembersOf(handle).issue(&membership, None).await?;
         let (epoch, bytes) = (membership.epoch, membership.to_bytes().into());
@@ -432,7 +436,7 @@ impl Membership {
         let first = self.sets.first();
         if let Err(error) = first.update(BucketStamp::REGISTRY, key, VersionId::NULL, decide).await
         {
-            tracing::warn!(%error, "write the layout register");
+            tracing::warn!(%error, "cannot write the layout register");
         }
     }
 
@@ -461,9 +465,11 @@ impl Membership {
             match set.read(BucketStamp::REGISTRY, &key, Some(VersionId::NULL)).await {
                 Ok(found) => match MembersOf(set).newest(found.as_ref()) {
                     Ok(newest) => drop(set.drives.learn_membership(&newest)),
-                    Err(error) => tracing::error!(%error, "learn membership"),
+                    Err(error) => tracing::error!(%error, "cannot load the set's membership"),
                 },
-                Err(error) => tracing::debug!(set = %set.index(), %error, "learn membership"),
+                Err(error) => {
+                    tracing::debug!(set = %set.index(), %error, "cannot load the set's membership")
+                }
             }
         }
     }

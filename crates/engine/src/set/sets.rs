@@ -125,6 +125,6 @@ fn answer_of(answer: Option<DriveResult>) -> Result<DriveReply, String> {
     match answer {
         Some(Ok(reply)) => Ok(reply),
         Some(Err(error)) => Err(describe(&error)),
-        None => Err("no answer from its node".to_owned()),
+        None => Err("no response from its node".to_owned()),
     }
 }

@@ -82,7 +82,7 @@ impl<D> Updating<'_, D> {
                     }
                     let reshaped = Box::pin(drafts.reshaped()).await;
                     let Some(staged) = reshaped else { return Err(error) };
-                    tracing::debug!(set = %drives.index, %error, "attempted again");
+                    tracing::debug!(set = %drives.index, %error, "retrying");
                     attempt += 1;
                     pause(attempt).await;
                     seen = drives.seen(&route);

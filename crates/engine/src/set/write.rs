@@ -151,7 +151,7 @@ impl<'a> Writing<'a> {
             }
             Err(failure @ Failure::Unknown { .. }) if again => {
                 let error = coordinator.explain(failure);
-                tracing::debug!(set = %self.set.index(), %error, "attempted again");
+                tracing::debug!(set = %self.set.index(), %error, "retrying");
                 let machine = coordinator.machine.clone();
                 self.unknown =
                     Some(Box::new(UnknownAttempt { machine, staged: staged.clone(), error }));

@@ -70,7 +70,7 @@ impl CallInProgress {
                 (vec![true; piece.len()], said)
             }
         };
-        let late = || CallFault::Lost(format!("no answer within {:?}", self.deadline));
+        let late = || CallFault::Lost(format!("no response within {:?}", self.deadline));
         self.take(waiting, said.unwrap_or_else(|_| Err(late())))
     }
 
@@ -128,7 +128,7 @@ fn read(
         let result = wire::read_result(result).map_err(|e| CallFault::Lost(e.to_string()))?;
         let is_awaited = waiting.get_mut(at).is_some_and(std::mem::take);
         if !is_awaited {
-            return Err(CallFault::Lost("a result that nobody waits for".to_owned()));
+            return Err(CallFault::Lost("unexpected result".to_owned()));
         }
         part.push((first + at, result));
     }

@@ -60,7 +60,7 @@ pub async fn connect_tcp(uri: &Uri) -> io::Result<TcpStream> {
     let port = uri.port_u16().unwrap_or(if uri.scheme_str() == Some("https") { 443 } else { 80 });
     let addresses: Vec<SocketAddr> = lookup_host((host, port)).await?.collect();
     let each = settings::CONNECT_TIMEOUT / addresses.len().max(1) as u32;
-    let mut failed = io::Error::new(io::ErrorKind::NotFound, "its name has no address");
+    let mut failed = io::Error::new(io::ErrorKind::NotFound, "its host name does not resolve");
     for address in addresses {
         match tokio::time::timeout(each, TcpStream::connect(address)).await {
             Ok(Ok(stream)) => {
@@ -69,7 +69,7 @@ pub async fn connect_tcp(uri: &Uri) -> io::Result<TcpStream> {
             }
             Ok(Err(error)) => failed = error,
             Err(_) => {
-                failed = io::Error::new(io::ErrorKind::TimedOut, "no answer to the connection");
+                failed = io::Error::new(io::ErrorKind::TimedOut, "the connection timed out");
             }
         }
     }

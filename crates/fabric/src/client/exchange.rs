@@ -136,7 +136,7 @@ pub struct Exchange {
 impl Drop for Exchange {
     fn drop(&mut self) {
         self.reader.abort();
-        lose(&self.pending, "the session was given up");
+        lose(&self.pending, "the session was closed");
     }
 }
 
@@ -147,7 +147,7 @@ impl Drop for ForgetCall<'_> {
     fn drop(&mut self) {
         let answer = self.0.lock().as_mut().and_then(|calls| calls.remove(&self.1));
         if let Some(answer) = answer {
-            answer.tell(Err(CallFault::Lost("the caller has gone".to_owned())));
+            answer.tell(Err(CallFault::Lost("the caller has disconnected".to_owned())));
         }
     }
 }
@@ -263,7 +263,7 @@ fn deliver(pending: &PendingCalls, part: v1::ExchangePart) {
             Ok(error) => Err(CallFault::Refused(error)),
             Err(error) => Err(CallFault::Lost(error.to_string())),
         },
-        _ => Err(CallFault::Lost("the answer is none".to_owned())),
+        _ => Err(CallFault::Lost("the response is invalid".to_owned())),
     };
     // The lock is released first: if the caller has gone, dropping the rest of the reply takes it again.
     drop(calls);

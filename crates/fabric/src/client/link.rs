@@ -139,7 +139,7 @@ async fn keep(config: Arc<RemoteConfig>, heard: PeerActivity, publish: watch::Se
             }
             Err(why) => {
                 if !matches!(*publish.borrow(), LinkState::Down(_)) {
-                    tracing::warn!(node = config.url, "reach node: {why}");
+                    tracing::warn!(node = config.url, "cannot reach node: {why}");
                 }
                 publish.send_replace(LinkState::Down(why));
                 tokio::time::sleep(pause).await;
@@ -155,7 +155,7 @@ async fn open(config: &Arc<RemoteConfig>, heard: &PeerActivity) -> Result<Client
     match opened.await {
         Ok(Ok(session)) => Ok(session),
         Ok(Err(status)) => Err(why(&describe(&status))),
-        Err(_) => Err(format!("no answer within {:?}", settings::CONNECT_TIMEOUT)),
+        Err(_) => Err(format!("no response within {:?}", settings::CONNECT_TIMEOUT)),
     }
 }
 
@@ -165,7 +165,8 @@ pub const TLS_MARK: &str = "this port speaks TLS";
 /// The reason why a session did not open, for an operator.
 fn why(said: &str) -> String {
     if said.contains(TLS_MARK) {
-        return "it speaks TLS: start this process with --certs-dir, too, and name the nodes by https://"
+        return "it uses TLS; start this process with --certs-dir too, and use https:// in the node \
+             URLs"
             .to_owned();
     }
     said.to_owned()
@@ -185,11 +186,11 @@ async fn tend(session: &ClientSession, config: &RemoteConfig) {
             Ok(Ok(_)) => {}
             Ok(Err(fault)) => {
                 let why = fault.error(&config.url, DriveId::NIL);
-                tracing::warn!(node = config.url, "probe node: {why}");
+                tracing::warn!(node = config.url, "node health probe failed: {why}");
                 return;
             }
             Err(_) => {
-                tracing::warn!(node = config.url, "probe node: no answer");
+                tracing::warn!(node = config.url, "node health probe failed: no response");
                 return;
             }
         }

@@ -262,7 +262,7 @@ async fn within<T>(
     };
     match outcome {
         Ok(Ok(reply)) => Ok(reply.into_inner()),
-        Err(_) => Err(CallFault::Lost(format!("no answer within {deadline:?}"))),
+        Err(_) => Err(CallFault::Lost(format!("no response within {deadline:?}"))),
         Ok(Err(status)) => {
             let fault = CallFault::of(&status);
             // A node of an older release does not know the method; its connection is sound.

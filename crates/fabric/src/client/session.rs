@@ -65,7 +65,10 @@ impl PeerInfo {
     pub fn unlike(&self, url: &str) -> Option<String> {
         let names = self.unlike.join(" and ");
         (!names.is_empty()).then(|| {
-            format!("{url} was started with another {names} than this node: set it alike on all nodes, then restart those that differ")
+            format!(
+                "{url} was started with a different {names} than this node; use the same value \
+                 on all nodes, then restart the nodes that you changed"
+            )
         })
     }
 }
@@ -148,8 +151,9 @@ impl ClientSession {
 }
 
 fn endpoint(url: &str) -> Result<Endpoint, Status> {
-    let endpoint = Endpoint::from_shared(url.to_owned())
-        .map_err(|error| refusal(ErrorClass::Invalid, format!("parse node URL {url}: {error}")))?;
+    let endpoint = Endpoint::from_shared(url.to_owned()).map_err(|error| {
+        refusal(ErrorClass::Invalid, format!("invalid node URL {url}: {error}"))
+    })?;
     Ok(endpoint
         .connect_timeout(settings::CONNECT_TIMEOUT)
         .initial_stream_window_size(settings::READ_WINDOW_BYTES)
@@ -183,8 +187,8 @@ async fn shake_hands(
     let channel = SignedChannel::new(channel, opener);
     let reply = ControlClient::new(channel).handshake(asked).await?.into_inner();
     if !config.key.proves(&nonce, &reply.nonce, &reply.proof) {
-        let why = "the answer does not prove knowledge of the cluster secret; something else listens \
-                   at this address";
+        let why = "the response does not prove knowledge of the cluster secret; something else is \
+             listening at this address";
         return Err(refusal(ErrorClass::Denied, why));
     }
     check_clock(config.clock.wall_micros(), reply.wall_micros)?;

@@ -88,7 +88,7 @@ async fn open_stream(
             }
             Err(fault)
         }
-        Err(_) => Err(CallFault::Lost(format!("no answer within {STREAM_IDLE:?}"))),
+        Err(_) => Err(CallFault::Lost(format!("no response within {STREAM_IDLE:?}"))),
     }
 }
 
@@ -145,7 +145,7 @@ impl RemoteUpload {
         match self.answer.next(MESSAGE_BYTES_MAX).await {
             Ok(Some(message)) => match v1::UploadReply::decode(message) {
                 Ok(reply) => self.read(reply),
-                Err(_) => Err(broken_stream(&self.url, DriveId::NIL, "its answer is malformed")),
+                Err(_) => Err(broken_stream(&self.url, DriveId::NIL, "its response is malformed")),
             },
             Ok(None) => Err(failed(&end_of(self.answer.trailers()))),
             Err(status) => Err(failed(&status)),
@@ -165,7 +165,7 @@ impl RemoteUpload {
             reply.results.into_iter().map(wire::read_upload_result).collect();
         match results {
             Ok(results) if results.len() == self.targets.len() => Ok(results),
-            _ => Err(broken_stream(&self.url, DriveId::NIL, "its answer is malformed")),
+            _ => Err(broken_stream(&self.url, DriveId::NIL, "its response is malformed")),
         }
     }
 
@@ -216,7 +216,7 @@ async fn next_blocks(reader: &mut MessageReader<Body>) -> Result<Option<Bytes>, 
         return match status {
             Some(status) if status.code() == tonic::Code::Ok => Ok(None),
             Some(status) => Err(status),
-            None => Err(Status::unknown("the stream was cut")),
+            None => Err(Status::unknown("the stream was interrupted")),
         };
     };
     let blocks = v1::Blocks::decode(message)

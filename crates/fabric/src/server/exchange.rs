@@ -116,7 +116,7 @@ impl Serving {
                     match self.take(message.into_bytes()) {
                         Ok(more) => calls.extend(more),
                         Err(status) => {
-                            tracing::warn!("end exchange: {}", status.message());
+                            tracing::warn!("exchange ended with an error: {}", status.message());
                             let _ = self.queue.send(Err(status)).await;
                             return;
                         }
@@ -232,7 +232,7 @@ fn reply(said: &node::AnswerPart) -> v1::CallReply {
             None => wire::result(&Err(DriveError::failed(
                 DriveId::NIL,
                 ErrorClass::Overloaded,
-                "the answer is beyond the limit of a message; ask for less at once",
+                "the response exceeds the message size limit; request less at a time",
             ))),
         }
     });

@@ -111,7 +111,7 @@ impl FirstMessages {
         let (number, leave) = self.0.lock().enter();
         let _place = MessageSlot(self, number);
         let crowded = || {
-            let why = "too many calls wait to be authenticated; this one had waited longest";
+            let why = "too many calls are waiting for authentication; this one had waited longest";
             refusal(ErrorClass::Overloaded, why)
         };
         let hold = |bytes| match self.0.lock().hold(number, bytes) {
@@ -122,7 +122,7 @@ impl FirstMessages {
             message = messages.opening(allowed.bytes_max, hold) => message,
             () = leave.notified() => Err(crowded()),
             () = tokio::time::sleep(allowed.time_max) => {
-                let why = format!("the first message did not come within {:?}", allowed.time_max);
+                let why = format!("the first message did not arrive within {:?}", allowed.time_max);
                 Err(refusal(ErrorClass::TimedOut, why))
             }
         }

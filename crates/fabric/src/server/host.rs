@@ -177,20 +177,21 @@ impl Host {
 
     /// Reserves room for one call.
     pub(crate) fn admit_call(&self) -> Result<OwnedSemaphorePermit, Status> {
-        let busy = |_| refusal(ErrorClass::Overloaded, "too many calls of peers at once");
+        let busy = |_| refusal(ErrorClass::Overloaded, "too many concurrent calls from peers");
         self.calls.clone().try_acquire_owned().map_err(busy)
     }
 
     /// Reserves room for `bytes` more of a call.
     pub(crate) fn admit_bytes(&self, bytes: usize) -> Result<OwnedSemaphorePermit, Status> {
-        let busy = |_| refusal(ErrorClass::Overloaded, "too many bytes of peers' calls at once");
+        let busy =
+            |_| refusal(ErrorClass::Overloaded, "too much data in concurrent calls from peers");
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
         self.call_bytes.clone().try_acquire_many_owned(bytes).map_err(busy)
     }
 
     /// Reserves room for one stream.
     pub(crate) fn admit_stream(&self) -> Result<OwnedSemaphorePermit, Status> {
-        let busy = |_| refusal(ErrorClass::Overloaded, "too many streams of peers at once");
+        let busy = |_| refusal(ErrorClass::Overloaded, "too many concurrent streams from peers");
         self.streams.clone().try_acquire_owned().map_err(busy)
     }
 
@@ -252,7 +253,7 @@ impl Host {
         let admitted = self.sessions.lock().admit_handshake(now, asked.wall_micros, nonce);
         admitted.inspect_err(|error| {
             if self.may_tell() {
-                tracing::warn!(peer = asked.name, "refuse handshake: {error}");
+                tracing::warn!(peer = asked.name, "rejected a handshake: {error}");
             }
         })?;
         let here = self.config.here.borrow().clone();
@@ -284,8 +285,8 @@ fn agree(asked: &v1::HandshakeRequest) -> Result<u32, Status> {
         return Ok(newest);
     }
     let message = format!(
-        "shake hands with {}: it speaks fabric protocol {} to {}, this node {PROTOCOL_MIN} to \
-         {PROTOCOL_MAX}; bring both to neighbouring releases",
+        "handshake with {} failed: it supports fabric protocol {} to {}, this node \
+         {PROTOCOL_MIN} to {PROTOCOL_MAX}; run the same or consecutive releases on both",
         asked.name, asked.protocol_min, asked.protocol_max
     );
     Err(refusal(ErrorClass::Unsupported, message))
@@ -300,8 +301,8 @@ fn check_cluster(ours: Option<ClusterId>, asked: &v1::HandshakeRequest) -> Resul
         return Ok(());
     }
     let message = format!(
-        "shake hands with {}: it belongs to cluster {theirs}, this node to {ours}; check the volumes \
-         and addresses both were started with",
+        "handshake with {} failed: it belongs to cluster {theirs}, this node to {ours}; check \
+         the volumes and addresses that both were started with",
         asked.name
     );
     Err(refusal(ErrorClass::Denied, message))

@@ -158,7 +158,7 @@ fn check_length(headers: &HeaderMap, allowed: Allowance) -> Result<(), Status> {
     if length.is_none_or(|length| length <= allowed.bytes_max + HEADER_BYTES) {
         return Ok(());
     }
-    Err(refusal(ErrorClass::Invalid, "the call's message is beyond its limit"))
+    Err(refusal(ErrorClass::Invalid, "the call's message exceeds the size limit"))
 }
 
 impl<B> Service<http::Request<B>> for FabricService

@@ -47,19 +47,20 @@ pub const SKEW_MARK: &str = "the clocks of the two nodes differ";
 pub enum AuthError {
     /// No MAC, or a malformed one.
     #[error(
-        "authenticate call: it carries no valid signature; only nodes of this cluster may call, with \
-         HOLDFAST_CLUSTER_SECRET set alike everywhere"
+        "authentication failed: the call has no valid signature; only nodes of this cluster can \
+         call, and HOLDFAST_CLUSTER_SECRET must be the same on all of them"
     )]
     Unsigned,
     /// The MAC is of another key.
     #[error(
-        "authenticate call: the signature is of another cluster secret; set HOLDFAST_CLUSTER_SECRET \
-         to the same value on all nodes"
+        "authentication failed: the call was signed with a different cluster secret; set \
+         HOLDFAST_CLUSTER_SECRET to the same value on all nodes"
     )]
     WrongSecret,
     /// The clocks differ too much.
     #[error(
-        "authenticate call: {SKEW_MARK} by {} s, at most {} s are allowed; synchronise them (NTP)",
+        "authentication failed: {SKEW_MARK} by {} s, but at most {} s are allowed; synchronise \
+         them (NTP)",
         .skew_micros / 1_000_000,
         limits::CLOCK_SKEW_MICROS_MAX / 1_000_000
     )]
@@ -68,10 +69,10 @@ pub enum AuthError {
         skew_micros: u64,
     },
     /// The call was seen before, or is older than the calls that are remembered.
-    #[error("authenticate call: it was sent before")]
+    #[error("authentication failed: the call is a replay")]
     Replayed,
     /// This process does not know the session, because it was restarted, say.
-    #[error("authenticate call: the session is not known")]
+    #[error("authentication failed: the session is not known")]
     UnknownSession,
 }
 

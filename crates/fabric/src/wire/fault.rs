@@ -44,7 +44,7 @@ impl CallFault {
             Self::NotSent(why) => (ErrorClass::Unavailable, why),
             Self::Lost(why) => (ErrorClass::TimedOut, why),
         };
-        DriveError::failed(drive, class, format!("call {node}: {message}"))
+        DriveError::failed(drive, class, format!("call to {node} failed: {message}"))
     }
 
     /// Whether the peer refused the call because it does not know the session.

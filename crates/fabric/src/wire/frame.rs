@@ -111,7 +111,7 @@ impl Body for QueueBody {
             }
             None => {
                 self.ended = true;
-                Poll::Ready(Some(Err(Status::cancelled("the sender gave the stream up"))))
+                Poll::Ready(Some(Err(Status::cancelled("the sender canceled the stream"))))
             }
         }
     }
@@ -339,11 +339,11 @@ where
 /// The length that a header announces.
 fn length_of(mut header: impl Buf, bytes_max: usize) -> Result<usize, Status> {
     if header.get_u8() != 0 {
-        return Err(malformed("compressed messages are not spoken here"));
+        return Err(malformed("compressed messages are not supported"));
     }
     let length = header.get_u32() as usize;
     if length > bytes_max {
-        return Err(malformed("a message is beyond its limit"));
+        return Err(malformed("a message exceeds the size limit"));
     }
     Ok(length)
 }
@@ -360,7 +360,7 @@ pub fn trailers(status: &Status) -> HeaderMap {
 }
 
 fn malformed(what: &str) -> Status {
-    status::status(ErrorClass::Invalid, format!("read stream: {what}"), Bytes::new())
+    status::status(ErrorClass::Invalid, format!("cannot read the stream: {what}"), Bytes::new())
 }
 
 #[cfg(test)]

@@ -177,7 +177,7 @@ impl<L: PartMaker> FrameBody<L> {
                 }
                 Poll::Ready(Some(Err(end))) => self.end = Some(end),
                 Poll::Ready(None) => {
-                    self.end = Some(Status::cancelled("the sender gave the stream up"));
+                    self.end = Some(Status::cancelled("the sender canceled the stream"));
                 }
                 Poll::Pending if parts.is_empty() => return Poll::Pending,
                 Poll::Pending => break,

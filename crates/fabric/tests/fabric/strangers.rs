@@ -119,7 +119,7 @@ async fn a_replayed_handshake_is_refused() {
     assert_eq!(first.code(), tonic::Code::Ok);
     let second = raw(&server, HANDSHAKE, stamp, &key, &handshake(PROTOCOL_MAX)).await;
     assert_eq!(second.code(), tonic::Code::PermissionDenied);
-    assert!(second.message().contains("sent before"), "{}", second.message());
+    assert!(second.message().contains("is a replay"), "{}", second.message());
 }
 
 /// The story: a handshake that was captured on its way to one node made a stranger's connection to another one a peer's,

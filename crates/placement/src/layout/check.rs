@@ -25,7 +25,7 @@ impl Layout {
         let mut places = HashSet::new();
         for (index, set) in self.sets().enumerate() {
             if set.index.get() != index {
-                return invalid(format!("set {} stands at place {index}", set.index));
+                return invalid(format!("set {} is at position {index}", set.index));
             }
             set.check()?;
             for slot in &set.drives {
@@ -34,7 +34,10 @@ impl Layout {
                     return invalid(format!("drive {} has two slots", slot.drive));
                 }
                 if !places.insert((slot.node, &slot.path)) {
-                    return invalid(format!("folder {} of node {} twice", slot.path, slot.node));
+                    return invalid(format!(
+                        "directory {} of node {} appears twice",
+                        slot.path, slot.node
+                    ));
                 }
             }
         }

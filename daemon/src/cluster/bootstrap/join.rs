@@ -29,8 +29,8 @@ pub fn join(me: usize, nodes: &[NodeSurvey], document: LayoutDocument) -> Bootst
     let known = known.join(", ");
     if document.layout.node(&nodes[me].url).is_none() {
         return BootstrapStep::Call(format!(
-            "{known} has drives of cluster {cluster}, which this node is no part of; start each node with the volumes and nodes of its \
-             own cluster; {BEGIN_ANEW}"
+            "{known} has drives of cluster {cluster}, which this node is not a member of; start \
+             each node with the volumes and nodes of its own cluster; {BEGIN_ANEW}"
         ));
     }
     let sets: Vec<(usize, usize)> =
@@ -40,10 +40,10 @@ pub fn join(me: usize, nodes: &[NodeSurvey], document: LayoutDocument) -> Bootst
     }
     let (have, need) = sets.iter().fold((0, 0), |sum, set| (sum.0 + set.0, sum.1 + set.1));
     let what = format!(
-        "only {known} has drives of cluster {cluster}, {have} of the {need} that it needs to go on"
+        "only {known} has drives of cluster {cluster}, {have} of the {need} that the cluster needs"
     );
     match away(nodes) {
-        Some(away) => BootstrapStep::Wait(format!("{what}; away: {away}")),
+        Some(away) => BootstrapStep::Wait(format!("{what}; unreachable: {away}")),
         None => BootstrapStep::Call(format!(
             "{what}; mount its other drives, or start {known} with the nodes that it belongs to; {BEGIN_ANEW}"
         )),
@@ -156,7 +156,7 @@ mod tests {
             folder.found = FolderContents::Formatted { drive, cluster: ClusterId(9), document };
         }
         let BootstrapStep::Call(why) = next_step(0, &all, &planned(2)) else { panic!("drawn in") };
-        assert!(why.contains("no part of") && !why.contains("wipe"), "{why}");
+        assert!(why.contains("not a member of") && !why.contains("wipe"), "{why}");
     }
 
     /// Goal: after `adminctl set recover` the drives that are left are enough. Method: half of the drives given up.

@@ -27,7 +27,8 @@ use crate::{
 
 /// The last of the choices where a cluster is in the way. No message names the command that removes one, for nobody looked
 /// what is in it.
-pub(crate) const BEGIN_ANEW: &str = "if nobody needs what that cluster holds, \"Start over\" in deploy.md (/usr/share/doc/holdfast) says how to begin anew";
+pub(crate) const BEGIN_ANEW: &str = "if that cluster's data is no longer needed, see \"Start \
+                                     over\" in deploy.md (/usr/share/doc/holdfast)";
 
 /// What is known of a node of the cluster.
 #[derive(Debug, Clone)]
@@ -73,7 +74,7 @@ pub(crate) fn next_step(me: usize, nodes: &[NodeSurvey], fresh: &Layout) -> Boot
     }
     if let Some(missing) = missing(&nodes[me]) {
         return BootstrapStep::Call(format!(
-            "no cluster is known, and none is formed without drive {missing}"
+            "no existing cluster was found, and a new one cannot be formed without drive {missing}"
         ));
     }
     if let Some(away) = away(nodes) {
@@ -88,7 +89,7 @@ pub(crate) fn next_step(me: usize, nodes: &[NodeSurvey], fresh: &Layout) -> Boot
         return BootstrapStep::Refuse(failure);
     }
     if me != 0 {
-        return BootstrapStep::Wait(format!("{} formats the cluster", nodes[0].url));
+        return BootstrapStep::Wait(format!("{} is formatting the cluster", nodes[0].url));
     }
     let earlier = proposals(nodes).find(|document| same_drives(&document.layout, fresh));
     BootstrapStep::Form(earlier.cloned().unwrap_or_else(|| LayoutDocument::of(fresh.clone())))
@@ -104,7 +105,7 @@ fn ask_others(me: usize, nodes: &[NodeSurvey], own: Option<LayoutDocument>) -> B
         }
         Some(document) => join(me, nodes, document),
         None => BootstrapStep::Call(format!(
-            "too few drives are there to tell which cluster this node belongs to: {}",
+            "too few drives are available to determine which cluster this node belongs to: {}",
             first_unusable(&nodes[me..=me]).unwrap_or_default()
         )),
     }
@@ -138,18 +139,20 @@ pub(crate) fn away(nodes: &[NodeSurvey]) -> Option<String> {
 /// Why a node's drives can be neither formatted nor used. Waiting does not help.
 fn unusable(node: &NodeSurvey) -> Option<FatalError> {
     let why = |surveyed: &SurveyedFolder| match &surveyed.found {
-        FolderContents::Unusable(why) => Some(format!("use drive {}: {why}", surveyed.path)),
-        FolderContents::Remains => Some(format!("use drive {}: {REMAINS}", surveyed.path)),
+        FolderContents::Unusable(why) => Some(format!("cannot use drive {}: {why}", surveyed.path)),
+        FolderContents::Remains => Some(format!("cannot use drive {}: {REMAINS}", surveyed.path)),
         _ => None,
     };
     let all: Vec<_> = node.drives.iter().flatten().filter_map(why).collect();
-    let cure = "look at what is there: a cluster is formatted on blank drives alone";
+    let cure =
+        "check the directory's contents; a new cluster can only be formatted on empty drives";
     let FatalError { cause, cure, .. } = FatalError::of_line(all.first()?, cure);
     Some(match all.len() - 1 {
         0 => FatalError::new(cause, cure),
-        others => {
-            FatalError::new(cause, format!("{cure}; see to {others} more of its drives, too"))
-        }
+        others => FatalError::new(
+            cause,
+            format!("{cure}; {others} more of this node's drives also need attention"),
+        ),
     })
 }
 
@@ -182,13 +185,19 @@ pub(crate) fn in_force(nodes: &[NodeSurvey]) -> Result<Option<LayoutDocument>, F
     match (leading.next(), leading.next()) {
         (None, _) => Ok(None),
         (Some((one, _)), Some((other, _))) => Err(FatalError::new(
-            format!("read drives: as many belong to cluster {one} as to cluster {other}"),
-            "take the drives of one of the two clusters out of the volumes",
+            format!(
+                "cannot choose a cluster: as many drives belong to cluster {one} as to cluster \
+                 {other}"
+            ),
+            "remove the drives of one of the two clusters from the volumes",
         )),
         (Some((_, (_, Some(document)))), None) => Ok(Some(document.clone())),
         (Some((cluster, _)), None) => Err(FatalError::new(
-            format!("read drives: no drive of cluster {cluster} has its layout document"),
-            "copy the file `layout` from a drive of another node of the cluster into the drives' folders",
+            format!(
+                "cannot load the layout: no drive of cluster {cluster} has the layout document"
+            ),
+            "copy the file `layout` from a drive on another node of the cluster into this node's \
+             drive directories",
         )),
     }
 }
@@ -229,7 +238,7 @@ fn other_volumes(nodes: &[NodeSurvey], fresh: &Layout) -> Option<FatalError> {
     let node = nodes.iter().find(differs)?;
     Some(FatalError::new(
         format!(
-            "compare volumes: {} was started with other drives than this node expects",
+            "the volumes differ: {} was started with different drives than this node expects",
             node.url
         ),
         "start all nodes with the same volumes",
@@ -247,10 +256,11 @@ pub fn check_volumes(fresh: &Layout, in_force: &Layout) -> Result<(), FatalError
     let (named, has) = (count(fresh), count(in_force));
     if named > has {
         let failure = FatalError::new(
-            format!("use {named} drives: the cluster was formatted with {has}"),
+            format!("cannot use {named} drives: the cluster was formatted with {has}"),
             format!(
-                "start it with the volumes it was formatted with, for drives cannot be added yet, or name folders of their own \
-                 for another cluster; {BEGIN_ANEW}"
+                "drives cannot be added yet, so start the node with the volumes that the cluster \
+                 was formatted with, or use separate directories for another cluster; \
+                 {BEGIN_ANEW}"
             ),
         );
         return Err(failure.in_setting("HOLDFAST_VOLUMES"));
@@ -259,7 +269,8 @@ pub fn check_volumes(fresh: &Layout, in_force: &Layout) -> Result<(), FatalError
         tracing::warn!(
             named,
             has,
-            "the cluster has more drives than the volumes name, and the others are down: name them all"
+            "the volumes list fewer drives than the cluster has, so the others are offline; list \
+             all drives in the volumes"
         );
     }
     Ok(())
@@ -284,10 +295,10 @@ fn places(layout: &Layout) -> Vec<(&str, &str)> {
 pub(crate) fn tell_new(layout: &Layout) -> String {
     let mut paths = layout.sets().flat_map(|set| &set.drives).map(|slot| slot.path.as_str());
     let (first, others) = (paths.next().unwrap_or_default(), paths.count());
-    let more = if others > 0 { format!(" and {others} more folders") } else { String::new() };
+    let more = if others > 0 { format!(" and {others} more directories") } else { String::new() };
     format!(
-        "a new, empty store is made in {first}{more}, where nothing was; if there should be one already, stop this node, mount its \
-         disks or volumes there, and start it again"
+        "creating a new, empty store in {first}{more}; if you expected existing data, stop this \
+         node, mount its disks or volumes there, and start it again"
     )
 }
 
@@ -362,7 +373,7 @@ mod tests {
         refused_for(step(0, &[node(1, bad), node(2, BLANK)]), "device failed");
         let mut fewer = node(2, BLANK);
         fewer.drives.as_mut().expect("drives").pop();
-        refused_for(step(0, &[node(1, BLANK), fewer]), "other drives");
+        refused_for(step(0, &[node(1, BLANK), fewer]), "different drives");
     }
 
     /// Goal: a crash in step 1 is completed with the same layout. Method: a proposal on one drive of
@@ -397,7 +408,7 @@ mod tests {
         for grown in [&["/d{1...8}"][..], &["/d{1...5}"], &["/d{1...4}", "/e{1...4}"]] {
             let failure = check_volumes(&planned(grown), &in_force).expect_err("refused");
             assert!(failure.cause.contains("formatted with 4"), "{failure}");
-            assert!(failure.cure.starts_with("start it with the volumes"), "{failure}");
+            assert!(failure.cure.starts_with("start the node with the volumes"), "{failure}");
             assert!(!failure.cure.contains("wipe"), "nobody looked what is in it: {failure}");
         }
         for fits in ["/d{1...4}", "/e{1...4}", "/d{1...3}"] {
@@ -419,7 +430,7 @@ mod tests {
             let BootstrapStep::Call(why) = step(other, &all) else {
                 panic!("{place}: too few for {other}")
             };
-            assert!(why.contains("of the 3 that it needs"), "{why}");
+            assert!(why.contains("of the 3 that the cluster needs"), "{why}");
             all[other] = away(other + 1);
             assert_eq!(step(place / 2, &all), BootstrapStep::Open(document.clone()));
         }
@@ -469,7 +480,7 @@ mod tests {
     fn the_cluster_of_most_drives_rules() {
         let (ours, foreign) = (LayoutDocument::of(layout(3)), LayoutDocument::of(layout(4)));
         let mixed = [formatted(&ours, 1), formatted(&foreign, 2)];
-        refused_for(step(0, &[node(1, mixed), away(2)]), "as many belong to");
+        refused_for(step(0, &[node(1, mixed), away(2)]), "as many drives belong to");
         let mut newer = layout(3);
         newer.generation = 2;
         let newer = LayoutDocument::of(newer);

@@ -106,7 +106,7 @@ fn foreign_names_are_told_and_service_links_are_not() {
     assert_eq!(settle(&links).expect("none is ours").notes, [""; 0]);
     let odd = settle(&[("HOLDFAST_COLOUR", "red"), ("HOLDFAST_ROOT_PASSWORD", "minioadmin")]);
     let notes = odd.expect("told").notes.join("\n");
-    assert!(notes.contains("HOLDFAST_COLOUR") && notes.contains("is minioadmin"), "{notes}");
+    assert!(notes.contains("HOLDFAST_COLOUR") && notes.contains("default minioadmin"), "{notes}");
 }
 
 /// Goal: every setting that is read is known. Method: every name in the sources of settings.

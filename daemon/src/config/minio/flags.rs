@@ -21,11 +21,11 @@ const OTHERS: [(&[&str], bool, &str); 7] = [
     (
         &["--quiet", "--json", "--anonymous"],
         false,
-        "HOLDFAST_LOG and HOLDFAST_LOG_FORMAT say what is printed",
+        "HOLDFAST_LOG and HOLDFAST_LOG_FORMAT control the log",
     ),
     (&["--log-dir", "--log-size", "--log-prefix"], true, NO_LOG),
     (&["--log-compress"], false, NO_LOG),
-    (&["--memlimit"], true, "HOLDFAST_MEMORY bounds the memory"),
+    (&["--memlimit"], true, "HOLDFAST_MEMORY sets the memory limit"),
     (&["--compat", "--no-compat"], false, NOTHING_ALIKE),
     (
         &[
@@ -114,11 +114,12 @@ impl Translated {
                 }
                 // A unit has the same flags in both places.
                 if !self.notes.iter().any(|note| note.starts_with(&format!("{flag}: "))) {
-                    self.notes.push(format!("{flag}{place}: no effect, for {why}"));
+                    self.notes.push(format!("{flag}{place}: no effect, because {why}"));
                 }
             } else if !arrived.iter().any(|known| known == word) {
                 self.notes.push(format!(
-                    "{word}{place}: no effect, for volumes are arguments or stand in MINIO_VOLUMES"
+                    "{word}{place}: no effect, because volumes must be arguments or be in \
+                     MINIO_VOLUMES"
                 ));
             }
         }
@@ -134,7 +135,9 @@ impl Translated {
         if is_open("CERTS_DIR") && !self.has("CERTS_DIR") {
             self.take("CERTS_DIR", theirs, format!("{folder}/certs"), is_open);
         } else {
-            self.notes.push(format!("{theirs}: no effect, for certificates are read elsewhere"));
+            self.notes.push(format!(
+                "{theirs}: no effect, because certificates are read from another directory"
+            ));
         }
     }
 }
@@ -171,7 +174,7 @@ mod tests {
             let found = start(line, options, None);
             assert_eq!(found.get("HOLDFAST_CERTS_DIR"), Some("/etc/minio/certs"));
             let flags = ["--quiet", "--idle-timeout", "--json", "--ftp"];
-            let beginning = flags.map(|flag| format!("{flag}: no effect, for "));
+            let beginning = flags.map(|flag| format!("{flag}: no effect, because "));
             assert_eq!(found.notes.len(), beginning.len(), "{:?}", found.notes);
             assert!(
                 found

@@ -21,7 +21,9 @@ impl Translated {
                 let other =
                     theirs.iter().find(|name| self.get(name).is_some_and(|it| own != Some(it)));
                 let note = other.map(|name| {
-                    format!("{name}: no effect, for root's keys are those of HOLDFAST_{ours}")
+                    format!(
+                        "{name}: no effect, because the root credentials come from HOLDFAST_{ours}"
+                    )
                 });
                 self.notes.extend(note);
             }
@@ -38,11 +40,12 @@ impl Translated {
             let in_file = there.or(in_files.first().filter(|_| plain.is_none())).cloned();
             let Some((name, _)) = in_file.as_ref().or(plain.as_ref()) else { continue };
             if !is_open(ours) {
-                self.notes
-                    .push(format!("{name}: no effect, for ./holdfast-data has keys of its own"));
+                self.notes.push(format!(
+                    "{name}: no effect, because ./holdfast-data has its own credentials"
+                ));
             } else if let Some((name, path)) = in_file {
                 self.variables.insert(format!("HOLDFAST_{ours}_FILE"), path);
-                self.log_lines.push(format!("{name}_FILE is taken for HOLDFAST_{ours}_FILE"));
+                self.log_lines.push(format!("{name}_FILE is used as HOLDFAST_{ours}_FILE"));
                 self.sources.push((ours, name.to_owned()));
             } else if let Some((name, value)) = plain {
                 self.take(ours, name, value, is_open);

@@ -26,7 +26,7 @@ pub fn pass_over(
     let is_own = |name: &str| own.iter().any(|one| one.name == name && !one.is_exported);
     let before = variables.len();
     variables.retain(|name, _| !name.starts_with(PREFIX) || is_own(name));
-    let notice = || format!("{PATH}: no effect, for this node's drives are not named there");
+    let notice = || format!("{PATH}: no effect, because it does not list this node's drives");
     (variables.len() < before).then(notice)
 }
 

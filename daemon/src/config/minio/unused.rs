@@ -4,16 +4,23 @@
 const OTHERS: [(&str, &str); 37] = [
     ("CONSOLE", NO_CONSOLE),
     ("BROWSER", NO_CONSOLE),
-    ("SERVER_URL", "nothing here needs the address that clients use"),
-    ("STORAGE_CLASS", "parity follows from the number of drives in a set"),
-    ("ERASURE_SET_DRIVE_COUNT", "the size of sets follows from hosts and drives"),
-    ("IDENTITY_OPENID", "there is one provider: its URL, client and claim say all"),
-    ("IDENTITY", "users of LDAP and plugins cannot sign in"),
-    ("POLICY", "no other server decides about requests"),
+    ("SERVER_URL", "Holdfast does not need its public URL"),
+    ("STORAGE_CLASS", "parity is derived from the number of drives in an erasure set"),
+    (
+        "ERASURE_SET_DRIVE_COUNT",
+        "the erasure set size is derived from the numbers of hosts and drives",
+    ),
+    (
+        "IDENTITY_OPENID",
+        "only one OpenID provider is supported, configured by its URL, client ID and claim name",
+    ),
+    ("IDENTITY", "LDAP and identity plugins are not supported"),
+    ("POLICY", "external authorization plugins are not supported"),
     ("NOTIFY", NO_EVENTS),
     (
         "AUDIT",
-        "HOLDFAST_AUDIT_FILE and HOLDFAST_AUDIT_WEBHOOK tell of requests, in other documents",
+        "the audit log is configured with HOLDFAST_AUDIT_FILE and HOLDFAST_AUDIT_WEBHOOK, and \
+         has a different format",
     ),
     ("LOGGER", NO_LOG),
     ("LOG_", NO_LOG),
@@ -22,39 +29,38 @@ const OTHERS: [(&str, &str); 37] = [
     ("AUTO_ENCRYPTION", NO_ENCRYPTION),
     ("SSE", NO_ENCRYPTION),
     ("COMPRESS", AS_THEY_CAME),
-    ("CACHE", "there is no cache to set up"),
-    ("DEFAULT_BUCKETS", "no buckets are made at the start: make them with an S3 client"),
+    ("CACHE", "there is no cache to configure"),
+    ("DEFAULT_BUCKETS", "buckets are not created at startup; create them with an S3 client"),
     ("HEAL", NO_UPKEEP),
     ("SCANNER", NO_UPKEEP),
-    ("API_REQUESTS_MAX", "HOLDFAST_REQUESTS bounds the requests at a time"),
-    ("API_REQUESTS_DEADLINE", "a request that finds no room waits its turn, then gets a 503"),
-    ("API_CORS", "each bucket has its own rules: `mc cors set ALIAS/BUCKET cors.xml`"),
-    ("API_ROOT_ACCESS", "root's keys always work"),
+    ("API_REQUESTS_MAX", "HOLDFAST_REQUESTS limits concurrent requests"),
+    ("API_REQUESTS_DEADLINE", "a request over the limit waits in a queue, then gets a 503"),
+    ("API_CORS", "CORS is configured per bucket: `mc cors set ALIAS/BUCKET cors.xml`"),
+    ("API_ROOT_ACCESS", "the root credentials are always enabled"),
     ("API_STALE_UPLOADS", "uploads stay open until a client completes or aborts them"),
-    ("API_REPLICATION", "nothing is replicated to other stores: `mc mirror` copies"),
-    ("API_TRANSITION", "all objects stay on the cluster's drives"),
-    ("API_CLUSTER_DEADLINE", "health checks are answered at once"),
-    ("API_LIST_QUORUM", "a list asks as many drives as it takes to be complete"),
+    ("API_REPLICATION", "replication is not supported; use `mc mirror` to copy objects"),
+    ("API_TRANSITION", "tiering is not supported"),
+    ("API_CLUSTER_DEADLINE", "health checks respond immediately"),
+    ("API_LIST_QUORUM", "a listing always queries enough drives to be complete"),
     ("API_SYNC_EVENTS", NO_EVENTS),
-    ("API_OBJECT_MAX_VERSIONS", "each object has one version"),
+    ("API_OBJECT_MAX_VERSIONS", "versioning is not supported"),
     ("API_GZIP_OBJECTS", AS_THEY_CAME),
-    ("API_SECURE_CIPHERS", "TLS offers no others than secure ones"),
+    ("API_SECURE_CIPHERS", "only secure TLS ciphers are offered"),
     ("API_ODIRECT", DRIVES_DECIDE),
     ("API_DISABLE_ODIRECT", DRIVES_DECIDE),
-    ("UPDATE", "nothing updates itself"),
+    ("UPDATE", "Holdfast does not update itself"),
 ];
 
 /// Why the address of the web console has no effect.
-pub(super) const NO_CONSOLE: &str =
-    "there is no web console: `adminctl` and S3 clients do its work";
-pub(super) const NO_LOG: &str = "no log is sent to other servers: it goes to standard output";
+pub(super) const NO_CONSOLE: &str = "there is no web console; use `adminctl` and S3 clients";
+pub(super) const NO_LOG: &str = "logs are written to standard output, not sent to other servers";
 const NO_ENCRYPTION: &str = "objects are not encrypted on the drives";
-pub(super) const NOTHING_ALIKE: &str = "there is nothing like it here";
-const NO_EVENTS: &str = "no events are sent";
-const AS_THEY_CAME: &str = "objects are stored as they came";
-const DRIVES_DECIDE: &str = "drives are written past the system's cache wherever that goes";
+pub(super) const NOTHING_ALIKE: &str = "Holdfast has no equivalent";
+const NO_EVENTS: &str = "event notifications are not supported";
+const AS_THEY_CAME: &str = "objects are stored without compression";
+const DRIVES_DECIDE: &str = "drives bypass the page cache wherever possible";
 const NO_UPKEEP: &str =
-    "drives are scrubbed and healed at their own pace (`adminctl scrub`, `adminctl heal`)";
+    "scrubbing and healing are controlled with `adminctl scrub` and `adminctl heal`";
 
 /// What becomes of a setting, by its name without `MINIO_`.
 pub(super) fn meaning_of(name: &str) -> &'static str {

@@ -49,8 +49,8 @@ fn formatting_takes_two_steps_and_happens_once() {
         assert_eq!(*found, expected);
     }
     folders.commit(&document, me).expect("nothing to do");
-    let refused = folders.propose(&document).expect_err("formatted already");
-    assert!(refused.contains("formatted already"), "{refused}");
+    let refused = folders.propose(&document).expect_err("already formatted");
+    assert!(refused.contains("already formatted"), "{refused}");
     assert_eq!(found(&folders), formatted);
 }
 

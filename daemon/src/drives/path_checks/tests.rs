@@ -15,7 +15,7 @@ fn two_names_of_one_folder_are_refused() {
     assert_eq!(check_distinct(&[path("a"), path("b"), path("gone"), path("none")]), Ok(()));
     for other in ["link", "b/../a"] {
         let failure = check_distinct(&[path("a"), path("b"), path(other)]).expect_err(other);
-        assert!(failure.cause.contains("same folder"), "{failure}");
+        assert!(failure.cause.contains("same directory"), "{failure}");
     }
 }
 
@@ -154,7 +154,7 @@ fn the_line_of_a_missing_disk_is_named() {
     let folder = ground("/srv", "/d1", DATA);
     let on_system = ground("/", "/srv/d1", SYSTEM);
     let container = SystemDisks { is_container: true, has_systemd: false, ..host() };
-    let (line, none) = ("(/etc/fstab line 7)", "(/etc/fstab has no line for it)");
+    let (line, none) = ("(/etc/fstab line 7)", "(/etc/fstab has no entry for it)");
     let table = [
         (&folder, Some(expected(Some(7), false)), host(), line),
         (&folder, Some(expected(Some(7), true)), host(), line),
@@ -229,7 +229,10 @@ fn a_folder_of_the_host_is_no_disk() {
                 let missing = drive.missing(&container);
                 assert_eq!(missing.is_none(), is_fine, "{drive:?}");
                 let Some(MissingDisk { why, may_come }) = missing else { continue };
-                assert!(why.cause.contains(&format!("{within} of the host, not a disk")), "{why}");
+                assert!(
+                    why.cause.contains(&format!("host directory {within}, not a disk")),
+                    "{why}"
+                );
                 for part in ["-v /mnt/DISK:/srv/d1", "--allow-root-disk"] {
                     assert!(why.cure.contains(part), "{why}");
                 }

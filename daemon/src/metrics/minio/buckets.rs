@@ -24,21 +24,24 @@ pub fn families(rows: &[BucketRow]) -> Vec<MetricFamily> {
         sums.into_iter().map(|(bucket, bytes)| (labels([("bucket", bucket)]), bytes))
     };
     vec![
-        MetricFamily::counter("minio_bucket_requests_total", "Requests that have ended.")
+        MetricFamily::counter("minio_bucket_requests_total", "Completed requests.")
             .with(requests(|of| of.requests.load(Relaxed))),
-        MetricFamily::counter("minio_bucket_requests_4xx_errors_total", "Requests that got a 4xx.")
-            .with(requests(|of| of.client_errors.load(Relaxed))),
-        MetricFamily::gauge("minio_bucket_requests_inflight_total", "Requests under way.")
+        MetricFamily::counter(
+            "minio_bucket_requests_4xx_errors_total",
+            "Requests that returned a 4xx status.",
+        )
+        .with(requests(|of| of.client_errors.load(Relaxed))),
+        MetricFamily::gauge("minio_bucket_requests_inflight_total", "Requests in flight.")
             .with(requests(|of| of.in_flight.load(Relaxed))),
         MetricFamily::gauge("minio_bucket_requests_ttfb_seconds_distribution", WITHIN).with(
             rows.iter().flat_map(|row| within(&of(row), &SECONDS_MAX, row.counters.first_byte())),
         ),
         MetricFamily::counter(
             "minio_bucket_traffic_received_bytes",
-            "Bytes of the requests' bodies.",
+            "Request body bytes received.",
         )
         .with(traffic(|of| of.received_bytes.load(Relaxed))),
-        MetricFamily::counter("minio_bucket_traffic_sent_bytes", "Bytes of the responses' bodies.")
+        MetricFamily::counter("minio_bucket_traffic_sent_bytes", "Response body bytes sent.")
             .with(traffic(|of| of.sent_bytes.load(Relaxed))),
     ]
 }

@@ -38,27 +38,27 @@ fn of_capacity(view: &ClusterView) -> Vec<MetricFamily> {
     vec![
         gauge(
             "minio_cluster_capacity_raw_total_bytes",
-            "Bytes of the drives that answer.",
+            "Raw capacity of the reachable drives in bytes.",
             sum(|drive| drive.capacity_bytes),
         ),
         gauge(
             "minio_cluster_capacity_raw_free_bytes",
-            "Bytes of them that are free.",
+            "Raw free space in bytes.",
             sum(|drive| drive.free_bytes),
         ),
         gauge(
             "minio_cluster_capacity_usable_total_bytes",
-            "Bytes of them without those for parity.",
+            "Usable capacity in bytes, excluding parity.",
             usable(|drive| drive.capacity_bytes),
         ),
         gauge(
             "minio_cluster_capacity_usable_free_bytes",
-            "Free bytes without those for parity.",
+            "Usable free space in bytes, excluding parity.",
             usable(|drive| drive.free_bytes),
         ),
         gauge(
             "minio_cluster_usage_total_bytes",
-            "Bytes of objects, about: those of their shards without parity.",
+            "Approximate size of all objects in bytes, excluding parity.",
             usable(|drive| drive.used_bytes),
         ),
     ]
@@ -71,25 +71,17 @@ fn of_parts(view: &ClusterView) -> Vec<MetricFamily> {
     let write = view.sets.iter().map(|set| u32::from(quorum(set).write())).max();
     let drive_counts = [
         gauge("minio_cluster_drive_total", "Drives.", view.drives.len()),
-        gauge("minio_cluster_drive_online_total", "Drives that serve.", drives),
-        gauge(
-            "minio_cluster_drive_offline_total",
-            "Drives that do not serve.",
-            view.drives.len() - drives,
-        ),
+        gauge("minio_cluster_drive_online_total", "Online drives.", drives),
+        gauge("minio_cluster_drive_offline_total", "Offline drives.", view.drives.len() - drives),
     ];
     let older = drive_counts.each_ref().map(MetricFamily::of_disks);
     let mut all = vec![
-        gauge("minio_cluster_health_status", "1 while every set takes writes.", is_healthy),
-        gauge("minio_cluster_nodes_online_total", "Nodes that answer.", nodes),
-        gauge(
-            "minio_cluster_nodes_offline_total",
-            "Nodes that do not answer.",
-            view.nodes.len() - nodes,
-        ),
+        gauge("minio_cluster_health_status", "1 if every erasure set accepts writes.", is_healthy),
+        gauge("minio_cluster_nodes_online_total", "Online nodes.", nodes),
+        gauge("minio_cluster_nodes_offline_total", "Offline nodes.", view.nodes.len() - nodes),
         gauge(
             "minio_cluster_write_quorum",
-            "Drives that a write needs in the largest set.",
+            "Write quorum of the largest erasure set.",
             write.unwrap_or_default(),
         ),
     ];
@@ -110,10 +102,10 @@ fn of_sets(view: &ClusterView) -> Vec<MetricFamily> {
     vec![
         MetricFamily::gauge(
             "minio_cluster_health_erasure_set_status",
-            "1 while the set takes writes.",
+            "1 if the erasure set accepts writes.",
         )
         .with(each(view, |set| set.write_failures_left.is_some())),
-        MetricFamily::gauge("minio_cluster_health_erasure_set_online_drives", "Drives that serve.")
+        MetricFamily::gauge("minio_cluster_health_erasure_set_online_drives", "Online drives.")
             .with(each(view, |set| set.drives_serving)),
         MetricFamily::gauge(
             "minio_cluster_health_erasure_set_healing_drives",

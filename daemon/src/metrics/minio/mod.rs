@@ -23,7 +23,7 @@ use super::{
 const BUCKETS_MAX: usize = 10_000;
 
 /// What [`within`] counts.
-const WITHIN: &str = "Requests whose response began within so many seconds.";
+const WITHIN: &str = "Requests by time to first byte, in seconds.";
 
 /// Counts up to each bound, as MinIO has them: a family of its own, without a sum.
 fn within<const N: usize>(

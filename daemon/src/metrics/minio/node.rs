@@ -32,17 +32,17 @@ pub fn families(sources: &MetricSources, measured: &Measured) -> Vec<MetricFamil
     all.extend([
         MetricFamily::gauge(
             "minio_heal_time_last_activity_nano_seconds",
-            "The time since the node brought a drive what it lacked; not there before the first.",
+            "Time since this node last healed data on a drive. Absent until the first heal.",
         )
         .with(healed.map(|micros| (Vec::new(), micros.number() * 1e3))),
         counter(
             "minio_inter_node_traffic_received_bytes",
-            "Bytes that other nodes answered.",
+            "Response bytes received from other nodes.",
             received.number(),
         ),
         counter(
             "minio_inter_node_traffic_sent_bytes",
-            "Bytes that other nodes were asked with.",
+            "Request bytes sent to other nodes.",
             sent.number(),
         ),
         counter(
@@ -55,33 +55,36 @@ pub fn families(sources: &MetricSources, measured: &Measured) -> Vec<MetricFamil
             "Bytes that the process wrote by system calls.",
             calls.written_bytes.number(),
         ),
-        counter("minio_node_syscall_read_total", "System calls that read.", calls.reads.number()),
+        counter("minio_node_syscall_read_total", "Read system calls.", calls.reads.number()),
+        counter("minio_node_syscall_write_total", "Write system calls.", calls.writes.number()),
         counter(
-            "minio_node_syscall_write_total",
-            "System calls that write.",
-            calls.writes.number(),
+            "minio_node_process_cpu_total_seconds",
+            "CPU time of the process in seconds.",
+            process.cpu_seconds,
         ),
-        counter("minio_node_process_cpu_total_seconds", "Time of processors.", process.cpu_seconds),
         gauge(
             "minio_node_process_resident_memory_bytes",
-            "Bytes in memory.",
+            "Resident memory in bytes.",
             process.resident_bytes.number(),
         ),
         gauge(
             "minio_node_process_starttime_seconds",
-            "When the process began.",
+            "Start time of the process in seconds since the Unix epoch.",
             sources.began_at.number() / 1e6,
         ),
         gauge(
             "minio_node_file_descriptor_limit_total",
-            "Descriptors that it may have.",
+            "Limit on open file descriptors.",
             process.open_files_max.number(),
         ),
-        MetricFamily::gauge("minio_software_version_info", "1; the label names the version.")
-            .with([(labels([("version", env!("CARGO_PKG_VERSION"))]), true)]),
+        MetricFamily::gauge(
+            "minio_software_version_info",
+            "Always 1. The label contains the version.",
+        )
+        .with([(labels([("version", env!("CARGO_PKG_VERSION"))]), true)]),
         gauge(
             "minio_node_file_descriptor_open_total",
-            "Open descriptors.",
+            "Open file descriptors.",
             process.open_files.number(),
         ),
     ]);
@@ -102,22 +105,31 @@ fn of_requests(activity: &Activity) -> Vec<MetricFamily> {
         operations.iter().map(|(_, counters)| figure(counters)).sum::<u64>()
     };
     vec![
-        MetricFamily::counter("minio_s3_requests_total", "Requests that have ended.")
+        MetricFamily::counter("minio_s3_requests_total", "Completed requests.")
             .with(each(|of| errors(of) + of.succeeded.load(Relaxed) + of.canceled.load(Relaxed))),
-        MetricFamily::counter("minio_s3_requests_errors_total", "Requests that got an error.")
+        MetricFamily::counter("minio_s3_requests_errors_total", "Requests that returned an error.")
             .with(each(errors)),
-        MetricFamily::counter("minio_s3_requests_4xx_errors_total", "Requests that got a 4xx.")
-            .with(each(|of| of.client_errors.load(Relaxed))),
-        MetricFamily::counter("minio_s3_requests_5xx_errors_total", "Requests that got a 5xx.")
-            .with(each(|of| of.server_errors.load(Relaxed))),
-        MetricFamily::counter("minio_s3_requests_canceled_total", "Requests whose clients left.")
-            .with(each(|of| of.canceled.load(Relaxed))),
-        MetricFamily::gauge("minio_s3_requests_inflight_total", "Requests under way.")
+        MetricFamily::counter(
+            "minio_s3_requests_4xx_errors_total",
+            "Requests that returned a 4xx status.",
+        )
+        .with(each(|of| of.client_errors.load(Relaxed))),
+        MetricFamily::counter(
+            "minio_s3_requests_5xx_errors_total",
+            "Requests that returned a 5xx status.",
+        )
+        .with(each(|of| of.server_errors.load(Relaxed))),
+        MetricFamily::counter(
+            "minio_s3_requests_canceled_total",
+            "Requests canceled by the client.",
+        )
+        .with(each(|of| of.canceled.load(Relaxed))),
+        MetricFamily::gauge("minio_s3_requests_inflight_total", "Requests in flight.")
             .with(each(|of| of.in_flight.load(Relaxed))),
         MetricFamily::gauge("minio_s3_requests_ttfb_seconds_distribution", WITHIN).with(first_byte),
-        MetricFamily::counter("minio_s3_traffic_received_bytes", "Bytes of the requests' bodies.")
+        MetricFamily::counter("minio_s3_traffic_received_bytes", "Request body bytes received.")
             .alone(all(|of| of.received_bytes.load(Relaxed))),
-        MetricFamily::counter("minio_s3_traffic_sent_bytes", "Bytes of the responses' bodies.")
+        MetricFamily::counter("minio_s3_traffic_sent_bytes", "Response body bytes sent.")
             .alone(all(|of| of.sent_bytes.load(Relaxed))),
     ]
 }
@@ -147,36 +159,36 @@ fn by_drive(seats: &[SeatFigures]) -> Vec<MetricFamily> {
     });
     let online = seats.iter().filter(|seat| seat.facts.state.serves()).count();
     vec![
-        MetricFamily::gauge("minio_node_drive_total", "Drives of the node.").alone(seats.len()),
-        MetricFamily::gauge("minio_node_drive_online_total", "Those that serve.").alone(online),
-        MetricFamily::gauge("minio_node_drive_offline_total", "Those that do not.")
+        MetricFamily::gauge("minio_node_drive_total", "Drives on this node.").alone(seats.len()),
+        MetricFamily::gauge("minio_node_drive_online_total", "Online drives on this node.")
+            .alone(online),
+        MetricFamily::gauge("minio_node_drive_offline_total", "Offline drives on this node.")
             .alone(seats.len() - online),
-        MetricFamily::gauge("minio_node_drive_total_bytes", "Bytes of the drive's file system.")
-            .with(each(|seat| seat.facts.capacity_bytes)),
-        MetricFamily::gauge("minio_node_drive_used_bytes", "Bytes of it that are taken.")
+        MetricFamily::gauge(
+            "minio_node_drive_total_bytes",
+            "Size of the drive's file system in bytes.",
+        )
+        .with(each(|seat| seat.facts.capacity_bytes)),
+        MetricFamily::gauge("minio_node_drive_used_bytes", "Used bytes on the drive.")
             .with(each(|seat| seat.facts.capacity_bytes.saturating_sub(seat.facts.free_bytes))),
-        MetricFamily::gauge("minio_node_drive_free_bytes", "Bytes that new objects may take.")
+        MetricFamily::gauge("minio_node_drive_free_bytes", "Bytes available for new objects.")
             .with(each(|seat| seat.facts.free_bytes)),
-        MetricFamily::gauge("minio_node_drive_free_inodes", "Files that can still be made.")
-            .with(inodes),
+        MetricFamily::gauge("minio_node_drive_free_inodes", "Free inodes.").with(inodes),
         MetricFamily::gauge(
             "minio_node_drive_latency_us",
-            "What a call to the device took of late.",
+            "Recent latency of device I/O calls in microseconds.",
         )
         .with(latency),
-        MetricFamily::gauge(
-            "minio_node_drive_io_waiting",
-            "Calls under way, and those that wait for it.",
-        )
-        .with(each(|seat| (seat.calls.under_way + seat.queue) as u64)),
+        MetricFamily::gauge("minio_node_drive_io_waiting", "Device I/O calls in flight or queued.")
+            .with(each(|seat| (seat.calls.under_way + seat.queue) as u64)),
         MetricFamily::counter(
             "minio_node_drive_errors_timeout",
-            "Calls that took over two seconds.",
+            "Device I/O calls that took more than two seconds.",
         )
         .with(each(|seat| seat.calls.ended.counts[HANG_POWER..].iter().sum())),
         MetricFamily::counter(
             "minio_node_drive_errors_availability",
-            "Reads, writes and flushes that the device failed.",
+            "Failed device reads, writes and flushes.",
         )
         .with(each(|seat| seat.drive.as_ref().map_or(0, |drive| drive.errors))),
     ]

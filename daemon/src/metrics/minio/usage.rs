@@ -36,13 +36,17 @@ pub fn of_cluster(usage: &Usage, age_micros: u64) -> Vec<MetricFamily> {
     let gauge = |name, help, value: u64| MetricFamily::gauge(name, help).alone(value);
     vec![
         gauge("minio_cluster_usage_object_total", "Objects.", total.objects),
-        gauge("minio_cluster_usage_version_total", "Versions, one an object.", total.objects),
-        gauge("minio_cluster_usage_deletemarker_total", "Delete markers: there are none.", 0),
-        MetricFamily::gauge("minio_cluster_objects_size_distribution", "Objects by their size.")
+        gauge(
+            "minio_cluster_usage_version_total",
+            "Object versions (one per object).",
+            total.objects,
+        ),
+        gauge("minio_cluster_usage_deletemarker_total", "Delete markers (always 0).", 0),
+        MetricFamily::gauge("minio_cluster_objects_size_distribution", "Objects by size.")
             .with(by_size(&Vec::new(), &total)),
         MetricFamily::gauge(
             "minio_usage_last_activity_nano_seconds",
-            "The time since objects were counted.",
+            "Time since objects were last counted.",
         )
         .alone(age_micros.number() * 1e3),
     ]
@@ -61,22 +65,25 @@ pub(crate) fn of_buckets(usage: &Usage) -> Vec<MetricFamily> {
     let versions = each(|of| of.objects);
     let versions = versions.map(|(of, objects)| (with_range(&of, "SINGLE_VERSION"), objects));
     vec![
-        MetricFamily::gauge("minio_bucket_usage_total_bytes", "Bytes of the objects.")
-            .with(each(|of| of.bytes)),
+        MetricFamily::gauge(
+            "minio_bucket_usage_total_bytes",
+            "Total size of the bucket's objects in bytes.",
+        )
+        .with(each(|of| of.bytes)),
         MetricFamily::gauge("minio_bucket_usage_object_total", "Objects.")
             .with(each(|of| of.objects)),
-        MetricFamily::gauge("minio_bucket_usage_version_total", "Versions, one an object.")
-            .with(each(|of| of.objects)),
         MetricFamily::gauge(
-            "minio_bucket_usage_deletemarker_total",
-            "Delete markers: there are none.",
+            "minio_bucket_usage_version_total",
+            "Object versions (one per object).",
         )
-        .with(each(|_| 0)),
-        MetricFamily::gauge("minio_bucket_objects_size_distribution", "Objects by their size.")
+        .with(each(|of| of.objects)),
+        MetricFamily::gauge("minio_bucket_usage_deletemarker_total", "Delete markers (always 0).")
+            .with(each(|_| 0)),
+        MetricFamily::gauge("minio_bucket_objects_size_distribution", "Objects by size.")
             .with(sizes),
         MetricFamily::gauge(
             "minio_bucket_objects_version_distribution",
-            "Objects by their versions.",
+            "Objects by number of versions.",
         )
         .with(versions),
     ]

@@ -143,7 +143,7 @@ fn what_is_done_about_a_seat() {
     assert!(explains(&world.put(0, 1, unmounted).act(&down), "nothing is mounted"));
     let amnesic = seat(Some(mine), false, Trouble::Amnesic);
     let stale = world.put(0, 1, formatted(DriveId(9))).act(&amnesic);
-    assert!(explains(&stale, "replaced while it was away"), "{stale:?}");
+    assert!(explains(&stale, "replaced while it was offline"), "{stale:?}");
     let foreign =
         FolderContents::Formatted { drive: DriveId(9), cluster: ClusterId(8), document: None };
     let foreign = world.put(0, 1, foreign).act(&down);
@@ -157,7 +157,7 @@ fn what_is_done_about_a_seat() {
     let sets = alone.layout.pools.iter_mut().flat_map(|pool| &mut pool.sets);
     sets.for_each(|set| set.drives.retain(|slot| slot.drive == mine_alone));
     let forgetful = seat(Some(mine_alone), false, Trouble::Amnesic);
-    assert!(explains(&alone.act(&forgetful), "data is nowhere else"), "its files are all there is");
+    assert!(explains(&alone.act(&forgetful), "no other copy exists"), "its files are all there is");
     let wanted = alone.act_with(&forgetful, None, Some(DesiredState::Replace));
     assert!(matches!(wanted, SeatAction::Replace { set_aside: true, .. }), "a person decides");
     let before = seat(Some(DriveId(9)), false, Trouble::Other);
@@ -184,7 +184,7 @@ fn what_is_done_about_a_seat() {
     let busy = SeatReport { is_busy: true, ..down };
     assert_eq!(world.act(&busy), SeatAction::Nothing, "its folder is not free");
     let unnamed = SeatReport { path: "/elsewhere".to_owned(), ..amnesic };
-    assert!(explains(&world.act(&unnamed), "no drive is missing for it"));
+    assert!(explains(&world.act(&unnamed), "no drive is missing"));
 }
 
 /// The story: the disks of a node were mounted late, and the cure was to set their files aside. Method: a drive of another
@@ -217,12 +217,12 @@ fn a_drive_of_another_node_is_served_here_unless_it_is_there_too() {
     let mut world = World::new();
     let (mine, theirs) = (world.planned(0, 1), world.planned(1, 1));
     world.put(0, 1, formatted(theirs));
-    assert!(explains(&world.first(), "http://n2:9000/d1; a copy of a drive must never serve"));
+    assert!(explains(&world.first(), "http://n2:9000/d1; a copy of a drive must never be used"));
     world.put(1, 1, formatted(mine));
     assert_eq!(world.first(), SeatAction::TakeOver(theirs, NodeIndex(1)), "they changed places");
 
     world.nodes[1] = None;
-    assert!(explains(&world.first(), "http://n2:9000, which does not answer"));
+    assert!(explains(&world.first(), "http://n2:9000, which is unreachable"));
     world.is_timed_out = true;
     assert_eq!(world.first(), SeatAction::TakeOver(theirs, NodeIndex(1)), "its node died");
     world.opened(theirs, 2, 2);

@@ -71,7 +71,7 @@ pub fn measure(parts: &NodeParts, node: &str, bounds: TestBounds) -> ReportStrea
             DriveSpeedView { node: node.clone(), path: seat.path.clone(), ..Default::default() };
         let running = match seat.serves {
             true => tests.begin(&seat.path),
-            false => Err(format!("no drive serves there: {}", seat.reason)),
+            false => Err(format!("no drive is online there: {}", seat.reason)),
         };
         async move {
             let tested = match running {
@@ -110,7 +110,7 @@ async fn in_time(
     });
     let timeout = Duration::from_millis(2 * bounds.millis) + TIMEOUT;
     let tested = tokio::time::timeout(timeout, work).await;
-    let late = |_| "it hangs: a write or read does not come back".to_owned();
+    let late = |_| "the drive hangs: a write or read did not return".to_owned();
     tested.map_err(late)?.map_err(|error| error.to_string())?
 }
 
@@ -126,7 +126,8 @@ fn test(path: &str, reserve: u64, bounds: TestBounds, wanted: &Weak<()>) -> Resu
     if free < need {
         let (free, need) = (show_bytes(free), show_bytes(need));
         return Err(format!(
-            "{free} are free, and a test that leaves clients their room needs {need}: give a smaller --size, or make room"
+            "{free} are free, but the test needs {need} to leave space for clients; use a \
+             smaller --size, or free up space"
         ));
     }
     let file = unnamed(&disk).map_err(failed)?;

@@ -118,7 +118,7 @@ async fn look(
     loop {
         let burst = Instant::now();
         let pulled = tokio::time::timeout(BURST_MAX, pull(peer, bytes)).await;
-        pulled.map_err(|_| format!("{bytes} bytes did not come within {BURST_MAX:?}"))??;
+        pulled.map_err(|_| format!("{bytes} bytes did not arrive within {BURST_MAX:?}"))??;
         let took = burst.elapsed();
         sum += bytes;
         busy += took;
@@ -137,7 +137,7 @@ async fn look(
 async fn ask_time(peer: &RemoteNode, clock: &Arc<dyn Clock>) -> Result<(u64, i64), String> {
     let (began, here) = (clock.monotonic_micros(), clock.wall_micros());
     let mut answer = peer.report(text(&NodeQuestion::Time)).await.map_err(why)?;
-    let there = answer.next().await.ok_or("it did not say the time")?;
+    let there = answer.next().await.ok_or("the peer did not report its time")?;
     let there = there.map_err(why)?;
     let took = clock.monotonic_micros() - began;
     let there: i64 = serde_json::from_slice(&there).map_err(|error| error.to_string())?;
@@ -155,7 +155,7 @@ async fn pull(peer: &RemoteNode, bytes: u64) -> Result<(), String> {
         while let Some(part) = parts.next().await {
             left = left.saturating_sub(part.map_err(why)?.len() as u64);
         }
-        if left == 0 { Ok(()) } else { Err(format!("{left} of {share} bytes did not come")) }
+        if left == 0 { Ok(()) } else { Err(format!("{left} of {share} bytes did not arrive")) }
     };
     try_join_all((0..BULK_CONNECTIONS).map(|_| one())).await.map(drop)
 }

@@ -34,7 +34,7 @@ impl SpeedTests {
     pub fn begin(&self, tested: &str) -> Result<RunningTest, String> {
         let mut running = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if !running.insert(tested.to_owned()) {
-            return Err("another test is under way, or hangs; try again later".to_owned());
+            return Err("another test is running or hanging; retry later".to_owned());
         }
         Ok(RunningTest { tests: self.clone(), tested: tested.to_owned() })
     }

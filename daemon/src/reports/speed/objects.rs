@@ -120,8 +120,8 @@ fn room(cluster: &ClusterView, object_bytes: u64) -> Result<u64, String> {
     }
     let [room, need] = [room, need].map(show_bytes);
     Err(format!(
-        "the fullest drives leave room for {room} of test objects, and the test needs {need}: give a smaller --size, \
-         or make room"
+        "the fullest drives have space for {room} of test objects, but the test needs {need}; \
+         use a smaller --size, or free up space"
     ))
 }
 
@@ -145,7 +145,7 @@ impl Test {
         match self.store.create_bucket(&self.bucket, "").await {
             // Somebody keeps other objects there.
             Ok(_) | Err(StoreError::BucketExists { .. }) => {}
-            Err(error) => return Err(format!("create bucket {}: {error}", self.bucket)),
+            Err(error) => return Err(format!("cannot create bucket {}: {error}", self.bucket)),
         }
         let mut piece = vec![0; PIECE_BYTES];
         rand::rng().fill_bytes(&mut piece);
@@ -214,13 +214,13 @@ impl Test {
         if came == self.bounds.bytes {
             return Ok(());
         }
-        let message = format!("{came} of {} bytes came back", self.bounds.bytes);
+        let message = format!("only {came} of {} bytes were read back", self.bounds.bytes);
         Err(StoreError::Internal { message })
     }
 
     /// Removes the test's objects, and its bucket when nothing else is in it.
     async fn clean(&self) -> Result<(), String> {
-        let failed = |error| format!("remove the objects of the test in {}: {error}", self.bucket);
+        let failed = |error| format!("cannot delete the test objects in {}: {error}", self.bucket);
         for _ in 0..LOOKS_MAX {
             if !self.remove_objects().await.map_err(failed)? {
                 return Ok(());

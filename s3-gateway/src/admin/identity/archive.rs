@@ -42,7 +42,7 @@ const MODE: u32 = 0o100_600 << 16;
 /// # Errors
 /// Why it cannot be read.
 pub(crate) fn read(archive: &[u8]) -> Result<Vec<(String, Vec<u8>)>, &'static str> {
-    const CUT: &str = "it is no zip archive, or a part of one";
+    const CUT: &str = "it is not a zip archive, or it is truncated";
     let end = memchr::memmem::rfind(archive, END).ok_or(CUT)?;
     let end = archive.get(end..).filter(|end| end.len() >= END_BYTES).ok_or(CUT)?;
     let count = usize::from(u16_at(end, 10).ok_or(CUT)?);
@@ -130,9 +130,9 @@ impl ArchiveEntry {
     /// The file's bytes, `room` at most.
     fn body(&self, archive: &[u8], room: usize) -> Result<Vec<u8>, &'static str> {
         if self.whole > room {
-            return Err("its files are too long");
+            return Err("its files are too large");
         }
-        let stored = self.stored_body(archive).ok_or("a part of it is missing")?;
+        let stored = self.stored_body(archive).ok_or("it is truncated")?;
         let mut body = Vec::new();
         match self.method {
             STORED => body.extend_from_slice(stored),
@@ -140,7 +140,7 @@ impl ArchiveEntry {
                 let mut inflating = DeflateDecoder::new(stored).take(self.whole as u64 + 1);
                 inflating.read_to_end(&mut body).map_err(|_| "a file in it is damaged")?;
             }
-            _ => return Err("a file in it is neither stored nor deflated"),
+            _ => return Err("a file in it uses an unsupported compression method"),
         }
         let mut crc = Crc::new();
         crc.update(&body);
@@ -172,7 +172,7 @@ pub(crate) async fn in_background<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> S3Result<T> {
     tokio::task::spawn_blocking(work).await.map_err(|error| {
-        let message = format!("work on an archive: {error}");
+        let message = format!("cannot process the archive: {error}");
         s3_error(StoreError::Internal { message })
     })
 }
@@ -236,6 +236,6 @@ mod tests {
         bomb[entry + 24..entry + 28].copy_from_slice(&9_u32.to_le_bytes());
         assert_eq!(read(&bomb), Err("a file in it is damaged"));
         bomb[entry + 24..entry + 28].copy_from_slice(&u32::MAX.to_le_bytes());
-        assert_eq!(read(&bomb), Err("its files are too long"));
+        assert_eq!(read(&bomb), Err("its files are too large"));
     }
 }

@@ -226,10 +226,13 @@ async fn left_by(authorizer: &Authorizer, user: &str) -> String {
     match naming(authorizer, user).await {
         Ok(buckets) if buckets.is_empty() => String::new(),
         Ok(buckets) => format!(
-            "; policies of these buckets still name him, and whoever gets his name: {}",
+            "; the policies of these buckets still refer to this user name, and would apply to a \
+             new user with the same name: {}",
             buckets.join(", ")
         ),
-        Err(error) => format!("; whether policies of buckets still name him is unknown: {error}"),
+        Err(error) => {
+            format!("; could not check whether bucket policies still refer to this user: {error}")
+        }
     }
 }
 
@@ -273,5 +276,5 @@ fn json<T: Serialize>(view: &T) -> S3Result<Response<Body>> {
 }
 
 fn unknown() -> s3s::S3Error {
-    not_implemented("this administrative path")
+    not_implemented("this admin API path")
 }

@@ -91,16 +91,18 @@ fn asked(question: &DecisionQuestion) -> S3Result<AskedAction> {
     let action = actions::find(name).ok_or_else(|| {
         invalid(
             "InvalidArgument",
-            format!("no policy can name the action {name}: try s3:GetObject"),
+            format!("{name} is not a known policy action; use an action such as s3:GetObject"),
         )
     })?;
     let resource = question.resource.strip_prefix(ARN).unwrap_or(&question.resource);
     let (bucket, key) = resource.split_once('/').unwrap_or((resource, ""));
     let wrong = match action.scope {
         ResourceKind::Object if bucket.is_empty() || key.is_empty() => {
-            "an object: name it as bucket/key"
+            "an object; specify it as bucket/key"
         }
-        ResourceKind::Bucket if bucket.is_empty() || !key.is_empty() => "a bucket: name it alone",
+        ResourceKind::Bucket if bucket.is_empty() || !key.is_empty() => {
+            "a bucket; specify only the bucket name"
+        }
         ResourceKind::Object | ResourceKind::Bucket => {
             return Ok(AskedAction::new(&action.name, bucket, key));
         }
@@ -108,7 +110,7 @@ fn asked(question: &DecisionQuestion) -> S3Result<AskedAction> {
             return Ok(AskedAction::new(&action.name, "*", ""));
         }
     };
-    Err(invalid("InvalidArgument", format!("{} is done to {wrong}", action.name)))
+    Err(invalid("InvalidArgument", format!("{} applies to {wrong}", action.name)))
 }
 
 /// The circumstances: those of whoever asks, but for what he says.
@@ -116,7 +118,7 @@ fn facts(question: &DecisionQuestion, asker: &RequestFacts) -> S3Result<RequestF
     let client = match question.source_ip.as_str() {
         "" => asker.client,
         address => Some(address.parse().map_err(|_| {
-            invalid("InvalidArgument", format!("{address} is no address: write 10.0.0.7"))
+            invalid("InvalidArgument", format!("{address} is not an IP address such as 10.0.0.7"))
         })?),
     };
     let query = match (question.prefix.as_str(), question.delimiter.as_str()) {

@@ -44,7 +44,7 @@ impl UserAdmin {
             Import { files: archive::in_background(move || read(&archive)).await??, roots };
         let is_root = rights::own(&authority, &directory) == Some((Parent::Root, true));
         if !is_root && !import.roots.is_empty() {
-            let why = "root alone says whose keys become his";
+            let why = "only root can assign imported access keys to root";
             return Err(denied("AccessDenied", None, &[("Detail", why)]));
         }
         let left_out = if is_root { Vec::new() } else { take_roots(&mut import, &directory) };
@@ -68,7 +68,7 @@ fn take_roots(import: &mut Import, directory: &Directory) -> Vec<Imported> {
         keys.into_iter().partition(|(_, key)| directory.parent(&key.parent) == Parent::Root);
     import.files.keys = others;
     let left_out = |(name, _)| {
-        let outcome = EntryOutcome::Failed("root's keys are imported by root alone".to_owned());
+        let outcome = EntryOutcome::Failed("only root can import root's access keys".to_owned());
         Imported { kind: ImportedKind::AccessKey, name, outcome }
     };
     std::collections::BTreeMap::into_iter(of_root).map(left_out).collect()
@@ -78,7 +78,7 @@ fn read(archive: &[u8]) -> S3Result<ExportFiles> {
     let unreadable = |why: String| -> S3Error {
         invalid(
             "InvalidRequest",
-            format!("read the archive: {why}; it is made by mc admin cluster iam export"),
+            format!("cannot read the archive: {why}; create it with mc admin cluster iam export"),
         )
     };
     let mut files = ExportFiles::default();

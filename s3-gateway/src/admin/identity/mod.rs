@@ -146,10 +146,7 @@ pub(crate) fn may_use(
 pub(crate) fn parsed<T: DeserializeOwned>(body: &[u8], code: &str) -> S3Result<T> {
     serde_json::from_slice(body).map_err(|error| {
         let (line, column) = (error.line(), error.column());
-        invalid(
-            code,
-            format!("the body is not what this call takes, at line {line}, column {column}"),
-        )
+        invalid(code, format!("the request body is invalid at line {line}, column {column}"))
     })
 }
 

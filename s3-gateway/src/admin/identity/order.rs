@@ -84,7 +84,7 @@ fn write_change(f: &mut fmt::Formatter<'_>, change: &Change) -> fmt::Result {
     let ability = |is_enabled| if is_enabled { "enabled" } else { "disabled" };
     match change {
         Change::PutUser { user, secret: Some(_), .. } => {
-            write!(f, "user `{user}` signs with the new secret key")
+            write!(f, "the secret key of user `{user}` is changed")
         }
         Change::PutUser { user, is_enabled, .. } => {
             write!(f, "user `{user}` is {}", ability(is_enabled.unwrap_or(true)))
@@ -92,15 +92,15 @@ fn write_change(f: &mut fmt::Formatter<'_>, change: &Change) -> fmt::Result {
         Change::EnableUser { user, is_enabled } => {
             write!(f, "user `{user}` is {}", ability(*is_enabled))
         }
-        Change::RemoveUser { user } => write!(f, "user `{user}` is removed with his access keys"),
+        Change::RemoveUser { user } => write!(f, "user `{user}` and their access keys are removed"),
         Change::EndSessions { parent, .. } => {
-            write!(f, "the temporary keys of {} have ended", of(parent))
+            write!(f, "the temporary credentials of {} are revoked", of(parent))
         }
         Change::AddMembers { group, users } => {
-            write!(f, "group `{group}` has {}", names(users))
+            write!(f, "group `{group}` now includes {}", names(users))
         }
         Change::RemoveMembers { group, users } => {
-            write!(f, "group `{group}` does not have {} any more", names(users))
+            write!(f, "group `{group}` no longer includes {}", names(users))
         }
         Change::EnableGroup { group, is_enabled } => {
             write!(f, "group `{group}` is {}", ability(*is_enabled))
@@ -110,10 +110,10 @@ fn write_change(f: &mut fmt::Formatter<'_>, change: &Change) -> fmt::Result {
         Change::RemovePolicy { policy } => write!(f, "policy `{policy}` is removed"),
         Change::Attach { holder, policies } => write!(f, "{holder} has {}", names(policies)),
         Change::Detach { holder, policies } => {
-            write!(f, "{holder} does not have {} any more", names(policies))
+            write!(f, "{holder} no longer has {}", names(policies))
         }
         Change::SetPolicies { holder, policies } => {
-            write!(f, "{holder} has the policies {} alone", names(policies))
+            write!(f, "{holder} now has only the policies {}", names(policies))
         }
         Change::AddKey(key) => {
             write!(f, "{} has access key `{}`", of(&key.parent), key.access_key)

@@ -101,7 +101,8 @@ pub(super) fn check_unlimited(
     action: &'static str,
 ) -> S3Result<()> {
     let is_limited = own(authority, directory).is_some_and(|(_, may_change_keys)| !may_change_keys);
-    let why = "a limited or temporary key gives nobody keys or rights: sign with its user's own";
+    let why = "a restricted access key or temporary credentials cannot create keys or grant \
+         permissions; use the user's own credentials";
     if is_limited { Err(refused(authority, action, why)) } else { Ok(()) }
 }
 
@@ -149,21 +150,22 @@ pub(crate) async fn check_keys_of(
 ) -> S3Result<()> {
     let refused = |why: &str| refused(authority, action, why);
     let (own, may_change_keys) =
-        own(authority, directory).ok_or_else(|| refused("the access key is not valid any more"))?;
+        own(authority, directory).ok_or_else(|| refused("the access key is no longer valid"))?;
     if own != *parent {
         if *parent == Parent::Root && touch == Touch::Change {
-            return Err(refused("root's access keys are changed by root alone"));
+            return Err(refused("only root can change root's access keys"));
         }
         return check(authority, action).await;
     }
     if touch == Touch::Change && !may_change_keys {
-        let why = "a limited or temporary key changes no keys of its user: sign with his own";
+        let why = "a restricted access key or temporary credentials cannot change the user's \
+                   keys; use the user's own credentials";
         return Err(refused(why));
     }
     let AccessVerdict { effect, why, .. } = verdict(authority, action).await?;
     let reason: &(dyn Display + Sync) = match effect {
         Effect::Allowed | Effect::Denied => &why,
-        Effect::Unmentioned => &"they are his own keys",
+        Effect::Unmentioned => &"users can manage their own access keys",
     };
     authority.tell(&asked(action), effect != Effect::Denied, reason);
     match effect {

@@ -23,7 +23,7 @@ pub(super) fn check(
     if expected.all(|name| is_owner(authorizer, name.as_bytes(), settings)) {
         return Ok(());
     }
-    let why = "the bucket's owner is not the expected one";
+    let why = "the bucket owner does not match the expected owner";
     let refused = asked.iter().find(|asked| asked.bucket == bucket).cloned();
     // A bulk delete asks for each key by itself.
     let bulk = || AskedAction::new("s3:DeleteObject", bucket, "");

@@ -23,7 +23,7 @@ pub(super) fn read(archive: &[u8]) -> Result<BTreeMap<String, FilesByName>, Stri
         let shown: String = path.chars().take(SHOWN_CHARACTERS).collect();
         let place = path.split_once('/').filter(|(bucket, _)| is_bucket_name(bucket));
         let Some((bucket, file)) = place else {
-            return Err(format!("{shown:?} is in no bucket's folder"));
+            return Err(format!("{shown:?} is not in a bucket directory"));
         };
         let files = folders.entry(bucket.to_owned()).or_default();
         // Folders have entries of their own where people have packed the archive.
@@ -31,13 +31,13 @@ pub(super) fn read(archive: &[u8]) -> Result<BTreeMap<String, FilesByName>, Stri
             continue;
         }
         if !is_file_name(file) {
-            return Err(format!("{shown:?} names no file of a bucket's folder"));
+            return Err(format!("{shown:?} is not a known bucket metadata file"));
         }
         if text.len() > SETTINGS_BYTES_MAX {
             return Err(format!("{shown:?} has more than {SETTINGS_BYTES_MAX} bytes"));
         }
         if files.insert(file.to_owned(), text).is_some() {
-            return Err(format!("{shown:?} comes twice"));
+            return Err(format!("{shown:?} appears twice"));
         }
     }
     Ok(folders)
@@ -83,7 +83,7 @@ mod tests {
             assert!(read(&packed(&[good[1], (path, "{}")])).is_err(), "{path:?}");
         }
         let twice = read(&packed(&[good[1], good[1]])).expect_err("twice");
-        assert!(twice.contains("comes twice"), "{twice}");
+        assert!(twice.contains("appears twice"), "{twice}");
         let long = |bytes| read(&packed(&[("photos/policy.json", &" ".repeat(bytes))]));
         assert!(long(SETTINGS_BYTES_MAX).is_ok() && long(SETTINGS_BYTES_MAX + 1).is_err());
         let endless = format!("photos/{}", "a/".repeat(30_000));

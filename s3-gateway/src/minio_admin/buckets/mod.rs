@@ -77,7 +77,10 @@ pub(super) async fn export(
             files.extend(found?);
         }
         if files.len() > archive::FILES_MAX {
-            return Err(invalid("InvalidRequest", "there are too many buckets: export each alone"));
+            return Err(invalid(
+                "InvalidRequest",
+                "there are too many buckets; export them one at a time",
+            ));
         }
     }
     let archive = archive::in_background(move || archive::write(&files)).await?;
@@ -93,11 +96,14 @@ pub(super) async fn import(
     let (archive, only) = (archive.clone(), request.value("bucket"));
     let read = archive::in_background(move || folders::read(&archive)).await?;
     let mut folders =
-        read.map_err(|why| invalid("InvalidRequest", format!("read the archive: {why}")))?;
+        read.map_err(|why| invalid("InvalidRequest", format!("cannot read the archive: {why}")))?;
     if !only.is_empty() {
         folders.retain(|bucket, _| bucket == only);
         if folders.is_empty() {
-            return Err(invalid("InvalidRequest", format!("the archive has nothing of {only}")));
+            return Err(invalid(
+                "InvalidRequest",
+                format!("the archive contains nothing for {only}"),
+            ));
         }
     }
     let Parts { headers, extensions, .. } = request.parts;

@@ -81,18 +81,21 @@ impl Settings {
         if body.is_empty() {
             return Ok(Self::default());
         }
-        let asked: Value = serde_json::from_slice(body)
-            .map_err(|error| invalid("XMinioAdminConfigBadJSON", format!("read body: {error}")))?;
+        let asked: Value = serde_json::from_slice(body).map_err(|error| {
+            invalid("XMinioAdminConfigBadJSON", format!("invalid request body: {error}"))
+        })?;
         let is = |name: &str| asked[name].as_bool().unwrap_or_default();
         if is("remove") {
             return Err(refusals::refused(
-                "healing removes nothing: adminctl quarantine list names what cannot be restored",
+                "healing never deletes objects; adminctl quarantine list shows the ones that \
+                 cannot be restored",
             ));
         }
         // 1 looks for shards, 2 reads them all.
         if asked["scanMode"].as_u64().is_some_and(|mode| mode > 1) {
             return Err(refusals::refused(
-                "drives read all their data again by themselves: adminctl scrub start begins at once",
+                "the scrub rereads all data automatically; run adminctl scrub start to start it \
+                 now",
             ));
         }
         Ok(Self { is_recursive: is("recursive"), is_dry: is("dryRun") })
@@ -132,7 +135,10 @@ pub(super) async fn call(
     if !bucket.is_empty() {
         admin.look_for(bucket).await?;
     }
-    let view = admin.view.clone().ok_or_else(|| refusals::refused("drives are unknown here"))?;
+    let view = admin
+        .view
+        .clone()
+        .ok_or_else(|| refusals::refused("this node has no drive information"))?;
     let walk = HealWalk {
         store: admin.store.clone(),
         view,
@@ -156,7 +162,8 @@ impl HealRuns {
         let (now, mut runs) = (clock.monotonic_micros(), self.0.lock());
         runs.retain(|_, run| !run.is_over && now.saturating_sub(run.asked_at) < IDLE_MICROS_MAX);
         if runs.len() >= RUNS_MAX {
-            let message = "too many heals are under way on this node: wait for one, or end one";
+            let message =
+                "too many heals are running on this node; wait for one to finish, or stop one";
             return Err(coded("XMinioHealAlreadyRunning", StatusCode::BAD_REQUEST, message));
         }
         let (send, found) = mpsc::channel(ITEMS_MAX);
@@ -182,8 +189,8 @@ impl HealRuns {
     fn progress(&self, token: &str, now: u64) -> S3Result<Value> {
         let mut runs = self.0.lock();
         let Some(run) = runs.get_mut(token) else {
-            let message =
-                "this node knows no such heal: it ended, or another node began it; begin it again";
+            let message = "this heal is unknown on this node: it has finished, or another node \
+                           started it; start it again";
             return Err(coded("XMinioHealNoSuchProcess", StatusCode::BAD_REQUEST, message));
         };
         run.asked_at = now;

@@ -126,7 +126,7 @@ fn is_enabled(status: &str) -> S3Result<bool> {
         "disabled" | "off" => Ok(false),
         _ => Err(invalid(
             "InvalidArgument",
-            format!("{status:?} is no status: write enabled or disabled"),
+            format!("{status:?} is not a valid status; use enabled or disabled"),
         )),
     }
 }

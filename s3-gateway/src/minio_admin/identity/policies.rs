@@ -26,7 +26,8 @@ pub(super) async fn add(
     body: &Bytes,
 ) -> S3Result<ResponseForm> {
     let text = String::from_utf8(body.to_vec());
-    let text = text.map_err(|_| invalid("XMinioMalformedIAMPolicy", "a policy is a text"))?;
+    let text =
+        text.map_err(|_| invalid("XMinioMalformedIAMPolicy", "the policy must be UTF-8 text"))?;
     let change = Change::PutPolicy { policy: request.value("name").to_owned(), text };
     admin.users.carry_out(request.parts, change.into()).await?;
     Ok(ResponseForm::Done)
@@ -102,7 +103,7 @@ pub(super) async fn attach(
     let holder = match (user.is_empty(), group.is_empty()) {
         (false, true) => Holder::User(user),
         (true, false) => Holder::Group(group),
-        _ => return Err(invalid("InvalidArgument", "name a user or a group")),
+        _ => return Err(invalid("InvalidArgument", "specify a user or a group")),
     };
     let (change, field) = match attaches {
         true => (Change::Attach { holder, policies }, "policiesAttached"),

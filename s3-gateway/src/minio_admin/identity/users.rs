@@ -97,7 +97,9 @@ pub(super) async fn end_sessions(
     request: &AdminRequest<'_>,
 ) -> S3Result<ResponseForm> {
     if !request.is_true("fullRevoke") {
-        return Err(refusals::refused("temporary keys are of one type: end all of a user's"));
+        return Err(refusals::refused(
+            "token types are not supported; revoke all of the user's temporary credentials instead",
+        ));
     }
     let directory = admin.users.directory().await?;
     let parent = match request.value("user") {

@@ -109,7 +109,7 @@ fn claim<'q>(query: &'q [Pair<'_>]) -> S3Result<[&'q str; 3]> {
 }
 
 fn twice(name: &str) -> S3Error {
-    invalid("InvalidArgument", format!("{name} comes twice in the URL"))
+    invalid("InvalidArgument", format!("{name} appears twice in the URL"))
 }
 
 /// Whether a URL that ends at `expires` is valid now. Unlike those of version 4 it may live as long as it likes.
@@ -138,7 +138,7 @@ fn signed_headers(headers: &HeaderMap, query: &[Pair<'_>]) -> S3Result<Headers> 
         }
         // A line more would be another header.
         if value.contains(char::is_control) {
-            return Err(invalid("InvalidArgument", format!("{name} cannot be a header's value")));
+            return Err(invalid("InvalidArgument", format!("{name} is not a valid header value")));
         }
         if signed.insert(name.clone(), value.to_string()).is_some() {
             return Err(twice(&name));

@@ -408,7 +408,7 @@ impl Disk for SimDisk {
 
     /// Folders are durable at once: drives create them only when they are formatted.
     fn create_dir(&self, folder: &str) -> Result<(), DiskError> {
-        let mut state = self.enter("create folder", folder)?;
+        let mut state = self.enter("create directory", folder)?;
         let mut at = folder;
         while !at.is_empty() {
             state.folders.insert(at.to_owned());
@@ -418,7 +418,7 @@ impl Disk for SimDisk {
     }
 
     fn sync_dir(&self, folder: &str) -> Result<(), DiskError> {
-        let (mut state, mishap) = self.enter_change("sync folder", folder)?;
+        let (mut state, mishap) = self.enter_change("sync directory", folder)?;
         if let Some(error) = mishap {
             return Err(error);
         }

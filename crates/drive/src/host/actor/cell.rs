@@ -73,7 +73,7 @@ impl DriveParts {
         if let Some(drive) = self.drive
             && catch_unwind(AssertUnwindSafe(|| settle(drive))).is_err()
         {
-            tracing::error!(drive = %self.id, "the drive panicked while it was closed");
+            tracing::error!(drive = %self.id, "the drive panicked while closing");
         }
     }
 }
@@ -233,7 +233,7 @@ impl DriveCell {
     fn die(&mut self, cause: &str) {
         let Some(parts) = self.parts.as_mut() else { return };
         if let Some(drive) = parts.drive.take() {
-            tracing::error!(drive = %self.id, cause, "the drive is opened again from disk");
+            tracing::error!(drive = %self.id, cause, "reopening the drive from disk");
             // Its answers that wait for the log are dropped, which answers them.
             let fall = move || drop(catch_unwind(AssertUnwindSafe(move || drop(drive))));
             // Without a thread the closure is dropped here, and the drive with it.
@@ -360,7 +360,7 @@ impl DriveCell {
                 read.run();
             };
             if parts.io.submit(Priority::Foreground, work).is_err() {
-                tracing::debug!(drive = %self.id, "a read was refused: too much waits");
+                tracing::debug!(drive = %self.id, "a read was rejected because the queue is full");
             }
         }
     }

@@ -196,6 +196,6 @@ impl Handler<Release> for DriveGroup {
 
 /// The drive a completion or error is about, when it has no drive any more.
 pub(crate) fn gone(drive: DriveId) -> DriveError {
-    let message = "it is being opened again after a failure; repeat the request";
+    let message = "it is being reopened after a failure; retry the request";
     DriveError::failed(drive, holdfast_types::ErrorClass::Unavailable, message)
 }

@@ -34,7 +34,7 @@ use crate::host::{
 const PERMIT_WAIT: Duration = Duration::from_millis(500);
 
 /// What a caller hears that was not admitted in time.
-const CROWDED: &str = "too much is under way on this node; repeat later";
+const CROWDED: &str = "too many operations are in progress on this node; retry later";
 
 const _: () = assert!(PERMIT_WAIT.as_micros() as u64 * 4 <= limits::CALL_MICROS);
 
@@ -56,7 +56,8 @@ impl LocalNode {
         kind: &Arc<Semaphore>,
         count: usize,
     ) -> Result<OwnedSemaphorePermit, &'static str> {
-        let count = u32::try_from(count).map_err(|_| "the request is larger than a node takes")?;
+        let count =
+            u32::try_from(count).map_err(|_| "the request exceeds the node's size limit")?;
         let acquired = Arc::clone(kind).acquire_many_owned(count);
         match tokio::time::timeout(PERMIT_WAIT, acquired).await {
             Ok(Ok(permit)) => Ok(permit),
@@ -72,7 +73,7 @@ impl LocalNode {
     ) -> Result<Vec<RequestPermits>, &'static str> {
         let bytes: usize = batch.iter().map(|(_, request)| log_bytes(request)).sum();
         if batch.len() > limits::BATCH_REQUESTS_MAX || bytes > self.shared.limits.inline_bytes {
-            return Err("the request is larger than a node takes");
+            return Err("the request exceeds the node's size limit");
         }
         let mut operations = Self::admit(&self.shared.operations, batch.len()).await?;
         let mut bytes = Self::admit(&self.shared.inline_bytes, bytes).await?;
@@ -157,7 +158,7 @@ impl LocalNode {
 
 /// What is answered for a drive that has its share of the node's requests under way.
 fn behind(drive: DriveId) -> DriveError {
-    let message = "the drive is behind with what it was asked; repeat later";
+    let message = "the drive has too many queued requests; retry later";
     DriveError::failed(drive, ErrorClass::Overloaded, message)
 }
 

@@ -109,6 +109,6 @@ async fn read_chunk(source: StreamSource, first: u64, count: u64) -> Result<Bloc
 }
 
 fn stalled(drive: DriveId) -> DriveError {
-    let message = "the drive gives no bytes; its device may hang";
+    let message = "the drive returns no data; its device may be hanging";
     DriveError::failed(drive, ErrorClass::TimedOut, message)
 }

@@ -189,7 +189,7 @@ impl ReceivingDrive {
     }
 
     fn stalled(&self) -> DriveError {
-        let message = "the drive takes no bytes; its device may hang";
+        let message = "the drive accepts no data; its device may be hanging";
         DriveError::failed(self.drive, ErrorClass::TimedOut, message)
     }
 
@@ -294,7 +294,7 @@ impl ShardQueue {
     fn lost(&self) -> DriveError {
         let failed = self.state.lock().failed.clone();
         failed.unwrap_or_else(|| {
-            let message = "the upload was dropped; is the drive being opened again?";
+            let message = "the upload was dropped; is the drive being reopened?";
             DriveError::failed(self.drive, ErrorClass::Unavailable, message)
         })
     }

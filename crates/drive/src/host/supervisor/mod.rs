@@ -227,7 +227,8 @@ impl NodeSupervisor {
             let siblings: Vec<_> = others.map(|(_, latency)| *latency).collect();
             let next = suspicion.judge(seen[at], &siblings);
             if next.is_suspect != suspicion.is_suspect {
-                tracing::warn!(path, suspect = next.is_suspect, seen = ?seen[at], "a drive is judged");
+                tracing::warn!(path, suspect = next.is_suspect, seen = ?seen[at], "a drive's \
+                     latency status changed");
                 meter.set_verdict(next.is_suspect.then(|| suspect::reason(seen[at])));
             }
             *suspicion = next;
@@ -262,7 +263,7 @@ impl NodeSupervisor {
     /// The seat's drive does not serve, for this reason.
     fn give_up(&mut self, at: usize, reason: &str, trouble: Trouble) {
         let state = &mut self.seats[at];
-        tracing::error!(path = state.seat.path, reason, "a drive does not serve");
+        tracing::error!(path = state.seat.path, reason, "a drive is out of service");
         state.status = SeatStatus::Down;
         let view = SeatView::down(&state.seat, DriveState::Faulty, reason);
         self.shared.set_seat(at, view.with_trouble(trouble));
@@ -306,7 +307,7 @@ impl NodeSupervisor {
         };
         state.judged = Some((meter, Suspicion::default()));
         state.status = SeatStatus::Serving { id: parts.id };
-        tracing::info!(path = state.seat.path, drive = %parts.id, "a drive serves");
+        tracing::info!(path = state.seat.path, drive = %parts.id, "a drive is online");
         let (id, drive) = (parts.id, DriveHandle::new(parts));
         let route = DriveRoute {
             group: state.group,
@@ -378,14 +379,14 @@ impl Handler<News> for NodeSupervisor {
         state.failures += 1;
         let failures = state.failures;
         if failures >= FAILURES_MAX {
-            let cure = "restart its node after a look at the log, or replace it";
+            let cure = "check the log and restart its node, or replace the drive";
             let reason = format!("it failed {failures} times ({cause}); {cure}");
             self.give_up(news.seat, &reason, Trouble::Lasting);
             self.close(news.seat, || ());
             return;
         }
         state.status = SeatStatus::Opening;
-        let reason = format!("it failed ({cause}) and is being opened again");
+        let reason = format!("it failed ({cause}) and is being reopened");
         let view = SeatView::down(&state.seat, DriveState::Suspect, &reason).with_drive(id);
         self.shared.set_seat(news.seat, view.closing());
         let back_off = BACK_OFF * 2_u32.pow(failures - 1);

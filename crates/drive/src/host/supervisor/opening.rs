@@ -74,7 +74,8 @@ impl OpenRefusal {
         match space.filter(|space| space.free_bytes < segment_bytes) {
             None => fault.into(),
             Some(Space { free_bytes, .. }) => Self::new(format!(
-                "open drive {path}: its disk has {} left, and it needs {}; make room there ({cause})",
+                "cannot open drive {path}: its disk has {} free, but it needs {}; free up space \
+                 there ({cause})",
                 show_bytes(free_bytes),
                 show_bytes(segment_bytes)
             )),
@@ -124,7 +125,7 @@ impl Opening {
         match catch_unwind(AssertUnwindSafe(|| self.try_run())) {
             Ok(result) => result,
             Err(_) => Err(OpenRefusal::lasting(format!(
-                "open drive {}: it panicked; please report this with the node's log",
+                "cannot open drive {}: it panicked; please report this with the node's log",
                 self.seat.path
             ))),
         }
@@ -136,7 +137,9 @@ impl Opening {
         let disk = (self.seat.disk)().map_err(|e| match e.is_not_found() {
             // A folder that is not there is as good as an empty one.
             true => DriveFault::Blank { path: path.clone() }.into(),
-            false => refuse(&format_args!("open drive {path}: {e}; is its file system mounted?")),
+            false => {
+                refuse(&format_args!("cannot open drive {path}: {e}; is its file system mounted?"))
+            }
         })?;
         let mut options = self.options(&*disk);
         // Before anything is written: a drive that is not ours stays as it is.
@@ -156,7 +159,7 @@ impl Opening {
             limits.waiting_max(),
             self.report.clone(),
         )
-        .map_err(|e| refuse(&format_args!("open drive {path}: no threads: {e}")))
+        .map_err(|e| refuse(&format_args!("cannot open drive {path}: cannot start threads: {e}")))
     }
 
     /// The options of this drive: its cluster, and sled where there is a file system for it.
@@ -179,11 +182,12 @@ impl Opening {
         if let Some(expected) = self.seat.expected.filter(|expected| *expected != found) {
             let who = match expected {
                 DriveId::NIL => "which was elsewhere before".to_owned(),
-                _ => format!("but the layout has {expected} here"),
+                _ => format!("but the layout expects {expected} here"),
             };
             return Err(OpenRefusal::new(format!(
-                "open drive {path}: it is drive {found}, {who}; mount the right file system, or have this one's files set \
-                 aside and a new drive made here: `adminctl drive replace {path}`"
+                "cannot open drive {path}: it is drive {found}, {who}; mount the correct file \
+                 system, or move these files aside and create a new drive here with `adminctl \
+                 drive replace {path}`"
             )));
         }
         let mut claims = self.claims.lock();
@@ -191,8 +195,8 @@ impl Opening {
         if holder != self.at {
             let other = &self.config.seats[holder].path;
             return Err(OpenRefusal::lasting(format!(
-                "open drive {path}: it is drive {found}, which {other} is, too; a copy of a drive must \
-                 never serve: take one of them out"
+                "cannot open drive {path}: it is drive {found}, and so is {other}; a copy of a \
+                 drive must never be used, so remove one of them"
             )));
         }
         Ok(())
@@ -202,7 +206,7 @@ impl Opening {
 /// Starts a thread that nobody waits for.
 pub(crate) fn spawn(name: &str, body: impl FnOnce() + Send + 'static) -> Result<(), String> {
     let started = std::thread::Builder::new().name(name.to_owned()).spawn(body);
-    started.map(drop).map_err(|error| format!("start a thread: {error}"))
+    started.map(drop).map_err(|error| format!("cannot start a thread: {error}"))
 }
 
 #[cfg(test)]
@@ -220,7 +224,10 @@ mod tests {
         let of = |fault, free| OpenRefusal::of(fault, "/d1", space(free), 16 << 20);
         let full = of(fenced(), 4096);
         assert_eq!(full.trouble, Trouble::Other, "it may pass");
-        assert!(full.reason.contains("make room") && !full.reason.contains("replace"), "{full:?}");
+        assert!(
+            full.reason.contains("free up space") && !full.reason.contains("replace"),
+            "{full:?}"
+        );
         assert_eq!(of(fenced(), 1 << 29), fenced().into());
         let amnesic = || DriveFault::Amnesic { path: path(), cause: "a gap".to_owned() };
         assert_eq!(of(amnesic(), 0), amnesic().into());

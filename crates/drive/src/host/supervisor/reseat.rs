@@ -69,7 +69,8 @@ impl Handler<Fail> for NodeSupervisor {
         if self.closing.is_some() || id != drive {
             return;
         }
-        tracing::error!(path = self.seats[at].seat.path, %drive, reason, "a drive serves no more");
+        tracing::error!(path = self.seats[at].seat.path, %drive, reason, "a drive was taken out \
+             of service");
         self.seats[at].status = SeatStatus::Down;
         self.seats[at].incarnation += 1;
         let incarnation = self.seats[at].incarnation;

@@ -18,7 +18,7 @@ use super::{NodeLimits, Seat, Trouble};
 
 /// What is said of a drive that no folder of the node has.
 const NOWHERE: &str =
-    "it is in no folder of this node: mount its disk, or a new one, which takes its place";
+    "it is not in any directory of this node; mount its disk, or mount a new disk to replace it";
 
 /// How shards get to a drive and from it, past its actor.
 #[derive(Clone)]

@@ -25,10 +25,10 @@ const DRIVES_PER_ARBITER: usize = 4;
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The system gives no thread.
-    #[error("start the drives' threads: {0}")]
+    #[error("cannot start the drive threads: {0}")]
     Thread(#[from] std::io::Error),
     /// The actor system ended before it began.
-    #[error("start the drives' actors: their thread ended")]
+    #[error("cannot start the drive actors: their thread ended")]
     System,
 }
 

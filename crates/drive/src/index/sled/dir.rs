@@ -52,7 +52,7 @@ impl IndexDir {
 
     /// Makes the folder.
     pub(crate) fn prepare(&self) -> Result<(), IndexError> {
-        fs::create_dir_all(self.folder()).map_err(|e| failed("create folder", &e))
+        fs::create_dir_all(self.folder()).map_err(|e| failed("create directory", &e))
     }
 
     /// Renames the index out of the way; the one set aside before is removed.

@@ -310,7 +310,8 @@ pub(crate) fn with_idle_timeout<T: Send + 'static>(
         let _ = answer.send(done.unwrap_or_else(|_| Err(panicked())));
     };
     let spawned = std::thread::Builder::new().name(name.to_owned()).spawn(body);
-    spawned.map_err(|error| IndexError::Failed { what: format!("start a thread: {error}") })?;
+    spawned
+        .map_err(|error| IndexError::Failed { what: format!("cannot start a thread: {error}") })?;
     let mut seen = 0;
     loop {
         match answered.recv_timeout(timeout) {

@@ -80,7 +80,8 @@ impl ManifestStore {
             };
             looked.bytes += u64::from(span.bytes);
             if !is_right {
-                tracing::warn!(%drive, ?spot, "what the manifests name is rotten: it is written anew");
+                tracing::warn!(%drive, ?spot, "data referenced by the manifests is corrupt; \
+                                               rewriting it");
                 looked.unread += 1;
                 unread.extend(span.slots);
             }

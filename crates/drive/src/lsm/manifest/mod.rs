@@ -68,13 +68,13 @@ const KEPT: usize = 2;
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ManifestError {
     /// The device failed.
-    #[error("use manifest: {0}")]
+    #[error("manifest I/O failed: {0}")]
     Disk(#[from] DiskError),
     /// There has never been one: the folder is blank.
-    #[error("open manifest: there is none")]
+    #[error("cannot open the manifest: there is none")]
     Absent,
     /// There are some, and none can be read.
-    #[error("open manifest: none of {found} can be read ({why})")]
+    #[error("cannot open the manifest: none of {found} can be read ({why})")]
     Unreadable {
         /// How many there are.
         found: usize,
@@ -82,7 +82,7 @@ pub enum ManifestError {
         why: String,
     },
     /// A new one is something else on the medium than what was written. Nothing has changed: it is to be stored again.
-    #[error("store manifest: it does not read back as it was written")]
+    #[error("cannot store the manifest: it does not read back as it was written")]
     Garbled,
 }
 
@@ -217,7 +217,8 @@ impl ManifestStore {
             last.segments.map = checkpoint.segments.clone();
         }
         if self.lacks_blocks() || self.lacks_segments() {
-            tracing::error!(%drive, unread = ?self.unread, "pages of the manifests are rotten: what they said is counted anew");
+            tracing::error!(%drive, unread = ?self.unread, "manifest pages are corrupt; \
+                 recomputing their contents");
         }
         Ok(())
     }

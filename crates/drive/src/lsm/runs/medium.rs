@@ -131,7 +131,7 @@ impl Run {
     /// As [`Self::verify`].
     pub(crate) fn verify_end(&self) -> Result<(), RunError> {
         if !self.is_readable() {
-            return Err(self.unsound("its end does not open"));
+            return Err(self.unsound("its footer is unreadable"));
         }
         match self.verify_frame() {
             Ok(Some(_)) => Ok(()),
@@ -145,4 +145,4 @@ impl Run {
     }
 }
 
-const ROTTEN: &str = "its medium does not hold what was written";
+const ROTTEN: &str = "the data on the device differs from what was written";

@@ -149,7 +149,8 @@ impl RunEnv {
         self.cache.forget(id);
         match self.disk.remove(&id.path()) {
             Err(error) if !error.is_not_found() => {
-                tracing::warn!(drive = %self.drive, run = id.0, %error, "a run that failed is still there");
+                tracing::warn!(drive = %self.drive, run = id.0, %error, "the file of a failed \
+                     run could not be removed");
             }
             _ => {}
         }

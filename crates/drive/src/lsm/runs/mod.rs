@@ -193,17 +193,17 @@ pub enum ReadMode {
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum RunError {
     /// The device failed.
-    #[error("use run: {0}")]
+    #[error("sorted run I/O failed: {0}")]
     Disk(#[from] DiskError),
     /// Bytes are not what was written: nothing is known of the keys of this range.
-    #[error("read run {run}: rotten between its fences", run = .0.run.0)]
+    #[error("cannot read run {run}: a key range is corrupt", run = .0.run.0)]
     Rotten(RottenRange),
     /// Nothing is wrong, but the answer has to be read from the device, and the look-up was not to
     /// wait for it.
     #[error("read run: it is not in memory")]
     NotInMemory,
     /// What was just written does not read back: it is not used, and what it was to replace stays.
-    #[error("write run {run}: {cause}; nothing that it was to replace goes", run = .run.0)]
+    #[error("cannot write run {run}: {cause}; the data it would replace is kept", run = .run.0)]
     Unsound {
         /// The run.
         run: RunId,
@@ -211,7 +211,7 @@ pub enum RunError {
         cause: String,
     },
     /// Items came out of order, or are beyond a limit: a defect of the caller.
-    #[error("write run: {what}")]
+    #[error("cannot write run: {what}")]
     Unwritable {
         /// What was wrong.
         what: &'static str,

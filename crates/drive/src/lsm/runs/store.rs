@@ -71,7 +71,8 @@ impl RunStore {
         for meta in metas {
             let run = Run::open(env.clone(), meta.clone())?;
             if !run.is_readable() {
-                tracing::error!(%drive, run = meta.id.0, "a run is lost: its keys are unknown here");
+                tracing::error!(%drive, run = meta.id.0, "a sorted run is lost; this drive no \
+                     longer knows its keys");
             }
             runs.push(Arc::new(run));
         }

@@ -177,7 +177,7 @@ impl Checkpoints {
 
     /// What an operator is told of a state that cannot be written out.
     pub fn notice(&self) -> Option<String> {
-        self.setback.notice("writing its state out")
+        self.setback.notice("writing a checkpoint")
     }
 }
 

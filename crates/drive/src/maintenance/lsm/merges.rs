@@ -152,7 +152,8 @@ impl Merges {
             core.table.layers.meet(met);
             return;
         }
-        tracing::error!(drive = %core.id(), %error, "a merge failed: its runs stay, and it is tried again later");
+        tracing::error!(drive = %core.id(), %error, "a merge failed; its runs are kept and it \
+             will be retried");
         self.fail(id, core.micros(), error.to_string());
         if let RunError::Disk(error) = error {
             core.noted::<()>(Err(error));
@@ -230,7 +231,7 @@ fn name(store: &StateFiles, merging: Merging, last: Checkpoint) -> LsmOutcome {
             })
         }
         None => {
-            let message = "the merged runs are no longer side by side: restart its node";
+            let message = "the merged runs are no longer adjacent; restart its node";
             let failed = DiskErrorKind::Failed;
             Err(SaveFailure::Disk(DiskError::new(failed, "name", "merged run", message)))
         }

@@ -160,7 +160,8 @@ impl LsmUpkeep {
                 tracing::error!(drive = %core.id(), %error, "a run was not written");
             }
             Stored::No(SaveFailure::Manifest(error)) => {
-                tracing::error!(drive = %core.id(), %error, "all stays as it is, and is stored again later");
+                tracing::error!(drive = %core.id(), %error, "the manifest could not be stored; \
+                     nothing changed, and it will be retried");
             }
         }
     }

@@ -158,7 +158,7 @@ impl Scrub {
             }
             ScrubOrder::Rate(_) => {
                 return Err(Rejection::invalid(format!(
-                    "scrub: a rate is 1 to {RATE_MAX} bytes a second"
+                    "scrub: the rate must be from 1 to {RATE_MAX} bytes per second"
                 )));
             }
         }
@@ -341,7 +341,8 @@ impl Scrub {
     /// What did not read is named by none of the next manifests: they are due.
     fn named_read(&mut self, core: &mut Core, looked: Result<Looked, DiskError>) -> u64 {
         let looked = looked.unwrap_or_else(|error| {
-            tracing::warn!(drive = %core.id(), %error, "the scrub cannot read what the manifests name");
+            tracing::warn!(drive = %core.id(), %error, "the scrub cannot read data referenced by \
+                 the manifests");
             Looked::default()
         });
         if looked.unread > 0 {
@@ -417,7 +418,7 @@ impl Scrub {
         } else {
             tracing::error!(
                 drive = %core.id(), ?pass,
-                "the scrub came to its end and has not read every live byte"
+                "the scrub pass ended without reading every live byte"
             );
         }
     }

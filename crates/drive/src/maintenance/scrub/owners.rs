@@ -104,7 +104,8 @@ impl Owners {
                 if let BaseError::Rotten(met) = &error {
                     core.table.layers.meet(met.clone());
                 }
-                tracing::warn!(drive = %core.id(), %error, "cannot find whose shards are rotten");
+                tracing::warn!(drive = %core.id(), %error, "cannot find the objects that the \
+                     corrupt shards belong to");
                 self.wanted.extend(sought);
                 return;
             }
@@ -118,7 +119,8 @@ impl Owners {
         found.dedup();
         let named: BTreeSet<_> = found.iter().map(|(_, operation)| *operation).collect();
         for operation in sought.difference(&named) {
-            tracing::error!(drive = %core.id(), %operation, "a rotten shard is nobody's");
+            tracing::error!(drive = %core.id(), %operation, "a corrupt shard does not belong to \
+                 any object");
         }
         self.named.extend(found);
     }

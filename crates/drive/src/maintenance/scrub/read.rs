@@ -94,7 +94,7 @@ pub(crate) fn read_shards(
                 break;
             }
             Err(error) => {
-                tracing::warn!(%error, "the scrub cannot read a shard, and has missed it");
+                tracing::warn!(%error, "the scrub skipped a shard that it cannot read");
             }
         }
         (queue.block, queue.tries) = (0, 0);
@@ -125,7 +125,7 @@ pub(crate) fn read_run(
         match run.verify_frame() {
             Ok(Some(len)) => bytes += len,
             // In memory it is whole: the next merge writes it anew.
-            rotten => tracing::error!(run = run.meta().id.0, ?rotten, "a run's frame is rotten"),
+            rotten => tracing::error!(run = run.meta().id.0, ?rotten, "a run's frame is corrupt"),
         }
         end = Some(run.meta().bytes);
         break;

@@ -21,7 +21,7 @@ impl Rebuild {
     pub(super) async fn fill(&self) -> Result<usize, String> {
         let in_words = |error: StoreError| error.to_string();
         if self.set.drives.n() == 1 {
-            return Err("a set of one drive has nothing to be filled from".to_owned());
+            return Err("a set with one drive has no other drive to restore from".to_owned());
         }
         let open = self.open().await.map_err(in_words)?;
         let gap = |range: &RotRange| Gap { first: range.start.clone(), end: range.behind() };
@@ -36,7 +36,8 @@ impl Rebuild {
         filling.ask(filled).await.map_err(in_words)?;
         let left = filling.ranges().await.map_err(in_words)?;
         let left = left.iter().filter(|range| range.is_unfilled()).count();
-        tracing::info!(drive = %filling.drive, ranges = count, left, "ranges of rot are filled");
+        tracing::info!(drive = %filling.drive, ranges = count, left, "corrupt key ranges are \
+             restored");
         filling.note(|view| {
             if left == 0 {
                 "done".clone_into(&mut view.phase);
@@ -47,7 +48,7 @@ impl Rebuild {
 
     /// The open ranges, after those that were hidden have been opened (steps 1 and 2).
     async fn open(&self) -> Result<Vec<RotRange>, StoreError> {
-        self.note(|view| "opening ranges of rot".clone_into(&mut view.phase));
+        self.note(|view| "listing corrupt key ranges".clone_into(&mut view.phase));
         let mut ranges = self.ranges().await?;
         let hidden = ranges.iter().filter(|range| range.is_hidden());
         if let Some(older) = hidden.map(|range| range.epoch).max() {
@@ -73,9 +74,9 @@ impl Rebuild {
                 ranges.retain(RotRange::is_of_registers);
                 Ok(ranges)
             }
-            _ => {
-                Err(StoreError::Internal { message: "ranges of rot: unexpected reply".to_owned() })
-            }
+            _ => Err(StoreError::Internal {
+                message: "corrupt key ranges: unexpected reply".to_owned(),
+            }),
         }
     }
 }

@@ -77,7 +77,7 @@ impl Rebuild {
         }
         // What can go now need not be met again.
         if let Err(error) = (UploadParts { set: &self.set, at: &at }).clean_up().await {
-            tracing::debug!(%upload, %error, "parts of a finished upload are left for later");
+            tracing::debug!(%upload, %error, "cleanup of a finished upload's parts is deferred");
         }
         Ok(PartFate::Over)
     }
@@ -153,10 +153,11 @@ impl Rebuild {
         let facts = vec![(self.slot, DriveRequest::Facts)];
         match self.set.drives.ask_slots(facts).await.into_iter().next() {
             Some((_, Ok(DriveReply::Facts(facts)))) if facts.free_bytes == 0 => format!(
-                "its file system is full; what was set aside there takes room, too: remove {}/aside when nobody needs it",
+                "its file system is full; files that were moved aside also use space, so remove \
+                 {}/aside if it is no longer needed",
                 facts.path
             ),
-            _ => "it did not take the entry".to_owned(),
+            _ => "it did not accept the entry".to_owned(),
         }
     }
 

@@ -149,7 +149,8 @@ impl Rebuilds {
             }
             Standing::Counting if member.rebuilding => {
                 if let Err(error) = self.membership.note_rebuilt(set, member.drive).await {
-                    tracing::warn!(drive = %member.drive, %error, "note that a drive is rebuilt");
+                    tracing::warn!(drive = %member.drive, %error, "cannot record that a drive is \
+                         rebuilt");
                 }
             }
             // A set of one has nobody to fill it from.
@@ -207,7 +208,7 @@ async fn run(rebuilds: Weak<Rebuilds>, set: Set, slot: usize, lack: Lack) {
     let drive = set.drives.slot(slot).drive;
     match lack {
         Lack::All => tracing::info!(set = %set.index(), %drive, "rebuilding a drive"),
-        Lack::Ranges => tracing::info!(set = %set.index(), %drive, "filling ranges of rot"),
+        Lack::Ranges => tracing::info!(set = %set.index(), %drive, "restoring corrupt key ranges"),
     }
     let mut wait = AGAIN;
     loop {
@@ -222,7 +223,7 @@ async fn run(rebuilds: Weak<Rebuilds>, set: Set, slot: usize, lack: Lack) {
             // Rot that was met since.
             Ok(_) => {}
             Err(why) => {
-                tracing::debug!(%drive, ?lack, why, "rebuild: again later");
+                tracing::debug!(%drive, ?lack, why, "rebuild: will retry");
                 rebuild.note(|view| view.error = why);
             }
         }
@@ -271,7 +272,7 @@ impl Rebuild {
         let epoch = self.set.drives.members.epoch();
         let proof = self.pass(RebuildPass::Proof).await.map_err(|error| error.to_string())?;
         if proof.left > 0 {
-            return Err(format!("{} versions are not whole yet: {}", proof.left, proof.error));
+            return Err(format!("{} versions are not restored yet: {}", proof.left, proof.error));
         }
         Ok(epoch)
     }
@@ -299,7 +300,7 @@ impl Rebuild {
     async fn ask(&self, request: MemberRequest) -> Result<DriveReply, StoreError> {
         let drives = &self.set.drives;
         let asked = vec![(self.slot, DriveRequest::Member(request))];
-        let silent = || drives.below_quorum(1, 0, &[(self.slot, "no answer".to_owned())]);
+        let silent = || drives.below_quorum(1, 0, &[(self.slot, "no response".to_owned())]);
         let (slot, result) = drives.ask_slots(asked).await.into_iter().next().ok_or_else(silent)?;
         if let Some(current) = outdated(&result) {
             return Err(StoreError::SetChanged { current });
@@ -428,7 +429,7 @@ impl Rebuild {
             }
             Ok(Repaired::Lost(census, error)) => self.tell_lost(pass, compared, &census, &error),
             Err(error) => {
-                tracing::debug!(key = ?compared.key, %error, "rebuild: left for later");
+                tracing::debug!(key = ?compared.key, %error, "rebuild: key deferred");
                 tally.left += 1;
                 tally.error = format!("{}: {error}", display_name(&compared.key));
             }
