@@ -20,10 +20,11 @@ const DAYS: i64 = 365;
 /// Make a certificates folder.
 #[derive(clap::Args)]
 pub struct Args {
-    /// The folder, as `holdfastd --certs-dir` takes it. Clients trust its CAs/ca.crt.
+    /// Output directory, in the layout of `holdfastd --certs-dir`. Clients should trust its
+    /// CAs/ca.crt.
     #[arg(long)]
     dir: PathBuf,
-    /// Names and addresses of the nodes beside those of this machine's loopback.
+    /// Host names and addresses of the nodes, in addition to this machine's loopback ones.
     #[arg(long)]
     host: Vec<String>,
 }

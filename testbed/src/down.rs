@@ -15,7 +15,7 @@ const TIMEOUT: Duration = Duration::from_secs(15);
 /// Take a cluster down; its data stay.
 #[derive(clap::Args)]
 pub struct Args {
-    /// The folder given to `testbed up`.
+    /// Directory that was passed to `testbed up`.
     #[arg(long)]
     dir: PathBuf,
 }

@@ -55,7 +55,7 @@ mod up;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Local Holdfast clusters: start, hurt, measure.
+/// Start local Holdfast clusters, inject faults and run benchmarks.
 #[derive(Parser)]
 #[command(name = "testbed", version)]
 struct Cli {
@@ -67,28 +67,28 @@ struct Cli {
 enum Command {
     /// Start a cluster of real daemons on free loopback ports; returns (or waits) when all are ready.
     Up(up::Args),
-    /// Take a cluster down: SIGTERM, then SIGKILL.
+    /// Stop a cluster with SIGTERM, then SIGKILL.
     Down(down::Args),
-    /// Make a certificates folder: an authority of its own and one certificate for all nodes. For tests.
+    /// Create a certificate directory for tests, with a new CA and one certificate for all nodes.
     Certs(certs::Args),
-    /// Do something bad to a node, or undo it; returns when it is in effect.
+    /// Inject or undo a fault, and wait until the change has taken effect.
     Fault(fault::Args),
-    /// Torture a cluster and check everything its clients saw.
+    /// Run clients against a cluster while injecting faults, and verify every response.
     Torture(torture::Args),
-    /// Bother a cluster as whoever has no key may, while others work on it.
+    /// Load a test cluster with misbehaving unauthenticated clients while other clients use it.
     Strangers(strangers::Args),
-    /// Cut the power under load and look for everything that was acknowledged.
+    /// Simulate power cuts under load and verify that every acknowledged write survives.
     Powercut(powercut::Args),
-    /// The process that dies with the power.
+    /// The writer process that `powercut` runs.
     #[command(hide = true)]
     PowercutDrive(powercut::writer::Args),
-    /// Bring about what must be survived, and make docs/reliability.md of what came of it.
+    /// Run the failure scenarios and generate docs/reliability.md from the results.
     Reliability(Box<reliability::Args>),
     /// Put load on a cluster and measure it, or compare two measurements.
     Bench(bench::Bench),
-    /// Measure S3 servers by a fixed set of runs, from several machines at once, and write a report.
+    /// Benchmark S3 servers with a fixed set of runs from several machines, and write a report.
     Matrix(Box<matrix::Args>),
-    /// Wait for `testbed matrix` on another machine, and put load on S3 servers for it.
+    /// Generate load on S3 servers for a `testbed matrix` coordinator on another machine.
     Client(matrix::client::Args),
     /// Check the register protocol with the model checker.
     Model(model::Args),

@@ -8,16 +8,17 @@ use holdfast_model::{Bug, Part, SearchResult, exhaustive, run, search};
 /// Checks the register protocol by random walks: exit code 1 when a property does not hold.
 #[derive(clap::Args, Debug)]
 pub struct Args {
-    /// Plant a bug by name and look whether it is found; `list` names them.
+    /// Plant a named bug and check that it is found. Use `list` to see the names.
     #[arg(long)]
     bug: Option<String>,
-    /// What is walked; a planted bug has its own place.
+    /// Part of the protocol to check. A planted bug selects its own part.
     #[arg(long, value_enum, default_value_t)]
     part: Part,
-    /// How long to walk.
+    /// Duration of the random walk in seconds.
     #[arg(long, default_value_t = 20)]
     seconds: u64,
-    /// The first seed; 1, or with a planted bug a little before one that shows it.
+    /// First seed. Defaults to 1 or, with a planted bug, to a seed shortly before one that reveals
+    /// it.
     #[arg(long)]
     seed: Option<u64>,
     /// Walk only configurations with this in their name (`n4-versioned-steady`).
@@ -26,7 +27,8 @@ pub struct Args {
     /// Run this seed alone and print its trace.
     #[arg(long)]
     replay: Option<u64>,
-    /// Search small scenarios exhaustively instead of walking: the time is for all of them.
+    /// Search small scenarios exhaustively instead of walking randomly. The time limit covers all
+    /// of them.
     #[arg(long)]
     exhaustive: bool,
     /// Only scenarios with this in their name (`n4-put-delete-lost`).

@@ -38,19 +38,19 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// Bother a cluster of `testbed up` as strangers may.
 #[derive(clap::Args)]
 pub struct Args {
-    /// The cluster.
+    /// Directory that was passed to `testbed up`.
     #[arg(long)]
     dir: PathBuf,
     /// How long, in seconds.
     #[arg(long, default_value_t = 60.0)]
     seconds: f64,
-    /// Connections at a time.
+    /// Number of concurrent connections.
     #[arg(long, default_value_t = 400, value_parser = clap::value_parser!(u64).range(1..=20_000))]
     connections: u64,
-    /// Draws who does what.
+    /// Random seed for the clients' behaviour.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Only strangers of this kind, to see what they cost. May be repeated.
+    /// Run only clients of this kind, to measure their cost. Can be repeated.
     #[arg(long, value_enum)]
     only: Vec<Kind>,
 }
@@ -58,35 +58,35 @@ pub struct Args {
 /// What a stranger does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, clap::ValueEnum)]
 pub(crate) enum Kind {
-    /// Says nothing.
+    /// Sends nothing.
     Silent,
-    /// Speaks HTTP/2, asks for nothing, and answers pings.
+    /// Opens an HTTP/2 connection, sends no requests, and replies to pings.
     Pings,
     /// Sends headers byte by byte.
     HalfHeaders,
-    /// Sends headers without end.
+    /// Sends endless headers.
     LongHeaders,
     /// Calls the fabric without a signature, a byte in each chunk.
     FabricChunks,
-    /// Shakes hands by a made-up secret and holds the message back.
+    /// Starts a handshake with a wrong secret and withholds the message.
     Handshake,
     /// Uploads without a signature.
     Anonymous,
-    /// Uploads by a made-up signature.
+    /// Uploads with an invalid signature.
     Forged,
     /// Uploads without a signature and without the announced body.
     NoBody,
     /// Posts half of an upload's form.
     HalfForm,
-    /// Asks for temporary keys, by half a form.
+    /// Sends half of an STS request.
     HalfKeys,
-    /// Asks for health, again and again.
+    /// Sends health checks repeatedly.
     Health,
-    /// Takes none of its refusals.
+    /// Never reads its error responses.
     Untaken,
-    /// Asks for health and stays when it is told to leave.
+    /// Sends a health check and keeps the connection open after being asked to close it.
     Staying,
-    /// Begins another request in the last packet of one.
+    /// Starts another request in the last packet of the previous one.
     HalfBehind,
     /// Holds back the last byte of a frame.
     HalfFrame,

@@ -21,28 +21,30 @@ use crate::{
 /// Start a cluster.
 #[derive(clap::Args)]
 pub struct Args {
-    /// Nodes.
+    /// Number of nodes.
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..=64))]
     pub nodes: u16,
-    /// Drives of each node: plain folders.
+    /// Number of drives per node. They are plain directories.
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..=64))]
     pub drives: u16,
-    /// Where the cluster lives: `cluster.json`, and `nodeN/` with log and drives.
+    /// Directory for the cluster: `cluster.json`, and `nodeN/` with the log and drives.
     #[arg(long)]
     dir: PathBuf,
     /// Return when all nodes are ready instead of waiting for ctrl-c.
     #[arg(long)]
     detach: bool,
-    /// Start it with TLS: a folder as `holdfastd --certs-dir` takes it, made when it is not there.
+    /// Enable TLS with this directory, in the layout of `holdfastd --certs-dir`. It is created if
+    /// it does not exist.
     #[arg(long)]
     pub certs_dir: Option<PathBuf>,
-    /// The daemon's binary; beside this one by default.
+    /// Daemon binary. Defaults to the one next to this program.
     #[arg(long)]
     pub holdfastd: Option<PathBuf>,
     /// NAME=VALUE for the daemons' environment; may be repeated.
     #[arg(long = "env", value_parser = parse_env)]
     pub env: Vec<(String, String)>,
-    /// 1/N: drives behave as N times larger ones do, with as many segments, volumes and runs.
+    /// Scale factor 1/N: drives have as many segments, volumes and runs as drives that are N times
+    /// larger.
     #[arg(long)]
     pub scale: Option<String>,
     /// Seconds to wait for all nodes to be ready.

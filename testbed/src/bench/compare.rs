@@ -12,9 +12,9 @@ use serde_json::{Value, json};
 /// Compare two files of `--json` reports: B against A.
 #[derive(clap::Args)]
 pub struct Args {
-    /// Before: one report, or several after each other.
+    /// Baseline: a file with one or more reports.
     a: PathBuf,
-    /// After.
+    /// File with the reports to compare against the baseline.
     b: PathBuf,
     /// Print JSON.
     #[arg(long)]

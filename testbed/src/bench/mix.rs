@@ -18,7 +18,7 @@ pub(crate) enum Operation {
     List,
     /// Delete objects.
     Delete,
-    /// PUT, GET and HEAD at random, in the shares of --mix.
+    /// Random PUT, GET and HEAD requests, in the proportions of --mix.
     Mixed,
 }
 

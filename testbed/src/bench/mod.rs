@@ -77,7 +77,7 @@ pub struct Bench {
 enum Other {
     /// Compare two files of --json reports: B against A.
     Compare(compare::Args),
-    /// Measure what object entries cost a drive, with sled and without.
+    /// Measure the cost of object entries on a drive, with and without sled.
     Index(index::Args),
 }
 
@@ -94,62 +94,64 @@ pub fn command(bench: &Bench) -> Result<ExitCode> {
 /// Put load on a cluster. Exits with 1 when a request failed or an answer was wrong.
 #[derive(clap::Args)]
 pub struct Args {
-    /// What to do.
+    /// Workload to run.
     #[arg(value_enum)]
     operation: Operation,
-    /// S3 endpoints, separated by commas; all of --dir's by default.
+    /// S3 endpoints, comma-separated. Defaults to all endpoints of the --dir cluster.
     #[arg(long, value_delimiter = ',')]
     endpoint: Vec<String>,
-    /// A cluster of `testbed up`: endpoints, credentials and the servers' pids.
+    /// Directory of a `testbed up` cluster, which supplies endpoints, credentials and server PIDs.
     #[arg(long)]
     dir: Option<PathBuf>,
-    /// The authority (PEM) of https:// endpoints; --dir's by default, else those of the operating system.
+    /// CA certificate (PEM) for https:// endpoints. Defaults to that of the --dir cluster, or else
+    /// the system's CAs.
     #[arg(long, env = "HOLDFAST_CA")]
     ca: Option<PathBuf>,
-    /// Access key; --dir's by default.
+    /// Access key. Defaults to that of the --dir cluster.
     #[arg(long, env = "HOLDFAST_ROOT_USER")]
     access_key: Option<String>,
-    /// Secret key; --dir's by default.
+    /// Secret key. Defaults to that of the --dir cluster.
     #[arg(long, env = "HOLDFAST_ROOT_PASSWORD", hide_env_values = true)]
     secret_key: Option<String>,
     /// Region to sign for.
     #[arg(long, default_value = "us-east-1")]
     region: String,
-    /// The servers' pids, separated by commas; --dir's by default.
+    /// Server PIDs, comma-separated. Defaults to those of the --dir cluster.
     #[arg(long, value_delimiter = ',')]
     pids: Vec<u32>,
-    /// Bytes of an object.
+    /// Object size.
     #[arg(long, default_value = "10KiB", value_parser = parse_size)]
     size: u64,
-    /// Objects. All but `put` write those that are missing before they begin.
+    /// Number of objects. Every workload except `put` first writes the missing ones.
     #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u64).range(1..=1_000_000_000))]
     objects: u64,
-    /// Requests at a time.
+    /// Number of concurrent requests.
     #[arg(long, default_value_t = 16, value_parser = clap::value_parser!(u16).range(1..=4096))]
     concurrency: u16,
-    /// Requests a second, each due at its time whether others are done or not (an open loop): latencies
-    /// count from then. As fast as --concurrency allows when not given.
+    /// Requests per second, sent on schedule even if earlier ones have not finished (open loop).
+    /// Latency counts from the scheduled time. Defaults to as fast as --concurrency allows.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
     rate: Option<u32>,
-    /// Shares of a mixed run.
+    /// Proportions of the operations in a mixed run.
     #[arg(long, default_value = "get=70,put=25,stat=5")]
     mix: Mix,
-    /// How often the servers are looked at during the run.
+    /// Interval for sampling the servers during the run.
     #[arg(long, default_value = "1s", value_parser = parse_duration)]
     interval: Duration,
-    /// How long; once over all objects (for `list`: once by each worker) when not given.
+    /// Duration of the run. Defaults to one pass over all objects (for `list`, one pass per
+    /// worker).
     #[arg(long, value_parser = parse_duration)]
     duration: Option<Duration>,
-    /// Keys of one delete request; 1 is DeleteObject.
+    /// Keys per delete request. A value of 1 uses DeleteObject.
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u64).range(1..=1000))]
     batch: u64,
-    /// The bucket, made if it is not there.
+    /// Bucket to use. It is created if it does not exist.
     #[arg(long, default_value = "testbed")]
     bucket: String,
-    /// Names the objects and their content.
+    /// Seed for the objects' names and contents.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Hash and sign bodies of PUTs, too.
+    /// Also hash and sign the bodies of PUT requests.
     #[arg(long)]
     sign_payload: bool,
     /// Print JSON.

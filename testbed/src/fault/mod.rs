@@ -41,7 +41,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(240);
 /// Do something to a node.
 #[derive(clap::Args)]
 pub struct Args {
-    /// The folder given to `testbed up`.
+    /// Directory that was passed to `testbed up`.
     #[arg(long)]
     dir: PathBuf,
     #[command(subcommand)]
@@ -53,82 +53,82 @@ pub struct Args {
 pub enum Fault {
     /// SIGKILL; returns when the process is gone.
     KillNode {
-        /// The node.
+        /// Node number.
         node: usize,
     },
     /// SIGTERM; returns when the node has drained and is gone.
     StopNode {
-        /// The node.
+        /// Node number.
         node: usize,
     },
-    /// Start a node that does not run; returns when it is ready.
+    /// Start a stopped node and wait until it is ready.
     StartNode {
-        /// The node.
+        /// Node number.
         node: usize,
     },
     /// SIGSTOP: the node hangs with its connections open.
     PauseNode {
-        /// The node.
+        /// Node number.
         node: usize,
     },
     /// SIGCONT after a pause.
     ResumeNode {
-        /// The node.
+        /// Node number.
         node: usize,
     },
-    /// Write garbage over every file of a drive's sled directory.
+    /// Overwrite every file in a drive's sled directory with garbage.
     ScribbleIndex {
-        /// The node.
+        /// Node number.
         node: usize,
-        /// The drive of that node.
+        /// Drive number on that node.
         drive: usize,
     },
-    /// Remove everything in a drive's folder; the node may run.
+    /// Delete everything in a drive's directory, even while the node is running.
     WipeDrive {
-        /// The node.
+        /// Node number.
         node: usize,
-        /// The drive of that node.
+        /// Drive number on that node.
         drive: usize,
     },
-    /// Make every call to a drive's files wait; the node runs, or will find it so.
+    /// Make all I/O on a drive hang, now or when its node starts.
     HangDrive {
-        /// The node.
+        /// Node number.
         node: usize,
-        /// The drive of that node.
+        /// Drive number on that node.
         drive: usize,
     },
-    /// Let a drive that hangs go on.
+    /// Resume a hanging drive.
     ResumeDrive {
-        /// The node.
+        /// Node number.
         node: usize,
-        /// The drive of that node.
+        /// Drive number on that node.
         drive: usize,
     },
-    /// Flip a bit of, zero, or swap with another, blocks of a drive's files that hold something.
+    /// Corrupt used blocks of a drive's files by flipping a bit, zeroing them or swapping them.
     Rot {
-        /// The node.
+        /// Node number.
         node: usize,
-        /// The drive of that node.
+        /// Drive number on that node.
         drive: usize,
-        /// Blocks of 4 KiB.
+        /// Number of 4 KiB blocks to corrupt.
         #[arg(long, default_value_t = 1)]
         count: usize,
-        /// Which files.
+        /// Files to corrupt.
         #[arg(long, value_enum, default_value_t = rot::Area::All)]
         area: rot::Area,
     },
-    /// Cut the link between two nodes: nothing is refused, nothing arrives.
+    /// Cut the link between two nodes. Traffic is dropped silently.
     CutLink {
-        /// One node.
+        /// First node number.
         node: usize,
-        /// The other.
+        /// Second node number.
         other: usize,
     },
-    /// Mend the link between two nodes.
+    /// Restore the link between two nodes.
     MendLink {
-        /// One node.
+        /// First node number.
         node: usize,
-        /// The other.
+        /// Second node number.
         other: usize,
     },
 }

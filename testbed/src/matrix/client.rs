@@ -40,10 +40,10 @@ const TELL_EVERY: Duration = Duration::from_millis(500);
 /// Wait for a coordinator (`testbed matrix`) and put load on S3 servers for it.
 #[derive(clap::Args)]
 pub struct Args {
-    /// Where to listen, as in 0.0.0.0:7761.
+    /// Address to listen on, such as 0.0.0.0:7761.
     #[arg(long)]
     listen: String,
-    /// A file with the secret that the coordinator shares; the variable `TESTBED_SECRET` by default.
+    /// File with the secret shared with the coordinator. Defaults to the variable `TESTBED_SECRET`.
     #[arg(long)]
     secret_file: Option<PathBuf>,
 }

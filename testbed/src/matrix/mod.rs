@@ -57,35 +57,36 @@ mod wire;
 /// errors.
 #[derive(clap::Args)]
 pub struct Args {
-    /// What to measure, and where: a file like testbed/matrix/cluster.toml.
+    /// Benchmark plan: a file like testbed/matrix/cluster.toml.
     #[arg(required_unless_present_any = ["small", "compare"])]
     plan: Option<PathBuf>,
-    /// A cluster of `testbed up` to measure instead of the file's servers; a second one may be there for TLS.
+    /// Directory of a `testbed up` cluster to measure instead of the plan's servers. Pass a second
+    /// one for TLS.
     #[arg(long, value_name = "DIR", conflicts_with = "small")]
     dir: Vec<PathBuf>,
-    /// All runs in short against clusters on this machine, which are started for them and removed afterwards.
+    /// Run a short version of all runs against temporary clusters on this machine.
     #[arg(long, conflicts_with = "plan")]
     small: bool,
-    /// Runs to make: operations, sizes, `plain`, `tls`, separated by commas; all by default.
+    /// Runs to include, comma-separated: operations, sizes, `plain`, `tls`. Defaults to all.
     #[arg(long, value_delimiter = ',', value_name = "WORDS")]
     only: Vec<String>,
-    /// Seconds a run, instead of what the file says.
+    /// Seconds per run, overriding the plan.
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=86_400))]
     seconds: Option<u64>,
-    /// Take in the runs of an earlier result (JSON) that are not made now: servers that had TLS turned on in between,
-    /// say.
+    /// Merge the other runs from an earlier result (JSON), for example from before TLS was enabled
+    /// on the servers.
     #[arg(long, value_name = "RESULT")]
     with: Option<PathBuf>,
-    /// Write NAME.html and NAME.json; `matrix-` and the time by default.
+    /// Write NAME.html and NAME.json. Defaults to `matrix-` followed by the time.
     #[arg(long, value_name = "NAME")]
     out: Option<PathBuf>,
     /// Print JSON.
     #[arg(long)]
     json: bool,
-    /// Say what would be done, how long it takes and how much space it needs.
+    /// Show the runs, their duration and the space they need, without running them.
     #[arg(long, conflicts_with = "small")]
     dry_run: bool,
-    /// Remove what a matrix left that was killed, and end.
+    /// Remove the data left by an interrupted matrix, and exit.
     #[arg(long, conflicts_with = "small")]
     clean: bool,
     /// Put two results (JSON) side by side.

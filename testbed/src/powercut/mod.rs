@@ -38,25 +38,26 @@ pub mod writer;
 /// Cut the power of a drive, or of a whole cluster, under load; exit status 1 on a violation.
 #[derive(clap::Args)]
 pub struct Args {
-    /// Cuts.
+    /// Number of power cuts.
     #[arg(long, default_value_t = 10)]
     runs: u32,
-    /// Draws operations and moments.
+    /// Random seed for the operations and the cut times.
     #[arg(long, default_value_t = 1)]
     seed: u64,
     /// A 4 x 4 cluster of real daemons, all drives cut at once.
     #[arg(long)]
     cluster: bool,
-    /// With --cluster: so many of 100 operations are small multipart uploads, besides those of the usual mix.
+    /// With --cluster, the percentage of operations that are small multipart uploads, in addition
+    /// to those of the usual mix.
     #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=100))]
     uploads: u32,
-    /// The daemon's binary, for --cluster; beside this one by default.
+    /// Daemon binary for --cluster. Defaults to the one next to this program.
     #[arg(long)]
     holdfastd: Option<PathBuf>,
     /// A bug to plant, or `list`. The runs end when it is caught.
     #[arg(long)]
     sabotage: Option<String>,
-    /// Where images and folders lie; a folder of its own that goes afterwards by default.
+    /// Directory for disk images and mount points. Defaults to a temporary directory.
     #[arg(long)]
     dir: Option<PathBuf>,
     /// Print JSON.

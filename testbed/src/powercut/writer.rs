@@ -32,19 +32,19 @@ const KEYS: u64 = 8;
 /// Writes to a drive until it is killed. Part of `testbed powercut`, not for use by hand.
 #[derive(clap::Args)]
 pub struct Args {
-    /// The drive's folder.
+    /// The drive's directory.
     #[arg(long)]
     path: PathBuf,
-    /// Draws the operations.
+    /// Random seed for the operations.
     #[arg(long)]
     seed: u64,
     /// The first operation's number.
     #[arg(long)]
     first: u64,
-    /// A bug.
+    /// A bug to plant.
     #[arg(long)]
     sabotage: Option<String>,
-    /// Only say what the drive shows.
+    /// Only print the drive's contents.
     #[arg(long)]
     look: bool,
 }

@@ -39,58 +39,58 @@ pub struct Args {
     /// Sections to run, separated by commas; all by default.
     #[arg(long, value_enum, value_delimiter = ',')]
     only: Option<Vec<Section>>,
-    /// Run nothing; print the document made of these reports, each the output of one command with --json.
+    /// Generate the document from these existing --json reports instead of running anything.
     #[arg(long, num_args = 1.., conflicts_with_all = ["only", "evidence", "document"])]
     from: Vec<PathBuf>,
-    /// Where the reports are kept.
+    /// Directory for the reports.
     #[arg(long, default_value = "docs/evidence")]
     evidence: PathBuf,
-    /// Where the document goes; it is printed without.
+    /// Output file for the document. Defaults to standard output.
     #[arg(long)]
     document: Option<PathBuf>,
-    /// The commit that is measured; what git says by default.
+    /// Commit being measured. Defaults to the current git commit.
     #[arg(long)]
     commit: Option<String>,
-    /// Draws objects, blocks and loads.
+    /// Random seed for objects, blocks and loads.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// powercut: cuts of one drive; 0 leaves them out.
+    /// powercut: number of power cuts of one drive; 0 skips them.
     #[arg(long, default_value_t = 200)]
     runs: u32,
-    /// powercut: cuts of a whole cluster; 0 leaves them out.
+    /// powercut: number of power cuts of a whole cluster; 0 skips them.
     #[arg(long, default_value_t = 100)]
     cluster_runs: u32,
-    /// torture: minutes of each seed.
+    /// torture: minutes per seed.
     #[arg(long, default_value_t = 10.0)]
     minutes: f64,
     /// torture: the seeds, separated by commas.
     #[arg(long, value_delimiter = ',', default_value = "1,2,3,4,5,6")]
     seeds: Vec<u64>,
-    /// rot: blocks of 4 KiB.
+    /// rot: number of 4 KiB blocks to corrupt.
     #[arg(long, default_value_t = 10_000)]
     blocks: usize,
-    /// rot: rounds, each with another drive of each node.
+    /// rot: number of rounds, each on a different drive of each node.
     #[arg(long, default_value_t = 4, value_parser = positive)]
     rounds: usize,
     /// rebuild: megabytes of objects.
     #[arg(long, default_value_t = 2_000)]
     megabytes: u64,
-    /// rebuild: how many wipes: of one drive, of a second, of two at once.
+    /// rebuild: number of wipes to run, in this order: one drive, a second drive, two at once.
     #[arg(long, default_value_t = 3)]
     wipes: usize,
-    /// rebuild, hang: requests a second of the load.
+    /// rebuild, hang: load in requests per second.
     #[arg(long, default_value_t = 60)]
     rate: u32,
-    /// rebuild, hang: seconds before and after that are measured.
+    /// rebuild, hang: seconds to measure before and after the fault.
     #[arg(long, default_value_t = 20)]
     seconds: u64,
     /// controls: which bugs, separated by commas; all by default.
     #[arg(long, value_delimiter = ',')]
     bugs: Option<Vec<String>>,
-    /// Where clusters live; folders of their own that go afterwards by default.
+    /// Directory for the clusters. Defaults to temporary directories.
     #[arg(long)]
     dir: Option<PathBuf>,
-    /// The daemon's binary; beside this one by default.
+    /// Daemon binary. Defaults to the one next to this program.
     #[arg(long)]
     holdfastd: Option<PathBuf>,
     /// Print the reports as JSON instead of the document.
@@ -108,13 +108,13 @@ fn positive(text: &str) -> Result<usize, String> {
 enum Section {
     /// Drives wiped under load.
     Rebuild,
-    /// Power that goes, of one drive and of a whole cluster. Needs root.
+    /// Power cuts of one drive and of a whole cluster. Needs root.
     Powercut,
-    /// Clients and faults, and a checker of all that was seen.
+    /// Clients and faults, with every response verified.
     Torture,
-    /// Rotten blocks.
+    /// Corrupt blocks.
     Rot,
-    /// A drive that hangs, a node that is paused.
+    /// A hanging drive and a paused node.
     Hang,
     /// Planted bugs, each of which must be caught. Needs the binaries named *-sabotage (docs/testbed.md).
     Controls,

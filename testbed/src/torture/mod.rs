@@ -57,22 +57,22 @@ const STRANGERS: u64 = 100;
 /// Torture a 4 x 4 cluster of real daemons; exit status 1 on a violation.
 #[derive(clap::Args)]
 pub struct Args {
-    /// How long clients work.
+    /// Duration of the run in minutes.
     #[arg(long, default_value_t = 1.0)]
     minutes: f64,
-    /// Draws faults and operations.
+    /// Random seed for faults and operations.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Clients of objects.
+    /// Number of object clients.
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=256))]
     clients: u64,
     /// Kinds of faults, separated by commas; all by default.
     #[arg(long, value_enum, value_delimiter = ',')]
     faults: Option<Vec<Kind>>,
-    /// Where the cluster lives; a folder of its own that goes afterwards by default.
+    /// Directory for the cluster. Defaults to a temporary directory.
     #[arg(long)]
     dir: Option<PathBuf>,
-    /// The daemon's binary; beside this one by default.
+    /// Daemon binary. Defaults to the one next to this program.
     #[arg(long)]
     holdfastd: Option<PathBuf>,
     /// A bug to plant, or `list`. Needs `holdfastd-sabotage` beside this binary: a copy of the daemon

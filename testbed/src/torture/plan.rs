@@ -18,7 +18,7 @@ use rand_chacha::ChaCha8Rng;
 pub enum Kind {
     /// A node is killed and started again.
     Kill,
-    /// A node is stopped in order and started again.
+    /// A node is stopped gracefully and started again.
     Stop,
     /// A node is paused.
     Pause,
@@ -28,16 +28,16 @@ pub enum Kind {
     Cut,
     /// A node is cut off from all others; clients still reach it.
     Isolate,
-    /// A node is stopped, an index of it scribbled over, and it is started again.
+    /// A node is stopped, one of its indexes is overwritten with garbage, and it is started again.
     Scribble,
     /// Every node is killed at once.
     Crash,
-    /// A node is killed while a drive of another hangs, one drive more than f. Then the drive goes on, or all
-    /// other nodes are killed, too.
+    /// A node is killed while a drive of another node hangs, so that one more drive is down than
+    /// the set tolerates. Then the drive resumes, or all other nodes are killed too.
     Dark,
-    /// Blocks of a drive's volumes rot.
+    /// Blocks of a drive's volumes are corrupted.
     Rot,
-    /// A drive's folder is emptied under its running node.
+    /// A drive's directory is emptied while its node is running.
     Wipe,
 }
 

@@ -52,34 +52,36 @@ mod tests;
 /// Measure what object entries cost a drive: insert, look up, list, restart, reindex.
 #[derive(clap::Args, Clone)]
 pub struct Args {
-    /// Object entries; several numbers, with commas between them, are measured one after the other and shown side by side.
+    /// Number of object entries. Several comma-separated values are measured in turn and shown side
+    /// by side.
     #[arg(long, default_value = "1000000", value_delimiter = ',', value_parser = clap::value_parser!(u64).range(1_000..=1_000_000_000))]
     entries: Vec<u64>,
-    /// Bytes of each object's name.
+    /// Length of each object name in bytes.
     #[arg(long, default_value_t = 22, value_parser = clap::value_parser!(u16).range(22..=1_024))]
     name_bytes: u16,
-    /// Whether there is an index beside the runs.
+    /// Index to use in addition to the sorted runs.
     #[arg(long, value_enum, default_value_t = Kept::Runs)]
     index: Kept,
-    /// Bytes of the memtable; above 32 MiB a segment of the log has as many. A drive of 15 TB has 256 MiB.
+    /// Memtable size. Above 32 MiB, log segments have the same size. A 15 TB drive uses 256 MiB.
     #[arg(long, default_value = "32MiB", value_parser = parse_size)]
     memtable: u64,
-    /// Stand for a full drive of this size, such as 15TB: entries go straight into runs, and sparse volumes get fragmented maps.
+    /// Simulate a full drive of this size, such as 15TB. Entries are written directly to sorted
+    /// runs, and sparse volumes get fragmented allocation maps.
     #[arg(long, value_parser = parse_size)]
     full: Option<u64>,
-    /// An empty or new folder for the drive; on the file system to be measured.
+    /// Empty or new directory for the drive, on the file system to be measured.
     #[arg(long)]
     dir: PathBuf,
     /// Stop inserting after this time and measure what is there by then.
     #[arg(long, default_value = "20m", value_parser = parse_duration)]
     time: Duration,
-    /// Look-ups of each kind.
+    /// Number of lookups of each kind.
     #[arg(long, default_value_t = 50_000, value_parser = clap::value_parser!(u64).range(100..=10_000_000))]
     lookups: u64,
-    /// Repairs that are recorded and worked off, all but every hundredth.
+    /// Number of repair records to create. All but every hundredth are then processed.
     #[arg(long, default_value_t = 100_000)]
     repairs: u64,
-    /// Leave the drive's files.
+    /// Keep the drive's files afterwards.
     #[arg(long)]
     keep: bool,
     /// Print JSON.
@@ -93,11 +95,12 @@ pub struct Args {
 /// What sled holds. The runs hold everything.
 #[derive(clap::ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Kept {
-    /// There is no sled at all.
+    /// Do not use sled.
     Off,
-    /// What the product does: uploads, repair records and facts in sled, object entries in the runs alone.
+    /// The production setup: uploads, repair records and drive facts in sled, object entries only
+    /// in the sorted runs.
     Runs,
-    /// Was offered once, and is answered by [`SLED_IS_GONE`].
+    /// No longer supported.
     #[value(hide = true)]
     Sled,
 }
