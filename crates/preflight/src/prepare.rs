@@ -306,7 +306,7 @@ impl PrepareRequest {
             |other: &&DiskFacts| other.name != disk.name && drive(&other.name) == drive(&disk.name);
         let other = found.disks.iter().map(|(disk, _)| disk).find(is_part)?;
         Some(format!(
-            "{} is a namespace of the same drive and could be erased too; omit --secure-erase",
+            "{} is a namespace of the same drive and erasing may wipe both; omit --secure-erase",
             other.name
         ))
     }
