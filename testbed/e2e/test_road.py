@@ -157,7 +157,7 @@ KNOWN = {
     "2. Install": [Road.install],
     "3. Prepare the drives": [Road.plan_drives, Road.prepare_drives, Road.erase],
     "4. Check the machines": [Road.preflight],
-    "5. Make keys and certificates": [Road.keys, Road.copy_keys],
+    "5. Create credentials and certificates": [Road.keys, Road.copy_keys],
     "6. Start": [Road.start, Road.ask, Road.compare, Road.first_object],
     "7. Measure": [Road.plan_runs, Road.measure, Road.measure_without_tls, Road.turn_tls_on],
     "Upgrade": [Road.upgrade],
