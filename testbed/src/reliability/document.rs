@@ -44,27 +44,31 @@ pub(super) fn document(reports: &[Json], commit: Option<&str>) -> Result<String>
     if let Some(strange) = reports.iter().find(|report| !KINDS.contains(&text(report, "kind"))) {
         bail!("a report of an unknown kind: {}", strange["kind"]);
     }
-    let mut out = String::from("# Reliability: what has been seen\n\n");
-    out += "`testbed reliability` writes this page from the reports in `docs/evidence`. Latencies are in milliseconds.\n";
+    let mut out = String::from("# Reliability test results\n\n");
+    out += "`testbed reliability` generates this page from the reports in `docs/evidence`. \
+         [testbed.md](testbed.md#reliability-report) describes the tests. A violation is any \
+         result that breaks a guarantee, such as lost or wrong data. Latencies are in \
+         milliseconds.\n";
     if let Some(commit) = commit {
         writeln!(out, "Measured at commit {commit}.")?;
     }
     section(&mut out, "Drives wiped under load", &of(reports, "rebuild", false), rebuild)?;
     let cuts = [of(reports, "powercut", false), of(reports, "powercut-cluster", false)];
     section(&mut out, "Power cuts", &cuts.concat(), |out, _| {
-        power(out, &cuts[0], "one drive", "acknowledged records looked for")?;
-        power(out, &cuts[1], "4 x 4 daemons at once", "events checked")
+        power(out, &cuts[0], "One drive", "acknowledged records checked")?;
+        power(out, &cuts[1], "4 nodes with 4 drives each, all at once", "events checked")
     })?;
-    section(&mut out, "Torture", &of(reports, "torture", false), torture)?;
-    section(&mut out, "Rotten blocks", &of(reports, "rot", false), rot)?;
+    section(&mut out, "Torture test", &of(reports, "torture", false), torture)?;
+    section(&mut out, "Corrupt blocks", &of(reports, "rot", false), rot)?;
     let hung = of(reports, "hang", false);
-    section(&mut out, "A drive that hangs, a node that is paused", &hung, hang)?;
+    section(&mut out, "A hung drive and a paused node", &hung, hang)?;
     for report in reports.iter().filter(|report| report["skipped"].is_string()) {
         writeln!(out, "\nSkipped: {}: {}", text(report, "kind"), text(report, "skipped"))?;
     }
     out += "\n## Planted bugs\n\n";
-    out += "A bug that is not caught says that the test is too weak.\n\n";
-    out += "| test | bug | caught | by seed | after |\n|---|---|---|---|---|\n";
+    out += "Each of these bugs is enabled on purpose to show that the test can fail. A bug that \
+         is not caught means that the test is too weak.\n\n";
+    out += "| Test | Bug | Caught | Seed | Seeds tried | After |\n|---|---|---|---|---|---|\n";
     for kind in KINDS {
         for report in of(reports, kind, true) {
             control(&mut out, kind, report)?;
@@ -82,7 +86,7 @@ fn section(
 ) -> Result<()> {
     writeln!(out, "\n## {title}\n")?;
     if reports.is_empty() {
-        *out += "No run.\n";
+        *out += "This test was not run.\n";
         return Ok(());
     }
     tell(out, reports)?;
@@ -116,7 +120,7 @@ fn section(
 
 fn felt_header(out: &mut String, what: &str) {
     *out += &format!(
-        "| {what} | requests | failed | read p50 | read p99 | write p50 | write p99 | longest |\n"
+        "| {what} | Requests | Failed | Read p50 | Read p99 | Write p50 | Write p99 | Slowest |\n"
     );
     *out += "|---|---|---|---|---|---|---|---|\n";
 }
@@ -145,13 +149,14 @@ fn rebuild(out: &mut String, reports: &[&Json]) -> Result<()> {
     for report in reports {
         writeln!(
             out,
-            "{} objects, {:.0} MiB, {} requests a second meanwhile. Drives are wiped one after the other, the last two at once; all are of \
-             one set.\n",
+            "The cluster stored {} objects ({:.0} MiB) and served {} requests per second. Drives \
+             of one erasure set were wiped one after another, the last two at the same time.\n",
             number(report, "objects"),
             mib(number(report, "object_bytes")),
             number(report, "rate"),
         )?;
-        *out += "| drive | counts again after | rebuild | brought | MiB a second | proof: versions | whole | short |\n";
+        *out += "| Drive | Back in service after | Rebuild time | Data rebuilt | MiB/s | \
+             Versions verified | At full width | Lacking a shard |\n";
         *out += "|---|---|---|---|---|---|---|---|\n";
         for (place, one) in (1..).zip(report["rebuilds"].as_array().into_iter().flatten()) {
             writeln!(
@@ -166,15 +171,17 @@ fn rebuild(out: &mut String, reports: &[&Json]) -> Result<()> {
                 number(one, "short"),
             )?;
         }
-        *out += "\n`short` counts what lacked shards on other drives at that moment: those being written, or wiped.\n\n";
-        felt_header(out, "clients");
-        felt(out, "before", &report["before"])?;
-        felt(out, "while drives were wiped and rebuilt", &report["during"])?;
-        felt(out, "after", &report["after"])?;
+        *out += "\nThe last column counts versions that lacked a shard on another drive when the \
+             rebuild ended, because they were being written or that drive was wiped too.\n\n";
+        felt_header(out, "Client requests");
+        felt(out, "Before", &report["before"])?;
+        felt(out, "While drives were wiped and rebuilt", &report["during"])?;
+        felt(out, "After", &report["after"])?;
         writeln!(
             out,
-            "\nAfterwards a scrub of all drives read {} shards, {:.0} MiB, and found {} rotten; {} reads, every object from every node, were \
-             compared byte by byte. **{} violations.**",
+            "\nAfterwards, a scrub of all drives read {} shards ({:.0} MiB) and found {} \
+             corrupt. Every object was then read from every node and compared byte by byte ({} \
+             reads). **{} violations.**",
             number(&report["scrub"], "shards"),
             mib(number(&report["scrub"], "bytes")),
             number(&report["scrub"], "found"),
@@ -190,8 +197,9 @@ fn rot(out: &mut String, reports: &[&Json]) -> Result<()> {
         let damage = &report["damage"];
         writeln!(
             out,
-            "- {} blocks of live shards changed in {} rounds, one drive of each node a round: {} flipped, {} zeroed, {} swapped; {} of them in \
-             logs. They were of {} shards.",
+            "- Damage: {} blocks of live shards were corrupted in {} rounds, on one drive of \
+             each node per round: {} flipped, {} zeroed, {} swapped. Of these, {} were in logs. \
+             The blocks belonged to {} shards.",
             number(report, "blocks"),
             number(report, "rounds"),
             number(damage, "flipped"),
@@ -203,8 +211,9 @@ fn rot(out: &mut String, reports: &[&Json]) -> Result<()> {
         let last = &report["last_pass"];
         writeln!(
             out,
-            "- Detected: {} shards were found rotten while passes of the scrub were under way, by readers and by the scrub. The last pass of \
-             all {} drives, each with a complete ledger, read {} shards, {:.0} MiB, and found {} rotten.",
+            "- Detection: readers and the scrub found {} corrupt shards during the scrub passes. \
+             The last pass was complete on all {} drives, read {} shards ({:.0} MiB) and found \
+             {} corrupt.",
             number(report, "found"),
             number(last, "drives"),
             number(last, "shards"),
@@ -213,13 +222,15 @@ fn rot(out: &mut String, reports: &[&Json]) -> Result<()> {
         )?;
         writeln!(
             out,
-            "- Served: {} reads of whole objects from all nodes while they were rotten, {} failed, every byte compared.",
+            "- Reads: while the shards were corrupt, {} reads of whole objects were sent to all \
+             nodes, and {} failed. Every byte was compared.",
             number(report, "reads"),
             number(report, "failed"),
         )?;
         writeln!(
             out,
-            "- Healed: full width {:.1} s after a pass at most; then {} reads, every object from every node. **{} violations.**",
+            "- Healing: all objects were back at full width at most {:.1} s after a pass. Every \
+             object was then read from every node ({} reads). **{} violations.**",
             float(report, "full_width_seconds"),
             number(report, "reads_after"),
             violations(report),
@@ -232,35 +243,38 @@ fn hang(out: &mut String, reports: &[&Json]) -> Result<()> {
     for report in reports {
         writeln!(
             out,
-            "{} requests a second, an open loop; nothing is retried. \"At first\" is the first 5 s of the fault.\n",
+            "Clients sent {} requests per second in an open loop, without retries. The onset is \
+             the first 5 s of the fault.\n",
             number(report, "rate"),
         )?;
-        felt_header(out, "fault, when");
+        felt_header(out, "Fault and phase");
         let faults = report["faults"].as_array();
         for fault in faults.into_iter().flatten() {
             let what = text(fault, "fault");
             felt(out, &format!("{what}: before"), &fault["before"])?;
-            felt(out, &format!("{what}: at first"), &fault["at_detection"])?;
-            felt(out, &format!("{what}: after"), &fault["after"])?;
-            felt(out, &format!("{what}: mended"), &fault["mended"])?;
+            felt(out, &format!("{what}: onset"), &fault["at_detection"])?;
+            felt(out, &format!("{what}: ongoing"), &fault["after"])?;
+            felt(out, &format!("{what}: recovered"), &fault["mended"])?;
         }
         *out += "\n";
         for fault in faults.into_iter().flatten() {
             let noticed = match fault["noticed_seconds"].as_f64() {
-                Some(seconds) => format!("shown by the cluster after {seconds:.1} s"),
-                None => "not shown by the cluster".to_owned(),
+                Some(seconds) => format!("reported the fault after {seconds:.1} s"),
+                None => "did not report the fault".to_owned(),
             };
             let held = fault["within_bound"] == true;
             let held = if held { "within" } else { "**not within**" };
             let what = text(fault, "fault");
             writeln!(
                 out,
-                "- {what}: {noticed}; p99 after detection is {held} twice the healthy value."
+                "- With {what}, the cluster {noticed}. After detection, p99 latency was {held} \
+                 twice the healthy value."
             )?;
         }
         writeln!(
             out,
-            "\nThen {} reads, every object from every node, were compared byte by byte. **{} violations.**",
+            "\nEvery object was then read from every node and compared byte by byte ({} reads). \
+             **{} violations.**",
             number(report, "reads_after"),
             violations(report),
         )?;
@@ -269,8 +283,14 @@ fn hang(out: &mut String, reports: &[&Json]) -> Result<()> {
 }
 
 fn torture(out: &mut String, reports: &[&Json]) -> Result<()> {
-    *out += "| seed | minutes | operations | checked | refused | unknown | keys | buckets | faults | scrubbed at the end | rotten | full width after | violations |\n";
-    *out += "|---|---|---|---|---|---|---|---|---|---|---|---|---|\n";
+    *out += "An operation is *checked* if its response gave a definite result, *refused* if it \
+         got a 503 with a reason, and *unknown* otherwise. Refused and unknown operations \
+         are allowed to take effect later. The shard counts come from a scrub at the end of \
+         each run.\n\n";
+    *out += "| Seed | Minutes | Operations | Checked | Refused | Unknown | Unknown share | Keys \
+         | Buckets | Faults | Shards scrubbed | Corrupt shards | Full width after | \
+         Violations |\n";
+    *out += "|---|---|---|---|---|---|---|---|---|---|---|---|---|---|\n";
     let (mut minutes, mut operations, mut checked, mut unknown, mut bad) = (0.0, 0, 0, 0, 0);
     let mut sorted = reports.to_vec();
     sorted.sort_by_key(|report| number(report, "seed"));
@@ -280,7 +300,8 @@ fn torture(out: &mut String, reports: &[&Json]) -> Result<()> {
         let faults: u64 = faults.map_or(0, |faults| faults.values().filter_map(Json::as_u64).sum());
         writeln!(
             out,
-            "| {} | {spent:.1} | {} | {} | {} | {} ({:.2} %) | {} | {} | {faults} | {} shards | {} | {:.1} s | {} |",
+            "| {} | {spent:.1} | {} | {} | {} | {} | {:.2} % | {} | {} | {faults} | {} | {} | \
+             {:.1} s | {} |",
             number(report, "seed"),
             number(report, "operations"),
             number(report, "checked"),
@@ -303,8 +324,8 @@ fn torture(out: &mut String, reports: &[&Json]) -> Result<()> {
     let percent = 100.0 * unknown as f64 / operations.max(1) as f64;
     writeln!(
         out,
-        "\nTogether {minutes:.1} minutes, {operations} operations, {checked} checked, {unknown} unknown \
-         ({percent:.2} %), **{bad} violations**."
+        "\nIn total: {minutes:.1} minutes, {operations} operations, {checked} checked, {unknown} \
+         unknown ({percent:.2} %), **{bad} violations**."
     )?;
     Ok(())
 }
@@ -320,15 +341,15 @@ fn power(out: &mut String, reports: &[&Json], what: &str, unit: &str) -> Result<
 fn control(out: &mut String, kind: &str, report: &Json) -> Result<()> {
     let caught = if violations(report) > 0 { "yes" } else { "**no**" };
     let after = match kind {
-        "torture" => format!("{:.1} minutes of clients", float(report, "minutes")),
+        "torture" => format!("{:.1} minutes of load", float(report, "minutes")),
         _ => format!("{} cuts", number(report, "runs")),
     };
     let tries = match number(report, "tries") {
         0 => String::new(),
-        tries => format!(" (the {tries}. tried)"),
+        tries => tries.to_string(),
     };
     let (bug, seed) = (text(report, "sabotage"), number(report, "seed"));
-    writeln!(out, "| {kind} | {bug} | {caught} | {seed}{tries} | {after} |")?;
+    writeln!(out, "| {kind} | {bug} | {caught} | {seed} | {tries} | {after} |")?;
     Ok(())
 }
 
@@ -358,18 +379,19 @@ mod tests {
         ];
         let made = document(&reports, Some("abc")).expect("known kinds");
         for line in [
-            "| 4 | 2.0 | 1000 | 990 | 0 | 5 (0.50 %) | 0 | 0 | 3 | 77 shards | 3 | 0.0 s | 0 |",
-            "Together 2.0 minutes, 1000 operations, 990 checked, 5 unknown (0.50 %), **0 violations**.",
-            "- one drive: 20 cuts, 400 acknowledged records looked for, **1 violations**.",
+            "| 4 | 2.0 | 1000 | 990 | 0 | 5 | 0.50 % | 0 | 0 | 3 | 77 | 3 | 0.0 s | 0 |",
+            "In total: 2.0 minutes, 1000 operations, 990 checked, 5 unknown (0.50 %), **0 \
+             violations**.",
+            "- One drive: 20 cuts, 400 acknowledged records checked, **1 violations**.",
             "**1 violations**, the first: lost",
             "Skipped: powercut-cluster: it needs root",
-            "| torture | ack-early | **no** | 5 (the 3. tried) | 2.0 minutes of clients |",
+            "| torture | ack-early | **no** | 5 | 3 | 2.0 minutes of load |",
             "at commit abc",
             "at commit c0ffee (release build, 2 x EPYC)",
             "40 flipped, 30 zeroed, 20 swapped",
             "| one drive hung: before | 7 | 0 | 0.0 | 4.2 |",
-            "not shown by the cluster; p99 after detection is **not within** twice",
-            "## Drives wiped under load\n\nNo run.",
+            "did not report the fault. After detection, p99 latency was **not within** twice",
+            "## Drives wiped under load\n\nThis test was not run.",
         ] {
             assert!(made.contains(line), "{line}\n{made}");
         }
