@@ -3,8 +3,9 @@
 
 use std::collections::HashMap;
 
+use base64::{Engine as _, engine::general_purpose::STANDARD};
 use holdfast_register::Candidate;
-use holdfast_types::{EntryKind, codec::CodecError};
+use holdfast_types::{EntryKind, codec::CodecError, limits::METADATA_BYTES_MAX};
 use prost::Message;
 
 use crate::error::StoreError;
@@ -72,6 +73,25 @@ pub struct ObjectMeta {
     /// Parts of a multipart object, by number; empty for a single PUT.
     #[prost(message, repeated, tag = "7")]
     pub parts: Vec<PartMeta>,
+    // Number 8 belongs to `PackedChecksums`.
+}
+
+/// The checksums of an object's parts in binary. They follow the [`ObjectMeta`] in its stored form
+/// when it would otherwise be too large, as it is with 10,000 SHA-512 checksums in Base64. The
+/// parts then have no ETags, which no request reads after the upload is complete.
+#[derive(Clone, PartialEq, Eq, Message)]
+struct PackedChecksums {
+    /// One for each part; without an algorithm for a part that has no checksum.
+    #[prost(message, repeated, tag = "8")]
+    parts: Vec<PackedChecksum>,
+}
+
+#[derive(Clone, PartialEq, Eq, Message)]
+struct PackedChecksum {
+    #[prost(string, tag = "1")]
+    algorithm: String,
+    #[prost(bytes = "vec", tag = "2")]
+    value: Vec<u8>,
 }
 
 /// What a list shows of an object: an [`ObjectMeta`] read without what it does not show.
@@ -121,7 +141,18 @@ impl ObjectMeta {
     /// The stored form.
     #[must_use]
     pub fn to_bytes(&self) -> bytes::Bytes {
-        self.encode_to_vec().into()
+        let plain = self.encode_to_vec();
+        if plain.len() <= METADATA_BYTES_MAX {
+            return plain.into();
+        }
+        let mut meta = self.clone();
+        let pack = |part: &mut PartMeta| {
+            part.etag.clear();
+            let Checksum { algorithm, value, .. } = part.checksum.take().unwrap_or_default();
+            PackedChecksum { algorithm, value: STANDARD.decode(value).unwrap_or_default() }
+        };
+        let packed = PackedChecksums { parts: meta.parts.iter_mut().map(pack).collect() };
+        [meta.encode_to_vec(), packed.encode_to_vec()].concat().into()
     }
 
     /// Reads the stored form.
@@ -129,6 +160,55 @@ impl ObjectMeta {
     /// # Errors
     /// [`CodecError::Unknown`] when the bytes are no such message.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, CodecError> {
-        Self::decode(bytes).map_err(|_| CodecError::Unknown("object metadata"))
+        let damaged = |_| CodecError::Unknown("object metadata");
+        let mut meta = Self::decode(bytes).map_err(damaged)?;
+        if meta.parts.first().is_some_and(|part| part.etag.is_empty()) {
+            let packed = PackedChecksums::decode(bytes).map_err(damaged)?;
+            for (part, sum) in meta.parts.iter_mut().zip(packed.parts) {
+                part.checksum = (!sum.algorithm.is_empty()).then(|| Checksum {
+                    algorithm: sum.algorithm,
+                    value: STANDARD.encode(sum.value),
+                    composite: false,
+                });
+            }
+        }
+        Ok(meta)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_types::limits::{PART_BYTES_MAX, PARTS_MAX};
+
+    use super::*;
+    use crate::checksum::{Algorithm, Digester};
+
+    /// Some 7,200 parts with SHA-512 checksums once exceeded what a drive accepts.
+    #[test]
+    fn ten_thousand_parts_fit_with_every_checksum() {
+        for algorithm in Algorithm::ALL {
+            let part = |number: u32| {
+                let mut digester = Digester::new(Some(algorithm));
+                digester.update(&number.to_be_bytes());
+                let digest = digester.finish();
+                let size = PART_BYTES_MAX;
+                PartMeta { number, size, etag: digest.etag, checksum: digest.checksum }
+            };
+            let meta = ObjectMeta {
+                headers: [("x-amz-tagging".to_owned(), "t".repeat(64 << 10))].into(),
+                parts: (1..=PARTS_MAX as u32).map(part).collect(),
+                ..ObjectMeta::default()
+            };
+            let stored = meta.to_bytes();
+            assert!(stored.len() <= METADATA_BYTES_MAX, "{algorithm:?}: {}", stored.len());
+            let visible = |meta: &ObjectMeta| -> Vec<_> {
+                meta.parts.iter().map(|p| (p.number, p.size, p.checksum.clone())).collect()
+            };
+            let read = ObjectMeta::from_bytes(&stored).unwrap();
+            assert!(visible(&read) == visible(&meta), "{algorithm:?}");
+            // A change of tags stores the record again.
+            let again = ObjectMeta::from_bytes(&read.to_bytes()).unwrap();
+            assert!(visible(&again) == visible(&meta), "{algorithm:?}");
+        }
     }
 }

@@ -1,7 +1,7 @@
 //! What finished uploads leave behind: registers of parts, and kept answers past their time. [`UploadSweep`] decides
 //! what may go.
 
-use std::{future::ready, ops::ControlFlow, sync::Arc, time::Duration};
+use std::{future::ready, mem, ops::ControlFlow, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::stream::{self, StreamExt};
@@ -9,13 +9,19 @@ use holdfast_register::upload::{
     SweepCommand, SweepReply, UploadSweep, UploadTransition,
     sweep::{Swept, is_everywhere},
 };
-use holdfast_types::{BucketPhase, BucketStamp, Keyspace, NodeIndex, OperationId, VersionId};
+use holdfast_types::{
+    BucketPhase, BucketStamp, Keyspace, NodeIndex, OperationId, RegisterKey, VersionId,
+};
 
 use crate::{
     bucket::record::BucketRecord,
     drives::cork,
     error::{StoreError, damaged},
-    set::{Set, draft::Draft, scan::OpenOnes},
+    set::{
+        Set,
+        draft::Draft,
+        scan::{OpenOnes, prefix_end},
+    },
     task,
 };
 
@@ -28,9 +34,13 @@ use super::{
 /// Parts asked after or freed at once.
 const PARTS_AT_ONCE: usize = 64;
 
-/// When a finished upload is looked at again, seconds after its completion; what is left then is found
-/// by [`Uploads::clean_up`].
-const LOOKS_SECONDS: [u64; 5] = [1, 5, 30, 120, 600];
+/// The pauses between attempts to free the parts of a completed upload. Whatever is left after the
+/// last attempt is found by [`Uploads::clean_up`].
+const RETRY_SECONDS: [u64; 8] = [1, 4, 10, 20, 40, 80, 160, 320];
+
+/// How long after its start a node sweeps for the first time, and retries a sweep that failed. A
+/// node that is restarted every hour must sweep, too.
+const FIRST_SWEEP_AFTER: Duration = Duration::from_secs(10);
 
 /// How often some node of the cluster sweeps.
 const SWEEP_EVERY: Duration = Duration::from_secs(3600);
@@ -43,15 +53,37 @@ impl UploadParts<'_> {
     pub(super) fn clean_up_soon(self) {
         let (set, at) = (self.set.clone(), self.at.clone());
         task::detach(async move {
-            for seconds in LOOKS_SECONDS {
+            let parts = UploadParts { set: &set, at: &at };
+            for (attempt, seconds) in RETRY_SECONDS.into_iter().enumerate() {
                 tokio::time::sleep(Duration::from_secs(seconds)).await;
-                match (UploadParts { set: &set, at: &at }).clean_up().await {
+                let mut outcome = parts.clean_up().await;
+                if attempt == 0 && outcome == Ok(false) {
+                    outcome = parts.clean_up_overwritten().await.map(|()| false);
+                }
+                match outcome {
                     Ok(true) => return,
                     Ok(false) => {}
                     Err(error) => tracing::debug!(upload = %at.upload, %error, "sweep"),
                 }
             }
         });
+    }
+
+    /// Frees the parts of other uploads to the same key. While a drive is offline every upload
+    /// keeps its parts, and those of the object that this one replaced are no longer needed.
+    async fn clean_up_overwritten(self) -> Result<(), StoreError> {
+        let Self { set, at } = self;
+        let name = |upload| RegisterKey::upload_name(&at.key, OperationId(upload));
+        let end = prefix_end(&name(u128::MAX)).map(Bytes::from);
+        let mut walk = UploadWalk::new(set, at.stamp, Keyspace::Part, name(0), end);
+        let mut outcome = Ok(());
+        while let Some(uploads) = walk.next_page().await? {
+            for other in uploads.iter().filter(|other| other.upload != at.upload) {
+                let swept = UploadParts { set, at: other }.clean_up().await;
+                outcome = outcome.and(swept.map(drop));
+            }
+        }
+        outcome
     }
 
     /// Frees the parts of an upload that is completed or gone, those that may go now. Whether nothing
@@ -71,7 +103,7 @@ impl UploadParts<'_> {
                         UploadState::of(found.as_ref()).map_err(|e| damaged(&register, &e))?;
                     SweepReply::Phase(state.map(|state| state.status.phase()))
                 }
-                SweepCommand::List => SweepReply::Numbers(self.numbers().await?),
+                SweepCommand::List => SweepReply::Parts(self.remaining().await?),
                 SweepCommand::AskObject => {
                     SweepReply::Object(set.judged_by_all(at.stamp, &at.object()).await?)
                 }
@@ -92,7 +124,7 @@ impl UploadParts<'_> {
             Swept::Clean => Ok(true),
             Swept::Kept => Ok(false),
             Swept::Undecided => {
-                let message = "cannot free the parts: the object is being written".to_owned();
+                let message = "free parts: the object is being written".to_owned();
                 Err(StoreError::Unknown { message })
             }
             Swept::Unheard { have, need } => Err(set.drives.below_quorum(need, have, &[])),
@@ -132,72 +164,128 @@ impl UploadParts<'_> {
     }
 }
 
+/// The uploads that have registers in a range of one keyspace, page by page.
+struct UploadWalk<'a> {
+    set: &'a Set,
+    stamp: BucketStamp,
+    space: Keyspace,
+    start: Option<Bytes>,
+    end: Option<Bytes>,
+    last: Option<OperationId>,
+}
+
+impl<'a> UploadWalk<'a> {
+    const fn new(
+        set: &'a Set,
+        stamp: BucketStamp,
+        space: Keyspace,
+        start: Bytes,
+        end: Option<Bytes>,
+    ) -> Self {
+        Self { set, stamp, space, start: Some(start), end, last: None }
+    }
+
+    async fn next_page(&mut self) -> Result<Option<Vec<UploadAt>>, StoreError> {
+        let Some(start) = self.start.clone() else { return Ok(None) };
+        let page = loop {
+            let names = (start.clone(), self.end.clone());
+            let open = OpenOnes::Leave;
+            match self.set.scan_with(self.stamp, self.space, names, SWEEP_NAMES, open).await {
+                // The bucket's settings changed: the walk continues where it was.
+                Err(StoreError::BucketChanged { current })
+                    if current.phase == BucketPhase::Live && current.epoch > self.stamp.epoch =>
+                {
+                    self.stamp = current;
+                }
+                page => break page?,
+            }
+        };
+        let mut uploads = Vec::new();
+        for (register, _) in page.entries {
+            let (key, upload, _) = register.upload_parts().map_err(|e| damaged(&register, &e))?;
+            if self.last.replace(upload) != Some(upload) {
+                uploads.push(UploadAt::new(self.stamp, &key, upload));
+            }
+        }
+        self.start = page.next;
+        Ok(Some(uploads))
+    }
+}
+
 impl Uploads {
-    /// Cleans up after uploads, every node in its turn: each begins at another time, and once an hour is enough for all.
+    /// Starts the periodic sweep: once soon after the node starts, then every node in its turn, so
+    /// that the cluster sweeps once an hour.
     pub(crate) fn start(self: &Arc<Self>, node: NodeIndex) {
         let nodes = self.sets.seams.nodes.len().max(1) as u32;
+        let turn = u32::from(node.0) + 1;
         let uploads = Arc::downgrade(self);
         task::detach(async move {
-            tokio::time::sleep(SWEEP_EVERY * (u32::from(node.0) + 1)).await;
+            let mut pause = FIRST_SWEEP_AFTER * turn;
+            let mut retry = FIRST_SWEEP_AFTER;
+            let mut next_turn = SWEEP_EVERY * turn;
             loop {
+                tokio::time::sleep(pause).await;
                 let Some(uploads) = uploads.upgrade() else { return };
-                if let Err(error) = uploads.clean_up().await {
-                    tracing::info!(%error, "cleanup of finished uploads is deferred");
-                }
-                drop(uploads);
-                tokio::time::sleep(SWEEP_EVERY * nodes).await;
+                pause = match uploads.clean_up().await {
+                    Ok(()) => {
+                        retry = FIRST_SWEEP_AFTER;
+                        mem::replace(&mut next_turn, SWEEP_EVERY * nodes)
+                    }
+                    Err(error) => {
+                        tracing::debug!(%error, "some finished uploads were not cleaned up yet");
+                        retry = (retry * 4).min(SWEEP_EVERY * nodes);
+                        retry
+                    }
+                };
             }
         });
     }
 
-    /// Frees what finished and aborted uploads of all buckets left behind, and forgets kept answers
-    /// past their time.
+    /// Frees what finished and aborted uploads of all buckets left behind, and forgets stored
+    /// responses that have expired. An upload, bucket or set that fails does not stop the others.
     ///
     /// # Errors
-    /// [`StoreError`] when a set cannot answer.
+    /// The first [`StoreError`] that was met.
     pub(crate) async fn clean_up(&self) -> Result<(), StoreError> {
+        let mut outcome = Ok(());
         let mut start = Some(Bytes::new());
         while let Some(from) = start {
             let (scope, space) = (BucketStamp::REGISTRY, Keyspace::Bucket);
             let page = self.sets.first().scan(scope, space, from, None, SWEEP_NAMES).await?;
             for (key, candidate) in page.entries {
-                let record = BucketRecord::of(Some(&candidate)).map_err(|e| damaged(&key, &e))?;
-                let live = record.filter(|record| record.phase() == BucketPhase::Live);
-                if let Some(record) = live {
-                    match self.clean_up_bucket(record.stamp()).await {
-                        // It has other settings since the page was read: the next sweep finds it.
-                        Err(StoreError::BucketChanged { .. }) => {}
-                        swept => swept?,
+                let swept = match BucketRecord::of(Some(&candidate)) {
+                    Ok(Some(record)) if record.phase() == BucketPhase::Live => {
+                        self.clean_up_bucket(record.stamp()).await
                     }
-                }
+                    Ok(_) => Ok(()),
+                    Err(error) => Err(damaged(&key, &error)),
+                };
+                outcome = outcome.and(swept);
             }
             start = page.next;
         }
-        Ok(())
+        outcome
     }
 
     async fn clean_up_bucket(&self, stamp: BucketStamp) -> Result<(), StoreError> {
+        let mut outcome = Ok(());
         for set in self.sets.all() {
             for space in [Keyspace::Part, Keyspace::Upload] {
-                let mut start = Some(Bytes::new());
-                let mut last = None;
-                while let Some(from) = start {
-                    let names = (from, None);
-                    let page =
-                        set.scan_with(stamp, space, names, SWEEP_NAMES, OpenOnes::Leave).await?;
-                    for (register, _) in page.entries {
-                        let split = register.upload_parts().map_err(|e| damaged(&register, &e))?;
-                        let at = UploadAt::new(stamp, &split.0, split.1);
-                        if last != Some(at.upload) {
-                            last = Some(at.upload);
-                            self.clean_up_one(set, &at, space).await?;
-                        }
-                    }
-                    start = page.next;
-                }
+                let walk = UploadWalk::new(set, stamp, space, Bytes::new(), None);
+                outcome = outcome.and(self.clean_up_range(walk).await);
             }
         }
-        Ok(())
+        outcome
+    }
+
+    async fn clean_up_range(&self, mut walk: UploadWalk<'_>) -> Result<(), StoreError> {
+        let mut outcome = Ok(());
+        while let Some(uploads) = walk.next_page().await? {
+            for at in uploads {
+                outcome = outcome.and(self.clean_up_one(walk.set, &at, walk.space).await);
+            }
+        }
+        outcome
     }
 
     async fn clean_up_one(

@@ -154,7 +154,7 @@ impl Uploads {
                     self.sets.of(&object).seal(at.stamp, &object, VersionId::NULL).await?;
                 let written = written_by(current, operation);
                 let meta = ObjectMeta::of(written.as_ref())?;
-                Ok(UploadReply::Sealed(meta))
+                Ok(UploadReply::Sealed(meta.map(without_parts)))
             }
             (UploadCommand::Wait, _) => {
                 tokio::time::sleep(OUTCOME_POLL).await;
@@ -236,7 +236,7 @@ impl Uploads {
         let left = Duration::from_micros(until_micros.saturating_sub(self.sets.now_micros()));
         let writing = self.write_completed(at, complete, operation);
         match tokio::time::timeout(left, writing).await {
-            Ok(Ok(made)) => UploadReply::ObjectWritten(made.meta),
+            Ok(Ok(made)) => UploadReply::ObjectWritten(without_parts(made.meta)),
             Ok(Err(error @ StoreError::BucketChanged { .. })) => UploadReply::Outdated(error),
             Ok(Err(error)) if wrote_nothing(&error) => UploadReply::Rejected(error),
             Ok(Err(StoreError::UploadNotOpen)) => UploadReply::NotOpen,
@@ -296,6 +296,12 @@ impl Uploads {
         set.update(at.stamp, object.clone(), VersionId::NULL, decide).await?;
         Ok(made)
     }
+}
+
+/// The response to a completion, which the upload's register keeps for a day. It does not list the
+/// parts, which could make that register too large.
+fn without_parts(meta: ObjectMeta) -> ObjectMeta {
+    ObjectMeta { parts: Vec::new(), ..meta }
 }
 
 /// Whether an error says that the object was not written, and never will be by this operation: what the

@@ -1,7 +1,7 @@
 //! The registers of one upload: they lie in the set of its object, so that drives can hold each against the others.
 
 use bytes::Bytes;
-use holdfast_register::Candidate;
+use holdfast_register::{Candidate, upload::RemainingPart};
 use holdfast_types::{
     BucketStamp, EntryKind, Keyspace, OperationId, RegisterKey, codec::CodecError, limits,
 };
@@ -77,6 +77,12 @@ impl UploadParts<'_> {
     pub(crate) async fn numbers(&self) -> Result<Vec<u16>, StoreError> {
         let left = self.registers(0, limits::PARTS_MAX, &OpenOnes::Leave).await?;
         left.iter().map(|(register, _)| number_of(register)).collect()
+    }
+
+    /// The same parts, each with the operation that wrote it.
+    pub(super) async fn remaining(&self) -> Result<Vec<RemainingPart>, StoreError> {
+        let left = self.registers(0, limits::PARTS_MAX, &OpenOnes::Leave).await?;
+        left.iter().map(|(key, head)| Ok(RemainingPart::new(number_of(key)?, head))).collect()
     }
 
     async fn registers(

@@ -11,6 +11,7 @@ mod frozen_parts;
 mod hangs;
 mod list;
 mod multipart;
+mod overwritten_uploads;
 mod sets;
 mod settings;
 

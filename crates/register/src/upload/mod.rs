@@ -19,4 +19,4 @@ pub mod sweep;
 pub use change::{UploadChange, UploadCommand, UploadOutcome, UploadReply};
 pub use parts::{Frozen, Misnamed, choose, distinct, written_by};
 pub use status::{UploadPhase, UploadRuling, UploadStatus, UploadTransition};
-pub use sweep::{SweepCommand, SweepReply, UploadSweep};
+pub use sweep::{RemainingPart, SweepCommand, SweepReply, UploadSweep};

@@ -11,13 +11,13 @@
 //! the object's entry and its shard of the part. Until then the part's register is what keeps the bytes
 //! on drives that have not heard of the object, and what the healer restores missing shards by.
 
-use std::ops::ControlFlow;
+use std::{collections::BTreeMap, ops::ControlFlow};
 
-use holdfast_types::{OperationId, PartRef};
+use holdfast_types::OperationId;
 
 use super::UploadPhase;
 use crate::{
-    judge::{Judgement, Verdict},
+    judge::{Candidate, Judgement, Verdict},
     state::HolderMask,
 };
 
@@ -26,7 +26,7 @@ use crate::{
 pub enum SweepCommand {
     /// Read the upload's register: [`SweepReply::Phase`].
     Read,
-    /// List the numbers of all parts of which anything is left, resolved or not: [`SweepReply::Numbers`].
+    /// List all parts of which anything is left, resolved or not: [`SweepReply::Parts`].
     List,
     /// Ask all drives what they hold of the object's key: [`SweepReply::Object`].
     AskObject,
@@ -41,12 +41,32 @@ pub enum SweepCommand {
 pub enum SweepReply {
     /// Where the upload is in its life; `None` when it is gone.
     Phase(Option<UploadPhase>),
+    /// The parts that are left.
+    Parts(Vec<RemainingPart>),
     /// Numbers of parts.
     Numbers(Vec<u16>),
     /// What all drives say.
     Object(Judgement),
     /// What could go is gone. What failed is found by the next sweep.
     Freed,
+}
+
+/// A part of a finished upload whose register still exists.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
+pub struct RemainingPart {
+    number: u16,
+    /// The operation that wrote the part. `None` while the register is unresolved: the remains of
+    /// a failed write may then hide the part that the object uses.
+    operation: Option<OperationId>,
+}
+
+impl RemainingPart {
+    /// The part with this number, whose register is headed by `head`.
+    #[must_use]
+    pub fn new(number: u16, head: &Candidate) -> Self {
+        let operation = (head.verdict == Verdict::Settled).then_some(head.entry.operation);
+        Self { number, operation }
+    }
 }
 
 /// How a sweep ends.
@@ -79,7 +99,7 @@ pub struct UploadSweep {
 enum SweepAwaited {
     Reading,
     Listing,
-    Asking { held: Vec<u16> },
+    Asking { held: Vec<RemainingPart> },
     Checking { free: Vec<u16>, named: Vec<(u16, OperationId)> },
     Freeing { free: Vec<u16>, is_clean: bool },
 }
@@ -113,7 +133,7 @@ impl UploadSweep {
             (SweepAwaited::Reading, SweepReply::Phase(Some(_))) => {
                 return ControlFlow::Break(Swept::Kept);
             }
-            (SweepAwaited::Listing, SweepReply::Numbers(held)) => SweepAwaited::Asking { held },
+            (SweepAwaited::Listing, SweepReply::Parts(held)) => SweepAwaited::Asking { held },
             (SweepAwaited::Asking { held }, SweepReply::Object(judgement)) => {
                 match on_object(drives, held, judgement) {
                     Ok(state) => state,
@@ -134,9 +154,13 @@ impl UploadSweep {
     }
 }
 
-/// Tells the parts that the object names from the others. By number: the remains of another operation may head the
-/// register of the part that is named, and a tombstone over them would take that along.
-fn on_object(drives: u8, held: Vec<u16>, judgement: Judgement) -> Result<SweepAwaited, Swept> {
+/// Separates the parts that the object may use from those that can be freed. An object from a later
+/// upload has the same part numbers, so a settled part is compared by its operation, too.
+fn on_object(
+    drives: u8,
+    held: Vec<RemainingPart>,
+    judgement: Judgement,
+) -> Result<SweepAwaited, Swept> {
     let (parts, everywhere) = match judgement {
         Judgement::Absent => (Vec::new(), true),
         // What an open write would replace may still be the object.
@@ -144,12 +168,18 @@ fn on_object(drives: u8, held: Vec<u16>, judgement: Judgement) -> Result<SweepAw
         Judgement::Found(found) => (found.entry.parts, found.holders == HolderMask::full(drives)),
         Judgement::Unknown { have, need } => return Err(Swept::Unheard { have, need }),
     };
-    let name = |number: &u16| {
-        let named = parts.iter().find(|part: &&PartRef| part.number == *number);
-        named.map(|part| (*number, part.operation))
-    };
-    let named: Vec<_> = held.iter().filter_map(name).collect();
-    let free = held.iter().copied().filter(|number| name(number).is_none()).collect();
+    let used: BTreeMap<u16, OperationId> =
+        parts.iter().map(|part| (part.number, part.operation)).collect();
+    let mut named = Vec::new();
+    let mut free = Vec::new();
+    for part in held {
+        match used.get(&part.number) {
+            Some(&operation) if part.operation.is_none_or(|own| own == operation) => {
+                named.push((part.number, operation));
+            }
+            _ => free.push(part.number),
+        }
+    }
     Ok(match everywhere || named.is_empty() {
         true => SweepAwaited::Checking { free, named },
         false => SweepAwaited::Freeing { free, is_clean: false },

@@ -15,7 +15,7 @@ use holdfast_register::{
     upload::{
         Frozen, SweepCommand, SweepReply, UploadChange, UploadCommand, UploadOutcome, UploadPhase,
         UploadReply, UploadRuling, UploadStatus, UploadSweep, UploadTransition, choose,
-        sweep::{Swept, is_everywhere},
+        sweep::{RemainingPart, Swept, is_everywhere},
         written_by,
     },
 };
@@ -227,7 +227,8 @@ impl UploadClient {
 
     /// What an abort goes on to do once it is answered, or cannot do.
     pub(crate) async fn free_all(&self) {
-        if let Ok(numbers) = self.numbers_held().await {
+        if let Ok(held) = self.parts_held().await {
+            let numbers = held.into_keys().collect();
             self.free(numbers).await;
         }
     }
@@ -240,10 +241,10 @@ impl UploadClient {
     }
 
     /// Who frees parts resolves none: the upload's phase allows it to nobody.
-    async fn numbers_held(&self) -> Result<Vec<u16>, Fail> {
+    async fn parts_held(&self) -> Result<BTreeMap<u16, Candidate>, Fail> {
         let resolves = self.has(Bug::AdoptionUnguarded);
         let open = if resolves { OpenOnes::Resolve(None, EVERYONE) } else { OpenOnes::Leave };
-        Ok(self.found_parts(&open).await?.into_keys().collect())
+        self.found_parts(&open).await
     }
 
     async fn found_parts(&self, open: &OpenOnes) -> Result<BTreeMap<u16, Candidate>, Fail> {
@@ -325,7 +326,11 @@ impl UploadClient {
                 SweepCommand::Read => {
                     SweepReply::Phase(self.status().await?.map(|status| status.phase()))
                 }
-                SweepCommand::List => SweepReply::Numbers(self.numbers_held().await?),
+                SweepCommand::List => {
+                    let held = self.parts_held().await?;
+                    let parts = held.iter().map(|(number, head)| RemainingPart::new(*number, head));
+                    SweepReply::Parts(parts.collect())
+                }
                 SweepCommand::AskObject if self.has(Bug::FreeNamedParts) => {
                     SweepReply::Object(Judgement::Absent)
                 }
