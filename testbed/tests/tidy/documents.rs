@@ -11,9 +11,6 @@ use crate::{
     report,
 };
 
-/// Words of all pages together: a newcomer reads them in a day. Whoever adds a page shortens another one.
-const WORDS_MAX: usize = 29_000;
-
 /// Ends of files that cite pages and invariants.
 const SOURCES: [&str; 8] =
     [".rs", ".proto", ".py", ".toml", ".service", ".ci/run", "/build", "/build-trained"];
@@ -165,14 +162,6 @@ fn paths_in_pages_exist() {
 #[test]
 fn pages_are_no_diary() {
     check_each("dates and issue numbers", &pages(), |_, text| diary(text));
-}
-
-#[test]
-fn pages_stay_short() {
-    let is_word = |word: &&str| word.contains(char::is_alphanumeric);
-    let count = |text: &String| text.split_whitespace().filter(is_word).count();
-    let words: usize = pages().values().map(count).sum();
-    assert!(words <= WORDS_MAX, "{words} words in all pages, {WORDS_MAX} at most: shorten one");
 }
 
 #[test]

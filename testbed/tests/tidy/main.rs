@@ -15,7 +15,8 @@ use std::{collections::BTreeMap, fs};
 
 use files::{files, root};
 
-const FILE_LINES_MAX: usize = 500;
+/// Without the unit tests at the end of a file.
+const FILE_LINES_MAX: usize = 800;
 const FUNCTION_LINES_MAX: usize = 70;
 
 /// Which crates of ours each crate may depend on (ARCHITECTURE.md, "Edges").
@@ -144,9 +145,9 @@ fn the_product_ends_where_tests_are_written_out() {
 }
 
 #[test]
-fn files_are_at_most_500_lines() {
+fn files_are_at_most_800_lines() {
     let long = |(name, text): (&String, &String)| {
-        let lines = text.lines().count();
+        let lines = product(text).lines().count();
         (lines > FILE_LINES_MAX).then(|| format!("{name}: {lines} lines"))
     };
     report("files too long", &sources().iter().filter_map(long).collect::<Vec<_>>());

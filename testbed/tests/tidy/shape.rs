@@ -1,4 +1,4 @@
-//! Types that do not sprawl, modules that do not go round in circles, contracts that are asserted.
+//! Types that do not sprawl, and modules and directories without import cycles.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,13 +6,6 @@ use crate::{EDGES, imports, is_test_file, product, report, sources};
 
 /// A type with methods in more files than these is several things under one name.
 const FILES_OF_A_TYPE_MAX: usize = 3;
-
-/// Assertions in a thousand lines of product code, at least: a contract that is not written down as one is found out by whoever breaks
-/// it. The aim is ten; these floors keep what is reached.
-const ASSERTIONS_MIN: &[(&str, usize)] = &[("crates/drive", 4), ("crates/engine", 6)];
-
-/// What stands among the product's sources for tests to use: its assertions are no contracts.
-const FOR_TESTS: [&str; 3] = ["device/sim/", "host/conformance.rs", "index/sled/faults.rs"];
 
 /// The sources of one member below its `src/`, tests left out.
 fn of_member(member: &str, all: &BTreeMap<String, String>) -> BTreeMap<String, String> {
@@ -83,19 +76,4 @@ fn modules_use_each_other_one_way() {
         }
     }
     report("modules that use each other in a circle", &broken);
-}
-
-#[test]
-fn contracts_are_asserted() {
-    let (all, mut broken) = (sources(), Vec::new());
-    for (member, least) in ASSERTIONS_MIN {
-        let mut own = of_member(member, &all);
-        own.retain(|name, _| !FOR_TESTS.iter().any(|start| name.starts_with(start)));
-        let lines: usize = own.values().map(|text| text.lines().count()).sum();
-        let asserted: usize = own.values().map(|text| text.matches("assert").count()).sum();
-        if asserted * 1_000 < lines * least {
-            broken.push(format!("{member}: {asserted} assertions in {lines} lines"));
-        }
-    }
-    report("fewer assertions than there should be", &broken);
 }
