@@ -101,6 +101,8 @@ pub struct GatewayConfig {
     pub secrets: ClusterSecrets,
     /// Whether buckets and objects can be public at all.
     pub allows_public: bool,
+    /// Origins whose scripts may use buckets that have no CORS rules. `*` stands for any text.
+    pub cors_origins: Vec<String>,
     /// Proxies that say who their clients are.
     pub trusted_proxies: TrustedProxies,
     /// The identity provider whose users may have temporary keys.
@@ -151,6 +153,7 @@ impl GatewayConfig {
             region: REGION_DEFAULT.to_owned(),
             secrets: ClusterSecrets::default(),
             allows_public: true,
+            cors_origins: Vec::new(),
             trusted_proxies: TrustedProxies::default(),
             web_identity: None,
             root,

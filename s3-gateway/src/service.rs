@@ -35,6 +35,7 @@ use crate::{
         request_body::RequestBody,
     },
     config::GatewayConfig,
+    cors::CorsRules,
     error::{self, refusal_log::RefusalLog},
     health::{ClusterHealth, HealthQuestion},
     identity::{Caller, Users, authority::Authorizer, facts::signature_of, rules::RuleCache},
@@ -78,6 +79,8 @@ struct GatewayParts {
     refusals: Arc<RefusalLog>,
     authorizer: Arc<Authorizer>,
     proxies: TrustedProxies,
+    /// For buckets without rules of their own.
+    default_cors: CorsRules,
     tokens: TokenService,
     scheme: &'static str,
     activity: Arc<Activity>,
@@ -125,6 +128,7 @@ pub fn service(store: Arc<dyn ObjectStore>, config: GatewayConfig) -> GatewaySer
     };
     let inner = GatewayParts {
         tokens,
+        default_cors: CorsRules::for_origins(config.cors_origins.clone()),
         proxies: config.trusted_proxies,
         scheme,
         health,
@@ -239,6 +243,7 @@ impl GatewayService {
         span: tracing::Span,
     ) -> Response<GatewayBody> {
         let mut completion = RequestEnd::new(request_info.activity.clone());
+        let may_create_bucket = validation::may_create_bucket(&parts);
         // Whoever takes a future in moves all of it: what is below takes a pointer.
         let answering = Box::pin(self.admitted(parts, body, request_info));
         let answering = answering.instrument(span.clone());
@@ -252,11 +257,27 @@ impl GatewayService {
             }
             Err(error) => (response::of_error(error), None),
         };
+        let is_refused = response::precedes_bucket_lookup(&answer);
+        let answer = match request_info.resource.get() {
+            Some(resource) if is_refused && !(may_create_bucket && resource.key().is_none()) => {
+                Box::pin(self.missing_bucket(resource)).await.unwrap_or(answer)
+            }
+            _ => answer,
+        };
         // The status is signed here because collectors get unsigned numbers as text.
         span.record("http.response.status_code", i64::from(answer.status().as_u16()));
         let answer = response::finish(request_info, answer);
         completion.answer(answer.status());
         answer.map(|body| GatewayBody::new(body, place).traced(span).counted(completion))
+    }
+
+    /// The response `NoSuchBucket` when the bucket of a request does not exist. S3 reports that
+    /// before anything else that is wrong with an authenticated request, and clients rely on it.
+    async fn missing_bucket(&self, resource: &Resource) -> Option<Response<s3s::Body>> {
+        let bucket = resource.bucket().filter(|_| !resource.is_admin())?;
+        let error = self.inner.authorizer.store.known_settings(bucket).await.err()?;
+        let is_missing = matches!(error, StoreError::NoSuchBucket { .. });
+        is_missing.then(|| response::of_error(error::s3_error(error)))
     }
 
     /// A body with an idle timeout that is read on after its request is answered.

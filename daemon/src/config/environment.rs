@@ -16,7 +16,7 @@ use crate::failure::FatalError;
 const PREFIX: &str = "HOLDFAST_";
 
 /// The settings of the daemon and of adminctl, without the prefix.
-const KNOWN: [&str; 29] = [
+const KNOWN: [&str; 30] = [
     "ADDRESS",
     "ARBITERS",
     "AUDIT_FILE",
@@ -26,6 +26,7 @@ const KNOWN: [&str; 29] = [
     "CERTS_DIR",
     "CLUSTER_SECRET",
     "CLUSTER_SECRET_OLD",
+    "CORS_ALLOW_ORIGIN",
     "DOMAIN",
     "ENDPOINT",
     "FAULTS",

@@ -38,12 +38,13 @@ const SECRETS: &str = "/run/secrets";
 const HOME_CERTS: &str = ".minio/certs";
 
 /// Our settings, and those of MinIO that mean the same, the newest name first.
-const SAME: [(&str, &[&str]); 9] = [
+const SAME: [(&str, &[&str]); 10] = [
     ("VOLUMES", &["MINIO_VOLUMES"]),
     ("ADDRESS", &["MINIO_ADDRESS"]),
     ("DOMAIN", &["MINIO_DOMAIN"]),
     ("REGION", &["MINIO_SITE_REGION", "MINIO_REGION_NAME", "MINIO_REGION"]),
     ("CERTS_DIR", &["MINIO_CERTS_DIR"]),
+    ("CORS_ALLOW_ORIGIN", &["MINIO_API_CORS_ALLOW_ORIGIN"]),
     ("METRICS", &["MINIO_PROMETHEUS_AUTH_TYPE"]),
     ("OPENID_CONFIG_URL", &["MINIO_IDENTITY_OPENID_CONFIG_URL"]),
     ("OPENID_CLIENT_ID", &["MINIO_IDENTITY_OPENID_CLIENT_ID"]),
@@ -426,7 +427,7 @@ mod tests {
             ("MINIO_PORT_9000_TCP_ADDR", "10.0.0.1"),
         ]);
         let notes = found.expect("told").notes;
-        assert_eq!(notes.len(), 6, "{notes:#?}");
+        assert_eq!(notes.len(), 5, "{notes:#?}");
         let has = |text: &str| notes.iter().any(|note| note.contains(text));
         assert!(has(
             "MINIO_BROWSER, MINIO_CONSOLE_ADDRESS: no effect, because there is no web console"
@@ -435,9 +436,6 @@ mod tests {
             has("MINIO_COLOUR: no effect") && has("event notifications are not supported"),
             "{notes:#?}"
         );
-        assert!(has(
-            "CORS_ALLOW_ORIGIN: no effect, because CORS is configured per bucket: `mc cors set"
-        ));
         assert!(has("REQUESTS_MAX: no effect, because HOLDFAST_REQUESTS limits"), "{notes:#?}");
     }
 

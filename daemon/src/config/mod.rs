@@ -5,6 +5,7 @@ mod address;
 mod arguments;
 pub mod audit;
 pub mod cli;
+mod cors;
 pub mod domains;
 pub mod env_file;
 pub mod environment;
@@ -103,6 +104,8 @@ pub struct Config {
     pub bucket_metrics_are_public: bool,
     /// Whether buckets and objects can be public.
     pub allows_public: bool,
+    /// Origins whose scripts may use buckets without CORS rules; `None` when it is not set.
+    pub cors_origins: Option<Vec<String>>,
     /// Proxies that say who their clients are.
     pub trusted_proxies: TrustedProxies,
     /// The identity provider whose users may have temporary keys.
@@ -158,6 +161,7 @@ impl Config {
             metrics_are_public: env("HOLDFAST_METRICS").map_or(Ok(false), public::parse_metrics)?,
             bucket_metrics_are_public: env("MINIO_PROMETHEUS_AUTH_TYPE") == Some("public"),
             allows_public: env("HOLDFAST_PUBLIC_ACCESS").map_or(Ok(true), public::parse_access)?,
+            cors_origins: env("HOLDFAST_CORS_ALLOW_ORIGIN").map(cors::parse).transpose()?,
             trusted_proxies: proxies::parse(env("HOLDFAST_TRUSTED_PROXIES").unwrap_or_default())?,
             openid: OpenIdSettings::read(env)?,
             audit: AuditSettings::read(env, base)?,

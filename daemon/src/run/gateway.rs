@@ -44,6 +44,10 @@ impl Process {
         if let Some(openid) = &self.config.openid {
             config.web_identity = Some(OpenId::open(openid.clone(), self.clock.clone()));
         }
+        // Applications written for MinIO rely on its default, which allows every origin.
+        let minio_default = self.config.is_for_minio.then(|| vec!["*".to_owned()]);
+        config.cors_origins =
+            self.config.cors_origins.clone().or(minio_default).unwrap_or_default();
         config.tls = self.certs.is_some();
         config.domains.clone_from(&self.config.domains);
         if let Some(region) = &self.config.region {

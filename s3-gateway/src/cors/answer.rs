@@ -127,7 +127,7 @@ impl CorsRule {
     fn answer(&self, origin: &str, requested: &[&str]) -> HeaderMap {
         let max_age = self.max_age_seconds.map(|seconds| seconds.to_string());
         // Browsers refuse credentials for everybody (Fetch standard, "CORS protocol and credentials").
-        let credentials = if origin == "*" { "" } else { "true" };
+        let credentials = if origin == "*" || self.forbids_credentials { "" } else { "true" };
         let said = [
             (ACCESS_CONTROL_ALLOW_ORIGIN, origin),
             (ACCESS_CONTROL_ALLOW_METHODS, &self.allowed_methods.join(", ")),
@@ -164,15 +164,24 @@ fn text<'h>(headers: &'h HeaderMap, name: &HeaderName) -> Option<&'h str> {
     headers.get(name).and_then(|value| value.to_str().ok()).filter(|text| !text.is_empty())
 }
 
-/// Whether `text` is of `pattern`, in which one `*` stands for any text, also for none.
+/// Whether `text` matches `pattern`, in which each `*` stands for any text, also for none.
 fn fits(pattern: &str, text: &str, is_same: fn(&[u8], &[u8]) -> bool) -> bool {
     let text = text.as_bytes();
-    let Some((begin, end)) = pattern.split_once('*') else {
+    let Some((begin, rest)) = pattern.split_once('*') else {
         return is_same(pattern.as_bytes(), text);
     };
-    text.len() >= begin.len() + end.len()
-        && is_same(begin.as_bytes(), &text[..begin.len()])
-        && is_same(end.as_bytes(), &text[text.len() - end.len()..])
+    let (middle, end) = rest.rsplit_once('*').unwrap_or(("", rest));
+    if text.len() < begin.len() + end.len() {
+        return false;
+    }
+    let (first, text) = text.split_at(begin.len());
+    let (text, last) = text.split_at(text.len() - end.len());
+    let mut pieces = middle.split('*').filter(|piece| !piece.is_empty());
+    let rest = pieces.try_fold(text, |text, piece| {
+        let at = text.windows(piece.len()).position(|window| is_same(piece.as_bytes(), window))?;
+        Some(&text[at + piece.len()..])
+    });
+    is_same(begin.as_bytes(), first) && is_same(end.as_bytes(), last) && rest.is_some()
 }
 
 #[cfg(test)]

@@ -52,6 +52,9 @@ pub(crate) struct CorsRule {
     /// How long browsers may remember the answer to a preflight request.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_age_seconds: Option<u32>,
+    /// Whether browsers must leave out cookies and client certificates, also for a named origin.
+    #[serde(skip)]
+    pub forbids_credentials: bool,
 }
 
 /// The rules of a bucket, in order: the first that fits a request counts. A bucket without a configuration has none.
@@ -90,6 +93,28 @@ impl CorsRules {
         }])
     }
 
+    /// The rules for buckets without their own: scripts of these origins may send any request and
+    /// read all response headers, as with MinIO. There are no rules without origins.
+    pub(crate) fn for_origins(allowed_origins: Vec<String>) -> Self {
+        if allowed_origins.is_empty() {
+            return Self::default();
+        }
+        Self(vec![CorsRule {
+            allowed_origins,
+            allowed_methods: METHODS.map(str::to_owned).into(),
+            allowed_headers: vec!["*".to_owned()],
+            // Old browsers do not know `*`, and multipart uploads need the ETag.
+            expose_headers: ["ETag", "*"].map(str::to_owned).into(),
+            forbids_credentials: true,
+            ..CorsRule::default()
+        }])
+    }
+
+    /// These rules, or `default` when there are none.
+    pub(crate) const fn or<'a>(&'a self, default: &'a Self) -> &'a Self {
+        if self.is_empty() { default } else { self }
+    }
+
     /// Whether the bucket has no CORS configuration.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
@@ -106,6 +131,7 @@ impl TryFrom<CORSConfiguration> for CorsRules {
             let max_age_seconds = max_age_seconds
                 .map_err(|_| invalid("InvalidRequest", "MaxAgeSeconds cannot be negative"))?;
             Ok(CorsRule {
+                forbids_credentials: false,
                 id: rule.id,
                 allowed_origins: rule.allowed_origins,
                 allowed_methods: rule.allowed_methods,

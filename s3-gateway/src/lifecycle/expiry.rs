@@ -2,12 +2,16 @@
 
 use std::time::Duration;
 
-use holdfast_engine::{meta::ObjectMeta, settings::BucketSettings};
+use holdfast_engine::{api::UploadInfo, meta::ObjectMeta, settings::BucketSettings};
 use percent_encoding::utf8_percent_encode;
+use s3s::dto::Timestamp;
 
 use super::schedule::{ObjectFacts, Schedule};
 use crate::{
-    convert::URL, dates::http_date, identity::rules::names, settings_cache::SettingsCache,
+    convert::URL,
+    dates::{http_date, timestamp},
+    identity::rules::names,
+    settings_cache::SettingsCache,
 };
 
 /// The end of the year 9999, which dates do not go beyond; microseconds since 1970.
@@ -39,5 +43,20 @@ impl Expiries {
         let (moment, rule) = end.filter(|(moment, _)| *moment < DATES_END)?;
         let rule = utf8_percent_encode(rule, URL);
         Some(format!("expiry-date=\"{}\", rule-id=\"{rule}\"", http_date(moment)))
+    }
+
+    /// The values of `x-amz-abort-date` and `x-amz-abort-rule-id`.
+    pub(crate) fn abort_rule(
+        &self,
+        settings: &BucketSettings,
+        upload: &UploadInfo,
+    ) -> Option<(Timestamp, String)> {
+        let text = settings.get(names::LIFECYCLE)?;
+        let schedule = self.schedules.of(settings, || Schedule::read(text, self.day).ok());
+        let end = (*schedule).as_ref()?.end_of_upload(&upload.key, upload.created_micros);
+        let (moment, rule) = end.filter(|(moment, _)| *moment < DATES_END)?;
+        // A header cannot hold every id.
+        let rule = utf8_percent_encode(rule, percent_encoding::CONTROLS);
+        Some((timestamp(moment), rule.to_string()))
     }
 }

@@ -128,9 +128,16 @@ impl Schedule {
     }
 
     pub(super) fn is_upload_due(&self, key: &[u8], created_micros: u64, now: u64) -> bool {
-        let is_over = |days| now >= self.midnight_after(created_micros, days);
-        let is_for = |rule: &ExpiryRule| key.starts_with(rule.prefix.as_bytes());
-        self.rules.iter().any(|rule| is_for(rule) && rule.uploads.is_some_and(is_over))
+        self.end_of_upload(key, created_micros).is_some_and(|(moment, _)| now >= moment)
+    }
+
+    /// The first moment at which an incomplete upload is aborted, and the id of the rule.
+    pub(super) fn end_of_upload(&self, key: &[u8], created_micros: u64) -> Option<(u64, &str)> {
+        let rules = self.rules.iter().filter(|rule| key.starts_with(rule.prefix.as_bytes()));
+        let ends = rules.filter_map(|rule| {
+            Some((self.midnight_after(created_micros, rule.uploads?), rule.id.as_str()))
+        });
+        ends.min_by_key(|(moment, _)| *moment)
     }
 
     /// S3 adds the days, and rounds up to the next midnight UTC.

@@ -19,8 +19,9 @@ use crate::{
         denial::denial,
         rules::{BucketRules, names},
     },
-    ops::{Gateway, delete, grants::NamedAcl, public_access},
+    ops::{Gateway, delete, grants::NamedAcl, public_access, tagging},
     request::{address::is_bucket_name, minio_extensions},
+    xml::bucket_tags::NewBucketTags,
 };
 
 /// S3: at most 10,000 buckets a page.
@@ -72,7 +73,11 @@ pub(crate) async fn create(
             "the location constraint is not a valid region",
         ));
     }
-    let settings = first_settings(gateway, &request.headers, input.object_ownership).await?;
+    let mut settings = first_settings(gateway, &request.headers, input.object_ownership).await?;
+    if let Some(NewBucketTags(tags)) = request.extensions.get() {
+        let text = tagging::bucket_setting(Tagging { tag_set: tags.clone() })?;
+        settings.insert(names::TAGGING.to_owned(), text);
+    }
     match gateway.store.create_bucket_with(&input.bucket, &location, settings.clone()).await {
         Ok(_) => {}
         Err(StoreError::BucketExists { .. }) => {
@@ -141,7 +146,7 @@ async fn check_own(
         return Err(exists(String::new()));
     }
     let lacks = |name: &&str| asked.get(*name).is_some_and(|text| has.get(name) != Some(text));
-    match [names::ACL, names::OWNERSHIP].into_iter().find(lacks) {
+    match [names::ACL, names::OWNERSHIP, names::TAGGING].into_iter().find(lacks) {
         None => Ok(()),
         Some(name) => {
             Err(exists(format!("you already own the bucket, and it has a different {name}")))

@@ -25,7 +25,7 @@ mod unconfigured;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use holdfast_engine::{ObjectStore, meta::ObjectMeta};
+use holdfast_engine::{ObjectStore, api::UploadInfo, meta::ObjectMeta};
 use http::{Extensions, HeaderName, HeaderValue};
 use s3s::{S3, S3Request, S3Response, S3Result, dto::*};
 
@@ -79,6 +79,16 @@ impl Gateway {
         let of = self.authority.asked.first()?;
         let settings = self.store.known_settings(&of.bucket).await.ok()?;
         self.expiries.header(&settings, of.key.as_bytes(), meta)
+    }
+
+    /// When a lifecycle rule will abort an upload, and the id of that rule.
+    pub(crate) async fn abort_rule(
+        &self,
+        bucket: &str,
+        upload: &UploadInfo,
+    ) -> Option<(AbortDate, AbortRuleId)> {
+        let settings = self.store.known_settings(bucket).await.ok()?;
+        self.expiries.abort_rule(&settings, upload)
     }
 
     /// What a bucket's settings say, as requests go by them now.
@@ -248,6 +258,14 @@ operations! {
     get_bucket_website: GetBucketWebsiteInput => GetBucketWebsiteOutput = unconfigured::website, "s3:GetBucketWebsite";
     get_bucket_replication: GetBucketReplicationInput => GetBucketReplicationOutput = unconfigured::replication, "s3:GetReplicationConfiguration";
     get_object_lock_configuration: GetObjectLockConfigurationInput => GetObjectLockConfigurationOutput = unconfigured::object_lock, "s3:GetBucketObjectLockConfiguration";
+
+    put_bucket_logging: PutBucketLoggingInput => PutBucketLoggingOutput
+        = unconfigured::no_logging, "s3:PutBucketLogging";
+    put_bucket_notification_configuration
+        : PutBucketNotificationConfigurationInput => PutBucketNotificationConfigurationOutput
+        = unconfigured::no_notification, "s3:PutBucketNotification";
+    put_bucket_request_payment: PutBucketRequestPaymentInput => PutBucketRequestPaymentOutput
+        = unconfigured::owner_pays, "s3:PutBucketRequestPayment";
 
     delete_bucket_encryption: DeleteBucketEncryptionInput => DeleteBucketEncryptionOutput = unconfigured::no_encryption, "s3:PutEncryptionConfiguration";
     delete_bucket_website: DeleteBucketWebsiteInput => DeleteBucketWebsiteOutput = unconfigured::no_website, "s3:DeleteBucketWebsite";

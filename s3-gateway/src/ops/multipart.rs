@@ -50,7 +50,10 @@ pub(crate) async fn create(
         checksum_composite: composite,
     };
     let upload = gateway.store.create_upload(create).await.map_err(s3_error)?;
+    let (abort_date, abort_rule_id) = gateway.abort_rule(&input.bucket, &upload).await.unzip();
     Ok(S3Response::new(CreateMultipartUploadOutput {
+        abort_date,
+        abort_rule_id,
         bucket: Some(input.bucket),
         checksum_algorithm: upload.checksum_algorithm.clone().map(ChecksumAlgorithm::from),
         checksum_type: shown_type(&upload),

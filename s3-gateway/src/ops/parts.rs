@@ -116,7 +116,10 @@ pub(crate) async fn list(
     let page = page.map_err(s3_error)?;
     let (owner, initiator) = people(gateway, &page.upload, &gateway.owner_of(&input.bucket).await?);
     let next = page.parts.last().and_then(|last| i32::try_from(last.part.number).ok());
+    let (abort_date, abort_rule_id) = gateway.abort_rule(&input.bucket, &page.upload).await.unzip();
     Ok(S3Response::new(ListPartsOutput {
+        abort_date,
+        abort_rule_id,
         bucket: Some(input.bucket),
         checksum_algorithm: page.upload.checksum_algorithm.clone().map(ChecksumAlgorithm::from),
         checksum_type: shown_type(&page.upload),

@@ -36,10 +36,15 @@ pub(crate) async fn put_on_bucket(
     request: S3Request<PutBucketTaggingInput>,
 ) -> S3Result<S3Response<PutBucketTaggingOutput>> {
     let input = request.input;
-    let tags = checked(pairs(input.tagging), OF_A_BUCKET_MAX)?;
-    let text = serde_json::to_string(&tags).expect("texts are JSON");
+    let text = bucket_setting(input.tagging)?;
     gateway.set(&input.bucket, names::TAGGING, Some(text), &|_| Ok(())).await?;
     Ok(S3Response::new(PutBucketTaggingOutput {}))
+}
+
+/// Checks a bucket's tags, and returns them as they are stored in its settings.
+pub(super) fn bucket_setting(tagging: Tagging) -> S3Result<String> {
+    let tags = checked(pairs(tagging), OF_A_BUCKET_MAX)?;
+    Ok(serde_json::to_string(&tags).expect("texts are JSON"))
 }
 
 pub(crate) async fn of_bucket(

@@ -5,7 +5,7 @@ use http::StatusCode;
 use s3s::{S3Request, S3Response, S3Result, dto::*};
 
 use crate::{
-    error::{coded, s3_error},
+    error::{coded, not_implemented, s3_error},
     ops::Gateway,
 };
 
@@ -33,6 +33,10 @@ empty! {
     logging: GetBucketLoggingInput => GetBucketLoggingOutput;
     notification: GetBucketNotificationConfigurationInput => GetBucketNotificationConfigurationOutput;
     accelerate: GetBucketAccelerateConfigurationInput => GetBucketAccelerateConfigurationOutput;
+    // `crate::xml::schema` refuses these two unless they are empty.
+    no_logging: PutBucketLoggingInput => PutBucketLoggingOutput;
+    no_notification:
+        PutBucketNotificationConfigurationInput => PutBucketNotificationConfigurationOutput;
     no_encryption: DeleteBucketEncryptionInput => DeleteBucketEncryptionOutput;
     no_website: DeleteBucketWebsiteInput => DeleteBucketWebsiteOutput;
     no_replication: DeleteBucketReplicationInput => DeleteBucketReplicationOutput;
@@ -98,4 +102,16 @@ pub(crate) async fn request_payment(
     bucket_is_there(gateway, &request.input.bucket).await?;
     let payer = Some(Payer::from_static(Payer::BUCKET_OWNER));
     Ok(S3Response::new(GetBucketRequestPaymentOutput { payer }))
+}
+
+/// Accepts the only payer that there is.
+pub(crate) async fn owner_pays(
+    gateway: &Gateway,
+    request: S3Request<PutBucketRequestPaymentInput>,
+) -> S3Result<S3Response<PutBucketRequestPaymentOutput>> {
+    bucket_is_there(gateway, &request.input.bucket).await?;
+    if request.input.request_payment_configuration.payer.as_str() != Payer::BUCKET_OWNER {
+        return Err(not_implemented("Requester Pays"));
+    }
+    Ok(S3Response::new(PutBucketRequestPaymentOutput::default()))
 }

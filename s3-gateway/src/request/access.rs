@@ -29,6 +29,7 @@ use crate::{
         context::{ADMIN_BUCKET, RequestInfo, Resource},
         query::pairs,
     },
+    xml::bucket_tags::NewBucketTags,
 };
 
 /// Finds out what a request asks for, and leaves its [`Authority`] for the operation. The store goes by it in every bucket;
@@ -64,11 +65,15 @@ impl S3Access for AccessCheck {
             signature: signature.unwrap_or_default(),
         };
         let query = pairs(context.uri().query().unwrap_or_default());
-        let asked = match operation {
+        let mut asked = match operation {
             // Each key is asked for by itself.
             "DeleteObjects" => Vec::new(),
             _ => asks::of(action, &resource, &query, context.headers()),
         };
+        if context.extensions_mut().get::<NewBucketTags>().is_some() {
+            let bucket = resource.bucket().unwrap_or_default();
+            asked.push(asks::AskedAction::new("s3:PutBucketTagging", bucket, ""));
+        }
         let (authorizer, witness) = (self.authorizer.clone(), request.activity.witness());
         let authority = Arc::new(Authority::new(authorizer, caller, asked, facts.into(), witness));
         if operation == "CreateBucket" {

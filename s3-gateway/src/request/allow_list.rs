@@ -225,6 +225,18 @@ const OPERATIONS: &[AllowedNames] = &[
     AllowedNames { operation: "GetBucketReplication", query: &["replication"], headers: READS },
     AllowedNames { operation: "GetObjectLockConfiguration", query: &["object-lock"], headers: READS },
 
+    AllowedNames { operation: "PutBucketLogging", query: &["logging"], headers: &[CHECKSUM] },
+    AllowedNames {
+        operation: "PutBucketNotificationConfiguration",
+        query: &["notification"],
+        headers: &[CHECKSUM, &["x-amz-skip-destination-validation"]],
+    },
+    AllowedNames {
+        operation: "PutBucketRequestPayment",
+        query: &["requestPayment"],
+        headers: &[CHECKSUM],
+    },
+
     AllowedNames { operation: "DeleteBucketEncryption", query: &["encryption"], headers: &[] },
     AllowedNames { operation: "DeleteBucketWebsite", query: &["website"], headers: &[] },
     AllowedNames { operation: "DeleteBucketReplication", query: &["replication"], headers: &[] },
@@ -303,11 +315,13 @@ fn judge(
     refuse_headers(takes, headers)
 }
 
-/// Whether a parameter is no operation's: those of signatures, hoisted headers, the SDKs' note `x-id`, and on reads
-/// everything that has a value.
+/// Whether a parameter cannot change what a request does: those of signatures, hoisted headers,
+/// the SDKs' `x-id`, `response-*` (Bun adds them to presigned uploads), and on reads everything
+/// that has a value.
 fn may_stay(reads: bool, name: &str, value: &str) -> bool {
     let is_header = name.get(..6).is_some_and(|start| start.eq_ignore_ascii_case("x-amz-"));
-    is_header || name == "x-id" || (reads && !value.is_empty())
+    let overrides_response = name.starts_with("response-") && READ.contains(&name);
+    is_header || name == "x-id" || overrides_response || (reads && !value.is_empty())
 }
 
 /// SDKs write the operation that they mean into `x-id`. A newer operation may differ from an older one only in
@@ -430,6 +444,8 @@ mod tests {
             ("PutObject", &put, "x-id=PutObjectNote", "NotImplemented"),
             ("PutObject", &put, "annotation&annotationName=n", "NotImplemented"),
             ("PutObject", &put, "v=2", "NotImplemented"),
+            ("PutObject", &put, "response-content-type=text/plain", ""),
+            ("PutObject", &put, "response-invented=1", "NotImplemented"),
             ("PutObject", &put, "uploadId=u", "InvalidArgument"),
             ("PutObject", &put, "versionId=v", "InvalidArgument"),
             ("UploadPart", &put, "uploadId=u&partNumber=1", ""),

@@ -18,7 +18,7 @@ use crate::{
         allow_list::is_of_a_store,
         authentication::{VerifiedRequest, not_signed, version_2, version_2_refused},
         context::Resource,
-        query::{Pair, value},
+        query::{Pair, pairs, value},
     },
 };
 
@@ -74,6 +74,16 @@ pub(crate) fn check(
 pub(crate) fn brings_object(method: &Method, resource: &Resource, query: &[Pair<'_>]) -> bool {
     let is_of_object = |(name, _): &Pair<'_>| name == "acl" || name == "tagging";
     *method == Method::PUT && resource.key().is_some() && !query.iter().any(is_of_object)
+}
+
+/// Whether a request is a PUT that names no subresource. On a bucket, that is CreateBucket.
+pub(crate) fn may_create_bucket(parts: &Parts) -> bool {
+    let names_nothing = |(name, _): &Pair<'_>| {
+        let name = name.to_ascii_lowercase();
+        name.starts_with("x-") || ["awsaccesskeyid", "expires", "signature"].contains(&&*name)
+    };
+    parts.method == Method::PUT
+        && pairs(parts.uri.query().unwrap_or_default()).iter().all(names_nothing)
 }
 
 /// INV-GATE-2.
@@ -229,7 +239,8 @@ pub(crate) fn unsupported(name: &str, value: &str) -> Option<S3Error> {
             Some(header_not_implemented("this annotation directive"))
         }
         "write-offset-bytes" => Some(header_not_implemented("appending to objects")),
-        "storage-class" if value != "STANDARD" => {
+        // Reduced redundancy is a permission to store less, so such objects are stored like others.
+        "storage-class" if !matches!(value, "STANDARD" | "REDUCED_REDUNDANCY") => {
             let detail = format!("storage class {value} is not available; use STANDARD");
             Some(invalid("InvalidStorageClass", detail))
         }

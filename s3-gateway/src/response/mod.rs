@@ -221,6 +221,23 @@ fn rewrite(answer: &mut Response<s3s::Body>, is_plain: bool) {
     }
 }
 
+/// Whether a response refuses a request for something that S3 checks only after it has found the
+/// bucket: the request's arguments, or a feature that it asks for.
+pub(crate) fn precedes_bucket_lookup(response: &Response<s3s::Body>) -> bool {
+    let code = || {
+        let body = response.body().bytes()?;
+        element(str::from_utf8(&body).ok()?, "Code").map(str::to_owned)
+    };
+    match response.status().as_u16() {
+        400 => {
+            code().is_some_and(|code| code != "InvalidBucketName" && code != "InvalidHostHeader")
+        }
+        404 => code().is_some_and(|code| code == "NoSuchUpload" || code == "NoSuchVersion"),
+        405 | 411 | 501 => true,
+        _ => false,
+    }
+}
+
 /// The content of an element, still escaped.
 fn element<'x>(xml: &'x str, name: &str) -> Option<&'x str> {
     let (_, behind) = xml.split_once(&format!("<{name}>"))?;
@@ -237,8 +254,13 @@ fn escape_beginning(text: &str, bytes_max: usize) -> String {
             '&' => escaped.push_str("&amp;"),
             '<' => escaped.push_str("&lt;"),
             '>' => escaped.push_str("&gt;"),
-            _ if character.is_ascii() && is_control(character as u8) => {
-                let _ = write!(escaped, "&#x{:X};", character as u32);
+            '\r' => escaped.push_str("&#xD;"),
+            // XML 1.0 has no way to write these, and a client that cannot parse the document does
+            // not see its error code. They are percent-encoded, as in a URL.
+            '\0'..='\x08' | '\x0b'..='\x1f' | '\u{fffe}' | '\u{ffff}' => {
+                for byte in character.encode_utf8(&mut [0; 4]).bytes() {
+                    let _ = write!(escaped, "%{byte:02X}");
+                }
             }
             _ => escaped.push(character),
         }

@@ -1,8 +1,12 @@
 //! What browsers are told: whether a script may send a request, and whether it may see the answer ([`crate::cors`]).
 
+use holdfast_engine::StoreError;
 use http::{
     HeaderMap, Method, Response,
-    header::{ACCESS_CONTROL_REQUEST_HEADERS, ACCESS_CONTROL_REQUEST_METHOD, ORIGIN},
+    header::{
+        ACCESS_CONTROL_ALLOW_ORIGIN, ACCESS_CONTROL_REQUEST_HEADERS, ACCESS_CONTROL_REQUEST_METHOD,
+        ORIGIN,
+    },
     request::Parts,
 };
 use s3s::S3Result;
@@ -49,18 +53,24 @@ pub(super) async fn preflight(
     let timers = &request_info.activity.timers;
     let stranger = inner.admission.stranger(parts, timers).await?;
     // No other request follows one that is refused, so that nobody else would notice newer rules.
-    let rules = match resource.bucket().filter(|_| !resource.is_admin()) {
-        Some(bucket) => {
-            let settings = inner.authorizer.store.newest_settings(bucket).await;
-            inner.authorizer.rules.of(&*settings.map_err(s3_error)?)
-        }
-        None => Default::default(),
+    let default = &inner.default_cors;
+    let cors_headers = match resource.bucket() {
+        _ if resource.is_admin() => CorsRules::default().preflight(&parts.headers)?,
+        Some(bucket) => match inner.authorizer.store.newest_settings(bucket).await {
+            Ok(settings) => {
+                inner.authorizer.rules.of(&settings).cors.or(default).preflight(&parts.headers)?
+            }
+            // The script may be about to create the bucket.
+            Err(StoreError::NoSuchBucket { .. }) if !default.is_empty() => {
+                default.preflight(&parts.headers)?
+            }
+            Err(error) => return Err(s3_error(error)),
+        },
+        None => default
+            .preflight(&parts.headers)
+            .or_else(|_| CorsRules::of_token_service().preflight(&parts.headers))?,
     };
     let mut answer = Response::new(s3s::Body::empty());
-    let cors_headers = match resource {
-        Resource::Service => CorsRules::of_token_service().preflight(&parts.headers)?,
-        _ => rules.cors.preflight(&parts.headers)?,
-    };
     answer.headers_mut().extend(cors_headers);
     let turn = inner.admission.turn(parts, timers, inner.holder(&Caller::Anonymous)).await?;
     Ok((answer, AdmissionPermit::new(turn, Some(stranger))))
@@ -93,13 +103,19 @@ pub(super) async fn tell_browser<B>(
             }
         }
     };
-    let Some(bucket) = resource.bucket().filter(|_| !resource.is_admin()) else {
+    if resource.is_admin() || answer.headers().contains_key(ACCESS_CONTROL_ALLOW_ORIGIN) {
         return answer;
-    };
-    if let Ok(settings) = inner.authorizer.store.known_settings(bucket).await {
-        let rules = inner.authorizer.rules.of(&settings);
-        let cors_headers = rules.cors.answer(&script.method, &script.headers);
-        answer.headers_mut().extend(cors_headers.unwrap_or_default());
     }
+    let default = &inner.default_cors;
+    let headers_by = |rules: &CorsRules| rules.answer(&script.method, &script.headers);
+    let cors_headers = match resource.bucket() {
+        None => headers_by(default),
+        Some(bucket) => match inner.authorizer.store.known_settings(bucket).await {
+            Ok(settings) => headers_by(inner.authorizer.rules.of(&settings).cors.or(default)),
+            Err(StoreError::NoSuchBucket { .. }) => headers_by(default),
+            Err(_) => None,
+        },
+    };
+    answer.headers_mut().extend(cors_headers.unwrap_or_default());
     answer
 }

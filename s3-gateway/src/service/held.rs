@@ -14,8 +14,8 @@ use crate::{
     },
     error::s3_error,
     identity::Caller,
-    request::context::Resource,
-    xml::request_xml,
+    request::{context::Resource, validation::may_create_bucket},
+    xml::{bucket_tags::NewBucketTags, request_xml},
 };
 
 impl GatewayParts {
@@ -50,6 +50,12 @@ impl GatewayParts {
         let caller = parts.extensions.get::<Caller>().cloned().unwrap_or_default();
         let mut held = self.account(&caller).await;
         let xml = request_xml::read(incoming, announced, &mut held).await.map_err(s3_error)?;
+        if resource.key().is_none()
+            && may_create_bucket(parts)
+            && let Some(tags) = NewBucketTags::read(&xml)?
+        {
+            parts.extensions.insert(tags);
+        }
         parts.headers.insert(header::CONTENT_LENGTH, xml.len().into());
         Ok((xml.into(), held))
     }

@@ -7,6 +7,7 @@
 //! | `schema` | the elements that operations take |
 //! | `list_xml` | the objects of a list, which s3s is slow to write |
 
+pub(crate) mod bucket_tags;
 pub(crate) mod document;
 pub(crate) mod list_xml;
 pub(crate) mod request_xml;

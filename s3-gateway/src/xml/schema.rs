@@ -10,7 +10,11 @@ struct Schema {
     elements: &'static [&'static [u8]],
 }
 
-const SCHEMAS: [Schema; 9] = [
+const SCHEMAS: [Schema; 12] = [
+    // Only the empty configurations, which turn these features off, are accepted.
+    Schema { root: b"BucketLoggingStatus", elements: &[] },
+    Schema { root: b"NotificationConfiguration", elements: &[] },
+    Schema { root: b"RequestPaymentConfiguration", elements: &[b"Payer"] },
     Schema {
         root: b"AccessControlPolicy",
         elements: &[
@@ -77,14 +81,18 @@ const SCHEMAS: [Schema; 9] = [
     Schema { root: b"Tagging", elements: &[b"Key", b"Tag", b"TagSet", b"Value"] },
     Schema {
         root: b"CreateBucketConfiguration",
-        // All elements but the location constraint are of directory buckets. The operation refuses them.
+        // The operation refuses `Bucket` and `Location`, which describe directory buckets.
         elements: &[
             b"Bucket",
             b"DataRedundancy",
+            b"Key",
             b"Location",
             b"LocationConstraint",
             b"Name",
+            b"Tag",
+            b"Tags",
             b"Type",
+            b"Value",
         ],
     },
     Schema {
@@ -146,6 +154,7 @@ const HOLDERS: &[&[u8]] = &[
     b"Rule",
     b"Tag",
     b"TagSet",
+    b"Tags",
 ];
 
 /// What may stand at a place.
@@ -256,7 +265,14 @@ fn malformed(message: &str) -> StoreError {
 
 fn unknown(schema: &Schema, name: &[u8]) -> StoreError {
     let (name, root) = (String::from_utf8_lossy(name), String::from_utf8_lossy(schema.root));
-    let message = format!("element {name:?} of {root} is not implemented");
+    let message = match schema.root {
+        b"NotificationConfiguration" => {
+            "event notifications are not implemented; a client that lists from time to time finds \
+             new objects"
+                .to_owned()
+        }
+        _ => format!("element {name:?} of {root} is not implemented"),
+    };
     StoreError::BodyRejected { code: "NotImplemented", message }
 }
 

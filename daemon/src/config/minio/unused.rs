@@ -1,7 +1,7 @@
 //! Settings of MinIO that have no effect here, and what that means for whoever set them.
 
 /// What becomes of settings that begin so. The first that fits counts.
-const OTHERS: [(&str, &str); 37] = [
+const OTHERS: [(&str, &str); 36] = [
     ("CONSOLE", NO_CONSOLE),
     ("BROWSER", NO_CONSOLE),
     ("SERVER_URL", "Holdfast does not need its public URL"),
@@ -35,7 +35,6 @@ const OTHERS: [(&str, &str); 37] = [
     ("SCANNER", NO_UPKEEP),
     ("API_REQUESTS_MAX", "HOLDFAST_REQUESTS limits concurrent requests"),
     ("API_REQUESTS_DEADLINE", "a request over the limit waits in a queue, then gets a 503"),
-    ("API_CORS", "CORS is configured per bucket: `mc cors set ALIAS/BUCKET cors.xml`"),
     ("API_ROOT_ACCESS", "the root credentials are always enabled"),
     ("API_STALE_UPLOADS", "uploads stay open until a client completes or aborts them"),
     ("API_REPLICATION", "replication is not supported; use `mc mirror` to copy objects"),
