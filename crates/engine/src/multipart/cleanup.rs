@@ -1,7 +1,7 @@
 //! What finished uploads leave behind: registers of parts, and kept answers past their time. [`UploadSweep`] decides
 //! what may go.
 
-use std::{future::ready, mem, ops::ControlFlow, sync::Arc, time::Duration};
+use std::{future::ready, ops::ControlFlow, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::stream::{self, StreamExt};
@@ -29,21 +29,15 @@ use super::{
     Uploads,
     parts::{UploadAt, UploadParts},
     record::UploadState,
+    schedule::{self, DueSweep, SweepSchedule},
 };
 
 /// Parts asked after or freed at once.
 const PARTS_AT_ONCE: usize = 64;
 
 /// The pauses between attempts to free the parts of a completed upload. Whatever is left after the
-/// last attempt is found by [`Uploads::clean_up`].
+/// last attempt is found by [`Uploads::sweep`].
 const RETRY_SECONDS: [u64; 8] = [1, 4, 10, 20, 40, 80, 160, 320];
-
-/// How long after its start a node sweeps for the first time, and retries a sweep that failed. A
-/// node that is restarted every hour must sweep, too.
-const FIRST_SWEEP_AFTER: Duration = Duration::from_secs(10);
-
-/// How often some node of the cluster sweeps.
-const SWEEP_EVERY: Duration = Duration::from_secs(3600);
 
 /// Registers looked at in one scan of a sweep.
 const SWEEP_NAMES: usize = 1_000;
@@ -213,41 +207,41 @@ impl<'a> UploadWalk<'a> {
 }
 
 impl Uploads {
-    /// Starts the periodic sweep: once soon after the node starts, then every node in its turn, so
-    /// that the cluster sweeps once an hour.
+    /// Starts this node's periodic sweeps.
     pub(crate) fn start(self: &Arc<Self>, node: NodeIndex) {
-        let nodes = self.sets.seams.nodes.len().max(1) as u32;
-        let turn = u32::from(node.0) + 1;
+        let mut schedule = SweepSchedule::new(node.0.into(), self.sets.seams.nodes.len() as u64);
         let uploads = Arc::downgrade(self);
         task::detach(async move {
-            let mut pause = FIRST_SWEEP_AFTER * turn;
-            let mut retry = FIRST_SWEEP_AFTER;
-            let mut next_turn = SWEEP_EVERY * turn;
             loop {
-                tokio::time::sleep(pause).await;
+                tokio::time::sleep(schedule::TICK).await;
                 let Some(uploads) = uploads.upgrade() else { return };
-                pause = match uploads.clean_up().await {
-                    Ok(()) => {
-                        retry = FIRST_SWEEP_AFTER;
-                        mem::replace(&mut next_turn, SWEEP_EVERY * nodes)
+                let sets = uploads.sets.all();
+                let is_degraded = sets.iter().any(|set| set.drives.health.down_count() > 0);
+                let Some(due) = schedule.tick(is_degraded) else { continue };
+                match (uploads.sweep(due).await, due) {
+                    (Ok(true), _) => schedule.found_clean(),
+                    (Err(error), DueSweep::All) => {
+                        tracing::info!(%error, "some finished uploads will be cleaned up later");
                     }
-                    Err(error) => {
-                        tracing::debug!(%error, "some finished uploads were not cleaned up yet");
-                        retry = (retry * 4).min(SWEEP_EVERY * nodes);
-                        retry
-                    }
-                };
+                    _ => {}
+                }
             }
         });
     }
 
-    /// Frees what finished and aborted uploads of all buckets left behind, and forgets stored
-    /// responses that have expired. An upload, bucket or set that fails does not stop the others.
+    /// A complete sweep, now.
+    #[cfg(test)]
+    pub(crate) async fn clean_up(&self) -> Result<(), StoreError> {
+        self.sweep(DueSweep::All).await.map(drop)
+    }
+
+    /// Frees what finished and aborted uploads of all buckets left behind, and returns whether no
+    /// parts are left. An upload, bucket or set that fails does not stop the others.
     ///
     /// # Errors
     /// The first [`StoreError`] that was met.
-    pub(crate) async fn clean_up(&self) -> Result<(), StoreError> {
-        let mut outcome = Ok(());
+    async fn sweep(&self, due: DueSweep) -> Result<bool, StoreError> {
+        let mut outcome = Ok(true);
         let mut start = Some(Bytes::new());
         while let Some(from) = start {
             let (scope, space) = (BucketStamp::REGISTRY, Keyspace::Bucket);
@@ -255,48 +249,61 @@ impl Uploads {
             for (key, candidate) in page.entries {
                 let swept = match BucketRecord::of(Some(&candidate)) {
                     Ok(Some(record)) if record.phase() == BucketPhase::Live => {
-                        self.clean_up_bucket(record.stamp()).await
+                        self.sweep_bucket(record.stamp(), due).await
                     }
-                    Ok(_) => Ok(()),
+                    Ok(_) => Ok(true),
                     Err(error) => Err(damaged(&key, &error)),
                 };
-                outcome = outcome.and(swept);
+                outcome = both(outcome, swept);
             }
             start = page.next;
         }
         outcome
     }
 
-    async fn clean_up_bucket(&self, stamp: BucketStamp) -> Result<(), StoreError> {
-        let mut outcome = Ok(());
+    async fn sweep_bucket(&self, stamp: BucketStamp, due: DueSweep) -> Result<bool, StoreError> {
+        let spaces: &[Keyspace] = match due {
+            DueSweep::Parts => &[Keyspace::Part],
+            DueSweep::All => &[Keyspace::Part, Keyspace::Upload],
+        };
+        let mut outcome = Ok(true);
         for set in self.sets.all() {
-            for space in [Keyspace::Part, Keyspace::Upload] {
-                let walk = UploadWalk::new(set, stamp, space, Bytes::new(), None);
-                outcome = outcome.and(self.clean_up_range(walk).await);
+            for space in spaces {
+                let walk = UploadWalk::new(set, stamp, *space, Bytes::new(), None);
+                outcome = both(outcome, self.sweep_range(walk).await);
             }
         }
         outcome
     }
 
-    async fn clean_up_range(&self, mut walk: UploadWalk<'_>) -> Result<(), StoreError> {
-        let mut outcome = Ok(());
+    async fn sweep_range(&self, mut walk: UploadWalk<'_>) -> Result<bool, StoreError> {
+        let mut outcome = Ok(true);
         while let Some(uploads) = walk.next_page().await? {
             for at in uploads {
-                outcome = outcome.and(self.clean_up_one(walk.set, &at, walk.space).await);
+                outcome = both(outcome, self.sweep_upload(walk.set, &at, walk.space).await);
             }
         }
         outcome
     }
 
-    async fn clean_up_one(
+    async fn sweep_upload(
         &self,
         set: &Set,
         at: &UploadAt,
         space: Keyspace,
-    ) -> Result<(), StoreError> {
-        if !(UploadParts { set, at }).clean_up().await? || space == Keyspace::Part {
-            return Ok(());
+    ) -> Result<bool, StoreError> {
+        let is_clean = UploadParts { set, at }.clean_up().await?;
+        if is_clean && space == Keyspace::Upload {
+            self.change_status(at, UploadTransition::Forget, None).await?;
         }
-        self.change_status(at, UploadTransition::Forget, None).await.map(|_| ())
+        Ok(is_clean)
     }
+}
+
+/// Whether two sweeps both left nothing, or the first error.
+fn both(
+    first: Result<bool, StoreError>,
+    second: Result<bool, StoreError>,
+) -> Result<bool, StoreError> {
+    Ok(first? & second?)
 }

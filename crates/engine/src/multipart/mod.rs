@@ -5,7 +5,7 @@
 //! | `uploads` | creating and aborting uploads, sending and listing parts |
 //! | `complete` | what becomes of an upload: completing it, finishing what others began |
 //! | `parts` | the registers of one upload on its set |
-//! | `cleanup` | what finished uploads leave behind |
+//! | `cleanup`, `schedule` | what finished uploads leave behind, and when it is swept |
 //! | `record`, `judge` | what the register of an upload holds; which parts make an object |
 
 mod cleanup;
@@ -13,6 +13,7 @@ mod complete;
 pub(crate) mod judge;
 mod parts;
 pub(crate) mod record;
+mod schedule;
 mod uploads;
 
 use std::sync::Arc;

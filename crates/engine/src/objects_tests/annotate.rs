@@ -89,13 +89,20 @@ async fn parts_go_with_the_last_who_names_them() {
     for (number, bytes) in (1..).zip(&bytes) {
         named.push(part(&engine, &upload, number, bytes.clone()).await.unwrap());
     }
+    let etags: Vec<String> = named.iter().map(|part| part.etag.clone()).collect();
     let before = engine.store.complete_upload(completion(&upload, named)).await.unwrap().meta;
     let written = bytes_of(&engine, "k").await;
     tag(&engine, "k", "early").await.unwrap();
     tokio::time::sleep(Duration::from_secs(2000)).await;
     engine.store.uploads.clean_up().await.unwrap();
     let after = tag(&engine, "k", "late").await.unwrap().meta;
-    assert_eq!((after.etag, after.parts), (before.etag, before.parts));
+    assert_eq!(after.etag, before.etag);
+    let parts = after.parts.iter().map(|part| (part.etag.clone(), part.size as usize));
+    assert!(
+        parts.eq(etags.into_iter().zip(bytes.iter().map(bytes::Bytes::len))),
+        "{:?}",
+        after.parts
+    );
     assert_eq!(bytes_of(&engine, "k").await, written, "no byte was copied");
     settled().await;
     down(&nodes[2], true);

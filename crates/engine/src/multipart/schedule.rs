@@ -1,0 +1,97 @@
+//! When a node sweeps what finished uploads left behind. Pure.
+//!
+//! The nodes take turns, so that the cluster is swept once an hour. In addition a node *catches up*
+//! after its start and when all drives are back: parts that were kept for an offline drive can be
+//! released then, and the node that completed their upload may be gone.
+
+use std::time::Duration;
+
+/// How often [`SweepSchedule::tick`] is called.
+pub(super) const TICK: Duration = Duration::from_secs(10);
+
+/// Ticks in an hour.
+const HOUR: u64 = 360;
+
+/// Catching up ends when the pause has doubled beyond this many ticks. Open uploads always have
+/// parts, so that it may never find everything clean.
+const PAUSE_MAX: u64 = 64;
+
+/// What is due.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum DueSweep {
+    /// The uploads that still have parts.
+    Parts,
+    /// Those, and the stored responses of completed uploads.
+    All,
+}
+
+/// The schedule of one node.
+#[derive(Debug)]
+pub(super) struct SweepSchedule {
+    now: u64,
+    /// This node's position among the nodes, from 1.
+    turn: u64,
+    nodes: u64,
+    was_degraded: bool,
+    /// The tick of the next sweep to catch up, and the pause after it.
+    catch_up: Option<(u64, u64)>,
+}
+
+impl SweepSchedule {
+    /// The schedule of the node with this index, from 0, among `nodes`.
+    pub(super) fn new(index: u64, nodes: u64) -> Self {
+        let turn = index + 1;
+        Self { now: 0, turn, nodes: nodes.max(1), was_degraded: false, catch_up: Some((turn, 1)) }
+    }
+
+    /// Advances by one [`TICK`]. `is_degraded` says whether a drive is offline.
+    pub(super) fn tick(&mut self, is_degraded: bool) -> Option<DueSweep> {
+        self.now += 1;
+        if self.was_degraded && !is_degraded {
+            self.catch_up = Some((self.now + self.turn - 1, 1));
+        }
+        self.was_degraded = is_degraded;
+        let due = self.catch_up.take_if(|(at, _)| *at <= self.now);
+        if let Some((_, pause)) = due {
+            self.catch_up = (pause <= PAUSE_MAX).then_some((self.now + pause, 2 * pause));
+        }
+        let is_own_hour = self.now / HOUR % self.nodes == self.turn % self.nodes;
+        if self.now.is_multiple_of(HOUR) && is_own_hour {
+            return Some(DueSweep::All);
+        }
+        due.map(|_| DueSweep::Parts)
+    }
+
+    /// Notes that a sweep left no parts behind.
+    pub(super) const fn found_clean(&mut self) {
+        self.catch_up = None;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn due(schedule: &mut SweepSchedule, ticks: u64, is_degraded: bool) -> Vec<(u64, DueSweep)> {
+        (1..=ticks).filter_map(|at| Some((at, schedule.tick(is_degraded)?))).collect()
+    }
+
+    #[test]
+    fn a_node_catches_up_after_its_start_and_then_takes_its_turn() {
+        let sweeps = due(&mut SweepSchedule::new(1, 3), 6 * HOUR, false);
+        let ticks = |kind| -> Vec<u64> {
+            sweeps.iter().filter(|(_, due)| *due == kind).map(|(at, _)| *at).collect()
+        };
+        assert_eq!(ticks(DueSweep::Parts), [2, 3, 5, 9, 17, 33, 65, 129]);
+        assert_eq!(ticks(DueSweep::All), [2 * HOUR, 5 * HOUR]);
+    }
+
+    #[test]
+    fn a_node_catches_up_when_the_drives_are_back() {
+        let mut schedule = SweepSchedule::new(0, 1);
+        assert_eq!(schedule.tick(false), Some(DueSweep::Parts));
+        schedule.found_clean();
+        assert_eq!(due(&mut schedule, 100, true), []);
+        assert_eq!(schedule.tick(false), Some(DueSweep::Parts));
+    }
+}
