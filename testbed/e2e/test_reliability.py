@@ -49,6 +49,16 @@ def test_a_minute_of_torture():
     pytest.fail(f"only {checked} operations and {shards} shards were checked")
 
 
+@pytest.mark.long("CI runs torture with short faults, which ends with the same checks")
+@pytest.mark.usefixtures("mounts")
+@pytest.mark.parametrize("fault", ["drive", "node", "full", "rolling"])
+def test_a_cluster_keeps_serving_under_a_lasting_fault(fault):
+    """No request fails that the fault does not excuse, and no space, CPU, memory or log leaks."""
+    code, found = report("torture", "--minutes", 0.5, "--lasting", fault, "--clients", 4)
+    assert (code, found["violations"]) == (0, []), json.dumps(found)
+    assert found["checked"] > 50 and found["resources"]["live_bytes"] > 0, json.dumps(found)
+
+
 @pytest.mark.parametrize("bug", ["read-below-quorum", "heal-stale-shard"])
 def test_torture_catches_planted_bugs(bug):
     """Goal: torture can fail. Method: two of the planted bugs; docs/reliability.md has all."""

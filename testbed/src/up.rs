@@ -68,6 +68,12 @@ impl Args {
             timeout: 120,
         }
     }
+
+    /// The directories that the drives will have.
+    pub(crate) fn drive_paths(&self) -> impl Iterator<Item = PathBuf> {
+        let urls = vec![String::new(); self.nodes.into()];
+        nodes(&self.dir, &urls, self.drives, None).into_iter().flat_map(|node| node.drives)
+    }
 }
 
 /// Starts a cluster; returns when all its nodes are ready or, in the foreground, when it was taken

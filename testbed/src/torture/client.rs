@@ -1,7 +1,10 @@
 //! One client: draws operations, sends each to some node, writes what it did and saw into the book.
 
 use std::{
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
     time::{Duration, Instant},
 };
 
@@ -18,6 +21,7 @@ use super::{
     },
     left::Uploads,
     outcome::Outcome,
+    plan::Lasting,
 };
 use crate::bench::{
     ask::{Answer, NoAnswer},
@@ -42,7 +46,14 @@ pub struct Shared {
     pub targets: Vec<Target>,
     /// Multipart uploads that are left to be completed.
     pub uploads: Uploads,
+    /// The node, from 0, that gets no new requests; or [`NO_NODE`].
+    pub drained: AtomicUsize,
+    /// The fault under which the cluster must keep serving.
+    pub lasting: Option<Lasting>,
 }
+
+/// The value of [`Shared::drained`] while all nodes get requests.
+pub(super) const NO_NODE: usize = usize::MAX;
 
 /// Groups of keys in use at a time: 32 keys.
 const GROUPS: usize = 4;
@@ -51,12 +62,22 @@ impl Shared {
     /// An empty book, for clients of `targets`.
     pub fn new(seed: u64, targets: Vec<Target>) -> Self {
         let (book, uploads) = (Book::new(GROUPS), Uploads::default());
-        Self { book, content: Content::new(seed), targets, uploads }
+        let drained = AtomicUsize::new(NO_NODE);
+        Self { book, content: Content::new(seed), targets, uploads, drained, lasting: None }
     }
 
     /// With so many small multipart uploads among 100 operations, besides those of the usual mix.
     pub(crate) fn with_uploads(self, percent: u32) -> Self {
         Self { uploads: Uploads::more(percent), ..self }
+    }
+
+    /// Whether a node may respond to such a request with 503.
+    fn may_refuse(&self, node: usize, method: &Method) -> bool {
+        match self.lasting {
+            None => true,
+            Some(Lasting::Full) => *method == Method::PUT || *method == Method::POST,
+            Some(_) => node == self.drained.load(Ordering::Relaxed),
+        }
     }
 
     /// The bytes of a value.
@@ -134,17 +155,19 @@ impl Worker {
         payload: Payload,
     ) -> Outcome {
         let now = Instant::now();
+        let drained = self.shared.drained.load(Ordering::Relaxed);
+        let nodes: Vec<usize> = (0..self.clients.len()).filter(|node| *node != drained).collect();
         let usable: Vec<usize> =
-            (0..self.clients.len()).filter(|node| self.clients[*node].1 <= now).collect();
+            nodes.iter().copied().filter(|node| self.clients[*node].1 <= now).collect();
         self.node = match node {
             Some(node) => node,
-            None if usable.is_empty() => self.random.random_range(0..self.clients.len()),
+            None if usable.is_empty() => nodes[self.random.random_range(0..nodes.len())],
             None => usable[self.random.random_range(0..usable.len())],
         };
         let book = &self.shared.book;
         let (client, shunned_until) = &mut self.clients[self.node];
         let called = book.now();
-        match client.ask(method, key, query, headers, payload, TIMEOUT).await {
+        match client.ask(method.clone(), key, query, headers, payload, TIMEOUT).await {
             Ok(answer) => {
                 let returned = book.now();
                 if answer.status == StatusCode::SERVICE_UNAVAILABLE
@@ -156,6 +179,8 @@ impl Worker {
                     );
                     if answer.status == StatusCode::INTERNAL_SERVER_ERROR {
                         book.violation(format!("{key}: internal error: {}", answer.message));
+                    } else if !self.shared.may_refuse(self.node, &method) {
+                        book.violation(format!("{method} {key} was refused: {}", answer.message));
                     }
                     book.cause(&answer.message);
                     // Whoever says no may be cut off.

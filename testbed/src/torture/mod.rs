@@ -5,6 +5,7 @@
 //! |---|---|
 //! | [`plan`] | which faults, drawn from the seed |
 //! | [`faults`] | brings them into effect |
+//! | [`lasting`], [`small_drives`] | faults that last for the whole run instead |
 //! | [`wiping`] | waits for what a wiped drive needs before and after |
 //! | [`epochs`] | whether drives still listen to who has missed that |
 //! | [`client`] | clients of objects |
@@ -13,6 +14,7 @@
 //! | [`book`] | what the clients did and saw |
 //! | [`checker`] | whether one copy of the data could have answered so |
 //! | [`settle`] | the end: full width, the same from every node, the check |
+//! | [`resources`] | after that: no leaked space, CPU, memory or log |
 
 use std::{
     path::{Path, PathBuf},
@@ -28,7 +30,11 @@ use serde::Serialize;
 pub use self::client::{Shared, Worker};
 pub(crate) use self::{book::key_name, faults::start_all};
 
-use self::plan::{Episode, Kind, Shape};
+use self::{
+    lasting::Degraded,
+    plan::{Episode, Kind, Lasting, Shape},
+    small_drives::SmallDrives,
+};
 use crate::{
     bench::{client::Client, client::Target, sign::Credentials},
     cluster::Cluster,
@@ -40,11 +46,14 @@ mod checker;
 mod client;
 mod epochs;
 mod faults;
+mod lasting;
 mod left;
 mod life;
 mod outcome;
 mod plan;
+mod resources;
 pub mod settle;
+mod small_drives;
 mod uploads;
 mod wiping;
 
@@ -69,6 +78,9 @@ pub struct Args {
     /// Kinds of faults, separated by commas; all by default.
     #[arg(long, value_enum, value_delimiter = ',')]
     faults: Option<Vec<Kind>>,
+    /// Keep one fault up for the whole run, instead of many short ones.
+    #[arg(long, value_enum, conflicts_with = "faults")]
+    lasting: Option<Lasting>,
     /// Directory for the cluster. Defaults to a temporary directory.
     #[arg(long)]
     dir: Option<PathBuf>,
@@ -115,6 +127,10 @@ pub struct Report {
     pub strangers: u64,
     /// Faults brought about, by kind.
     pub faults: faults::Done,
+    /// The fault that lasted for the whole run, if any.
+    pub lasting: Option<Lasting>,
+    /// What the cluster used at the end; not measured after another violation.
+    pub resources: Option<resources::Resources>,
     /// Seconds from the last fault to full width: after the scrubs.
     pub full_width_seconds: f64,
     /// The scrubs of all drives at the end.
@@ -137,10 +153,14 @@ pub fn run(args: &Args) -> Result<ExitCode> {
             (std::env::temp_dir().join(format!("holdfast-torture-{}", std::process::id())), true)
         }
     };
-    let (_, dir, _) = up::bring_up(&up_args(args, &dir)?)?;
+    let up = up_args(args, &dir)?;
+    let is_full = args.lasting == Some(Lasting::Full);
+    let drives = is_full.then(|| SmallDrives::mount(up.drive_paths())).transpose()?.map(Arc::new);
+    let (_, dir, _) = up::bring_up(&up)?;
     let runtime = tokio::runtime::Runtime::new()?;
-    let report = runtime.block_on(torture(args, &dir));
+    let report = runtime.block_on(torture(args, &dir, drives.clone()));
     down::take_down(&dir)?;
+    drop(drives);
     let report = report?;
     if passing && report.violations.is_empty() {
         std::fs::remove_dir_all(&dir).with_context(|| format!("remove {}", dir.display()))?;
@@ -159,6 +179,10 @@ fn print_bugs() {
 
 fn up_args(args: &Args, dir: &Path) -> Result<up::Args> {
     let mut up = up::Args::detached(dir, args.holdfastd.clone());
+    up.env.push(("HOLDFAST_MEMORY".to_owned(), resources::MEMORY_BYTES.to_string()));
+    if args.lasting == Some(Lasting::Full) {
+        up.scale = Some(small_drives::SCALE.to_owned());
+    }
     if let Some(name) = &args.sabotage {
         sabotage::named(name)
             .with_context(|| format!("no bug is called {name}: see --sabotage list"))?;
@@ -184,6 +208,18 @@ fn show(args: &Args, report: &Report) -> Result<()> {
         report.faults,
         report.full_width_seconds
     );
+    if let Some(used) = &report.resources {
+        say!(
+            "{} bytes on the drives for {} bytes of objects, {} without them; idle CPU {} %, peak \
+             memory {} MiB, log {} KiB",
+            used.used_bytes,
+            used.live_bytes,
+            used.used_bytes_when_empty,
+            used.idle_cpu_percent,
+            used.memory_bytes >> 20,
+            used.log_bytes >> 10
+        );
+    }
     say!("{} violations", report.violations.len());
     Ok(())
 }
@@ -215,6 +251,9 @@ fn schedule(args: &Args, cluster: &Cluster, millis: u64) -> Result<Vec<Episode>>
     let set = u8::try_from(nodes * drives).ok().filter(|n| (2..=16).contains(n));
     let Some(set) = set else { bail!("the schedule is made for one set of up to 16 drives") };
     let shape = Shape { nodes, drives, away: Quorum::of(set).away().into() };
+    if args.lasting.is_some() {
+        return Ok(Vec::new());
+    }
     let kinds = args.faults.clone().unwrap_or_else(|| plan::DEFAULT.to_vec());
     Ok(plan::plan(args.seed, millis, shape, &kinds))
 }
@@ -231,17 +270,23 @@ pub async fn create_bucket(client: &mut Client) -> Result<()> {
     client.create_bucket().await.context("create the bucket")
 }
 
-async fn torture(args: &Args, dir: &Path) -> Result<Report> {
+async fn torture(args: &Args, dir: &Path, drives: Option<Arc<SmallDrives>>) -> Result<Report> {
     let cluster = Cluster::load(dir)?;
     let targets = targets(&cluster)?;
     let mut first = Client::new(targets[0].clone());
     create_bucket(&mut first).await?;
-    let shared = Arc::new(Shared::new(args.seed, targets));
+    // Leaks of multipart objects show only when many are overwritten.
+    let uploads = if args.lasting.is_some() { 10 } else { 0 };
+    let shared = Shared::new(args.seed, targets).with_uploads(uploads);
+    let shared = Arc::new(Shared { lasting: args.lasting, ..shared });
     let length = Duration::from_secs_f64(args.minutes * 60.0);
     let episodes = schedule(args, &cluster, length.as_millis() as u64)?;
     let end = Instant::now() + length;
     let nodes = cluster.nodes.len();
     let faults = tokio::spawn(faults::run(dir.to_owned(), episodes, nodes, shared.clone(), end));
+    let degraded =
+        Degraded { dir: dir.to_owned(), shared: shared.clone(), seed: args.seed, drives };
+    let lasting = args.lasting.map(|fault| tokio::spawn(degraded.run(fault, end)));
     let workers: Vec<_> = (0..args.clients)
         .map(|number| tokio::spawn(Worker::new(shared.clone(), args.seed, number).work(end)))
         .collect();
@@ -252,12 +297,20 @@ async fn torture(args: &Args, dir: &Path) -> Result<Report> {
         worker.await.context("a client")?;
     }
     let (faults, bucket_lives, strangers) = (faults.await?, lives.await?, strangers.await?);
+    if let Some(lasting) = lasting {
+        lasting.await?;
+    }
     let counts = shared.book.counts();
     settle::finish_uploads(&shared, args.seed).await;
     let scrub = settle::scrub_to_full_width(&shared).await;
     settle::read_all(&shared, args.seed).await;
     let keys = shared.book.keys().len();
     let events = settle::check_all(&shared);
+    // The checks delete the objects, which explain a violation.
+    let resources = match shared.book.violations().is_empty() {
+        true => Some(resources::check(dir, &shared, args.minutes).await?),
+        false => None,
+    };
     Ok(Report {
         kind: "torture",
         seed: args.seed,
@@ -273,6 +326,8 @@ async fn torture(args: &Args, dir: &Path) -> Result<Report> {
         bucket_lives,
         strangers: strangers.values().sum(),
         faults,
+        lasting: args.lasting,
+        resources,
         full_width_seconds: scrub.seconds,
         scrub,
         causes: shared.book.causes(),

@@ -41,6 +41,20 @@ pub enum Kind {
     Wipe,
 }
 
+/// A fault that lasts as long as the clients work.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum, serde::Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Lasting {
+    /// One drive is offline. No request may fail.
+    Drive,
+    /// One node is killed at the start. No request to the others may fail.
+    Node,
+    /// The drives are full. Reads, lists and deletes must not fail. Needs root and XFS.
+    Full,
+    /// The nodes are restarted one after the other. No request to the others may fail.
+    Rolling,
+}
+
 /// What is drawn unless the caller says otherwise.
 pub const DEFAULT: [Kind; 11] = [
     Kind::Kill,

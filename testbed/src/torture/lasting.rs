@@ -1,0 +1,131 @@
+//! Faults that last for a whole run, as they do in real clusters: a drive or a node is offline for
+//! days, the drives are full, or the nodes are restarted one after the other under load.
+
+use std::{
+    path::{Path, PathBuf},
+    sync::{Arc, atomic::Ordering},
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context as _, Result, anyhow, bail};
+
+use super::{
+    client::{NO_NODE, Shared},
+    plan::Lasting,
+    small_drives::SmallDrives,
+};
+use crate::{
+    admin::Admin,
+    fault::{Fault, bring_about},
+};
+
+/// All drives are healthy this long after a node or drive came back.
+const HEALTHY_WITHIN: Duration = Duration::from_secs(120);
+
+/// Lets requests that were about to be sent to a node arrive before it is stopped.
+const DRAIN: Duration = Duration::from_millis(500);
+
+const POLL: Duration = Duration::from_millis(500);
+
+/// A cluster under a lasting fault.
+pub struct Degraded {
+    pub dir: PathBuf,
+    pub shared: Arc<Shared>,
+    pub seed: u64,
+    /// The file systems of [`Lasting::Full`].
+    pub drives: Option<Arc<SmallDrives>>,
+}
+
+impl Degraded {
+    /// Keeps up `fault` until `end`, and then repairs it.
+    pub async fn run(self, fault: Lasting, end: Instant) {
+        // Not the first node, which the final checks ask.
+        let node = 2 + self.seed as usize % (self.shared.targets.len() - 1);
+        let outcome = match fault {
+            Lasting::Drive => self.drive_offline(node, end).await,
+            Lasting::Node => self.restart(Fault::KillNode { node }, node, end).await,
+            Lasting::Full => self.full(end).await,
+            Lasting::Rolling => self.rolling(end).await,
+        };
+        if let Err(error) = outcome {
+            self.shared.book.violation(format!("{fault:?}: {error:#}"));
+        }
+    }
+
+    async fn drive_offline(&self, node: usize, end: Instant) -> Result<()> {
+        let mut admin = Admin::new(&self.shared.targets);
+        let url = format!("http://{}", self.shared.targets[node - 1].authority);
+        let drives = admin.drives(0).await;
+        let drive = drives.iter().find(|drive| drive["node"] == url.as_str());
+        let id = drive.and_then(|drive| drive["drive"].as_str()).context("find a drive")?;
+        let query = [("drive", id)];
+        admin.post(node - 1, "v1/drive/offline", &query).await.map_err(|why| anyhow!(why))?;
+        tokio::time::sleep_until(end.into()).await;
+        admin.post(node - 1, "v1/drive/online", &query).await.map_err(|why| anyhow!(why))?;
+        self.wait_healthy().await
+    }
+
+    async fn full(&self, end: Instant) -> Result<()> {
+        let drives = self.drives.as_ref().context("the drives are not small")?;
+        drives.fill()?;
+        tokio::time::sleep_until(end.into()).await;
+        drives.release()?;
+        if !self.shared.book.causes().keys().any(|cause| cause.contains("space")) {
+            bail!("no write was refused, so the drives never were full: run for longer");
+        }
+        // Drives learn of free space once a second.
+        tokio::time::sleep(4 * POLL).await;
+        Ok(())
+    }
+
+    async fn rolling(&self, end: Instant) -> Result<()> {
+        let nodes = self.shared.targets.len();
+        for node in (1..=nodes).cycle().skip(self.seed as usize % nodes) {
+            tokio::time::sleep(4 * POLL).await;
+            if Instant::now() >= end {
+                break;
+            }
+            self.restart(Fault::StopNode { node }, node, Instant::now()).await?;
+        }
+        Ok(())
+    }
+
+    /// Takes a node away from the clients as a load balancer does, ends it by `stop`, and starts it
+    /// again at `until`.
+    async fn restart(&self, stop: Fault, node: usize, until: Instant) -> Result<()> {
+        self.shared.drained.store(node - 1, Ordering::Relaxed);
+        tokio::time::sleep(DRAIN).await;
+        eprintln!("testbed: {stop:?}");
+        cause(&self.dir, stop).await?;
+        tokio::time::sleep_until(until.into()).await;
+        cause(&self.dir, Fault::StartNode { node }).await?;
+        self.wait_healthy().await?;
+        self.shared.drained.store(NO_NODE, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Waits until every node reports all drives as healthy.
+    async fn wait_healthy(&self) -> Result<()> {
+        let mut admin = Admin::new(&self.shared.targets);
+        let begin = Instant::now();
+        for node in 0..self.shared.targets.len() {
+            loop {
+                let drives = admin.drives(node).await;
+                let unhealthy = drives.iter().find(|drive| drive["state"] != "healthy");
+                if !drives.is_empty() && unhealthy.is_none() {
+                    break;
+                }
+                if begin.elapsed() > HEALTHY_WITHIN {
+                    bail!("node {} still reports {unhealthy:?}", node + 1);
+                }
+                tokio::time::sleep(POLL).await;
+            }
+        }
+        Ok(())
+    }
+}
+
+async fn cause(dir: &Path, fault: Fault) -> Result<()> {
+    let dir = dir.to_owned();
+    tokio::task::spawn_blocking(move || bring_about(&dir, fault).map(drop)).await?
+}
