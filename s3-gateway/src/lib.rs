@@ -66,7 +66,8 @@ pub mod usage;
 mod xml;
 
 pub use body::lingering_close::BodyInProgress;
-pub use config::{ClusterSecrets, CredentialSource, GatewayConfig, OwnerName, RootCredentials};
+pub use config::{GatewayConfig, OwnerName};
+pub use identity::credentials::{ClusterSecrets, CredentialSource, RootCredentials};
 pub use ops::bucket::is_new_bucket_name;
 pub use proxies::TrustedProxies;
 pub use response::GatewayBody;

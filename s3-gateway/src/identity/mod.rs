@@ -12,6 +12,7 @@
 //! |---|---|
 //! | [`users`] | [`Users`], the cluster's directory of users, kept fresh |
 //! | [`caller`] | who signed a request |
+//! | [`credentials`] | root's keys and the cluster's secrets |
 //! | [`rules`] | [`BucketRules`], what a bucket's settings say, and the names of the settings |
 //! | [`asks`] | what each operation asks for |
 //! | [`authority`] | [`Authority`], the decision |
@@ -23,6 +24,7 @@
 pub(crate) mod asks;
 pub(crate) mod authority;
 pub(crate) mod caller;
+pub(crate) mod credentials;
 pub(crate) mod denial;
 pub(crate) mod facts;
 mod gate;

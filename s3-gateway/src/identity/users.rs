@@ -23,8 +23,8 @@ use tokio::sync::OnceCell;
 
 use crate::{
     body::rejected,
-    config::{ClusterSecrets, CredentialSource, RootCredentials},
     identity::Caller,
+    identity::credentials::{ClusterSecrets, CredentialSource, RootCredentials},
 };
 
 /// The name of the document.

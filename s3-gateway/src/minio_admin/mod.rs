@@ -55,8 +55,9 @@ use crate::{
         reports::{self, NodeReports},
     },
     body::{memory_budget::HeldBytes, request_body::RequestBody},
-    config::{CredentialSource as _, GatewayConfig},
+    config::GatewayConfig,
     error::{coded, not_implemented, s3_error},
+    identity::credentials::CredentialSource as _,
     identity::{Caller, authority::Authorizer},
     ops::Operations,
     request::{

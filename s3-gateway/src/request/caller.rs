@@ -4,8 +4,8 @@ use holdfast_sigv4::token::{Token, TokenFlaw};
 use http::{header, request::Parts};
 
 use crate::{
-    config::CredentialSource as _,
     identity::Users,
+    identity::credentials::CredentialSource as _,
     request::{authentication, context::host_of, query},
 };
 

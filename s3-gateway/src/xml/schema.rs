@@ -306,10 +306,7 @@ mod tests {
             ("<Delete xmlns=\"x\"><Object><Key>k</Key></Object><Quiet>true</Quiet></Delete>", true),
             ("<s3:Delete><s3:Object><s3:Key>k</s3:Key></s3:Object></s3:Delete>", true),
             ("<Delete><Object><Key>k</Key><Undo/></Object></Delete>", false),
-            (
-                "<?xml version=\"1.0\"?>\n<CreateBucketConfiguration><Tags/></CreateBucketConfiguration>",
-                false,
-            ),
+            ("<?xml version=\"1.0\"?>\n<CreateBucketConfiguration><Zone/>", false),
             ("<CompleteMultipartUpload><Part><ChecksumSHA512>a</ChecksumSHA512></Part>", false),
             (
                 "<CompleteMultipartUpload><Part><ETag>a</ETag></Part></CompleteMultipartUpload>",

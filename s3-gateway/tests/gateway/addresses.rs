@@ -99,7 +99,7 @@ async fn a_slash_behind_the_bucket() {
         delete.send(&harness).await.refused(400, "BadDigest");
     }
     for path in ["/new", "/new/"] {
-        let xml = "<CreateBucketConfiguration><Tags/></CreateBucketConfiguration>";
+        let xml = "<CreateBucketConfiguration><Zone/></CreateBucketConfiguration>";
         let create = Call::new("PUT", path).body(xml).send(&harness).await;
         create.refused(501, "NotImplemented");
     }

@@ -135,11 +135,7 @@ async fn elements_are_not_passed_over() {
     let harness = Harness::with_bucket().await;
     put(&harness, "/bkt/k", b"precious").await.ok();
     let calls = [
-        (
-            "PUT",
-            "/new",
-            "<CreateBucketConfiguration><Tags><Tag/></Tags></CreateBucketConfiguration>",
-        ),
+        ("PUT", "/new", "<CreateBucketConfiguration><Zone/></CreateBucketConfiguration>"),
         ("POST", "/bkt?delete", "<Delete><Object><Key>k</Key><OnlyIfCold/></Object></Delete>"),
     ];
     for (method, path, xml) in calls {

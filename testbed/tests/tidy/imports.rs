@@ -97,6 +97,13 @@ fn absolute(path: &[String], here: &Module, modules: &BTreeSet<Module>) -> Optio
 /// Who uses whom among the files of one crate, by their paths below `src/`. Parents and children may use each other: they are one
 /// thing in several files.
 pub fn uses(files: &BTreeMap<String, String>) -> BTreeMap<Module, BTreeSet<Module>> {
+    uses_where(files, |here, there| !there.starts_with(here) && !here.starts_with(there))
+}
+
+fn uses_where(
+    files: &BTreeMap<String, String>,
+    counts: fn(&Module, &Module) -> bool,
+) -> BTreeMap<Module, BTreeSet<Module>> {
     let modules: BTreeSet<Module> = files.keys().map(|file| module_of(file)).collect();
     let mut uses = BTreeMap::new();
     for (file, text) in files {
@@ -107,13 +114,21 @@ pub fn uses(files: &BTreeMap<String, String>) -> BTreeMap<Module, BTreeSet<Modul
             while !there.is_empty() && !modules.contains(&there) {
                 there.pop();
             }
-            if !there.starts_with(&here) && !here.starts_with(&there) {
+            if counts(&here, &there) {
                 used.insert(there);
             }
         }
         uses.insert(here, used);
     }
     uses
+}
+
+/// Cycles that leave a top-level directory and come back. Here uses between a directory's own
+/// `mod.rs` and its files count, too, because such a cycle often passes through it.
+pub fn cycles_between_directories(files: &BTreeMap<String, String>) -> Vec<BTreeSet<Module>> {
+    let mut cycles = circles(&uses_where(files, |here, there| here != there && !there.is_empty()));
+    cycles.retain(|cycle| cycle.first().map(|it| &it[0]) != cycle.last().map(|it| &it[0]));
+    cycles
 }
 
 /// Modules that can be reached from themselves, each circle once.
@@ -153,4 +168,17 @@ fn a_circle_is_seen() {
     files.extend([file("c.rs", "use super::a::x;\n"), file("a/x.rs", "use crate::b::Thing;\n")]);
     let circle = ["a/x.rs", "b.rs", "c.rs"].map(module_of);
     assert_eq!(circles(&uses(&files)), [BTreeSet::from(circle)]);
+}
+
+#[test]
+fn a_cycle_between_directories_is_seen() {
+    let files = [
+        ("a/mod.rs", "mod x;\npub use x::Other;\n"),
+        ("a/x.rs", "use crate::b::Thing;\n"),
+        ("b.rs", "use crate::a::Other;\n"),
+    ];
+    let files = files.map(|(name, text)| (name.to_owned(), text.to_owned())).into();
+    assert_eq!(circles(&uses(&files)), []);
+    let cycle = ["a/mod.rs", "a/x.rs", "b.rs"].map(module_of);
+    assert_eq!(cycles_between_directories(&files), [BTreeSet::from(cycle)]);
 }

@@ -8,8 +8,10 @@ mod documents;
 mod files;
 mod imports;
 mod names;
+mod new_lines;
 mod shape;
 mod visibility;
+mod wording;
 
 use std::{collections::BTreeMap, fs};
 

@@ -70,7 +70,9 @@ fn methods_of_traits_count_for_their_type() {
 fn modules_use_each_other_one_way() {
     let (all, mut broken) = (sources(), Vec::new());
     for (member, _) in EDGES {
-        for circle in imports::circles(&imports::uses(&of_member(member, &all))) {
+        let files = of_member(member, &all);
+        let of_files = imports::circles(&imports::uses(&files));
+        for circle in of_files.into_iter().chain(imports::cycles_between_directories(&files)) {
             let names: Vec<String> = circle.iter().map(|module| module.join("::")).collect();
             broken.push(format!("{member}: {}", names.join(", ")));
         }

@@ -16,6 +16,8 @@ use crate::{
     },
 };
 
+use crate::lsm::key_range::prefix_end;
+
 use super::{keeper::*, sled::IndexDir, *};
 
 type Model = BTreeMap<Vec<u8>, Vec<u8>>;

@@ -164,28 +164,3 @@ pub trait MetaIndex: Send + Sync {
     /// The position of the last certificate.
     fn certified(&self) -> Option<Lsn>;
 }
-
-/// The first key after all keys that begin with `prefix`: the `end` of a scan over the prefix.
-/// `None` when there is none.
-#[must_use]
-pub fn prefix_end(prefix: &[u8]) -> Option<Vec<u8>> {
-    let last = prefix.iter().rposition(|byte| *byte != 0xff)?;
-    let mut end = prefix[..=last].to_vec();
-    end[last] += 1;
-    Some(end)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Goal: a prefix's end excludes nothing that begins with it and includes nothing else.
-    /// Method: the corner bytes.
-    #[test]
-    fn prefix_end_is_the_next_key_without_the_prefix() {
-        assert_eq!(prefix_end(b"a"), Some(b"b".to_vec()));
-        assert_eq!(prefix_end(b"a\xff\xff"), Some(b"b".to_vec()));
-        assert_eq!(prefix_end(b"\xff"), None);
-        assert_eq!(prefix_end(b""), None);
-    }
-}

@@ -17,6 +17,7 @@ use parking_lot::Mutex;
 pub use self::memtable::{Memtable, MemtableEntry};
 pub use crate::lsm::base::{Base, BaseError, BasePage, Missing};
 
+pub use crate::lsm::key_range::prefix_end;
 use crate::{
     lsm::{
         prefetched::{KeyRegisters, Prefetched},
@@ -476,13 +477,4 @@ fn successor(key: &[u8]) -> Bytes {
 fn decode(key: &[u8], bytes: &[u8]) -> Result<Arc<Value>, BaseError> {
     let value = Value::decode(key, bytes);
     value.map(Arc::new).map_err(|cause| BaseError::Failed { cause: cause.to_string() })
-}
-
-/// The first key behind all that begin with `prefix`; `None` when there is none.
-#[must_use]
-pub fn prefix_end(prefix: &[u8]) -> Option<Vec<u8>> {
-    let last = prefix.iter().rposition(|byte| *byte != 0xff)?;
-    let mut end = prefix[..=last].to_vec();
-    end[last] += 1;
-    Some(end)
 }

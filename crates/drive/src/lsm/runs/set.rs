@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use holdfast_drive_api::RotRange;
 
-use crate::{index::prefix_end, lsm::rot::RotRanges};
+use crate::lsm::{key_range::prefix_end, rot::RotRanges};
 
 use super::{
     ReadMode, Run, RunContent, RunCursor, RunError, RunItem, RunMeta,

@@ -1,0 +1,120 @@
+//! Text that users read (pages, help and messages) uses the field's words. Only words that are
+//! never the right choice are listed; good writing takes more than avoiding them.
+
+use crate::{files::files, is_test_file, product, report, sources};
+
+/// Each word, and what to write instead.
+const BANNED_WORDS: &[(&str, &str)] = &[
+    ("anew", "again, recreate"),
+    ("he", "they, the user"),
+    ("him", "them"),
+    ("his", "their"),
+    ("mend", "fix, repair"),
+    ("mended", "fixed, repaired"),
+    ("rotten", "corrupt"),
+    ("stranger", "anonymous client"),
+    ("strangers", "anonymous clients"),
+    ("whoever", "a user who, anyone who"),
+];
+
+/// Macros and methods whose text is for developers.
+const INTERNAL: [&str; 4] = ["assert", "expect", "panic", "unreachable"];
+
+/// The banned words of a text. Names do not count: those in backticks or braces, and those that
+/// are joined to others as in `rotten_bytes` or `mend-link`.
+fn banned_words(text: &str) -> Vec<String> {
+    let prose = text.split('`').step_by(2);
+    let is_part = |character: char| character.is_alphanumeric() || "_-/{}=".contains(character);
+    let words = prose.flat_map(|prose| prose.split(move |character| !is_part(character)));
+    let find = |word: &str| BANNED_WORDS.iter().find(|(bad, _)| word.eq_ignore_ascii_case(bad));
+    words.filter_map(find).map(|(word, better)| format!("{word}: write {better}")).collect()
+}
+
+/// The string literals of Rust code that are sentences for users.
+fn messages(code: &str) -> Vec<&str> {
+    let mut found = Vec::new();
+    // For each open parenthesis, whether it belongs to something in `INTERNAL`.
+    let mut calls: Vec<bool> = Vec::new();
+    let mut at = 0;
+    while let Some(character) = code[at..].chars().next() {
+        let rest = &code[at..];
+        let length = match character {
+            '/' if rest.starts_with("//") => rest.find('\n').unwrap_or(rest.len()),
+            '\'' if rest[1..].starts_with('\\') => rest[3..].find('\'').map_or(1, |end| end + 4),
+            '\'' if rest.as_bytes().get(2) == Some(&b'\'') => 3,
+            'r' if rest.starts_with("r#\"") => rest.find("\"#").map_or(1, |end| end.max(2) + 2),
+            '"' => {
+                let length = literal_length(rest);
+                if !calls.contains(&true) && rest[..length].contains(' ') {
+                    found.push(&rest[..length]);
+                }
+                length
+            }
+            '(' => {
+                let name = code[..at].rsplit([' ', '.', '\n', '(']).next().unwrap_or_default();
+                calls.push(INTERNAL.iter().any(|internal| name.contains(internal)));
+                1
+            }
+            ')' => calls.pop().map_or(1, |_| 1),
+            _ => character.len_utf8(),
+        };
+        at += length;
+    }
+    found
+}
+
+/// The length of the string literal that `text` begins with, both quotes included.
+fn literal_length(text: &str) -> usize {
+    let mut is_escaped = false;
+    for (at, character) in text.char_indices().skip(1) {
+        if character == '"' && !is_escaped {
+            return at + 1;
+        }
+        is_escaped = character == '\\' && !is_escaped;
+    }
+    text.len()
+}
+
+/// The doc comments that clap prints as help: those of the items that derive one of its traits.
+fn help(code: &str) -> Vec<&str> {
+    let derives = ["Parser", "Args", "Subcommand", "ValueEnum"];
+    let is_of_clap = |item: &&str| {
+        let mut lines = item.lines().filter(|line| line.starts_with("#[derive("));
+        lines.any(|line| derives.iter().any(|name| line.contains(name)))
+    };
+    let items = code.split("\n}\n").filter(is_of_clap);
+    let lines = items.flat_map(|item| item.lines().skip_while(|l| !l.starts_with("#[derive(")));
+    lines.filter_map(|line| line.trim().strip_prefix("///")).collect()
+}
+
+#[test]
+fn pages_use_the_usual_words() {
+    let mut broken = Vec::new();
+    for (name, text) in files(&[".md", "values.yaml", "alerts.yaml", "holdfast.default"]) {
+        broken.extend(banned_words(&text).iter().map(|word| format!("{name}: {word}")));
+    }
+    report("words that the field does not use", &broken);
+}
+
+#[test]
+fn help_and_messages_use_the_usual_words() {
+    let mut broken = Vec::new();
+    for (name, text) in sources().iter().filter(|(name, _)| !is_test_file(name)) {
+        let code = product(text);
+        // The testbed's own messages are for developers.
+        let messages = if name.starts_with("testbed/") { Vec::new() } else { messages(code) };
+        for text in help(code).into_iter().chain(messages) {
+            broken.extend(banned_words(text).iter().map(|word| format!("{name}: {word}: {text}")));
+        }
+    }
+    report("words that the field does not use", &broken);
+}
+
+#[test]
+fn only_text_for_users_is_checked() {
+    assert_eq!(banned_words("Whoever asks, the `rotten` {rotten} rotten_bytes").len(), 1);
+    let code = "// \"a b\"\nf('\"', \"c \\\" d\", \"name\"); x.expect(g(\"e f\")); h(\"i j\")";
+    assert_eq!(messages(code), ["\"c \\\" d\"", "\"i j\""]);
+    let code = "#[derive(clap::Args)]\nstruct A {\n    /// Shown.\n}\n/// Hidden.\nfn f() {\n}\n";
+    assert_eq!(help(code), [" Shown."]);
+}
