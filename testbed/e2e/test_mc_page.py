@@ -27,8 +27,8 @@ replicate remove store/docs --all --force                         | 204 No Conte
 admin replicate add store other                                   | mc mirror
 admin replicate status store                                      | mc mirror
 admin replicate remove store --all --force                        | mc mirror
-event add store/docs arn:minio:sqs::_:webhook                     | lists from time to time
-event remove store/docs --force                                   | lists from time to time
+event add store/docs arn:minio:sqs::_:webhook                     | list the bucket periodically
+event remove store/docs --force                                   | list the bucket periodically
 encrypt set sse-s3 store/docs                                     | not encrypted
 admin kms key create store key                                    | not encrypted
 admin kms key list store                                          | not encrypted

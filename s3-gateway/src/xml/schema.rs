@@ -267,8 +267,8 @@ fn unknown(schema: &Schema, name: &[u8]) -> StoreError {
     let (name, root) = (String::from_utf8_lossy(name), String::from_utf8_lossy(schema.root));
     let message = match schema.root {
         b"NotificationConfiguration" => {
-            "event notifications are not implemented; a client that lists from time to time finds \
-             new objects"
+            "event notifications are not implemented; list the bucket periodically to find new \
+             objects"
                 .to_owned()
         }
         _ => format!("element {name:?} of {root} is not implemented"),
