@@ -4,7 +4,8 @@ use std::{sync::Arc, time::Instant};
 
 use anyhow::{Result, anyhow, bail};
 use holdfast_drive::{
-    index::{IndexKeeper, prefix_end},
+    index::IndexKeeper,
+    lsm::layers::prefix_end,
     lsm::{
         base::{Base as _, RunsBase},
         manifest::ManifestStore,
