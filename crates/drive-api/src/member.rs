@@ -10,6 +10,8 @@
 //! anything, min(W, n - 1) others have adopted the set epoch under which it is a member, refuse
 //! requests of older ones from then on, and have told it the highest ballot they promised or accepted.
 
+use std::cmp::Reverse;
+
 use bytes::Bytes;
 use holdfast_register::ShardStatus;
 use holdfast_types::{
@@ -75,13 +77,9 @@ impl Issued {
     pub fn absorb(&mut self, other: Self) {
         self.floor = self.floor.max(other.floor);
         self.purge_floor = self.purge_floor.max(other.purge_floor);
-        for stamp in other.buckets {
-            match self.buckets.iter_mut().find(|known| known.id == stamp.id) {
-                Some(known) if known.epoch < stamp.epoch => *known = stamp,
-                Some(_) => {}
-                None => self.buckets.push(stamp),
-            }
-        }
+        self.buckets.extend(other.buckets);
+        self.buckets.sort_by_key(|stamp| (stamp.id, Reverse(stamp.epoch)));
+        self.buckets.dedup_by_key(|stamp| stamp.id);
     }
 }
 
@@ -252,4 +250,32 @@ pub enum MemberReply {
     Ranges(Vec<RotRange>),
     /// A page of the index.
     Index(IndexPage),
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_types::{BucketEpoch, BucketId, BucketPhase};
+
+    use super::*;
+
+    /// Goal: merging keeps the newest stamp of each bucket, and does not take quadratic time.
+    /// Method: two overlapping tables of 200,000 buckets, which took 10^10 comparisons.
+    #[test]
+    fn large_bucket_tables_merge_to_the_newest_stamps() {
+        let stamp = |id, epoch| BucketStamp {
+            id: BucketId(id),
+            epoch: BucketEpoch(epoch),
+            phase: BucketPhase::Live,
+        };
+        let issued = |buckets| Issued { buckets, ..Issued::default() };
+        let mut merged = issued((0..200_000).map(|id| stamp(id, 2)).collect());
+        let other = |id| if id % 2 == 0 { 1 } else { 3 };
+        merged.absorb(issued((100_000..300_000).rev().map(|id| stamp(id, other(id))).collect()));
+        let newest = |id| match id {
+            0..100_000 => 2,
+            100_000..200_000 => other(id).max(2),
+            _ => other(id),
+        };
+        assert!(merged.buckets.into_iter().eq((0..300_000).map(|id| stamp(id, newest(id)))));
+    }
 }
