@@ -39,6 +39,11 @@ pub struct ScanPage {
     pub more: bool,
     /// Whether the drive counts (docs/protocol.md).
     pub counts: bool,
+    /// Ranges of names, rising, in which settled tombstones were left out. For a name in one, the
+    /// page does not tell a tombstone from no entry at all (INV-LIST-3).
+    pub skipped: Vec<Gap>,
+    /// Set when the page ends early: it covers the names below this one, even if it has no keys.
+    pub next: Option<Bytes>,
 }
 
 /// One piece of work.

@@ -1,7 +1,7 @@
 //! What a drive is asked: plain values, which travel unchanged to an actor of this process or, as messages, to another node.
 
 use bytes::Bytes;
-use holdfast_register::HolderMask;
+use holdfast_register::{HolderMask, Recheck};
 use holdfast_types::{
     Ballot, BucketStamp, Entry, HybridTime, Keyspace, OperationId, RegisterKey, ScrubOrder,
     SetEpoch, SetIndex, ShardIndex, VersionId,
@@ -96,6 +96,8 @@ pub struct Install {
     pub source: ShardSource,
     /// Holders known to the healer, this drive included.
     pub holders: HolderMask,
+    /// Lets an entry below the purge floor in (INV-PURGE-2). Older drives ignore it, and refuse.
+    pub recheck: Option<Recheck>,
 }
 
 /// Promise to refuse lower ballots for a key, and answer what is held and remembered.
@@ -157,7 +159,7 @@ pub struct Purge {
     pub ballot: Ballot,
 }
 
-/// Read keys in order. Tombstones are returned, too; nothing is skipped but by `start` and `end`.
+/// Read keys in order, tombstones included unless `skip_deleted` is set.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Scan {
     /// Bucket and set.
@@ -172,6 +174,9 @@ pub struct Scan {
     pub limit: u32,
     /// Whether entries carry their metadata. Part lists are never carried.
     pub metadata: bool,
+    /// Allows the drive to leave out settled tombstones, and to end the page early; see
+    /// [`crate::ScanPage::skipped`] and [`crate::ScanPage::next`]. Older drives ignore it.
+    pub skip_deleted: bool,
 }
 
 /// A reader could not read a shard that the drive says it holds. The drive takes nobody's word: it
@@ -196,6 +201,9 @@ pub struct Verify {
 pub enum PendingKind {
     /// Registers whose settled entry is known not to be held by all drives.
     Repairs,
+    /// The repairs that arose since they were last listed as new; listing them removes them from
+    /// this list. Best effort: a restart or an overflow loses some. An older drive returns all.
+    NewRepairs,
     /// Registers with an unsettled entry older than the age asked for.
     Unsettled,
     /// Settled tombstones older than the age asked for.

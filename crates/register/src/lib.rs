@@ -17,6 +17,7 @@
 //! | [`read`] | [`QuorumRead`], an answer from just enough drives |
 //! | [`resolve`] | [`Resolve`], which settles what is open |
 //! | [`rebuild`] | what a drive lacks of what its set holds |
+//! | [`recheck`] | [`Rechecks`], which let a live entry be installed below the purge floor |
 //! | [`bucket`] | the life of a bucket, and what requests do that meet a change of it |
 //! | [`upload`] | the life of a multipart upload |
 //!
@@ -81,6 +82,7 @@ pub mod finish;
 pub mod judge;
 pub mod read;
 pub mod rebuild;
+pub mod recheck;
 pub mod resolve;
 mod round;
 pub mod state;
@@ -99,6 +101,7 @@ pub use decide::{
 pub use finish::{OperationEffect, effect};
 pub use judge::{Answer, Basis, Candidate, Judgement, Verdict, judge, judge_latest, judge_plain};
 pub use read::{QuorumRead, ReadOutcome, Seen, Target};
+pub use recheck::{Recheck, Rechecks};
 pub use resolve::{Reach, Resolve, ResolveOutcome};
 pub use state::{
     Held, HolderMask, KeyState, KeyView, RegisterState, Registers, Remembered, ShardStatus,

@@ -368,7 +368,8 @@ impl World {
             return Installed::Refused;
         }
         let (version, entry) = (head.version, head.entry.clone());
-        let request = Request::Install { version, entry, holders: head.shards.with(drive) };
+        let request =
+            Request::Install { version, entry, holders: head.shards.with(drive), recheck: None };
         let (quorum, bug) = (self.quorum, self.bug);
         match self.drives[usize::from(drive)].handle(request, epoch, quorum, bug) {
             // Something newer is there.

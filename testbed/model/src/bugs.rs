@@ -15,6 +15,8 @@ pub enum Part {
     Ahead,
     /// The same, begun with a drive replaced while an acknowledged write is not settled.
     Replaced,
+    /// The same, begun with a drive that lacks an entry below its purge floor.
+    Purged,
     /// Bucket epochs.
     Buckets,
     /// Settings of buckets that change under requests.
@@ -62,6 +64,8 @@ pub enum Bug {
     ThinSettle,
     /// Tombstones are purged although a drive does not hold them.
     EarlyPurge,
+    /// A Purge does not cancel the rechecks of its register.
+    RecheckSurvivesPurge,
     /// A condition is decided on an open head that was not adopted first.
     DecideOnOpen,
     /// Drives do not look at the stamp that a request carries.
@@ -108,7 +112,7 @@ pub enum Bug {
 
 impl Bug {
     /// All of them, with the name on the command line and what it breaks.
-    pub const ALL: [(Self, &'static str, &'static str); 38] = [
+    pub const ALL: [(Self, &'static str, &'static str); 39] = [
         (Self::EarlyAck, "early-ack", "success answered at W - 1 accepts"),
         (Self::ThinAck, "thin-ack", "success answered at A_v - 1 holders"),
         (Self::VolatilePromises, "volatile-promises", "promises are lost in a restart"),
@@ -127,6 +131,7 @@ impl Bug {
         (Self::AdoptionReorders, "adoption-reorders", "adoption changes the order of versions"),
         (Self::ThinSettle, "thin-settle", "a settle below A_v drops older entries"),
         (Self::EarlyPurge, "early-purge", "a tombstone is purged before all hold it"),
+        (Self::RecheckSurvivesPurge, "recheck-survives-purge", "a late install undoes a purge"),
         (Self::DecideOnOpen, "decide-on-open", "a condition rests on an open head"),
         (Self::BucketEpochIgnored, "bucket-epoch-ignored", "drives ignore the bucket's stamp"),
         (Self::NoSecondList, "no-second-list", "a bucket is not listed again under the mark"),
@@ -194,6 +199,7 @@ impl Bug {
         match self {
             Self::RottenCounts | Self::RottenVouches => Part::Rot,
             Self::RebuildByHeads | Self::RebuiltUntold => Part::Replaced,
+            Self::RecheckSurvivesPurge => Part::Purged,
             Self::BucketEpochIgnored | Self::NoSecondList | Self::OpenIsEmpty => Part::Buckets,
             Self::GoesOnUndecided | Self::SettingsByEpoch => Part::Settings,
             Self::PartGuardIgnored

@@ -218,6 +218,7 @@ impl World {
             Work::Client { id, .. } => self.end_client(at, id, ended),
             Work::Sweep => self.tasks[at].over = true,
             Work::Heal => self.end_heal(at, ended),
+            Work::Recheck { .. } => self.end_recheck(at, ended),
             Work::Rebuild { drive, installs, .. } => self.end_rebuild(at, (drive, installs), ended),
         }
     }
@@ -395,10 +396,13 @@ impl World {
             return;
         }
         for drive in 0..self.quorum.n() {
-            if !head.shards.has(drive) {
-                let (version, entry) = (head.version, head.entry.clone());
-                let holders = head.shards.with(drive);
-                self.post(drive, epoch, Request::Install { version, entry, holders }, None);
+            if head.shards.has(drive) {
+                continue;
+            }
+            if head.entry.ballot <= self.drives[usize::from(drive)].facts.purge_floor {
+                self.begin_recheck(drive, epoch, &head);
+            } else {
+                self.post(drive, epoch, super::purged::install(&head, drive, None), None);
             }
         }
     }

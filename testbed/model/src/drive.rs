@@ -1,8 +1,8 @@
 //! A drive of the model: the real decisions on the real state, with restarts and wipes.
 
 use holdfast_register::{
-    AcceptVerdict, DriveContext, Held, HolderMask, KeyState, Refusal, Remembered, Reply, Round,
-    SettleVerdict, ShardStatus, Source,
+    AcceptVerdict, DriveContext, Held, HolderMask, KeyState, Recheck, Rechecks, Refusal,
+    Remembered, Reply, Round, SettleVerdict, ShardStatus, Source,
     decide::{raised_ceiling, remembers_since},
     decide_accept, decide_install, decide_prepare, decide_purge, decide_settle,
 };
@@ -22,7 +22,7 @@ pub enum Request {
     /// A coordinator's Settle.
     Settle { version: VersionId, operation: OperationId, holders: HolderMask },
     /// The healer's Install.
-    Install { version: VersionId, entry: Entry, holders: HolderMask },
+    Install { version: VersionId, entry: Entry, holders: HolderMask, recheck: Option<Recheck> },
     /// The sweeper's Purge.
     Purge { version: VersionId, ballot: Ballot },
 }
@@ -47,6 +47,7 @@ pub(crate) struct SimDrive {
     pub facts: DriveContext,
     /// No promise beyond it is given before it is raised, durably.
     pub ceiling: HybridTime,
+    pub rechecks: Rechecks<VersionId>,
     pub stage: Stage,
     pub up: bool,
     /// Raised by a wipe: messages to the former identity are lost.
@@ -67,6 +68,7 @@ impl SimDrive {
                 ahead_of_clock: false,
             },
             ceiling: HybridTime(0),
+            rechecks: Rechecks::default(),
             stage: Stage::Counting,
             up: true,
             identity: 0,
@@ -119,8 +121,14 @@ impl SimDrive {
             Request::Settle { version, operation, holders } => {
                 self.settle(quorum, version, operation, holders, bug)
             }
-            Request::Install { version, entry, holders } => self.install(version, entry, holders),
+            Request::Install { version, entry, holders, recheck } => {
+                let view = self.rechecks.context(self.facts, &version, entry.ballot, recheck);
+                self.install(version, entry, holders, &view)
+            }
             Request::Purge { version, ballot } => {
+                if bug != Some(Bug::RecheckSurvivesPurge) {
+                    self.rechecks.cancel(&version);
+                }
                 if decide_purge(self.state.registers.get(&version), ballot) == Ok(true) {
                     self.state.apply_purge(version, ballot);
                     self.facts.purge_floor = self.facts.purge_floor.max(ballot);
@@ -205,10 +213,16 @@ impl SimDrive {
         Reply::Silent
     }
 
-    fn install(&mut self, version: VersionId, entry: Entry, holders: HolderMask) -> Reply {
+    fn install(
+        &mut self,
+        version: VersionId,
+        entry: Entry,
+        holders: HolderMask,
+        view: &DriveContext,
+    ) -> Reply {
         let has_data = entry.data_shards() > 0;
         let shard = if has_data { ShardStatus::Present } else { ShardStatus::NoData };
-        match decide_install(&self.state, &self.facts, version, &entry, shard) {
+        match decide_install(&self.state, view, version, &entry, shard) {
             Err(refusal) => Reply::Refused(refusal),
             Ok(AcceptVerdict::Already) => Reply::Accepted(shard),
             Ok(AcceptVerdict::Record | AcceptVerdict::AddShard) => {
@@ -224,6 +238,7 @@ impl SimDrive {
         self.state.promise = Ballot::ZERO;
         self.state.memory.clear();
         self.state.forgot = HybridTime(0);
+        self.rechecks.cancel_all();
         self.facts.memory_since = self.facts.now;
         if bug != Some(Bug::VolatilePromises) {
             self.facts.floor = self.facts.floor.max(Ballot::ceiling(1, self.ceiling));
@@ -277,6 +292,7 @@ impl SimDrive {
     /// has a new epoch, as if it were another drive: a coordinator that holds an acceptance of before must
     /// not complete a quorum with it once it counts.
     pub fn fill(&mut self, epoch: SetEpoch) {
+        self.rechecks.cancel_all();
         self.state.memory.clear();
         self.facts.memory_since = self.facts.now;
         self.facts.set_epoch = epoch;

@@ -108,7 +108,7 @@ impl Finale<'_> {
     }
 
     /// Lets messages arrive in order until nothing is on its way.
-    fn run_quietly(&mut self) {
+    pub(crate) fn run_quietly(&mut self) {
         for _ in 0..2_000 {
             if !self.0.net.is_empty() {
                 self.0.now_micros += 1_000;

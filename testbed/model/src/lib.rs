@@ -13,6 +13,7 @@
 //! | [`exhaustive`] | every order of events, for small bounds |
 //! | [`scopes`] | what spans keys: bucket epochs, multipart uploads |
 //! | [`walk`], [`replaced`] | random walks and the quiet end of a run; where some of them begin |
+//! | [`purged`] | installs below the purge floor, and walks that begin with one |
 //! | [`history`] | what clients were told, and whether it is linearizable |
 //! | [`bugs`] | planted bugs |
 
@@ -26,6 +27,7 @@ pub mod exhaustive;
 mod finale;
 mod history;
 mod ids;
+mod purged;
 mod replaced;
 mod rng;
 mod scopes;

@@ -41,7 +41,7 @@ pub fn begin(world: &mut World) {
     }
 }
 
-const fn drive_of(message: &Message) -> u8 {
+pub(crate) const fn drive_of(message: &Message) -> u8 {
     match message {
         Message::Request { drive, .. } | Message::Reply { drive, .. } => *drive,
     }

@@ -44,7 +44,7 @@ pub struct SearchResult {
 /// The run of a seed.
 pub fn run(part: Part, seed: u64, bug: Option<Bug>, traced: bool) -> Report {
     match part {
-        Part::Register | Part::Rot | Part::Ahead | Part::Replaced => {
+        Part::Register | Part::Rot | Part::Ahead | Part::Replaced | Part::Purged => {
             walk::run(part, seed, bug, traced)
         }
         Part::Buckets | Part::Settings | Part::Uploads => scopes::run(part, seed, bug, traced),
@@ -54,7 +54,7 @@ pub fn run(part: Part, seed: u64, bug: Option<Bug>, traced: bool) -> Report {
 /// The name of the configuration that a seed's run has.
 fn config_name(part: Part, seed: u64) -> String {
     match part {
-        Part::Register | Part::Rot | Part::Ahead | Part::Replaced => {
+        Part::Register | Part::Rot | Part::Ahead | Part::Replaced | Part::Purged => {
             config::name(walk::config_of(part, seed))
         }
         Part::Buckets => format!("n{}-buckets", scopes::drives(seed)),

@@ -95,6 +95,8 @@ pub enum Work {
     Sweep,
     /// The healer: reads a register, then installs it where it is missing.
     Heal,
+    /// The healer reads again, because a drive's purge floor refused the Install of `operation`.
+    Recheck { drive: u8, identity: u32, operation: OperationId, id: OperationId },
     /// The rebuild of a drive: the registers still to be resolved, `None` before they are known.
     /// It installs what was chosen, as the engine does, or writes it anew.
     Rebuild { drive: u8, identity: u32, left: Option<Vec<VersionId>>, installs: bool },

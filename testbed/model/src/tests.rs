@@ -16,6 +16,7 @@ fn a_short_walk_breaks_nothing() {
         (Part::Rot, 5_000),
         (Part::Ahead, 4_000),
         (Part::Replaced, 6_000),
+        (Part::Purged, 6_000),
         (Part::Buckets, 12_000),
         (Part::Settings, 8_000),
         (Part::Uploads, 8_000),

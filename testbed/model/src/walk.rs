@@ -5,7 +5,7 @@ use super::{
     choices,
     config::{self, Config},
     finale::Finale,
-    replaced,
+    purged, replaced,
     rng::Rng,
     world::World,
 };
@@ -33,10 +33,16 @@ pub fn run(part: Part, seed: u64, bug: Option<Bug>, traced: bool) -> Report {
     if part == Part::Replaced {
         replaced::prepare(&mut config, &mut rng);
     }
+    if part == Part::Purged {
+        purged::prepare(&mut config, &mut rng);
+    }
     let mut world = World::new(config, bug, rng);
     world.trace = traced.then(Vec::new);
     if part == Part::Replaced {
         replaced::begin(&mut world);
+    }
+    if part == Part::Purged {
+        purged::begin(&mut world);
     }
     let mut events = 0;
     let mut choices = Vec::new();
@@ -55,6 +61,9 @@ pub fn run(part: Part, seed: u64, bug: Option<Bug>, traced: bool) -> Report {
         let Some((_, event)) = chosen else { break };
         world.apply(*event);
         events += 1;
+    }
+    if part == Part::Purged {
+        purged::end(&mut world);
     }
     if world.violation.is_none() {
         Finale(&mut world).play();

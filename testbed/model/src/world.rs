@@ -60,6 +60,8 @@ pub struct World {
     pub now_micros: u64,
     pub drives: Vec<SimDrive>,
     pub net: Vec<Message>,
+    /// Installs that stay on their way until after the next purge.
+    pub delayed: Vec<Message>,
     pub tasks: Vec<Task>,
     pub clients: Vec<Client>,
     pub history: History,
@@ -100,6 +102,7 @@ impl World {
             now_micros: START_MICROS,
             drives,
             net: Vec::new(),
+            delayed: Vec::new(),
             tasks: Vec::new(),
             clients,
             history: History::default(),
@@ -286,7 +289,8 @@ impl World {
         drive.stage = if done { Stage::Rebuilding } else { Stage::Collecting(given) };
     }
 
-    /// Sends Purge to all drives. By then every older message and every request is long gone.
+    /// Sends Purge to all drives. By then every request is long gone, and every older message but
+    /// the delayed ones.
     fn purge(&mut self, version: VersionId) {
         self.budgets.purges -= 1;
         self.now_micros += 200_000_000;
@@ -301,6 +305,7 @@ impl World {
         for drive in 0..self.quorum.n() {
             self.post(drive, self.epoch, Request::Purge { version, ballot }, None);
         }
+        self.net.append(&mut self.delayed);
     }
 
     /// Whether a version's tombstone may be purged: every drive holds it settled.

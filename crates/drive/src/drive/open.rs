@@ -200,6 +200,7 @@ fn recover(
         table,
         saved,
         volumes,
+        rechecks: holdfast_register::Rechecks::default(),
         pins: Pins::default(),
         deleted_buckets: Vec::new(),
         unsynced: Unsynced::default(),

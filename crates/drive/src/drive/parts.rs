@@ -17,6 +17,7 @@ use crate::{
         recount::Recount,
         scrub::Scrub,
         space::SpaceUpkeep,
+        tombstone_survey::TombstoneSurvey,
         verification::{ComplaintStatus, Suspect, Verification},
     },
     requests::{
@@ -41,6 +42,7 @@ pub(crate) struct Parts {
     pub core: Core,
     pub membership: DriveMembership,
     pub erasing: Erasing,
+    pub tombstone_survey: TombstoneSurvey,
     pub recount: Recount,
     pub lsm: LsmUpkeep,
     pub log_segments: LogSegments,
@@ -74,6 +76,7 @@ impl Parts {
     pub fn new(core: Core) -> Self {
         Self {
             membership: DriveMembership::default(),
+            tombstone_survey: TombstoneSurvey::default(),
             erasing: Erasing::new(&core.table),
             recount: Recount::default(),
             lsm: LsmUpkeep::new(&core),

@@ -67,6 +67,7 @@ impl Drive {
         self.recount();
         self.parts.log_segments.recycle(&mut self.parts.core);
         self.erase();
+        self.survey_tombstones();
         let Parts { core, lsm, .. } = &mut self.parts;
         core.log.append_idle(core.clock.monotonic_micros());
         core.note_begun();
@@ -177,10 +178,20 @@ impl Drive {
     /// Erases some registers of a deleted bucket.
     fn erase(&mut self) {
         let Parts { core, erasing, .. } = &mut self.parts;
-        let Some((bucket, token)) = erasing.begin(core) else { return };
+        let Some(token) = erasing.begin(core) else { return };
         self.work(move |parts| {
             let _under_way = &token;
-            parts.erasing.erase(&mut parts.core, bucket)
+            parts.erasing.erase(&mut parts.core)
+        });
+    }
+
+    /// Reads some pages of new tombstones, so that scans can skip them.
+    fn survey_tombstones(&mut self) {
+        let Parts { core, tombstone_survey, .. } = &mut self.parts;
+        let Some(token) = tombstone_survey.begin(&mut core.table.layers) else { return };
+        self.work(move |parts| {
+            let _under_way = &token;
+            parts.tombstone_survey.step(&mut parts.core.table.layers)
         });
     }
 

@@ -219,6 +219,7 @@ impl Rig {
                 end: Some(end.clone()),
                 limit: 1,
                 metadata: true,
+                skip_deleted: false,
             };
             let page = self.one(drive, DriveRequest::Scan(scan)).await;
             let Ok(DriveReply::Page(page)) = page else { panic!("a scan is a page: {page:?}") };

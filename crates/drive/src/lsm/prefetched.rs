@@ -74,6 +74,12 @@ impl Prefetched {
         self.prefixes.get(prefix)
     }
 
+    /// How many pages were asked for.
+    #[must_use]
+    pub fn page_count(&self) -> usize {
+        self.pages.len()
+    }
+
     /// A page, if it was asked for.
     #[must_use]
     pub fn page(&self, start: &[u8], end: Option<&[u8]>) -> Option<&BasePage> {

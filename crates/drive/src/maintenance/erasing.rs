@@ -5,14 +5,14 @@
 //!                      open, every time ^
 //! ```
 
-use std::collections::VecDeque;
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use holdfast_types::{BucketId, BucketPhase, Keyspace, RegisterKey};
 
 use crate::{
     log::record::Record,
-    lsm::layers::prefix_end,
+    lsm::layers::{deleted::SCOPE_BYTES, prefix_end},
     state::{
         core::Core,
         decision::Rejection,
@@ -29,70 +29,72 @@ const ERASED_AT_ONCE: usize = 256;
 /// The keyspaces that belong to buckets.
 const SPACES: [Keyspace; 3] = [Keyspace::Object, Keyspace::Upload, Keyspace::Part];
 
-/// Deleted buckets whose registers are to go, and how far the first of them is.
+/// The keyspaces of deleted buckets that may still hold registers.
 #[derive(Default)]
 pub(crate) struct Erasing {
-    buckets: VecDeque<BucketId>,
-    /// Index into [`SPACES`], and where to go on in it.
-    at: (usize, Option<Bytes>),
+    /// By the prefix of their keys: where to go on, once they are begun. In key order, so that one
+    /// page passes any number of empty ones.
+    scopes: BTreeMap<[u8; SCOPE_BYTES], Option<Bytes>>,
     turn: Turn,
 }
 
 impl Erasing {
     /// Every deleted bucket is looked at once an open: a crash may have left some of it.
     pub fn new(table: &Table) -> Self {
-        Self { buckets: deleted(table).collect(), ..Self::default() }
+        let mut erasing = Self::default();
+        erasing.add(deleted(table));
+        erasing
     }
 
-    /// Looks at all deleted buckets once more: what named a hidden place could not go. The first of the queue may be
-    /// at work.
-    pub fn again(&mut self, core: &mut Core) {
-        self.take_deleted(core);
-        for bucket in deleted(&core.table) {
-            if !self.buckets.iter().skip(1).any(|waits| *waits == bucket) {
-                self.buckets.push_back(bucket);
-            }
-        }
+    /// Looks at all deleted buckets once more: what named a hidden place could not go.
+    pub fn again(&mut self, core: &Core) {
+        self.add(deleted(&core.table));
     }
 
-    fn take_deleted(&mut self, core: &mut Core) {
-        self.buckets.extend(core.deleted_buckets.drain(..));
+    fn add(&mut self, buckets: impl Iterator<Item = BucketId>) {
+        let scopes = buckets.flat_map(|bucket| SPACES.map(|space| scope_of(space, bucket)));
+        self.scopes.extend(scopes.map(|scope| (scope, None)));
     }
 
     /// Whether registers of a deleted bucket are to go now: what was begun before is done, and the log and the
     /// memtable have room.
-    pub fn begin(&mut self, core: &mut Core) -> Option<(BucketId, TurnToken)> {
-        self.take_deleted(core);
-        let bucket = self.buckets.front().copied().filter(|_| !self.turn.is_taken())?;
-        core.check_room().is_ok().then(|| (bucket, self.turn.token()))
+    pub fn begin(&mut self, core: &mut Core) -> Option<TurnToken> {
+        self.add(core.deleted_buckets.drain(..));
+        let is_due = !self.scopes.is_empty() && !self.turn.is_taken();
+        (is_due && core.check_room().is_ok()).then(|| self.turn.token())
     }
 
-    /// Erases some registers of the first bucket.
+    /// Erases some registers.
     ///
     /// # Errors
     /// When it has to wait. It is called again then; what was erased is not there any more.
-    pub fn erase(&mut self, core: &mut Core, bucket: BucketId) -> Result<(), Rejection> {
-        match self.erase_page(core, bucket) {
+    pub fn erase(&mut self, core: &mut Core) -> Result<(), Rejection> {
+        match self.erase_page(core) {
             Err(Rejection::Failed(_, cause)) => {
+                // The others have their turn; the next open comes back to this one.
+                let scope =
+                    self.scopes.pop_first().and_then(|(scope, _)| scope.last_chunk().copied());
+                let bucket = scope.map_or(BucketId::NIL, BucketId::from_bytes);
                 tracing::warn!(drive = %core.id(), %bucket, cause, "cleanup of a deleted bucket \
                      is deferred");
-                // The others have their turn; the next open comes back to this one.
-                self.next_bucket();
                 Ok(())
             }
             other => other,
         }
     }
 
-    fn erase_page(&mut self, core: &mut Core, bucket: BucketId) -> Result<(), Rejection> {
-        assert_eq!(self.buckets.front(), Some(&bucket), "the first of the queue is erased");
-        let (space, start) = self.at.clone();
-        let key = RegisterKey { space: SPACES[space], bucket, name: Bytes::new() };
-        // Space and bucket without a name: the prefix of all its keys.
-        let prefix = Bytes::from(key.encode()).slice(..17);
-        let start = start.unwrap_or_else(|| prefix.clone());
-        let end = prefix_end(&prefix);
-        let page = core.table.layers.scan(&start, end.as_deref(), ERASED_AT_ONCE)?;
+    fn erase_page(&mut self, core: &mut Core) -> Result<(), Rejection> {
+        let Some((first, start)) = self.scopes.first_key_value() else { return Ok(()) };
+        let start = start.clone().unwrap_or_else(|| Bytes::copy_from_slice(first));
+        let mut space_end = [u8::MAX; SCOPE_BYTES];
+        space_end[0] = first[0];
+        let last = self.scopes.range(..=space_end).next_back().map_or(first, |(last, _)| last);
+        let end = prefix_end(last).expect("no keyspace is numbered 255");
+        let mut page = core.table.layers.scan(&start, Some(&end), ERASED_AT_ONCE)?;
+        // Live buckets lie between the deleted ones.
+        page.items.retain(|(key, _)| {
+            key.first_chunk().is_some_and(|s| self.scopes.contains_key::<[u8; SCOPE_BYTES]>(s))
+        });
         // All at once, so that they are brought up by one trip to the I/O threads.
         let looked_at = page.items.iter().flat_map(|(key, value)| looked_at(key, value));
         core.table.layers.ready(looked_at)?;
@@ -101,18 +103,24 @@ impl Erasing {
                 core.record(&Record::Erase { register }, false)?;
             }
         }
-        match page.next {
-            Some(next) => self.at.1 = Some(next),
-            None if space + 1 < SPACES.len() => self.at = (space + 1, None),
-            None => self.next_bucket(),
+        let next = page.next.unwrap_or_else(|| end.into());
+        while let Some(mut scope) =
+            self.scopes.first_entry().filter(|scope| scope.key()[..] < next[..])
+        {
+            if next.starts_with(scope.key()) {
+                scope.insert(Some(next));
+                break;
+            }
+            scope.remove();
         }
         Ok(())
     }
+}
 
-    fn next_bucket(&mut self) {
-        self.buckets.pop_front();
-        self.at = (0, None);
-    }
+/// Keyspace and bucket without a name: the prefix of all their keys.
+fn scope_of(space: Keyspace, bucket: BucketId) -> [u8; SCOPE_BYTES] {
+    let key = RegisterKey { space, bucket, name: Bytes::new() }.encode();
+    *key.first_chunk().expect("a key begins with its keyspace and bucket")
 }
 
 fn deleted(table: &Table) -> impl Iterator<Item = BucketId> {

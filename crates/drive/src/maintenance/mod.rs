@@ -12,4 +12,5 @@ pub(crate) mod recount;
 pub(crate) mod scrub;
 pub(crate) mod setback;
 pub(crate) mod space;
+pub(crate) mod tombstone_survey;
 pub(crate) mod verification;

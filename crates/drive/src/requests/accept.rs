@@ -75,9 +75,12 @@ impl Decide for Install {
         let register = found.state.registers.get(&version);
         let incoming = IncomingShard::of(core, entry, self.shard, &self.source)?;
         let incoming = incoming.with_parts(core, register, entry)?;
+        let encoded = Bytes::from(self.key.encode_register(version));
         let view = core.view(&self.scope);
+        let view = core.rechecks.context(view, &encoded, entry.ballot, self.recheck);
         let verdict = decide_install(&found.state, &view, version, entry, incoming.status)?;
         if verdict == AcceptVerdict::Already {
+            core.rechecks.cancel(&encoded);
             return Ok(DriveReply::Accepted(held_status(&found.state, version, entry)));
         }
         core.check_room()?;
@@ -91,6 +94,7 @@ impl Decide for Install {
             holders: self.holders,
         };
         let status = incoming.store(core, (&self.key, version), (held, note), basis)?;
+        core.rechecks.cancel(&encoded);
         Ok(DriveReply::Accepted(status))
     }
 }
@@ -127,6 +131,7 @@ impl Decide for Purge {
     fn decide(&self, core: &mut Core, _: &mut BasisBatch) -> DriveDecision {
         core.admit(&self.scope, false, &mut BasisBatch::default())?;
         let register = Bytes::from(self.key.encode_register(self.version));
+        core.rechecks.cancel(&register);
         let (record, _) = core.table.register(&register)?;
         let held = (!record.notes.is_empty()).then_some(&record.state);
         if decide_purge(held, self.ballot)? {

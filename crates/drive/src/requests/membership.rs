@@ -141,6 +141,7 @@ impl DriveMembership {
         core.promises.floor = core.promises.floor.max(floor);
         // What it accepted in these ranges it does not have any more (INV-REG-4).
         core.promises.forget_all(core.now());
+        core.rechecks.cancel_all();
         Ok(DriveReply::Done)
     }
 }

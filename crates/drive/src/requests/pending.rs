@@ -24,6 +24,7 @@ impl Decide for ListPending {
             PendingKind::Buckets => {
                 return Ok(DriveReply::Pending(known_buckets(&core.table, self)));
             }
+            PendingKind::NewRepairs => return take_new_repairs(&mut core.table, self.limit),
             PendingKind::Repairs => REPAIR_SPACE,
             PendingKind::Unsettled => UNSETTLED_SPACE,
             PendingKind::Tombstones => TOMBSTONE_SPACE,
@@ -75,6 +76,24 @@ impl Decide for ListPending {
             }
         }
     }
+}
+
+/// Lists new repair records, and removes them from the list of new ones.
+fn take_new_repairs(table: &mut Table, limit: u32) -> DriveDecision {
+    let taken = table.new_repairs.first(limit as usize);
+    let shown = || taken.iter().filter(|register| table.layers.rot().of(register).is_none());
+    table.layers.ready(shown().cloned())?;
+    let mut pending = Vec::with_capacity(taken.len());
+    for register in shown() {
+        let (record, _) = table.register(register)?;
+        let cursor = Bytes::from([&[REPAIR_SPACE][..], &register[..]].concat());
+        pending.extend(item(&cursor, register, &record));
+    }
+    // Last, because a request that waits for a lookup is decided again (INV-WAIT-1).
+    for register in &taken {
+        table.new_repairs.remove(register);
+    }
+    Ok(DriveReply::Pending(pending))
 }
 
 /// Notes where the pending items of a kind begin, by a page before which there are none. Whether there are none in it,

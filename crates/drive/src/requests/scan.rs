@@ -1,7 +1,5 @@
 //! Scan: a page of a bucket's keys in order, with what the drive holds of each.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use holdfast_drive_api::{DriveReply, Gap, Scan, ScanPage, ScannedKey};
 use holdfast_register::{KeyState, entries_mut};
@@ -12,7 +10,11 @@ use holdfast_types::{
 };
 
 use crate::{
-    lsm::layers::prefix_end,
+    lsm::layers::{
+        BaseError, Layers,
+        deleted::{LiveWalk, Passed},
+        prefix_end,
+    },
     state::{
         core::Core,
         decision::{BasisBatch, DriveDecision, Rejection},
@@ -29,8 +31,29 @@ const SCAN_KEYS_MAX: u32 = 4096;
 /// with one record more than that.
 const SCAN_BYTES_MAX: usize = limits::CONTROL_MESSAGE_BYTES_MAX / 32;
 
+/// Tombstones read one by one at which a page ends: a few milliseconds.
+const DELETED_READ_MAX: usize = 4096;
+
+/// Pages read by I/O threads at which a page ends: well below the rounds that a request may wait.
+const PAGES_MAX: usize = 16;
+
+/// Bytes of the names of skipped ranges at which a page ends.
+const SKIPPED_BYTES_MAX: usize = SCAN_BYTES_MAX / 8;
+
 /// Bytes of a version at the end of a register's key.
 const VERSION_BYTES: usize = 16;
+
+/// The keys of a page, each by one of its registers: registers come in order, those of a key
+/// together. One key more than the limit shows that there is more, and that the last is complete.
+#[derive(Default)]
+struct FoundKeys {
+    keys: Vec<(Bytes, KeyState)>,
+    gaps: Vec<Gap>,
+    skipped: Vec<Gap>,
+    skipped_bytes: usize,
+    /// The name at which the scan stopped early.
+    next: Option<Bytes>,
+}
 
 impl Decide for Scan {
     fn decide(&self, core: &mut Core, basis: &mut BasisBatch) -> DriveDecision {
@@ -38,55 +61,165 @@ impl Decide for Scan {
         let limit = self.limit.clamp(1, SCAN_KEYS_MAX) as usize;
         let key =
             |name: Bytes| RegisterKey { space: self.space, bucket: self.scope.bucket.id, name };
-        let mut start = Bytes::from(key(self.start.clone()).encode());
+        let start = Bytes::from(key(self.start.clone()).encode());
         let end = match &self.end {
             Some(end) => Some(key(end.clone()).encode()),
             // Space and bucket without a name: the prefix of all their keys.
             None => prefix_end(&key(Bytes::new()).encode()[..17]),
         };
-        // By a register of each: registers come in order, those of a key together.
-        let mut keys: Vec<(Bytes, KeyState)> = Vec::new();
-        let mut gaps = Vec::new();
-        loop {
-            let page = core.table.layers.scan_counting(&start, end.as_deref(), limit + 1)?;
-            basis.add(page.basis);
-            keys.reserve(page.items.len());
-            if let Some(gap) = &page.gap {
-                gaps.push(gap_of_names(self, gap));
-                // Of a key that it cuts some registers are hidden: it is not shown at all.
-                keys.retain(|(register, _)| !is_hidden(&gaps, register));
-            }
-            for (register, value) in page.items {
-                let known = keys.last().is_some_and(|(last, _)| key_of(last) == key_of(&register));
-                if keys.len() > limit && !known {
-                    break;
-                }
-                if is_hidden(&gaps, &register) {
-                    continue;
-                }
-                add_register(&mut keys, known, register, value);
-            }
-            // One key more than asked for shows that there is more, and that the last one is whole.
-            match page.next {
-                Some(next) if keys.len() <= limit => {
-                    debug_assert!(next > start, "a scan goes forward");
-                    start = next;
-                }
-                _ => break,
-            }
-        }
+        let layers = &mut core.table.layers;
+        let found = if self.skip_deleted && layers.rot().is_empty() {
+            read_live(self, layers, LiveWalk::new(start, end.map(Bytes::from)), limit, basis)?
+        } else {
+            read_all(self, layers, start, end.as_deref(), limit, basis)?
+        };
+        let FoundKeys { keys, gaps, skipped, next, .. } = found;
         debug_assert!(keys.len() <= limit + 1, "one key more than asked for at most");
         debug_assert!(keys.is_sorted_by(|a, b| key_of(&a.0) < key_of(&b.0)), "keys rise");
         let fitting = fitting(&keys, self.metadata).min(limit);
-        let more = keys.len() > fitting;
+        let is_cut = keys.len() > fitting;
         let (floor, counts) = (core.promises.floor, core.counts());
         let mut shown = Vec::with_capacity(fitting);
         for (register, state) in keys.into_iter().take(fitting) {
             shown.push(scanned(&register, state, (floor, counts), self.metadata)?);
         }
-        debug_assert!(!more || !shown.is_empty(), "the next page begins behind a key of this one");
-        Ok(DriveReply::Page(ScanPage { keys: shown, gaps, more, counts }))
+        debug_assert!(!is_cut || !shown.is_empty(), "the next page begins behind a key of this");
+        let next = next.filter(|_| !is_cut);
+        let more = is_cut || next.is_some();
+        Ok(DriveReply::Page(ScanPage { keys: shown, gaps, more, counts, skipped, next }))
     }
+}
+
+/// Reads every key, tombstones included.
+fn read_all(
+    scan: &Scan,
+    layers: &Layers,
+    mut start: Bytes,
+    end: Option<&[u8]>,
+    limit: usize,
+    basis: &mut BasisBatch,
+) -> Result<FoundKeys, Rejection> {
+    let mut found = FoundKeys::default();
+    loop {
+        let page = layers.scan_counting(&start, end, limit + 1)?;
+        basis.add(page.basis);
+        found.keys.reserve(page.items.len());
+        if let Some(gap) = &page.gap {
+            found.gaps.push(gap_of_names(scan, gap));
+            // Of a key that it cuts some registers are hidden: it is not shown at all.
+            found.keys.retain(|(register, _)| !is_hidden(&found.gaps, register));
+        }
+        for (register, value) in page.items {
+            if !is_hidden(&found.gaps, &register) && !found.add(register, &value, limit) {
+                break;
+            }
+        }
+        match page.next {
+            Some(next) if found.keys.len() <= limit => {
+                debug_assert!(next > start, "a scan goes forward");
+                start = next;
+            }
+            _ => return Ok(found),
+        }
+    }
+}
+
+/// Reads the keys that are not deleted. Stops early, at a name behind the start, when it has done
+/// one request's share of work.
+fn read_live(
+    scan: &Scan,
+    layers: &mut Layers,
+    mut walk: LiveWalk,
+    limit: usize,
+    basis: &mut BasisBatch,
+) -> Result<FoundKeys, Rejection> {
+    let mut found = FoundKeys::default();
+    let mut is_skipping = false;
+    while let Some(position) = walk.position().filter(|_| found.keys.len() <= limit) {
+        let name = name_in(&position)?;
+        let may_stop = name > scan.start;
+        if may_stop && walk.deleted_read() >= DELETED_READ_MAX {
+            return found.stop_at(name);
+        }
+        // Where many keys are deleted, a page of `limit` records holds few that are not.
+        let wanted = (limit + 1 - found.keys.len()).max(8 * walk.deleted_read());
+        let (step, batch) = match walk.step(layers, wanted) {
+            Err(BaseError::Waits(_)) if may_stop && layers.pages_prefetched() >= PAGES_MAX => {
+                return found.stop_at(name);
+            }
+            step => step?,
+        };
+        basis.add(batch);
+        for passed in step {
+            match passed {
+                Passed::Live(register, value) => {
+                    is_skipping = false;
+                    if !found.add(register, &value, limit) {
+                        break;
+                    }
+                }
+                Passed::Deleted { start, end } => {
+                    let first = name_bound(&start)?;
+                    if found.skipped_bytes >= SKIPPED_BYTES_MAX && first > scan.start {
+                        return found.stop_at(first);
+                    }
+                    found.skip(Gap { first, end: Some(name_bound(&end)?) }, is_skipping);
+                    is_skipping = true;
+                }
+            }
+        }
+    }
+    Ok(found)
+}
+
+impl FoundKeys {
+    /// Adds a register to its key. False when it would be of a second key beyond the limit.
+    fn add(&mut self, register: Bytes, value: &Value, limit: usize) -> bool {
+        let known = self.keys.last().is_some_and(|(last, _)| key_of(last) == key_of(&register));
+        if self.keys.len() > limit && !known {
+            return false;
+        }
+        add_register(&mut self.keys, known, register, value);
+        true
+    }
+
+    /// Notes that tombstones were left out of a range, as part of the previous one if `extends`.
+    fn skip(&mut self, range: Gap, extends: bool) {
+        if let Some(previous) = self.skipped.last_mut() {
+            if extends {
+                previous.end = range.end;
+                return;
+            }
+            self.skipped_bytes +=
+                previous.first.len() + previous.end.as_ref().map_or(0, Bytes::len);
+        }
+        self.skipped.push(range);
+    }
+
+    /// Ends the page before `name`, of which only some registers may have been read.
+    fn stop_at(mut self, name: Bytes) -> Result<Self, Rejection> {
+        let last = self.keys.last().map(|(register, _)| name_in(register)).transpose()?;
+        if last.as_ref() == Some(&name) {
+            self.keys.pop();
+        }
+        Ok(Self { next: Some(name), ..self })
+    }
+}
+
+/// The name in an encoded key, or in anything that begins with one.
+fn name_in(position: &Bytes) -> Result<Bytes, Rejection> {
+    RegisterKey::name_in(position).map_err(unreadable)
+}
+
+/// The lowest name whose register of version null is at or behind `position`.
+fn name_bound(position: &Bytes) -> Result<Bytes, Rejection> {
+    let key = RegisterKey::decode(&mut Reader::new(position)).map_err(unreadable)?;
+    let is_behind = position[..] > key.encode_register(VersionId::NULL)[..];
+    Ok(if is_behind { [&key.name[..], &[0]].concat().into() } else { key.name })
+}
+
+fn unreadable(error: CodecError) -> Rejection {
+    Rejection::Failed(ErrorClass::Damaged, error.to_string())
 }
 
 /// How many keys fit a page: one at least.
@@ -130,13 +263,8 @@ fn gap_of_names(scan: &Scan, gap: &Gap) -> Gap {
 }
 
 /// Adds a register to the last key when it is one of it (`known`), else as that of another key.
-fn add_register(
-    keys: &mut Vec<(Bytes, KeyState)>,
-    known: bool,
-    register: Bytes,
-    value: Arc<Value>,
-) {
-    let Value::Register(record) = &*value else { return };
+fn add_register(keys: &mut Vec<(Bytes, KeyState)>, known: bool, register: Bytes, value: &Value) {
+    let Value::Register(record) = value else { return };
     let version = &register[key_of(&register).len()..];
     let Ok(version) = <[u8; VERSION_BYTES]>::try_from(version) else { return };
     let version = VersionId(u128::from_be_bytes(version));
@@ -156,8 +284,7 @@ fn scanned(
     (floor, counts): (Ballot, bool),
     metadata: bool,
 ) -> Result<ScannedKey, Rejection> {
-    let unreadable = |e: CodecError| Rejection::Failed(ErrorClass::Damaged, e.to_string());
-    let name = RegisterKey::name_in(register).map_err(unreadable)?;
+    let name = name_in(register)?;
     for held in entries_mut(&mut state.registers) {
         held.entry.parts = Vec::new();
         if !metadata {

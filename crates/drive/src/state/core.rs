@@ -10,6 +10,7 @@ use std::sync::{Arc, atomic::AtomicU64};
 use bytes::Bytes;
 use holdfast_drive_api::DriveError;
 use holdfast_erasure::Salt;
+use holdfast_register::Rechecks;
 use holdfast_types::{
     BucketId, DriveId, ErrorClass, Geometry, HybridTime, OperationId, RegisterKey,
     sabotage::{Bug, planted},
@@ -79,6 +80,8 @@ pub(crate) struct Core {
     pub table: Table,
     pub saved: Saved,
     pub promises: Promises,
+    /// Installs below the purge floor that are in progress, by encoded register.
+    pub rechecks: Rechecks<Bytes>,
     pub pins: Pins,
     pub volumes: Arc<VolumeSet>,
     pub uploads: UploadPort,

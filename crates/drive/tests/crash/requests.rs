@@ -340,6 +340,7 @@ impl World {
             shard: SHARD,
             source: ShardSource::Inline(shard),
             holders: HolderMask(1),
+            recheck: None,
         };
         let mut next = self.model().clone();
         let before = next.clone();

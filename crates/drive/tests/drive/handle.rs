@@ -82,6 +82,7 @@ fn what_would_hold_a_caller_up_comes_back() {
         end: None,
         limit: 1,
         metadata: false,
+        skip_deleted: false,
     };
     let scan = vec![heard(DriveRequest::Scan(scan)).0];
     assert!(drive.try_handle(scan, u64::MAX).is_err());

@@ -15,6 +15,7 @@ mod recycling;
 mod rig;
 mod size;
 mod space;
+mod tombstones;
 mod waiting;
 
 use std::sync::{Arc, Mutex};
@@ -305,6 +306,7 @@ fn scans_and_pending_items_page_in_order() {
             end: None,
             limit: 2,
             metadata: false,
+            skip_deleted: false,
         };
         let Ok(DriveReply::Page(page)) = rig.call(DriveRequest::Scan(scan)) else { panic!() };
         seen.extend(page.keys.iter().map(|k| String::from_utf8(k.name.to_vec()).unwrap()));
@@ -345,6 +347,7 @@ fn pages_end_by_bytes_as_well() {
         end: None,
         limit: 5,
         metadata,
+        skip_deleted: false,
     };
     for (metadata, keys, more) in [(true, 2, true), (false, 5, false)] {
         let Ok(DriveReply::Page(page)) = rig.call(DriveRequest::Scan(scan(metadata))) else {

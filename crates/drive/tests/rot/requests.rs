@@ -23,6 +23,7 @@ pub(super) fn install(object: &Object, source: ShardSource) -> DriveRequest {
         shard: SHARD,
         source,
         holders: HolderMask::full(SET_SIZE),
+        recheck: None,
     }))
 }
 

@@ -47,6 +47,7 @@ impl Rig {
                 end: None,
                 limit,
                 metadata: false,
+                skip_deleted: false,
             };
             let Ok(DriveReply::Page(page)) = self.call(DriveRequest::Scan(scan)) else { panic!() };
             names.extend(page.keys.into_iter().map(|key| key.name));

@@ -10,6 +10,7 @@ mod holes;
 mod members;
 mod moved;
 mod objects;
+mod offline;
 mod pausing;
 mod quarantine;
 mod reads;

@@ -158,6 +158,8 @@ struct SetScan<T> {
     ready: VecDeque<(Bytes, T)>,
     /// Where the scan continues; `None` when it is exhausted.
     next: Option<Bytes>,
+    /// Fetches in a row that found no live name.
+    empty_fetches: u32,
 }
 
 /// Builds one page out of several scans.
@@ -175,8 +177,9 @@ impl<T> Merger<T> {
         let first = if query.limit == 0 { None } else { query.first_position() };
         let end = query.end_position();
         let first = first.filter(|first| end.as_ref().is_none_or(|end| first < end));
-        let sources =
-            (0..sources).map(|_| SetScan { ready: VecDeque::new(), next: first.clone() }).collect();
+        let sources = (0..sources)
+            .map(|_| SetScan { ready: VecDeque::new(), next: first.clone(), empty_fetches: 0 })
+            .collect();
         let page =
             MergedPage { items: Vec::new(), prefixes: Vec::new(), truncated: false, last: None };
         Self { query, end, sources, page }
@@ -215,6 +218,7 @@ impl<T> Merger<T> {
         if self.query.delimiter.is_empty() {
             self.page.items.reserve(names.len().min(self.query.limit));
         }
+        slot.empty_fetches = if names.is_empty() { slot.empty_fetches + 1 } else { 0 };
         slot.ready = names.into();
         slot.next = next.filter(|next| self.end.as_ref().is_none_or(|end| next < end));
     }
@@ -241,6 +245,8 @@ impl<T> Merger<T> {
         let limit = (share + share / 8).clamp(FETCH_NAMES_MIN, most);
         let wanting = |(source, slot): (usize, &SetScan<T>)| {
             let start = slot.next.clone().filter(|_| slot.ready.is_empty())?;
+            // Not every drive skips deleted keys: pages grow until they are behind them.
+            let limit = (limit << slot.empty_fetches.min(8)).min(limits::PAGE_KEYS_MAX);
             Some(ScanFetch { source, start, end: self.end.clone(), limit })
         };
         self.sources.iter().enumerate().filter_map(wanting).collect()

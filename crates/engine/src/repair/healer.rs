@@ -2,12 +2,13 @@
 //!
 //! ```text
 //! Install "with the shard that you hold" --short--> restore the shard, Install again --> whole
-//!       | refused: the old ballot cannot be accepted any more
+//!       | refused: below the purge floor --> read the register: same entry? --> Install again
+//!       | refused all the same
 //!       `--> write it anew, for the drives that are up
 //! ```
 
 use holdfast_drive_api::{DriveError, DriveReply, DriveRequest, DriveResult, Install, ShardSource};
-use holdfast_register::{Candidate, HolderMask, Reach, Refusal, ShardStatus, Target};
+use holdfast_register::{Candidate, HolderMask, Reach, Recheck, Refusal, ShardStatus, Target};
 use holdfast_types::{BucketStamp, OperationId, Quorum, RegisterKey, ShardIndex, VersionId};
 
 use crate::{
@@ -52,7 +53,9 @@ struct Installed {
     whole: HolderMask,
     /// Drives that took the entry and lack the shard.
     short: Vec<u8>,
-    /// Drives that cannot take the entry at its old ballot.
+    /// Drives whose purge floor is above the entry.
+    below_floor: Vec<u8>,
+    /// Whether a drive cannot take the entry at its old ballot for another reason.
     refused: bool,
 }
 
@@ -70,18 +73,46 @@ impl EntryRepair<'_> {
             return self.write_anew().await;
         }
         // Most drives that come back have the shard, or need none: ask before anything is restored.
-        let first = self.install(holders, lacking, None).await?;
-        let (mut holders, mut refused) = (holders.union(first.whole), first.refused);
+        let first = self.install_entry(holders, lacking).await?;
+        let mut holders = holders.union(first.whole);
+        let mut refused = first.is_refused();
         if !first.short.is_empty() {
             let restored = self.restore(&first.short).await?;
-            let again = self.install(holders, &first.short, Some(&restored)).await?;
+            let again = self.install(holders, &first.short, Some(&restored), None).await?;
             holders = holders.union(again.whole);
-            refused |= again.refused;
+            refused |= again.is_refused();
         }
         if refused {
             return self.write_anew().await;
         }
         Ok(Some(holders))
+    }
+
+    /// Installs the entry without restoring anything, below the purge floor too (INV-PURGE-2).
+    async fn install_entry(
+        &self,
+        holders: HolderMask,
+        lacking: &[u8],
+    ) -> Result<Installed, StoreError> {
+        let id = OperationId::draw(self.set.drives.random.as_ref());
+        let mut first = self.install(holders, lacking, None, Some(Recheck::Begin(id))).await?;
+        if first.below_floor.is_empty() {
+            return Ok(first);
+        }
+        let RegisterAt { route, scope, version, .. } = self.register;
+        let operation = self.candidate.entry.operation;
+        if still_there(self.set, *scope, (&route.key, *version), operation).await?.is_none() {
+            return Ok(first);
+        }
+        let again =
+            self.install(holders, &first.below_floor, None, Some(Recheck::Done(id))).await?;
+        first.short.extend(again.short);
+        Ok(Installed {
+            whole: first.whole.union(again.whole),
+            short: first.short,
+            below_floor: again.below_floor,
+            refused: first.refused || again.refused,
+        })
     }
 
     /// Makes the shards of drives anew that took the entry without them.
@@ -111,6 +142,7 @@ impl EntryRepair<'_> {
         holders: HolderMask,
         shards: &[u8],
         restored: Option<&Restored>,
+        recheck: Option<Recheck>,
     ) -> Result<Installed, StoreError> {
         assert!(restored.is_none() || !shards.is_empty(), "shards are restored for drives");
         let Candidate { version, entry, .. } = self.candidate;
@@ -129,6 +161,7 @@ impl EntryRepair<'_> {
                 shard: ShardIndex(*shard),
                 source: source(*shard)?,
                 holders,
+                recheck,
             };
             Some((*shard, DriveRequest::Install(Box::new(install))))
         };
@@ -146,22 +179,20 @@ impl EntryRepair<'_> {
 }
 
 impl Installed {
+    fn is_refused(&self) -> bool {
+        self.refused || !self.below_floor.is_empty()
+    }
+
     fn take(&mut self, shard: u8, result: DriveResult) -> Result<(), StoreError> {
         match result {
             Ok(DriveReply::Accepted(ShardStatus::Missing)) => self.short.push(shard),
             Ok(DriveReply::Accepted(_)) => self.whole = self.whole.with(shard),
             Ok(_) => {}
-            Err(error) => {
-                check_scope(&error)?;
-                let stuck = matches!(
-                    error,
-                    DriveError::Refused {
-                        refusal: Refusal::Purged { .. } | Refusal::BallotReused,
-                        ..
-                    }
-                );
-                self.refused |= stuck;
+            Err(DriveError::Refused { refusal: Refusal::Purged { .. }, .. }) => {
+                self.below_floor.push(shard);
             }
+            Err(DriveError::Refused { refusal: Refusal::BallotReused, .. }) => self.refused = true,
+            Err(error) => check_scope(&error)?,
         }
         Ok(())
     }

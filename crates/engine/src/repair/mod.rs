@@ -3,6 +3,7 @@
 //! | module | holds |
 //! |---|---|
 //! | `workers`, `work_item` | what the drives of a node list as work, worked off item by item |
+//! | `backlog` | how much of its repair records the healer reads in one pass |
 //! | `healer`, `part_repair` | a settled entry, and the parts of an object, brought to drives that lack them |
 //! | `rebuild`, `compare` | a drive that took a slot over, or whose records rotted, gets all that it should hold |
 //! | `throttle` | how fast all of that goes: clients come first |
@@ -10,6 +11,7 @@
 //! | `scrub` | orders to the scrub of every drive |
 //! | `stamps` | under which stamps the requests of the background go out |
 
+mod backlog;
 mod census;
 mod compare;
 mod healer;

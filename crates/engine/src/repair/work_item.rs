@@ -21,6 +21,8 @@ use super::healer::{EntryRepair, still_there};
 pub(super) enum Worked {
     /// It is done, or needs nothing.
     Done,
+    /// The drives that are up have it now; others still lack it.
+    Partly,
     /// Drives that it needs are away, or the time has not come.
     Later,
 }
@@ -55,8 +57,7 @@ impl WorkItem<'_> {
     /// Brings a settled entry, with its shard, to the drives that miss it and are up.
     pub(super) async fn heal(&self) -> Result<Worked, StoreError> {
         let (drives, item) = (&self.set.drives, self.item);
-        let up = drives.up(&drives.route(&item.key)?).into_iter();
-        let lacking: Vec<u8> = up.filter(|shard| item.missing.has(*shard)).collect();
+        let lacking = healable(self.set, item)?;
         if lacking.is_empty() {
             return Ok(Worked::Later);
         }
@@ -76,7 +77,11 @@ impl WorkItem<'_> {
         let RegisterAt { route, scope, version, .. } = register;
         let operation = item.operation;
         settle(drives, vec![Chosen { route, scope, version, operation, holders }]).await;
-        Ok(if holders == full { Worked::Done } else { Worked::Later })
+        if holders == full {
+            return Ok(Worked::Done);
+        }
+        let has_reached_all = lacking.iter().all(|shard| holders.has(*shard));
+        Ok(if has_reached_all { Worked::Partly } else { Worked::Later })
     }
 
     /// Removes a tombstone that every drive of the set holds settled.
@@ -99,6 +104,13 @@ impl WorkItem<'_> {
         let done = calls.all().await.into_iter().all(|(_, result)| result.is_ok());
         Ok(if done { Worked::Done } else { Worked::Later })
     }
+}
+
+/// The shards that a repair record names as missing and whose drives are up.
+pub(super) fn healable(set: &Set, item: &PendingItem) -> Result<Vec<u8>, StoreError> {
+    let mut up = set.drives.up(&set.drives.route(&item.key)?);
+    up.retain(|shard| item.missing.has(*shard));
+    Ok(up)
 }
 
 /// Up to which ballot a register can be purged: when all drives answered, each shows the tombstone

@@ -10,7 +10,7 @@
 //! takes it; the others come in when it is left lying, so two may meet and neither does harm.
 
 use std::{
-    collections::{BTreeMap, HashSet},
+    collections::{BTreeMap, HashMap, HashSet},
     sync::{Arc, Weak},
     time::Duration,
 };
@@ -19,7 +19,7 @@ use bytes::Bytes;
 use futures::stream::{self, StreamExt};
 use holdfast_drive_api::{DriveReply, DriveRequest, ListPending, PendingItem, PendingKind};
 use holdfast_types::{
-    BucketPhase, NodeIndex,
+    BucketPhase, NodeIndex, RegisterKey, SetIndex, VersionId,
     sabotage::{Bug, planted},
 };
 use parking_lot::Mutex;
@@ -33,10 +33,11 @@ use crate::{
 };
 
 use super::{
+    backlog::Backlog,
     quarantine::Quarantine,
     stamps::Stamps,
     throttle::Throttle,
-    work_item::{WorkItem, Worked},
+    work_item::{WorkItem, Worked, healable},
 };
 
 /// Items asked for in one listing.
@@ -53,6 +54,13 @@ const PURGE_WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// Every so many passes a worker takes all work that was left lying, not only its own.
 const SWEEP_EVERY: u64 = 4;
+
+/// Registers that a pass remembers having worked on, so that it skips them at the node's other
+/// drives. Working on one twice does no harm.
+const SEEN_MAX: usize = 65_536;
+
+/// The healer's backlogs, by set and slot.
+type Backlogs = HashMap<(SetIndex, usize), Backlog>;
 
 /// What a worker is doing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
@@ -128,6 +136,21 @@ pub struct WorkerPass {
     pub error: String,
 }
 
+/// One pass of one worker over the drives that a node has in one set.
+struct SetPass<'a> {
+    workers: &'a Workers,
+    job: WorkerKind,
+    node: NodeIndex,
+    set: &'a Set,
+    /// Whether it also takes the work of other nodes.
+    sweep: bool,
+    stamps: &'a Stamps,
+    seen: HashSet<(RegisterKey, VersionId)>,
+    /// The most repair records that wait on one drive for other drives to come back.
+    waiting: u64,
+    sum: &'a mut WorkerPass,
+}
+
 impl Workers {
     pub(crate) fn new(
         sets: Arc<Sets>,
@@ -162,7 +185,7 @@ impl Workers {
     pub(crate) async fn work_off(&self, node: NodeIndex) -> WorkerPass {
         let mut sum = WorkerPass::default();
         for job in WorkerKind::ALL {
-            let pass = self.pass(job, node, true).await;
+            let pass = self.pass(job, node, true, &mut Backlogs::new()).await;
             sum.done += pass.done;
             sum.left += pass.left;
             if !pass.error.is_empty() {
@@ -173,94 +196,38 @@ impl Workers {
         sum
     }
 
-    async fn pass(&self, job: WorkerKind, node: NodeIndex, sweep: bool) -> WorkerPass {
-        let mut pass = WorkerPass::default();
-        let mut seen = HashSet::new();
+    async fn pass(
+        &self,
+        job: WorkerKind,
+        node: NodeIndex,
+        sweep: bool,
+        backlogs: &mut Backlogs,
+    ) -> WorkerPass {
+        let mut sum = WorkerPass::default();
         let stamps = Stamps::default();
         for set in self.sets.all() {
             let set = &set.for_repair();
-            if job == WorkerKind::Purge && set.drives.health.down_count() > 0 {
-                // It takes the word of every drive.
-                continue;
-            }
+            let mut pass = SetPass {
+                workers: self,
+                job,
+                node,
+                set,
+                sweep,
+                stamps: &stamps,
+                seen: HashSet::new(),
+                waiting: 0,
+                sum: &mut sum,
+            };
             for slot in set.drives.members.now().of_node(node) {
-                let mut after = None;
-                while let Some(page) = self.list(job, set, slot, after.take(), sweep).await {
-                    after = page.last().map(|item| item.cursor.clone());
-                    let full = page.len() == PAGE as usize;
-                    let is_due = |item: &PendingItem| {
-                        let mine =
-                            || is_of_slot(job, set, item, slot) || is_of_node(job, set, item, node);
-                        seen.insert((item.key.clone(), item.version)) && (sweep || mine())
-                    };
-                    let due = page.into_iter().filter(is_due).collect();
-                    let begun = set.drives.clock.monotonic_micros();
-                    self.do_all(job, set, due, &stamps, &mut pass).await;
-                    if job == WorkerKind::Purge {
-                        // Nobody waits for it: others have the drives for as long.
-                        let took = set.drives.clock.monotonic_micros().saturating_sub(begun);
-                        tokio::time::sleep(Duration::from_micros(took)).await;
-                    }
-                    if !full {
-                        break;
-                    }
+                if job == WorkerKind::Heal {
+                    pass.heal(slot, backlogs.entry((set.index(), slot)).or_default()).await;
+                } else {
+                    pass.work_off(slot).await;
                 }
             }
+            pass.sum.left += pass.waiting;
         }
-        pass
-    }
-
-    async fn list(
-        &self,
-        job: WorkerKind,
-        set: &Set,
-        slot: usize,
-        after: Option<Bytes>,
-        sweep: bool,
-    ) -> Option<Vec<PendingItem>> {
-        if job == WorkerKind::Heal && planted(Bug::RepairsDropped) {
-            return None;
-        }
-        let knobs = &self.sets.seams.knobs;
-        let age = match job {
-            WorkerKind::Resolve if sweep => knobs.resolve_after * SWEEP_AGE_FACTOR,
-            WorkerKind::Resolve => knobs.resolve_after,
-            WorkerKind::Heal => Duration::ZERO,
-            WorkerKind::Purge => knobs.tombstone_age,
-        };
-        let age_micros = age.as_micros() as u64;
-        let list = ListPending { kind: job.kind(), age_micros, after, limit: PAGE };
-        let answers = set.drives.ask_slots(vec![(slot, DriveRequest::ListPending(list))]).await;
-        match answers.into_iter().next() {
-            Some((_, Ok(DriveReply::Pending(items)))) if !items.is_empty() => Some(items),
-            _ => None,
-        }
-    }
-
-    /// Several at once, their calls gathered into one message a node wherever they are made at the same time.
-    async fn do_all(
-        &self,
-        job: WorkerKind,
-        set: &Set,
-        items: Vec<PendingItem>,
-        stamps: &Stamps,
-        pass: &mut WorkerPass,
-    ) {
-        let at_once = if job == WorkerKind::Heal { self.throttle.width() } else { SMALL_AT_ONCE };
-        assert!(at_once > 0, "somebody works off what is due");
-        let work = stream::iter(items)
-            .map(|item| async move { self.do_one(job, set, &item, stamps).await });
-        let outcomes: Vec<_> = cork::gathered(work.buffer_unordered(at_once).collect()).await;
-        for outcome in outcomes {
-            match outcome {
-                Ok(Worked::Done) => pass.done += 1,
-                Ok(Worked::Later) => pass.left += 1,
-                Err(error) => {
-                    pass.left += 1;
-                    pass.error = error.to_string();
-                }
-            }
-        }
+        sum
     }
 
     async fn do_one(
@@ -301,6 +268,170 @@ impl Workers {
     }
 }
 
+impl SetPass<'_> {
+    /// Works off all that one drive lists.
+    async fn work_off(&mut self, slot: usize) {
+        let drives = &self.set.drives;
+        let is_purger = self.job == WorkerKind::Purge;
+        let mut after = None;
+        // A purge takes the word of every drive.
+        while !(is_purger && drives.health.down_count() > 0) {
+            let Some(page) = self.list(slot, self.job.kind(), after).await else { return };
+            after = cursor_behind(&page);
+            let begun = drives.clock.monotonic_micros();
+            self.do_all(slot, page).await;
+            if is_purger {
+                // Nobody waits for it: others have the drives for as long.
+                let took = drives.clock.monotonic_micros().saturating_sub(begun);
+                tokio::time::sleep(Duration::from_micros(took)).await;
+            }
+            if after.is_none() {
+                return;
+            }
+        }
+    }
+
+    /// Heals from the repair records of one drive, as far as its [`Backlog`] says.
+    async fn heal(&mut self, slot: usize, backlog: &mut Backlog) {
+        if planted(Bug::RepairsDropped) {
+            return;
+        }
+        let reads_all = backlog.restart_on_change(&self.set.drives);
+        let failed = if self.sweep { std::mem::take(&mut backlog.failed) } else { Vec::new() };
+        if backlog.is_long {
+            self.heal_new(slot, backlog).await;
+        }
+        let mut waiting = 0;
+        let mut goes_on = self.sweep || !backlog.is_long;
+        while goes_on {
+            let after = backlog.cursor.clone();
+            let Some(page) = self.list(slot, PendingKind::Repairs, after).await else {
+                if reads_all {
+                    backlog.restart();
+                }
+                return;
+            };
+            backlog.cursor = cursor_behind(&page);
+            let outcome = self.heal_page(slot, page, backlog).await;
+            waiting += outcome.waiting;
+            backlog.is_long = backlog.cursor.is_some();
+            goes_on = backlog.is_long && (reads_all || outcome.has_healed);
+        }
+        self.heal_page(slot, failed, backlog).await;
+        if backlog.is_long {
+            waiting = waiting.max(self.repair_count(slot).await);
+        }
+        self.waiting = self.waiting.max(waiting);
+    }
+
+    /// Heals from the repair records that arose since the last pass.
+    async fn heal_new(&mut self, slot: usize, backlog: &mut Backlog) {
+        while let Some(page) = self.list(slot, PendingKind::NewRepairs, None).await {
+            let is_last = page.len() < PAGE as usize;
+            self.heal_page(slot, page, backlog).await;
+            if is_last {
+                return;
+            }
+        }
+    }
+
+    async fn heal_page(
+        &mut self,
+        slot: usize,
+        mut page: Vec<PendingItem>,
+        backlog: &mut Backlog,
+    ) -> HealedPage {
+        let listed = page.len();
+        page.retain(|item| !healable(self.set, item).is_ok_and(|shards| shards.is_empty()));
+        let waiting = (listed - page.len()) as u64;
+        let (has_healed, failed) = self.do_all(slot, page).await;
+        backlog.retry_later(failed);
+        HealedPage { waiting, has_healed }
+    }
+
+    /// Repair records of a drive that has at least a page of them.
+    async fn repair_count(&self, slot: usize) -> u64 {
+        let answers = self.set.drives.ask_slots(vec![(slot, DriveRequest::Facts)]).await;
+        match answers.into_iter().next() {
+            Some((_, Ok(DriveReply::Facts(facts)))) => facts.repairs.max(PAGE.into()),
+            _ => PAGE.into(),
+        }
+    }
+
+    /// A page of work; `None` when the drive does not answer.
+    async fn list(
+        &self,
+        slot: usize,
+        kind: PendingKind,
+        after: Option<Bytes>,
+    ) -> Option<Vec<PendingItem>> {
+        let knobs = &self.set.drives.knobs;
+        let age = match self.job {
+            WorkerKind::Resolve if self.sweep => knobs.resolve_after * SWEEP_AGE_FACTOR,
+            WorkerKind::Resolve => knobs.resolve_after,
+            WorkerKind::Heal => Duration::ZERO,
+            WorkerKind::Purge => knobs.tombstone_age,
+        };
+        let list = ListPending { kind, age_micros: age.as_micros() as u64, after, limit: PAGE };
+        let asked = vec![(slot, DriveRequest::ListPending(list))];
+        match self.set.drives.ask_slots(asked).await.into_iter().next() {
+            Some((_, Ok(DriveReply::Pending(items)))) => Some(items),
+            _ => None,
+        }
+    }
+
+    /// Works on the items that are due, several at once, their calls gathered into one message a
+    /// node. Returns whether any made progress, and the ones that did not.
+    async fn do_all(
+        &mut self,
+        slot: usize,
+        mut items: Vec<PendingItem>,
+    ) -> (bool, Vec<PendingItem>) {
+        let Self { workers, job, node, set, sweep, stamps, .. } = *self;
+        if self.seen.len() >= SEEN_MAX {
+            self.seen.clear();
+        }
+        items.retain(|item| {
+            let is_due =
+                sweep || is_of_slot(job, set, item, slot) || is_of_node(job, set, item, node);
+            is_due && self.seen.insert((item.key.clone(), item.version))
+        });
+        let at_once =
+            if job == WorkerKind::Heal { workers.throttle.width() } else { SMALL_AT_ONCE };
+        assert!(at_once > 0, "somebody works off what is due");
+        let work = stream::iter(items)
+            .map(|item| async move { (workers.do_one(job, set, &item, stamps).await, item) });
+        let outcomes: Vec<_> = cork::gathered(work.buffer_unordered(at_once).collect()).await;
+        let tried = outcomes.len();
+        let mut failed = Vec::new();
+        for (outcome, item) in outcomes {
+            match outcome {
+                Ok(Worked::Done) => self.sum.done += 1,
+                Ok(Worked::Partly) => self.sum.left += 1,
+                Ok(Worked::Later) => failed.push(item),
+                Err(error) => {
+                    self.sum.error = error.to_string();
+                    failed.push(item);
+                }
+            }
+        }
+        self.sum.left += failed.len() as u64;
+        (failed.len() < tried, failed)
+    }
+}
+
+/// What came of a page of repair records.
+struct HealedPage {
+    /// Records of which no missing shard's drive is up.
+    waiting: u64,
+    has_healed: bool,
+}
+
+/// Where the page behind a full one begins; `None` behind the last page.
+fn cursor_behind(page: &[PendingItem]) -> Option<Bytes> {
+    page.last().filter(|_| page.len() == PAGE as usize).map(|item| item.cursor.clone())
+}
+
 /// Whether the first drive that can do the work is on `node`.
 fn is_of_node(job: WorkerKind, set: &Set, item: &PendingItem, node: NodeIndex) -> bool {
     let Ok(route) = set.drives.route(&item.key) else { return false };
@@ -320,6 +451,7 @@ async fn work(workers: Weak<Workers>, job: WorkerKind, node: NodeIndex, every: D
     let mut passes = 0_u64;
     let mut done = 0;
     let mut wait = every;
+    let mut backlogs = Backlogs::new();
     loop {
         tokio::time::sleep(wait).await;
         let Some(workers) = workers.upgrade() else { return };
@@ -331,7 +463,7 @@ async fn work(workers: Weak<Workers>, job: WorkerKind, node: NodeIndex, every: D
             workers.statuses.lock().insert(job.name(), status);
         };
         report(WorkerState::Busy, &WorkerPass::default(), done);
-        let pass = workers.pass(job, node, sweep).await;
+        let pass = workers.pass(job, node, sweep, &mut backlogs).await;
         if job == WorkerKind::Heal && sweep {
             workers.quarantine.retry_all().await;
         }

@@ -1,5 +1,9 @@
 //! Scanning a keyspace of one set: the ordered entries of R drives that count, merged and judged key
 //! by key.
+//!
+//! Drives leave settled tombstones out, and name the ranges in which they did. A name that no page
+//! shows is gone. A name that one page shows and another may have left out cannot be judged, so the
+//! scan continues from there with a page that includes tombstones (INV-LIST-3).
 
 use std::{mem, vec};
 
@@ -58,24 +62,40 @@ struct CoveringDrive {
     slot: usize,
     counts: bool,
     gaps: Vec<Gap>,
+    skipped: Vec<Gap>,
 }
 
 /// Pages of several drives being merged, each in the order of its names.
 struct PageMerge {
     rest: Vec<vec::IntoIter<ScannedKey>>,
-    /// Nothing beyond this name is known of every drive; `None` when the range is exhausted.
+    /// Nothing from this name on is known of every drive; `None` when the range is exhausted.
     end: Option<Bytes>,
 }
 
 impl Scanning<'_> {
-    pub(super) async fn run(self) -> Result<ScanResult, StoreError> {
+    pub(super) async fn run(mut self) -> Result<ScanResult, StoreError> {
+        assert!(self.range.limit > 0, "a page has room for a name");
+        let (mut result, is_in_doubt) = self.page(true).await?;
+        let room = self.range.limit.saturating_sub(result.entries.len());
+        if let Some(start) = result.next.clone().filter(|_| is_in_doubt && room > 0) {
+            self.range.start = start;
+            self.range.limit = room;
+            let (rest, _) = self.page(false).await?;
+            result.entries.extend(rest.entries);
+            result.next = rest.next;
+        }
+        Ok(result)
+    }
+
+    /// One page, and whether it ends at a name of which a drive may have left out a tombstone.
+    async fn page(&self, skip_deleted: bool) -> Result<(ScanResult, bool), StoreError> {
         let (drives, range) = (&self.set.drives, &self.range);
-        assert!(range.limit > 0, "a page has room for a name");
-        let pages = self.pages().await?;
+        let pages = self.pages(skip_deleted).await?;
         let asked = |(slot, page): &(usize, ScanPage)| CoveringDrive {
             slot: *slot,
             counts: page.counts,
             gaps: page.gaps.clone(),
+            skipped: page.skipped.clone(),
         };
         let asked: Vec<CoveringDrive> = pages.iter().map(asked).collect();
         let mut pages = PageMerge::of(pages);
@@ -84,6 +104,9 @@ impl Scanning<'_> {
         let mut shown = Vec::with_capacity(asked.len());
         let mut said = Vec::with_capacity(asked.len());
         while let Some(name) = pages.next_name(&mut shown) {
+            if asked.iter().any(|drive| drive.has_skipped(&name)) {
+                return Ok((ScanResult { entries, next: Some(name) }, true));
+            }
             let key = RegisterKey { space: range.space, bucket: range.scope.id, name };
             let order = drives.order(&key)?;
             said.clear();
@@ -96,12 +119,12 @@ impl Scanning<'_> {
             entries.extend(judged.map(|candidate| (key, candidate)));
         }
         debug_assert!(entries.is_sorted_by(|(one, _), (next, _)| one.name < next.name));
-        Ok(ScanResult { entries, next: pages.end.map(|end| name_after(&end)) })
+        Ok((ScanResult { entries, next: pages.end }, false))
     }
 
     /// Pages of at least R drives that count, for every name. Nobody waits for one that is late while
     /// others can be asked: as many as are late, for a page costs its drive a thousand keys.
-    async fn pages(&self) -> Result<Vec<(usize, ScanPage)>, StoreError> {
+    async fn pages(&self, skip_deleted: bool) -> Result<Vec<(usize, ScanPage)>, StoreError> {
         let drives = &self.set.drives;
         let mut order = preference::for_page(drives);
         if let OpenOnes::Frozen(frozen) = &self.range.open {
@@ -109,7 +132,7 @@ impl Scanning<'_> {
         }
         let need = usize::from(drives.quorum.read());
         let mut spares = order.split_off(order.len().min(need));
-        let request = |slot: usize| (slot, self.range.request(drives));
+        let request = |slot: usize| (slot, self.range.request(drives, skip_deleted));
         let mut calls = Calls::default();
         drives.send_slots(order.into_iter().map(request).collect(), &mut calls);
         let mut pages = Vec::new();
@@ -130,7 +153,9 @@ impl Scanning<'_> {
             for (slot, result) in results {
                 let slot = usize::from(slot);
                 match result {
-                    Ok(DriveReply::Page(page)) if is_in_order(&page) => pages.push((slot, page)),
+                    Ok(DriveReply::Page(page)) if self.range.fits(&page, skip_deleted) => {
+                        pages.push((slot, page))
+                    }
                     Ok(_) => failures.push((slot, "unexpected reply".to_owned())),
                     Err(error) => {
                         check_scope(&error)?;
@@ -181,7 +206,7 @@ impl Scanning<'_> {
 }
 
 impl ScanRange {
-    fn request(&self, drives: &SetDrives) -> DriveRequest {
+    fn request(&self, drives: &SetDrives, skip_deleted: bool) -> DriveRequest {
         DriveRequest::Scan(Scan {
             scope: drives.scope(self.scope),
             space: self.space,
@@ -189,7 +214,24 @@ impl ScanRange {
             end: self.end.clone(),
             limit: self.limit as u32,
             metadata: true,
+            skip_deleted,
         })
+    }
+
+    /// Whether a page is in order and makes progress, as drives send it: merging rests on that.
+    fn fits(&self, page: &ScanPage, skip_deleted: bool) -> bool {
+        page.keys.is_sorted_by(|one, next| one.name < next.name)
+            && page.skipped.is_sorted_by(|one, next| one.first <= next.first)
+            && (skip_deleted || page.skipped.is_empty())
+            && page.next.as_ref().is_none_or(|next| *next > self.start)
+    }
+}
+
+impl CoveringDrive {
+    /// Whether the drive may have left out a tombstone of this name.
+    fn has_skipped(&self, name: &Bytes) -> bool {
+        let begun = self.skipped.partition_point(|range| range.first <= *name);
+        self.skipped[..begun].last().is_some_and(|range| range.holds(name))
     }
 }
 
@@ -219,11 +261,6 @@ fn fewest(pages: &[(usize, ScanPage)]) -> usize {
     gaps().map(|gap| at(&gap.first)).chain([counting().count()]).min().unwrap_or(0)
 }
 
-/// Whether names rise, as drives send them: merging rests on it.
-fn is_in_order(page: &ScanPage) -> bool {
-    page.keys.is_sorted_by(|one, next| one.name < next.name)
-}
-
 /// What was said of a key, by shard index. `shown` is what each page shows of it.
 fn views<'a>(
     key: &'a RegisterKey,
@@ -232,7 +269,7 @@ fn views<'a>(
     shown: &'a mut Vec<Option<KeyView>>,
 ) -> impl Iterator<Item = (u8, KeyView)> + 'a {
     asked.iter().zip(shown.drain(..)).filter_map(|(asked, view)| {
-        let CoveringDrive { slot, counts, gaps } = asked;
+        let CoveringDrive { slot, counts, gaps, .. } = asked;
         // A drive whose page covers the name and does not show it holds nothing; in a gap it is silent.
         let is_silent = || gaps.iter().any(|gap| gap.holds(&key.name));
         let nothing = || (!is_silent()).then(|| KeyView { counts: *counts, ..KeyView::default() });
@@ -241,12 +278,14 @@ fn views<'a>(
 }
 
 impl PageMerge {
-    /// A page that has more covers names up to its last one: nothing beyond the smallest such end is
-    /// known of every drive, so nothing beyond it is returned.
+    /// A page that has more covers names up to its last one, or up to where it says: nothing
+    /// beyond the smallest such end is known of every drive, so nothing beyond it is returned.
     fn of(pages: Vec<(usize, ScanPage)>) -> Self {
         let ends = pages.iter().filter(|(_, page)| page.more);
-        // A page that says "more" and shows nothing would cover nothing; drives never send it.
-        let end = ends.filter_map(|(_, page)| page.keys.last().map(|key| key.name.clone())).min();
+        // A page that says "more" and names no end would cover nothing; drives never send it.
+        let behind_last = |page: &ScanPage| page.keys.last().map(|key| name_after(&key.name));
+        let end =
+            ends.filter_map(|(_, page)| page.next.clone().or_else(|| behind_last(page))).min();
         Self { rest: pages.into_iter().map(|(_, page)| page.keys.into_iter()).collect(), end }
     }
 
@@ -254,7 +293,7 @@ impl PageMerge {
     fn next_name(&mut self, shown: &mut Vec<Option<KeyView>>) -> Option<Bytes> {
         let heads = self.rest.iter().filter_map(|page| page.as_slice().first());
         let name = heads.map(|key| &key.name).min()?.clone();
-        if self.end.as_ref().is_some_and(|end| name > *end) {
+        if self.end.as_ref().is_some_and(|end| name >= *end) {
             return None;
         }
         let of_page = |page: &mut vec::IntoIter<ScannedKey>| {

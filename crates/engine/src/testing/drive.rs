@@ -10,11 +10,11 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use bytes::Bytes;
 use holdfast_drive_api::{
     Accept, DriveError, DriveFacts, DriveReply, DriveRequest, DriveResult, Guard, InlineShard,
-    Install, Pin, Prepare, Purge, Read, RotRange, Scope, Settle, ShardSource, Standing,
+    Install, Pin, Prepare, Purge, Read, RotRange, Scope, Settle, ShardSource, Standing, Verify,
 };
 use holdfast_register::{
-    AcceptVerdict, DriveContext, Held, HolderMask, KeyState, KeyView, Refusal, RegisterState,
-    Remembered, SettleVerdict, ShardStatus, decide,
+    AcceptVerdict, DriveContext, Held, HolderMask, KeyState, KeyView, Rechecks, Refusal,
+    RegisterState, Remembered, SettleVerdict, ShardStatus, decide,
 };
 use holdfast_types::{
     Ballot, BucketId, BucketPhase, BucketStamp, DriveId, DriveState, Entry, ErrorClass, HybridTime,
@@ -58,12 +58,19 @@ pub struct MemoryDrive {
     uploads: HashMap<u64, (OperationId, Stored)>,
     next_upload: u64,
     pins: HashMap<OperationId, BTreeSet<OperationId>>,
+    rechecks: Rechecks<(RegisterKey, VersionId)>,
+    /// Registers that were changed since new repairs were last listed.
+    changed: BTreeSet<(RegisterKey, VersionId)>,
     // ---- faults ----
+    /// Whether it ignores the optional fields of requests, as an older release does.
+    pub is_old_release: bool,
     pub(super) counts: bool,
     pub(super) full: bool,
     pub(super) scrubbed: holdfast_drive::value::scrub_book::Book,
     /// Accepts done, for tests that count them.
     pub accepts: u64,
+    /// Keys and repair records that it has listed, for tests that count them.
+    pub listed: u64,
 }
 
 impl MemoryDrive {
@@ -89,10 +96,14 @@ impl MemoryDrive {
             uploads: HashMap::new(),
             next_upload: 1,
             pins: HashMap::new(),
+            rechecks: Rechecks::default(),
+            changed: BTreeSet::new(),
+            is_old_release: false,
             counts: true,
             full: false,
             scrubbed: holdfast_drive::value::scrub_book::Book::default(),
             accepts: 0,
+            listed: 0,
         }
     }
 
@@ -149,6 +160,8 @@ impl MemoryDrive {
         self.keys.retain(|_, state| !state.is_blank());
         self.uploads.clear();
         self.pins.clear();
+        self.rechecks.cancel_all();
+        self.changed.clear();
         self.open += 1;
         self.memory_since = now;
         self.floor = self.floor.max(self.ceiling);
@@ -176,6 +189,11 @@ impl MemoryDrive {
             let message = "rot hid what is known of it";
             return Err(DriveError::failed(self.id, ErrorClass::Damaged, message));
         }
+        if let DriveRequest::Settle(Settle { key, version, .. })
+        | DriveRequest::Verify(Verify { key, version, .. }) = &request
+        {
+            self.changed.insert((key.clone(), *version));
+        }
         match request {
             DriveRequest::Accept(accept) => self.accept(now, *accept),
             DriveRequest::Install(install) => self.install(now, *install),
@@ -185,10 +203,19 @@ impl MemoryDrive {
             DriveRequest::Purge(purge) => self.purge(now, purge),
             DriveRequest::Scan(scan) => {
                 self.admit(now, scan.scope, false)?;
-                Ok(DriveReply::Page(Lists(self).page(scan)))
+                let page = Lists(self).page(scan);
+                self.listed += page.keys.len() as u64;
+                Ok(DriveReply::Page(page))
             }
             DriveRequest::ListPending(list) => {
-                Ok(DriveReply::Pending(Lists(self).items(now, &list)))
+                let items = Lists(self).items(now, &list);
+                self.listed += items.len() as u64;
+                if list.kind == holdfast_drive_api::PendingKind::NewRepairs {
+                    for item in &items {
+                        self.changed.remove(&(item.key.clone(), item.version));
+                    }
+                }
+                Ok(DriveReply::Pending(items))
             }
             DriveRequest::InstallBucket(scope) => {
                 self.learn_bucket(scope.bucket);
@@ -317,6 +344,9 @@ impl MemoryDrive {
         let (status, stored) = self.shard_from(&install.entry, install.shard, &install.source)?;
         let status = self.with_parts(&install.key, install.version, &install.entry, status);
         let view = self.view(now, &install.scope);
+        let register = (install.key.clone(), install.version);
+        let recheck = install.recheck.filter(|_| !self.is_old_release);
+        let view = self.rechecks.context(view, &register, install.entry.ballot, recheck);
         let state = self.keys.entry(install.key.clone()).or_default();
         let verdict = decide::decide_install(state, &view, install.version, &install.entry, status);
         let verdict = verdict.map_err(|refusal| self.refused(refusal))?;
@@ -411,6 +441,7 @@ impl MemoryDrive {
 
     fn purge(&mut self, now: HybridTime, purge: Purge) -> DriveResult {
         self.admit(now, purge.scope, false)?;
+        self.rechecks.cancel(&(purge.key.clone(), purge.version));
         let Some(state) = self.keys.get_mut(&purge.key) else { return Ok(DriveReply::Done) };
         let decided = decide::decide_purge(state.registers.get(&purge.version), purge.ballot);
         if decided.map_err(|refusal| DriveError::Refused { drive: self.id, refusal })? {

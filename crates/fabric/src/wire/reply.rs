@@ -166,6 +166,8 @@ fn page(page: &ScanPage) -> v1::ScanPage {
         more: page.more,
         counts: page.counts,
         gaps: page.gaps.iter().map(member::gap).collect(),
+        skipped: page.skipped.iter().map(member::gap).collect(),
+        next: page.next.clone(),
     }
 }
 
@@ -179,6 +181,8 @@ fn read_page(message: v1::ScanPage) -> Result<ScanPage, WireError> {
         gaps: message.gaps.into_iter().map(member::read_gap).collect(),
         more: message.more,
         counts: message.counts,
+        skipped: message.skipped.into_iter().map(member::read_gap).collect(),
+        next: message.next,
     })
 }
 

@@ -8,7 +8,7 @@ use holdfast_drive_api::{
     Scan, Settle, ShardRead, UploadTarget, Verify,
 };
 use holdfast_proto::{WireError, v1, value};
-use holdfast_register::HolderMask;
+use holdfast_register::{HolderMask, Recheck};
 use holdfast_types::{
     DriveId, Entry, HybridTime, Keyspace, RegisterKey, ShardIndex, VersionId, limits,
 };
@@ -130,14 +130,7 @@ fn request<'a>(command: &'a DriveRequest, to: &mut Tables<'a>) -> v1::drive_requ
     use v1::drive_request::Request as Kind;
     match command {
         DriveRequest::Accept(accept) => Kind::Accept(accepted(accept, to)),
-        DriveRequest::Install(install) => Kind::Install(v1::Install {
-            scope: Some(scope(&install.scope)),
-            register: Some(register(&install.key, install.version, to)),
-            entry: to.entry(&install.entry),
-            shard: install.shard.0.into(),
-            source: Some(source(&install.source)),
-            holders: install.holders.0.into(),
-        }),
+        DriveRequest::Install(install) => Kind::Install(installed(install, to)),
         DriveRequest::Prepare(prepare) => Kind::Prepare(v1::Prepare {
             scope: Some(scope(&prepare.scope)),
             key: to.key(&prepare.key),
@@ -169,6 +162,7 @@ fn request<'a>(command: &'a DriveRequest, to: &mut Tables<'a>) -> v1::drive_requ
             age_micros: list.age_micros,
             after: list.after.clone(),
             limit: list.limit,
+            only_new: list.kind == PendingKind::NewRepairs,
         }),
         DriveRequest::InstallBucket(at) => Kind::InstallBucket(scope(at)),
         DriveRequest::Pin(pin) => Kind::Pin(v1::Pin {
@@ -200,6 +194,20 @@ fn accepted<'a>(accept: &'a Accept, to: &mut Tables<'a>) -> v1::Accept {
     }
 }
 
+fn installed<'a>(install: &'a Install, to: &mut Tables<'a>) -> v1::Install {
+    let id = |(Recheck::Begin(id) | Recheck::Done(id)): Recheck| value::id(id.to_bytes());
+    v1::Install {
+        scope: Some(scope(&install.scope)),
+        register: Some(register(&install.key, install.version, to)),
+        entry: to.entry(&install.entry),
+        shard: install.shard.0.into(),
+        source: Some(source(&install.source)),
+        holders: install.holders.0.into(),
+        recheck: install.recheck.map(id),
+        recheck_done: matches!(install.recheck, Some(Recheck::Done(_))),
+    }
+}
+
 fn register<'a>(key: &'a RegisterKey, version: VersionId, to: &mut Tables<'a>) -> v1::Register {
     v1::Register { key: to.key(key), version: value::version(version) }
 }
@@ -212,12 +220,13 @@ fn scanned(scan: &Scan) -> v1::Scan {
         end: scan.end.clone(),
         limit: scan.limit,
         metadata: scan.metadata,
+        skip_deleted: scan.skip_deleted,
     }
 }
 
 const fn pending_kind(kind: PendingKind) -> u32 {
     match kind {
-        PendingKind::Repairs => 1,
+        PendingKind::Repairs | PendingKind::NewRepairs => 1,
         PendingKind::Unsettled => 2,
         PendingKind::Tombstones => 3,
         PendingKind::Buckets => 4,
@@ -293,7 +302,10 @@ impl DecodedRecords {
             }
             Kind::Scan(scan) => DriveRequest::Scan(read_scan(scan)?),
             Kind::ListPending(list) => DriveRequest::ListPending(ListPending {
-                kind: read_pending_kind(list.kind)?,
+                kind: match read_pending_kind(list.kind)? {
+                    PendingKind::Repairs if list.only_new => PendingKind::NewRepairs,
+                    kind => kind,
+                },
                 age_micros: list.age_micros,
                 after: list.after,
                 limit: read_limit(list.limit)?,
@@ -325,6 +337,7 @@ impl DecodedRecords {
 
     fn install(&self, message: v1::Install) -> Result<Install, WireError> {
         let (key, version) = self.register(message.register.as_ref())?;
+        let step = if message.recheck_done { Recheck::Done } else { Recheck::Begin };
         Ok(Install {
             scope: read_scope(message.scope.as_ref())?,
             key,
@@ -333,6 +346,7 @@ impl DecodedRecords {
             shard: ShardIndex(value::narrow(message.shard, "shard")?),
             source: read_source(message.source)?,
             holders: HolderMask(value::narrow(message.holders, "holders")?),
+            recheck: message.recheck.map(|id| operation(&id)).transpose()?.map(step),
         })
     }
 
@@ -376,6 +390,7 @@ fn read_scan(message: v1::Scan) -> Result<Scan, WireError> {
         end: message.end,
         limit: message.limit,
         metadata: message.metadata,
+        skip_deleted: message.skip_deleted,
     })
 }
 

@@ -83,6 +83,7 @@ fn requests() -> Vec<DriveRequest> {
             shard: ShardIndex(0),
             source: ShardSource::Held,
             holders: HolderMask(u16::MAX),
+            recheck: Some(holdfast_register::Recheck::Done(operation)),
         })),
         DriveRequest::Settle(Settle {
             scope,
@@ -109,7 +110,12 @@ fn requests() -> Vec<DriveRequest> {
         }),
     ];
     all.extend(scrub_orders());
-    for kind in [PendingKind::Repairs, PendingKind::Unsettled, PendingKind::Tombstones] {
+    for kind in [
+        PendingKind::Repairs,
+        PendingKind::NewRepairs,
+        PendingKind::Unsettled,
+        PendingKind::Tombstones,
+    ] {
         let after = (kind == PendingKind::Repairs).then(Bytes::new);
         all.push(DriveRequest::ListPending(ListPending { kind, age_micros: 1, after, limit: 9 }));
     }
@@ -126,7 +132,15 @@ fn requests() -> Vec<DriveRequest> {
         all.push(DriveRequest::Read(Read { scope, key: key.clone(), version, inline: yes }));
         let (start, end) = (Bytes::from_static(b"a"), yes.then(Bytes::new));
         let space = Keyspace::Upload;
-        all.push(DriveRequest::Scan(Scan { scope, space, start, end, limit: 5, metadata: yes }));
+        all.push(DriveRequest::Scan(Scan {
+            scope,
+            space,
+            start,
+            end,
+            limit: 5,
+            metadata: yes,
+            skip_deleted: !yes,
+        }));
     }
     all.extend(members().into_iter().map(DriveRequest::Member));
     all
@@ -315,6 +329,8 @@ fn results() -> Vec<DriveResult> {
             gaps: gaps(),
             more: true,
             counts: true,
+            skipped: gaps(),
+            next: Some(Bytes::from_static(b"next")),
         })),
         Ok(DriveReply::Page(ScanPage::default())),
         Ok(DriveReply::Pending(vec![item])),

@@ -159,14 +159,14 @@ impl Node {
     /// The state. Every field of the world is named here: what a later change adds must be weighed.
     pub fn fingerprint(&self) -> u128 {
         let World { now_micros, budgets, rng, clients, next_task, epoch, .. } = &self.world;
-        let World { read, acknowledged, violation, excused, history, .. } = &self.world;
+        let World { read, acknowledged, violation, excused, history, delayed, .. } = &self.world;
         // Constant in a search: what was asked for; and the trace, which is not kept.
         let World { config: _, bug: _, quorum: _, swarm: _, trace: _, .. } = &self.world;
         // By their own fingerprints, in step (`fingerprints_are_in_step`).
         let World { drives: _, net: _, tasks: _, .. } = &self.world;
         let clients: Vec<_> = clients.iter().map(|c| (c.next, c.busy, c.skew, c.epoch)).collect();
         let whole = (now_micros, budgets, rng, clients, next_task, epoch);
-        let rest = (read, acknowledged, violation, excused, history.outline());
+        let rest = (read, acknowledged, violation, excused, history.outline(), delayed);
         let sum = |parts: &mut dyn Iterator<Item = u128>| parts.fold(0, u128::wrapping_add);
         let net = sum(&mut self.net.iter().copied());
         let tasks = sum(&mut self.tasks.iter().map(|(_, print)| *print));

@@ -94,6 +94,7 @@ fn list(subject: &mut Subject) -> Result<Timed> {
             end: None,
             limit: PAGE,
             metadata: true,
+            skip_deleted: false,
         };
         let (reply, _) = timer.time(|| subject.answer(DriveRequest::Scan(scan)))?;
         let DriveReply::Page(page) = reply else { bail!("a scan was answered otherwise") };

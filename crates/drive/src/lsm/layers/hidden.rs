@@ -70,6 +70,7 @@ impl Layers {
     }
 
     pub(crate) fn rot_changed(&mut self) {
+        self.deleted.clear();
         self.base.pass_by(&self.rot);
         self.base_changed();
     }

@@ -1,6 +1,7 @@
 //! [`Memtable`]: the net state of the log's tail, above a [`Base`] that holds the rest; and [`Layers`],
 //! which answers from both (docs/drive.md).
 
+pub(crate) mod deleted;
 mod hidden;
 mod lookup_cache;
 mod memtable;
@@ -27,7 +28,7 @@ use crate::{
     value::Value,
 };
 
-use self::lookup_cache::LookupCache;
+use self::{deleted::DeletedRanges, lookup_cache::LookupCache};
 
 /// Records of one page asked from the base: a page of a list is a few of them.
 const PAGE_RECORDS: usize = 1024;
@@ -83,6 +84,8 @@ pub(crate) struct Layers {
     generation: u64,
     /// The value of all pending items.
     pending: Arc<Value>,
+    /// Where scans find nothing but settled tombstones.
+    pub deleted: DeletedRanges,
 }
 
 impl Layers {
@@ -101,6 +104,7 @@ impl Layers {
             looked_up: Mutex::default(),
             generation: 0,
             pending: Arc::new(Value::Pending),
+            deleted: DeletedRanges::default(),
         }
     }
 
@@ -121,6 +125,11 @@ impl Layers {
         self.looked_up.get_mut().clear();
     }
 
+    /// Pages that I/O threads have read for the decision being made.
+    pub(crate) fn pages_prefetched(&self) -> usize {
+        self.prefetched.page_count()
+    }
+
     /// The memtable.
     #[must_use]
     pub const fn memtable(&self) -> &Memtable {
@@ -135,6 +144,9 @@ impl Layers {
 
     /// Puts or removes a key. `was_absent` tells that nothing was held for it.
     pub fn put(&mut self, key: Bytes, value: Option<Value>, basis: u64, was_absent: bool) {
+        if let Some(value @ Value::Register(_)) = &value {
+            self.deleted.note_write(&key, value, basis);
+        }
         let value = value.map(|value| match value {
             Value::Pending => self.pending.clone(),
             value => Arc::new(value),

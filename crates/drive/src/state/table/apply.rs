@@ -169,6 +169,7 @@ impl Table {
         let was_held = !record.notes.is_empty();
         let gone = apply(&mut record);
         let pending_after = record.pending(register);
+        self.new_repairs.note(register, &known, &record);
         let is_held = !record.notes.is_empty();
         self.facts.registers += u64::from(is_held);
         self.facts.registers -= u64::from(was_held);

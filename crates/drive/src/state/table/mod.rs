@@ -5,6 +5,7 @@ mod apply;
 pub mod census;
 mod first_pending;
 mod naming;
+mod new_repairs;
 pub mod tally;
 #[cfg(test)]
 mod tests;
@@ -29,7 +30,9 @@ use crate::{
     value::{PlaceRecord, RegisterRecord, Value},
 };
 
-use self::{census::CensusWalk, first_pending::FirstPending, usage::PlaceUsage};
+use self::{
+    census::CensusWalk, first_pending::FirstPending, new_repairs::NewRepairs, usage::PlaceUsage,
+};
 
 /// A bucket's stamp and the batch that records it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -97,6 +100,8 @@ pub struct Table {
     pub tallied: Option<u64>,
     /// Where listings of pending items begin.
     pub first_pending: FirstPending,
+    /// Repair records that the healer has not seen yet.
+    pub(crate) new_repairs: NewRepairs,
     /// Promises up to the ceiling wait for this batch.
     pub ceiling_basis: u64,
     /// Answers under the set epoch wait for this batch.
@@ -120,6 +125,7 @@ impl Table {
             is_named_right: false,
             tallied: None,
             first_pending: FirstPending::default(),
+            new_repairs: NewRepairs::default(),
             ceiling_basis: 0,
             epoch_basis: 0,
             batch: 0,

@@ -121,6 +121,7 @@ impl MemoryDrive {
             return;
         }
         self.floor = self.issued().floor;
+        self.rechecks.cancel_all();
         self.memory_since = now;
         self.keys.values_mut().for_each(|state| state.memory.clear());
         let is_in = |key: &RegisterKey| opened.iter().any(|(first, end)| key >= first && key < end);

@@ -1,7 +1,7 @@
 //! What a drive in memory lists: pages of keys, and work for the background.
 
 use bytes::Bytes;
-use holdfast_drive_api::{ListPending, PendingItem, PendingKind, Scan, ScanPage, ScannedKey};
+use holdfast_drive_api::{Gap, ListPending, PendingItem, PendingKind, Scan, ScanPage, ScannedKey};
 use holdfast_register::{Held, HolderMask, RegisterState, ShardStatus, entries_mut};
 use holdfast_types::{
     Ballot, BucketPhase, BucketStamp, EntryKind, HybridTime, OperationId, RegisterKey, VersionId,
@@ -28,7 +28,19 @@ impl Lists<'_> {
         };
         let mut keys = keys.filter(shown).peekable();
         let mut page = ScanPage { counts: self.0.counts, gaps, ..ScanPage::default() };
+        let skips = scan.skip_deleted && !self.0.is_old_release;
         while let Some((key, state)) = keys.next_if(|_| page.keys.len() < scan.limit as usize) {
+            let head = state.registers.get(&VersionId::NULL).and_then(RegisterState::head);
+            let is_deleted = |held: &Held| held.settled && held.entry.kind == EntryKind::Tombstone;
+            if skips && state.registers.len() == 1 && head.is_some_and(is_deleted) {
+                let end = Some([&key.name[..], &[0]].concat().into());
+                let shown = page.keys.last().map(|key| &key.name);
+                match page.skipped.last_mut().filter(|range| Some(&range.first) > shown) {
+                    Some(range) => range.end = end,
+                    None => page.skipped.push(Gap { first: key.name.clone(), end }),
+                }
+                continue;
+            }
             let mut view = state.view(self.0.floor, self.0.counts, true);
             view.memory.clear();
             for held in entries_mut(&mut view.registers) {
@@ -52,6 +64,10 @@ impl Lists<'_> {
             for (version, register) in &state.registers {
                 let cursor = Bytes::from(key.encode_register(*version));
                 if list.after.as_ref().is_some_and(|after| cursor <= *after) {
+                    continue;
+                }
+                let is_new = || self.0.changed.contains(&(key.clone(), *version));
+                if list.kind == PendingKind::NewRepairs && !is_new() {
                     continue;
                 }
                 let Some((held, missing)) = self.item_of(now, list, *version, register) else {
@@ -98,7 +114,7 @@ impl Lists<'_> {
         let old = |at: u64| at + list.age_micros <= now.micros();
         let none = HolderMask::default();
         match list.kind {
-            PendingKind::Repairs => {
+            PendingKind::Repairs | PendingKind::NewRepairs => {
                 let settled = register.settled()?;
                 let full = HolderMask::full(self.0.quorum.n());
                 let mut missing = HolderMask(full.0 & !settled.holders.0);

@@ -1,0 +1,109 @@
+//! [`TombstoneSurvey`]: walks over new tombstones in the background, so that even the first list
+//! after a mass delete finds them in [`crate::lsm::layers::deleted::DeletedRanges`].
+
+use bytes::Bytes;
+
+use crate::{
+    lsm::layers::{
+        BaseError, Layers,
+        deleted::{LiveWalk, Passed, SCOPE_BYTES, UnreadTombstones},
+        prefix_end,
+    },
+    state::decision::Rejection,
+};
+
+use super::job::{Turn, TurnToken};
+
+/// Records of one step.
+const STEP_RECORDS: usize = 1024;
+
+/// Steps at one tick: 80,000 records a second, more than a drive deletes.
+const STEPS_AT_ONCE: usize = 16;
+
+/// Records among live keys that are read for each new tombstone. Scattered deletes form no ranges,
+/// and this limits the work spent on finding that out.
+const RECORDS_PER_TOMBSTONE: usize = 4;
+
+/// One survey at a time.
+#[derive(Default)]
+pub(crate) struct TombstoneSurvey {
+    current: Option<Survey>,
+    turn: Turn,
+}
+
+struct Survey {
+    unread: UnreadTombstones,
+    walk: LiveWalk,
+    /// Records that may still be read in pages with live keys.
+    records_left: usize,
+    /// Steps that this tick may still take.
+    steps_left: usize,
+}
+
+impl TombstoneSurvey {
+    /// Whether there is something to read now.
+    pub fn begin(&mut self, layers: &mut Layers) -> Option<TurnToken> {
+        if self.turn.is_taken() {
+            return None;
+        }
+        // Steps are left over only when a read failed.
+        let current = self.current.take().filter(|survey| survey.steps_left == 0);
+        let survey = current.or_else(|| Survey::of_unread(layers))?;
+        self.current = Some(Survey { steps_left: STEPS_AT_ONCE, ..survey });
+        Some(self.turn.token())
+    }
+
+    /// Takes the steps of one tick.
+    ///
+    /// # Errors
+    /// When it has to wait for a page. It is called again then.
+    pub fn step(&mut self, layers: &mut Layers) -> Result<(), Rejection> {
+        while let Some(survey) = self.current.as_mut().filter(|survey| survey.steps_left > 0) {
+            match survey.step(layers) {
+                Ok(true) => survey.steps_left -= 1,
+                Err(waits @ BaseError::Waits(_)) => return Err(waits.into()),
+                // Scans read what is left.
+                Ok(false) | Err(_) => self.current = None,
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Survey {
+    /// Starts at the end of the previous range of the bucket, so that no hole is left behind it.
+    fn of_unread(layers: &mut Layers) -> Option<Self> {
+        let unread = layers.deleted.take_unread()?;
+        let scope = unread.first.get(..SCOPE_BYTES)?;
+        let before = layers.deleted.end_before(&unread.first).filter(|end| end.starts_with(scope));
+        let walk = walk_from(before.map_or(&unread.first, |end| end.min(&unread.first)));
+        let records_left = RECORDS_PER_TOMBSTONE * unread.count;
+        Some(Self { unread, walk, records_left, steps_left: 0 })
+    }
+
+    /// Takes one step. Returns whether the survey goes on.
+    fn step(&mut self, layers: &mut Layers) -> Result<bool, BaseError> {
+        if !layers.rot().is_empty() {
+            return Ok(false);
+        }
+        let read_before = self.walk.deleted_read();
+        let (passed, _) = self.walk.step(layers, STEP_RECORDS)?;
+        let deleted = self.walk.deleted_read() - read_before;
+        let live = passed.iter().filter(|passed| matches!(passed, Passed::Live(..))).count();
+        let Some(position) = self.walk.position() else { return Ok(false) };
+        if position > self.unread.last {
+            return Ok(live == 0 && deleted > 0);
+        }
+        if live > 0 && position < self.unread.first {
+            self.walk = walk_from(&self.unread.first);
+        } else if live > 0 {
+            self.records_left = self.records_left.saturating_sub(live + deleted);
+        }
+        Ok(self.records_left > 0)
+    }
+}
+
+/// A walk from `start` to the end of its bucket.
+fn walk_from(start: &Bytes) -> LiveWalk {
+    LiveWalk::new(start.clone(), prefix_end(&start[..SCOPE_BYTES]).map(Bytes::from))
+}

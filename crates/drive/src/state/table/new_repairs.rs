@@ -1,0 +1,57 @@
+//! [`NewRepairs`]: the repair records that the healer has not seen yet.
+//!
+//! While a drive is offline, the other drives collect a repair record for every change, and none
+//! can be healed. The healer finds the few records that can be here, without listing them all.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+
+use crate::value::RegisterRecord;
+
+/// Memory of the list: some 30,000 keys, several seconds of writes. The healer's slow walk over
+/// all repair records finds the ones that did not fit.
+const BYTES_MAX: usize = 4 << 20;
+
+/// Memory of an element beside its key.
+const SLOT_BYTES: usize = 64;
+
+/// Encoded registers. In memory only.
+#[derive(Default)]
+pub(crate) struct NewRepairs {
+    registers: BTreeSet<Bytes>,
+    bytes: usize,
+}
+
+impl NewRepairs {
+    /// Notes a change of a register: it is new work if a shard is missing that was not before.
+    pub(super) fn note(&mut self, register: &Bytes, before: &RegisterRecord, now: &RegisterRecord) {
+        let missing = now.missing();
+        let missed = before.missing();
+        if missing.is_empty() {
+            if !missed.is_empty() {
+                self.remove(register);
+            }
+            return;
+        }
+        let settled = |record: &RegisterRecord| record.state.settled().map(|h| h.entry.operation);
+        let is_new = missed.union(missing) != missed || settled(before) != settled(now);
+        if is_new && self.bytes < BYTES_MAX {
+            // A copy, because the key may share the buffer of a whole log batch.
+            let is_added = self.registers.insert(Bytes::copy_from_slice(register));
+            self.bytes += usize::from(is_added) * (SLOT_BYTES + register.len());
+        }
+    }
+
+    /// The first `count` registers.
+    pub(crate) fn first(&self, count: usize) -> Vec<Bytes> {
+        self.registers.iter().take(count).cloned().collect()
+    }
+
+    /// Takes a register off the list.
+    pub(crate) fn remove(&mut self, register: &Bytes) {
+        if self.registers.remove(register) {
+            self.bytes -= SLOT_BYTES + register.len();
+        }
+    }
+}

@@ -1,0 +1,266 @@
+//! A drive with many tombstones and repair records, as while another drive of its set is offline.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use holdfast_drive::{DriveOptions, device::sim::SimDisk, drive::run_jobs};
+use holdfast_drive_api::{
+    DriveError, DriveReply, DriveRequest, DriveResult, Install, ListPending, PendingKind, Scan,
+    ScanPage, Scope, Settle, ShardSource,
+};
+use holdfast_register::{HolderMask, Recheck, Refusal};
+use holdfast_types::{
+    BucketId, BucketStamp, Entry, EntryKind, Geometry, Keyspace, OperationId, ShardIndex,
+    VersionId,
+    seam::{Random, SeededRandom},
+};
+
+use crate::rig::*;
+
+/// A drive whose records are soon in sorted runs, and the last ballot used.
+struct Subject {
+    rig: Rig,
+    ballots: u64,
+}
+
+/// The live names that a scan found, and what that cost.
+#[derive(Default)]
+struct Listed {
+    names: Vec<Bytes>,
+    requests: usize,
+    pages_read: usize,
+}
+
+fn name(n: u64) -> String {
+    format!("q/{n:07}")
+}
+
+impl Subject {
+    fn new() -> Self {
+        let options = DriveOptions { memtable_bytes_max: 256 << 10, ..options() };
+        Self { rig: Rig::with(std::sync::Arc::new(SimDisk::new(1 << 30)), options), ballots: 0 }
+    }
+
+    fn send(&mut self, request: DriveRequest) {
+        self.rig.drive.handle(request, Box::new(|result| assert!(result.is_ok(), "{result:?}")));
+        self.rig.look_up();
+    }
+
+    /// Writes and settles an entry that two of the set's three drives hold.
+    fn write(&mut self, name: &str, kind: EntryKind) {
+        self.ballots += 1;
+        let entry = Entry { kind, ..entry(self.ballots, Geometry::EMPTY) };
+        self.send(DriveRequest::Accept(Box::new(accept(name, entry, ShardSource::NoData))));
+        self.settle(name, self.ballots, 0b011);
+        if self.ballots.is_multiple_of(200) {
+            run_jobs(&mut self.rig.drive);
+        }
+    }
+
+    fn settle(&mut self, name: &str, ballot: u64, holders: u16) {
+        self.send(DriveRequest::Settle(Settle {
+            scope: scope(),
+            key: key(name),
+            version: VersionId::NULL,
+            operation: OperationId(ballot.into()),
+            holders: HolderMask(holders),
+            set_size: 3,
+        }));
+    }
+
+    fn page(&mut self, start: Bytes, limit: u32, listed: &mut Listed) -> ScanPage {
+        let space = Keyspace::Object;
+        let scan = Scan {
+            scope: scope(),
+            space,
+            start,
+            end: None,
+            limit,
+            metadata: false,
+            skip_deleted: true,
+        };
+        let (sender, receiver) = std::sync::mpsc::channel();
+        let drive = &mut self.rig.drive;
+        drive.handle(DriveRequest::Scan(scan), Box::new(move |reply| sender.send(reply).unwrap()));
+        while let Some(job) = drive.take_load_jobs().pop() {
+            listed.pages_read += 1;
+            drive.on_loaded(job.run());
+        }
+        drive.flush();
+        listed.requests += 1;
+        let Ok(Ok(DriveReply::Page(page))) = receiver.try_recv() else { panic!("no page") };
+        page
+    }
+
+    /// Lists the bucket, and checks that the pages name the `deleted` keys, and no live one, as
+    /// skipped (INV-LIST-3).
+    fn list(&mut self, limit: u32, deleted: &BTreeSet<Bytes>) -> Listed {
+        let mut listed = Listed::default();
+        let mut start = Some(Bytes::new());
+        while let Some(from) = start {
+            let page = self.page(from.clone(), limit, &mut listed);
+            let is_skipped = |name: &Bytes| page.skipped.iter().any(|range| range.holds(name));
+            let behind_last = page.keys.last().map(|key| [&key.name[..], &[0]].concat().into());
+            start = page.next.clone().or(behind_last).filter(|_| page.more);
+            assert_eq!(start.is_some(), page.more, "a page says where the next one begins");
+            let is_covered = |name: &&Bytes| start.as_ref().is_none_or(|next| *name < next);
+            assert!(deleted.range(from..).take_while(is_covered).all(is_skipped));
+            assert!(!page.keys.iter().any(|key| is_skipped(&key.name)));
+            listed.names.extend(page.keys.iter().map(|key| key.name.clone()));
+        }
+        listed
+    }
+
+    fn new_repairs(&mut self) -> Vec<Bytes> {
+        let kind = PendingKind::NewRepairs;
+        let list = ListPending { kind, age_micros: 0, after: None, limit: 10 };
+        let listed = self.rig.call(DriveRequest::ListPending(list));
+        let Ok(DriveReply::Pending(items)) = listed else { panic!("{listed:?}") };
+        items.into_iter().map(|item| item.key.name).collect()
+    }
+
+    fn install(&mut self, name: &str, ballot: u64, recheck: Option<Recheck>) -> DriveResult {
+        self.rig.call(DriveRequest::Install(Box::new(Install {
+            scope: scope(),
+            key: key(name),
+            version: VersionId::NULL,
+            entry: entry(ballot, Geometry::EMPTY),
+            shard: ShardIndex(0),
+            source: ShardSource::NoData,
+            holders: HolderMask(0b111),
+            recheck,
+        })))
+    }
+
+    fn delete_and_purge(&mut self, name: &str) {
+        self.write(name, EntryKind::Tombstone);
+        self.rig.call(purge(name, self.ballots)).unwrap();
+    }
+}
+
+/// Goal: the work of finding one key does not grow with the tombstones before it, not even for the
+/// first list; after a restart only the first list reads them. Method: count requests and pages
+/// read behind 2,000 and 20,000 tombstones.
+#[test]
+fn listing_behind_tombstones_takes_constant_work() {
+    let mut subject = Subject::new();
+    subject.write("z", EntryKind::Put);
+    let mut deleted = BTreeSet::<Bytes>::new();
+    let assert_cheap = |listed: Listed| {
+        assert_eq!(listed.names, ["z"]);
+        let Listed { requests, pages_read, .. } = listed;
+        assert!(requests == 1 && pages_read <= 6, "{requests} requests, {pages_read} pages");
+    };
+    for span in [0..2_000, 2_000..20_000] {
+        for n in span {
+            subject.write(&name(n), EntryKind::Put);
+            subject.write(&name(n), EntryKind::Tombstone);
+            deleted.insert(name(n).into());
+        }
+        assert_cheap(subject.list(16, &deleted));
+    }
+    subject.rig.drive.flush();
+    subject.rig.reopen();
+    let cold = subject.list(16, &deleted);
+    assert!(cold.names == ["z"] && cold.requests > 1, "one request does a limited share");
+    assert_cheap(subject.list(16, &deleted));
+    for n in (0..20_000).step_by(1_999) {
+        subject.write(&name(n), EntryKind::Put);
+        deleted.remove(name(n).as_bytes());
+        assert_eq!(subject.list(16, &deleted).names, [name(n).as_str(), "z"]);
+        subject.write(&name(n), EntryKind::Tombstone);
+        deleted.insert(name(n).into());
+        assert_cheap(subject.list(16, &deleted));
+    }
+}
+
+/// Goal: skipping never hides a live key. Method: random spans of keys are written and deleted, and
+/// each list is compared with a set of the live names.
+#[test]
+fn a_scan_that_skips_shows_exactly_the_live_keys() {
+    let random = SeededRandom::new(7);
+    let below = |bound: u64| random.next_u64() % bound;
+    let mut subject = Subject::new();
+    let mut live = BTreeSet::<Bytes>::new();
+    let mut deleted = BTreeSet::<Bytes>::new();
+    for round in 0..120 {
+        let first = below(4_000);
+        let (kind, count, from, to) = match below(3) {
+            0 => (EntryKind::Tombstone, below(700), &mut live, &mut deleted),
+            _ => (EntryKind::Put, 1 + below(12), &mut deleted, &mut live),
+        };
+        for n in first..first + count {
+            subject.write(&name(n), kind);
+            from.remove(name(n).as_bytes());
+            to.insert(Bytes::from(name(n)));
+        }
+        let limit = [1, 16, 1_000][below(3) as usize];
+        assert!(subject.list(limit, &deleted).names.iter().eq(&live), "round {round}");
+    }
+}
+
+/// Goal: a repair record is listed as new once, and again only when there is more to repair.
+#[test]
+fn new_repairs_are_listed_once() {
+    let mut subject = Subject::new();
+    for name in ["a", "b", "healed"] {
+        subject.write(name, EntryKind::Put);
+    }
+    subject.settle("healed", 3, 0b111);
+    assert_eq!(subject.new_repairs(), ["a", "b"]);
+    subject.settle("a", 1, 0b011);
+    assert!(subject.new_repairs().is_empty());
+    subject.write("b", EntryKind::Put);
+    assert_eq!(subject.new_repairs(), ["b"]);
+}
+
+/// Goal: an entry below the purge floor is installed only at the end of a recheck that no purge of
+/// its register and no restart has interrupted (INV-PURGE-2).
+#[test]
+fn a_recheck_installs_below_the_purge_floor() {
+    let mut subject = Subject::new();
+    subject.ballots = 10;
+    subject.delete_and_purge("other");
+    let begin = Some(Recheck::Begin(OperationId(77)));
+    let done = Some(Recheck::Done(OperationId(77)));
+    let is_purged = |result: DriveResult| {
+        matches!(result, Err(DriveError::Refused { refusal: Refusal::Purged { .. }, .. }))
+    };
+    assert!(is_purged(subject.install("kept", 1, done)), "it was never begun");
+    assert!(is_purged(subject.install("kept", 1, begin)));
+    assert!(is_purged(subject.install("deleted", 2, begin)));
+    assert!(is_purged(subject.install("restarted", 3, begin)));
+    subject.delete_and_purge("deleted");
+    assert!(is_purged(subject.install("deleted", 2, done)));
+    assert!(is_purged(subject.install("kept", 1, None)));
+    assert!(subject.install("kept", 1, done).is_ok());
+    subject.rig.reopen();
+    assert!(is_purged(subject.install("restarted", 3, done)));
+    assert_eq!(subject.rig.drive.facts().registers, 1);
+}
+
+/// Goal: buckets that were deleted long ago do not delay the erasure of another after a restart:
+/// each took three ticks. Method: 3,000 of them on both sides of a live bucket and the new one.
+#[test]
+fn old_deleted_buckets_do_not_delay_erasure() {
+    let mut subject = Subject::new();
+    let scope_of = |bucket| Scope { bucket, ..scope() };
+    let delete = |id| DriveRequest::InstallBucket(scope_of(BucketStamp::gone(BucketId(id))));
+    subject.write("kept", EntryKind::Put);
+    let mut doomed = accept("k", entry(9, Geometry::EMPTY), ShardSource::NoData);
+    doomed.scope = scope_of(BucketStamp { id: BucketId(2_000), ..BUCKET });
+    doomed.key.bucket = BucketId(2_000);
+    subject.send(DriveRequest::Accept(Box::new(doomed)));
+    for id in (1..=3_000).filter(|id| *id != BUCKET.id.0) {
+        subject.send(delete(id));
+    }
+    subject.rig.drive.flush();
+    subject.rig.reopen();
+    assert_eq!(subject.rig.drive.facts().registers, 2);
+    for _ in 0..3 {
+        drop(subject.rig.drive.tick());
+        subject.rig.look_up();
+    }
+    assert_eq!(subject.rig.drive.facts().registers, 1);
+    assert_eq!(subject.rig.read("kept").0.registers.len(), 1);
+}

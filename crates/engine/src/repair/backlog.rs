@@ -1,0 +1,58 @@
+//! [`Backlog`]: how far the healer reads the repair records of one drive in a pass.
+//!
+//! While a drive is offline, the others collect a repair record for every change it misses. None
+//! can be healed, so reading them all in every pass would cost CPU without limit.
+//!
+//! | when | the pass reads |
+//! |---|---|
+//! | first pass, or a drive of the set went down, came back or was replaced | all records |
+//! | the records fit one page | all records |
+//! | otherwise | new records; in a sweep also the next page, and more while they heal |
+
+use bytes::Bytes;
+use holdfast_drive_api::PendingItem;
+use holdfast_register::HolderMask;
+use holdfast_types::SetEpoch;
+
+use crate::drives::SetDrives;
+
+/// Failed repairs of one drive that every sweep retries. The walk returns to the others later.
+const FAILED_MAX: usize = 64;
+
+/// What the healer remembers of one drive's repair records between passes.
+#[derive(Default)]
+pub(super) struct Backlog {
+    /// The set's epoch and the slots that were up in the last pass.
+    set_state: Option<(SetEpoch, HolderMask)>,
+    /// Where the walk over all records continues.
+    pub(super) cursor: Option<Bytes>,
+    /// Whether the last page that was read was full.
+    pub(super) is_long: bool,
+    /// Repairs that failed although their drive is up.
+    pub(super) failed: Vec<PendingItem>,
+}
+
+impl Backlog {
+    /// Whether the set has changed since the last call. The walk starts again if so.
+    pub(super) fn restart_on_change(&mut self, drives: &SetDrives) -> bool {
+        let up = (0..drives.n()).filter(|slot| !drives.health.is_down(usize::from(*slot)));
+        let up = up.fold(HolderMask::default(), HolderMask::with);
+        let set_state = Some((drives.members.epoch(), up));
+        let has_changed = self.set_state != set_state;
+        if has_changed {
+            *self = Self { set_state, ..Self::default() };
+        }
+        has_changed
+    }
+
+    /// Makes the next pass read all records, because this one was cut short.
+    pub(super) fn restart(&mut self) {
+        *self = Self::default();
+    }
+
+    /// Keeps failed repairs for the next sweep, as many as fit.
+    pub(super) fn retry_later(&mut self, failed: Vec<PendingItem>) {
+        let room = FAILED_MAX - self.failed.len();
+        self.failed.extend(failed.into_iter().take(room));
+    }
+}

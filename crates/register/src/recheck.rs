@@ -1,0 +1,81 @@
+//! Installing an entry below a drive's purge floor (INV-PURGE-2).
+//!
+//! The purge floor covers the whole drive, so it also refuses old entries that were never deleted.
+//! A healer gets such an entry in by proving that no purge of its register can have been missed:
+//!
+//! ```text
+//! 1 Install, Begin(id)   refused as purged; the drive notes the id
+//! 2 quorum read          the entry is still the register's value: nothing above it is purged yet
+//! 3 Install, Done(id)    accepted if the drive still has the id, which a Purge would have removed
+//! ```
+
+use std::collections::BTreeSet;
+
+use holdfast_types::{Ballot, OperationId};
+
+use crate::decide::DriveContext;
+
+/// Rechecks in progress on one drive. Only abandoned ones accumulate; at the limit all are dropped,
+/// and their healers rewrite the entries instead.
+const RECHECKS_MAX: usize = 4096;
+
+/// The step of a recheck that an Install belongs to. The healer draws a new id for each recheck.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
+pub enum Recheck {
+    /// If the purge floor refuses the entry, the healer will read the register again.
+    Begin(OperationId),
+    /// A read that started after the refusal still returned the entry.
+    Done(OperationId),
+}
+
+/// The rechecks in progress on one drive, by register. Kept in memory: a restart cancels them.
+#[derive(Clone, Debug, Hash)]
+pub struct Rechecks<R>(BTreeSet<(R, OperationId)>);
+
+impl<R> Default for Rechecks<R> {
+    fn default() -> Self {
+        Self(BTreeSet::new())
+    }
+}
+
+impl<R: Clone + Ord> Rechecks<R> {
+    /// The context in which to decide an Install of an entry at `ballot`: without the purge floor
+    /// if the Install completes a recheck. Notes a recheck that begins.
+    pub fn context(
+        &mut self,
+        drive: DriveContext,
+        register: &R,
+        ballot: Ballot,
+        recheck: Option<Recheck>,
+    ) -> DriveContext {
+        match recheck.filter(|_| ballot <= drive.purge_floor) {
+            Some(Recheck::Begin(id)) => {
+                if self.0.len() >= RECHECKS_MAX {
+                    self.cancel_all();
+                }
+                self.0.insert((register.clone(), id));
+                drive
+            }
+            Some(Recheck::Done(id)) if self.0.contains(&(register.clone(), id)) => {
+                DriveContext { purge_floor: Ballot::ZERO, ..drive }
+            }
+            Some(Recheck::Done(_)) | None => drive,
+        }
+    }
+
+    /// Ends the rechecks of a register. Call it for every Purge, whether or not the drive holds the
+    /// register, and when the drive has the entry.
+    pub fn cancel(&mut self, register: &R) {
+        if self.0.is_empty() {
+            return;
+        }
+        let first = (register.clone(), OperationId(0));
+        let last = (register.clone(), OperationId(u128::MAX));
+        self.0.extract_if(first..=last, |_| true).for_each(drop);
+    }
+
+    /// Ends all rechecks, because the drive may have missed a Purge.
+    pub fn cancel_all(&mut self) {
+        self.0.clear();
+    }
+}
