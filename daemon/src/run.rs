@@ -42,10 +42,10 @@ use crate::{
         bootstrap::check_volumes,
         layout_discovery::{LocalStartup, StartupNode, fetch_layout, find_layout, my_index},
         layout_document::LayoutDocument,
-        local_node::{Addresses, find_me, host_and_port, is_own, my_paths},
+        local_node::{Addresses, find_me, host_and_port, my_paths},
         peers::{ClusterNodes, Links, Peers},
     },
-    config::{Config, DEFAULT_DATA, Role, RootKeys, generated_secrets},
+    config::{Config, DEFAULT_DATA, Role, RootKeys, generated_secrets, own_addresses::is_own},
     drives::{
         folders::{Folders, wait_free},
         incarnations::{self, Incarnations},

@@ -5,7 +5,7 @@ use std::{
     net::{IpAddr, SocketAddr, ToSocketAddrs as _},
 };
 
-use crate::{cluster::local_node::is_own, failure::FatalError};
+use crate::{config::own_addresses::is_own, failure::FatalError};
 
 /// The address of the listener when none is given.
 pub(super) const DEFAULT: &str = ":9000";

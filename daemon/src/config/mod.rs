@@ -14,6 +14,7 @@ pub mod minio;
 mod names;
 mod numbers;
 pub mod openid;
+pub mod own_addresses;
 mod proxies;
 mod public;
 pub mod redacted;

@@ -1,0 +1,63 @@
+//! Finds out whether an IP address belongs to this machine.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+
+/// Whether an address is this machine's. The source address of a socket that is connected to it tells; nothing is sent.
+/// (Binding a socket to the address tells nothing where `net.ipv4.ip_nonlocal_bind` is set.)
+#[must_use]
+pub fn is_own(address: IpAddr) -> bool {
+    let any: IpAddr = match address {
+        IpAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
+        IpAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
+    };
+    // Any port will do.
+    let source = UdpSocket::bind((any, 0)).and_then(|socket| {
+        socket.connect((address, 9))?;
+        socket.local_addr()
+    });
+    let is_source = source.as_ref().map(SocketAddr::ip).is_ok_and(|source| source == address);
+    // Linux uses an interface's first address of a network as the source for the second one, too.
+    is_source || routes().is_ok_and(|routes| is_local(&routes, address))
+}
+
+/// The routes of this machine by IPv4, as Linux shows them.
+fn routes() -> std::io::Result<String> {
+    std::fs::read_to_string("/proc/net/fib_trie")
+}
+
+/// Whether an address has a route that ends here. Linux writes a line with the address, then one for each route to it.
+fn is_local(routes: &str, address: IpAddr) -> bool {
+    let address = address.to_string();
+    let mut is_named = false;
+    routes.lines().map(str::trim).any(|line| match line.strip_prefix("|-- ") {
+        Some(name) => {
+            is_named = name == address;
+            false
+        }
+        None => is_named && line == "/32 host LOCAL",
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Goal: the machine's own addresses are told from others, whatever sockets may be bound to. Method: loopback, and
+    /// addresses that are reserved for documents (RFC 5737, RFC 3849), to which nothing is sent.
+    #[test]
+    fn own_addresses_are_known() {
+        let own = |text: &str| is_own(text.parse().expect("an address"));
+        assert!(own("127.0.0.1"));
+        assert!(!own("192.0.2.1") && !own("2001:db8::1"));
+    }
+
+    /// Goal: every address of an interface is the machine's. Method: the routes of one with two addresses in a network.
+    #[test]
+    fn second_addresses_are_known_by_their_routes() {
+        let routes = "Local:\n  +-- 192.0.2.0/24 2 0 2\n     |-- 192.0.2.0\n        /24 link UNICAST\n     |-- 192.0.2.2\n        \
+                      /32 host LOCAL\n     |-- 192.0.2.3\n        /32 host LOCAL\n     |-- 192.0.2.255\n        /32 link BROADCAST\n";
+        let local = ["192.0.2.0", "192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.255"]
+            .map(|text| is_local(routes, text.parse().expect("an address")));
+        assert_eq!(local, [false, false, true, true, false]);
+    }
+}
