@@ -1,7 +1,7 @@
 //! [`DriveError`]: why a drive did not do what it was asked.
 
 use holdfast_register::Refusal;
-use holdfast_types::{DriveId, ErrorClass};
+use holdfast_types::{DriveId, ErrorClass, error::limit_message};
 
 /// Why a drive did not do what it was asked.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -50,8 +50,8 @@ impl DriveError {
         }
     }
 
-    /// A failure of `class` on `drive`.
+    /// A failure of `class` on `drive`. An overlong message is shortened.
     pub fn failed(drive: DriveId, class: ErrorClass, message: impl Into<String>) -> Self {
-        Self::Failed { drive, class, message: message.into() }
+        Self::Failed { drive, class, message: limit_message(message) }
     }
 }

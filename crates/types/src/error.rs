@@ -1,6 +1,23 @@
 //! Error classes: what a caller can do. gRPC and S3 codes derive from the class, so that a typed
 //! error keeps its meaning across the wire.
 
+use crate::limits::ERROR_MESSAGE_BYTES_MAX;
+
+/// Limits a message to [`ERROR_MESSAGE_BYTES_MAX`]. The middle is dropped, because a message starts
+/// with the cause and ends with the fix.
+#[must_use]
+pub fn limit_message(message: impl Into<String>) -> String {
+    const GAP: &str = " [...] ";
+    const KEPT_BYTES: usize = (ERROR_MESSAGE_BYTES_MAX - GAP.len()) / 2;
+    let message = message.into();
+    if message.len() <= ERROR_MESSAGE_BYTES_MAX {
+        return message;
+    }
+    let head = &message[..message.floor_char_boundary(KEPT_BYTES)];
+    let tail = &message[message.ceil_char_boundary(message.len() - KEPT_BYTES)..];
+    [head, GAP, tail].concat()
+}
+
 /// What the caller of a failed request can do about it.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[repr(u8)]
@@ -57,5 +74,24 @@ impl TryFrom<u8> for ErrorClass {
             .into_iter()
             .find(|class| *class as u8 == byte)
             .ok_or(crate::codec::CodecError::Unknown("error class"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Goal: a message of any length keeps its cause and its fix, and is cut between characters.
+    /// Method: three-byte characters at every alignment.
+    #[test]
+    fn long_message_keeps_its_start_and_end() {
+        let longest = "x".repeat(ERROR_MESSAGE_BYTES_MAX);
+        assert_eq!(limit_message(longest.as_str()), longest);
+        for pad in ["", "x", "xx"] {
+            let limited = limit_message(format!("cause{pad}{}{pad}fix", "€".repeat(100_000)));
+            assert!(limited.len() <= ERROR_MESSAGE_BYTES_MAX, "{}", limited.len());
+            assert!(limited.starts_with("cause") && limited.ends_with("fix"), "{limited}");
+            assert_eq!(limit_message(limited.as_str()), limited);
+        }
     }
 }

@@ -98,6 +98,11 @@ pub const BATCH_REQUESTS_MAX: usize = 16_384;
 /// Bytes of one control message, inline shards included.
 pub const CONTROL_MESSAGE_BYTES_MAX: usize = 32 << 20;
 
+/// Bytes of an error message or a drive's status text that is stored or sent to another node. It
+/// fits a cause and a fix that name a few long paths, and it stops messages that quote each other
+/// from growing.
+pub const ERROR_MESSAGE_BYTES_MAX: usize = 2 << 10;
+
 /// Bytes of one chunk on a bulk stream: two blocks, which fit one HTTP/2 frame. Each stream holds several, at both ends.
 pub const CHUNK_BYTES: usize = 256 << 10;
 

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use holdfast_drive::host::supervisor::{SeatReport, Trouble};
-use holdfast_engine::Holdings;
+use holdfast_engine::{Holdings, StoreError};
 use holdfast_types::{DriveId, DriveState, SetIndex};
 
 use crate::{
@@ -21,6 +21,10 @@ const CLOSE_WAIT: Duration = Duration::from_secs(10);
 
 /// How often the reconciler checks whether a drive is closed.
 const CLOSE_POLL: Duration = Duration::from_millis(50);
+
+/// The status of a drive with bad sectors that may have the only copy of something.
+const UNREAD_KEPT: &str = "bad sectors keep it from opening; it is replaced once all other drives \
+    of its set are healthy (`adminctl drive list`)";
 
 impl Reconciler {
     /// Carries out what was decided about a seat.
@@ -57,7 +61,7 @@ impl Reconciler {
                     .membership
                     .take_in(set, drive)
                     .await
-                    .map_err(|error| error.to_string())?;
+                    .map_err(|error| replacement_failure(&error))?;
                 tracing::info!(path = seat.path, %drive, "a new drive was admitted to its \
                      erasure set");
                 Ok(())
@@ -66,7 +70,10 @@ impl Reconciler {
                 // Nothing is moved before the engine agrees to the replacement.
                 let holdings = self.holdings(at, seat, is_ordered);
                 let can = self.engine.membership.check_replaceable(set, gone, holdings).await;
-                can.map_err(|error| error.to_string())?;
+                can.map_err(|error| match (holdings, &error) {
+                    (Holdings::Unread, StoreError::BelowQuorum { .. }) => UNREAD_KEPT.to_owned(),
+                    _ => replacement_failure(&error),
+                })?;
                 if holdings == Holdings::Unread {
                     tracing::warn!(%gone, "a drive cannot be opened because of bad sectors; \
                                            replacing it with a new drive");
@@ -130,7 +137,7 @@ impl Reconciler {
             && let Err(error) = self.engine.membership.replace_drive(set, gone, fresh).await
             && self.engine.membership.current_layout().slot_of(fresh).is_none()
         {
-            return Err(error.to_string());
+            return Err(replacement_failure(&error));
         }
         if seat.serves {
             let reason = "an operator has it replaced by a new drive in its folder".to_owned();
@@ -183,5 +190,20 @@ impl Reconciler {
             tokio::time::sleep(CLOSE_POLL).await;
         }
         Ok(())
+    }
+}
+
+/// The status of a directory whose new drive cannot join its set.
+///
+/// A quorum error quotes the status of every missing drive. It must not become a status itself:
+/// with several blank disks, each status would quote all the others again in every round.
+fn replacement_failure(error: &StoreError) -> String {
+    match error {
+        StoreError::BelowQuorum { set, need, have, .. } => format!(
+            "a new drive cannot join set {set}, which has {have} of the {need} drives needed for \
+             that; bring the missing drives back or, if they are gone for good, run `adminctl set \
+             recover {set} --dead DRIVE...` (`adminctl set list` shows the full command)"
+        ),
+        other => other.to_string(),
     }
 }

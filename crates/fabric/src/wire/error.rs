@@ -34,7 +34,7 @@ pub fn read_drive_error(message: &v1::DriveError) -> Result<DriveError, WireErro
             let class = value::narrow::<u8>(failure.class, "error class")?;
             let class = ErrorClass::try_from(class)
                 .map_err(|source| WireError::Record { field: "error class", source })?;
-            Ok(DriveError::Failed { drive, class, message: failure.message.clone() })
+            Ok(DriveError::failed(drive, class, failure.message.as_str()))
         }
     }
 }

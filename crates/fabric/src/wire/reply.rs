@@ -8,7 +8,9 @@ use holdfast_register::{
     HolderMask, KeyView,
     state::{Held, RegisterState, Registers, Remembered},
 };
-use holdfast_types::{DriveId, DriveIo, DriveState, HybridTime, OperationId, ShardIndex};
+use holdfast_types::{
+    DriveId, DriveIo, DriveState, HybridTime, OperationId, ShardIndex, error::limit_message,
+};
 
 use super::{
     error::{drive_error, read_drive_error},
@@ -213,7 +215,7 @@ fn facts(facts: &DriveFacts) -> v1::DriveFacts {
         drive: value::id(facts.drive.to_bytes()),
         path: facts.path.clone(),
         state: facts.state.name().to_owned(),
-        reason: facts.reason.clone(),
+        reason: limit_message(facts.reason.as_str()),
         capacity_bytes: facts.capacity_bytes,
         free_bytes: facts.free_bytes,
         used_bytes: facts.used_bytes,
@@ -256,7 +258,7 @@ fn read_facts(message: v1::DriveFacts) -> Result<DriveFacts, WireError> {
         drive: DriveId::from_bytes(value::read_id(&message.drive, "drive")?),
         path: message.path,
         state: state.ok_or(WireError::Malformed("drive state"))?,
-        reason: message.reason,
+        reason: limit_message(message.reason),
         capacity_bytes: message.capacity_bytes,
         free_bytes: message.free_bytes,
         used_bytes: message.used_bytes,

@@ -389,6 +389,21 @@ fn every_result_round_trips_as_a_message_and_errors_as_details() {
 /// A batch to the four drives of a node carries its entry and its key once, because a PUT has the same entry for every
 /// drive.
 #[test]
+fn overlong_messages_from_a_peer_are_shortened() {
+    let limit = holdfast_types::limits::ERROR_MESSAGE_BYTES_MAX;
+    let message = "x".repeat(100 * limit);
+    let class = ErrorClass::Unavailable;
+    let sent = DriveError::Failed { drive: DriveId(3), class, message: message.clone() };
+    let Ok(DriveError::Failed { message: read, .. }) = read_drive_error(&drive_error(&sent)) else {
+        panic!("a failure stays a failure")
+    };
+    assert!(read.len() <= limit, "{}", read.len());
+    let DriveReply::Facts(facts) = facts(DriveState::Faulty) else { panic!("no facts") };
+    let sent = result(&Ok(DriveReply::Facts(DriveFacts { reason: message, ..facts })));
+    assert!(sent.encoded_len() < 2 * limit, "{}", sent.encoded_len());
+}
+
+#[test]
 fn a_batch_carries_each_entry_and_key_once() {
     let batch: Vec<_> = (0..4).map(|n| (DriveId(n), accept(5, ShardSource::Held, true))).collect();
     let message = call(Duration::ZERO, &batch);

@@ -4,7 +4,7 @@ use std::{collections::HashMap, sync::Arc};
 
 use actix::Addr;
 use holdfast_drive_api::{DriveError, DriveFacts};
-use holdfast_types::{DriveId, DriveState, ErrorClass, limits, seam::Clock};
+use holdfast_types::{DriveId, DriveState, ErrorClass, error::limit_message, limits, seam::Clock};
 use parking_lot::RwLock;
 use tokio::sync::{Notify, Semaphore};
 
@@ -81,7 +81,7 @@ impl SeatView {
             path: seat.path.clone(),
             drive: seat.expected,
             state,
-            reason: reason.to_owned(),
+            reason: limit_message(reason),
             trouble: Trouble::Other,
             is_closing: false,
             is_opening: false,
@@ -233,7 +233,7 @@ impl NodeShared {
         self.change(|routes| {
             let seat = routes.seats.get_mut(at).and_then(Option::as_mut);
             if let Some(seat) = seat.filter(|seat| seat.route.is_none() && !seat.is_opening) {
-                reason.clone_into(&mut seat.reason);
+                seat.reason = limit_message(reason);
             }
         });
     }
