@@ -75,6 +75,8 @@ pub fn keep(store: &Arc<dyn ObjectStore>, clock: Arc<dyn Clock>, day: Duration, 
 async fn run(store: Weak<dyn ObjectStore>, clock: Arc<dyn Clock>, day: Duration, turns: Turns) {
     let day_micros = u64::try_from(day.as_micros()).unwrap_or(u64::MAX);
     let mut looked = None;
+    // The last walk whose delay was logged.
+    let mut warned = None;
     // The walk that comes next, and the time that it goes by.
     let mut next: Option<(u64, u64)> = None;
     let mut walking: Option<JoinHandle<Result<(), StoreError>>> = None;
@@ -92,6 +94,11 @@ async fn run(store: Weak<dyn ObjectStore>, clock: Arc<dyn Clock>, day: Duration,
             // Also while a long walk is under way: the calendar is about clocks, not about work.
             match calendar::is_open(&store, &*clock, day_micros).await {
                 Ok(open) => (looked, next) = (Some(walk), open.map(|now| (walk, now))),
+                Err(error) if warned.replace(walk) != Some(walk) => {
+                    tracing::warn!(
+                        "lifecycle expiration is delayed: {error}; will retry"
+                    );
+                }
                 Err(error) => {
                     tracing::debug!(%error, "cannot check the lifecycle schedule; will retry");
                 }
@@ -148,16 +155,20 @@ struct Walking {
 
 impl Walking {
     async fn all(&self) -> Result<(), StoreError> {
+        let mut outcome = Ok(());
         for bucket in inventory::bucket_names(&*self.store).await? {
             if self.turns.is_mine(&bucket, self.walk) {
-                self.tell(&bucket).await;
+                outcome = outcome.and(self.tell(&bucket).await);
             }
         }
-        Ok(())
+        outcome
     }
 
     /// Walks over a bucket, and tells operators what came of it.
-    async fn tell(&self, bucket: &str) {
+    ///
+    /// # Errors
+    /// When a full store ended the walk. The space is needed, so the walk is retried soon.
+    async fn tell(&self, bucket: &str) -> Result<(), StoreError> {
         let mut done = Done::default();
         let ended = self.bucket(bucket, &mut done).await;
         let Done { objects, uploads, failed, why } = done;
@@ -173,8 +184,10 @@ impl Walking {
         }
         match ended {
             Ok(()) | Err(StoreError::NoSuchBucket { .. }) => {}
+            Err(error @ StoreError::Full { .. }) => return Err(error),
             Err(error) => tracing::warn!(bucket, "cannot apply lifecycle rules: {error}"),
         }
+        Ok(())
     }
 
     async fn bucket(&self, bucket: &str, done: &mut Done) -> Result<(), StoreError> {

@@ -188,7 +188,7 @@ fn recover(
     Ok(Core {
         uploads: port(&identity, open_count, &volumes, &commits, &clock),
         promises: memory(&table.facts, open_count, now).remembering(options.accepts_max),
-        room: DeviceRoom { device: disk.space()?, no_segment: None },
+        room: DeviceRoom { device: disk.space()?, no_segment: None, is_compacting: false },
         disk,
         log_files,
         identity,

@@ -82,6 +82,11 @@ impl Drive {
         jobs.extend(named(defragmentation.job(core), ComponentOutcome::Defragmentation));
         let moving = log_compaction.next_job(core).or_else(|| log_compaction.begin_job(core));
         jobs.extend(named(moving, ComponentOutcome::LogCompaction));
+        let was_compacting = core.room.is_compacting;
+        core.room.is_compacting = log_compaction.is_busy();
+        if was_compacting && !core.room.is_compacting {
+            self.parked.room_may_be(&mut self.parts);
+        }
         let looks = self.parts.verification.jobs(&mut self.parts.core);
         jobs.extend(named(looks, ComponentOutcome::Verification));
         self.accuse();

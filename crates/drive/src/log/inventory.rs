@@ -9,6 +9,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    ops::Range,
     sync::Arc,
 };
 
@@ -20,6 +21,10 @@ const MOVE_BYTES: u64 = 40;
 
 /// The share of a segment that is all alive.
 pub(crate) const WHOLE: u16 = 1024;
+
+/// A segment with a larger live share is compacted only after a shard in it was dropped. Otherwise
+/// a drive that has just filled up would rewrite its whole log to gain the padding of its batches.
+const DENSE: u16 = WHOLE / 10 * 9;
 
 /// What a manifest says of a segment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -130,6 +135,8 @@ pub(crate) struct SegmentInventory {
     empty: BTreeMap<u32, u64>,
     /// With live shards, the sparsest first; but those that were read out.
     live: BTreeSet<(u16, u32)>,
+    /// Begun since the drive was opened, and no shard was dropped from them.
+    intact: BTreeSet<u32>,
     /// Out of which everything was moved that could be read: what is left is rotten or hidden, and to read them again is vain.
     read_out: BTreeSet<u32>,
     /// Live shards were in them, and their files are gone: nothing can be read or moved, and they are never free.
@@ -184,6 +191,23 @@ impl SegmentInventory {
         if used.live_shards == 0 {
             self.empty.insert(id, dropped_at);
         } else if !self.read_out.contains(&id) {
+            self.live.insert((self.rank(id, used), id));
+        }
+    }
+
+    /// The live share by which a segment is chosen for compaction.
+    fn rank(&self, id: u32, used: &SegmentUse) -> u16 {
+        match used.share() {
+            share if share > DENSE && self.intact.contains(&id) => WHOLE,
+            share => share,
+        }
+    }
+
+    /// Notes that a segment has lost a shard, which may change its rank.
+    fn end_intact(&mut self, id: u32) {
+        let Some(used) = self.map.get(id).copied() else { return };
+        let rank = self.rank(id, &used);
+        if self.intact.remove(&id) && self.live.remove(&(rank, id)) {
             self.live.insert((used.share(), id));
         }
     }
@@ -202,7 +226,7 @@ impl SegmentInventory {
         if let Some(known) = known {
             // An empty one keeps its batch unless it is changed by another.
             let dropped_at = self.empty.remove(&id).unwrap_or(0);
-            self.live.remove(&(known.share(), id));
+            self.live.remove(&(self.rank(id, &known), id));
             return self.sort_in(id, &used, dropped_at.max(batch));
         }
         self.sort_in(id, &used, batch);
@@ -210,11 +234,17 @@ impl SegmentInventory {
 
     /// A segment is written from now on.
     pub fn begin(&mut self, id: u32, bytes: u64) {
+        if self.map.get(id).is_none() {
+            self.intact.insert(id);
+        }
         self.change(id, 0, |used| used.bytes = bytes);
     }
 
     /// A live shard of `len` bytes comes to a segment, or is dropped there, by `batch`.
     pub fn count(&mut self, id: u32, len: u64, comes: bool, batch: u64) {
+        if !comes {
+            self.end_intact(id);
+        }
         self.change(id, batch, |used| {
             if comes {
                 used.live_shards += 1;
@@ -289,6 +319,7 @@ impl SegmentInventory {
     }
 
     fn forget(&mut self, id: u32) {
+        self.intact.remove(&id);
         self.count -= usize::from(self.map.remove(id).is_some());
     }
 
@@ -305,14 +336,25 @@ impl SegmentInventory {
         sparse.map(|(_, other)| *other).find(|other| *other < id)
     }
 
+    /// Whether one of the segments `ids` is empty, or has a live share of at most `share_max`.
+    #[must_use]
+    pub(crate) fn has_sparse_in(&self, ids: Range<u32>, share_max: u16) -> bool {
+        let is_sparse = |id: u32| {
+            let rank = self.map.get(id).map_or(WHOLE, |used| self.rank(id, used));
+            self.empty.contains_key(&id) || (rank <= share_max && self.live.contains(&(rank, id)))
+        };
+        let from_start = self.map.above(ids.start.saturating_sub(1));
+        from_start.take_while(|id| *id < ids.end).any(is_sparse)
+    }
+
     /// Everything that can be moved out of a segment is on its way, or (`false`) was not moved after all.
     pub(crate) fn set_read_out(&mut self, id: u32, is_read_out: bool) {
         let Some(used) = self.map.get(id).copied() else { return };
         if is_read_out {
             self.read_out.insert(id);
-            self.live.remove(&(used.share(), id));
+            self.live.remove(&(self.rank(id, &used), id));
         } else if self.read_out.remove(&id) && used.live_shards > 0 {
-            self.live.insert((used.share(), id));
+            self.live.insert((self.rank(id, &used), id));
         }
     }
 
@@ -384,6 +426,23 @@ mod tests {
         inventory.begin(3000, 1);
         assert!(copy.get(3000).is_none() && copy.iter().count() == plain.len());
         assert_eq!(inventory.map().above(1058).collect::<Vec<_>>(), [1059, 3000]);
+    }
+
+    /// Goal: padding alone does not get a dense segment compacted, and one deleted shard does.
+    /// Method: a segment that is 95 % live, before and after it loses a small shard.
+    #[test]
+    fn dense_segment_is_offered_only_after_a_delete() {
+        let mut inventory = SegmentInventory::default();
+        inventory.begin(1, 1_000_000);
+        inventory.count(1, 950_000, true, 1);
+        inventory.count(1, 10, true, 1);
+        assert_eq!(inventory.sparsest_below(9, WHOLE - 1), None);
+        assert!(!inventory.has_sparse_in(1..2, WHOLE - 1));
+        inventory.count(1, 10, false, 2);
+        assert_eq!(inventory.sparsest_below(9, WHOLE - 1), Some(1));
+        assert!(inventory.has_sparse_in(1..2, WHOLE - 1));
+        assert!(!inventory.has_sparse_in(1..1, WHOLE - 1));
+        assert!(!inventory.has_sparse_in(1..2, DENSE));
     }
 
     /// Goal: free segments are counted, and the shortest that is long enough is taken. Method: three lengths.

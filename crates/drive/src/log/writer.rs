@@ -245,6 +245,12 @@ impl LogWriter {
         self.next_position().batch
     }
 
+    /// The segment that is being written; `None` before the first batch since the drive was opened.
+    #[must_use]
+    pub(crate) fn current_segment(&self) -> Option<u32> {
+        self.current.as_ref().map(|segment| segment.id)
+    }
+
     /// Bytes waiting to be written.
     #[must_use]
     pub const fn pending_bytes(&self) -> usize {

@@ -12,7 +12,7 @@
 //!
 //! Moving is bounded in bytes a second, for clients come first; on a full drive it is what they wait for.
 
-use std::sync::Arc;
+use std::{ops::Range, sync::Arc};
 
 use bytes::Bytes;
 use holdfast_types::{OperationId, limits::INLINE_SHARD_BYTES_MAX};
@@ -41,8 +41,9 @@ const SPARSE_PERCENT: u64 = 50;
 /// The same when room gets scarce,
 const TIGHT_PERCENT: u64 = 75;
 
-/// and when Puts are refused for want of it.
-const FULL_PERCENT: u64 = 90;
+/// and when Puts are refused for want of it. Moved shards need up to 2 % for padding, so a higher
+/// share would gain nothing.
+const FULL_PERCENT: u64 = 97;
 
 /// How long no segment is read after shards had nowhere to go, and no copy that did not read back is written anew.
 const AGAIN_MICROS: u64 = 10_000_000;
@@ -100,10 +101,10 @@ impl LogCompaction {
         None
     }
 
-    /// Begins with the sparsest old segment, when there are more than there should be.
+    /// Begins with the sparsest old segment, when there are too many or the drive is full.
     pub(crate) fn begin_job(&mut self, core: &mut Core) -> Option<Job<CompactionStep>> {
         let count = core.table.usage.segments.len() + core.log.ready(0);
-        let is_few = count <= core.options.segments_soft_max;
+        let is_few = count <= core.options.segments_soft_max && !core.is_full();
         let waits = core.micros() < self.after;
         if self.emptying.is_some() || is_few || waits || self.is_ahead(core) {
             return None;
@@ -126,6 +127,11 @@ impl LogCompaction {
         // Until it is recycled. What cannot be moved of it now cannot be read either.
         core.table.usage.segments.set_read_out(segment, true);
         self.next_job(core)
+    }
+
+    /// Whether a segment is being emptied.
+    pub(crate) const fn is_busy(&self) -> bool {
+        self.emptying.is_some()
     }
 
     /// Whether more was moved than clients should have to put up with. On a full drive they wait for it.
@@ -245,6 +251,12 @@ impl LogCompaction {
         }
         Ok(())
     }
+}
+
+/// Whether a full drive would gain space from the segments `ids` once replay no longer needs them.
+/// No client writes to a full drive, so the next checkpoint would not come by itself.
+pub(crate) fn would_free_space(core: &Core, ids: Range<u32>) -> bool {
+    core.is_full() && core.table.usage.segments.has_sparse_in(ids, share_max(core))
 }
 
 /// The largest share of a segment that may be live for it to be sparse.

@@ -13,6 +13,7 @@ use crate::{
     state::{
         core::Core,
         decision::{BasisBatch, DriveDecision, Rejection},
+        room::SpaceClass,
         table::status,
     },
     value::Note,
@@ -49,7 +50,14 @@ impl Decide for Accept {
             return Ok(DriveReply::Accepted(held_status(&found.state, version, entry)));
         }
         core.check_room()?;
-        core.check_space(entry.kind)?;
+        // Completing a multipart upload only names parts that are stored already. If it were
+        // refused, the upload would stay frozen and could not be aborted for a while.
+        let class = if self.guard.is_some() && !entry.parts.is_empty() {
+            SpaceClass::of_record(entry)
+        } else {
+            SpaceClass::of(self.key.space, entry, register.is_some())
+        };
+        core.check_space(class)?;
         let at = view.now;
         let note = Note { shard: self.shard, set_size: 0, at: at.micros() };
         let held = Held {
@@ -84,7 +92,7 @@ impl Decide for Install {
             return Ok(DriveReply::Accepted(held_status(&found.state, version, entry)));
         }
         core.check_room()?;
-        core.check_space(entry.kind)?;
+        core.check_space(SpaceClass::of(self.key.space, entry, register.is_some()).repaired())?;
         let set_size = entry.geometry.total_shards;
         let note = Note { shard: self.shard, set_size, at: view.now.micros() };
         let held = Held {

@@ -12,6 +12,7 @@ use crate::{
     state::{
         core::Core,
         decision::{BasisBatch, DriveDecision, Rejection},
+        room::SpaceClass,
         table::Table,
     },
     value::{PLACE_SPACE, PlaceRecord, Value},
@@ -110,7 +111,7 @@ impl Decide for RepairPart {
             return Ok(DriveReply::Accepted(status));
         }
         core.check_room()?;
-        core.check_space(part.kind)?;
+        core.check_space(SpaceClass::Repair)?;
         // From nowhere, or from where it was found rotten.
         let old = core.table.place(self.operation)?.0.place;
         let record = Record::Move { operation: self.operation, old, new: shard };

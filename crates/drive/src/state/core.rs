@@ -56,6 +56,8 @@ pub(crate) struct DeviceRoom {
     pub device: Space,
     /// Why there is no other segment for the log: the disk is full, or no descriptor is left.
     pub no_segment: Option<DiskErrorKind>,
+    /// Whether compaction was emptying a segment at the last tick.
+    pub is_compacting: bool,
 }
 
 impl DeviceRoom {

@@ -1,61 +1,139 @@
-//! What is left of the device, and who may have it.
+//! Free space on the device, and which writes may use it.
 //!
-//! ```text
-//! free bytes of the file system, and those of free segments beyond the spare ones:
+//! A write is refused once the file system's free bytes fall below its floor. Each floor is a share
+//! of the reserve plus what a merge of all runs would write:
 //!
-//!   ... Puts, volumes | Puts: records, inline shards | deletes, moves, runs, manifests, spare segments |
-//!              volume floor                      put floor                                             0
+//! | floor | share | stops |
+//! |---|---|---|
+//! | volume | 1 | new volumes for clients' large objects |
+//! | client | 1/2 | all writes of clients' data |
+//! | repair | 1/4 | healing, rebuilding, resolving interrupted writes, new buckets |
+//! | record | 1/8 | large records of the cluster |
 //!
-//! put floor    = half of the reserve + what a merge of all runs would write
-//! volume floor = the other half + put floor
-//! ```
+//! The rest is for deletes, small records of the cluster, compaction, runs, manifests and spare
+//! segments. Free segments beyond the spare ones count as free bytes.
 //!
-//! INV-SPACE-1. The floors rise with the runs: the last merge, which is what turns deletes into space, has always
-//! room. What is known of the device is a second old at most, and segments made since are taken off it.
+//! INV-SPACE-1. The floors rise with the runs, so there is always space for the last merge, which
+//! turns deletes into free space. The device's free bytes are a second old at most, and segments
+//! created since are subtracted.
 
-use holdfast_types::{EntryKind, ErrorClass};
+use holdfast_types::{Entry, EntryKind, ErrorClass, Keyspace, limits};
 
-use crate::device::BLOCK_U64;
+use crate::{device::BLOCK_U64, volume::VolumeLimits};
 
 use super::{core::Core, decision::Rejection};
 
-impl Core {
-    /// What volumes leave free.
-    fn volume_floor(&self) -> u64 {
-        self.put_floor() + self.options.volumes.reserve / 2
-    }
+/// A record up to this size costs the log no more than an inline shard does.
+const SMALL_RECORD_BYTES: usize = limits::INLINE_SHARD_BYTES_MAX as usize;
 
-    /// What Puts leave free; nothing on a drive without a reserve.
-    fn put_floor(&self) -> u64 {
-        match self.options.volumes.reserve {
-            0 => 0,
-            reserve => reserve.div_ceil(2) + self.saved.run_bytes(),
+/// How much of the reserve a write may use.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum SpaceClass {
+    /// New data of a client.
+    Client,
+    /// Data that the set has already, and this drive lacks.
+    Repair,
+    /// A large record of the cluster.
+    Record,
+    /// A write that frees space or keeps the cluster manageable. It has no floor.
+    Essential,
+}
+
+impl SpaceClass {
+    /// The class of an entry. `is_update` says that its register exists on this drive.
+    pub(crate) fn of(space: Keyspace, entry: &Entry, is_update: bool) -> Self {
+        if entry.kind != EntryKind::Put {
+            return Self::Essential;
+        }
+        match space {
+            // There are only a few documents: memberships, users, the lifecycle calendar.
+            Keyspace::Document => Self::of_record(entry),
+            // Deleting a bucket, changing its settings and ending an upload rewrite a record.
+            Keyspace::Bucket | Keyspace::Upload if is_update => Self::of_record(entry),
+            Keyspace::Bucket => Self::Repair,
+            // An interrupted write is accepted again under a new ballot. Reads and lists of its key
+            // fail until that is done.
+            _ if entry.ballot != entry.order => Self::Repair,
+            Keyspace::Object | Keyspace::Upload | Keyspace::Part => Self::Client,
         }
     }
 
-    /// Whether Puts would take from what deletes and the log's own work need.
+    /// The class of an entry that describes data without adding any.
+    pub(crate) fn of_record(entry: &Entry) -> Self {
+        if entry.metadata.len() <= SMALL_RECORD_BYTES { Self::Essential } else { Self::Record }
+    }
+
+    /// The class of the same entry when a repair installs it.
+    pub(crate) fn repaired(self) -> Self {
+        if self == Self::Client { Self::Repair } else { self }
+    }
+}
+
+impl Core {
+    /// The free bytes that writes of a class leave; 0 on a drive without a reserve.
+    fn floor(&self, class: SpaceClass) -> u64 {
+        let divisor = match class {
+            SpaceClass::Client => 2,
+            SpaceClass::Repair => 4,
+            SpaceClass::Record => 8,
+            SpaceClass::Essential => return 0,
+        };
+        match self.options.volumes.reserve {
+            0 => 0,
+            reserve => reserve.div_ceil(divisor) + self.saved.run_bytes(),
+        }
+    }
+
+    /// The free bytes that new volumes leave, so that the log can still grow.
+    fn volume_floor(&self, class: SpaceClass) -> u64 {
+        self.floor(class) + self.options.volumes.reserve / 2
+    }
+
+    /// Whether clients' data is refused.
     pub fn is_full(&self) -> bool {
+        self.is_full_for(SpaceClass::Client)
+    }
+
+    fn is_full_for(&self, class: SpaceClass) -> bool {
+        if class == SpaceClass::Essential {
+            return false;
+        }
         let lacking = self.options.segments_spare.max(1).saturating_sub(self.log.ready(0)) as u64;
         let segments = &self.table.usage.segments;
         let beyond = segments.free_bytes().saturating_sub(lacking * self.options.segment_bytes);
         // The device had no room for a spare segment: those there are belong to the deletes.
         let is_refused = self.room.is_refused() && lacking > segments.free() as u64;
-        self.room.device.free_bytes + beyond < self.put_floor() || is_refused
+        self.room.device.free_bytes + beyond < self.floor(class) || is_refused
     }
 
     /// Whether volumes cannot grow any more.
     pub(crate) fn is_tight(&self) -> bool {
-        self.room.device.free_bytes < self.volume_floor() + self.volumes.least_bytes()
+        let floor = self.volume_floor(SpaceClass::Client);
+        self.room.device.free_bytes < floor + self.volumes.least_bytes()
     }
 
-    /// On a full drive only entries that take nothing away from the reserve pass: those without data,
-    /// deletes first of all.
-    pub(crate) fn check_space(&self, kind: EntryKind) -> Result<(), Rejection> {
-        if kind == EntryKind::Put && self.is_full() {
+    /// Refuses a write whose class has used up its share of the device, or makes it wait.
+    pub(crate) fn check_space(&self, class: SpaceClass) -> Result<(), Rejection> {
+        if self.is_full_for(class) {
             let message = "accept: only the drive's reserve is left";
             return Err(Rejection::Failed(ErrorClass::Full, message.to_owned()));
         }
+        if self.compaction_needs_the_log() {
+            return Err(Rejection::NoRoom);
+        }
         Ok(())
+    }
+
+    /// Whether writes have to wait because the log is down to its last segments. Deletes need the
+    /// log, too. If they used it up, compaction could not move the shards that are left, and the
+    /// drive would stay full for good.
+    fn compaction_needs_the_log(&self) -> bool {
+        if !self.room.is_compacting || self.options.volumes.reserve == 0 {
+            return false;
+        }
+        let spare = self.log.ready(0) + self.table.usage.segments.free();
+        let can_grow = self.room.device.free_bytes >= self.options.segment_bytes;
+        spare < self.options.segments_spare.max(1) && (!can_grow || self.room.is_refused())
     }
 
     /// Bounded admission: what waits for the log or for a run has its limit.
@@ -71,7 +149,13 @@ impl Core {
 
     /// Tells the threads that move bytes what they may have.
     pub(crate) fn share_space(&self) {
-        self.volumes.set_limits(self.volume_floor(), self.is_full());
+        // A replacement for a full drive of the same size needs some slack to hold the same data.
+        let class = if self.counts() { SpaceClass::Client } else { SpaceClass::Repair };
+        self.volumes.set_limits(VolumeLimits {
+            floor: self.volume_floor(class),
+            document_floor: self.floor(SpaceClass::Record),
+            is_full: self.is_full_for(class),
+        });
     }
 
     /// Bytes that Puts can still have.
@@ -79,7 +163,8 @@ impl Core {
         if self.is_full() || self.volumes.is_cramped() {
             return 0;
         }
-        let spare = self.room.device.free_bytes.saturating_sub(self.volume_floor());
+        let floor = self.volume_floor(SpaceClass::Client);
+        let spare = self.room.device.free_bytes.saturating_sub(floor);
         spare + self.volumes.free_blocks() * BLOCK_U64
     }
 }

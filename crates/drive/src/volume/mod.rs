@@ -98,6 +98,17 @@ pub struct VolumeSizes {
     pub reserve: u64,
 }
 
+/// How much of the file system uploads may use right now.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct VolumeLimits {
+    /// Bytes that a new volume leaves free.
+    pub floor: u64,
+    /// The same for a volume that a document of the cluster needs.
+    pub document_floor: u64,
+    /// Whether all uploads except those of documents are refused.
+    pub is_full: bool,
+}
+
 /// No volume is made that is smaller than this part of the largest: what is left of a nearly full file system would become
 /// ever more files.
 const SMALLEST_SHARE: u64 = 64;
@@ -111,6 +122,8 @@ pub(crate) struct VolumeSet {
     grown: Condvar,
     /// What new volumes leave free.
     reserve: AtomicU64,
+    /// What a new volume for a document of the cluster leaves free.
+    document_reserve: AtomicU64,
     /// Uploads are refused.
     full: AtomicBool,
     /// An upload found no room, and nothing was freed since.
@@ -140,6 +153,7 @@ impl VolumeSet {
             files,
             grown: Condvar::new(),
             reserve: AtomicU64::new(sizes.reserve),
+            document_reserve: AtomicU64::new(sizes.reserve),
             full: AtomicBool::new(false),
             cramped: AtomicBool::new(false),
             shared: AtomicU64::new(0),
@@ -288,6 +302,23 @@ impl VolumeSet {
     /// # Errors
     /// [`DiskErrorKind::Full`] when the reserve would be touched; when the device fails.
     pub fn grow(&self) -> Result<(), DiskError> {
+        self.grow_within(self.reserve.load(Ordering::Relaxed), u64::MAX)
+    }
+
+    /// Like [`Self::grow`], for a document of the cluster such as the users' directory. On a full
+    /// drive it takes the smallest possible volume from the reserve.
+    pub(crate) fn grow_for_document(&self) -> Result<(), DiskError> {
+        match self.grow() {
+            Err(error) if error.kind == DiskErrorKind::Full => {
+                let floor = self.document_reserve.load(Ordering::Relaxed);
+                self.grow_within(floor, self.least_bytes().next_multiple_of(BLOCK_U64))
+            }
+            grown => grown,
+        }
+    }
+
+    /// Adds a volume of up to `bytes_max` that leaves `floor` bytes of the file system free.
+    fn grow_within(&self, floor: u64, bytes_max: u64) -> Result<(), DiskError> {
         if self.open_closed() {
             return Ok(());
         }
@@ -302,7 +333,7 @@ impl VolumeSet {
             inner.growing = true;
             (inner.highest + 1, inner.maps.fullness().largest() * BLOCK_U64)
         };
-        let created = self.create(id, largest);
+        let created = self.create(id, largest, floor, bytes_max);
         let mut inner = self.inner.lock();
         inner.growing = false;
         self.grown.notify_all();
@@ -329,12 +360,11 @@ impl VolumeSet {
     }
 
     /// Creates a volume beside ones of up to `largest` bytes; of what the reserve leaves. Returns its blocks.
-    fn create(&self, id: u32, largest: u64) -> Result<u32, DiskError> {
+    fn create(&self, id: u32, largest: u64, floor: u64, bytes_max: u64) -> Result<u32, DiskError> {
         let path = volume_path(id);
-        let spare =
-            self.disk.space()?.free_bytes.saturating_sub(self.reserve.load(Ordering::Relaxed));
+        let spare = self.disk.space()?.free_bytes.saturating_sub(floor);
         let (wanted, least) = self.next_bytes(largest);
-        let bytes = wanted.min(spare) / BLOCK_U64 * BLOCK_U64;
+        let bytes = wanted.min(spare).min(bytes_max) / BLOCK_U64 * BLOCK_U64;
         if bytes < least {
             let message = "only the reserve is left";
             return Err(DiskError::new(DiskErrorKind::Full, "create", &path, message));

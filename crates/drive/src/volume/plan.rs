@@ -45,6 +45,9 @@ const SPARSE_PERCENT: u8 = 60;
 /// The same when the file system has nothing left for another volume.
 const SPARSE_PERCENT_TIGHT: u8 = 90;
 
+/// The same on a full drive, which cannot use its free blocks until the log has space again.
+const SPARSE_PERCENT_FULL: u8 = 97;
+
 /// Blocks that are moved for one volume at most while the file system has room, 4 GiB on a drive that is no small stand-in: a
 /// large one goes when it is nearly empty.
 const MOVED_BLOCKS_MAX: u32 = 1 << 20;
@@ -191,6 +194,23 @@ impl Fullness {
             true => (SPARSE_PERCENT_TIGHT, u32::MAX),
             false => (SPARSE_PERCENT, MOVED_BLOCKS_MAX / scale.max(1)),
         };
+        self.sparsest_that_fits(percent, moved, tight, barred)
+    }
+
+    /// Like [`Self::victim`], on a drive that refuses all of its clients' data.
+    #[must_use]
+    pub(crate) fn victim_when_full(&self, barred: impl Fn(u32) -> bool) -> Option<u32> {
+        self.sparsest_that_fits(SPARSE_PERCENT_FULL, u32::MAX, true, barred)
+    }
+
+    /// The sparsest volume with at most `percent` of its blocks, and at most `moved` blocks, taken.
+    fn sparsest_that_fits(
+        &self,
+        percent: u8,
+        moved: u32,
+        tight: bool,
+        barred: impl Fn(u32) -> bool,
+    ) -> Option<u32> {
         let fits = |fill: &&Fill| {
             let open = self.open - fill.open();
             open >= u64::from(fill.taken) + self.kept_free(tight)
@@ -255,6 +275,15 @@ mod tests {
         fullness.set(Fill { volume: 1, blocks, taken: MOVED_BLOCKS_MAX, closed: false });
         assert_eq!(fullness.victim(false, 1, |_| false), Some(1));
         assert_eq!(fullness.victim(false, 2, |_| false), None);
+    }
+
+    /// Goal: deleting 5 % of a full drive's large objects gives a volume back.
+    #[test]
+    fn full_drive_empties_a_dense_volume() {
+        assert_eq!(fullness(&[95; 30]).victim(true, 1, |_| false), None);
+        assert_eq!(fullness(&[95; 30]).victim_when_full(|_| false), Some(1));
+        assert_eq!(fullness(&[95; 20]).victim_when_full(|_| false), None, "it does not fit");
+        assert_eq!(fullness(&[99; 200]).victim_when_full(|_| false), None, "too little to gain");
     }
 
     /// Goal: totals are those of the volumes there are. Method: volumes come, change and go.

@@ -4,13 +4,14 @@ use std::sync::atomic::Ordering;
 
 use crate::device::{DiskError, DiskErrorKind, discard};
 
-use super::{VOLUME_FOLDER, VolumeSet, plan::Fill, volume_path};
+use super::{VOLUME_FOLDER, VolumeLimits, VolumeSet, plan::Fill, volume_path};
 
 impl VolumeSet {
     /// What new volumes leave free, and whether uploads are refused.
-    pub(crate) fn set_limits(&self, reserve: u64, full: bool) {
-        self.reserve.store(reserve, Ordering::Relaxed);
-        self.full.store(full, Ordering::Relaxed);
+    pub(crate) fn set_limits(&self, limits: VolumeLimits) {
+        self.reserve.store(limits.floor, Ordering::Relaxed);
+        self.document_reserve.store(limits.document_floor, Ordering::Relaxed);
+        self.full.store(limits.is_full, Ordering::Relaxed);
     }
 
     /// Whether uploads are refused: their Accepts would be.
@@ -58,7 +59,12 @@ impl VolumeSet {
         barred: impl Fn(u32) -> bool,
     ) -> Option<u32> {
         let mut inner = self.inner.lock();
-        let volume = inner.maps.fullness().victim(tight, scale, barred)?;
+        let fullness = inner.maps.fullness();
+        let volume = if self.is_full() {
+            fullness.victim_when_full(barred)?
+        } else {
+            fullness.victim(tight, scale, barred)?
+        };
         inner.maps.close(volume, true);
         Some(volume)
     }

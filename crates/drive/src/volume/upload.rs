@@ -19,7 +19,7 @@ use std::{
 
 use holdfast_drive_api::{DriveError, UploadHandle, UploadTarget};
 use holdfast_erasure::{Salt, open_block};
-use holdfast_types::{DriveId, ErrorClass, Geometry, OperationId, ShardIndex};
+use holdfast_types::{DriveId, ErrorClass, Geometry, Keyspace, OperationId, ShardIndex};
 use parking_lot::Mutex;
 
 use crate::{
@@ -130,7 +130,7 @@ impl UploadPort {
         if let Some(cause) = self.shared.commits.fenced() {
             return Err(self.shared.commits.fence_error(&cause));
         }
-        if self.shared.volumes.is_full() {
+        if self.shared.volumes.is_full() && target.key.space != Keyspace::Document {
             let message = "begin upload: only the drive's reserve is left";
             return Err(DriveError::failed(self.shared.drive, ErrorClass::Full, message));
         }
@@ -374,7 +374,11 @@ impl VolumeUpload {
                 let message = "no space for a copy";
                 return Err(DriveError::failed(self.shared.drive, ErrorClass::Full, message));
             }
-            self.shared.volumes.grow().map_err(|error| {
+            let grown = match self.header.key.space {
+                Keyspace::Document => self.shared.volumes.grow_for_document(),
+                _ => self.shared.volumes.grow(),
+            };
+            grown.map_err(|error| {
                 self.shared.volumes.refused(&error);
                 self.shared.report(&error, false)
             })?;

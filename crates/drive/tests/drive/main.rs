@@ -12,6 +12,7 @@ mod node;
 mod node_faults;
 mod one_shape;
 mod recycling;
+mod reserve;
 mod rig;
 mod size;
 mod space;

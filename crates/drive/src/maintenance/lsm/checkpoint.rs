@@ -28,7 +28,10 @@ use crate::{
     },
 };
 
-use super::{super::setback::Setback, Job, LsmOutcome};
+use super::{
+    super::{log_compaction::would_free_space, setback::Setback},
+    Job, LsmOutcome,
+};
 
 /// The name of the job that writes a checkpoint, for a shutdown that does this alone.
 pub(crate) const CHECKPOINT_JOB: &str = "checkpoint";
@@ -137,6 +140,7 @@ impl Checkpoints {
         memtable.weight() >= memtable_bytes_max / share
             || memtable.replay_micros() >= share_of(core.id(), options.replay_micros_max)
             || tail.take(tail_max).count() == tail_max
+            || would_free_space(core, last.log.segment..core.log.current_segment().unwrap_or(0))
             // Until a manifest knows of the order of segments, none is used again.
             || !last.log.is_ordered
             || last.rot != *table.layers.rot()

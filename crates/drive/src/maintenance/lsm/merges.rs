@@ -27,7 +27,11 @@ use crate::{
     },
 };
 
-use super::{super::setback::Setback, Job, LsmOutcome, checkpoint::STORE_AGAIN_MICROS};
+use super::{
+    super::{log_compaction::would_free_space, setback::Setback},
+    Job, LsmOutcome,
+    checkpoint::STORE_AGAIN_MICROS,
+};
 
 /// How long a merge that failed waits, first and at most: a minute to an hour.
 const MERGE_AGAIN_MICROS: RangeInclusive<u64> = 60_000_000..=3_600_000_000;
@@ -179,7 +183,9 @@ impl Merges {
             let (store, last) = (core.saved.store.clone(), core.saved.last.clone());
             return Some(Job::new("name merged run", move || name(&store, merging, last)));
         }
-        let is_due = core.saved.take_due();
+        // Only the older manifest needs these segments.
+        let held = core.saved.first_segment..core.saved.last.log.first_segment();
+        let is_due = core.saved.take_due() || would_free_space(core, held);
         if !std::mem::take(&mut self.is_untidy) && !is_due {
             return None;
         }
