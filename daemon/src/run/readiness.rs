@@ -69,7 +69,7 @@ impl Process {
         let (mut ready, mut strikes) = (true, 0);
         loop {
             tokio::time::sleep(READY_AGAIN).await;
-            let missing = running.missing();
+            let missing = running.missing().or_else(|| running.engine.membership.known_short_set());
             // Balancers need not know of a link that is made anew.
             strikes = if missing.is_some() { strikes + 1 } else { 0 };
             let now = if ready { strikes < UNREADY_AFTER } else { missing.is_none() };

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //!  a drive went down --every probe_every--> Facts to drives that are down, until they answer --> health
-//!                    --every survey_every-> Facts to drives that are up: which are slow? -----> health
+//!                    --every survey_every-> Facts to drives that are up: slow? closed? --> health
 //! ```
 
 use std::{
@@ -68,7 +68,7 @@ impl Watch {
         }
     }
 
-    /// Asks the drives that are up which of them are slow against their siblings, without waiting.
+    /// Asks the drives that are up whether they still serve and which are slow, without waiting.
     fn survey(&self) {
         let Some(drives) = self.drives.upgrade() else { return };
         let mut nodes: BTreeMap<_, Vec<usize>> = BTreeMap::new();
@@ -86,6 +86,12 @@ impl Watch {
                 for (slot, answer) in slots.iter().zip(answers.unwrap_or_default()) {
                     if let Ok(DriveReply::Facts(facts)) = answer {
                         drives.health.set_slow(*slot, facts.state == DriveState::Suspect);
+                        if !facts.state.serves() {
+                            // Without this, an idle node would not notice that it lost a drive.
+                            let class = ErrorClass::Unavailable;
+                            let error = DriveError::failed(facts.drive, class, facts.reason);
+                            drives.learn(*slot, &Err(error));
+                        }
                     }
                 }
             });

@@ -219,6 +219,16 @@ impl Membership {
         None
     }
 
+    /// Like [`Self::short_set`], from the cached health of the drives. It sends no request, and is
+    /// a few seconds behind at most.
+    #[must_use]
+    pub fn known_short_set(&self) -> Option<String> {
+        let set = self.sets.all().iter().map(|set| &set.drives).find(|set| !set.is_writable())?;
+        let have = set.n() - set.health.down_count();
+        let need = set.quorum.write();
+        Some(format!("set {} has {have} of the {need} drives that writes need", set.index))
+    }
+
     /// Told whenever a membership changed.
     #[must_use]
     pub fn changes(&self) -> tokio::sync::watch::Receiver<u64> {
