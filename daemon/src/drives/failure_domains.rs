@@ -15,14 +15,16 @@ type SharedDisks = BTreeMap<(String, String), Vec<(NodeIndex, String)>>;
 #[must_use]
 pub fn of_node(layout: &Layout, incarnations: &Incarnations, me: NodeIndex) -> Vec<String> {
     let mine = disks(layout, incarnations, |node| node == me);
-    mine.iter().map(|(at, drives)| tell(layout, at, drives)).chain(lone_hosts(layout)).collect()
+    let shared = mine.iter().map(|(at, drives)| tell(layout, at, drives));
+    shared.chain(lone_hosts(layout)).chain(in_memory(layout, incarnations)).collect()
 }
 
 /// The warnings about the whole cluster, as far as its nodes said where their drives are.
 #[must_use]
 pub fn of_cluster(layout: &Layout, incarnations: &Incarnations) -> Vec<String> {
     let all = disks(layout, incarnations, |_| true);
-    all.iter().map(|(at, drives)| tell(layout, at, drives)).chain(lone_hosts(layout)).collect()
+    let shared = all.iter().map(|(at, drives)| tell(layout, at, drives));
+    shared.chain(lone_hosts(layout)).chain(in_memory(layout, incarnations)).collect()
 }
 
 fn disks(
@@ -55,6 +57,18 @@ fn tell(
         "{count} drives of {host} are on one {kind} ({disk}), starting with {first}: {lost} lost \
          if that {kind} fails; give each drive a dedicated disk"
     )
+}
+
+/// Warns of drives in memory, which a power failure empties all at once.
+fn in_memory(layout: &Layout, incarnations: &Incarnations) -> Option<String> {
+    let drives: Vec<_> = incarnations.drives_in_memory(layout).collect();
+    let (node, path) = incarnations.place_of(layout, *drives.first()?)?;
+    Some(format!(
+        "drives in memory lose their data when their machine stops: the cluster has {}, the first \
+         at {}{path}; use disks for data that must be kept",
+        drives.len(),
+        layout.nodes[node.get()].url
+    ))
 }
 
 /// Warns of several hosts that are each a pool of their own, for no object is on two of them.
@@ -128,6 +142,15 @@ mod tests {
         let ports = planned(&["http://n1:1/a", "http://n1:1/b", "http://n1:2/c", "http://n1:2/d"]);
         let warnings = of_cluster(&ports, &incarnations(&ports, |_| "sda".to_owned()));
         assert!(warnings[0].starts_with("4 drives of n1 "), "{warnings:?}");
+    }
+
+    #[test]
+    fn drives_in_memory_are_reported() {
+        let layout = planned(&["/d{1...4}"]);
+        let disk = |path: &str| if path == "/d3" { "tmpfs:0:31" } else { path }.to_owned();
+        let warnings = of_cluster(&layout, &incarnations(&layout, disk));
+        assert_eq!(warnings.len(), 1, "{warnings:?}");
+        assert!(warnings[0].contains("has 1, the first at http://me:1/d3"), "{warnings:?}");
     }
 
     /// Goal: hosts that are pools of their own are reported. Method: a pool on each host, and pools over several hosts.

@@ -24,6 +24,7 @@ use crate::{
     cluster::{bootstrap::may_format, layout_document::LayoutDocument},
     drives::{
         bucket_folders,
+        covering_mounts::{self, KnownLocations},
         file_names::{ASIDE, HARMLESS, LAYOUT, PROPOSED, is_ours},
         folder_contents::{FolderContents, REMAINS, SurveyedFolder, survey_folder},
         path_checks::{self, FolderRules, MissingDisk, PreviousDrive, check_distinct},
@@ -55,9 +56,9 @@ pub struct Folders {
     /// Claims on the folders until the drives are open. Drives claim their folders themselves, and release them when
     /// they fail, so that the disks can be unmounted.
     claims: Mutex<Vec<RealDisk>>,
-    /// The last paths of this node's drives within their file systems, by folder ([`crate::drives::incarnations`]);
-    /// `None` until a cluster is known.
-    past: Mutex<Option<BTreeMap<String, String>>>,
+    /// Where this node's drives were last ([`crate::drives::incarnations`]); `None` until a cluster
+    /// is known.
+    past: Mutex<Option<KnownLocations>>,
     /// The cluster that this node serves, once it is known.
     cluster: OnceLock<ClusterId>,
 }
@@ -137,8 +138,12 @@ impl Folders {
     }
 
     /// Stores where the drives of this node were last, by folder, once the cluster is known.
-    pub fn remember(&self, past: BTreeMap<String, String>) {
+    pub(crate) fn remember(&self, past: KnownLocations) {
         *self.past.lock().unwrap_or_else(PoisonError::into_inner) = Some(past);
+    }
+
+    fn past(&self) -> Option<KnownLocations> {
+        self.past.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Releases the folders for the drives that are open in them.
@@ -170,6 +175,10 @@ impl Folders {
         let mut missing = self.missing(|path| drives.iter().any(|drive| *drive == path), false);
         for one in &mut surveyed {
             if let Some(MissingDisk { why, .. }) = missing.remove(&one.path) {
+                one.found = FolderContents::Missing(why.line());
+            } else if matches!(one.found, FolderContents::Blank | FolderContents::Remains)
+                && let Some(why) = covering_mounts::check(&one.path, self.past().as_ref())
+            {
                 one.found = FolderContents::Missing(why.line());
             }
         }
@@ -282,6 +291,9 @@ impl Folders {
         if let Some(MissingDisk { why, .. }) = self.missing(has_drive, is_ordered).get(path) {
             return Err(why.line());
         }
+        if !is_ordered && let Some(why) = covering_mounts::check(path, self.past().as_ref()) {
+            return Err(why.line());
+        }
         let trial = Path::new(path).join(TRIAL.0);
         let write = || {
             make(path)?;
@@ -300,14 +312,15 @@ impl Folders {
         has_drive: impl Fn(&str) -> bool,
         is_ordered: bool,
     ) -> HashMap<String, MissingDisk> {
-        let past = self.past.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let past = self.past();
         let past = |path: &str| match past.as_ref().filter(|_| !is_ordered) {
             None if is_ordered => PreviousDrive::Ordered,
             None if self.made.contains(path) => PreviousDrive::NoFolder,
             None => PreviousDrive::NoCluster,
-            Some(known) => {
-                known.get(path).cloned().map_or(PreviousDrive::Unknown, PreviousDrive::LayAt)
-            }
+            Some(known) => match known.last.get(path) {
+                Some(last) => PreviousDrive::LayAt(last.within.clone()),
+                None => PreviousDrive::Unknown,
+            },
         };
         path_checks::missing(&self.paths, self.rules, past, has_drive)
     }

@@ -33,8 +33,9 @@ use crate::drives::{
     disk_locations::{DiskLocation, DiskLocations},
     expected_mounts::leave_note,
     file_names::INCARNATIONS,
+    folder_contents::{FolderContents, survey_folder},
     folders::Folders,
-    mounts::Mounts,
+    mounts::{Mounts, is_memory},
     path_checks::needs_note,
 };
 
@@ -180,8 +181,14 @@ impl Incarnations {
     pub fn see(&self, own: &[(DriveId, Incarnation)]) {
         let mounts = Mounts::read();
         let find = |(drive, open): &(DriveId, Incarnation)| {
-            let ground = mounts.locate(Path::new(&open.place.as_ref()?.path))?;
-            Some((*drive, open.count, ground))
+            let path = &open.place.as_ref()?.path;
+            let ground = mounts.locate(Path::new(path))?;
+            // Something may have been mounted over the drive since it was opened.
+            let is_there = matches!(
+                survey_folder(path),
+                FolderContents::Formatted { drive: found, .. } if found == *drive
+            );
+            is_there.then_some((*drive, open.count, ground))
         };
         let found: Vec<_> = own.iter().filter_map(find).collect();
         for (drive, count, ground) in &found {
@@ -222,21 +229,31 @@ impl Incarnations {
         self.known().sites.of(drive).cloned()
     }
 
-    /// The last paths of a node's drives within their file systems, by folder. Of several drives in one folder, one
-    /// with a file system of its own counts.
+    /// Where a node's drives were last, by directory. Of several drives in one directory, one with
+    /// a file system of its own counts.
     #[must_use]
-    pub(crate) fn lay_at(&self, layout: &Layout, node: NodeIndex) -> BTreeMap<String, String> {
-        let mut lay: BTreeMap<String, String> = BTreeMap::new();
+    pub(crate) fn last_locations(
+        &self,
+        layout: &Layout,
+        node: NodeIndex,
+    ) -> BTreeMap<String, DiskLocation> {
+        let mut locations: BTreeMap<String, DiskLocation> = BTreeMap::new();
         for drive in layout.sets().flat_map(|set| &set.drives).map(|slot| slot.drive) {
             let last = self.place_of(layout, drive).filter(|(last, _)| *last == node);
             if let (Some((_, path)), Some(site)) = (last, self.site_of(drive)) {
-                let known = lay.entry(path).or_insert_with(|| site.within.clone());
-                if site.within.len() < known.len() {
-                    *known = site.within;
+                let known = locations.entry(path).or_insert_with(|| site.clone());
+                if site.within.len() < known.within.len() {
+                    *known = site;
                 }
             }
         }
-        lay
+        locations
+    }
+
+    /// The drives of the cluster that were in memory when they were opened last.
+    pub(crate) fn drives_in_memory(&self, layout: &Layout) -> impl Iterator<Item = DriveId> {
+        let drives = layout.sets().flat_map(|set| &set.drives).map(|slot| slot.drive);
+        drives.filter(|drive| self.site_of(*drive).is_some_and(|site| is_memory(&site.disk)))
     }
 
     /// Takes in a message, and ignores malformed parts.

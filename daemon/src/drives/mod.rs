@@ -6,6 +6,7 @@
 //! | [`folder_contents`], [`file_names`] | what is in one folder |
 //! | [`bucket_folders`] | empty folders that ask for buckets, as with MinIO |
 //! | [`path_checks`] | whether a new drive may be made in an empty folder |
+//! | [`covering_mounts`] | file systems that hide a drive or are in memory |
 //! | [`permissions`] | what keeps this user from a drive's files |
 //! | [`handover`] | the folders of a container's drives, given to the user that it serves as |
 //! | [`mounts`], [`expected_mounts`] | on which file system a folder is; mount points that wait for their disks |
@@ -16,6 +17,7 @@
 //! | [`quarantine_file`] | objects that cannot be restored, on record |
 
 pub mod bucket_folders;
+pub mod covering_mounts;
 pub mod disk_locations;
 pub mod expected_mounts;
 pub mod failure_domains;

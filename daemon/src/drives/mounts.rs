@@ -7,7 +7,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use rustix::fs::{major, minor};
+use rustix::fs::{major, makedev, minor};
 
 /// The kernel's mount table of this process.
 const TABLE: &str = "/proc/self/mountinfo";
@@ -17,6 +17,12 @@ const LAYERS_MAX: usize = 8;
 
 /// The inode of the root of each btrfs subvolume.
 const SUBVOLUME_ROOT: u64 = 256;
+
+/// File systems that keep their files in memory.
+const MEMORY_KINDS: [&str; 3] = ["tmpfs", "ramfs", "devtmpfs"];
+
+/// Block devices that keep their data in memory are named like this, followed by a number.
+const MEMORY_DEVICES: [&str; 2] = ["ram", "zram"];
 
 /// One mounted file system, or folder of one.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -31,6 +37,25 @@ struct Mount {
     kind: String,
     /// The block device, when it has one.
     source: String,
+}
+
+impl Mount {
+    /// The name of its disk, see [`FolderLocation::disk`].
+    fn disk(&self, device: u64) -> String {
+        if MEMORY_KINDS.contains(&self.kind.as_str()) {
+            return format!("{}:{}", self.kind, self.device);
+        }
+        disk_of(device, &self.source)
+    }
+}
+
+/// Whether the disk of this name ([`FolderLocation::disk`]) loses its data when the machine stops.
+#[must_use]
+pub(crate) fn is_memory(disk: &str) -> bool {
+    match disk.split_once(':') {
+        Some((kind, _)) => MEMORY_KINDS.contains(&kind),
+        None => MEMORY_DEVICES.contains(&disk.trim_end_matches(|c: char| c.is_ascii_digit())),
+    }
 }
 
 /// What is mounted where.
@@ -50,7 +75,8 @@ pub struct FolderLocation {
     pub is_bound: bool,
     /// The device number of the file system.
     pub device: u64,
-    /// The disk that it is on, by name; `major:minor` when it has none.
+    /// The disk that it is on, by name. A file system without a disk is `major:minor`, or
+    /// `tmpfs:major:minor` and the like when it is in memory.
     pub disk: String,
 }
 
@@ -117,11 +143,33 @@ impl Mounts {
         Some(FolderLocation {
             within: within(root, &point, &place),
             is_bound: root != "/",
-            disk: disk_of(found.dev(), mount.map_or("", |mount| &mount.source)),
+            disk: mount.map_or_else(|| disk_of(found.dev(), ""), |mount| mount.disk(found.dev())),
             device: found.dev(),
             place,
             point,
         })
+    }
+
+    /// Where a directory would be on each of the mounts that its own mount hides.
+    #[must_use]
+    pub(crate) fn hidden_under(&self, top: &FolderLocation) -> Vec<FolderLocation> {
+        let is_under = |mount: &&Mount| {
+            top.place.starts_with(&mount.point) && mount.point.starts_with(&top.point)
+        };
+        let locate = |mount: &Mount| {
+            let (major, minor) = mount.device.split_once(':')?;
+            let device = makedev(major.parse().ok()?, minor.parse().ok()?);
+            Some(FolderLocation {
+                place: top.place.clone(),
+                point: mount.point.clone(),
+                within: within(&mount.root, &mount.point, &top.place),
+                is_bound: mount.root != "/",
+                device,
+                disk: mount.disk(device),
+            })
+        };
+        let all = self.0.iter().filter(is_under).filter_map(locate);
+        all.filter(|other| other.disk != top.disk || other.within != top.within).collect()
     }
 
     /// The mount that a folder is on: the deepest one above it that no other mount covers.
@@ -209,6 +257,38 @@ a line that is none
         assert_eq!(at("/data2", 8, 33), expect("/dev/sdc1", "/"));
         assert_eq!(at("/data20", 8, 2), expect("/dev/sda2", "/data20"));
         assert_eq!(at("/srv/hidden/deep", 8, 65), expect("/dev/sde1", "/deep"));
+    }
+
+    /// Goal: a mount that another one hides is found, and a parent mount is not taken for one.
+    /// Method: a tmpfs over a disk, a tmpfs over the parent of a disk, and a tmpfs alone.
+    #[test]
+    fn hidden_mounts_are_found() {
+        let mounts = Mounts::parse(
+            "1 0 4000:1 / / rw - ext4 none rw
+2 1 4000:2 / /d1 rw - xfs none rw
+3 2 0:901 / /d1 rw - tmpfs tmpfs rw
+4 1 4000:3 / /mnt/d2 rw - xfs none rw
+5 1 0:902 / /mnt rw - ramfs none rw
+6 1 0:903 / /d3 rw - tmpfs tmpfs rw",
+        );
+        let hidden = |path: &str, minor: u32| {
+            let device = makedev(0, minor);
+            let mount = mounts.of(Path::new(path), device).expect("mounted");
+            let top = FolderLocation {
+                place: path.into(),
+                point: mount.point.clone(),
+                within: within(&mount.root, &mount.point, Path::new(path)),
+                is_bound: false,
+                device,
+                disk: mount.disk(device),
+            };
+            assert!(is_memory(&top.disk), "{top:?}");
+            mounts.hidden_under(&top).into_iter().map(|found| found.disk).collect::<Vec<_>>()
+        };
+        assert_eq!(hidden("/d1", 901), ["4000:2"]);
+        assert_eq!(hidden("/mnt/d2", 902), ["4000:3"]);
+        assert!(hidden("/d3", 903).is_empty());
+        assert_eq!(["zram0", "ram12", "sda", "0:45"].map(is_memory), [true, true, false, false]);
     }
 
     /// Goal: a path that does not exist, or lies behind a link, is located where it would be made. Method: real

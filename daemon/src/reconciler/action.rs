@@ -7,6 +7,7 @@
 //! bad sectors keep it closed for long ----------> the same, once all others of its set are whole
 //! does not serve, blank or remains -------------> the same for the drive that is missing, if one is
 //! its disk is not mounted, or closed to us -----> told, and looked at again: served as soon as it is there
+//! another file system hides it -----------------> the same
 //! it is there, and did not open ----------------> opened again, after pauses that grow
 //! a drive of another cluster -------------------> told, and left as it is ([`late_disks`])
 //! serves, joining ------------------------------> taken in by the others: rebuilding (the engine's work)
@@ -153,12 +154,9 @@ impl ObservedState<'_> {
                 "its directory now contains drive {there}; mount the correct file system"
             )),
             FolderContents::Blank | FolderContents::Proposed(_) | FolderContents::Remains => {
-                let how = if self.is_covered {
-                    "another disk was mounted over it"
-                } else {
-                    "it was wiped"
-                };
-                fail(format!("{how} while it was online; it is being replaced with a new drive"))
+                let reason =
+                    "it was wiped while it was online; it is being replaced with a new drive";
+                fail(reason.to_owned())
             }
             FolderContents::Missing(why) => fail(format!("it has disappeared: {why}")),
             // The device fails, which reads and writes will report.

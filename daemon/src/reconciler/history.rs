@@ -46,6 +46,8 @@ pub struct History {
     pub(crate) looks: u32,
     /// The drives that served, and their folders, when the peers were told last.
     pub(crate) announced: Vec<(DriveId, String)>,
+    /// The directories whose drives have served since the process started.
+    pub(crate) served: BTreeSet<String>,
     /// Since when a seat's action depends on the folders of other nodes.
     pub(crate) since: BTreeMap<usize, Instant>,
     /// Openings of drives that were at other nodes before, by seat and open count. Each is tried once.

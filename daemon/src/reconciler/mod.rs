@@ -21,13 +21,14 @@ use holdfast_drive_api::{DriveReply, DriveRequest, MemberReply, MemberRequest, S
 use holdfast_engine::{Engine, Holdings};
 use holdfast_fabric::RemoteNode;
 use holdfast_placement::Layout;
-use holdfast_types::{DriveId, DriveState, NodeIndex, seam::Random};
+use holdfast_types::{DriveId, DriveState, NodeIndex, error::limit_message, seam::Random};
 
 use crate::{
     cluster::{
         bootstrap::NodeSurvey, layout_discovery::StartupNode, layout_document::LayoutDocument,
     },
     drives::{
+        covering_mounts::KnownLocations,
         failure_domains,
         folder_contents::{FolderContents, SurveyedFolder},
         folders::Folders,
@@ -129,7 +130,7 @@ impl Reconciler {
             }
             // These include the incarnations that peers told meanwhile.
             self.engine.membership.locate_drives(&self.incarnations.places(&layout));
-            self.folders.remember(self.incarnations.lay_at(&layout, self.me));
+            self.remember_locations(&layout);
             self.advise(&layout);
             self.look(&layout).await;
             if !learnt && (self.is_ready)() {
@@ -146,6 +147,17 @@ impl Reconciler {
     fn serving(&self) -> Vec<(DriveId, String)> {
         let seats = self.drives.seats().into_iter().filter(|seat| seat.serves);
         seats.filter_map(|seat| Some((seat.drive?, seat.path))).collect()
+    }
+
+    /// Updates what the checks of empty directories know about the drives that belong there.
+    fn remember_locations(&mut self, layout: &Layout) {
+        let serving = self.serving().into_iter().map(|(_, path)| path);
+        self.history.served.extend(serving);
+        self.folders.remember(KnownLocations {
+            last: self.incarnations.last_locations(layout, self.me),
+            served: self.history.served.clone(),
+            has_drive_in_memory: self.incarnations.drives_in_memory(layout).next().is_some(),
+        });
     }
 
     /// Warns of this node's drives that are lost together, when the warnings are new.
@@ -291,6 +303,7 @@ impl Reconciler {
 
     /// Reports that a seat could not be reconciled: in the log when it is new, and to clients that ask for the drive.
     fn trouble(&mut self, at: usize, seat: &SeatReport, why: String) {
+        let why = limit_message(why);
         if seat.reason != why {
             self.drives.explain(at, &why);
         }
@@ -302,9 +315,10 @@ impl Reconciler {
 
     /// Reports why a seat does not serve.
     fn explain(&self, at: usize, seat: &SeatReport, reason: &str) {
+        let reason = limit_message(reason);
         if seat.reason != reason {
             tracing::warn!(path = seat.path, "a drive directory is not in service: {reason}");
-            self.drives.explain(at, reason);
+            self.drives.explain(at, &reason);
         }
     }
 
