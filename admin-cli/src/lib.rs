@@ -11,6 +11,7 @@
 //! | `metrics` | figures for Prometheus, and its token |
 //! | `nodes` | whether all nodes of the cluster are fit, and the network between them |
 //! | `perf` | how fast drives, network and objects are |
+//! | `pools` | the list of pools |
 //! | `preflight` | whether this machine is fit for a node |
 //! | `prepare` | file systems and mounts for this machine's data drives |
 //! | `quarantine` | versions that cannot be restored |
@@ -31,6 +32,7 @@ mod members;
 mod metrics;
 mod nodes;
 mod perf;
+mod pools;
 mod preflight;
 mod prepare;
 mod quarantine;
@@ -123,6 +125,9 @@ enum AdminCommand {
     /// List, prepare and replace drives, or take them offline.
     #[command(subcommand)]
     Drive(DriveCommand),
+    /// Inspect server pools.
+    #[command(subcommand)]
+    Pool(PoolCommand),
     /// Inspect and recover erasure sets.
     #[command(subcommand)]
     Set(SetCommand),
@@ -200,6 +205,12 @@ enum DriveCommand {
         /// Drive ID, or the drive's path if no other drive has the same path.
         drive: String,
     },
+}
+
+#[derive(Subcommand)]
+enum PoolCommand {
+    /// List the pools with their size, usage and share of the objects.
+    List,
 }
 
 #[derive(Subcommand)]
@@ -429,6 +440,7 @@ async fn answer(client: &Client, subject: AdminCommand, json: bool) -> Result<St
             | DriveCommand::Online { .. }
             | DriveCommand::Replace { .. }),
         ) => members::drive(client, &command, json).await,
+        AdminCommand::Pool(PoolCommand::List) => pools::list(client, json).await,
         AdminCommand::Set(command) => members::set(client, command, json).await,
         AdminCommand::Scrub(command) => scrub::scrub(client, &command, json).await,
         AdminCommand::Quarantine(command) => quarantine::quarantine(client, &command, json).await,

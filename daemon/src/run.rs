@@ -229,6 +229,7 @@ impl Process {
             url: url.clone(),
             folders: Arc::new(folders),
             incarnations: incarnations.clone(),
+            sizes: sizes.clone(),
             orders: self.orders.clone(),
             reports: OnceLock::new(),
         });

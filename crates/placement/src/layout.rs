@@ -15,6 +15,7 @@ use crate::{
 
 mod check;
 mod membership;
+mod weights;
 
 /// What the document says it is.
 const FORMAT: &str = "holdfast-layout";
@@ -103,7 +104,8 @@ struct LayoutHeader {
 
 impl Layout {
     /// The first layout of a cluster that is formatted now: generation 1, set epochs 0, fresh drive
-    /// ids, each pool's weight its number of drives. `local_url` is the node's own URL, for a single
+    /// ids, each pool's weight its number of drives until [`Self::weighted_by_bytes`] is applied.
+    /// `local_url` is the node's own URL, for a single
     /// node whose arguments name no host.
     ///
     /// # Errors

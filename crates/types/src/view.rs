@@ -81,6 +81,8 @@ pub struct PoolView {
     pub sets: u32,
     /// How many drives it has.
     pub drives: u32,
+    /// Its share of the keys, relative to the weights of the other pools; 0 from older releases.
+    pub weight: u64,
     /// Bytes of its drives that answer.
     pub capacity_bytes: u64,
     /// Bytes used of them.

@@ -1,6 +1,7 @@
 //! Finds the cluster's layout: surveys the nodes, forms a new cluster once, and waits for nodes that are missing.
 
 use std::{
+    collections::HashMap,
     sync::{Arc, OnceLock},
     time::Duration,
 };
@@ -10,14 +11,16 @@ use bytes::Bytes;
 use futures::future::join_all;
 use holdfast_drive_api::{DriveError, node::Node};
 use holdfast_fabric::{RemoteNode, Startup, wire::auth::SKEW_MARK};
-use holdfast_placement::Layout;
+use holdfast_placement::{DriveSlot, Layout};
 use holdfast_proto::{v1, value};
 use holdfast_s3_gateway::admin::{KnownOrders, reports::ReportStream};
-use holdfast_types::{ClusterId, DriveId, ErrorClass, NodeIndex, seam::Clock};
+use holdfast_types::{
+    ClusterId, DriveId, ErrorClass, NodeIndex, error::limit_message, seam::Clock,
+};
 
 use crate::{
     cluster::{
-        bootstrap::{BEGIN_ANEW, BootstrapStep, NodeSurvey, next_step, tell_new},
+        bootstrap::{BEGIN_ANEW, BootstrapStep, NodeSurvey, next_step, proposals, tell_new},
         layout_document::LayoutDocument,
     },
     drives::{
@@ -27,6 +30,7 @@ use crate::{
     },
     failure::FatalError,
     reports::LocalReports,
+    system::{resources::NodeSizes, sizing::DriveSizes},
 };
 
 /// The nodes are surveyed again after this time while something is missing.
@@ -46,6 +50,8 @@ pub(crate) struct LocalStartup {
     pub folders: Arc<Folders>,
     /// The incarnations of all drives.
     pub incarnations: Arc<Incarnations>,
+    /// The sizes of its drives.
+    pub sizes: Arc<NodeSizes>,
     /// Orders of operators that were carried out.
     pub orders: Arc<KnownOrders>,
     /// What operators want to know of this node, once it serves.
@@ -110,7 +116,17 @@ impl Startup for LocalStartup {
         known.learn_wire(incarnations);
         let work = move |folders: &Folders| known.keep(folders).map(|()| folders.survey());
         let drives = self.blocking(work).await.map_err(conflict)?;
-        let (drives, incarnations) = (to_wire(&drives), self.incarnations.to_wire());
+        let mut drives = to_wire(&drives);
+        if !self.folders.has_cluster() {
+            // Disks may have been mounted since the process started.
+            self.sizes.measure().await;
+            let sizes = self.sizes.current().drives;
+            for (drive, bytes) in drives.iter_mut().zip(sizes.iter().map(DriveSizes::usable_bytes))
+            {
+                drive.usable_bytes = bytes;
+            }
+        }
+        let incarnations = self.incarnations.to_wire();
         Ok(v1::SurveyReply { node: self.url.clone(), drives, incarnations })
     }
 
@@ -174,7 +190,7 @@ fn to_wire(drives: &[SurveyedFolder]) -> Vec<v1::SurveyedDrive> {
                 "unusable"
             }
             FolderContents::Unusable(why) | FolderContents::Missing(why) => {
-                message.reason.clone_from(why);
+                message.reason = limit_message(why.as_str());
                 "unusable"
             }
         }
@@ -204,7 +220,7 @@ fn from_wire(drives: Vec<v1::SurveyedDrive>) -> Vec<SurveyedFolder> {
             "proposed" => last.clone().map(FolderContents::Proposed).ok_or("no layout".to_owned()),
             "formatted" => formatted(last.clone()),
             "formatted without layout" => formatted(None),
-            "unusable" => Ok(FolderContents::Unusable(message.reason.clone())),
+            "unusable" => Ok(FolderContents::Unusable(limit_message(message.reason.as_str()))),
             other => Err(format!("unknown state {other}")),
         }
     };
@@ -248,6 +264,20 @@ impl StartupNode {
         }
     }
 
+    /// The usable bytes of the node's drives by path, without those whose size it does not report.
+    async fn usable_bytes(&self) -> Result<HashMap<String, u64>, String> {
+        let reply = match self {
+            Self::Me(local) => local.survey(Vec::new()).await,
+            Self::Peer(peer) => {
+                let reply = tokio::time::timeout(SURVEY_TIMEOUT, peer.survey(Vec::new())).await;
+                reply.map_err(|_| format!("no drive sizes from {}", peer.name()))?
+            }
+        };
+        let drives = reply.map_err(|error| format!("request drive sizes: {error}"))?.drives;
+        let known = drives.into_iter().filter(|drive| drive.usable_bytes > 0);
+        Ok(known.map(|drive| (drive.path, drive.usable_bytes)).collect())
+    }
+
     async fn propose(&self, document: &LayoutDocument) -> Result<(), String> {
         let outcome = match self {
             Self::Me(local) => local.propose(document.bytes.clone()).await,
@@ -285,8 +315,8 @@ pub(crate) async fn find_layout(
             BootstrapStep::Refuse(failure) => return Err(failure),
             BootstrapStep::Wait(why) => reports.waiting(&why),
             BootstrapStep::Call(why) => reports.calling(&why),
-            BootstrapStep::Form(document) => match form(members, &document).await {
-                Ok(()) => return Ok(document),
+            BootstrapStep::Form(document) => match form(members, &nodes, document).await {
+                Ok(document) => return Ok(document),
                 Err(why) => reports.waiting(&why),
             },
         }
@@ -294,21 +324,55 @@ pub(crate) async fn find_layout(
     }
 }
 
-/// Carries out both steps of formatting, see [`crate::cluster::bootstrap`].
-async fn form(members: &[StartupNode], document: &LayoutDocument) -> Result<(), String> {
-    let kept = join_all(members.iter().map(|member| member.propose(document))).await;
+/// Weights the pools of a new layout by the sizes of their drives. `nodes` are the surveys of
+/// `members`, in the same order.
+async fn weigh_pools(
+    members: &[StartupNode],
+    nodes: &[NodeSurvey],
+    document: LayoutDocument,
+) -> Result<LayoutDocument, String> {
+    let mut sizes = HashMap::new();
+    let replies = join_all(members.iter().map(StartupNode::usable_bytes)).await;
+    for (node, reply) in nodes.iter().zip(replies) {
+        sizes.insert(document.layout.node(&node.url), reply?);
+    }
+    let size_of = |slot: &DriveSlot| sizes.get(&Some(slot.node))?.get(&slot.path).copied();
+    if let Some(weighted) = document.layout.weighted_by_bytes(size_of) {
+        return Ok(LayoutDocument::of(weighted));
+    }
+    if document.layout.pools.len() > 1 {
+        tracing::warn!(
+            "pools are weighted by their number of drives, because not all nodes report the sizes \
+             of their drives; to weight pools by size, format with the same release on all nodes"
+        );
+    }
+    Ok(document)
+}
+
+/// Carries out both steps of formatting, see [`crate::cluster::bootstrap`]. Returns the layout that
+/// the drives were formatted with.
+async fn form(
+    members: &[StartupNode],
+    nodes: &[NodeSurvey],
+    mut document: LayoutDocument,
+) -> Result<LayoutDocument, String> {
+    // INV-FORM-ONCE: an earlier proposal is repeated byte for byte.
+    if !proposals(nodes).any(|proposed| proposed.bytes == document.bytes) {
+        document = weigh_pools(members, nodes, document).await?;
+    }
+    let kept = join_all(members.iter().map(|member| member.propose(&document))).await;
     let refused: Vec<String> = kept.into_iter().filter_map(Result::err).collect();
     if !refused.is_empty() {
         return Err(format!("cannot propose the layout: {}", refused.join("; ")));
     }
     let cluster = document.layout.cluster;
     tracing::info!(%cluster, "{}", tell_new(&document.layout));
-    let done = join_all(members.iter().map(|member| member.commit(document))).await;
+    let done = join_all(members.iter().map(|member| member.commit(&document))).await;
     for why in done.into_iter().filter_map(Result::err) {
         // Each node completes its own drives when it starts. This node must complete its own.
         tracing::warn!("cannot format the drives: {why}");
     }
-    Ok(())
+    Ok(document)
 }
 
 /// Fails when this node's clock is wrong: most of the other nodes find it so, and the nodes that do outnumber those

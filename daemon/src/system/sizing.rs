@@ -275,6 +275,13 @@ impl DriveSizes {
         }
     }
 
+    /// The bytes that objects can use: the capacity less the reserve. A drive that is hardly larger
+    /// than its reserve still takes small objects, so it counts with an eighth of its capacity.
+    #[must_use]
+    pub fn usable_bytes(&self) -> u64 {
+        self.capacity_bytes.saturating_sub(self.volumes.reserve).max(self.capacity_bytes / 8)
+    }
+
     const fn memory_bytes(&self) -> u64 {
         let accepts = self.accepts * ACCEPT_BYTES;
         MEMTABLE_FACTOR * self.overlay_bytes + self.pending_bytes + accepts + self.cache_bytes

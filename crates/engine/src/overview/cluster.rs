@@ -28,7 +28,7 @@ pub(super) fn view(sets: &Sets, answers: DriveResults) -> ClusterView {
     explain_displaced(&mut drives);
     let (mut set_views, mut pools) = (Vec::new(), Vec::new());
     for (index, pool) in sets.layout.pools.iter().enumerate() {
-        let mut view = PoolView { index: index as u32, ..PoolView::default() };
+        let mut view = PoolView { index: index as u32, weight: pool.weight, ..PoolView::default() };
         for set in &pool.sets {
             let mine = drives.iter().filter(|drive| drive.set == u32::from(set.index.0));
             let mine: Vec<&DriveView> = mine.collect();

@@ -1,0 +1,82 @@
+//! The weights of a new cluster's pools.
+
+use holdfast_types::Quorum;
+
+use super::{DriveSlot, Layout, SetLayout};
+
+/// The unit of a weight: 1 MiB. Weights stay exact in programs that read JSON numbers as floats.
+const WEIGHT_UNIT_BYTES: u64 = 1 << 20;
+
+impl Layout {
+    /// This layout with each pool weighted by the object bytes that it can hold, so that all pools
+    /// fill up at the same time. `None` when `usable_bytes` does not know one of the drives.
+    ///
+    /// Keys are spread evenly over the sets of a pool, and shards evenly over the drives of a set.
+    /// So a pool is full when its smallest drive is.
+    ///
+    /// Call this only before a cluster is formatted, because weights decide where each key is
+    /// stored (INV-PLACE-1).
+    #[must_use]
+    pub fn weighted_by_bytes(
+        &self,
+        usable_bytes: impl Fn(&DriveSlot) -> Option<u64>,
+    ) -> Option<Self> {
+        let data_shards = |set: &SetLayout| u64::from(Quorum::of(set.drives.len() as u8).data());
+        let mut layout = self.clone();
+        for pool in &mut layout.pools {
+            let drives = pool.sets.iter().flat_map(|set| &set.drives);
+            let sizes: Vec<u64> = drives.map(&usable_bytes).collect::<Option<_>>()?;
+            let smallest = sizes.into_iter().min()?;
+            // A pool of weight 0 would get no keys at all.
+            let units = (smallest / WEIGHT_UNIT_BYTES).max(1);
+            pool.weight = units.saturating_mul(pool.sets.iter().map(data_shards).sum());
+        }
+        Some(layout)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_types::{BucketId, ClusterId, RegisterKey, seam::SeededRandom};
+
+    use super::*;
+    use crate::parse_volumes;
+
+    const MIB: u64 = 1 << 20;
+
+    fn planned(volumes: [&str; 2]) -> Layout {
+        let pools = parse_volumes(&volumes.map(str::to_owned)).expect("valid");
+        Layout::plan(ClusterId(7), &pools, "http://me:1", &SeededRandom::new(1)).expect("planned")
+    }
+
+    fn weights(layout: &Layout, size_of: impl Fn(&str) -> Option<u64>) -> Option<Vec<u64>> {
+        let weighted = layout.weighted_by_bytes(|slot| size_of(&slot.path))?;
+        Some(weighted.pools.iter().map(|pool| pool.weight).collect())
+    }
+
+    /// Goal: a weight is what the pool holds after parity. Method: a 2 + 2 set and two 12 + 4 sets,
+    /// with equal drives, one small drive, drives below one unit and one drive of unknown size.
+    #[test]
+    fn weight_is_smallest_drive_times_data_shards() {
+        let layout = planned(["/a{1...4}", "/b{1...32}"]);
+        assert_eq!(weights(&layout, |_| Some(100 * MIB)), Some(vec![200, 2400]));
+        let one_small = |path: &str| Some(if path == "/b7" { 10 * MIB } else { 100 * MIB });
+        assert_eq!(weights(&layout, one_small), Some(vec![200, 240]));
+        assert_eq!(weights(&layout, |_| Some(1)), Some(vec![2, 24]));
+        assert_eq!(weights(&layout, |path| (path != "/b7").then_some(MIB)), None);
+    }
+
+    /// Two pools of four drives got half of the keys each, although one was six times larger.
+    /// Method: count where 14,000 keys go; the small pool gets a seventh, within 5 sigma.
+    #[test]
+    fn keys_are_shared_in_proportion_to_bytes() {
+        let size = |slot: &DriveSlot| Some(if slot.path.starts_with("/a") { 1 } else { 6 } << 30);
+        let layout = planned(["/a{1...4}", "/b{1...4}"]).weighted_by_bytes(size).expect("known");
+        let is_in_small_pool = |n: &u32| {
+            let key = RegisterKey::object(BucketId(1), n.to_string());
+            layout.set_of(&key).expect("an object key").index.get() == 0
+        };
+        let count = (0..14_000).filter(is_in_small_pool).count();
+        assert!((1_800..=2_200).contains(&count), "{count}");
+    }
+}
