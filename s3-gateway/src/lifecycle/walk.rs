@@ -95,9 +95,7 @@ async fn run(store: Weak<dyn ObjectStore>, clock: Arc<dyn Clock>, day: Duration,
             match calendar::is_open(&store, &*clock, day_micros).await {
                 Ok(open) => (looked, next) = (Some(walk), open.map(|now| (walk, now))),
                 Err(error) if warned.replace(walk) != Some(walk) => {
-                    tracing::warn!(
-                        "lifecycle expiration is delayed: {error}; will retry"
-                    );
+                    tracing::warn!("lifecycle expiration is delayed: {error}; will retry");
                 }
                 Err(error) => {
                     tracing::debug!(%error, "cannot check the lifecycle schedule; will retry");

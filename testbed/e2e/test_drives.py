@@ -1,0 +1,282 @@
+"""Nodes whose disks are full, blank, covered by another mount, offline or of different sizes."""
+
+import json
+import os
+import shutil
+import signal
+import subprocess
+import time
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Any
+
+import pytest
+from botocore.exceptions import ClientError
+from harness import BIN, Daemon, client, free_port, is_ready, run, until, wait_ready
+
+needs_mounts = pytest.mark.skipif(os.geteuid() != 0, reason="mounts need root")
+needs_xfs = pytest.mark.skipif(not shutil.which("mkfs.xfs"), reason="needs xfsprogs")
+KEYS = ("someuser", "somepassword")
+ENV = {"HOLDFAST_ROOT_USER": KEYS[0], "HOLDFAST_ROOT_PASSWORD": KEYS[1]}
+MIB = 1 << 20
+# Segments of 2 MiB and a reserve of 8 MiB, so that a small disk fills up as a large one does.
+# A lifecycle day lasts 84 seconds.
+SCALED = {"HOLDFAST_SCALE": "1024"}
+
+
+class Node:
+    """One daemon with drives `d1`, `d2`, ... in a directory, and the mounts made for it."""
+
+    def __init__(self, folder: Path) -> None:
+        self.dir = folder
+        self.port = free_port()
+        self.mounted: list[Path] = []
+        self.daemon: Daemon | None = None
+        self.s3 = client(f"http://127.0.0.1:{self.port}", *KEYS, attempts=0)
+
+    def path(self, drive: int) -> Path:
+        return self.dir / f"d{drive}"
+
+    def mount(self, drive: int, *args: object) -> None:
+        self.path(drive).mkdir(exist_ok=True)
+        run("mount", *args, self.path(drive))
+        self.mounted.append(self.path(drive))
+
+    def mount_memory(self, drive: int, mib: int) -> None:
+        self.mount(drive, "-t", "tmpfs", "-o", f"size={mib}m", "disk")
+
+    def mount_xfs(self, drive: int) -> None:
+        image = self.dir / f"{drive}.img"
+        run("truncate", "-s", "400M", image)
+        run("mkfs.xfs", "-q", image)
+        self.mount(drive, "-o", "loop", image)
+
+    def unmount(self, drive: int) -> None:
+        run("umount", "-l", self.path(drive))
+        self.mounted.remove(self.path(drive))
+
+    def start(self, *pools: str, env: dict[str, str] | None = None) -> None:
+        volumes = [f"{self.dir}/d{{{pool}}}" for pool in pools]
+        flags = ("--address", f"127.0.0.1:{self.port}", "--allow-root-disk")
+        self.daemon = Daemon(self.dir, "server", *flags, *volumes, env=ENV | (env or {}))
+
+    def serve(self, *pools: str, env: dict[str, str] | None = None) -> None:
+        self.start(*pools, env=env)
+        wait_ready(self.daemon, self.port)
+
+    def adminctl(self, *args: object, check: bool = True) -> str:
+        command = (BIN / "adminctl", "--endpoint", f"http://127.0.0.1:{self.port}", *args)
+        return run(*command, env=os.environ | ENV, check=check, input="").stdout
+
+    def drives(self) -> list[dict[str, Any]]:
+        """The drives in the order of their paths; none while the node starts."""
+        rows = json.loads(self.adminctl("--json", "drive", "list", check=False))
+        return sorted(rows, key=lambda row: row["path"]) if isinstance(rows, list) else []
+
+    def until(self, what: str, is_so: Callable[[], Any]) -> None:
+        until(what, is_so, 60, details=lambda: (self.drives(), self.daemon.output()[-3000:]))
+
+    def wait_healthy(self) -> None:
+        def states() -> set[str]:
+            return {row["state"] for row in self.drives()}
+
+        self.until("all drives should be healthy", lambda: states() == {"healthy"})
+
+    def wait_detail(self, drives: list[int], text: str) -> None:
+        def is_shown() -> bool:
+            rows = self.drives()
+            return bool(rows) and all(text in rows[drive - 1]["detail"] for drive in drives)
+
+        self.until(f"drives {drives} should show '{text}'", is_shown)
+
+    def put(self, key: str, body: bytes) -> bool:
+        """Whether the object was stored; False for a 503."""
+        try:
+            self.s3.put_object(Bucket="data", Key=key, Body=body)
+        except ClientError as error:
+            assert error.response["ResponseMetadata"]["HTTPStatusCode"] == 503, error
+            return False
+        return True
+
+    def get(self, key: str) -> bytes:
+        return self.s3.get_object(Bucket="data", Key=key)["Body"].read()
+
+    def keys(self) -> list[str]:
+        pages = self.s3.get_paginator("list_objects_v2").paginate(Bucket="data")
+        return [found["Key"] for page in pages for found in page.get("Contents", [])]
+
+    def fill(self, body: bytes) -> list[str]:
+        """Writes objects until they are refused for two seconds; returns their keys."""
+
+        def write(writer: int) -> list[str]:
+            stored, refused = [], 0
+            while refused < 10:
+                key = f"{writer}-{time.time_ns()}"
+                if self.put(key, body):
+                    stored.append(key)
+                    refused = 0
+                else:
+                    refused += 1
+                    time.sleep(0.2)
+            return stored
+
+        with ThreadPoolExecutor(4) as pool:
+            return [key for keys in pool.map(write, range(4)) for key in keys]
+
+
+@pytest.fixture
+def node(folder: Path) -> Iterator[Node]:
+    made = Node(folder)
+    yield made
+    if made.daemon:
+        made.daemon.stop(signal.SIGKILL)
+    for path in reversed(made.mounted):
+        subprocess.run(["umount", "-l", path], check=False)
+
+
+def test_too_many_blank_disks_get_one_short_reason(node):
+    """Each blank drive's status quoted those of the others, and tripled every two seconds."""
+    node.serve("1...8")
+    node.s3.create_bucket(Bucket="data")
+    body = os.urandom(MIB)
+    assert node.put("k", body)
+    node.daemon.stop()
+    for drive in range(1, 5):
+        shutil.rmtree(node.path(drive))
+        node.path(drive).mkdir()
+    node.start("1...8")
+    node.wait_detail([1, 2, 3, 4], "adminctl set recover 0")
+    blank = node.drives()[:4]
+    logged = node.daemon.output().count("set recover")
+    time.sleep(5)
+    details = {row["detail"] for row in blank + node.drives()[:4]}
+    assert len(details) == 1 and len(details.pop()) < 300
+    assert node.daemon.output().count("set recover") == logged
+    node.adminctl("set", "recover", 0, "--dead", *(row["drive"] for row in blank))
+    node.wait_healthy()
+    assert node.get("k") == body
+
+
+def test_readiness_follows_the_drives_of_an_idle_node(node):
+    """Readiness counted nodes, so a node with one drive of four was ready."""
+    node.serve("1...4")
+    ids = [row["drive"] for row in node.drives()]
+    for drive in ids[:2]:
+        node.adminctl("drive", "offline", drive)
+    node.until("two drives of four should not be ready", lambda: not is_ready(node.port))
+    assert "not ready: set 0 has 2 of the 3 drives" in node.daemon.output()
+    node.adminctl("drive", "online", ids[0])
+    node.until("three drives of four should be ready", lambda: is_ready(node.port))
+
+
+@needs_mounts
+@pytest.mark.parametrize("disks", ["directories", pytest.param("xfs", marks=needs_xfs)])
+def test_covered_drive_is_missing_and_serves_again(node, disks):
+    """A tmpfs over a serving drive became a drive. Three of them and a restart lost an object."""
+    if disks == "xfs":
+        for drive in range(1, 5):
+            node.mount_xfs(drive)
+    node.serve("1...4")
+    node.s3.create_bucket(Bucket="data")
+    assert node.put("k", b"kept")
+    ids = [row["drive"] for row in node.drives()]
+    node.mount_memory(1, 400)
+    node.wait_detail([1], "hides the drive")
+    assert "hides the drive" in node.adminctl("status", "problems", check=False)
+    node.unmount(1)
+    node.wait_healthy()
+
+    node.daemon.stop()
+    node.mount(2, "-t", "ramfs", "disk")
+    node.serve("1...4")
+    node.wait_detail([2], "hides the drive")
+    assert not os.listdir(node.path(2))
+    node.unmount(2)
+    node.wait_healthy()
+    assert [row["drive"] for row in node.drives()] == ids
+
+    node.mount_memory(3, 400)
+    node.wait_detail([3], "hides the drive")
+    node.adminctl("drive", "replace", node.path(3))
+    node.wait_healthy()
+    assert node.drives()[2]["drive"] != ids[2]
+    node.until("status should warn", lambda: "in memory" in node.adminctl("status", "problems", check=False))
+    assert node.get("k") == b"kept"
+
+
+@needs_mounts
+def test_full_store_accepts_what_frees_or_fixes_it(node):
+    """A full store refused everything but deletes, and deleting a few objects freed nothing. One
+    drive is larger, so that refused PUTs leave entries behind that lists have to resolve."""
+    for drive, mib in enumerate([40, 40, 40, 60], 1):
+        node.mount_memory(drive, mib)
+    node.serve("1...4", env=SCALED)
+    s3 = node.s3
+    for bucket in ("data", "empty"):
+        s3.create_bucket(Bucket=bucket)
+    node.adminctl("user", "add", "alice")
+    aborted = {"Bucket": "data", "Key": "aborted"}
+    aborted["UploadId"] = s3.create_multipart_upload(**aborted)["UploadId"]
+    completed = {"Bucket": "data", "Key": "completed"}
+    completed["UploadId"] = s3.create_multipart_upload(**completed)["UploadId"]
+    s3.upload_part(**aborted, PartNumber=1, Body=b"part")
+    etag = s3.upload_part(**completed, PartNumber=1, Body=b"part")["ETag"]
+    body = os.urandom(100_000)
+    stored = node.fill(body)
+
+    node.adminctl("user", "disable", "alice")
+    s3.delete_bucket(Bucket="empty")
+    s3.put_public_access_block(Bucket="data", PublicAccessBlockConfiguration={"BlockPublicAcls": True})
+    s3.abort_multipart_upload(**aborted)
+    s3.complete_multipart_upload(**completed, MultipartUpload={"Parts": [{"PartNumber": 1, "ETag": etag}]})
+    assert node.get("completed") == b"part"
+    assert set(stored) <= set(node.keys())
+
+    deleted = stored[::12]
+    s3.delete_objects(Bucket="data", Delete={"Objects": [{"Key": key} for key in deleted]})
+    again = []
+
+    def has_refilled() -> bool:
+        again.extend(node.fill(body))
+        return 3 * len(again) >= len(deleted)
+
+    node.until(f"deleting {len(deleted)} objects should free space", has_refilled)
+
+    node.daemon.stop()
+    node.unmount(1)
+    node.mount_memory(1, 40)
+    node.serve("1...4", env=SCALED)
+    node.wait_healthy()
+
+    date = "2020-01-01T00:00:00Z"
+    rule = {"ID": "all", "Filter": {}, "Status": "Enabled", "Expiration": {"Date": date}}
+    s3.put_bucket_lifecycle_configuration(Bucket="data", LifecycleConfiguration={"Rules": [rule]})
+    node.daemon.stop()
+    node.serve("1...4", env=SCALED)
+    node.until("all objects should expire", lambda: not node.keys())
+    node.until("the store should take objects again", lambda: node.put("k", body))
+
+
+@needs_mounts
+def test_new_pools_are_weighted_by_bytes_and_keep_their_weights(node):
+    """Two pools of four drives got half of the objects each, whatever their sizes."""
+    for drive in range(1, 9):
+        node.mount_memory(drive, 58 if drive <= 4 else 458)
+    node.serve("1...4", "5...8", env=SCALED)
+    pools = json.loads(node.adminctl("--json", "pool", "list"))
+    assert [pool["weight"] for pool in pools] == [2 * 50, 2 * 450]
+    table = node.adminctl("pool", "list")
+    assert "10.0%" in table and "90.0%" in table, table
+    node.s3.create_bucket(Bucket="data")
+    keys = [str(n) for n in range(200)]
+    assert all(node.put(key, key.encode() * 1000) for key in keys)
+    small, large = json.loads(node.adminctl("--json", "pool", "list"))
+    assert 3 * small["used_bytes"] < large["used_bytes"], (small, large)
+
+    node.daemon.stop()
+    for drive in range(1, 5):
+        run("mount", "-o", "remount,size=900m", node.path(drive))
+    node.serve("1...4", "5...8", env=SCALED)
+    assert [pool["weight"] for pool in json.loads(node.adminctl("--json", "pool", "list"))] == [100, 900]
+    assert all(node.get(key) == key.encode() * 1000 for key in keys)
