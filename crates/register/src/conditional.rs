@@ -182,7 +182,7 @@ impl Conditional {
     fn ask_ballot(&mut self, above: Ballot) -> Step<DecideOutcome> {
         if self.attempt >= ATTEMPTS_MAX {
             if self.dirty {
-                return self.fail(self.drives.quorum.write(), 0);
+                return self.fail(self.drives.quorum.write(), self.drives.up.count());
             }
             let attempts = self.attempt;
             return self.end(Tail::default(), Err(Failure::Contended { attempts }));

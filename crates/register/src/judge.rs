@@ -257,6 +257,19 @@ fn one_view(answers: &[Answer], ballot: Ballot) -> Vec<Answer> {
     answers.iter().map(of).collect()
 }
 
+/// The entries of a register that are [firm](Candidate::is_firm), whatever is above them.
+pub(crate) fn firm_candidates(
+    quorum: Quorum,
+    answers: &[Answer],
+    version: VersionId,
+) -> impl Iterator<Item = Candidate> + use<> {
+    let tallies = collect(answers, version).into_iter();
+    tallies
+        .filter(move |tally| tally.is_settled(quorum.chosen(tally.candidate.entry.data_shards())))
+        .map(|tally| tally.into_candidate(Verdict::Settled))
+        .filter(move |candidate| candidate.is_firm(quorum))
+}
+
 /// A candidate with its holders under each ballot.
 struct CandidateTally {
     candidate: Candidate,

@@ -12,6 +12,7 @@
 //! | [`finish`] | whether an operation took effect, from the drives' memory |
 //! | [`command`] | what machines and their callers say to each other: [`Machine`], [`Step`] |
 //! | [`write`] | [`Blind`], a write without conditions |
+//! | [`overwrite`] | when such a write succeeds because another one overwrote it |
 //! | [`conditional`] | [`Conditional`], a write that depends on what the key holds |
 //! | [`answers`] | [`DecidedAnswers`], what its caller is told |
 //! | [`read`] | [`QuorumRead`], an answer from just enough drives |
@@ -80,6 +81,7 @@ pub mod conditional;
 pub mod decide;
 pub mod finish;
 pub mod judge;
+pub mod overwrite;
 pub mod read;
 pub mod rebuild;
 pub mod recheck;
@@ -100,6 +102,7 @@ pub use decide::{
 };
 pub use finish::{OperationEffect, effect};
 pub use judge::{Answer, Basis, Candidate, Judgement, Verdict, judge, judge_latest, judge_plain};
+pub use overwrite::mark_unconditional;
 pub use read::{QuorumRead, ReadOutcome, Seen, Target};
 pub use recheck::{Recheck, Rechecks};
 pub use resolve::{Reach, Resolve, ResolveOutcome};

@@ -3,6 +3,7 @@
 
 pub mod matrix;
 mod memory;
+mod overwrite;
 mod plain;
 mod rot;
 mod stories;

@@ -13,15 +13,19 @@
 //!                      `- did not take effect -----------------------> Accept again, promised
 //! again: as finish, in another shape if need be
 //!                      `- an earlier shape heads the key -----------> Accept again, promised, in its place
+//! with `last_writer_wins`, after a refusal: Read
+//!                      |- an unconditional write overwrote it -------> Written
+//!                      `- otherwise ---------------------------------> Ballot, as above
 //! ```
 
 use holdfast_types::{Ballot, Entry, EntryKind, OperationId, VersionId};
 
 use crate::{
     adopting::{Adopting, AdoptionProgress, TooFew, shortage},
-    command::{ATTEMPTS_MAX, Drives, Failure, Machine, Reply, Round, Settlement, Step},
+    command::{ATTEMPTS_MAX, Command, Drives, Failure, Machine, Reply, Round, Settlement, Step},
     finish::{OperationEffect, effect},
     judge::{Basis, Candidate, Judgement, Verdict, judge, judge_latest, outranked},
+    overwrite::{OverwriteCheck, mark_unconditional},
     round::{AcceptRound, Tail, ViewRound, prepare, write},
     state::HolderMask,
 };
@@ -48,6 +52,8 @@ pub struct Blind {
     earlier: Vec<OperationId>,
     /// Ballots under which this machine itself asked for acceptance.
     own_ballots: Vec<Ballot>,
+    /// Present when the last writer wins.
+    overwrite: Option<OverwriteCheck>,
     attempt: u32,
     round: Round,
     phase: BlindPhase,
@@ -61,6 +67,12 @@ enum BlindPhase {
     },
     /// Accept of the own entry.
     Writing(AcceptRound),
+    /// Read, to learn whether the write was overwritten. If not, it draws a ballot above `winner`.
+    Reading {
+        round: ViewRound,
+        winner: Ballot,
+        finish: bool,
+    },
     /// Prepare, to learn whether the own entry took effect.
     Asking {
         round: ViewRound,
@@ -84,10 +96,19 @@ impl Blind {
             own: own.intersection(drives.up),
             earlier: Vec::new(),
             own_ballots: Vec::new(),
+            overwrite: None,
             attempt: 0,
             round: Round(0),
             phase: BlindPhase::Ballot { finish: false },
         }
+    }
+
+    /// Makes this a client's unconditional write: it succeeds as soon as another such write has
+    /// overwritten it, and it lets others do the same (see [`crate::overwrite`]). Has no effect on
+    /// a version other than `null`, because such versions do not overwrite each other.
+    #[must_use]
+    pub fn last_writer_wins(self) -> Self {
+        Self { overwrite: (self.version == VersionId::NULL).then(OverwriteCheck::default), ..self }
     }
 
     /// The same write once more, after it ended as [`Failure::Unknown`]: with the drives that are up by
@@ -102,9 +123,15 @@ impl Blind {
         if self.entry.operation != entry.operation {
             earlier.push(self.entry.operation);
         }
-        let (own_ballots, attempt, round) = (self.own_ballots, self.attempt, self.round);
-        let machine = Self::new(drives, self.version, entry, own);
-        Self { earlier, own_ballots, attempt, round, ..machine }
+        Self {
+            earlier,
+            own_ballots: self.own_ballots,
+            overwrite: self.overwrite,
+            // The caller limits the retries. Each one may draw all its ballots.
+            attempt: self.attempt.min(1),
+            round: self.round,
+            ..Self::new(drives, self.version, entry, own)
+        }
     }
 
     fn needed(&self) -> u8 {
@@ -114,7 +141,7 @@ impl Blind {
     fn ask_ballot(&mut self, above: Ballot, finish: bool) -> Step<WriteOutcome> {
         if self.attempt >= ATTEMPTS_MAX {
             let failure = if finish || self.own_ballots.len() > 1 {
-                Failure::Unknown { need: self.needed(), have: 0 }
+                Failure::Unknown { need: self.needed(), have: self.drives.up.count() }
             } else {
                 Failure::Contended { attempts: self.attempt }
             };
@@ -124,6 +151,51 @@ impl Blind {
         self.phase = BlindPhase::Ballot { finish };
         let last = self.own_ballots.last().copied().unwrap_or(Ballot::ZERO);
         Step::Ballot { above: above.max(last), attempt: self.attempt }
+    }
+
+    /// Continues after `winner` outbid this write. A Read comes first where the last writer wins,
+    /// because unlike a Prepare it does not make the other writers fail.
+    fn after_refusal(&mut self, winner: Ballot, finish: bool) -> Step<WriteOutcome> {
+        // One refusal by all drives is usual after a drive restart, and a second Accept is cheaper.
+        if self.overwrite.is_none() || winner == Ballot::ZERO || (!finish && self.attempt == 1) {
+            return self.ask_ballot(winner, finish);
+        }
+        self.round.0 += 1;
+        let round = ViewRound::new(self.drives.quorum, self.drives.up);
+        self.phase = BlindPhase::Reading { round, winner, finish };
+        let commands = self.drives.up.iter().map(|drive| (drive, Command::Read)).collect();
+        Step::Send { round: self.round, commands }
+    }
+
+    fn after_read(
+        &mut self,
+        round: ViewRound,
+        winner: Ballot,
+        finish: bool,
+        grace_over: bool,
+    ) -> Step<WriteOutcome> {
+        if let Some(done) = self.succeed_if_overwritten(&round) {
+            return done;
+        }
+        if round.waiting.is_empty() || grace_over {
+            return self.ask_ballot(winner, finish);
+        }
+        let has_quorum = round.answered().count() >= self.drives.quorum.write();
+        self.phase = BlindPhase::Reading { round, winner, finish };
+        if has_quorum { Step::Grace } else { Step::Wait }
+    }
+
+    /// INV-REG-9. Nothing is settled, because the own entry may never have been chosen.
+    fn succeed_if_overwritten(&mut self, round: &ViewRound) -> Option<Step<WriteOutcome>> {
+        let is_overwritten =
+            self.overwrite.as_mut()?.is_overwritten(self.drives.quorum, &round.answers);
+        is_overwritten.then(|| self.end(Tail::default(), Ok(Written { entry: self.entry.clone() })))
+    }
+
+    fn note_sent(&mut self, ballot: Ballot) {
+        if let Some(overwrite) = &mut self.overwrite {
+            overwrite.note_sent(ballot);
+        }
     }
 
     fn end(&mut self, tail: Tail, outcome: WriteOutcome) -> Step<WriteOutcome> {
@@ -142,6 +214,7 @@ impl Blind {
         self.entry.ballot = ballot;
         self.entry.order = order;
         self.own_ballots.push(ballot);
+        self.note_sent(ballot);
         self.round.0 += 1;
         self.phase = BlindPhase::Writing(AcceptRound::new(self.own));
         let commands = write(self.version, &self.entry, self.own);
@@ -158,6 +231,9 @@ impl Blind {
         let have = round.whole.count();
         let idle = round.waiting.is_empty();
         let traces = self.is_dirty() || !round.accepted.union(round.silent).is_empty();
+        if let Some(overwrite) = &mut self.overwrite {
+            overwrite.note_accepted(self.drives.quorum, self.entry.ballot, round.accepted.count());
+        }
         if have >= need {
             if idle || grace_over {
                 return self.succeed(round, self.entry.clone());
@@ -166,7 +242,13 @@ impl Blind {
             return Step::Grace;
         }
         if !round.refused.is_empty() && traces && round.possible() < need {
-            return self.ask_ballot(round.winner, true);
+            // More acceptances help to recognize an overwrite, and save sending the body again.
+            let may_learn = self.overwrite.is_some() && have < self.drives.quorum.read();
+            if may_learn && !idle && !grace_over {
+                self.phase = BlindPhase::Writing(round);
+                return Step::Grace;
+            }
+            return self.after_refusal(round.winner, true);
         }
         if !idle {
             self.phase = BlindPhase::Writing(round);
@@ -179,7 +261,7 @@ impl Blind {
             _ if round.winner > Ballot::ZERO => {
                 // Every drive asked refused for good: no trace is left of this attempt.
                 self.own_ballots.clear();
-                self.ask_ballot(round.winner, false)
+                self.after_refusal(round.winner, false)
             }
             Some(refusal) => self.end(Tail::of(round), Err(Failure::Refused(refusal))),
             None => self.end(Tail::of(round), Err(Failure::Unavailable { need, have })),
@@ -193,7 +275,10 @@ impl Blind {
 
     fn after_ask(&mut self, round: ViewRound, ballot: Ballot) -> Step<WriteOutcome> {
         if round.winner > Ballot::ZERO {
-            return self.ask_ballot(round.winner, true);
+            return self.after_refusal(round.winner, true);
+        }
+        if let Some(done) = self.succeed_if_overwritten(&round) {
+            return done;
         }
         let quorum = self.drives.quorum;
         let (need, have) = (quorum.read(), round.counting());
@@ -342,6 +427,9 @@ impl Blind {
             self.phase = BlindPhase::Asking { round, ballot };
             return Step::Wait;
         }
+        if mine {
+            self.note_sent(ballot);
+        }
         let (adopting, commands) =
             Adopting::begin(self.drives, head, ballot, mine.then_some(self.own));
         self.round.0 += 1;
@@ -357,7 +445,7 @@ impl Blind {
                 let entry = if mine { adopted.clone() } else { self.entry.clone() };
                 self.end(adopting.chosen(), Ok(Written { entry }))
             }
-            AdoptionProgress::Refused(winner) => self.ask_ballot(winner, true),
+            AdoptionProgress::Refused(winner) => self.after_refusal(winner, true),
             AdoptionProgress::Short(TooFew { need, have }) => {
                 self.end(adopting.given_up(), Err(Failure::Unknown { need, have }))
             }
@@ -375,6 +463,9 @@ impl Blind {
         let parked = BlindPhase::Over(Tail::default());
         match std::mem::replace(&mut self.phase, parked) {
             BlindPhase::Writing(round) => self.after_write(round, grace_over),
+            BlindPhase::Reading { round, winner, finish } => {
+                self.after_read(round, winner, finish, grace_over)
+            }
             BlindPhase::Asking { round, ballot } => self.after_ask(round, ballot),
             BlindPhase::Adopting(adopting) => self.after_adopt(adopting, grace_over),
             phase @ (BlindPhase::Ballot { .. } | BlindPhase::Over(_)) => {
@@ -401,6 +492,7 @@ impl Machine for Blind {
 
     fn on_ballot(&mut self, ballot: Ballot) -> Step<WriteOutcome> {
         let BlindPhase::Ballot { finish } = self.phase else { return Step::Wait };
+        let ballot = if self.overwrite.is_some() { mark_unconditional(ballot) } else { ballot };
         if !finish {
             return self.send_own(ballot, ballot);
         }
@@ -419,7 +511,9 @@ impl Machine for Blind {
             BlindPhase::Writing(accepts) => accepts.note(drive, &reply),
             BlindPhase::Adopting(adopting) => adopting.note(drive, &reply),
             BlindPhase::Over(tail) => tail.note(drive, &reply),
-            BlindPhase::Asking { round: views, .. } => views.note(drive, reply),
+            BlindPhase::Reading { round: views, .. } | BlindPhase::Asking { round: views, .. } => {
+                views.note(drive, reply)
+            }
             BlindPhase::Ballot { .. } => false,
         };
         if noted { self.advance(false) } else { Step::Wait }
@@ -438,7 +532,9 @@ impl Machine for Blind {
             BlindPhase::Writing(round) => !round.waiting.is_empty(),
             BlindPhase::Adopting(adopting) => adopting.is_waiting(),
             BlindPhase::Over(tail) => tail.is_waiting(),
-            BlindPhase::Asking { round, .. } => !round.waiting.is_empty(),
+            BlindPhase::Reading { round, .. } | BlindPhase::Asking { round, .. } => {
+                !round.waiting.is_empty()
+            }
             BlindPhase::Ballot { .. } => false,
         }
     }

@@ -89,7 +89,11 @@ impl World {
         match ask {
             Ask::Put | Ask::Delete | Ask::DeleteVersion(_) => {
                 let (version, entry) = self.draft(id, ask, drives);
-                AnyMachine::Blind(Blind::new(drives, version, entry, drives.up))
+                let machine = Blind::new(drives, version, entry, drives.up);
+                // A quarter of the writers are of a release that lacks the rule.
+                let is_old = self.config.drawn && (id as u64 + self.swarm.salt).is_multiple_of(4);
+                let has_rule = !is_old && Bug::allows_overwrite_rule(self.bug);
+                AnyMachine::Blind(if has_rule { machine.last_writer_wins() } else { machine })
             }
             Ask::Create | Ask::Replace(_) => {
                 let version = self.version_of(id);

@@ -108,11 +108,15 @@ pub enum Bug {
     GoesOnUndecided,
     /// Of two changes of a bucket's settings that began at one epoch, each takes the other's for its own.
     SettingsByEpoch,
+    /// A write succeeds because a conditional write overwrote it.
+    YieldsToConditional,
+    /// A write succeeds because of a write that finished before it began.
+    YieldsToEarlier,
 }
 
 impl Bug {
     /// All of them, with the name on the command line and what it breaks.
-    pub const ALL: [(Self, &'static str, &'static str); 39] = [
+    pub const ALL: [(Self, &'static str, &'static str); 41] = [
         (Self::EarlyAck, "early-ack", "success answered at W - 1 accepts"),
         (Self::ThinAck, "thin-ack", "success answered at A_v - 1 holders"),
         (Self::VolatilePromises, "volatile-promises", "promises are lost in a restart"),
@@ -156,7 +160,15 @@ impl Bug {
         (Self::WriterReorders, "writer-reorders", "a writer that finishes moves its version up"),
         (Self::GoesOnUndecided, "goes-on-undecided", "old decisions hold under new settings"),
         (Self::SettingsByEpoch, "settings-by-epoch", "two changes of settings pass for one"),
+        (Self::YieldsToConditional, "yields-to-conditional", "a conditional write hides a write"),
+        (Self::YieldsToEarlier, "yields-to-earlier", "an earlier write hides a write"),
     ];
+
+    /// Whether the last writer wins (INV-REG-9) in a run with this planted bug. Bugs in other rules
+    /// are searched without it, because it ends many writes before they reach those rules.
+    pub(crate) const fn allows_overwrite_rule(planted: Option<Self>) -> bool {
+        matches!(planted, None | Some(Self::YieldsToConditional | Self::YieldsToEarlier))
+    }
 
     /// The bug of a name.
     pub fn named(name: &str) -> Option<Self> {

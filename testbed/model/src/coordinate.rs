@@ -70,7 +70,11 @@ impl World {
         let wall = self.now_micros.saturating_add_signed(task.skew);
         let time = HybridTime::from_micros(wall).max(above.time.tick());
         task.ahead_of_clock |= time.micros() > wall + AHEAD_OF_CLOCK_MICROS;
-        Ballot { generation: 1, time, writer: WriterId(u128::from(task.id)) }
+        let ballot = Ballot { generation: 1, time, writer: WriterId(u128::from(task.id)) };
+        match self.bug {
+            Some(Bug::YieldsToConditional) => holdfast_register::mark_unconditional(ballot),
+            _ => ballot,
+        }
     }
 
     fn send(&mut self, at: usize, round: Round, commands: Vec<(u8, Command)>) {
@@ -161,6 +165,9 @@ impl World {
     fn distort(&self, at: usize, reply: Reply) -> Reply {
         let Reply::View(mut view) = reply else { return reply };
         let conditional = matches!(self.tasks[at].machine, AnyMachine::Conditional(_));
+        if self.bug == Some(Bug::YieldsToEarlier) && !self.config.versioned {
+            view.highest = Ballot::ZERO;
+        }
         for held in entries_mut(&mut view.registers) {
             if self.bug == Some(Bug::SettledAcrossBallots) {
                 let highest = self.highest_of(held.entry.operation);

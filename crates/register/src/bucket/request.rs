@@ -11,8 +11,9 @@ use holdfast_types::{BucketPhase, BucketStamp};
 
 use super::Registration;
 
-/// Times a request begins again because the bucket or the set changed under it.
-const CHANGES_MAX: u32 = 8;
+/// Times a request begins again because the bucket or the set changed under it. While
+/// settings change without pause, about every second attempt meets a change.
+const CHANGES_MAX: u32 = 64;
 
 /// One request to a bucket.
 #[derive(Clone, Copy, Debug, Default, Hash)]
@@ -69,7 +70,7 @@ mod tests {
         assert_eq!([Creating, Live, Deleting, Deleted].map(serves), [false, true, false, false]);
         assert_eq!(BucketRequest::stamp(None), None);
         let mut request = BucketRequest::default();
-        let begun = (0..9).take_while(|_| request.begins_again()).count();
+        let begun = (0..=CHANGES_MAX).take_while(|_| request.begins_again()).count();
         assert_eq!(begun, CHANGES_MAX as usize);
     }
 

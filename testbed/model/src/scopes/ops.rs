@@ -282,6 +282,10 @@ impl Coordinator {
     pub async fn write(&self, at: At, draft: Draft) -> Result<(), Fail> {
         let drives = self.drives();
         let machine = Blind::new(drives, VersionId::NULL, draft.entry(drives), drives.up);
+        // Upkeep writes only tombstones.
+        let is_clients = draft.is_clients || draft.kind == EntryKind::Put;
+        let has_rule = is_clients && Bug::allows_overwrite_rule(self.shared.borrow().bug);
+        let machine = if has_rule { machine.last_writer_wins() } else { machine };
         let mut talk = self.talk(at, draft.guard, machine);
         talk.asks = draft.is_clients;
         let first = talk.machine.start();
