@@ -90,6 +90,7 @@ pub trait Node: Send + Sync + 'static {
 
     /// Opens a stream of blocks of one shard, as they lie on the drive. Whoever reads them verifies those that are not
     /// [`Blocks::verified`] (INV-BLOCK-1), and tells the drive by [`Verify`](crate::Verify) of what is not right.
+    /// A finished upload can be read before an entry names it.
     ///
     /// # Errors
     /// When the shard is not there or the drive does not serve; later errors come in the stream.
@@ -105,6 +106,12 @@ pub trait ShardUpload: Send {
     /// # Errors
     /// When the node is lost; all its targets are lost with it.
     async fn send(&mut self, target: usize, blocks: Bytes) -> Result<(), DriveError>;
+
+    /// Waits until the node ends the stream early, and returns the reason. A sender that is waiting
+    /// for its client learns of a lost node this way. Safe to cancel.
+    async fn closed(&mut self) -> DriveError {
+        std::future::pending().await
+    }
 
     /// Ends all shards; returns, for each target in order, the handle under which the shard is on
     /// stable media, or why it is not.

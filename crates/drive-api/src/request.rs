@@ -235,6 +235,9 @@ pub struct Pin {
     pub lease: OperationId,
     /// How long from now; 0 gives the lease back.
     pub ttl_micros: u64,
+    /// Also free the finished uploads of these operations that no entry names. Drives of older
+    /// releases ignore this, and free them when they expire.
+    pub discards_uploads: bool,
 }
 
 /// A command to one drive. The large ones are boxed: a command is moved a dozen times on its way.

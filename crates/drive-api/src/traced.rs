@@ -93,6 +93,10 @@ impl ShardUpload for TracedUpload {
         self.upload.send(target, blocks).instrument(self.span.clone()).await
     }
 
+    async fn closed(&mut self) -> DriveError {
+        self.upload.closed().await
+    }
+
     async fn finish(self: Box<Self>) -> Vec<Result<UploadHandle, DriveError>> {
         let Self { upload, span } = *self;
         upload.finish().instrument(span).await

@@ -59,8 +59,9 @@ pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The first pause before an unreachable peer is tried again. It doubles each time up to [`BACK_OFF_MAX`].
 pub(crate) const BACK_OFF_MIN: Duration = Duration::from_millis(100);
 
-/// The longest pause. A peer that comes back is noticed within this time.
-pub(crate) const BACK_OFF_MAX: Duration = Duration::from_secs(1);
+/// The longest pause. A peer that comes back is noticed within this time. A restarted node reports
+/// ready after a second, and its peers must have reconnected and probed its drives by then.
+pub(crate) const BACK_OFF_MAX: Duration = Duration::from_millis(400);
 
 /// A connected peer without traffic gets a probe after this time, so that its absence is noticed without traffic, too.
 pub(crate) const PROBE_INTERVAL: Duration = Duration::from_secs(5);

@@ -27,6 +27,9 @@ impl Decide for Pin {
             core.pins.end(self.lease)
         };
         core.release(free);
+        if self.discards_uploads {
+            core.uploads.discard_operations(&self.operations);
+        }
         Ok(DriveReply::Done)
     }
 }

@@ -130,7 +130,8 @@ impl Decide<ShardReader> for ShardRead {
         let (mut record, batch) = core.table.place(self.operation)?;
         basis.add(batch);
         if record.place.is_none() {
-            record = core.dropped_place(self.operation).cloned().unwrap_or_default();
+            let dropped = core.dropped_place(self.operation).cloned();
+            record = dropped.or_else(|| core.uploads.place_of(self.operation)).unwrap_or_default();
         }
         let is_there = !record.place.is_none() && record.shard == self.shard;
         let reader =

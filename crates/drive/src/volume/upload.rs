@@ -25,7 +25,7 @@ use parking_lot::Mutex;
 use crate::{
     device::{AlignedBuf, BLOCK, BLOCK_U64, BufPool, DiskError, DiskErrorKind, whole_blocks},
     log::commits::CommitWaiters,
-    value::Extent,
+    value::{Extent, Place, PlaceRecord},
     volume::{VolumeSet, extent::ExtentHeader},
 };
 
@@ -171,6 +171,23 @@ impl UploadPort {
         for extent in self.take(handle).into_iter().flat_map(|uploaded| uploaded.extents) {
             self.shared.volumes.free(extent);
         }
+    }
+
+    /// Frees the finished uploads of these operations.
+    pub(crate) fn discard_operations(&self, operations: &[OperationId]) {
+        let mut finished = self.shared.finished.lock();
+        let discarded = finished.extract_if(|_, upload| operations.contains(&upload.operation));
+        for extent in discarded.flat_map(|(_, upload)| upload.extents) {
+            self.shared.volumes.free(extent);
+        }
+    }
+
+    /// Where the finished upload of an operation is stored, for a writer that reads it back.
+    pub(crate) fn place_of(&self, operation: OperationId) -> Option<PlaceRecord> {
+        let finished = self.shared.finished.lock();
+        let upload = finished.values().find(|upload| upload.operation == operation)?;
+        let place = Place::Extents { len: upload.len, extents: upload.extents.clone() };
+        Some(PlaceRecord { shard: upload.shard, place, ..PlaceRecord::default() })
     }
 
     /// Looks a finished upload up.

@@ -232,7 +232,12 @@ fn dropped_bytes_are_used_again_but_not_under_a_reader() {
 
     let (geometry, shard) = shard_of(19, &body);
     let lease = OperationId(99);
-    let pin = |ttl_micros| Pin { operations: vec![OperationId(19)], lease, ttl_micros };
+    let pin = |ttl_micros| Pin {
+        operations: vec![OperationId(19)],
+        lease,
+        ttl_micros,
+        discards_uploads: false,
+    };
     rig.call(DriveRequest::Pin(pin(1_000_000))).unwrap();
     rig.put("k", 20, b"new").unwrap();
     rig.settle("k", 20).unwrap();
@@ -240,6 +245,21 @@ fn dropped_bytes_are_used_again_but_not_under_a_reader() {
     assert_eq!(rig.read_shard(19, geometry), Ok(shard), "pinned bytes stay readable");
     rig.call(DriveRequest::Pin(pin(0))).unwrap();
     assert!(rig.read_shard(19, geometry).is_err());
+}
+
+/// A writer that lost a node reads its finished upload back, and then frees it.
+#[test]
+fn a_finished_upload_is_readable_until_it_is_discarded() {
+    let mut rig = Rig::new(Arc::new(SimDisk::new(1 << 30)));
+    let (geometry, shard) = shard_of(1, &vec![7; 700_000]);
+    let source = rig.upload("k", 1, &shard, geometry);
+    assert_eq!(rig.read_shard(1, geometry), Ok(shard));
+    let operations = vec![OperationId(1)];
+    let discard = Pin { operations, lease: OperationId(1), ttl_micros: 0, discards_uploads: true };
+    rig.call(DriveRequest::Pin(discard)).unwrap();
+    assert!(rig.read_shard(1, geometry).is_err());
+    let accept = accept("k", entry(1, geometry), source);
+    assert!(rig.call(DriveRequest::Accept(Box::new(accept))).is_err());
 }
 
 /// Goal: promises outlive restarts by the ceiling. Method: promise, restart, try lower ballots.

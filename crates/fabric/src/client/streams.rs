@@ -111,6 +111,11 @@ impl ShardUpload for RemoteUpload {
         Ok(())
     }
 
+    async fn closed(&mut self) -> DriveError {
+        self.queue.closed().await;
+        self.why_closed().await
+    }
+
     async fn finish(mut self: Box<Self>) -> Vec<Result<UploadHandle, DriveError>> {
         let last = message_frame(&v1::UploadMessage { finish: true, ..Default::default() });
         if let Err(error) = self.push(OutgoingFrame::Message(last, Bytes::new())).await {
@@ -130,12 +135,15 @@ impl RemoteUpload {
         let error = match sent {
             Ok(Ok(())) => return Ok(()),
             Err(_) => self.late(),
-            Ok(Err(_)) => self.results().await.err().unwrap_or_else(|| {
-                broken_stream(&self.url, DriveId::NIL, "the node closed it early")
-            }),
+            Ok(Err(_)) => self.why_closed().await,
         };
         self.ended = Some(error.clone());
         Err(error)
+    }
+
+    async fn why_closed(&mut self) -> DriveError {
+        let error = self.results().await.err();
+        error.unwrap_or_else(|| broken_stream(&self.url, DriveId::NIL, "the node closed it early"))
     }
 
     /// Waits for the node's answer. No byte moves while the drives sync, so that the progress deadline covers the whole

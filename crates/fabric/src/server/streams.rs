@@ -40,8 +40,14 @@ where
     let count = targets.len();
     let upload = host.node()?.upload(targets).await.map_err(|error| status_of(&error))?;
     let (queue, outgoing) = mpsc::channel(MESSAGES_IN_FLIGHT);
+    let mut draining = host.draining();
     let taking = async move {
-        let reply = take(upload, count, messages).await;
+        // A draining node takes no Accept, so the sender has to continue without it in any case.
+        let drained = async { draining.wait_for(|draining| *draining).await.is_ok() };
+        let reply = tokio::select! {
+            reply = take(upload, count, messages) => reply,
+            true = drained => Err(refusal(ErrorClass::Unavailable, "the node is shutting down")),
+        };
         drop(permit);
         let status = match reply {
             Ok(reply) => {

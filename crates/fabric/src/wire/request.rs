@@ -169,6 +169,7 @@ fn request<'a>(command: &'a DriveRequest, to: &mut Tables<'a>) -> v1::drive_requ
             operations: pin.operations.iter().map(|id| value::id(id.to_bytes())).collect(),
             lease: value::id(pin.lease.to_bytes()),
             ttl_micros: pin.ttl_micros,
+            discards_uploads: pin.discards_uploads,
         }),
         DriveRequest::Facts => Kind::Facts(true),
         DriveRequest::Verify(verify) => Kind::Verify(v1::Verify {
@@ -402,5 +403,6 @@ fn read_pin(message: &v1::Pin) -> Result<Pin, WireError> {
         operations: message.operations.iter().map(|id| operation(id)).collect::<Result<_, _>>()?,
         lease: operation(&message.lease)?,
         ttl_micros: message.ttl_micros,
+        discards_uploads: message.discards_uploads,
     })
 }

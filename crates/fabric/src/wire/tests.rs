@@ -99,6 +99,7 @@ fn requests() -> Vec<DriveRequest> {
             operations: vec![operation, OperationId(1)],
             lease: OperationId(2),
             ttl_micros: 0,
+            discards_uploads: true,
         }),
         DriveRequest::Facts,
         DriveRequest::Verify(Verify {
