@@ -4,14 +4,18 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_drive_api::UploadHandle;
-use holdfast_types::Geometry;
+use holdfast_register::HolderMask;
+use holdfast_types::{Geometry, OperationId};
 
 use crate::api::BodyDigest;
 
-use super::admission::{Admission, Permit};
+use super::{
+    admission::{Admission, Permit},
+    lease::UploadLease,
+};
 
-/// Bodies up to this size are kept until they are written, so that they can be sent once more when other writes of the key overtake
-/// them, or drives vanish. Usual clients send larger ones in parts of this size.
+/// Bodies up to this size stay in memory until they are written, in case they have to be uploaded
+/// again. Larger ones are read back from the drives. Usual clients send parts of this size.
 const KEPT_BYTES_MAX: u64 = 8 << 20;
 
 /// Where the bytes of an entry to be are.
@@ -29,12 +33,32 @@ pub(crate) enum Data {
 /// Shards that wait on their drives to be named by an entry.
 #[derive(Clone, Debug)]
 pub(crate) struct UploadedShards {
+    /// The operation id that the entry must have. It changes whenever the upload restarts.
+    pub(crate) operation: OperationId,
     /// The shape; its size is what came.
     pub(crate) geometry: Geometry,
     /// By shard index: the handle, `None` where the shard could not be stored.
     pub(crate) handles: Vec<Option<UploadHandle>>,
     /// The body, if it was kept.
     pub(crate) body: Option<Arc<KeptBody>>,
+    pub(crate) lease: Arc<UploadLease>,
+}
+
+impl UploadedShards {
+    /// The shards that were stored.
+    pub(crate) fn holders(&self) -> HolderMask {
+        let stored = self.handles.iter().enumerate().filter(|(_, handle)| handle.is_some());
+        stored.fold(HolderMask::default(), |mask, (shard, _)| mask.with(shard as u8))
+    }
+
+    /// Makes sure that the body can be uploaded again: from `kept`, or else from pinned shards.
+    pub(super) fn keeping(self, kept: Option<Arc<KeptBody>>) -> Self {
+        match &kept {
+            Some(kept) => assert_eq!(kept.size(), self.geometry.size, "a body is kept whole"),
+            None => self.lease.pin(),
+        }
+        Self { body: kept, ..self }
+    }
 }
 
 /// A body that is on its drives, and still here: in pieces, with the room that they take.
@@ -60,7 +84,7 @@ impl KeptBody {
 /// A body that came in whole.
 #[derive(Clone, Debug)]
 pub(crate) struct Received {
-    /// Its bytes, for an entry of the same operation, key and set.
+    /// Its bytes, for an entry of the same key and set.
     pub(crate) data: Data,
     /// Bytes that came.
     pub(crate) size: u64,

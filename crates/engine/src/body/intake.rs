@@ -83,6 +83,11 @@ impl<'a> Intake<'a> {
         }
     }
 
+    /// All that came so far, if it is kept.
+    pub(super) const fn kept(&self) -> Option<&KeptBody> {
+        self.kept.as_ref()
+    }
+
     /// All that came, if it was kept.
     pub(super) fn take_kept(&mut self) -> Option<KeptBody> {
         self.kept.take()

@@ -7,6 +7,8 @@
 //!      drives --answers to the look--> inline (decoded) --> client
 //! ```
 //!
+//! `reupload` restarts an upload that lost a node, with the bytes from its `source`. `lease` frees
+//! uploads that no entry names.
 //! `restore` makes lost shards anew from the others. `admission` bounds the memory of all of it.
 
 pub(crate) mod admission;
@@ -15,16 +17,19 @@ pub(crate) mod data;
 mod incoming;
 pub(crate) mod inline;
 mod intake;
+mod lease;
 mod read_ahead;
 mod receive;
 pub(crate) mod restore;
+mod reupload;
+mod source;
 pub(crate) mod stored;
 mod stripes;
-pub(crate) mod upload;
+mod upload;
 
 use std::sync::Arc;
 
-use holdfast_types::{Geometry, limits};
+use holdfast_types::{Geometry, Keyspace, RegisterKey, limits};
 
 use crate::drives::SetDrives;
 
@@ -37,6 +42,17 @@ pub(crate) struct Bodies {
     pub(crate) admission: Arc<Admission>,
     /// For whose sake lost shards are made anew.
     pub(crate) purpose: RestorePurpose,
+}
+
+/// The number of data shards of a cluster document. Every drive stores a whole copy, so any read
+/// quorum can return the document, even if it includes only one of the drives that accepted it.
+pub(crate) const DOCUMENT_WIDTH: u8 = 1;
+
+impl Bodies {
+    /// The number of data shards for a new body of `size` bytes, with the drives that are up now.
+    pub(crate) fn width(&self, key: &RegisterKey, size: u64) -> u8 {
+        if key.space == Keyspace::Document { DOCUMENT_WIDTH } else { self.drives.width(size) }
+    }
 }
 
 /// Whether shards of this shape ride inside Accept, and lie in the drives' logs.

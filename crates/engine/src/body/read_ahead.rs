@@ -137,6 +137,7 @@ impl BodyReader {
             operations: all.iter().map(|piece| piece.operation).collect(),
             lease: self.lease,
             ttl_micros: lease.as_micros() as u64,
+            discards_uploads: false,
         };
         let slots = self.register.route.slots.iter().copied();
         let up = slots.filter(|slot| !self.drives().health.is_down(*slot));

@@ -10,10 +10,11 @@ use crate::{api::BoxBody, error::StoreError};
 use super::{
     Bodies,
     admission::Length,
-    data::{Data, Received, UploadedShards},
+    data::{Data, Received},
     inline_max,
     intake::{BodyRoom, Intake},
-    upload::BodyUpload,
+    reupload::UploadPlan,
+    source::{UploadSource, stream_of},
 };
 
 /// Stripes of one request in memory at most: one coming in, one being encoded, one on its way, and
@@ -24,8 +25,8 @@ const STRIPES_IN_MEMORY: usize = 4;
 const HASHED_BYTES: usize = 2 << 20;
 
 impl Bodies {
-    /// Takes a body in. Short ones come back whole; longer ones lie fsynced on the drives under
-    /// `operation` until an entry names them, or are dropped there when none does.
+    /// Takes a body in. A short one is returned whole. A longer one is stored durably on the drives
+    /// until an entry names it: under `operation`, or under a new id if the upload had to restart.
     ///
     /// # Errors
     /// What the body's stream answers; [`StoreError::EntityTooLarge`]; [`StoreError::BelowQuorum`]
@@ -43,11 +44,15 @@ impl Bodies {
         if length.is_some_and(|length| length > limits::PART_BYTES_MAX) {
             return Err(StoreError::EntityTooLarge);
         }
-        let inline_width = self.drives.quorum.data_shards(self.drives.health.down_count());
+        let inline_width = self.width(key, u64::MAX);
         let inline_max = inline_max(inline_width);
         let room = match length.and_then(|length| usize::try_from(length).ok()) {
             Some(length) if length <= inline_max => BodyRoom::of_short(length),
-            _ => BodyRoom::of_long(&self.streamed(length, inline_width)),
+            _ => BodyRoom::of_long(&Geometry::new(
+                inline_width,
+                self.drives.n(),
+                length.unwrap_or(0),
+            )),
         };
         // Before the first byte is taken: a request that waits for room holds none.
         let mut intake = Intake::open(self, &mut body, room, length).await?;
@@ -60,29 +65,14 @@ impl Bodies {
                 return Ok(Received { data: Data::Inline(bytes), size, digest, permit });
             }
         };
-        let geometry = self.streamed(length, inline_width);
         let route = self.drives.route(key)?;
-        let mut upload = BodyUpload::open(self, scope, &route, operation, geometry).await?;
-        let incoming = upload.incoming(pieces, Some(intake));
-        let (size, intake) = upload.send_body(incoming).await?;
-        let mut intake = intake.expect("it was given");
-        let kept = intake.take_kept().map(Arc::new);
-        assert!(
-            kept.as_ref().is_none_or(|kept| kept.size() == size),
-            "all of a body is kept or nothing"
-        );
+        let plan = UploadPlan { scope, route: &route, operation, length, width_max: inline_width };
+        let source = UploadSource::new(stream_of(pieces), Some(&mut intake));
+        let uploaded = Box::pin(self.upload(plan, source)).await?;
+        let uploaded = uploaded.keeping(intake.take_kept().map(Arc::new));
         let permit = intake.into_room().await;
-        let digest = body.digest();
-        let uploaded = UploadedShards { body: kept, ..upload.finish(size).await? };
-        debug_assert_eq!(uploaded.geometry.size, size, "what came is what is stored");
-        Ok(Received { data: Data::Uploaded(uploaded), size, digest, permit })
-    }
-
-    /// The shape of a body that is streamed. Readers tell by its shape whether a body rides inline. Drives that came back while
-    /// it came in would make one that is streamed as wide as one that does: no wider than the bound was for.
-    fn streamed(&self, length: Option<u64>, inline_width: u8) -> Geometry {
-        let width = self.drives.width(length.unwrap_or(u64::MAX)).min(inline_width);
-        Geometry::new(width, self.drives.n(), length.unwrap_or(0))
+        let size = uploaded.geometry.size;
+        Ok(Received { data: Data::Uploaded(uploaded), size, digest: body.digest(), permit })
     }
 }
 

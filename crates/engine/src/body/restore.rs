@@ -1,6 +1,6 @@
 //! Making lost shards of a body anew from k others: to finish somebody's write, and to bring drives what they lack.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::{Bytes, BytesMut};
 use futures::future::join_all;
@@ -81,8 +81,8 @@ impl Bodies {
 
 /// k shards that can be read. A rotten block costs a shard that block alone: it comes behind all other
 /// spares from the next stripe on, for shards that are rotten in different stripes restore each other.
-struct RestoreSources<'a> {
-    body: &'a StoredBody,
+pub(super) struct RestoreSources {
+    body: Arc<StoredBody>,
     open: Vec<(u8, BlockStream)>,
     /// The next is the last.
     spares: Vec<u8>,
@@ -90,8 +90,8 @@ struct RestoreSources<'a> {
     resting: Vec<u8>,
 }
 
-impl<'a> RestoreSources<'a> {
-    async fn open(body: &'a StoredBody, wanted: &[u8]) -> Result<Self, StoreError> {
+impl RestoreSources {
+    pub(super) async fn open(body: &StoredBody, wanted: &[u8]) -> Result<Self, StoreError> {
         let drives = body.drives();
         // What is left of the wanted ones comes last (INV-ROT-1).
         let others = (0..drives.n()).filter(|shard| !wanted.contains(shard));
@@ -99,6 +99,7 @@ impl<'a> RestoreSources<'a> {
         let up = |shard: &u8| !drives.health.is_down(body.slot_of(*shard));
         let spares: Vec<u8> = spares.filter(up).collect();
         let spares = spares.into_iter().rev().collect();
+        let body = Arc::new(body.clone());
         let mut sources = Self { body, open: Vec::new(), spares, resting: Vec::new() };
         sources.fill(0).await?;
         Ok(sources)
@@ -106,7 +107,7 @@ impl<'a> RestoreSources<'a> {
 
     /// Opens spares from block `stripe` on until there are k sources.
     async fn fill(&mut self, stripe: u64) -> Result<(), StoreError> {
-        let body = self.body;
+        let body = &*self.body.clone();
         let k = usize::from(body.geometry.data_shards);
         let last = body.geometry.stripe_count() - 1;
         let mut failures = Vec::new();
@@ -128,8 +129,8 @@ impl<'a> RestoreSources<'a> {
     }
 
     /// k payloads of the next stripe.
-    async fn next(&mut self, stripe: u64) -> Result<Vec<Option<Bytes>>, StoreError> {
-        let body = self.body;
+    pub(super) async fn next(&mut self, stripe: u64) -> Result<Vec<Option<Bytes>>, StoreError> {
+        let body = &*self.body.clone();
         let mut payloads = vec![None; usize::from(body.drives().n())];
         self.spares.splice(..0, self.resting.drain(..));
         loop {

@@ -7,10 +7,15 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
-use futures::{StreamExt, future::join_all, stream::FuturesUnordered};
+use futures::{
+    StreamExt,
+    future::{join_all, select_all},
+    stream::FuturesUnordered,
+};
 use holdfast_drive_api::{DriveError, UploadHandle, UploadTarget, node::ShardUpload};
 use holdfast_erasure::Salt;
 use holdfast_types::{BucketStamp, ErrorClass, Geometry, OperationId, ShardIndex};
+use tokio::sync::Notify;
 
 use crate::{
     drives::{SetDrives, describe, health::Wait, placement::Route, reasons::Reasons},
@@ -19,10 +24,7 @@ use crate::{
 };
 
 use super::{
-    Bodies,
-    data::{KeptBody, UploadedShards},
-    incoming::IncomingBody,
-    intake::Intake,
+    Bodies, data::UploadedShards, incoming::IncomingBody, lease::UploadLease, source::UploadSource,
 };
 
 /// The stream to one node, with the shards it carries.
@@ -31,30 +33,47 @@ struct NodeStream {
     stream: Option<Box<dyn ShardUpload>>,
 }
 
+impl NodeStream {
+    /// Waits until the node ends the stream early. Returns the lost shards and the reason.
+    async fn closed(&mut self) -> (Vec<u8>, DriveError) {
+        let error = match &mut self.stream {
+            Some(stream) => stream.closed().await,
+            None => std::future::pending().await,
+        };
+        self.stream = None;
+        (self.shards.clone(), error)
+    }
+}
+
 /// Shards of one body on their way to their drives.
-pub(crate) struct BodyUpload {
+pub(super) struct BodyUpload {
     bodies: Bodies,
     route: Route,
+    operation: OperationId,
     geometry: Geometry,
     salts: Arc<[Salt]>,
     lanes: Vec<NodeStream>,
     failures: Vec<(usize, String)>,
+    /// The number of drives that were up when the upload began.
+    opened: u8,
+    /// The slots whose drives did not reply in time.
+    silent: Vec<usize>,
+    /// Whether the upload waited long for a node and then lost it.
+    has_stalled: bool,
     reasons: Reasons,
 }
 
 impl BodyUpload {
     /// Opens one stream a node for the shards whose drives are up.
-    pub(crate) async fn open(
+    pub(super) async fn open(
         bodies: &Bodies,
         scope: BucketStamp,
         route: &Route,
         operation: OperationId,
         geometry: Geometry,
-    ) -> Result<Self, StoreError> {
+    ) -> Self {
         let drives = &bodies.drives;
         assert_eq!(geometry.total_shards, drives.n(), "every drive of the set has a shard");
-        // The first bytes may have been long in coming.
-        drives.writable().await?;
         let mut by_node: BTreeMap<u16, Vec<u8>> = BTreeMap::new();
         for shard in drives.up(route) {
             let slot = route.slot_of(shard);
@@ -80,67 +99,108 @@ impl BodyUpload {
         let mut upload = Self {
             bodies: bodies.clone(),
             route: route.clone(),
+            operation,
             geometry,
             salts: drives.salts(route, operation).into(),
             lanes: Vec::new(),
             failures: Vec::new(),
+            opened: 0,
+            silent: Vec::new(),
+            has_stalled: false,
             reasons: Reasons::default(),
         };
+        let began = drives.clock.monotonic_micros();
         for (shards, opened) in join_all(opens).await {
             let stream = opened.map_err(|error| upload.lost(&shards, &error)).ok();
+            upload.opened += shards.len() as u8;
             upload.lanes.push(NodeStream { shards, stream });
         }
-        upload.check_enough()?;
-        Ok(upload)
+        upload.note_stall(began, 0);
+        upload
     }
 
-    /// Streams a body; answers its size, and gives back where it came from.
-    pub(super) async fn send_body<'a>(
+    /// Streams bytes from `source` until it ends or the upload [must restart](Self::must_restart).
+    /// Returns the number of bytes taken. All of them were sent to the nodes that are left.
+    pub(super) async fn send_body(
         &mut self,
-        mut body: IncomingBody<'a>,
-    ) -> Result<(u64, Option<Intake<'a>>), StoreError> {
-        let mut next = body.next_blocks().await?;
-        while let Some(blocks) = next {
-            let (drives, route) = (self.drives().clone(), self.route.clone());
-            let sending = send(&drives, &route, self.needed(), &mut self.lanes, &blocks);
-            // Only what the drives took longer than the client is a wait for them.
-            let coming = async {
-                let coming = body.next_blocks().await;
-                (coming, drives.clock.monotonic_micros())
-            };
-            let (lost, (coming, came_at)) = tokio::join!(sending, coming);
-            let waited = drives.clock.monotonic_micros().saturating_sub(came_at);
-            waits::waited(waited, || self.late_drives(lost.iter().flat_map(|(shards, _)| shards)));
-            for (shards, error) in lost {
-                self.lost(&shards, &error);
-            }
-            self.check_enough()?;
-            next = coming?;
+        source: &mut UploadSource<'_, '_>,
+    ) -> Result<u64, StoreError> {
+        if self.must_restart() {
+            return Ok(0);
         }
-        Ok(body.into_source())
+        let mut body = IncomingBody::new(self.geometry, self.salts.clone());
+        let clock = self.drives().clock.clone();
+        let stop = Notify::new();
+        let mut blocks: Option<Vec<Bytes>> = None;
+        loop {
+            let has_come = Notify::new();
+            let sending = async {
+                let lost = self.send_stripe(blocks.as_deref()).await;
+                let sent_at = clock.monotonic_micros();
+                tokio::select! {
+                    biased;
+                    () = self.until_restart() => stop.notify_one(),
+                    () = has_come.notified() => {}
+                }
+                (lost, sent_at)
+            };
+            let coming = async {
+                let coming = body.next_blocks(source, &stop).await;
+                has_come.notify_one();
+                (coming, clock.monotonic_micros())
+            };
+            let ((lost, sent_at), (coming, came_at)) = tokio::join!(sending, coming);
+            // Only what the drives took longer than the client is a wait for them.
+            waits::waited(sent_at.saturating_sub(came_at), || self.late_drives(lost.iter()));
+            blocks = coming?;
+            if blocks.is_none() {
+                return Ok(body.size());
+            }
+        }
     }
 
-    /// A body in this upload's shape: `head`, and what still comes in.
-    pub(super) fn incoming<'a>(
-        &self,
-        head: Vec<Bytes>,
-        rest: Option<Intake<'a>>,
-    ) -> IncomingBody<'a> {
-        IncomingBody::new(self.geometry, self.salts.clone(), head, rest)
+    /// Sends a stripe, if there is one. Returns the shards that were lost.
+    async fn send_stripe(&mut self, blocks: Option<&[Bytes]>) -> Vec<u8> {
+        let Some(blocks) = blocks else { return Vec::new() };
+        let need = self.needed();
+        let began = self.drives().clock.monotonic_micros();
+        let failures_before = self.failures.len();
+        let lost = send(&self.bodies.drives, &self.route, need, &mut self.lanes, blocks).await;
+        for (shards, error) in &lost {
+            self.lost(shards, error);
+        }
+        self.note_stall(began, failures_before);
+        lost.into_iter().flat_map(|(shards, _)| shards).collect()
     }
 
-    /// Streams a body that is in memory.
-    pub(crate) async fn send_whole(mut self, body: &Bytes) -> Result<UploadedShards, StoreError> {
-        let incoming = self.incoming(vec![body.clone()], None);
-        let (size, _) = self.send_body(incoming).await?;
-        let kept = KeptBody::begin(&self.bodies.admission, size);
-        let kept = kept.map(|kept| Arc::new(KeptBody { pieces: vec![body.clone()], ..kept }));
-        Ok(UploadedShards { body: kept, ..self.finish(size).await? })
+    /// Watches the streams, and returns when the upload must restart. A client may pause for longer
+    /// than it takes to restart two nodes, so the next stripe could be too late.
+    async fn until_restart(&mut self) {
+        while !self.must_restart() {
+            let watches = self.lanes.iter_mut().map(|lane| Box::pin(lane.closed()));
+            let (shards, error) = select_all(watches).await.0;
+            self.lost(&shards, &error);
+        }
     }
 
-    /// Ends all streams and gathers the handles.
-    pub(super) async fn finish(mut self, size: u64) -> Result<UploadedShards, StoreError> {
+    /// Whether the upload cannot be acknowledged any more, or has lost a node and could not be read
+    /// back after the loss of another one.
+    fn must_restart(&self) -> bool {
+        let open = self.lanes.iter().filter(|lane| lane.stream.is_some());
+        let sizes = open.map(|lane| lane.shards.len() as u8);
+        let have: u8 = sizes.clone().sum();
+        let after_next_loss = have - sizes.max().unwrap_or(0);
+        have < self.needed()
+            || (self.has_lost_drives() && after_next_loss < self.geometry.data_shards)
+    }
+
+    /// Ends all streams and gathers the handles. There may be too few of them.
+    pub(super) async fn finish(&mut self, size: u64) -> UploadedShards {
         self.geometry.size = size;
+        if size == 0 {
+            self.lanes.clear();
+        }
+        let lease = Arc::new(UploadLease::new(self.drives().clone(), self.operation));
         let mut handles: Vec<Option<UploadHandle>> = vec![None; usize::from(self.drives().n())];
         let lanes = std::mem::take(&mut self.lanes);
         let (drives, route) = (self.drives().clone(), self.route.clone());
@@ -156,6 +216,7 @@ impl BodyUpload {
             })
         });
         let (need, began) = (self.needed(), drives.clock.monotonic_micros());
+        let failures_before = self.failures.len();
         let ended = unless_stuck(&drives, need, ends.collect()).await;
         let last = ended.last().map(|(shards, _)| shards.clone()).unwrap_or_default();
         for (shards, results) in ended {
@@ -171,12 +232,37 @@ impl BodyUpload {
         let waited = drives.clock.monotonic_micros().saturating_sub(began);
         waits::waited(waited, || self.late_drives(unheard.iter().flatten().chain(&last)));
         unheard.iter().for_each(|shards| self.lost(shards, &late(&drives, &route)));
-        let have = handles.iter().flatten().count() as u8;
-        if have < need {
-            return Err(self.short(need, have));
+        self.note_stall(began, failures_before);
+        UploadedShards {
+            operation: self.operation,
+            geometry: self.geometry,
+            handles,
+            body: None,
+            lease,
         }
-        assert!(self.geometry.has_data(), "a body that is streamed has bytes");
-        Ok(UploadedShards { geometry: self.geometry, handles, body: None })
+    }
+
+    /// Whether drives became unreachable, so that an upload to the others may succeed.
+    pub(super) const fn has_lost_drives(&self) -> bool {
+        self.reasons.absent && !self.reasons.full
+    }
+
+    /// Whether a drive was lost only after a long wait.
+    pub(super) const fn has_stalled(&self) -> bool {
+        self.has_stalled
+    }
+
+    fn note_stall(&mut self, began_micros: u64, failures_before: usize) {
+        let waited = self.drives().clock.monotonic_micros().saturating_sub(began_micros);
+        let is_long = u128::from(waited) >= self.drives().deadline(Wait::Stuck).as_micros();
+        self.has_stalled |= is_long && self.failures.len() > failures_before;
+    }
+
+    /// Marks the drives that did not reply in time as down, so that a restart leaves them out.
+    pub(super) fn avoid_silent_drives(&self) {
+        if !self.silent.is_empty() {
+            self.drives().take_for_stuck(self.silent.iter().copied(), "an upload to it stalled");
+        }
     }
 
     fn drives(&self) -> &Arc<SetDrives> {
@@ -192,25 +278,20 @@ impl BodyUpload {
             let slot = self.route.slot_of(*shard);
             self.drives().learn(slot, &Err(error.clone()));
             self.reasons.note(error);
+            self.silent.extend((error.class() == ErrorClass::TimedOut).then_some(slot));
             self.failures.push((slot, describe(error)));
         }
     }
 
     /// Drives without which the version cannot be acknowledged.
-    fn needed(&self) -> u8 {
+    pub(super) fn needed(&self) -> u8 {
         self.drives().quorum.acknowledged(self.geometry.data_shards)
     }
 
-    /// Fails as soon as too few drives are left for the version to be acknowledged.
-    fn check_enough(&self) -> Result<(), StoreError> {
-        let left = self.lanes.iter().filter(|lane| lane.stream.is_some());
-        let have = left.map(|lane| lane.shards.len()).sum::<usize>() as u8;
-        let need = self.needed();
-        if have >= need { Ok(()) } else { Err(self.short(need, have)) }
-    }
-
     /// Too few drives took the body: because some are full, have too much to do, or are away.
-    fn short(&self, need: u8, have: u8) -> StoreError {
+    pub(super) fn shortage(&self) -> StoreError {
+        let need = self.needed();
+        let have = self.opened.saturating_sub(self.failures.len() as u8);
         let drives = self.drives();
         match self.reasons.crowd() {
             _ if self.reasons.full => drives.full(need, have, &self.failures),

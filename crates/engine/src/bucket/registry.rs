@@ -129,11 +129,17 @@ impl Buckets {
     }
 
     /// The settings of a bucket. Whoever changed them may have died before all drives were told: then they are now.
+    ///
+    /// A read quorum of each set is enough if no more drives reply. No write can use older settings
+    /// then, and the settings stay readable as long as small objects do.
     pub(crate) async fn settings_in_force(&self, name: &str) -> Result<BucketSettings, StoreError> {
         let record = self.checked(name).await?;
         let settings = record.settings();
         if settings.id != OperationId::NIL && record.phase() == BucketPhase::Live {
-            self.install_stamp(record.stamp()).await?;
+            let sets = self.sets.all().iter();
+            let installs =
+                sets.map(|set| install(&set.drives, record.stamp(), set.quorum().read()));
+            futures::future::try_join_all(installs).await?;
         }
         Ok(settings)
     }
@@ -194,22 +200,22 @@ impl Buckets {
     /// Installs a stamp on at least W drives of every set, durably.
     pub(crate) async fn install_stamp(&self, stamp: BucketStamp) -> Result<(), StoreError> {
         assert!(stamp.id != BucketStamp::REGISTRY.id, "the registry's own stamp never changes");
-        let installs = self.sets.all().iter().map(|set| install(&set.drives, stamp));
+        let installs =
+            self.sets.all().iter().map(|set| install(&set.drives, stamp, set.quorum().write()));
         futures::future::try_join_all(installs).await.map(|_| ())
     }
 }
 
-/// Installs a stamp on at least W drives of a set.
-async fn install(drives: &Arc<SetDrives>, stamp: BucketStamp) -> Result<(), StoreError> {
+/// Installs a stamp on W drives of a set. Fails when fewer than `need` have it.
+async fn install(drives: &Arc<SetDrives>, stamp: BucketStamp, need: u8) -> Result<(), StoreError> {
     let request = DriveRequest::InstallBucket(drives.scope(stamp));
     let requests = (0..usize::from(drives.n())).map(|slot| (slot, request.clone())).collect();
     let mut calls = Calls::default();
     drives.send_slots(requests, &mut calls);
-    let need = drives.quorum.write();
     let mut have = 0;
     let mut missing = Vec::new();
     // A drive that is later than the others learns the stamp from the first request that brings it.
-    while let Some((_, results)) = match have >= need {
+    while let Some((_, results)) = match have >= drives.quorum.write() {
         true => calls.next_within(drives.knobs.ack_grace).await,
         false => calls.next().await,
     } {

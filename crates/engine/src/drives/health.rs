@@ -28,9 +28,12 @@ use std::{
 use holdfast_drive_api::{DriveError, DriveRequest, DriveResult};
 use holdfast_types::ErrorClass;
 use parking_lot::Mutex;
-use tokio::sync::{Notify, futures::Notified};
+use tokio::{
+    sync::{Notify, futures::Notified},
+    time::Instant,
+};
 
-use crate::knobs::Knobs;
+use crate::{knobs::Knobs, task};
 
 use super::latency::Latencies;
 
@@ -72,6 +75,8 @@ struct SlotHealth {
     stuck: AtomicBool,
     /// Down for it, or its node, said that it does not serve, or nobody is there.
     away: AtomicBool,
+    /// When it last went away.
+    away_since: Mutex<Option<Instant>>,
     missed: AtomicU32,
     /// Its node says that it is slow against its siblings.
     slow: AtomicBool,
@@ -182,9 +187,20 @@ impl SetHealth {
         was_up
     }
 
+    /// If some drives went away well before others, they may have been restarted since. Returns the
+    /// time by which a probe will have found them.
+    pub(crate) fn away_confirmed_at(&self) -> Option<Instant> {
+        let away = self.slots.iter().filter(|slot| slot.away.load(Relaxed));
+        let since: Vec<Instant> = away.filter_map(|slot| *slot.away_since.lock()).collect();
+        let first = *since.iter().min()?;
+        let last = *since.iter().max()?;
+        (last - first >= self.knobs.probe_every).then(|| last + 2 * self.knobs.probe_every)
+    }
+
     /// Takes note that a drive which is down is away.
     pub(crate) fn note_away(&self, slot: usize) {
         if !self.slots[slot].away.swap(true, Relaxed) {
+            *self.slots[slot].away_since.lock() = Some(task::after(Duration::ZERO));
             self.tell_changed();
         }
     }
@@ -273,8 +289,9 @@ mod tests {
     use holdfast_types::DriveId;
 
     /// Goal: the table of the module's drawing. Method: feed answers of each kind.
-    #[test]
-    fn a_drive_goes_down_by_refusal_to_serve_or_repeated_silence_and_comes_back_by_an_answer() {
+    #[tokio::test]
+    async fn a_drive_goes_down_by_refusal_to_serve_or_repeated_silence_and_comes_back_by_an_answer()
+    {
         let failed = |class| Err(DriveError::failed(DriveId(1), class, "test"));
         let health = SetHealth::new(2, Arc::default());
         assert!(!health.observe(0, &failed(ErrorClass::TimedOut)));

@@ -221,7 +221,7 @@ impl SetDrives {
     ///
     /// A node that finds more drives stuck than the set can miss was most likely stopped itself, or with all of them,
     /// for a moment: to count them as down would refuse the writes of the next seconds, which they will take.
-    pub(super) fn take_for_stuck(&self, slots: impl Iterator<Item = usize>, why: &str) {
+    pub(crate) fn take_for_stuck(&self, slots: impl Iterator<Item = usize>, why: &str) {
         for slot in slots {
             if self.health.down_count() >= self.quorum.away() {
                 break;

@@ -37,8 +37,8 @@ use holdfast_erasure::Salt;
 use holdfast_placement::{Layout, SetLayout};
 use holdfast_register::{self as register, HolderMask};
 use holdfast_types::{
-    BucketStamp, ErrorClass, Geometry, NodeIndex, OperationId, Quorum, RegisterKey, SetEpoch,
-    SetIndex, ShardIndex, limits,
+    BucketStamp, ErrorClass, NodeIndex, OperationId, Quorum, RegisterKey, SetEpoch, SetIndex,
+    ShardIndex, limits,
     seam::{Clock, Random},
 };
 
@@ -193,11 +193,6 @@ impl SetDrives {
         }
     }
 
-    /// The shape of a new version of `size` bytes as the set stands now.
-    pub(crate) fn geometry(&self, size: u64) -> Geometry {
-        if size == 0 { Geometry::EMPTY } else { Geometry::new(self.width(size), self.n(), size) }
-    }
-
     /// Whether enough drives are up for a write to succeed.
     pub(crate) fn is_writable(&self) -> bool {
         self.n() - self.health.down_count() >= self.quorum.write()
@@ -206,6 +201,9 @@ impl SetDrives {
     /// Fails when so many drives are down that no write can succeed: at once when they are known to be away. Those that only
     /// have not answered for long are waited for, as long as for an answer: a machine that had too much to do for some seconds
     /// has them back in a moment, and its clients feel a wait instead of an error.
+    ///
+    /// Just after a drive went away, the next probes are awaited, too. In a rolling restart the
+    /// previous node may be back before this process has noticed.
     pub(crate) async fn writable(&self) -> Result<(), StoreError> {
         // Nearly always.
         if self.is_writable() {
@@ -219,7 +217,9 @@ impl SetDrives {
                 return Ok(());
             }
             let may_come_back = self.n() - self.health.away_count() >= self.quorum.write();
-            if !may_come_back || tokio::time::timeout_at(end, health_changed).await.is_err() {
+            let end = if may_come_back { Some(end) } else { self.health.away_confirmed_at() };
+            let end = end.unwrap_or_else(|| task::after(Duration::ZERO));
+            if tokio::time::timeout_at(end, health_changed).await.is_err() {
                 let up = self.n() - self.health.down_count();
                 return Err(self.below_quorum(self.quorum.write(), up, &[]));
             }

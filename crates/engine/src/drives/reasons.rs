@@ -1,6 +1,7 @@
 //! Why drives did not do what they were asked, told apart: so that no text calls a drive missing that was outbid or busy.
 
 use holdfast_drive_api::DriveError;
+use holdfast_register::Refusal;
 use holdfast_types::ErrorClass;
 
 /// What came back instead, from any drive.
@@ -14,12 +15,15 @@ pub(crate) struct Reasons {
     pub(crate) busy: bool,
     /// Another write of the key was ahead.
     pub(crate) outbid: bool,
+    /// An uploaded shard is gone: its drive restarted, or another write replaced its entry.
+    pub(crate) upload_lost: bool,
 }
 
 impl Reasons {
     /// Takes an answer into account.
     pub(crate) fn note(&mut self, error: &DriveError) {
         match error {
+            DriveError::Refused { refusal: Refusal::UploadLost, .. } => self.upload_lost = true,
             DriveError::Refused { refusal, .. } => self.outbid |= refusal.winner().is_some(),
             DriveError::Failed { class: ErrorClass::Full, .. } => self.full = true,
             DriveError::Failed { class: ErrorClass::Overloaded, .. } => self.busy = true,
@@ -40,7 +44,6 @@ impl Reasons {
 
 #[cfg(test)]
 mod tests {
-    use holdfast_register::Refusal;
     use holdfast_types::{Ballot, DriveId};
 
     use super::*;

@@ -9,6 +9,7 @@ mod healing;
 mod holes;
 mod members;
 mod moved;
+mod node_loss;
 mod objects;
 mod offline;
 mod pausing;

@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_register::Candidate;
-use holdfast_types::{BucketStamp, EntryKind, Keyspace, OperationId, RegisterKey, limits};
+use holdfast_types::{
+    BucketId, BucketStamp, EntryKind, Keyspace, OperationId, RegisterKey, limits,
+};
 
 use crate::{
     api::{ListObjects, ListUploads, ListedObject, ObjectPage, UploadPage},
@@ -38,8 +40,7 @@ impl Lists {
         let look = |key: &RegisterKey, candidate: &Candidate| {
             listed_object(key, candidate, list.with_attributes)
         };
-        let work = |stamp| self.merged(stamp, Keyspace::Object, query.clone(), look);
-        let page = self.buckets.with_bucket(&list.bucket, work).await?;
+        let page = self.merged(&list.bucket, Keyspace::Object, query, look).await?;
         let next = page.last.filter(|_| page.truncated);
         let objects = page.items.into_iter().map(|(_, object)| object).collect();
         Ok(ObjectPage { objects, prefixes: page.prefixes, next })
@@ -62,28 +63,34 @@ impl Lists {
             let visible = state.filter(UploadState::is_visible);
             Ok(visible.map(|state| state.info(name, upload)))
         };
-        let work = |stamp| self.merged(stamp, Keyspace::Upload, query.clone(), look);
-        let page = self.buckets.with_bucket(&list.bucket, work).await?;
+        let page = self.merged(&list.bucket, Keyspace::Upload, query, look).await?;
         let uploads = page.items.into_iter().map(|(_, upload)| upload).collect();
         Ok(UploadPage { uploads, prefixes: page.prefixes, truncated: page.truncated })
     }
 
     /// One page of a keyspace over all sets. `look` turns what is there into what is listed; what it
     /// makes nothing of is as if it were not there.
+    ///
+    /// When the bucket's settings change, the request is authorized again (INV-BUCKET-5) and the
+    /// page continues from its last name.
     async fn merged<T: Send>(
         &self,
-        stamp: BucketStamp,
+        bucket: &str,
         space: Keyspace,
         query: Query,
         look: impl Fn(&RegisterKey, &Candidate) -> Result<Option<T>, StoreError> + Send,
     ) -> Result<MergedPage<T>, StoreError> {
-        let mut merger = Merger::new(query, self.sets.all().len());
+        let mut listed_id = self.buckets.scope(bucket).await?.id;
+        let mut merger = Merger::new(query.clone(), self.sets.all().len());
         while let MergeStep::Fetch(fetches) = merger.step() {
-            let scans = fetches.iter().map(|fetch| {
-                let (start, end) = (fetch.start.clone(), fetch.end.clone());
-                self.sets.all()[fetch.source].scan(stamp, space, start, end, fetch.limit)
-            });
-            let pages = futures::future::try_join_all(scans).await?;
+            let scan = |stamp| self.scan(stamp, space, &fetches);
+            let (id, pages) = self.buckets.with_bucket(bucket, scan).await?;
+            if id != listed_id {
+                // The bucket was deleted and created again. A page shows only one of the two.
+                listed_id = id;
+                merger = Merger::new(query.clone(), self.sets.all().len());
+                continue;
+            }
             for (fetch, page) in fetches.into_iter().zip(pages) {
                 check_page(&fetch, &page)?;
                 let mut names = Vec::with_capacity(page.entries.len());
@@ -95,6 +102,20 @@ impl Lists {
             }
         }
         Ok(merger.into_page())
+    }
+
+    /// Scans the sets of `fetches`. Returns the id of the scanned bucket with the pages.
+    async fn scan(
+        &self,
+        stamp: BucketStamp,
+        space: Keyspace,
+        fetches: &[ScanFetch],
+    ) -> Result<(BucketId, Vec<ScanResult>), StoreError> {
+        let scans = fetches.iter().map(|fetch| {
+            let (start, end) = (fetch.start.clone(), fetch.end.clone());
+            self.sets.all()[fetch.source].scan(stamp, space, start, end, fetch.limit)
+        });
+        Ok((stamp.id, futures::future::try_join_all(scans).await?))
     }
 }
 

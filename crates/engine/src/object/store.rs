@@ -20,7 +20,13 @@ use crate::{
     settings::{BucketSettings, Edit, Terms},
 };
 
-use super::{Objects, copy::Copies, document, list::Lists, rewrite::annotate};
+use super::{
+    Objects,
+    copy::Copies,
+    document::{self, DocumentUpgrades},
+    list::Lists,
+    rewrite::annotate,
+};
 
 /// Buckets, objects and uploads, as clients ask for them.
 pub struct Store {
@@ -30,6 +36,7 @@ pub struct Store {
     pub(crate) uploads: Arc<Uploads>,
     copies: Copies,
     lists: Lists,
+    document_upgrades: Arc<DocumentUpgrades>,
 }
 
 impl Store {
@@ -39,9 +46,19 @@ impl Store {
         objects: Arc<Objects>,
         uploads: Arc<Uploads>,
     ) -> Self {
+        Self::sharing(Arc::default(), admission, buckets, objects, uploads)
+    }
+
+    fn sharing(
+        document_upgrades: Arc<DocumentUpgrades>,
+        admission: Arc<Admission>,
+        buckets: Arc<Buckets>,
+        objects: Arc<Objects>,
+        uploads: Arc<Uploads>,
+    ) -> Self {
         let copies = Copies { objects: objects.clone(), uploads: uploads.clone() };
         let lists = Lists { sets: objects.sets.clone(), buckets: buckets.clone() };
-        Self { admission, buckets, objects, uploads, copies, lists }
+        Self { admission, buckets, objects, uploads, copies, lists, document_upgrades }
     }
 }
 
@@ -52,7 +69,8 @@ impl ObjectStore for Store {
         let sets = self.objects.sets.clone();
         let objects = Arc::new(Objects { sets: sets.clone(), buckets: buckets.clone() });
         let uploads = Arc::new(Uploads { sets, buckets: buckets.clone() });
-        Arc::new(Self::new(self.admission.clone(), buckets, objects, uploads))
+        let upgrades = self.document_upgrades.clone();
+        Arc::new(Self::sharing(upgrades, self.admission.clone(), buckets, objects, uploads))
     }
 
     async fn settings(&self, name: &str) -> Result<Arc<BucketSettings>, StoreError> {
@@ -76,7 +94,7 @@ impl ObjectStore for Store {
     }
 
     async fn document(&self, name: &str, known: OperationId) -> Result<Document, StoreError> {
-        document::read(&self.objects, name, known).await
+        document::read(&self.objects, &self.document_upgrades, name, known).await
     }
 
     async fn replace_document(

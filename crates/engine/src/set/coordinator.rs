@@ -22,7 +22,7 @@ use holdfast_types::{Ballot, BucketStamp, Drawn, Entry, SetEpoch, ShardIndex, Ve
 use tokio::time::Instant;
 
 use crate::{
-    body::{restore::Restored, stored::RegisterAt},
+    body::{data::Data, restore::Restored, stored::RegisterAt},
     drives::{
         SetDrives, describe, health::Wait, messages::Calls, placement::Route, reasons::Reasons,
     },
@@ -154,8 +154,17 @@ impl<M: Machine> QuorumCoordinator<M> {
 
     /// What is to be written: from now on the same, if it `may_begin_again`.
     pub(crate) fn stage(&mut self, staged: Arc<Staged>, may_begin_again: bool) {
-        self.leaves_stuck = may_begin_again && staged.is_reshapable();
+        self.leaves_stuck = may_begin_again;
         self.staged = Some(staged);
+    }
+
+    /// Whether another attempt needs the body in a new shape, or uploaded again.
+    pub(super) fn needs_reshaping(&self) -> bool {
+        self.staged.as_ref().is_some_and(|staged| {
+            let is_lost =
+                self.reasons.upload_lost && matches!(staged.draft.data, Data::Uploaded(_));
+            is_lost || !staged.fits(&self.set.bodies, &self.route)
+        })
     }
 
     /// Carries out `step` and what follows, until the machine wants a decision or is over.
@@ -442,6 +451,13 @@ where
     pub(crate) fn settle(mut self) {
         while let Some((round, shard, reply)) = self.replies.pop_front() {
             self.reply(round, shard, reply);
+        }
+        let chosen = self.machine.settlement().map(|settlement| settlement.operation);
+        if let Some(staged) = &self.staged
+            && chosen == Some(staged.draft.operation)
+            && !self.reasons.outbid
+        {
+            staged.mark_stored();
         }
         if !self.machine.is_waiting() || self.calls.is_empty() {
             self.note();

@@ -6,12 +6,9 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use holdfast_drive_api::Guard;
 use holdfast_register::Candidate;
-use holdfast_types::{BucketStamp, EntryKind, OperationId, PartRef, RegisterKey, seam::Random};
+use holdfast_types::{BucketStamp, EntryKind, OperationId, PartRef, RegisterKey};
 
-use crate::{
-    body::data::{Data, UploadedShards},
-    error::StoreError,
-};
+use crate::{body::data::Data, error::StoreError};
 
 /// An entry to be: everything but its ballots.
 #[derive(Clone, Debug)]
@@ -60,10 +57,14 @@ impl Draft {
         Self { kind: EntryKind::Tombstone, ..Self::record(operation, Bytes::new()) }
     }
 
-    /// The same with data.
+    /// The same with data. Uploaded shards bring their own operation id.
     pub(crate) fn with_data(self, data: Data) -> Self {
         assert!(self.kind == EntryKind::Put && self.parts.is_empty(), "bytes have one place");
-        Self { data, ..self }
+        let operation = match &data {
+            Data::Uploaded(uploaded) => uploaded.operation,
+            Data::None | Data::Inline(_) => self.operation,
+        };
+        Self { data, operation, ..self }
     }
 
     /// The same under a condition on another register.
@@ -74,24 +75,6 @@ impl Draft {
     /// The same for a client.
     pub(crate) fn of_client(self, client: Arc<dyn Reconsider>) -> Self {
         Self { client: Some(client), ..self }
-    }
-
-    /// Whether its bytes are here, so that it can be written once more.
-    pub(crate) const fn is_at_hand(&self) -> bool {
-        !matches!(self.data, Data::Uploaded(UploadedShards { body: None, .. }))
-    }
-
-    /// The same to be written once more. Shards that were uploaded may be gone with the entry that named them, when another write
-    /// overtook it: they are sent again, under another operation.
-    pub(crate) fn once_more(&self, random: &dyn Random) -> Self {
-        match &self.data {
-            Data::Uploaded(UploadedShards { body: Some(kept), geometry, .. }) => {
-                assert_eq!(kept.size(), geometry.size, "what is sent once more is what was sent");
-                let data = Data::Inline(kept.pieces.concat().into());
-                Self { operation: OperationId::draw(random), data, ..self.clone() }
-            }
-            _ => self.clone(),
-        }
     }
 
     /// The same, made up of parts.

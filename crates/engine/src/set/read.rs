@@ -28,6 +28,9 @@ use super::{
     coordinator::{Pause, QuorumCoordinator},
 };
 
+/// The pauses between attempts to resolve an entry double up to this length: 2.5 s in total.
+const RETRY_PAUSE_MAX: Duration = Duration::from_millis(1_280);
+
 /// A key's value, with what the drives sent along.
 pub(crate) struct FoundValue {
     pub(crate) candidate: Candidate,
@@ -62,16 +65,27 @@ impl KeyLookup<'_> {
         Box::pin(self.run_thoroughly()).await
     }
 
+    /// An open entry cannot be resolved while its writer is replacing the shards of a lost node, or
+    /// while other writers keep outbidding the reader. Both end soon, so the read is retried.
     async fn run_thoroughly(self) -> Result<Option<FoundValue>, StoreError> {
-        match self.ask(Manner::Thorough).await? {
-            (Seen::Found(found), inline) => Ok(found.map(|c| with_inline(c, inline))),
-            (Seen::Open(open), _) => {
-                let Question { scope, route, .. } = self.question;
-                let operation = open.entry.operation;
-                tracing::debug!(set = %self.set.index(), %operation, "resolving");
-                let target = self.question.target();
-                let resolved = self.set.resolve(*scope, route, target, Reach::Open).await?;
-                Ok(resolved.map(|candidate| with_inline(candidate, Vec::new())))
+        let drives = &self.set.drives;
+        let mut pause = drives.knobs.young_writer;
+        loop {
+            let open = match self.ask(Manner::Thorough).await? {
+                (Seen::Found(found), inline) => return Ok(found.map(|c| with_inline(c, inline))),
+                (Seen::Open(open), _) => open,
+            };
+            let Question { scope, route, .. } = self.question;
+            let operation = open.entry.operation;
+            tracing::debug!(set = %self.set.index(), %operation, "resolving");
+            match self.set.resolve(*scope, route, self.question.target(), Reach::Open).await {
+                Err(StoreError::BelowQuorum { .. } | StoreError::Overloaded { .. })
+                    if pause <= RETRY_PAUSE_MAX && drives.is_writable() =>
+                {
+                    tokio::time::sleep(pause).await;
+                    pause = (2 * pause).max(Duration::from_millis(1));
+                }
+                resolved => return Ok(resolved?.map(|found| with_inline(found, Vec::new()))),
             }
         }
     }

@@ -4,11 +4,11 @@ use bytes::Bytes;
 use holdfast_drive_api::ShardSource;
 use holdfast_erasure::encode_body;
 use holdfast_register::HolderMask;
-use holdfast_types::{Ballot, BucketStamp, Entry, Geometry};
+use holdfast_types::{Ballot, BucketStamp, Entry, Geometry, OperationId};
 
 use crate::{
-    body::{Bodies, data::Data, rides_inline, upload::BodyUpload},
-    drives::{SetDrives, placement::Route},
+    body::{Bodies, data::Data, rides_inline},
+    drives::placement::Route,
     error::StoreError,
 };
 
@@ -24,7 +24,8 @@ pub(crate) struct Staged {
 
 impl Staged {
     /// Shapes a draft for the set as it stands now. A body whose shards are too large for Accept, as
-    /// may be when drives are away, is uploaded.
+    /// may be when drives are away, is uploaded. An uploaded body that has too few drives left is
+    /// uploaded again. Either may change the operation id.
     pub(crate) async fn new(
         bodies: &Bodies,
         scope: BucketStamp,
@@ -33,14 +34,21 @@ impl Staged {
     ) -> Result<Self, StoreError> {
         let body = match &draft.data {
             Data::None => return Ok(Self { draft, geometry: Geometry::EMPTY, inline: Vec::new() }),
-            Data::Uploaded(uploaded) => {
-                let geometry = uploaded.geometry;
-                return Ok(Self { draft, geometry, inline: Vec::new() });
+            Data::Uploaded(old) => {
+                let staged = Self::of_upload(draft.clone());
+                if staged.fits(bodies, route) {
+                    return Ok(staged);
+                }
+                let uploaded = Box::pin(bodies.reupload(scope, route, old)).await?;
+                return Ok(Self::of_upload(draft.with_data(Data::Uploaded(uploaded))));
             }
             Data::Inline(body) => body.clone(),
         };
         let drives = &bodies.drives;
-        let geometry = drives.geometry(body.len() as u64);
+        let geometry = match body.len() as u64 {
+            0 => Geometry::EMPTY,
+            size => Geometry::new(bodies.width(&route.key, size), drives.n(), size),
+        };
         if rides_inline(&geometry) {
             let salts = drives.salts(route, draft.operation);
             let encode = || encode_body(&geometry, &body, &salts);
@@ -50,37 +58,61 @@ impl Staged {
             debug_assert!(body.is_empty() || inline.len() == usize::from(drives.n()));
             return Ok(Self { draft, geometry, inline });
         }
-        let uploaded = Box::pin(async {
-            let upload = BodyUpload::open(bodies, scope, route, draft.operation, geometry).await?;
-            upload.send_whole(&body).await
-        });
-        let uploaded = uploaded.await?;
-        let geometry = uploaded.geometry;
-        let draft = draft.with_data(Data::Uploaded(uploaded));
-        Ok(Self { draft, geometry, inline: Vec::new() })
+        let upload = bodies.upload_whole(scope, route, draft.operation, body, geometry.data_shards);
+        let uploaded = Box::pin(upload).await?;
+        Ok(Self::of_upload(draft.with_data(Data::Uploaded(uploaded))))
+    }
+
+    fn of_upload(draft: Draft) -> Self {
+        let Data::Uploaded(uploaded) = &draft.data else { unreachable!("the caller uploaded it") };
+        Self { geometry: uploaded.geometry, draft, inline: Vec::new() }
+    }
+
+    /// The same body for the drives that are up now. It gets a new operation id, because drives may
+    /// hold shards of the old shape.
+    pub(crate) async fn reshaped(
+        &self,
+        bodies: &Bodies,
+        scope: BucketStamp,
+        route: &Route,
+    ) -> Result<Self, StoreError> {
+        let draft = self.draft.clone();
+        if let Data::Uploaded(old) = &self.draft.data {
+            let uploaded = bodies.reupload(scope, route, old).await?;
+            return Ok(Self::of_upload(draft.with_data(Data::Uploaded(uploaded))));
+        }
+        let operation = OperationId::draw(bodies.drives.random.as_ref());
+        Self::new(bodies, scope, route, Draft { operation, ..draft }).await
+    }
+
+    /// Whether this shape suits the drives that are up now.
+    pub(crate) fn fits(&self, bodies: &Bodies, route: &Route) -> bool {
+        let Geometry { data_shards, size, .. } = self.geometry;
+        let drives = &bodies.drives;
+        match &self.draft.data {
+            Data::Uploaded(_) => {
+                self.own(drives.seen(route).up).count() >= drives.quorum.acknowledged(data_shards)
+            }
+            _ => size == 0 || bodies.width(&route.key, size) == data_shards,
+        }
     }
 
     /// Shards that the writer has, of those whose drives are up.
     pub(crate) fn own(&self, up: HolderMask) -> HolderMask {
         let Data::Uploaded(uploaded) = &self.draft.data else { return up };
-        let with = uploaded.handles.iter().enumerate().filter(|(_, handle)| handle.is_some());
-        let there = with.fold(HolderMask::default(), |mask, (shard, _)| mask.with(shard as u8));
-        there.intersection(up)
+        uploaded.holders().intersection(up)
+    }
+
+    /// Records that every drive that replied has accepted the entry.
+    pub(crate) fn mark_stored(&self) {
+        if let Data::Uploaded(uploaded) = &self.draft.data {
+            uploaded.lease.mark_stored();
+        }
     }
 
     /// Bytes of each shard that travels inside Accept.
     pub(crate) fn inline_shard_bytes(&self) -> usize {
         self.inline.first().map_or(0, Bytes::len)
-    }
-
-    /// Whether it can be shaped anew for fewer drives.
-    pub(crate) const fn is_reshapable(&self) -> bool {
-        !matches!(self.draft.data, Data::Uploaded(_))
-    }
-
-    /// Whether the set as it stands now asks for another shape.
-    pub(crate) fn is_misshaped(&self, drives: &SetDrives) -> bool {
-        self.geometry.has_data() && drives.width(self.geometry.size) != self.geometry.data_shards
     }
 
     /// The entry under a ballot the writer draws for it.

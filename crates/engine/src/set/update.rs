@@ -42,9 +42,19 @@ impl<D> Updating<'_, D> {
         drives.writable().await?;
         let lock = self.set.coordination.locks.take(self.key, drives.knobs.call).await;
         let _lock = lock.ok_or(StoreError::ConditionalConflict)?;
+        let route = drives.route(self.key)?;
         let mut changes = 0;
         loop {
-            match self.under_membership().await {
+            let seen = drives.seen(&route);
+            match self.under_membership(&route).await {
+                // Nothing was written, and drives came or went meanwhile: retry with the current ones.
+                Err(StoreError::BelowQuorum { .. })
+                    if changes < SET_CHANGES_MAX
+                        && drives.seen(&route) != seen
+                        && drives.is_writable() =>
+                {
+                    changes += 1;
+                }
                 // Nothing was written: again, under the set's newer membership.
                 Err(StoreError::SetChanged { current }) if changes < SET_CHANGES_MAX => {
                     changes += 1;
@@ -56,7 +66,7 @@ impl<D> Updating<'_, D> {
     }
 
     /// All attempts under one membership of the set.
-    async fn under_membership<T: Send>(&mut self) -> Result<T, StoreError>
+    async fn under_membership<T: Send>(&mut self, route: &Route) -> Result<T, StoreError>
     where
         D: FnMut(Option<&Candidate>) -> Result<DraftDecision<T>, StoreError> + Send,
     {
@@ -64,12 +74,11 @@ impl<D> Updating<'_, D> {
         let drives: &Arc<SetDrives> = &set.drives;
         drives.writable().await?;
         let end = task::after(drives.knobs.call);
-        let route = drives.route(self.key)?;
-        let mut seen = drives.seen(&route);
+        let mut seen = drives.seen(route);
         let seal = OperationId::draw(drives.random.as_ref());
         let machine = Conditional::new(seen, self.version, Subject::Register, seal);
-        let mut coordinator = QuorumCoordinator::new(set, scope, &route, machine);
-        let mut drafts = Drafts::new(&set.bodies, scope, &route);
+        let mut coordinator = QuorumCoordinator::new(set, scope, route, machine);
+        let mut drafts = Drafts::new(&set.bodies, scope, route);
         let mut attempt = 1;
         let mut step = coordinator.machine.start();
         let outcome = loop {
@@ -80,15 +89,15 @@ impl<D> Updating<'_, D> {
                     if last || coordinator.is_hopeless() || drives.writable().await.is_err() {
                         return Err(error);
                     }
-                    let reshaped = Box::pin(drafts.reshaped()).await;
+                    let reshaped = Box::pin(drafts.reshaped(coordinator.needs_reshaping())).await;
                     let Some(staged) = reshaped else { return Err(error) };
                     tracing::debug!(set = %drives.index, %error, "retrying");
                     attempt += 1;
                     pause(attempt).await;
-                    seen = drives.seen(&route);
+                    seen = drives.seen(route);
                     let (entry, own) = (staged.entry(Ballot::ZERO), staged.own(seen.up));
                     let machine = coordinator.machine.clone().again(seen, entry, own);
-                    coordinator = QuorumCoordinator::new(set, scope, &route, machine);
+                    coordinator = QuorumCoordinator::new(set, scope, route, machine);
                     coordinator.stage(staged, attempt < WRITE_ATTEMPTS_MAX);
                     step = coordinator.machine.start();
                     continue;
@@ -146,28 +155,28 @@ impl<'a, T> Drafts<'a, T> {
         if let Some(staged) = self.staged.as_ref().filter(|_| is_same) {
             return Ok(staged.clone());
         }
+        let decided = draft.operation;
         let staged = Arc::new(Staged::new(self.bodies, self.scope, self.route, draft).await?);
+        if staged.draft.operation != decided {
+            self.answers.reshape(staged.draft.operation);
+        }
         self.staged = Some(staged.clone());
         Ok(staged)
     }
 
-    /// What was written last, in a shape for the set as it stands now: the same one while it fits, a new
-    /// operation otherwise. `None` when nothing was, or it cannot be had: its bytes are not at hand
-    /// any more, or another register names its operation (INV-UPLOAD-2).
-    async fn reshaped(&mut self) -> Option<Arc<Staged>> {
-        let drives = &self.bodies.drives;
-        let staged = self.staged.clone().filter(|staged| staged.is_reshapable())?;
-        if !staged.is_misshaped(drives) {
+    /// What was written last: in the same shape, or as a new operation if it `needs_reshaping`.
+    /// `None` when nothing was written, when the new shape cannot be stored, or when another
+    /// register names the operation (INV-UPLOAD-2).
+    async fn reshaped(&mut self, needs_reshaping: bool) -> Option<Arc<Staged>> {
+        let staged = self.staged.clone()?;
+        if !needs_reshaping {
             return Some(staged);
         }
         if staged.draft.guard.is_some() {
             return None;
         }
-        let operation = OperationId::draw(drives.random.as_ref());
-        let draft = Draft { operation, ..staged.draft.clone() };
-        let staged = Staged::new(self.bodies, self.scope, self.route, draft).await.ok()?;
-        let staged = Arc::new(staged);
-        self.answers.reshape(operation);
+        let staged = Arc::new(staged.reshaped(self.bodies, self.scope, self.route).await.ok()?);
+        self.answers.reshape(staged.draft.operation);
         self.staged = Some(staged.clone());
         Some(staged)
     }

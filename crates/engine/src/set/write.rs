@@ -4,7 +4,7 @@
 //! shape, encode --> one round --------------------------------------------------> written
 //!      ^               | nothing was written, the set is narrower than thought
 //!      |<--------------+
-//!      |               | unknown: drives vanished, and the body is at hand
+//!      |               | unknown: drives vanished, or lost the upload
 //!      `<-- a new operation when the shape is another one; ask first what was done
 //! ```
 //!
@@ -12,8 +12,8 @@
 
 use std::{sync::Arc, time::Duration};
 
-use holdfast_register::{Blind, Failure, Machine, WRITE_ATTEMPTS_MAX, Written};
-use holdfast_types::{Ballot, BucketStamp, OperationId, VersionId};
+use holdfast_register::{Blind, Failure, Machine, Refusal, WRITE_ATTEMPTS_MAX, Written};
+use holdfast_types::{Ballot, BucketStamp, VersionId};
 use tokio::time::Instant;
 
 use crate::{
@@ -61,6 +61,8 @@ struct UnknownAttempt {
     machine: Blind,
     /// Its shape.
     staged: Arc<Staged>,
+    /// Whether the next attempt needs another shape.
+    needs_reshaping: bool,
     /// What a client would be told.
     error: StoreError,
 }
@@ -112,13 +114,7 @@ impl<'a> Writing<'a> {
             return Err(unknown.map_or(below, |unknown| unknown.error));
         }
         let traces = unknown.is_some();
-        let before = unknown.as_ref().map(|unknown| &unknown.staged);
-        let staged = self.stage(draft.clone(), before).await?;
-        let is_other = |before: &Staged| before.draft.operation != staged.draft.operation;
-        assert!(
-            before.is_none_or(|before| Arc::ptr_eq(before, &staged) || is_other(before)),
-            "an operation has one shape"
-        );
+        let staged = self.stage(draft, unknown.as_deref()).await?;
         let locks = &self.set.coordination.locks;
         let timeout = self.drives().deadline(Wait::Stuck) + LOCK_SLACK;
         let most = if traces { timeout } else { TURN_MAX };
@@ -130,6 +126,9 @@ impl<'a> Writing<'a> {
         // `unknown` lasts to the end of the attempt: its shape holds the body's room in memory.
         let machine = match &unknown {
             Some(unknown) => unknown.machine.clone().again(drives, entry, own),
+            None if staged.draft.client.is_some() => {
+                Blind::new(drives, self.version, entry, own).last_writer_wins()
+            }
             None => Blind::new(drives, self.version, entry, own),
         };
         let coordinator = QuorumCoordinator::new(self.set, self.scope, self.route, machine);
@@ -139,23 +138,32 @@ impl<'a> Writing<'a> {
         let Pause::Done(outcome) = coordinator.run(first).await else {
             unreachable!("blind writes have no condition")
         };
-        let again = !last && staged.draft.is_at_hand() && !coordinator.is_hopeless();
+        let again = !last && !coordinator.is_hopeless();
+        let draft = || staged.draft.clone();
         match outcome {
             Ok(Written { entry }) => {
                 coordinator.settle();
                 Ok(AttemptOutcome::Written(entry.order))
             }
             // Nothing was written. The set may be narrower than thought: shape the body for it.
-            Err(Failure::Unavailable { .. }) if again && staged.is_misshaped(self.drives()) => {
-                Ok(AttemptOutcome::Again(staged.draft.once_more(self.drives().random.as_ref())))
+            Err(Failure::Unavailable { .. }) if again && coordinator.needs_reshaping() => {
+                Ok(AttemptOutcome::Again(draft()))
+            }
+            // Nothing was written. Other writers were ahead, or their entries are not settled yet.
+            Err(Failure::Contended { .. } | Failure::Refused(Refusal::Crowded)) if again => {
+                tokio::time::sleep(self.drives().knobs.settle_every).await;
+                Ok(AttemptOutcome::Again(draft()))
             }
             Err(failure @ Failure::Unknown { .. }) if again => {
                 let error = coordinator.explain(failure);
                 tracing::debug!(set = %self.set.index(), %error, "retrying");
-                let machine = coordinator.machine.clone();
-                self.unknown =
-                    Some(Box::new(UnknownAttempt { machine, staged: staged.clone(), error }));
-                Ok(AttemptOutcome::Again(staged.draft.once_more(self.drives().random.as_ref())))
+                self.unknown = Some(Box::new(UnknownAttempt {
+                    machine: coordinator.machine.clone(),
+                    staged: staged.clone(),
+                    needs_reshaping: coordinator.needs_reshaping(),
+                    error,
+                }));
+                Ok(AttemptOutcome::Again(draft()))
             }
             Err(failure) => match Box::pin(coordinator.ended(failure, self.version)).await {
                 // Nothing was written: again, under the set's newer membership.
@@ -164,7 +172,7 @@ impl<'a> Writing<'a> {
                 {
                     self.set_changes += 1;
                     self.drives().refresh(current).await;
-                    Ok(AttemptOutcome::Again(draft))
+                    Ok(AttemptOutcome::Again(draft()))
                 }
                 error => Err(error),
             },
@@ -174,20 +182,26 @@ impl<'a> Writing<'a> {
     /// The draft in a shape for the set as it stands now. What may have left traces keeps its shape, or
     /// becomes a new operation: drives hold shards of the old one, and an operation has one shape.
     async fn stage(
-        &self,
+        &mut self,
         draft: Draft,
-        before: Option<&Arc<Staged>>,
+        unknown: Option<&UnknownAttempt>,
     ) -> Result<Arc<Staged>, StoreError> {
-        let draft = match before {
-            Some(staged) if staged.is_reshapable() && !staged.is_misshaped(self.drives()) => {
+        let bodies = &self.set.bodies;
+        // Uploading a large body again takes long, and does not count as time spent on retries.
+        let time_left = self.end.map(task::until);
+        let staged = match unknown {
+            None => Staged::new(bodies, self.scope, self.route, draft).await?,
+            Some(UnknownAttempt { staged, needs_reshaping: false, .. })
+                if staged.fits(bodies, self.route) =>
+            {
                 return Ok(staged.clone());
             }
-            Some(_) => {
-                let operation = OperationId::draw(self.drives().random.as_ref());
-                Draft { operation, ..draft }
+            Some(UnknownAttempt { staged, error, .. }) => {
+                let reshaped = Box::pin(staged.reshaped(bodies, self.scope, self.route)).await;
+                reshaped.map_err(|_| error.clone())?
             }
-            None => draft,
         };
-        Ok(Arc::new(Staged::new(&self.set.bodies, self.scope, self.route, draft).await?))
+        self.end = time_left.map(task::after);
+        Ok(Arc::new(staged))
     }
 }

@@ -144,6 +144,12 @@ impl MemoryDrive {
         self.shards.contains_key(&operation)
     }
 
+    /// Finished uploads that no entry names.
+    #[must_use]
+    pub fn upload_count(&self) -> usize {
+        self.uploads.len()
+    }
+
     /// Leases held on an operation.
     #[must_use]
     pub(crate) fn pin_count(&self) -> usize {
@@ -292,6 +298,11 @@ impl MemoryDrive {
                 let stored = Stored { shard, bytes: bytes.clone(), inline: true };
                 Ok((ShardStatus::Present, Some(stored)))
             }
+            ShardSource::Upload(_)
+                if self.is_whole(entry.operation) && self.is_named(entry.operation) =>
+            {
+                Ok((ShardStatus::Present, None))
+            }
             ShardSource::Upload(handle) => {
                 let found = self.uploads.get(&handle.upload).filter(|_| handle.open == self.open);
                 let found = found.filter(|(operation, _)| *operation == entry.operation);
@@ -368,6 +379,7 @@ impl MemoryDrive {
         let status = held.shard;
         if verdict != AcceptVerdict::Already {
             if let Some(stored) = stored {
+                self.uploads.retain(|_, (uploaded, _)| *uploaded != operation);
                 self.shards.insert(operation, stored);
                 self.rotten.remove(&operation);
             }
@@ -470,15 +482,21 @@ impl MemoryDrive {
     /// Drops the bytes of operations that no entry names any more and nobody reads.
     fn free(&mut self, dropped: &[Held]) {
         for operation in dropped.iter().flat_map(|held| held.entry.data_operations()) {
-            let entries = self.keys.values().flat_map(|k| k.registers.values());
-            let mut named =
-                entries.flat_map(|r| &r.entries).flat_map(|h| h.entry.data_operations());
-            let pinned = self.pins.get(&operation).is_some_and(|leases| !leases.is_empty());
-            if !pinned && !named.any(|op| op == operation) {
-                self.rotten.remove(&operation);
-                self.shards.remove(&operation);
-            }
+            self.free_operation(operation);
         }
+    }
+
+    fn free_operation(&mut self, operation: OperationId) {
+        if !self.pins.contains_key(&operation) && !self.is_named(operation) {
+            self.rotten.remove(&operation);
+            self.shards.remove(&operation);
+        }
+    }
+
+    fn is_named(&self, operation: OperationId) -> bool {
+        let registers = self.keys.values().flat_map(|key| key.registers.values());
+        let mut named = registers.flat_map(|r| &r.entries).flat_map(|h| h.entry.data_operations());
+        named.any(|named| named == operation)
     }
 
     fn pin(&mut self, pin: &Pin) {
@@ -491,6 +509,12 @@ impl MemoryDrive {
             }
         }
         self.pins.retain(|_, leases| !leases.is_empty());
+        if pin.discards_uploads {
+            self.uploads.retain(|_, (operation, _)| !pin.operations.contains(operation));
+        }
+        if pin.ttl_micros == 0 {
+            pin.operations.iter().for_each(|operation| self.free_operation(*operation));
+        }
     }
 
     pub(super) fn facts(&self) -> DriveFacts {

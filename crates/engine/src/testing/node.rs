@@ -364,9 +364,29 @@ struct MemoryUpload {
     hang: Arc<AtomicBool>,
 }
 
+impl MemoryUpload {
+    fn is_node_down(&self) -> bool {
+        self.cells.iter().flatten().all(|cell| cell.faults.down.load(SeqCst))
+    }
+
+    fn connection_lost(&self) -> DriveError {
+        DriveError::failed(self.targets[0].drive, ErrorClass::Unavailable, "connection lost")
+    }
+}
+
 #[async_trait]
 impl ShardUpload for MemoryUpload {
+    async fn closed(&mut self) -> DriveError {
+        while !self.is_node_down() {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        self.connection_lost()
+    }
+
     async fn send(&mut self, target: usize, blocks: Bytes) -> Result<(), DriveError> {
+        if self.is_node_down() {
+            return Err(self.connection_lost());
+        }
         self.bytes.fetch_add(blocks.len(), SeqCst);
         self.buffers[target].extend_from_slice(&blocks);
         Ok(())

@@ -34,7 +34,9 @@ impl MemoryDrive {
 
     /// The blocks asked for, one by one.
     pub(in crate::testing) fn blocks(&self, read: &ShardRead) -> Result<Vec<Bytes>, DriveError> {
-        let found = self.shards.get(&read.operation).filter(|stored| stored.shard == read.shard);
+        let uploaded = || self.uploads.values().find(|(operation, _)| *operation == read.operation);
+        let found = self.shards.get(&read.operation).or_else(|| uploaded().map(|(_, shard)| shard));
+        let found = found.filter(|stored| stored.shard == read.shard);
         let missing = || DriveError::failed(self.id, ErrorClass::NotFound, "shard is not here");
         let stored = found.ok_or_else(missing)?;
         let end = (read.first_block + read.block_count).min(read.geometry.stripe_count());

@@ -1,0 +1,166 @@
+//! Uploads that survive the loss of a node (`docs/adr/0005-writes-begin-again.md`).
+//!
+//! ```text
+//! source --> upload at the current width --all bytes on A_v drives--> uploaded
+//!   ^              | a node is lost: finish with the bytes taken so far
+//!   `--------------' replay them, from memory or from the k shards left, under a new operation id
+//! ```
+//!
+//! The client waits while its bytes are replayed. Memory stays at a few stripes for any body size.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::{StreamExt, TryStreamExt, stream};
+use holdfast_erasure::decode_stripe;
+use holdfast_types::{BucketStamp, Geometry, OperationId, VersionId};
+
+use crate::{api::ByteStream, drives::placement::Route, error::StoreError, task};
+
+use super::{
+    Bodies,
+    data::{KeptBody, UploadedShards},
+    restore::RestoreSources,
+    source::{UploadSource, stream_of},
+    stored::{RegisterAt, StoredBody},
+    upload::BodyUpload,
+};
+
+/// How often one upload restarts at most: once for each node of a set in a rolling restart.
+const RESTARTS_MAX: u32 = 16;
+
+/// How many restarts may follow a timeout. Each makes the client wait, and clients give up at 60 s.
+const STALLS_MAX: u32 = 2;
+
+/// What to upload, and where.
+pub(super) struct UploadPlan<'a> {
+    pub(super) scope: BucketStamp,
+    pub(super) route: &'a Route,
+    /// The operation id of the first attempt.
+    pub(super) operation: OperationId,
+    /// The size of the body, if it is known.
+    pub(super) length: Option<u64>,
+    /// Readers tell from the geometry whether a body is stored inline. Drives that return during
+    /// the upload must not make a streamed body so wide that it looks like an inline one.
+    pub(super) width_max: u8,
+}
+
+impl Bodies {
+    /// Streams all of `source` to at least `A_v` drives.
+    ///
+    /// # Errors
+    /// The source's error; [`StoreError::BelowQuorum`], [`StoreError::Full`] or
+    /// [`StoreError::Overloaded`] when too few drives take their shards.
+    pub(super) async fn upload(
+        &self,
+        plan: UploadPlan<'_>,
+        mut source: UploadSource<'_, '_>,
+    ) -> Result<UploadedShards, StoreError> {
+        let UploadPlan { scope, route, mut operation, length, width_max } = plan;
+        let mut restarts = 0;
+        let mut stalls = 0;
+        loop {
+            self.drives.writable().await?;
+            let width = self.drives.width(length.unwrap_or(u64::MAX)).min(width_max);
+            let geometry = Geometry::new(width, self.drives.n(), length.unwrap_or(0));
+            let mut upload = BodyUpload::open(self, scope, route, operation, geometry).await;
+            let size = upload.send_body(&mut source).await?;
+            let uploaded = upload.finish(size).await;
+            let have = uploaded.holders().count();
+            if source.has_ended() && have >= upload.needed() {
+                return Ok(uploaded);
+            }
+            let error = upload.shortage();
+            stalls += u32::from(upload.has_stalled());
+            if restarts == RESTARTS_MAX || stalls > STALLS_MAX || !upload.has_lost_drives() {
+                return Err(error);
+            }
+            upload.avoid_silent_drives();
+            if size > 0 && !source.rewind_from_memory() {
+                if have < width {
+                    return Err(error);
+                }
+                source.rewind(self.read_back(scope, route, uploaded));
+            }
+            tracing::debug!(set = %self.drives.index, size, %error, "restarting an upload");
+            restarts += 1;
+            operation = OperationId::draw(self.drives.random.as_ref());
+        }
+    }
+
+    /// Uploads a body that is in memory, with at most `width_max` data shards.
+    pub(crate) async fn upload_whole(
+        &self,
+        scope: BucketStamp,
+        route: &Route,
+        operation: OperationId,
+        body: Bytes,
+        width_max: u8,
+    ) -> Result<UploadedShards, StoreError> {
+        let size = body.len() as u64;
+        let plan = UploadPlan { scope, route, operation, length: Some(size), width_max };
+        let pieces = vec![body];
+        let uploaded =
+            self.upload(plan, UploadSource::new(stream_of(pieces.clone()), None)).await?;
+        let kept = KeptBody::begin(&self.admission, size);
+        Ok(uploaded.keeping(kept.map(|kept| Arc::new(KeptBody { pieces, ..kept }))))
+    }
+
+    /// Uploads a body again under a new operation id, for the drives that are up now.
+    pub(crate) async fn reupload(
+        &self,
+        scope: BucketStamp,
+        route: &Route,
+        old: &UploadedShards,
+    ) -> Result<UploadedShards, StoreError> {
+        let replay = match &old.body {
+            Some(kept) => stream_of(kept.pieces.clone()),
+            None => self.read_back(scope, route, old.clone()),
+        };
+        let plan = UploadPlan {
+            scope,
+            route,
+            operation: OperationId::draw(self.drives.random.as_ref()),
+            length: Some(old.geometry.size),
+            width_max: old.geometry.data_shards,
+        };
+        let uploaded = self.upload(plan, UploadSource::new(replay, None)).await?;
+        assert_eq!(uploaded.geometry.size, old.geometry.size, "the whole body is uploaded again");
+        Ok(uploaded.keeping(old.body.clone()))
+    }
+
+    /// The bytes of an upload, decoded from k verified shards. The stream holds the upload's lease.
+    fn read_back(&self, scope: BucketStamp, route: &Route, uploaded: UploadedShards) -> ByteStream {
+        let geometry = uploaded.geometry;
+        let drives = self.drives.clone();
+        let register = RegisterAt { drives, route: route.clone(), scope, version: VersionId::NULL };
+        let body = StoredBody { register, operation: uploaded.operation, geometry };
+        let holders = uploaded.holders();
+        let missing: Vec<u8> = (0..self.drives.n()).filter(|shard| !holders.has(*shard)).collect();
+        let stripes = async move {
+            let sources = RestoreSources::open(&body, &missing).await?;
+            let state = (sources, 0, uploaded.lease);
+            Ok::<_, StoreError>(stream::try_unfold(
+                state,
+                move |(mut sources, stripe, lease)| async move {
+                    if stripe == geometry.stripe_count() {
+                        return Ok::<_, StoreError>(None);
+                    }
+                    let pieces = decode_next(&mut sources, geometry, stripe).await?;
+                    Ok(Some((stream_of(pieces), (sources, stripe + 1, lease))))
+                },
+            ))
+        };
+        stream::once(stripes).try_flatten().try_flatten().boxed()
+    }
+}
+
+async fn decode_next(
+    sources: &mut RestoreSources,
+    geometry: Geometry,
+    stripe: u64,
+) -> Result<Vec<Bytes>, StoreError> {
+    let payloads = sources.next(stripe).await?;
+    let decoded = task::heavy(move || decode_stripe(&geometry, stripe, &payloads)).await;
+    decoded.map_err(|error| StoreError::Internal { message: format!("decode stripe: {error}") })
+}

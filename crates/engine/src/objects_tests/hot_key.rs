@@ -1,0 +1,129 @@
+//! Unconditional writers of one key at four nodes (INV-REG-9), and lists beside changing settings.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use futures::future::join_all;
+use holdfast_types::{
+    NodeIndex,
+    seam::{Random, SeededRandom},
+};
+
+use super::{
+    multipart::{completion, create, part},
+    pattern, put, put_object, quiet, read_whole,
+};
+use crate::{
+    Engine, ObjectStore,
+    api::{DeleteKey, ListObjects},
+    testing::Cluster,
+};
+
+/// A 4 x 4 cluster with an engine at each node and a bucket `b`.
+async fn four_engines() -> (Cluster, Vec<Arc<Engine>>) {
+    let cluster = Cluster::new(4, 4);
+    let engine = |node: u16| cluster.engine(Some(NodeIndex(node)), u64::from(node) + 1, quiet());
+    let engines: Vec<_> = (0..4).map(engine).collect();
+    engines[0].store.buckets.create("b", "").await.unwrap();
+    (cluster, engines)
+}
+
+/// Runs `work` while the nodes' latencies keep changing, so that they see writes in different orders.
+async fn with_jitter<T>(cluster: &Cluster, work: impl Future<Output = T>) -> T {
+    let random = SeededRandom::new(7);
+    let jitter = async {
+        loop {
+            for node in &cluster.nodes {
+                let delay = Duration::from_millis(1 + random.next_u64() % 12);
+                node.drives().into_iter().for_each(|drive| node.set_delay(drive, delay));
+            }
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    };
+    tokio::select! {
+        () = jitter => unreachable!("it never ends"),
+        done = work => done,
+    }
+}
+
+/// Eight clients replace key `k` in turn by PUT, DELETE and multipart upload.
+async fn overwrite(engines: &[Arc<Engine>], body: &Bytes, rounds: usize) {
+    let client = async |client: usize| {
+        let engine = &engines[client % engines.len()];
+        for round in 0..rounds {
+            let done = match (client + round) % 5 {
+                0 => {
+                    let delete = DeleteKey { key: "k".into(), ..DeleteKey::default() };
+                    engine.store.delete_object("b", delete).await.map(drop)
+                }
+                1 => {
+                    let upload = create(engine, "k").await;
+                    let parts = vec![part(engine, &upload, 1, body.clone()).await.unwrap()];
+                    engine.store.complete_upload(completion(&upload, parts)).await.map(drop)
+                }
+                _ => put_object(engine, "k", body.clone(), None).await.map(drop),
+            };
+            done.unwrap_or_else(|error| panic!("client {client}, round {round}: {error}"));
+        }
+    };
+    join_all((0..8).map(client)).await;
+}
+
+/// Drives that just restarted, or are down, cannot tell a writer whether they accepted its entry.
+#[tokio::test(start_paused = true)]
+async fn small_writes_of_a_hot_key_all_succeed() {
+    for fault in ["none", "restarted", "node down"] {
+        let (cluster, engines) = four_engines().await;
+        for node in cluster.nodes.iter().filter(|_| fault == "restarted") {
+            node.drives().into_iter().for_each(|drive| node.restart(drive));
+        }
+        cluster.nodes[3].set_all_down(fault == "node down");
+        println!("fault: {fault}");
+        with_jitter(&cluster, overwrite(&engines, &pattern(1, 1_000), 60)).await;
+    }
+}
+
+/// These bodies are too large to stay in memory, and drives drop their shards when they are replaced.
+#[tokio::test(start_paused = true)]
+async fn large_writes_of_a_hot_key_all_succeed_and_leave_no_uploads() {
+    let (cluster, engines) = four_engines().await;
+    let body = pattern(2, (8 << 20) + 1);
+    with_jitter(&cluster, overwrite(&engines, &body, 5)).await;
+    put_object(&engines[0], "k", body.clone(), None).await.unwrap();
+    assert!(read_whole(&engines[1], "k").await == body);
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    for node in &cluster.nodes {
+        for drive in node.drives() {
+            assert_eq!(node.with_drive(drive, |d| (d.upload_count(), d.pin_count())), (0, 0));
+        }
+    }
+}
+
+/// A page of 40 common prefixes takes many scans, and the settings change several times meanwhile.
+#[tokio::test(start_paused = true)]
+async fn a_list_finishes_while_settings_keep_changing() {
+    let (cluster, engines) = four_engines().await;
+    for key in 0..40 * 45 {
+        put(&engines[0], "b", &format!("{:02}/{key}", key % 40), b"").await.unwrap();
+    }
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    let change = async {
+        for round in 0_u32.. {
+            let edit = |texts: &mut BTreeMap<String, String>| {
+                texts.insert("tags".to_owned(), round.to_string());
+                Ok(())
+            };
+            engines[1].store.configure("b", &edit).await.unwrap();
+        }
+    };
+    let delimiter = Bytes::from_static(b"/");
+    let list = ListObjects { bucket: "b".to_owned(), limit: 40, delimiter, ..Default::default() };
+    let list = async {
+        tokio::select! {
+            () = change => unreachable!("it never ends"),
+            page = engines[0].store.list_objects(list) => page,
+        }
+    };
+    let expected: Vec<Bytes> = (0..40).map(|prefix| format!("{prefix:02}/").into()).collect();
+    assert_eq!(with_jitter(&cluster, list).await.unwrap().prefixes, expected);
+}
