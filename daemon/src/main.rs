@@ -13,7 +13,10 @@ use holdfast_daemon::{
     },
     drives::handover,
     failure::FatalError,
-    observe::telemetry,
+    observe::{
+        output::{self, OutputStream},
+        telemetry,
+    },
     run::{self, StopSignal},
     system::{
         allocator,
@@ -32,6 +35,7 @@ fn main() -> ExitCode {
     generated_secrets::create_private();
     let program = Program::of_this_process();
     let ended = start(Cli::of(std::env::args_os()).unwrap_or_else(|error| error.exit()));
+    output::flush();
     let failure = match ended {
         Ok(Ending::Restart) => {
             let error = program.start_again();
@@ -44,7 +48,8 @@ fn main() -> ExitCode {
         Ok(Ending::Stop | Ending::Signal) => return ExitCode::SUCCESS,
         Err(failure) => failure,
     };
-    eprintln!("holdfastd: {}\n  fix: {}", failure.cause, failure.cure);
+    OutputStream::Stderr.print(&format!("holdfastd: {}\n  fix: {}", failure.cause, failure.cure));
+    output::flush();
     ExitCode::FAILURE
 }
 
@@ -107,6 +112,7 @@ fn run_with(cli: &Cli, translated: &Translated) -> Result<Ending, FatalError> {
     let (Environment { settings: env, notes, .. }, config) = read(cli, translated)?;
     plant(&env)?;
     let handed_over = handover::leave_root(&config)?;
+    output::queue_panics();
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let runtime = runtime.map_err(|e| machine("cannot start threads", e))?;
     let within = runtime.enter();

@@ -54,7 +54,7 @@ use crate::{
     },
     failure::FatalError,
     faults::Faults,
-    observe::systemd::notify,
+    observe::{container, systemd::notify},
     reconciler::{Reconciler, history::History},
     server::{listener, node_admin::NodeAdmin, router::RequestRouter, tls},
     system::{
@@ -129,6 +129,8 @@ pub async fn run(
     check: StartCheck,
 ) -> Result<Ending, FatalError> {
     let process = Process::new(config, env, check)?;
+    let _health_url = container::publish_health_url(&process.config)
+        .inspect_err(|error| tracing::debug!("cannot publish the health check's URL: {error}"));
     // A process that is told to end while it starts has nothing to undo. systemd watches one that was restarted in its place from
     // its first moment.
     let running = tokio::select! {

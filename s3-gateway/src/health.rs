@@ -32,7 +32,7 @@ pub struct HealthQuestion {
 pub(crate) struct ClusterHealth {
     view: Option<Arc<dyn AdminView>>,
     /// This node's URL.
-    node: String,
+    pub(crate) node: String,
     clock: Arc<dyn Clock>,
     seen: Mutex<ClusterViewCache>,
 }

@@ -168,6 +168,12 @@ impl GatewayService {
         self.inner.health.answer(question).await
     }
 
+    /// This node's URL, as views of the cluster name it.
+    #[must_use]
+    pub fn node(&self) -> &str {
+        &self.inner.health.node
+    }
+
     /// The cluster as it was a moment ago, for whoever asks often; `None` when nothing new is known of it.
     pub async fn cluster(&self) -> Option<Arc<ClusterView>> {
         self.inner.health.view().await

@@ -34,6 +34,9 @@ impl Cli {
             Some(DaemonCommand::Server(args)) => args.volumes.clone(),
             Some(DaemonCommand::Gateway(_)) => Vec::new(),
         });
+        let common = cli.common();
+        minio_flags.extend(common.address.clone());
+        minio_flags.extend(common.certs_dir.iter().map(|dir| dir.display().to_string()));
         Ok(Self { minio_flags, ..cli })
     }
 }
@@ -69,6 +72,25 @@ fn check_word(word: &str) -> Result<(), clap::Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Goal: MinIO's unit, which passes its variables as arguments too, causes no warning about
+    /// them. Method: its command line, with variables that match it and that do not.
+    #[test]
+    fn variables_repeated_on_the_command_line_cause_no_warning() {
+        let notes = |options: &str, volumes: &str| {
+            let line = "minio server --address=:9100 -S /certs http://n{1...4}/a http://n{5...8}/a";
+            let cli = Cli::of(line.split(' ').map(OsString::from)).expect(line);
+            let variables = [("MINIO_OPTS", options), ("MINIO_VOLUMES", volumes)];
+            let variables = variables.map(|(name, value)| (name.to_owned(), value.to_owned()));
+            let is_open = |setting: &str| cli.leaves_open(setting);
+            let read = |_: &str| Ok(String::new());
+            let found = minio::Translated::of(variables.into(), &cli.minio_flags, is_open, read);
+            found.expect("settings").notes
+        };
+        let same = notes("--address=:9100 -S /certs", "http://n{1...4}/a  http://n{5...8}/a");
+        assert_eq!(same, [""; 0]);
+        assert_eq!(notes("--address :9200", "/other").len(), 2);
+    }
 
     /// Goal: nodes start with the arguments that files for MinIO have. Method: those of usual compose files, charts and
     /// units, by whatever name the program is called.

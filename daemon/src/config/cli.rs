@@ -24,7 +24,8 @@ pub struct Cli {
     /// Options of the default `server` role.
     #[command(flatten)]
     pub server: ServerArgs,
-    /// Flags that only MinIO has, with their values, and the volumes: `MINIO_OPTS` may have the same.
+    /// Flags that only MinIO has with their values, then the volumes, address and certificates
+    /// directory. MinIO's unit has the same words in `MINIO_OPTS` and `MINIO_VOLUMES`.
     #[arg(skip)]
     pub minio_flags: Vec<String>,
 }

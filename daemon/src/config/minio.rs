@@ -66,6 +66,8 @@ pub struct Translated {
     pub notes: Vec<String>,
     /// Our names without the prefix, and where their values are from.
     sources: Vec<(&'static str, String)>,
+    /// The words of the command line that MinIO's variables may repeat.
+    arguments: Vec<String>,
 }
 
 impl Translated {
@@ -80,7 +82,9 @@ impl Translated {
         is_open: impl Fn(&str) -> bool,
         read: impl Fn(&str) -> io::Result<String>,
     ) -> Result<Self, FatalError> {
-        let mut all = Self { variables, ..Self::default() };
+        let words = flags.iter().flat_map(|argument| argument.split_whitespace());
+        let arguments = words.map(str::to_owned).collect();
+        let mut all = Self { variables, arguments, ..Self::default() };
         all.read_settings_file(&read)?;
         let named = all.take_flags(flags.iter().map(String::as_str), "", flags, &is_open);
         let options = all.get("MINIO_OPTS").unwrap_or_default().to_owned();
@@ -146,6 +150,11 @@ impl Translated {
         is_open: impl Fn(&str) -> bool,
     ) {
         let setting = format!("HOLDFAST_{ours}");
+        // MinIO's unit runs `minio server $MINIO_OPTS $MINIO_VOLUMES`, so these do take effect.
+        let is_argument = |word: &str| self.arguments.iter().any(|argument| argument == word);
+        if !is_open(ours) && value.split_whitespace().all(is_argument) {
+            return;
+        }
         if is_open(ours) && !self.has(ours) {
             self.log_lines.push(format!("{theirs} is used as {setting}"));
             self.variables.insert(setting, value);

@@ -8,7 +8,7 @@ use super::{
     MetricSources,
     exposition::{MetricFamily, labels},
 };
-use crate::system::open_files;
+use crate::{observe::output, system::open_files};
 
 /// What the process takes. What Linux does not tell is 0.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
@@ -119,6 +119,11 @@ pub fn families(sources: &MetricSources, process: &ProcessFigures) -> Vec<Metric
             .alone(process.open_files),
         MetricFamily::gauge("holdfast_process_max_fds", "Limit on open file descriptors.")
             .alone(process.open_files_max),
+        MetricFamily::counter(
+            "holdfast_process_log_lines_dropped_total",
+            "Log lines dropped because the log was blocked or could not be written.",
+        )
+        .alone(output::dropped_lines()),
     ]
 }
 

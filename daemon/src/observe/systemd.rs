@@ -9,6 +9,9 @@ use std::{
     time::Duration,
 };
 
+/// A receiver that has stalled must not block the node.
+const SEND_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// Sends `state` (`READY=1`, `STOPPING=1`, `STATUS=...`) to the socket named by `NOTIFY_SOCKET`. Does nothing when
 /// there is none.
 ///
@@ -20,7 +23,9 @@ pub fn notify(socket: Option<&str>, state: &str) -> io::Result<()> {
         Some(hidden) => SocketAddr::from_abstract_name(hidden)?,
         None => SocketAddr::from_pathname(name)?,
     };
-    UnixDatagram::unbound()?.send_to_addr(state.as_bytes(), &address).map(drop)
+    let socket = UnixDatagram::unbound()?;
+    socket.set_write_timeout(Some(SEND_TIMEOUT))?;
+    socket.send_to_addr(state.as_bytes(), &address).map(drop)
 }
 
 /// The time between two `WATCHDOG=1`: half of the time that systemd gives (sd_watchdog_enabled(3)). `None` when systemd

@@ -37,6 +37,7 @@ use crate::{
     observe::{
         collector::{self, Collector},
         log_tail::TailWriter,
+        output::OutputStream,
         span_filter::{SpanFilter, is_ours},
     },
 };
@@ -119,7 +120,8 @@ fn log<S>((filter, format): (EnvFilter, LogFormat)) -> impl Layer<S> + use<S>
 where
     S: Subscriber + for<'span> LookupSpan<'span>,
 {
-    let lines = tracing_subscriber::fmt::layer().with_writer(std::io::stderr.and(|| TailWriter));
+    let writer = (|| OutputStream::Stderr).and(|| TailWriter);
+    let lines = tracing_subscriber::fmt::layer().with_writer(writer);
     let lines = match format {
         LogFormat::Text => lines.with_ansi(std::io::stderr().is_terminal()).boxed(),
         LogFormat::Json => {
@@ -222,7 +224,7 @@ impl Telemetry {
         if let Some(provider) = self.0
             && let Err(error) = provider.shutdown_with_timeout(FLUSH_TIMEOUT)
         {
-            eprintln!("holdfastd: cannot send the last spans: {error}");
+            OutputStream::Stderr.print(&format!("holdfastd: cannot send the last spans: {error}"));
         }
     }
 }

@@ -9,7 +9,7 @@ use crate::{
     cluster::layout_discovery::{Reports, check_clocks},
     config::{DEFAULT_DATA, generated_secrets},
     failure::FatalError,
-    observe::systemd::watchdog_every,
+    observe::{output::OutputStream, systemd::watchdog_every},
 };
 
 /// The time between two checks of readiness once the node was ready.
@@ -58,7 +58,8 @@ impl Process {
             &self.config.secret_files,
         );
         if let Some((file, shows_secret)) = &self.generated {
-            println!("{}", generated_secrets::greeting(&endpoint, &self.root, file, *shows_secret));
+            let greeting = generated_secrets::greeting(&endpoint, &self.root, file, *shows_secret);
+            OutputStream::Stdout.print(&greeting);
         }
         Ok(())
     }

@@ -4,12 +4,16 @@
 //! |---|---|
 //! | `/_health/live`, `/minio/health/live` | 200 while the process runs, whatever other nodes do |
 //! | `/_health/ready`, `/minio/health/ready` | 200 while the node reaches the drives that writes need |
+//! | `/_health/serving` | 200 while the node should get clients, even if only reads work |
+//! | `/_health/may-stop` | 412 while stopping the node would cause an avoidable outage |
 //! | `/minio/health/cluster`, `/minio/health/cluster/read` | [`holdfast_s3_gateway::health`] |
 
 use bytes::Bytes;
 use holdfast_s3_gateway::{GatewayService, health::HealthQuestion};
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body_util::Full;
+
+use crate::server::rollout::{RolloutState, sets_needing};
 
 /// Where MinIO's checks are. A bucket of an earlier release may be called `minio`: its objects are served at all other
 /// paths, and at these to who signs.
@@ -22,7 +26,11 @@ pub(crate) enum HealthCheck {
     Live,
     /// Whether the node takes requests.
     Ready,
-    /// The same for clients made for MinIO, who read no text.
+    /// Whether the node should get clients.
+    Serving,
+    /// Whether the node may stop now.
+    MayStop,
+    /// [`Self::Live`] for clients made for MinIO, who read no text.
     MinioLive,
     /// See [`Self::MinioLive`].
     MinioReady,
@@ -38,6 +46,9 @@ impl HealthCheck {
         match path {
             "/_health/live" => return Some(Self::Live),
             "/_health/ready" => return Some(Self::Ready),
+            // Signed requests are for objects with these keys, in virtual-hosted style.
+            "/_health/serving" if !is_signed(request) => return Some(Self::Serving),
+            "/_health/may-stop" if !is_signed(request) => return Some(Self::MayStop),
             _ => {}
         }
         let query = request.uri().query().unwrap_or_default();
@@ -54,10 +65,11 @@ impl HealthCheck {
         (is_asked && !is_signed(request)).then_some(check)
     }
 
-    /// Whether the question is only if the process runs.
+    /// Whether the check is answered even when all connections are busy. An orchestrator would
+    /// otherwise restart a busy node, or move its load to the remaining nodes.
     #[must_use]
-    pub const fn is_live(self) -> bool {
-        matches!(self, Self::Live | Self::MinioLive)
+    pub const fn ignores_load(self) -> bool {
+        matches!(self, Self::Live | Self::MinioLive | Self::Serving | Self::MayStop)
     }
 
     /// The answer. `gateway` is there when S3 is open.
@@ -65,6 +77,7 @@ impl HealthCheck {
         self,
         is_ready: bool,
         gateway: Option<&GatewayService>,
+        rollout: &RolloutState,
     ) -> Response<Full<Bytes>> {
         let ready = if is_ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
         let mut answer = match (self, gateway) {
@@ -75,6 +88,10 @@ impl HealthCheck {
                            see the log\n";
                 return plain(ready, why);
             }
+            (Self::Serving, Some(gateway)) => return serving(gateway, rollout, is_ready).await,
+            (Self::Serving, None) => return plain(StatusCode::SERVICE_UNAVAILABLE, "starting\n"),
+            (Self::MayStop, Some(gateway)) => return may_stop(gateway).await,
+            (Self::MayStop, None) => return plain(StatusCode::OK, "may stop\n"),
             (Self::MinioLive, _) => bare(StatusCode::OK),
             (Self::MinioReady, _) => bare(ready),
             (Self::MinioCluster(question), Some(gateway)) => {
@@ -88,6 +105,29 @@ impl HealthCheck {
         }
         answer
     }
+}
+
+async fn serving(
+    gateway: &GatewayService,
+    rollout: &RolloutState,
+    is_ready: bool,
+) -> Response<Full<Bytes>> {
+    let view = gateway.cluster().await;
+    if view.map_or(is_ready, |view| rollout.is_serving(&view, gateway.node(), is_ready)) {
+        return plain(StatusCode::OK, "serving\n");
+    }
+    let why = "the node is starting, is waiting for its drives, or has no read quorum; \
+               run `adminctl status`\n";
+    plain(StatusCode::SERVICE_UNAVAILABLE, why)
+}
+
+async fn may_stop(gateway: &GatewayService) -> Response<Full<Bytes>> {
+    let why = match gateway.cluster().await.map(|view| sets_needing(&view, gateway.node())) {
+        Some(sets) if sets.is_empty() => return plain(StatusCode::OK, "may stop\n"),
+        Some(sets) => format!("erasure sets {sets:?} would lose quorum without this node\n"),
+        None => "the state of the cluster is not known yet; try again\n".to_owned(),
+    };
+    plain(StatusCode::PRECONDITION_FAILED, why)
 }
 
 fn is_signed<B>(request: &Request<B>) -> bool {
@@ -129,7 +169,7 @@ mod tests {
         {
             for method in ["GET", "HEAD"] {
                 let check = ask(method, &format!("/minio/health/{path}"), "").expect(path);
-                let answer = check.answer(false, None).await;
+                let answer = check.answer(false, None, &RolloutState::default()).await;
                 assert_eq!(answer.status(), status, "{path}");
                 assert_eq!(answer.headers()["x-minio-server-status"], "offline");
             }

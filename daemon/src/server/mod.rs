@@ -7,6 +7,7 @@
 //! | [`connections`] | who is connected, how long a connection may be idle, and which one makes room for others |
 //! | [`idle_timeout`] | the end of connections whose clients take nothing |
 //! | [`health`] | health checks |
+//! | [`rollout`] | whether a node should get clients, and whether it may stop |
 //! | [`tls`] | TLS at the listener and towards peers, renewal of certificates |
 //! | [`node_admin`] | what operators see of this node and ask of it |
 
@@ -15,5 +16,6 @@ pub mod health;
 pub mod idle_timeout;
 pub mod listener;
 pub mod node_admin;
+pub mod rollout;
 pub mod router;
 pub mod tls;

@@ -28,6 +28,7 @@ use crate::{
     server::{
         connections::{ActiveRequest, ClientConnection, UntakenRefusal},
         health::{HealthCheck, plain},
+        rollout::RolloutState,
     },
 };
 
@@ -92,6 +93,7 @@ pub struct RequestRouter {
     gateway: OnceLock<GatewayService>,
     metrics: OnceLock<Metrics>,
     ready: Arc<AtomicBool>,
+    rollout: RolloutState,
     /// Connections and requests that were refused because all connections were busy.
     refused: AtomicU64,
 }
@@ -105,6 +107,7 @@ impl RequestRouter {
             gateway: OnceLock::new(),
             metrics: OnceLock::new(),
             ready: Arc::default(),
+            rollout: RolloutState::default(),
             refused: AtomicU64::new(0),
         })
     }
@@ -180,7 +183,7 @@ impl RequestRouter {
         busy: Option<ActiveRequest>,
     ) -> Response<HeldBody> {
         // Whoever asks whether the process lives would restart one that is only busy. Whoever measures it wants to see this.
-        let is_live = HealthCheck::of(&request).is_some_and(HealthCheck::is_live)
+        let is_live = HealthCheck::of(&request).is_some_and(HealthCheck::ignores_load)
             || MetricsPage::of(&request).is_some();
         if busy.is_none() {
             client.dismiss();
@@ -217,7 +220,7 @@ impl RequestRouter {
             return answer.map(|body| Either::Right(Either::Right(body)));
         }
         let answer = match (HealthCheck::of(&request), gateway) {
-            (Some(check), _) => Box::pin(check.answer(ready, gateway)).await,
+            (Some(check), _) => Box::pin(check.answer(ready, gateway, &self.rollout)).await,
             (None, Some(gateway)) => return gateway.handle(request).await.map(Either::Left),
             (None, None) => unavailable("ServiceUnavailable", "The node is starting; try again."),
         };

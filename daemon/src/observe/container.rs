@@ -1,0 +1,40 @@
+//! Tells the container image's health check (`packaging/healthy`) which URL to request.
+//!
+//! The address may come from a flag, a variable or a file, so the check cannot work it out. The
+//! container may have no writable file system, and the check may not read the descriptors of a
+//! process of another user. The node therefore puts the URL into the name of an abstract Unix
+//! socket, which every process can list in `/proc/net/unix`. Nothing is read from the socket.
+
+use std::{
+    fs, io,
+    net::{IpAddr, Ipv4Addr, SocketAddr},
+    os::{
+        linux::net::SocketAddrExt as _,
+        unix::net::{self, UnixDatagram},
+    },
+};
+
+use crate::config::{Config, Role};
+
+/// Publishes the URL for as long as the returned socket is open.
+///
+/// # Errors
+/// When the system has no `/proc` or allows no such socket.
+pub(crate) fn publish_health_url(config: &Config) -> io::Result<UnixDatagram> {
+    // Containers on the host's network see each other's sockets.
+    let namespace = fs::read_link("/proc/self/ns/pid")?;
+    let name = format!("holdfastd,{},{}", namespace.display(), health_url(config));
+    UnixDatagram::bind_addr(&net::SocketAddr::from_abstract_name(name)?)
+}
+
+fn health_url(config: &Config) -> String {
+    let ip = config.listen.ip.filter(|ip| !ip.is_unspecified());
+    let address =
+        SocketAddr::new(ip.unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST)), config.listen.port);
+    // Docker Swarm adds a container to DNS only when it is healthy, and replaces an unhealthy
+    // one. The health of a cluster's node therefore must not depend on its peers. A single node
+    // is healthy when it serves, which is what `depends_on` waits for.
+    let is_single = matches!(config.role, Role::Server { .. }) && config.node_urls().len() < 2;
+    let probe = if is_single { "serving" } else { "live" };
+    format!("{}://{address}/_health/{probe}", config.scheme().name())
+}
