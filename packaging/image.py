@@ -59,6 +59,8 @@ FILES = {
     # A pod knows its own name by /etc/hosts before any server does.
     "etc/nsswitch.conf": "hosts: files dns\n",
 }
+# Durations are in nanoseconds.
+SECOND = 10**9
 CONFIG = {
     "Env": ["PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"],
     "Entrypoint": ["/usr/bin/holdfastd"],
@@ -68,7 +70,15 @@ CONFIG = {
     "ExposedPorts": {"9000/tcp": {}},
     "StopSignal": "SIGTERM",
     # Docker's addition to the format: tools that build images drop it.
-    "Healthcheck": {"Test": ["CMD", "healthy"], "Interval": 30 * 10**9, "Timeout": 15 * 10**9},
+    # Swarm publishes a container's name after the first success, so checks are frequent. It
+    # replaces a container that stays unhealthy, so drives get time to recover after a crash.
+    "Healthcheck": {
+        "Test": ["CMD", "/usr/bin/healthy"],
+        "Interval": 5 * SECOND,
+        "Timeout": 15 * SECOND,
+        "StartPeriod": 600 * SECOND,
+        "Retries": 24,
+    },
 }
 
 

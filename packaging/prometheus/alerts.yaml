@@ -1,130 +1,170 @@
-# Alert rules for a cluster that Prometheus scrapes as the job `holdfast` (scrape.yaml). Each says what to do.
-# Sets are seen by every node: `min by` takes the gravest view.
+# Prometheus alert rules for Holdfast. Each cluster is one job, named `holdfast` (scrape.yaml) or
+# `holdfast/...` (the Helm chart). Other job names work too, but HoldfastClusterDown then resolves
+# one day after the last successful scrape.
+# Every node reports every erasure set, so `min by` selects the worst report.
 groups:
   - name: holdfast
     rules:
+      # In Kubernetes, the targets themselves disappear when their pods are deleted or pending.
+      - alert: HoldfastClusterDown
+        expr: >-
+          (group by (job) (up{job=~"holdfast(/.*)?"} or last_over_time(holdfast_build_info[1d]))
+          unless group by (job) (up == 1 or holdfast_build_info))
+          or absent(up{job=~"holdfast(/.*)?"} or last_over_time(holdfast_build_info[1d]))
+        for: 3m
+        labels: { severity: critical }
+        annotations:
+          summary: No node of the Holdfast cluster {{ $labels.job }} reports metrics
+          description: >-
+            All nodes are down or still starting, or Prometheus cannot scrape them. Check the nodes'
+            logs, and the error on Prometheus's targets page.
+
       - alert: HoldfastWritesStopped
-        expr: min by (pool, set) (holdfast_set_write_failures_left) < 0
+        expr: min by (job, pool, set) (holdfast_set_write_failures_left) < 0
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: Set {{ $labels.set }} takes no writes
-          description: Too few of its drives serve. `adminctl cluster info` says what to do.
+          summary: Erasure set {{ $labels.set }} has lost write quorum
+          description: >-
+            Too few of its drives are online. Run `adminctl cluster info` for the next step.
 
       - alert: HoldfastReadsStopped
-        expr: min by (pool, set) (holdfast_set_read_failures_left) < 0
+        expr: min by (job, pool, set) (holdfast_set_read_failures_left) < 0
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: Set {{ $labels.set }} cannot be read
-          description: Bring drives back; nothing is lost while they exist. `adminctl drive list` names them.
+          summary: Erasure set {{ $labels.set }} has lost read quorum
+          description: >-
+            Bring its drives back online; no data is lost while they still exist. `adminctl drive
+            list` shows which drives are offline.
 
       - alert: HoldfastVersionsAtRisk
-        expr: sum(holdfast_quarantine_versions) > 0
+        expr: sum by (job) (holdfast_quarantine_versions) > 0
         for: 5m
         labels: { severity: critical }
         annotations:
-          summary: '{{ $value }} versions have too few good shards'
+          summary: '{{ $value }} object versions have too few intact shards'
           description: >-
-            Bring back every drive that still has some of their shards. `adminctl quarantine list` names the objects.
+            Bring back every drive that still has some of their shards. `adminctl quarantine list`
+            shows the objects.
 
       - alert: HoldfastNodeDown
-        expr: up{job="holdfast"} == 0
+        expr: >-
+          up{job=~"holdfast(/.*)?"} == 0
+          or (up == 0 and on (job) last_over_time(holdfast_build_info[1d]))
         for: 3m
         labels: { severity: warning }
         annotations:
-          summary: '{{ $labels.instance }} does not answer'
-          description: The sets go on without it, as long as no more fails than they survive.
+          summary: 'Node {{ $labels.instance }} is down'
+          description: >-
+            The cluster keeps working as long as every erasure set has quorum. Check the node's log,
+            and run `adminctl status` on another node.
 
       - alert: HoldfastLastFailure
         expr: >-
-          min by (pool, set) (holdfast_set_write_failures_left == 0
+          min by (job, pool, set) (holdfast_set_write_failures_left == 0
           and holdfast_set_drives_serving < holdfast_set_drives) == 0
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: Writes to set {{ $labels.set }} stop with the next drive that fails
-          description: Replace the drives that do not serve, or bring their nodes back.
+          summary: Erasure set {{ $labels.set }} will lose write quorum if one more drive fails
+          description: Replace the failed drives, or bring their nodes back online.
 
       - alert: HoldfastDriveDown
         expr: holdfast_drive_state{state=~"offline|faulty"} == 1
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: 'Drive {{ $labels.path }} at {{ $labels.instance }} is {{ $labels.state }}'
-          description: '`adminctl drive list` has cause and cure.'
+          summary: 'Drive {{ $labels.path }} on {{ $labels.instance }} is {{ $labels.state }}'
+          description: Run `adminctl drive list` for the cause and the fix.
 
       - alert: HoldfastDriveSlow
         expr: holdfast_drive_state{state="suspect"} == 1
         for: 30m
         labels: { severity: warning }
         annotations:
-          summary: 'Drive {{ $labels.path }} at {{ $labels.instance }} is slow against its siblings'
-          description: Look at the kernel's log and the SMART values of its disk, and replace it if that goes on.
+          summary: 'Drive {{ $labels.path }} on {{ $labels.instance }} is slower than the other drives'
+          description: >-
+            Check the kernel log and the disk's SMART data. Replace the disk if it stays slow.
 
       - alert: HoldfastBadSectors
         expr: holdfast_drive_bad_sectors > 0
         for: 1h
         labels: { severity: warning }
         annotations:
-          summary: 'The disk of {{ $labels.path }} at {{ $labels.instance }} does not give {{ $value }} sectors back'
-          description: What they held is healed from other drives. A disk that goes on losing sectors should go.
+          summary: 'Drive {{ $labels.path }} on {{ $labels.instance }} has {{ $value }} bad sectors'
+          description: >-
+            Their data is healed from other drives. Replace the disk if the number keeps growing.
 
       - alert: HoldfastDriveFull
         expr: holdfast_drive_free_bytes / holdfast_drive_capacity_bytes < 0.1
         for: 30m
         labels: { severity: warning }
         annotations:
-          summary: 'Drive {{ $labels.path }} at {{ $labels.instance }} has less than a tenth of its room left'
-          description: A full drive takes deletes alone. Delete objects, or make room in its file system.
+          summary: 'Drive {{ $labels.path }} on {{ $labels.instance }} has less than 10% free space'
+          description: >-
+            A full drive accepts only deletes. Delete objects, or free space in its file system.
 
       - alert: HoldfastServerErrors
         expr: >-
-          sum(rate(holdfast_s3_requests_total{outcome="server_error"}[5m]))
-          / sum(rate(holdfast_s3_requests_total[5m])) > 0.01
+          sum by (job) (rate(holdfast_s3_requests_total{outcome="server_error"}[5m]))
+          / sum by (job) (rate(holdfast_s3_requests_total[5m])) > 0.01
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: '{{ $value | humanizePercentage }} of the requests get a server error'
-          description: The nodes' logs name each with its cause.
+          summary: '{{ $value | humanizePercentage }} of S3 requests fail with a server error'
+          description: The nodes log each server error with its cause.
 
       - alert: HoldfastRequestsRefused
-        expr: sum by (instance, reason) (rate(holdfast_s3_refused_total[5m])) > 0
+        expr: sum by (job, instance, reason) (rate(holdfast_s3_refused_total[5m])) > 0
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: '{{ $labels.instance }} refuses requests for lack of room ({{ $labels.reason }})'
+          summary: 'Node {{ $labels.instance }} is overloaded and rejects requests ({{ $labels.reason }})'
           description: >-
-            Clients repeat them. If it lasts, spread clients over more nodes, or give the node more memory (HOLDFAST_MEMORY).
+            Clients retry these requests. If this continues, spread the clients over more nodes, or
+            give the node more memory (HOLDFAST_MEMORY).
 
       - alert: HoldfastPeerLost
         expr: holdfast_peer_up == 0
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: '{{ $labels.instance }} does not reach {{ $labels.peer }}'
-          description: If the other node answers elsewhere, look at the network between the two.
+          summary: 'Node {{ $labels.instance }} cannot reach {{ $labels.peer }}'
+          description: If the other node is running, check the network between the two.
 
       - alert: HoldfastHealingFails
         expr: holdfast_heal_failing == 1
         for: 1h
         labels: { severity: warning }
         annotations:
-          summary: 'The {{ $labels.worker }} at {{ $labels.instance }} meets errors'
-          description: '`adminctl heal status` has the last one.'
+          summary: 'The {{ $labels.worker }} on {{ $labels.instance }} keeps failing'
+          description: Run `adminctl heal status` to see the last error.
 
       - alert: HoldfastScrubLate
         expr: time() - holdfast_scrub_complete_timestamp_seconds > 21 * 86400
         for: 1h
         labels: { severity: warning }
         annotations:
-          summary: 'Nobody has read all of {{ $labels.path }} at {{ $labels.instance }} for three weeks'
-          description: A pass takes a week. `adminctl scrub status` says whether it is held, or too slow.
+          summary: 'Drive {{ $labels.path }} on {{ $labels.instance }} has had no full scrub for three weeks'
+          description: >-
+            A scrub normally takes one week. `adminctl scrub status` shows whether it is paused or
+            too slow.
 
       - alert: HoldfastDescriptorsShort
         expr: holdfast_process_open_fds / holdfast_process_max_fds > 0.9
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: '{{ $labels.instance }} has nearly all of its descriptors open'
-          description: Raise the limit of open files (LimitNOFILE, `ulimit -n`) and restart the node.
+          summary: 'Node {{ $labels.instance }} is running out of file descriptors'
+          description: >-
+            Raise the limit on open files (LimitNOFILE or `ulimit -n`) and restart the node.
+
+      - alert: HoldfastLogLinesDropped
+        expr: increase(holdfast_process_log_lines_dropped_total[15m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: 'Node {{ $labels.instance }} is dropping log lines'
+          description: >-
+            The node keeps serving. Check journald or the container's log driver, and the free space
+            on the log's disk.

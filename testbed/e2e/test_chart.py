@@ -3,8 +3,11 @@ refused. No cluster is needed."""
 
 import json
 import os
+import re
 import shutil
+from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
+from threading import Thread
 
 import pytest
 from harness import ROOT, run
@@ -16,6 +19,7 @@ yaml = pytest.importorskip("yaml")
 
 CHART = ROOT / "packaging/helm/holdfast"
 OLDEST, NEWEST = "1.25", kubernetes_validate.latest_version()
+RULES = (ROOT / "packaging/prometheus/alerts.yaml").read_text()
 PLAIN = {}
 # Every value that adds something.
 FULL = {
@@ -25,10 +29,28 @@ FULL = {
     "imagePullSecrets": [{"name": "registry"}],
     "existingSecret": "keys",
     "tlsSecret": "certificate",
-    "service": {"type": "LoadBalancer", "port": 443},
-    "metrics": {"serviceMonitor": True, "tokenSecret": "token"},
+    "service": {"type": "LoadBalancer", "port": 443, "annotations": {"balancer": "internal"}},
+    "ingress": {
+        "enabled": True,
+        "className": "nginx",
+        "hosts": ["store.example", "*.store.example"],
+        "tls": [{"secretName": "public", "hosts": ["store.example"]}],
+        "annotations": {"body-size": "0"},
+    },
+    "metrics": {"serviceMonitor": True, "tokenSecret": "token", "alertRules": RULES},
     "env": {"HOLDFAST_DOMAIN": "store.example", "HOLDFAST_REQUESTS": 100},
     "resources": {"limits": {"memory": "64Gi", "cpu": 16}},
+    "extraEnv": [{"name": "TOKEN", "valueFrom": {"secretKeyRef": {"name": "audit", "key": "token"}}}],
+    "rollout": {"maxWaitSeconds": 1_000_000},
+    "commonLabels": {"team": "storage", "app.kubernetes.io/name": "other"},
+    "commonAnnotations": {"owner": "1"},
+    "podLabels": {"tier": "data"},
+    "podAnnotations": {"mesh": "off"},
+    "securityContext": {"runAsUser": 1000680000},
+    "serviceAccountName": "store",
+    "priorityClassName": "high",
+    "zoneSpread": "required",
+    "topologySpreadConstraints": [{"topologyKey": "rack", "maxSkew": 1, "whenUnsatisfiable": "DoNotSchedule"}],
     "machineEach": False,
     "nodeSelector": {"disks": "nvme"},
     "tolerations": [{"key": "storage", "operator": "Exists", "effect": "NoSchedule"}],
@@ -40,6 +62,9 @@ SLIPS = [
     ({"drives": {"size": "1 TB"}}, "size"),
     ({"service": {"type": "Ingress"}}, "type"),
     ({"env": {"HOLDFAST-LOG": "info"}}, "HOLDFAST-LOG"),
+    ({"env": {"TOO_LONG": 10**30}}, "TOO_LONG"),
+    ({"ingress": {"enabled": True}}, "ingress.hosts"),
+    ({"metrics": {"alertRules": "alerts.yaml"}}, "--set-file"),
 ]
 
 
@@ -80,6 +105,7 @@ def test_kubernetes_takes_the_chart(helm, values):
     parts = {(part["kind"], part["metadata"]["name"]): part for part in yaml.safe_load_all(rendered) if part}
     # The schema of a monitor comes with its operator.
     monitor = parts.pop(("ServiceMonitor", "store"), None)
+    parts.pop(("PrometheusRule", "store"), None)
     assert [fault for part in parts.values() if (fault := find_fault(part))] == []
 
     nodes = parts["StatefulSet", "store"]["spec"]
@@ -107,3 +133,97 @@ def test_kubernetes_takes_the_chart(helm, values):
 def test_slips_in_values_are_named(helm, values, word):
     refused = helm("template", "store", values=values, check=False)
     assert refused.returncode != 0 and word in refused.stderr, refused
+
+
+def render(helm, values):
+    """The manifests by kind and name."""
+    parts = yaml.safe_load_all(helm("template", "store", values=values).stdout)
+    return {(part["kind"], part["metadata"]["name"]): part for part in parts if part}
+
+
+def render_pod(helm, values):
+    return render(helm, values)["StatefulSet", "store"]["spec"]["template"]["spec"]
+
+
+def test_env_values_reach_the_container_as_typed(helm):
+    """YAML reads `off` as false, Helm reads numbers as floats, and Kubernetes turns $$ into $."""
+    cases = {
+        "HOLDFAST_MEMORY": (2147483648, "2147483648"),
+        "HOLDFAST_PUBLIC_ACCESS": (False, "off"),
+        "OTEL_SDK_DISABLED": (True, "true"),
+        "OTEL_TRACES_SAMPLER_ARG": (0.01, "0.01"),
+        "DOLLARS": ("a$$b$(HOME)", "a$$$$b$$(HOME)"),
+        "NO": ('a$b "c": #d\n', 'a$b "c": #d\n'),
+    }
+    [container] = render_pod(helm, {"env": {name: typed for name, (typed, _) in cases.items()}})["containers"]
+    rendered = {variable["name"]: variable["value"] for variable in container["env"]}
+    assert rendered == {name: expected for name, (_, expected) in cases.items()}
+
+
+def test_openshift_can_assign_the_ids(helm):
+    ids = dict.fromkeys(["runAsUser", "runAsGroup", "fsGroup"])
+    assert render_pod(helm, {})["securityContext"].keys() >= ids.keys()
+    context = render_pod(helm, {"podSecurityContext": ids})["securityContext"]
+    assert context["runAsNonRoot"] and not context.keys() & ids.keys()
+
+
+def test_labels_and_annotations_are_added_but_selectors_stay(helm):
+    parts = render(helm, FULL | {"existingSecret": ""})
+    pod = parts["StatefulSet", "store"]["spec"]["template"]
+    for part in [*parts.values(), pod]:
+        assert part["metadata"]["labels"]["team"] == "storage"
+        assert part["metadata"]["labels"]["app.kubernetes.io/name"] == "holdfast"
+        assert part["metadata"]["annotations"]["owner"] == "1"
+    assert (pod["metadata"]["labels"]["tier"], pod["metadata"]["annotations"]["mesh"]) == ("data", "off")
+    for kind, values in [("Service", FULL["service"]), ("Ingress", FULL["ingress"])]:
+        assert values["annotations"].items() <= parts[kind, "store"]["metadata"]["annotations"].items()
+    assert parts["Secret", "store"]["metadata"]["annotations"]["helm.sh/resource-policy"] == "keep"
+    rules = parts["Ingress", "store"]["spec"]["rules"]
+    assert [rule["host"] for rule in rules] == FULL["ingress"]["hosts"]
+
+
+def test_pods_are_spread_over_zones(helm):
+    def spread(values):
+        constraints = render_pod(helm, values).get("topologySpreadConstraints", [])
+        assert all(it["labelSelector"]["matchLabels"]["app.kubernetes.io/instance"] == "store" for it in constraints)
+        return [(it["topologyKey"], it["maxSkew"], it["whenUnsatisfiable"]) for it in constraints]
+
+    zone = "topology.kubernetes.io/zone"
+    assert spread({}) == [(zone, 1, "ScheduleAnyway")]
+    assert spread({"zoneSpread": "none"}) == []
+    assert spread(FULL) == [("rack", 1, "DoNotSchedule"), (zone, 1, "DoNotSchedule")]
+    own = {"topologyKey": zone, "maxSkew": 2, "whenUnsatisfiable": "ScheduleAnyway"}
+    assert spread({"topologySpreadConstraints": [own]}) == [(zone, 2, "ScheduleAnyway")]
+
+
+def test_the_alert_rules_match_the_scraped_job(helm):
+    parts = render(helm, FULL)
+    [relabeling] = parts["ServiceMonitor", "store"]["spec"]["endpoints"][0]["relabelings"]
+    patterns = set(re.findall(r'job=~"(.*?)"', RULES))
+    assert relabeling["targetLabel"] == "job" and patterns
+    assert all(re.fullmatch(pattern, relabeling["replacement"]) for pattern in patterns)
+    assert parts["PrometheusRule", "store"]["spec"] == yaml.safe_load(RULES)
+
+
+@pytest.mark.skipif(not shutil.which("curl"), reason="needs curl")
+def test_a_pod_waits_until_it_may_stop(helm):
+    """The hook's own command, against a server that refuses twice. Its pauses are left out."""
+    pod = render_pod(helm, {})
+    [container] = pod["containers"]
+    assert container["readinessProbe"]["httpGet"]["path"] == "/_health/serving"
+    *shell, script = container["lifecycle"]["preStop"]["exec"]["command"]
+    assert pod["terminationGracePeriodSeconds"] >= int(re.search(r"SECONDS < (\d+)", script)[1]) + 30
+    paths = []
+
+    class Node(BaseHTTPRequestHandler):
+        def do_GET(self):
+            paths.append(self.path)
+            self.send_response(412 if len(paths) < 3 else 200)
+            self.end_headers()
+
+    with HTTPServer(("127.0.0.1", 0), Node) as server:
+        Thread(target=server.serve_forever, daemon=True).start()
+        script = "sleep() { :; }\n" + script.replace(":9000", f":{server.server_port}")
+        run(*shell, script)
+        server.shutdown()
+    assert paths == ["/_health/may-stop"] * 3

@@ -149,10 +149,10 @@ def machine(folder, start, request):
         keeper.kill()
 
 
-def build(kinds, folder, binaries=None):
+def build(kinds, folder, binaries=None, compressor="none"):
     """Makes some kinds of packages of the binaries in folders by architecture: by default, the debug binaries."""
     binaries = [f"{arch}={held}" for arch, held in (binaries or {NATIVE: BIN}).items()]
-    fast = {"DPKG_DEB_COMPRESSOR_TYPE": "none", "GZIP_LEVEL": "1"}
+    fast = {"DPKG_DEB_COMPRESSOR_TYPE": compressor, "GZIP_LEVEL": "1"}
     env = os.environ | fast | {"ONLY": kinds, "OUT": str(folder), "PAGES": str(PAGES)}
     run(ROOT / "packaging/build", *binaries, env=env, timeout=900)
 
@@ -178,6 +178,7 @@ def test_what_is_stored_outlives_the_package(machine, start):
         return machine.run("dpkg", "--install", f"/mnt/drives/packages/{package.name}").stdout
 
     assert "/etc/default/holdfast" in install(first), "it says what to do next"
+    machine.run("ls", "/usr/share/holdfast/prometheus/alerts.yaml", "/usr/share/holdfast/grafana/holdfast.json")
     assert machine.bash(READ) == "644\n", "the node can read it"
     assert machine.run(*CERTS).stdout == "root:holdfast 750\n"
     machine.run("chown", "holdfast:", "/etc/holdfast/certs")
@@ -201,6 +202,13 @@ def test_what_is_stored_outlives_the_package(machine, start):
     again = start("--address", address, "--allow-root-disk", machine.drives / "d{1...4}", env=env)
     wait_ready(again, machine.port)
     assert s3.get_object(Bucket="kept", Key="k")["Body"].read() == body
+
+
+@pytest.mark.long("lintian takes a minute; CI installs, upgrades and purges the package")
+def test_the_debian_packages_have_no_lintian_errors(folder):
+    need("lintian")
+    build("deb", folder, compressor="gzip")
+    run("lintian", "--allow-root", "--fail-on", "error", *folder.glob("*.deb"), timeout=900)
 
 
 def test_the_tarball_makes_a_node(machine):

@@ -33,6 +33,16 @@ curl --silent --fail-with-body --aws-sigv4 aws:amz:us-east-1:s3 --user 'olduser:
     --header 'x-amz-content-sha256: UNSIGNED-PAYLOAD' http://127.0.0.1:9100/
 ls /srv/other
 """
+WITHOUT_PEERS = f"""
+systemctl stop holdfast multi-user.target
+install --directory --owner holdfast /srv/new
+cat > /etc/default/holdfast <<'END'
+{SETTINGS}HOLDFAST_VOLUMES=http://10.0.2.{{1...2}}:9000/srv/new
+HOLDFAST_CLUSTER_SECRET=0123456789abcdef0123456789abcdef
+END
+systemctl enable holdfast
+timeout 60 systemctl start multi-user.target
+"""
 
 
 @pytest.fixture(scope="module")
@@ -94,3 +104,11 @@ def test_settings_of_minio_count_where_ours_name_no_drives(typed):
     said = typed(IN_ITS_PLACE)
     assert "<ListAllMyBucketsResult" in said and "\nmanifest\n" in said, said
     assert "MINIO_VOLUMES is used as HOLDFAST_VOLUMES" in typed("journalctl -u holdfast")
+
+
+def test_a_node_that_waits_for_peers_does_not_delay_the_boot(typed):
+    """The boot's last target is reached while the service is still starting."""
+    typed(WITHOUT_PEERS)
+    until("it should wait for its peer", lambda: "10.0.2.2" in typed("journalctl -u holdfast"))
+    assert typed("systemctl is-active multi-user.target holdfast").split() == ["active", "activating"]
+    typed("systemctl stop holdfast")

@@ -1,48 +1,118 @@
-# The cluster: one pod a node, a volume for each drive. A cluster cannot grow: both numbers stay what they were at first.
+# The size of the cluster. Each node is a pod, and each drive is a PersistentVolume.
+# A cluster cannot grow: do not change `nodes` or `drives.count` after the first installation.
 nodes: 4
 drives:
+  # Drives per node.
   count: 4
   size: 1Ti
-  # Local disks, best of all; the default class when empty.
+  # Use a class of local disks if you can. Empty means the cluster's default class.
   storageClass: ""
-  # Volumes that are folders of the host's system disk, as kind and k3s make them. For tests alone.
+  # Accept volumes that are directories on the host's root disk, as in kind and k3s. For tests only.
   allowRootDisk: false
 
 image:
   repository: holdfast
-  # The chart's own version when empty.
+  # Empty means the chart's version. The chart's probes do not work with an older image.
   tag: ""
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 
-# A secret with HOLDFAST_ROOT_USER, HOLDFAST_ROOT_PASSWORD and HOLDFAST_CLUSTER_SECRET. When empty, the first installation draws one and
-# later ones keep it. What renders charts without asking the cluster (Argo CD, `helm template`) draws anew each time and needs its own.
+# The name of a Secret with HOLDFAST_ROOT_USER, HOLDFAST_ROOT_PASSWORD and HOLDFAST_CLUSTER_SECRET.
+# If this is empty, the first installation generates the credentials and upgrades keep them.
+# Set it if you use Argo CD or `helm template`, which would generate new credentials every time.
 existingSecret: ""
 
-# A secret of type kubernetes.io/tls with ca.crt, for *.RELEASE-nodes.NAMESPACE.svc.cluster.local and the name that clients use. No TLS when
-# empty.
+# The name of a kubernetes.io/tls Secret that also has ca.crt. Empty means no TLS. The certificate
+# must cover *.RELEASE-nodes.NAMESPACE.svc.cluster.local and the name that clients use.
 tlsSecret: ""
 
+# The Service for S3 clients.
 service:
   type: ClusterIP
   port: 9000
+  labels: {}
+  annotations: {}
 
-# A ServiceMonitor for the Prometheus operator. The secret has what `adminctl metrics token` prints as `token`; with
-# HOLDFAST_METRICS=public below, none is needed.
+# An Ingress for S3 clients. S3 signatures cover the host and the path, so the controller must
+# pass both on unchanged, and S3 cannot be served below a path prefix.
+ingress:
+  enabled: false
+  className: ""
+  # For virtual-hosted-style requests, add "*.s3.example.com" and set HOLDFAST_DOMAIN in `env`.
+  hosts: []
+  # Entries of the Ingress's spec.tls: [{secretName: s3-tls, hosts: [s3.example.com]}]
+  tls: []
+  labels: {}
+  # Turn off the controller's limit on request size and its buffering. For ingress-nginx:
+  #   nginx.ingress.kubernetes.io/proxy-body-size: "0"
+  #   nginx.ingress.kubernetes.io/proxy-request-buffering: "off"
+  #   nginx.ingress.kubernetes.io/backend-protocol: HTTPS   # if tlsSecret is set
+  annotations: {}
+
+# Resources for the Prometheus Operator.
 metrics:
+  # Create a ServiceMonitor. Its job label is holdfast/NAMESPACE/RELEASE.
   serviceMonitor: false
+  # The name of a Secret whose key `token` holds the output of `adminctl metrics token`.
+  # It is not needed if `env` sets HOLDFAST_METRICS to public.
   tokenSecret: ""
+  # Create a PrometheusRule from a rule file: --set-file metrics.alertRules=alerts.yaml
+  # The rules cover all clusters that one Prometheus scrapes, so set this for one release only.
+  alertRules: ""
+  # Labels for both resources, for the selectors of your Prometheus: {release: prometheus}
+  labels: {}
 
-# Other settings, as HOLDFAST_DOMAIN or OTEL_EXPORTER_OTLP_ENDPOINT (docs/operations.md).
+# Other settings, such as HOLDFAST_DOMAIN or OTEL_EXPORTER_OTLP_ENDPOINT. $(NAME) is not expanded.
+# Quote values that YAML would change before the chart sees them, such as "007" and "1.10".
 env: {}
+# More variables in Kubernetes' own format, for `valueFrom` and $(NAME).
+extraEnv: []
 
-# `docs/sizing.md` says what a node needs. It plans with the limit.
+# See docs/sizing.md. A node sizes its buffers by the memory limit.
 resources: {}
 
-# Two nodes on one machine fail together. `false` only prefers machines of their own.
+rollout:
+  # How long a terminating pod keeps running while the cluster would lose quorum without it.
+  # After this time it stops anyway. Raise it if drains should wait for a whole rebuild.
+  maxWaitSeconds: 600
+
+# Labels and annotations for all resources and pods.
+commonLabels: {}
+commonAnnotations: {}
+# Labels and annotations for the pods only.
+podLabels: {}
+podAnnotations: {}
+
+# OpenShift assigns the IDs itself: set runAsUser, runAsGroup and fsGroup to null there.
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
+  # Otherwise Kubernetes changes the group of every file at every start.
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile:
+    type: RuntimeDefault
+# The security context of the container.
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities:
+    drop: [ALL]
+# Empty means the namespace's default. The pods do not use the Kubernetes API.
+serviceAccountName: ""
+
+# Require a separate machine for each node, because nodes on one machine fail together.
+# With `false`, separate machines are only preferred.
 machineEach: true
+# Spread the nodes evenly over zones: preferred, required or none.
+zoneSpread: preferred
+# More spread constraints, such as for racks. One for zones replaces `zoneSpread`.
+# A constraint without a labelSelector selects this release's pods.
+topologySpreadConstraints: []
 nodeSelector: {}
 tolerations: []
+priorityClassName: ""
 
-# As the cluster's DNS has it.
+# The DNS domain of the Kubernetes cluster.
 clusterDomain: cluster.local

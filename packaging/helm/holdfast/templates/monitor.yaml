@@ -1,10 +1,10 @@
 {{- if .Values.metrics.serviceMonitor }}
-# Every node tells its own figures: so each is asked, by the service that has all of them.
+# Each node reports its own metrics, so all pods are scraped through the headless Service.
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
   name: {{ .Release.Name }}
-  labels: {{- include "holdfast.labels" . | nindent 4 }}
+  {{- include "holdfast.metadata" (list . .Values.metrics.labels) | nindent 2 }}
 spec:
   selector:
     matchLabels:
@@ -13,16 +13,32 @@ spec:
   endpoints:
     - port: s3
       path: /_metrics
+      # The alert rules recognize the targets by this name even when no node responds.
+      relabelings:
+        - action: replace
+          targetLabel: job
+          replacement: holdfast/{{ .Release.Namespace }}/{{ .Release.Name }}
       {{- if .Values.tlsSecret }}
       scheme: https
       tlsConfig:
         ca:
           secret: { name: {{ .Values.tlsSecret }}, key: ca.crt }
-        # Nodes are asked by address; the certificate holds for any name of a node.
+        # Pods are scraped by IP address. The certificate is valid for any pod's name.
         serverName: {{ .Release.Name }}-0.{{ .Release.Name }}-nodes.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
       {{- end }}
       {{- with .Values.metrics.tokenSecret }}
       authorization:
         credentials: { name: {{ . }}, key: token }
       {{- end }}
+{{- end }}
+{{- with .Values.metrics.alertRules }}
+{{- $file := fromYaml . }}
+---
+apiVersion: monitoring.coreos.com/v1
+kind: PrometheusRule
+metadata:
+  name: {{ $.Release.Name }}
+  {{- include "holdfast.metadata" (list $ $.Values.metrics.labels) | nindent 2 }}
+spec:
+  groups: {{- required "metrics.alertRules is not a rule file; pass it with --set-file" $file.groups | toYaml | nindent 4 }}
 {{- end }}

@@ -3,32 +3,35 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ .Release.Name }}
-  labels: {{- include "holdfast.labels" . | nindent 4 }}
+  {{- include "holdfast.metadata" (list .) | nindent 2 }}
 spec:
   replicas: {{ .Values.nodes }}
   serviceName: {{ .Release.Name }}-nodes
-  # The nodes of a new cluster wait for each other. Updates still go one by one, each when the last takes writes.
+  # The nodes of a new cluster wait for each other. Updates still replace one pod at a time.
   podManagementPolicy: Parallel
   selector:
     matchLabels: {{- include "holdfast.selector" . | nindent 6 }}
   template:
     metadata:
-      labels: {{- include "holdfast.labels" . | nindent 8 }}
+      {{- include "holdfast.metadata" (list . .Values.podLabels .Values.podAnnotations) | nindent 6 }}
     spec:
       automountServiceAccountToken: false
       # Kubernetes would set variables that begin with HOLDFAST_.
       enableServiceLinks: false
-      # Busy connections, drives and traces have 15 s to end.
-      terminationGracePeriodSeconds: 30
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
-        # Else every start would walk through all files.
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile:
-          type: RuntimeDefault
+      # The preStop hook's wait, then time for connections, drives and traces to close.
+      terminationGracePeriodSeconds: {{ add .Values.rollout.maxWaitSeconds 45 }}
+      {{- with .Values.podSecurityContext }}
+      securityContext: {{- toYaml . | nindent 8 }}
+      {{- end }}
+      {{- with .Values.serviceAccountName }}
+      serviceAccountName: {{ . | quote }}
+      {{- end }}
+      {{- with .Values.priorityClassName }}
+      priorityClassName: {{ . | quote }}
+      {{- end }}
+      {{- with include "holdfast.spread" . | fromYamlArray }}
+      topologySpreadConstraints: {{- toYaml . | nindent 8 }}
+      {{- end }}
       {{- with .Values.imagePullSecrets }}
       imagePullSecrets: {{- toYaml . | nindent 8 }}
       {{- end }}
@@ -62,7 +65,7 @@ spec:
             {{- if .Values.drives.allowRootDisk }}
             - --allow-root-disk
             {{- end }}
-            # A pod finds itself by its full name, which its /etc/hosts has from the beginning.
+            # A pod recognizes itself by its full name, which is in its /etc/hosts from the start.
             - {{ include "holdfast.scheme" . }}://{{ .Release.Name }}-{0...{{ sub .Values.nodes 1 }}}.{{ .Release.Name }}-nodes.
               {{- .Release.Namespace }}.svc.{{ .Values.clusterDomain }}:9000/mnt/holdfast{1...{{ .Values.drives.count }}}
           envFrom:
@@ -74,13 +77,34 @@ spec:
               value: /etc/holdfast/certs
             {{- end }}
             {{- range $name, $value := .Values.env }}
-            - name: {{ $name }}
-              value: {{ $value | quote }}
+            - name: {{ $name | quote }}
+              value: {{ include "holdfast.envValue" (list $name $value) }}
+            {{- end }}
+            {{- with .Values.extraEnv }}
+            {{- toYaml . | nindent 12 }}
             {{- end }}
           ports:
             - name: s3
               containerPort: 9000
-          # It lives from the moment it knows its own name; ready is who takes writes.
+          lifecycle:
+            # Kubernetes knows only about pods, not about failed drives or rebuilds. The node keeps
+            # serving its peers until the cluster can do without it. The first pause lets the
+            # Service stop sending new clients. A node that does not respond is not waited for.
+            preStop:
+              exec:
+                command:
+                  - /bin/bash
+                  - -c
+                  - |
+                    sleep 5
+                    while ((SECONDS < {{ int .Values.rollout.maxWaitSeconds }})); do
+                      status=$(curl --disable --noproxy '*' --insecure --silent --max-time 10 \
+                        --output /dev/null --write-out '%{http_code}' \
+                        {{ include "holdfast.scheme" . }}://127.0.0.1:9000/_health/may-stop)
+                      [ "$status" = 412 ] || break
+                      sleep 2
+                    done
+          # A node is live as soon as it listens, also while it waits for its peers.
           startupProbe:
             httpGet: {{- merge (dict "path" "/_health/live") $probe | toYaml | nindent 14 }}
             periodSeconds: 5
@@ -89,16 +113,16 @@ spec:
             httpGet: {{- merge (dict "path" "/_health/live") $probe | toYaml | nindent 14 }}
             timeoutSeconds: 10
             failureThreshold: 12
+          # Ready while reads work. A pod that has just started is ready only when its drives
+          # are back, so that the rollout does not go on too early.
           readinessProbe:
-            httpGet: {{- merge (dict "path" "/_health/ready") $probe | toYaml | nindent 14 }}
+            httpGet: {{- merge (dict "path" "/_health/serving") $probe | toYaml | nindent 14 }}
             periodSeconds: 5
             timeoutSeconds: 5
           resources: {{- toYaml .Values.resources | nindent 12 }}
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities:
-              drop: [ALL]
+          {{- with .Values.securityContext }}
+          securityContext: {{- toYaml . | nindent 12 }}
+          {{- end }}
           volumeMounts:
             {{- range $drive := untilStep 1 (int (add .Values.drives.count 1)) 1 }}
             - name: drive{{ $drive }}
@@ -130,5 +154,5 @@ spec:
         {{- end }}
         resources:
           requests:
-            storage: {{ $.Values.drives.size }}
+            storage: {{ toJson $.Values.drives.size }}
     {{- end }}

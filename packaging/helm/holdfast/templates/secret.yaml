@@ -4,10 +4,8 @@ apiVersion: v1
 kind: Secret
 metadata:
   name: {{ .Release.Name }}
-  labels: {{- include "holdfast.labels" . | nindent 4 }}
-  annotations:
-    # As the volumes do, it outlives the release.
-    helm.sh/resource-policy: keep
+  # Like the volumes, the credentials are kept when the release is uninstalled.
+  {{- include "holdfast.metadata" (list . dict (dict "helm.sh/resource-policy" "keep")) | nindent 2 }}
 data:
   HOLDFAST_ROOT_USER: {{ $old.HOLDFAST_ROOT_USER | default (randAlphaNum 16 | b64enc) }}
   HOLDFAST_ROOT_PASSWORD: {{ $old.HOLDFAST_ROOT_PASSWORD | default (randAlphaNum 32 | b64enc) }}

@@ -1,11 +1,9 @@
-# Gives each node its name, before it is ready: nodes become ready by finding each other.
+# Gives each pod a DNS name before it is ready, because nodes become ready by finding each other.
 apiVersion: v1
 kind: Service
 metadata:
   name: {{ .Release.Name }}-nodes
-  labels:
-    {{- include "holdfast.labels" . | nindent 4 }}
-    app.kubernetes.io/component: nodes
+  {{- include "holdfast.metadata" (list . (dict "app.kubernetes.io/component" "nodes")) | nindent 2 }}
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -14,12 +12,12 @@ spec:
     - name: s3
       port: 9000
 ---
-# For clients: nodes that take writes.
+# The Service for clients. It includes the pods that can serve at least reads.
 apiVersion: v1
 kind: Service
 metadata:
   name: {{ .Release.Name }}
-  labels: {{- include "holdfast.labels" . | nindent 4 }}
+  {{- include "holdfast.metadata" (list . .Values.service.labels .Values.service.annotations) | nindent 2 }}
 spec:
   type: {{ .Values.service.type }}
   selector: {{- include "holdfast.selector" . | nindent 4 }}
@@ -28,12 +26,12 @@ spec:
       port: {{ .Values.service.port }}
       targetPort: s3
 ---
-# Sets do without one node.
+# A drain may evict only one pod at a time.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: {{ .Release.Name }}
-  labels: {{- include "holdfast.labels" . | nindent 4 }}
+  {{- include "holdfast.metadata" (list .) | nindent 2 }}
 spec:
   maxUnavailable: 1
   selector:

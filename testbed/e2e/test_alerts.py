@@ -1,0 +1,84 @@
+"""The alert rules and the dashboard's queries, evaluated by Prometheus's own test tool."""
+
+import json
+import shutil
+from pathlib import Path
+
+import pytest
+from harness import ROOT, run
+
+RULES = ROOT / "packaging/prometheus/alerts.yaml"
+CHART_JOB = "holdfast/default/store"
+# Samples are one minute apart.
+ALWAYS, VANISHES, FAILS = "1x30", "1x5 stale", "1x5 0x25"
+
+
+@pytest.fixture
+def check(tmp_path):
+    """Asserts the result of a query after 30 minutes: a value for each set of labels."""
+    places = (shutil.which("promtool"), ROOT / "target/ci-prometheus/usr/bin/promtool")
+    promtool = next((place for place in places if place and Path(place).exists()), None)
+    if not promtool:
+        pytest.skip("promtool is not installed")
+
+    def evaluate(series, query, expected):
+        samples = [{"labels": labels, "value": value} for labels, value in expected.items()]
+        test = {
+            "interval": "1m",
+            "input_series": [{"series": name, "values": values} for name, values in series.items()],
+            "promql_expr_test": [{"expr": query, "eval_time": "30m", "exp_samples": samples}],
+        }
+        file = tmp_path / "test.yaml"
+        file.write_text(json.dumps({"rule_files": [str(RULES)], "tests": [test]}))
+        run(promtool, "test", "rules", file)
+
+    return evaluate
+
+
+def node(job, name, up=ALWAYS, metrics=ALWAYS):
+    labels = f'{{job="{job}",instance="{name}"}}'
+    series = {"up": up, "holdfast_build_info": metrics, "holdfast_ready": metrics}
+    return {metric + labels: values for metric, values in series.items() if values}
+
+
+def firing(alert):
+    return f'count by (job) (ALERTS{{alertname="{alert}",alertstate="firing"}})'
+
+
+# Another cluster that is healthy, and a target that is not Holdfast and is down.
+OTHERS = node("holdfast/other", "o1") | {'up{job="holdfast-proxy",instance="p"}': "0x30"}
+
+
+@pytest.mark.parametrize(
+    ("job", "up", "metrics"),
+    [
+        ("holdfast", FAILS, VANISHES),
+        (CHART_JOB, VANISHES, VANISHES),
+        (CHART_JOB, "0x30", None),
+        ("any-name", FAILS, VANISHES),
+    ],
+    ids=["nodes fail", "pods are deleted", "never started", "another job name"],
+)
+def test_a_cluster_that_is_down_raises_a_critical_alert(check, job, up, metrics):
+    series = OTHERS | node(job, "n1", up, metrics) | node(job, "n2", up, metrics)
+    check(series, firing("HoldfastClusterDown"), {f'{{job="{job}"}}': 1})
+
+
+def test_having_no_targets_raises_an_alert(check):
+    check({'up{job="web"}': ALWAYS}, firing("HoldfastClusterDown"), {"{}": 1})
+
+
+@pytest.mark.parametrize("job", ["holdfast", CHART_JOB, "any-name"])
+def test_one_node_down_raises_only_the_node_alert(check, job):
+    series = OTHERS | node(job, "n1") | node(job, "n2", FAILS, VANISHES)
+    query = 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+    check(series, query, {'{alertname="HoldfastNodeDown",instance="n2"}': 1})
+
+
+def test_the_dashboard_counts_only_holdfast_nodes(check):
+    panels = json.loads((ROOT / "packaging/grafana/holdfast.json").read_text())["panels"]
+    [panel] = [panel for panel in panels if panel["title"] == "Nodes ready"]
+    query = panel["targets"][0]["expr"].replace("$job", ".*")
+    down = node(CHART_JOB, "n1", FAILS, VANISHES) | {'up{job="web"}': ALWAYS}
+    check(down | node(CHART_JOB, "n2"), query, {"{}": 0.5})
+    check(down, query, {"{}": 0})
