@@ -80,7 +80,8 @@ impl ClientError {
     pub(crate) fn cure(&self) -> &'static str {
         match self {
             Self::NoCredentials => {
-                "set HOLDFAST_ROOT_USER and HOLDFAST_ROOT_PASSWORD, or pass --user and --password"
+                "set HOLDFAST_ROOT_USER and HOLDFAST_ROOT_PASSWORD, or pass --user and \
+                 --password. On a node, run adminctl as root, which can read /etc/default/holdfast"
             }
             Self::BadEndpoint { .. } => {
                 "pass the address of any node as --endpoint http(s)://HOST:PORT"
@@ -176,7 +177,10 @@ impl Client {
             None => format!("{host}:{default_port}"),
         };
         let tls = match default_port {
-            443 => Some(TlsConnector::from(roots::client_config(ca, &[HTTP_1])?)),
+            443 => Some(TlsConnector::from(match ca.filter(|ca| ca.is_dir()) {
+                Some(dir) => roots::client_config_of_node(dir, &[HTTP_1])?,
+                None => roots::client_config(ca, &[HTTP_1])?,
+            })),
             _ => None,
         };
         let ca = ca.map(Path::to_owned);

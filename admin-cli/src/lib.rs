@@ -6,7 +6,6 @@
 //! | module | holds |
 //! |---|---|
 //! | `client` | one signed request |
-//! | `environment` | what variables say of the cluster to ask |
 //! | `members` | drives, sets and healing: which nodes are asked |
 //! | `metrics` | figures for Prometheus, and its token |
 //! | `nodes` | whether all nodes of the cluster are fit, and the network between them |
@@ -16,6 +15,7 @@
 //! | `prepare` | file systems and mounts for this machine's data drives |
 //! | `quarantine` | versions that cannot be restored |
 //! | `scrub` | the scrub: orders and its table |
+//! | `settings` | the endpoint, credentials and volumes of the node on this machine |
 //! | `sizes` | what each node takes on at a time |
 //! | `status` | how full it is, what is wrong, what may stop, why a request was slow |
 //! | `support` | an archive with all that helps to find a fault |
@@ -27,7 +27,6 @@
 //! | `wipe` | removes a cluster's files from this machine |
 
 mod client;
-mod environment;
 mod members;
 mod metrics;
 mod nodes;
@@ -37,6 +36,7 @@ mod preflight;
 mod prepare;
 mod quarantine;
 mod scrub;
+mod settings;
 mod sizes;
 mod status;
 mod support;
@@ -71,16 +71,17 @@ use serde::{Serialize, de::DeserializeOwned};
 #[derive(Parser)]
 #[command(name = "adminctl", version)]
 struct Arguments {
-    /// S3 endpoint of any node.
-    #[arg(long, global = true, env = "HOLDFAST_ENDPOINT", default_value = environment::ENDPOINT)]
+    /// S3 endpoint of any node. On a node, the default follows the service's settings.
+    #[arg(long, global = true, env = "HOLDFAST_ENDPOINT", default_value = settings::ENDPOINT)]
     endpoint: String,
-    /// CA certificate (PEM) for verifying an https:// endpoint. Defaults to the system's CAs.
+    /// CA certificate (PEM) for verifying an https:// endpoint. Defaults to the system's CAs and,
+    /// on a node, those of its certificates directory.
     #[arg(long, global = true, env = "HOLDFAST_CA", value_name = "FILE")]
     ca: Option<PathBuf>,
     /// Print JSON instead of tables.
     #[arg(long, global = true)]
     json: bool,
-    /// Access key.
+    /// Access key. On a node, the default is the root user from the service's settings.
     #[arg(long, global = true, env = "HOLDFAST_ROOT_USER")]
     user: Option<String>,
     /// Secret key. Prefer the environment variable, which is not visible in the process list.
@@ -312,8 +313,13 @@ impl Arguments {
     ) -> clap::error::Result<Self> {
         let matches = Self::command().try_get_matches_from(line)?;
         let mut read = Self::from_arg_matches(&matches)?;
-        let keys = (&mut read.user, &mut read.password);
-        environment::settle(&mut read.endpoint, keys, |name| std::env::var(name).ok());
+        let node = settings::NodeSettings::load();
+        let is_default = matches.value_source("endpoint") == Some(ValueSource::DefaultValue);
+        if is_default || read.endpoint.is_empty() {
+            read.endpoint = volumes::local_endpoint(&node);
+        }
+        read.ca = read.ca.or_else(|| node.certs_dir());
+        [read.user, read.password] = node.complete_credentials([read.user, read.password]);
         if let AdminCommand::Policy(users::PolicyCommand::Explain(asked)) = &mut read.subject {
             let is_typed = |name| matches.value_source(name) == Some(ValueSource::CommandLine);
             let is_alone = read.user.is_none() || (is_typed("password") && !is_typed("user"));

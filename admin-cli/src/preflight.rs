@@ -6,9 +6,9 @@ use std::{
     process::ExitCode,
 };
 
-use holdfast_preflight::{Computer, Hardware, MachineFacts, judge};
+use holdfast_preflight::{Check, CheckVerdict, Computer, Hardware, MachineFacts, judge};
 
-use crate::volumes::Volumes;
+use crate::volumes::{self, Volumes};
 
 /// What is asked.
 #[derive(clap::Args)]
@@ -40,11 +40,30 @@ pub(crate) fn run(asked: &Preflight, json: bool) -> ExitCode {
         Ok(nodes) => nodes,
         Err(error) => return crate::refuse(&error),
     };
-    let report =
-        judge(&MachineFacts::gather(&Computer::here(), &nodes, &asked.owner), &asked.owner);
+    let facts = MachineFacts::gather(&Computer::here(), &nodes, &asked.owner);
+    let mut report = judge(&facts, &asked.owner);
+    if nodes.is_empty() {
+        report.checks.push(no_volumes(facts.folders.is_empty()));
+    }
     let code = if report.has_failed() { ExitCode::FAILURE } else { ExitCode::SUCCESS };
     let as_json = || serde_json::to_string_pretty(&report).expect("texts are JSON");
     crate::print(&if json { as_json() } else { report.text() }, code)
+}
+
+/// Without volumes, only drives at the default mount points are checked. A run that found none has
+/// checked nothing that matters, so it fails.
+fn no_volumes(has_no_drives: bool) -> Check {
+    let (verdict, found) = match has_no_drives {
+        true => (CheckVerdict::Fail, "no volumes are known, so no drive and no peer was checked"),
+        false => (CheckVerdict::Warn, "no volumes are known, so only /mnt/holdfast* was checked"),
+    };
+    Check {
+        name: "volumes",
+        verdict,
+        found: found.to_owned(),
+        why: "the volumes say which drives and which other nodes this node needs",
+        cure: format!("# {}", volumes::explain_missing()),
+    }
 }
 
 /// A node that reads meanwhile finds the old file or the new one.

@@ -19,6 +19,8 @@ use holdfast_preflight::{
     text::{counted, decimal, parse_size, printable},
 };
 
+use crate::volumes;
+
 const FSTAB: &str = "/etc/fstab";
 
 /// What to do after a failure.
@@ -56,6 +58,10 @@ pub(crate) struct PrepareArgs {
     /// The fstab file to add entries to.
     #[arg(long, default_value = FSTAB, value_name = "FILE", hide = true)]
     fstab: PathBuf,
+    /// Give new drives only mount points that these volumes name. Defaults to the volumes in the
+    /// environment or in the service's settings.
+    #[arg(long, value_name = "VOLUMES")]
+    volumes: Vec<String>,
     /// Whole disks, such as /dev/nvme1n1. Defaults to all empty disks.
     #[arg(value_name = "DEVICE")]
     devices: Vec<PathBuf>,
@@ -93,6 +99,14 @@ fn carried_out(asked: &PrepareArgs, json: bool) -> Result<String, String> {
     let (request, plan) = planned(&machine, asked, &asked.erase)?;
     let as_json = |plan: &Plan| serde_json::to_string_pretty(plan).expect("texts are JSON");
     let open: Vec<&DrivePlan> = plan.jobs.iter().filter(|job| !job.is_done()).collect();
+    let is_used = |directory: &&String| directory.starts_with(&asked.mount_prefix);
+    if let (Some(other), None) = (request.volumes.first(), request.volumes.iter().find(is_used)) {
+        eprintln!(
+            "warning: the volumes name {}, not {}1 and up; check --mount-prefix",
+            printable(other),
+            asked.mount_prefix
+        );
+    }
     if asked.dry_run || open.is_empty() {
         let text = if json { as_json(&plan) } else { shown(&plan, &asked.owner) };
         return if plan.jobs.is_empty() {
@@ -139,6 +153,11 @@ fn planned(
     let name = |path: &PathBuf| device::name_of(machine, path);
     let names = |paths: &[PathBuf]| paths.iter().map(name).collect::<Result<Vec<String>, String>>();
     let devices = names(&asked.devices)?;
+    let nodes = match volumes::nodes(&asked.volumes) {
+        // Invalid settings are for preflight to report; they must not keep disks from being set up.
+        Err(_) if asked.volumes.is_empty() => Vec::new(),
+        nodes => nodes?,
+    };
     let request = PrepareRequest {
         erase: names(erase)?,
         secure_erase: asked.secure_erase,
@@ -146,6 +165,7 @@ fn planned(
         mount_prefix: asked.mount_prefix.clone(),
         label_prefix: asked.label_prefix.clone(),
         owner: user,
+        volumes: nodes.into_iter().flat_map(|node| node.folders).collect(),
         devices,
     };
     let table = std::fs::read_to_string(&asked.fstab);
@@ -166,7 +186,13 @@ fn planned(
         Ok(DiskContents::Labelled { label, .. }) => Some(label.clone()),
         _ => None,
     }));
-    let found = ExistingSetup { disks: &disks, mounts: &mounts, labels, point: &device::point };
+    let found = ExistingSetup {
+        disks: &disks,
+        mounts: &mounts,
+        labels,
+        point: &device::point,
+        is_source_of: &|source, disk| device::is_source_of(machine, source, disk),
+    };
     let plan = Plan::new(&request, &found)?;
     Ok((request, plan))
 }
@@ -184,6 +210,7 @@ fn shown(plan: &Plan, owner: &str) -> String {
             secure_erase,
             formats,
             fstab,
+            fstab_removed,
             mounts,
             owns,
         } = job;
@@ -196,6 +223,10 @@ fn shown(plan: &Plan, owner: &str) -> String {
         }
         if *secure_erase {
             text += "    ERASES the whole drive: this cannot be undone\n";
+        }
+        for old in fstab_removed {
+            text +=
+                &format!("    {FSTAB}: remove line {}: {} {}\n", old.line, old.source, old.point);
         }
         let steps = [
             (*secure_erase, format!("nvme format /dev/{disk} --ses=1")),

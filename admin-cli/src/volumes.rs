@@ -10,14 +10,14 @@ use holdfast_placement::{
 };
 use holdfast_preflight::NamedNode;
 
-/// The setting that the daemon reads as well.
-const SETTING: &str = "HOLDFAST_VOLUMES";
+use crate::settings::{NodeSettings, SERVICE_FILE};
 
 /// Volumes of a command.
 #[derive(clap::Args)]
 pub(crate) struct Volumes {
     /// The cluster's volumes, in the syntax of `holdfastd server`, such as
-    /// 'http://storage-node{1...8}:9000/mnt/holdfast{1...8}'. Defaults to HOLDFAST_VOLUMES.
+    /// 'http://storage-node{1...8}:9000/mnt/holdfast{1...8}'. Defaults to HOLDFAST_VOLUMES or
+    /// MINIO_VOLUMES, from the environment or from the service's settings.
     #[arg(long, num_args = 1.., value_name = "VOLUMES")]
     volumes: Vec<String>,
 }
@@ -28,9 +28,29 @@ impl Volumes {
     /// # Errors
     /// What is wrong with them, and what to write.
     pub(crate) fn nodes(&self) -> Result<Vec<NamedNode>, String> {
-        let setting = std::env::var(SETTING).unwrap_or_default();
-        parse(&self.volumes, &setting).map_err(|error| format!("{error}\n{}", error.cure()))
+        nodes(&self.volumes)
     }
+}
+
+/// The nodes that `given` names, or else those of the settings.
+pub(crate) fn nodes(given: &[String]) -> Result<Vec<NamedNode>, String> {
+    let nodes = parse(given, NodeSettings::load().volumes().unwrap_or_default());
+    nodes.map_err(|error| format!("{error}\n{}", error.cure()))
+}
+
+/// Explains why no volumes are known, and what to do.
+pub(crate) fn explain_missing() -> String {
+    match NodeSettings::load().unreadable {
+        Some(reason) => format!("{reason}; run this with sudo, or pass --volumes"),
+        None => format!("pass --volumes, or set HOLDFAST_VOLUMES in {SERVICE_FILE}"),
+    }
+}
+
+/// The URL of this machine's node.
+pub(crate) fn local_endpoint(settings: &NodeSettings) -> String {
+    // A node with invalid volumes does not run, which the failed connection reports.
+    let nodes = parse(&[], settings.volumes().unwrap_or_default()).unwrap_or_default();
+    settings.endpoint(&nodes.iter().map(|node| (&*node.host, node.port)).collect::<Vec<_>>())
 }
 
 fn parse(given: &[String], setting: &str) -> Result<Vec<NamedNode>, PlacementError> {

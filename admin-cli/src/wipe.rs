@@ -17,13 +17,14 @@ use std::{
 
 use files::{FolderInventory, remove, survey};
 use holdfast_preflight::{
-    NamedNode,
+    Computer, NamedNode,
+    gather::mounts::{MountTables, notes_of},
     text::{decimal, printable},
 };
 use rustix::{fs::FlockOperation, io::Errno};
 use serde::Serialize;
 
-use crate::volumes::Volumes;
+use crate::volumes::{self, Volumes};
 
 /// What is asked.
 #[derive(clap::Args)]
@@ -50,7 +51,7 @@ struct WipedFolder {
 /// Looks, asks and removes.
 pub(crate) fn run(asked: &Wipe, json: bool) -> ExitCode {
     let nodes = asked.volumes.nodes().and_then(|nodes| match nodes.is_empty() {
-        true => Err("specify the cluster's volumes with --volumes".to_owned()),
+        true => Err(format!("no volumes are known: {}", volumes::explain_missing())),
         false => Ok(nodes),
     });
     match nodes {
@@ -69,7 +70,10 @@ fn wiped(nodes: &[NamedNode], named: Option<&str>, json: bool) -> Result<String,
     }
     let as_json =
         |drives: &[WipedFolder]| serde_json::to_string_pretty(drives).expect("texts are JSON");
+    let is_blank = |path: &&str| !drives.iter().any(|drive| drive.path == *path);
+    let mounted = check_mounted(folders.iter().copied().filter(is_blank));
     let Some(first) = drives.first() else {
+        mounted?;
         if !folders.iter().any(|path| Path::new(path).is_dir()) {
             return Err("none of the volumes' directories exists on this machine; check --volumes"
                 .to_owned());
@@ -95,10 +99,37 @@ fn wiped(nodes: &[NamedNode], named: Option<&str>, json: bool) -> Result<String,
         })?;
         eprintln!("{}: removed", printable(&drive.path));
     }
+    // A dead disk must not keep the others from being wiped.
+    mounted?;
     let text = || {
         format!("cluster {cluster} was removed from {} directories on this machine", drives.len())
     };
     Ok(if json { as_json(&drives) } else { text() })
+}
+
+/// Fails if a directory is empty only because its disk is not mounted. Such a disk is known from
+/// fstab, or from the note that its drive left beside the mount point.
+fn check_mounted<'a>(directories: impl Iterator<Item = &'a str>) -> Result<(), String> {
+    let mounts = MountTables::gather(&Computer::here());
+    let is_expected = |point: &&Path| {
+        mounts.planned.iter().any(|entry| Path::new(&entry.point) == *point)
+            || notes_of(point).iter().any(|note| note.exists())
+    };
+    let unmounted = |directory: &str| {
+        let path = Path::new(directory).canonicalize().or(std::path::absolute(directory)).ok()?;
+        let mounted = Path::new(&mounts.of(path.to_str()?)?.point);
+        let point = path.ancestors().take_while(|above| *above != mounted).find(is_expected)?;
+        Some(point.display().to_string())
+    };
+    let points: BTreeSet<String> = directories.filter_map(unmounted).collect();
+    if points.is_empty() {
+        return Ok(());
+    }
+    Err(format!(
+        "no disk is mounted at {}, so its data was not wiped. Mount it and run the command again, \
+         or leave it out of --volumes if the disk is gone",
+        Vec::from_iter(points).join(", ")
+    ))
 }
 
 /// A folder with files of Holdfast, claimed; `None` when it has none.

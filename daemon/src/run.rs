@@ -241,6 +241,9 @@ impl Process {
         let (listener, stop_listener) = self.listen(listener, &router);
         let mut peers = self.peers(&url, here.subscribe());
         let nodes = startup_nodes(&urls, me, &startup, &mut peers);
+        if urls.len() > 1 {
+            tracing::info!("waiting for the other nodes to report the cluster's layout");
+        }
         let document = find_layout(me, &nodes, &fresh, self.clock.as_ref()).await?;
         check_volumes(&fresh, &document.layout)?;
         let my_index = my_index(&document.layout, &url)?;

@@ -151,6 +151,34 @@ def test_drives_are_prepared_once_and_lose_nothing(folder, disks):
     assert source(other.point(1))[:2] == [disks[0], "xfs"]
 
 
+@pytest.mark.parametrize("tag", ["LABEL", "UUID", "DEVNAME"])
+def test_erasing_a_disk_removes_its_old_fstab_line(folder, disks, tag):
+    """A line without `nofail` for a file system that no longer exists would stop the next boot."""
+    machine = Machine(folder)
+    run("mkfs.xfs", "-q", "-L", f"{machine.label}old", disks[0])
+    facts = dict(line.split("=") for line in run("blkid", "--probe", "--output", "export", disks[0]).stdout.split())
+    old = facts[tag] if tag == "DEVNAME" else f"{tag}={facts[tag]}"
+    kept = f"LABEL=another {folder}/another xfs defaults 0 0\n"
+    machine.fstab.write_text(f"{old} {folder}/old xfs defaults 0 0\n{kept}")
+    assert f"remove line 1: {old}" in machine.prepare("--dry-run", disks[0], "--erase", disks[0]).stdout
+    assert old in machine.fstab.read_text()
+    machine.prepare("--yes", disks[0], "--erase", disks[0])
+    new = f"LABEL={machine.label}1 {machine.point(1)} xfs defaults,noatime,nofail 0 0\n"
+    assert machine.fstab.read_text() == kept + new
+
+
+def test_a_replacement_gets_the_mount_point_of_the_dead_disk(folder, disks):
+    machine = Machine(folder)
+    machine.prepare("--yes", disks[0])
+    assert "volumes" in machine.refused("--yes", "--volumes", machine.point(1), disks[1])
+    run("xfs_io", "-x", "-c", "shutdown", machine.point(1))
+    assert f"umount --lazy {machine.point(1)}" in machine.refused("--yes", disks[1])
+    run("umount", "--lazy", machine.point(1))
+    run("wipefs", "--all", "--force", disks[0])
+    machine.prepare("--yes", disks[1])
+    assert source(machine.point(1))[0] == disks[1]
+
+
 def test_a_drive_without_a_label_is_back_after_a_restart(folder, disks):
     """The story: what preflight printed for one wrote a line that named nothing, and then it passed."""
     run("mkfs.xfs", "-q", disks[0])
@@ -212,6 +240,12 @@ def test_a_cluster_is_wiped_and_nothing_else(folder, disks, start):
         refused = wipe(*wrong)
         assert refused.returncode == 1 and "nothing was removed" in refused.stderr, refused
     assert (machine.point(1) / "identity").exists()
+    # A disk that is not mounted keeps its data, so the wipe is not complete.
+    run("umount", machine.point(2))
+    for _ in range(2):
+        partial = wipe("--cluster", cluster)
+        assert partial.returncode == 1 and f"no disk is mounted at {machine.point(2)}" in partial.stderr, partial
+    run("mount", disks[1], machine.point(2))
     wiped = wipe("--cluster", cluster)
     assert wiped.returncode == 0, wiped
     left = [path for number in (1, 2) for path in machine.point(number).rglob("*") if path.is_file()]

@@ -89,12 +89,44 @@ pub(super) fn is_empty(mut file: File) -> std::io::Result<bool> {
     Ok(end > 0)
 }
 
-/// The folder at a mount point.
+/// The directory at a mount point; `None` when there is none.
 pub(super) fn point(path: &str) -> Option<Point> {
-    let owner = fs::metadata(path).ok()?.uid();
-    // What cannot be listed may have files.
-    let has_files = fs::read_dir(path).map_or(true, |mut entries| entries.next().is_some());
-    Some(Point { owner, has_files })
+    let first_entry = fs::read_dir(path).and_then(|mut entries| entries.next().transpose());
+    let has_failed = first_entry.as_ref().is_err_and(|error| {
+        let ordinary = [ErrorKind::NotFound, ErrorKind::PermissionDenied, ErrorKind::NotADirectory];
+        !ordinary.contains(&error.kind())
+    });
+    let owner = fs::metadata(path).ok().map(|found| found.uid()).or(has_failed.then_some(0))?;
+    // A directory that cannot be listed may have files.
+    Some(Point { owner, has_files: !matches!(first_entry, Ok(None)), has_failed })
+}
+
+/// Whether the source of an fstab line names a disk or one of its partitions, by a path or by a
+/// tag such as `UUID=` (fstab(5)).
+pub(super) fn is_source_of(machine: &Computer, source: &str, disk: &DiskFacts) -> bool {
+    let mut devices = disk.partitions.iter().chain([&disk.name]).map(|name| format!("/dev/{name}"));
+    let path = source.strip_prefix("ID=").map(|id| format!("/dev/disk/by-id/{id}"));
+    if let Some(real) = machine.real(path.as_deref().unwrap_or(source)) {
+        return devices.any(|device| device == real);
+    }
+    // Without udev, the links in /dev/disk do not exist.
+    let link = source.strip_prefix("/dev/disk/by-").and_then(|link| link.split_once('/'));
+    let Some((tag, value)) = link.or(source.split_once('=')) else { return false };
+    let key = match tag.to_ascii_uppercase().as_str() {
+        "LABEL" => "LABEL",
+        "UUID" => "UUID",
+        "PARTLABEL" => "PART_ENTRY_NAME",
+        "PARTUUID" => "PART_ENTRY_UUID",
+        _ => return false,
+    };
+    let value = value.trim_matches('\'');
+    devices.any(|device| {
+        let command = ["blkid", "--probe", "--output", "value", "--match-tag", key, &device];
+        let Ok(run) = machine.live().run(&command) else { return false };
+        let found = run.output.trim_end_matches('\n');
+        let is_same_id = key.ends_with("UUID") && found.eq_ignore_ascii_case(value);
+        !found.is_empty() && (found == value || is_same_id)
+    })
 }
 
 #[cfg(test)]

@@ -1,5 +1,7 @@
 //! Carries a plan out. Every step leaves the machine as a plan can take it up again.
 //!
+//! 0. The lines of `/etc/fstab` that name what is about to be erased are removed. If they were
+//!    removed later, a crash could leave a machine that does not boot.
 //! 1. File systems, on all disks at once, once all of them were looked at; before that, each disk erases itself if it shall.
 //!    A crash leaves some disks with labels, and one or more half-made, which are then taken for data: `--erase` says that
 //!    they are not.
@@ -43,6 +45,14 @@ pub(super) fn carry_out(
     // A program holds for a moment, while it starts, what this one has open. So no disk is open any more when the first
     // one starts, or the next would find its disk in use.
     let seen: Vec<_> = jobs.iter().map(|&job| (job, is_as_planned(job))).collect();
+    let fit = seen.iter().filter(|(_, seen)| seen.is_ok());
+    let stale: Vec<_> = fit.flat_map(|(job, _)| &job.fstab_removed).collect();
+    if !stale.is_empty() {
+        let change = format!("removed {}", counted(stale.len(), "line"));
+        if let Err(error) = rewrite(table, &change, |before| fstab::without(before, &stale)) {
+            return vec![format!("cannot write {}: {error}", table.display())];
+        }
+    }
     let formatted: Vec<Result<&DrivePlan, String>> = thread::scope(|scope| {
         let one = |job: &'_ DrivePlan, seen: Result<(), String>| {
             let made = if job.formats { seen.and_then(|()| format(job)) } else { Ok(()) };
@@ -149,6 +159,12 @@ fn add_lines(table: &Path, lines: &[String]) -> io::Result<()> {
     if lines.is_empty() {
         return Ok(());
     }
+    let change = format!("added {}", counted(lines.len(), "line"));
+    rewrite(table, &change, |before| fstab::with(before, lines))
+}
+
+/// Replaces the table atomically, after saving a backup. `change` describes the edit to the user.
+fn rewrite(table: &Path, change: &str, edit: impl FnOnce(&[u8]) -> Vec<u8>) -> io::Result<()> {
     // A link stays a link.
     let table = fs::canonicalize(table)?;
     let (before, found) = (fs::read(&table)?, fs::metadata(&table)?);
@@ -166,11 +182,10 @@ fn add_lines(table: &Path, lines: &[String]) -> io::Result<()> {
     let new = beside(".holdfast.tmp");
     // One that a crash left is nobody's.
     let _ = fs::remove_file(&new);
-    write(&new, &fstab::with(&before, lines))?;
+    write(&new, &edit(&before))?;
     fs::rename(&new, &table)?;
     let folder = table.parent().expect("a file is in a folder");
-    let more = counted(lines.len(), "line");
-    eprintln!("{}: added {more}; backup: {}", table.display(), backup.display());
+    eprintln!("{}: {change}; backup: {}", table.display(), backup.display());
     File::open(folder)?.sync_all()
 }
 

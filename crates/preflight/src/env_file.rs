@@ -10,7 +10,7 @@
 
 /// One variable of a file.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Assignment {
+pub struct Assignment {
     /// The line it begins at, from 1.
     pub line: usize,
     /// Its name.
@@ -26,13 +26,13 @@ const ESCAPABLE: [char; 4] = ['"', '\\', '`', '$'];
 
 /// The variables of a text as MinIO reads them.
 #[must_use]
-pub(crate) fn of_minio(text: &str) -> Vec<Assignment> {
+pub fn of_minio(text: &str) -> Vec<Assignment> {
     parse(text, as_minio)
 }
 
 /// The variables of a text as systemd reads them for a service.
 #[must_use]
-pub(crate) fn of_systemd(text: &str) -> Vec<Assignment> {
+pub fn of_systemd(text: &str) -> Vec<Assignment> {
     parse(text, as_systemd)
 }
 
@@ -148,11 +148,14 @@ mod tests {
     use std::time::{Duration, Instant};
 
     use holdfast_types::{
-        mutant::torment,
+        mutant::{Counting, torment},
         seam::{Random, SeededRandom},
     };
 
     use super::*;
+
+    #[global_allocator]
+    static ALLOCATOR: Counting = Counting;
 
     const DEFAULTS: &str = include_str!("../../../packaging/systemd/holdfast.default");
 

@@ -1,4 +1,17 @@
-//! Adds lines to `/etc/fstab`. What is there stays as it is, byte for byte.
+//! Adds lines to `/etc/fstab` and removes them. All other lines stay as they are, byte for byte.
+
+use crate::gather::mounts::{FstabEntry, parse_fstab};
+
+/// The file without `entries`. They are matched by source and mount point, because the file may
+/// have been edited since it was read.
+#[must_use]
+pub fn without(before: &[u8], entries: &[&FstabEntry]) -> Vec<u8> {
+    let is_kept = |line: &&[u8]| {
+        let found = parse_fstab(&String::from_utf8_lossy(line)).pop();
+        found.is_none_or(|it| !entries.iter().any(|e| e.source == it.source && e.point == it.point))
+    };
+    before.split_inclusive(|byte| *byte == b'\n').filter(is_kept).flatten().copied().collect()
+}
 
 /// The file with `lines` behind what it has.
 #[must_use]
@@ -28,6 +41,13 @@ pub fn escape(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_named_entries_are_removed() {
+        let before = b"# \xff LABEL=a /a xfs\nLABEL=\"a\"\t/a xfs\r\nLABEL=a /b xfs";
+        let entries = parse_fstab("LABEL=a /a xfs");
+        assert_eq!(without(before, &[&entries[0]]), b"# \xff LABEL=a /a xfs\nLABEL=a /b xfs");
+    }
 
     #[test]
     fn the_rest_stays() {

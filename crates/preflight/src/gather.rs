@@ -9,7 +9,7 @@ pub use disks::{DiskFacts, DiskHealth, gather as disks};
 pub use folders::{Folder, Planned, SystemUsers};
 pub use hardware::{HARDWARE_FILE, Hardware, READ_AGAIN};
 pub use kernel::{Iommu, Kernel, ProcessorFamily};
-pub use network::{FullPackets, Interface, NetworkFacts, Peer};
+pub use network::{FirewallZone, FullPackets, Interface, NetworkFacts, Peer};
 pub use pci::{PciDevice, PciLink, Transfers};
 pub use system::System;
 
@@ -17,6 +17,7 @@ use crate::machine::Computer;
 
 mod clock;
 mod disks;
+mod firewall;
 mod folders;
 mod hardware;
 mod kernel;
@@ -82,6 +83,7 @@ impl MachineFacts {
     #[must_use]
     pub fn gather(machine: &Computer, nodes: &[NamedNode], owner: &str) -> Self {
         let mut network = NetworkFacts::gather(machine, nodes);
+        network.firewalld = firewall::gather(machine, &network.peers);
         // Nodes have the same folders; where it is not clear which one this is, all names are looked at.
         let is_known = network.peers.iter().any(|peer| peer.is_here);
         let here = nodes.iter().zip(&network.peers).filter(|(_, peer)| peer.is_here || !is_known);

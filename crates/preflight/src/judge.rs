@@ -11,6 +11,7 @@ use crate::{
 };
 
 mod drives;
+mod firewall;
 mod folders;
 mod fstab;
 mod kernel;
@@ -36,6 +37,7 @@ pub fn judge(facts: &MachineFacts, owner: &str) -> Report {
         drives::all(&data, !facts.folders.is_empty(), facts.root_read_ago),
         folders::all(facts, owner),
         network::all(&facts.network, facts.root_read_ago),
+        Vec::from_iter(firewall::open_port(&facts.network)),
     ];
     Report { checks: checks.concat() }
 }

@@ -16,9 +16,11 @@
 //! | [`judge`] | the checks: pure functions of facts |
 //! | [`nodes`] | the facts of all nodes of a cluster, and the ways between them |
 //! | [`prepare`], [`fstab`] | how data drives get their file systems |
+//! | [`env_file`] | the service's settings files, as systemd and MinIO read them |
 //! | [`report`] | verdicts, and how they are printed |
 //! | [`text`] | other people's text, made safe for terminals and shells |
 
+pub mod env_file;
 pub mod fstab;
 pub mod gather;
 pub mod judge;

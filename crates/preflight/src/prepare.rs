@@ -14,7 +14,10 @@ use serde::Serialize;
 
 use crate::{
     fstab::escape,
-    gather::{DiskFacts, mounts::MountTables},
+    gather::{
+        DiskFacts,
+        mounts::{FstabEntry, MountFacts, MountTables, is_below},
+    },
     machine::Known,
     text::{decimal, word},
 };
@@ -51,6 +54,8 @@ pub struct Point {
     pub owner: u32,
     /// Whether anything is in it.
     pub has_files: bool,
+    /// Whether reading it returns an I/O error, as on a file system that has shut down.
+    pub has_failed: bool,
 }
 
 /// What is wanted.
@@ -70,6 +75,8 @@ pub struct PrepareRequest {
     pub label_prefix: String,
     /// The user id that the folders shall have.
     pub owner: u32,
+    /// The directories of the node's volumes; empty when they are not known.
+    pub volumes: BTreeSet<String>,
 }
 
 /// What is there.
@@ -82,6 +89,8 @@ pub struct ExistingSetup<'a> {
     pub labels: BTreeSet<String>,
     /// Looks at a mount point; `None` when there is no folder.
     pub point: &'a dyn Fn(&str) -> Option<Point>,
+    /// Whether the source of an fstab line, such as `UUID=...`, means a disk or a partition of it.
+    pub is_source_of: &'a dyn Fn(&str, &DiskFacts) -> bool,
 }
 
 /// What is to be done for one drive.
@@ -103,6 +112,8 @@ pub struct DrivePlan {
     pub formats: bool,
     /// The line that fstab lacks.
     pub fstab: Option<String>,
+    /// The lines of fstab that name what the disk held. They would make the next boot fail.
+    pub fstab_removed: Vec<FstabEntry>,
     /// Whether it has to be mounted.
     pub mounts: bool,
     /// Whether it gets another owner.
@@ -140,28 +151,25 @@ impl Plan {
         let mut new = Vec::new();
         for (disk, contents) in found.in_order(&request.devices) {
             let is_named = request.devices.contains(&disk.name);
-            let fate =
-                match (request.fate(disk, contents), request.obstacle_to_erasing(disk, found)) {
-                    (DiskFate::New(_), Some(reason)) => DiskFate::Left(reason),
-                    (fate, _) => fate,
-                };
+            let fate = match (
+                request.fate(disk, contents, found),
+                request.obstacle_to_erasing(disk, found),
+            ) {
+                (DiskFate::New(_), Some(reason)) => DiskFate::Left(reason),
+                (fate, _) => fate,
+            };
             match fate {
-                DiskFate::Ours(place) => plan.jobs.push(request.job(disk, place, found)?),
-                DiskFate::New(erases) => new.push((disk, erases)),
+                DiskFate::Ours(place) => plan.jobs.push(request.job(disk, place, found, &[])?),
+                DiskFate::New(erases) => {
+                    new.push(NewDrive::of(request, disk, contents, erases, found))
+                }
                 DiskFate::Left(reason) if is_named => {
                     return Err(format!("{}: {reason}", disk.name));
                 }
                 DiskFate::Left(reason) => plan.left.push((disk.name.clone(), reason)),
             }
         }
-        let mut places = 1..=PLACES_MAX;
-        for (disk, erases) in new {
-            let is_free = |place: &u32| request.is_free(*place, found, &plan.jobs);
-            let place = places.find(is_free).ok_or("no drive number is free for another drive")?;
-            let job = request.job(disk, place, found)?;
-            let job = DrivePlan { erases, formats: true, mounts: true, owns: true, ..job };
-            plan.jobs.push(DrivePlan { secure_erase: request.secure_erase, ..job });
-        }
+        plan.place_new_drives(request, found, new)?;
         plan.jobs.sort_by_key(|job| request.place(&job.label));
         let twice = plan.jobs.windows(2).find(|pair| pair[0].label == pair[1].label);
         if let Some([one, other]) = twice {
@@ -172,6 +180,104 @@ impl Plan {
             ));
         }
         Ok(plan)
+    }
+
+    fn place_new_drives(
+        &mut self,
+        request: &PrepareRequest,
+        found: &ExistingSetup<'_>,
+        mut new: Vec<NewDrive<'_>>,
+    ) -> Result<(), String> {
+        let stale: Vec<FstabEntry> = new.iter().flat_map(|drive| drive.stale.clone()).collect();
+        let is_restricted = (1..=PLACES_MAX).any(|place| request.is_in_volumes(place));
+        let dead = (1..=PLACES_MAX).map(|n| request.point(n)).find(|point| found.is_dead(point));
+        new.sort_by_key(|drive| drive.former_place.is_none());
+        for NewDrive { disk, erases, former_place, stale: fstab_removed } in new {
+            let place = former_place.into_iter().chain(1..=PLACES_MAX).find(|&place| {
+                request.is_free(place, found, &self.jobs)
+                    && (!is_restricted || request.is_in_volumes(place))
+            });
+            let is_awaited = |place| found.mounts.plan_for(&request.point(place)).is_some();
+            if let Some(dead) = dead.as_ref().filter(|_| !place.is_some_and(is_awaited)) {
+                return Err(dead_mount(dead));
+            }
+            let Some(place) = place else {
+                if request.devices.contains(&disk.name) {
+                    return Err(format!("{}: {NO_PLACE}", disk.name));
+                }
+                self.left.push((disk.name.clone(), NO_PLACE.to_owned()));
+                continue;
+            };
+            self.jobs.push(DrivePlan {
+                erases,
+                secure_erase: request.secure_erase,
+                formats: true,
+                fstab_removed,
+                mounts: true,
+                owns: true,
+                ..request.job(disk, place, found, &stale)?
+            });
+        }
+        Ok(())
+    }
+}
+
+/// Why a disk gets no mount point.
+const NO_PLACE: &str = "every mount point that the volumes name already has a disk, so the node \
+                        would not use this one. To replace a disk, unmount it and remove it from \
+                        the machine first. To prepare other mount points, pass --volumes";
+
+fn dead_mount(point: &str) -> String {
+    format!(
+        "the disk at {point} has failed but is still mounted. To replace it, run `umount --lazy \
+         {point}` and remove the disk from the machine, so that its label is free. Then run this \
+         command again"
+    )
+}
+
+/// A disk that gets a new file system.
+struct NewDrive<'a> {
+    disk: &'a DiskFacts,
+    erases: Option<String>,
+    /// The place that its label or its old line in fstab gave it.
+    former_place: Option<u32>,
+    /// The lines of fstab that can no longer be mounted afterwards.
+    stale: Vec<FstabEntry>,
+}
+
+impl<'a> NewDrive<'a> {
+    fn of(
+        request: &PrepareRequest,
+        disk: &'a DiskFacts,
+        contents: &Known<DiskContents>,
+        erases: Option<String>,
+        found: &ExistingSetup<'_>,
+    ) -> Self {
+        let place_at = |entry: &FstabEntry| {
+            let number = entry.point.strip_prefix(&request.mount_prefix)?;
+            request.place(&format!("{}{number}", request.label_prefix))
+        };
+        // Such a line serves whichever disk has that place.
+        let is_standard = |entry: &FstabEntry| {
+            place_at(entry).is_some_and(|it| entry.source == format!("LABEL={}", request.label(it)))
+        };
+        // This disk is not mounted, so a line that is in use is served by another disk.
+        let is_in_use = |entry: &FstabEntry| found.mount_at(&entry.point).is_some();
+        let unused = || found.mounts.planned.iter().filter(|it| !is_standard(it) && !is_in_use(it));
+        let mut stale: Vec<FstabEntry> =
+            unused().filter(|entry| (found.is_source_of)(&entry.source, disk)).cloned().collect();
+        let is_bound = |entry: &&FstabEntry| {
+            entry.options.iter().any(|option| option == "bind" || option == "rbind")
+                && stale.iter().any(|old| is_below(&entry.source, &old.point))
+        };
+        let bound: Vec<FstabEntry> = unused().filter(is_bound).cloned().collect();
+        let by_label = match contents {
+            Ok(DiskContents::Labelled { label, .. }) => request.place(label),
+            _ => None,
+        };
+        let former_place = stale.iter().find_map(place_at).or(by_label);
+        stale.extend(bound);
+        Self { disk, erases, former_place, stale }
     }
 }
 
@@ -186,6 +292,19 @@ enum DiskFate {
 }
 
 impl ExistingSetup<'_> {
+    fn mount_at(&self, point: &str) -> Option<&MountFacts> {
+        self.mounts.mounted.iter().rfind(|mount| mount.point == point.trim_end_matches('/'))
+    }
+
+    /// Whether a file system is mounted at `point` that has failed, or whose device is gone.
+    fn is_dead(&self, point: &str) -> bool {
+        let Some(mount) = self.mount_at(point) else { return false };
+        let has_it = |disk: &DiskFacts| disk.bytes > 0 && disk.mounts.contains(&mount.point);
+        let is_gone =
+            mount.source.starts_with("/dev/") && !self.disks.iter().any(|(disk, _)| has_it(disk));
+        is_gone || (self.point)(point).is_some_and(|found| found.has_failed)
+    }
+
     fn disk(&self, name: &str) -> Option<&(DiskFacts, Known<DiskContents>)> {
         self.disks.iter().find(|(disk, _)| disk.name == name)
     }
@@ -219,11 +338,16 @@ impl PrepareRequest {
         format!("{}{place}", self.mount_prefix)
     }
 
+    fn is_in_volumes(&self, place: u32) -> bool {
+        let point = self.point(place);
+        self.volumes.iter().any(|directory| is_below(directory, &point))
+    }
+
     /// A place is free when neither its label nor its mount point is in use. A line of fstab alone does not count: it
     /// waits for the drive that replaces a dead one.
     fn is_free(&self, place: u32, found: &ExistingSetup<'_>, jobs: &[DrivePlan]) -> bool {
         let (label, point) = (self.label(place), self.point(place));
-        let is_mounted = found.mounts.mounted.iter().any(|mount| mount.point == point);
+        let is_mounted = found.mount_at(&point).is_some();
         let is_erased = |(disk, contents): &(DiskFacts, Known<DiskContents>)| {
             let has = matches!(contents, Ok(DiskContents::Labelled { label: found, .. }) if *found == label);
             has && self.erase.contains(&disk.name)
@@ -232,7 +356,12 @@ impl PrepareRequest {
         !(is_mounted || is_known || jobs.iter().any(|job| job.label == label))
     }
 
-    fn fate(&self, disk: &DiskFacts, contents: &Known<DiskContents>) -> DiskFate {
+    fn fate(
+        &self,
+        disk: &DiskFacts,
+        contents: &Known<DiskContents>,
+        found: &ExistingSetup<'_>,
+    ) -> DiskFate {
         let left = |reason: String| DiskFate::Left(reason);
         let is_named = self.devices.contains(&disk.name);
         let may_erase = is_named && self.erase.contains(&disk.name);
@@ -245,6 +374,9 @@ impl PrepareRequest {
         };
         if let Some(mounted) = disk.mounts.first() {
             return match own_place {
+                _ if mounted.starts_with(&self.mount_prefix) && found.is_dead(mounted) => {
+                    left(dead_mount(mounted))
+                }
                 Some(place) if *mounted == self.point(place) && !may_erase => DiskFate::Ours(place),
                 _ if is_named => {
                     left(format!("it is mounted at {mounted}; run umount {} first", word(mounted)))
@@ -317,6 +449,7 @@ impl PrepareRequest {
         disk: &DiskFacts,
         place: u32,
         found: &ExistingSetup<'_>,
+        stale: &[FstabEntry],
     ) -> Result<DrivePlan, String> {
         let (label, point) = (self.label(place), self.point(place));
         if label.len() > LABEL_BYTES_MAX {
@@ -325,7 +458,7 @@ impl PrepareRequest {
             ));
         }
         let source = format!("LABEL={label}");
-        let fstab = match found.mounts.plan_for(&point) {
+        let fstab = match found.mounts.plan_for(&point).filter(|entry| !stale.contains(entry)) {
             Some(entry) if entry.source == source => None,
             Some(entry) => {
                 let other = &entry.source;
@@ -353,6 +486,7 @@ impl PrepareRequest {
             secure_erase,
             formats,
             fstab,
+            fstab_removed: Vec::new(),
             mounts,
             owns,
         })

@@ -95,6 +95,25 @@ pub fn client_config(ca: Option<&Path>, alpn: &[&[u8]]) -> Result<Arc<ClientConf
     Ok(trusting(store, alpn))
 }
 
+/// A client's configuration that trusts the operating system's CAs, and the CAs and the certificate
+/// in a node's certificates directory.
+///
+/// # Errors
+/// [`TlsError`] when none of them can be read.
+pub fn client_config_of_node(dir: &Path, alpn: &[&[u8]]) -> Result<Arc<ClientConfig>, TlsError> {
+    let own = fs::read_dir(dir.join("CAs")).into_iter().flatten().flatten().map(|it| it.path());
+    let system = SYSTEM_BUNDLES.iter().map(PathBuf::from).find(|path| path.exists());
+    let mut store = RootCertStore::empty();
+    for path in own.chain([dir.join("public.crt")]).chain(system) {
+        let found = read(&path).and_then(|pem| certificates(&path, &pem));
+        store.add_parsable_certificates(found.unwrap_or_default());
+    }
+    if store.is_empty() {
+        return Err(TlsError::NoAuthorities { path: dir.join("CAs") });
+    }
+    Ok(trusting(store, alpn))
+}
+
 /// The same for authorities that were read elsewhere: on another machine, say.
 ///
 /// # Errors

@@ -7,7 +7,6 @@ pub mod audit;
 pub mod cli;
 mod cors;
 pub mod domains;
-pub mod env_file;
 pub mod environment;
 pub mod generated_secrets;
 pub mod minio;
@@ -33,6 +32,7 @@ use holdfast_placement::{
     Endpoint, PoolSpec, Scheme, notation, parse_volumes,
     typed::{split_argument, split_setting},
 };
+use holdfast_preflight::env_file;
 use holdfast_s3_gateway::TrustedProxies;
 
 pub use self::{

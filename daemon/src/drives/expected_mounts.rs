@@ -9,19 +9,19 @@
 //! the host without the disk, that is another one.
 
 use std::{
-    env, fs, io,
+    fs, io,
     path::{Path, PathBuf},
 };
 
-use holdfast_preflight::gather::{Planned, mounts::parse_fstab};
+use holdfast_preflight::gather::{
+    Planned,
+    mounts::{notes_of, parse_fstab},
+};
 
 use crate::drives::mounts::FolderLocation;
 
 /// The file systems that the machine mounts when it starts.
 const FSTAB: &str = "/etc/fstab";
-
-/// The variable by which systemd names a service's state folder (`StateDirectory=`), and the folder without it.
-const STATE: (&str, &str) = ("STATE_DIRECTORY", "/var/lib/holdfast");
 
 /// Begins the line of a note that says which folder of its file system is mounted.
 const MOUNTED: &str = "Mounted: ";
@@ -98,16 +98,6 @@ pub(crate) fn was_lent(ground: &FolderLocation) -> Option<String> {
     let lent: Vec<String> = texts.filter_map(lent).collect();
     let is_here = lent.iter().any(|was| Path::new(was) == ground.mounted());
     lent.into_iter().next().filter(|_| !is_here)
-}
-
-/// Where the note of a mount point may be: beside it, or else in the node's state folder. The root has none, and what lies
-/// on the disk itself is away with it.
-fn notes_of(point: &Path) -> Vec<PathBuf> {
-    let Some(name) = point.file_name() else { return Vec::new() };
-    let beside = point.with_file_name(format!(".holdfast-{}", name.to_string_lossy()));
-    let state = env::var_os(STATE.0).map_or_else(|| PathBuf::from(STATE.1), PathBuf::from);
-    let below = state.join("mounts").join(beside.strip_prefix("/").unwrap_or(&beside));
-    [beside, below].into_iter().filter(|note| !note.starts_with(point)).collect()
 }
 
 #[cfg(test)]

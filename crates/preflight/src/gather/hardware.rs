@@ -35,6 +35,9 @@ pub struct Hardware {
     drives: BTreeMap<String, DriveHardware>,
     /// Network cards.
     cards: Vec<PciDevice>,
+    /// The controllers of NVMe drives.
+    #[serde(default)]
+    controllers: Vec<PciDevice>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -56,6 +59,7 @@ impl Hardware {
         };
         Self {
             uptime: uptime(machine).unwrap_or_default(),
+            controllers: disks.iter().filter_map(|disk| disk.pci.clone()).collect(),
             drives: disks.into_iter().filter(disks::has_health).map(drive).collect(),
             cards: network::interfaces(machine).into_iter().flat_map(|one| one.cards).collect(),
         }
@@ -102,9 +106,12 @@ pub(super) fn complete(
             Err(reason) => Err(reason.clone()),
         };
     }
-    for card in interfaces.iter_mut().flat_map(|interface| &mut interface.cards) {
+    let cards = interfaces.iter_mut().flat_map(|interface| &mut interface.cards);
+    for card in cards.chain(disks.iter_mut().filter_map(|disk| disk.pci.as_mut())) {
         let read = known.as_ref().map_err(Clone::clone);
-        let read = read.map(|known| known.cards.iter().find(|one| one.address == card.address));
+        let read = read.map(|known| {
+            known.cards.iter().chain(&known.controllers).find(|one| one.address == card.address)
+        });
         match read {
             Ok(Some(read)) => {
                 (card.transfers, card.port_payload_max) =

@@ -1,6 +1,10 @@
 //! The mount table and `/etc/fstab`.
 
-use std::collections::BTreeSet;
+use std::{
+    collections::BTreeSet,
+    env,
+    path::{Path, PathBuf},
+};
 
 use serde::{Deserialize, Serialize};
 
@@ -91,7 +95,19 @@ impl MountTables {
     }
 }
 
-fn is_below(folder: &str, point: &str) -> bool {
+/// The two places for the note that a drive belongs at a mount point (docs/format/identity.md):
+/// beside it, or in the node's state directory. A place on the disk itself is left out.
+#[must_use]
+pub fn notes_of(point: &Path) -> Vec<PathBuf> {
+    let Some(name) = point.file_name() else { return Vec::new() };
+    let beside = point.with_file_name(format!(".holdfast-{}", name.to_string_lossy()));
+    // systemd sets the variable for `StateDirectory=`.
+    let state = PathBuf::from(env::var_os("STATE_DIRECTORY").unwrap_or("/var/lib/holdfast".into()));
+    let below = state.join("mounts").join(beside.strip_prefix("/").unwrap_or(&beside));
+    [beside, below].into_iter().filter(|note| !note.starts_with(point)).collect()
+}
+
+pub(crate) fn is_below(folder: &str, point: &str) -> bool {
     let rest = folder.strip_prefix(point.trim_end_matches('/'));
     rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }

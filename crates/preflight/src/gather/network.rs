@@ -65,6 +65,21 @@ pub struct Peer {
     pub packets: Option<FullPackets>,
 }
 
+/// How one zone of firewalld treats this node's port.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct FirewallZone {
+    /// The zone's name.
+    pub name: String,
+    /// This node's port.
+    pub port: u16,
+    /// Whether the running configuration accepts it.
+    pub is_open: bool,
+    /// Whether the permanent configuration, which a reload or a reboot restores, accepts it.
+    pub stays_open: bool,
+    /// Whether rich rules or IP sets, which are not evaluated here, may accept it.
+    pub has_other_rules: bool,
+}
+
 /// The network as this machine sees it.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct NetworkFacts {
@@ -74,6 +89,9 @@ pub struct NetworkFacts {
     pub interfaces: Vec<Interface>,
     /// The nodes, in the order of the volumes.
     pub peers: Vec<Peer>,
+    /// How firewalld treats the node's port; `None` when it is not running.
+    #[serde(default)]
+    pub firewalld: Option<Known<Vec<FirewallZone>>>,
 }
 
 impl NetworkFacts {
@@ -92,7 +110,7 @@ impl NetworkFacts {
             });
         }
         let host_name = machine.text("/proc/sys/kernel/hostname").unwrap_or_default();
-        Self { host_name, interfaces, peers }
+        Self { host_name, interfaces, peers, firewalld: None }
     }
 
     /// The interface that data should take: the fastest, and of several the one that leads to nodes.
@@ -205,20 +223,23 @@ impl IpRoutes {
 
     /// The longest prefix wins, then the lowest metric.
     fn interface_to(&self, address: IpAddr) -> Option<String> {
-        let fits = |network: &IpAddr, length: u32| match (network, address) {
-            (IpAddr::V4(network), IpAddr::V4(address)) => {
-                let differ = network.to_bits() ^ address.to_bits();
-                length == 0 || differ.checked_shr(32 - length) == Some(0)
-            }
-            (IpAddr::V6(network), IpAddr::V6(address)) => {
-                let differ = network.to_bits() ^ address.to_bits();
-                length == 0 || differ.checked_shr(128 - length) == Some(0)
-            }
-            _ => false,
-        };
-        let fitting = self.0.iter().filter(|(network, length, ..)| fits(network, *length));
+        let routes = self.0.iter();
+        let fitting = routes.filter(|(network, bits, ..)| is_in_network(address, *network, *bits));
         let best = fitting.max_by_key(|(_, length, metric, _)| (*length, u64::MAX - metric));
         best.map(|(.., interface)| interface.clone())
+    }
+}
+
+/// Whether the first `bits` of both addresses are equal.
+pub(super) fn is_in_network(address: IpAddr, network: IpAddr, bits: u32) -> bool {
+    match (network, address) {
+        (IpAddr::V4(network), IpAddr::V4(address)) => {
+            (network.to_bits() ^ address.to_bits()).leading_zeros() >= bits
+        }
+        (IpAddr::V6(network), IpAddr::V6(address)) => {
+            (network.to_bits() ^ address.to_bits()).leading_zeros() >= bits
+        }
+        _ => false,
     }
 }
 

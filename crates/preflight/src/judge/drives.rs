@@ -19,7 +19,13 @@ pub(super) fn all(
         true => "the drive directories are not on a disk that can be queried",
         false => "no data drives are known; pass --volumes",
     };
-    vec![links(data), alike(data, nothing), as_root_read(health(data, nothing), root_read_ago)]
+    let transfers = as_root_read(transfers(data), root_read_ago);
+    vec![
+        links(data),
+        transfers,
+        alike(data, nothing),
+        as_root_read(health(data, nothing), root_read_ago),
+    ]
 }
 
 fn link(disk: &DiskFacts) -> Finding {
@@ -42,6 +48,22 @@ fn links(data: &[&DiskFacts]) -> Check {
     let fine =
         format!("{}, {}", counted(nvme.len(), "drive"), first.map(pcie::show).unwrap_or_default());
     check("drive-link", why, fine, nvme.into_iter().map(|disk| link(disk)).collect())
+}
+
+fn transfers(data: &[&DiskFacts]) -> Check {
+    let name = "drive-transfers";
+    let why = "a drive with a small PCIe read request size (MaxReadReq) fetches writes more slowly";
+    let inspect = |disk: &&DiskFacts| match &disk.pci {
+        Some(pci) => pcie::transfers(pci, "nvme"),
+        None => Finding::unknown(format!("{}: no PCI device is known", disk.name)),
+    };
+    let findings: Vec<Finding> = data.iter().filter(|disk| disk.is_nvme()).map(inspect).collect();
+    if findings.is_empty() {
+        return idle(name, why, "there are no NVMe data drives");
+    }
+    let fine =
+        format!("{} with MaxReadReq {}", counted(findings.len(), "drive"), pcie::READ_REQUEST);
+    check(name, why, fine, findings)
 }
 
 fn alike(data: &[&DiskFacts], nothing: &str) -> Check {

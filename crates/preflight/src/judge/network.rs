@@ -2,16 +2,17 @@
 
 use std::net::IpAddr;
 
-use super::{Finding, as_root_read, check, idle, kernel::boot_with, pcie, single};
+use super::{
+    Finding, as_root_read, check, idle,
+    pcie::{self, READ_REQUEST},
+    single,
+};
 use crate::{
     gather::{FullPackets, Interface, NetworkFacts, PciDevice, Peer},
     machine::Contact,
     report::{Check, CheckVerdict},
     text::{counted, word},
 };
-
-/// The largest read request that PCI Express knows.
-const READ_REQUEST: u32 = 4_096;
 
 const NO_NODES: &str = "no nodes are specified; pass --volumes";
 
@@ -34,7 +35,7 @@ fn card(network: &NetworkFacts) -> Check {
 
 /// One finding for a card. Virtual machines do not tell its link, which is no fault.
 fn link_and_transfers(pci: &PciDevice) -> Finding {
-    let transfers = transfers(pci);
+    let transfers = pcie::transfers(pci, "net");
     match pcie::link(&pci.address, pci, "the NIC or its riser") {
         Ok(link) if link.verdict != CheckVerdict::Pass => Finding::new(
             link.verdict.max(transfers.verdict),
@@ -43,33 +44,6 @@ fn link_and_transfers(pci: &PciDevice) -> Finding {
         ),
         _ => transfers,
     }
-}
-
-fn transfers(pci: &PciDevice) -> Finding {
-    let address = &pci.address;
-    let sizes = match &pci.transfers {
-        Ok(sizes) => sizes,
-        Err(reason) => return Finding::unknown(reason),
-    };
-    let (mut texts, mut cures) = (Vec::new(), Vec::new());
-    if sizes.read_request < READ_REQUEST {
-        let set = format!("setpci -s {address} CAP_EXP+8.w=5000:7000");
-        let rule = format!(
-            r#"ACTION=="add", SUBSYSTEM=="net", KERNELS=="{address}", RUN+="/usr/bin/{set}""#
-        );
-        texts.push(format!(
-            "{address}: MaxReadReq {} instead of {READ_REQUEST}",
-            sizes.read_request
-        ));
-        cures.push(format!("{set}\necho '{rule}' > /etc/udev/rules.d/90-holdfast-{address}.rules"));
-    }
-    let payload = sizes.payload_max.min(pci.port_payload_max.unwrap_or(sizes.payload_max));
-    if sizes.payload < payload {
-        texts.push(format!("{address}: MaxPayload {} instead of {payload}", sizes.payload));
-        cures.push(boot_with("pci=pcie_bus_safe"));
-    }
-    let verdict = if texts.is_empty() { CheckVerdict::Pass } else { CheckVerdict::Warn };
-    Finding::new(verdict, texts.join("\n"), cures.join("\n"))
 }
 
 fn shown(addresses: &[IpAddr]) -> String {
@@ -184,8 +158,10 @@ fn ports(network: &NetworkFacts) -> Check {
                          that network\nip route get {address}"
                     ),
                     None => format!(
-                        "# check that {host} is up, and open port {port} in its firewall: ufw \
-                         allow {port}/tcp"
+                        "# check that {host} is up, and open port {port} in its firewall:\n\
+                         # with ufw: ufw allow {port}/tcp\n\
+                         # with firewalld: firewall-cmd --permanent --add-port={port}/tcp && \
+                         firewall-cmd --reload"
                     ),
                 };
                 Finding::new(CheckVerdict::Fail, format!("{host}:{port}: {reason}"), cure)

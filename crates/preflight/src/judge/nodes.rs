@@ -58,7 +58,9 @@ pub fn judge_nodes(nodes: &[NodeFacts], links: &[NodeLink]) -> Report {
 
 /// Each check of all machines as one. `drives` tells how their drives differ.
 fn side_by_side(reports: &[(&str, Report)], drives: &[String]) -> Vec<Check> {
-    let Some((_, first)) = reports.first() else { return Vec::new() };
+    // Only machines that run firewalld have its check.
+    let longest = reports.iter().min_by_key(|(_, report)| std::cmp::Reverse(report.checks.len()));
+    let Some((_, first)) = longest else { return Vec::new() };
     let of_name = |name: &str| {
         let find = |report: &Report| report.checks.iter().find(|one| one.name == name).cloned();
         reports.iter().filter_map(|(node, report)| Some((*node, find(report)?))).collect::<Vec<_>>()

@@ -1,5 +1,4 @@
 use super::*;
-use crate::gather::mounts::{FstabEntry, MountFacts};
 
 const OWNER: u32 = 998;
 
@@ -44,6 +43,7 @@ fn request(devices: &[&str], erase: &[&str]) -> PrepareRequest {
         mount_prefix: "/mnt/holdfast".to_owned(),
         label_prefix: "HOLDFAST".to_owned(),
         owner: OWNER,
+        volumes: BTreeSet::new(),
     }
 }
 
@@ -69,6 +69,10 @@ impl Scene {
             mounts: &self.mounts,
             labels: self.disks.iter().filter_map(label).collect(),
             point: &point,
+            is_source_of: &|source, disk| {
+                let names = ["LABEL=minio1", "LABEL=HOLDFAST2", "UUID=ab-12", "/dev/nvme1n1"];
+                disk.name == "nvme1n1" && names.iter().any(|name| name.eq_ignore_ascii_case(source))
+            },
         };
         Plan::new(request, &found)
     }
@@ -81,7 +85,10 @@ impl Scene {
             *contents = Ok(labelled("xfs", &job.label));
             disk.partitions.clear();
             disk.mounts = vec![job.point.clone()];
-            self.points.push((job.point.clone(), Point { owner: OWNER, has_files: true }));
+            self.points.push((
+                job.point.clone(),
+                Point { owner: OWNER, has_files: true, has_failed: false },
+            ));
             self.mounts.mounted.push(MountFacts {
                 number: String::new(),
                 root: "/".to_owned(),
@@ -228,7 +235,10 @@ fn only_what_gets_a_file_system_erases_itself() {
 fn places_that_are_taken_are_refused() {
     let empty = || vec![disk("nvme1n1", DiskContents::Nothing)];
     let mut scene = Scene::new(empty());
-    scene.points.push(("/mnt/holdfast1".to_owned(), Point { owner: 0, has_files: true }));
+    scene.points.push((
+        "/mnt/holdfast1".to_owned(),
+        Point { owner: 0, has_files: true, has_failed: false },
+    ));
     assert!(scene.plan(&request(&[], &[])).expect_err("files").contains("contains files"));
     let mut scene = Scene::new(empty());
     let entry = |source: &str| FstabEntry {
@@ -252,4 +262,82 @@ fn places_that_are_taken_are_refused() {
     assert!(other.jobs.is_empty() && is_reported, "{other:?}");
     let long = PrepareRequest { label_prefix: "HOLDFASTHOLD".to_owned(), ..request(&[], &[]) };
     assert!(Scene::new(empty()).plan(&long).expect_err("long").contains("exceeds"));
+}
+
+impl Scene {
+    /// A machine on which `count` drives, nvme1n1 and up, have been prepared.
+    fn prepared(count: u32) -> Self {
+        let disks = (1..=count).map(|n| disk(&format!("nvme{n}n1"), DiskContents::Nothing));
+        let mut scene = Self::new(disks.collect());
+        scene.carry_out(&scene.plan(&request(&[], &[])).expect("a plan"));
+        scene
+    }
+}
+
+/// Goal: no line that waits for an erased file system is left to stop the boot, and no other line
+/// is removed. Method: each way to name the disk, beside a line of another disk.
+#[test]
+fn erasing_removes_the_fstab_lines_of_the_old_file_system() {
+    for (lines, expected) in [
+        ("LABEL=\"minio1\" /mnt/minio1 xfs", vec![2]),
+        ("/dev/nvme1n1 /mnt/minio1 xfs", vec![2]),
+        ("UUID=ab-12 /mnt/minio1/ xfs\n/mnt/minio1/data /srv none bind", vec![2, 3]),
+        ("UUID=ab-12 /mnt/holdfast3 xfs", vec![2]),
+        ("/mnt/minio10 /srv none bind", vec![]),
+    ] {
+        let mut scene = Scene::new(vec![disk("nvme1n1", labelled("xfs", "minio1"))]);
+        scene.mounts = scene.mounts.with_fstab(&format!("LABEL=minio10 /mnt/minio10 xfs\n{lines}"));
+        let plan = scene.plan(&request(&["nvme1n1"], &["nvme1n1"])).expect(lines);
+        let removed: Vec<usize> = plan.jobs[0].fstab_removed.iter().map(|it| it.line).collect();
+        assert_eq!(removed, expected, "{lines}");
+        let place = if lines.contains("holdfast3") { "/mnt/holdfast3" } else { "/mnt/holdfast1" };
+        assert_eq!((&*plan.jobs[0].point, plan.jobs[0].fstab.is_some()), (place, true));
+    }
+}
+
+/// Goal: a drive that is erased keeps its mount point and its line, although a lower one is free.
+#[test]
+fn an_erased_drive_keeps_its_place() {
+    let mut scene = Scene::new(vec![disk("nvme1n1", labelled("xfs", "HOLDFAST2"))]);
+    scene.mounts = scene.mounts.with_fstab("LABEL=HOLDFAST2 /mnt/holdfast2 xfs");
+    let plan = scene.plan(&request(&["nvme1n1"], &["nvme1n1"])).expect("a plan");
+    assert_eq!(places(&plan), [("nvme1n1", "HOLDFAST2", true)]);
+    assert!(plan.jobs[0].fstab.is_none() && plan.jobs[0].fstab_removed.is_empty());
+}
+
+/// Goal: a replacement never gets a new mount point beside a dead disk's. Method: a file system
+/// that returns errors, and one whose device has been pulled.
+#[test]
+fn a_dead_disk_must_be_unmounted_before_it_is_replaced() {
+    for is_pulled in [false, true] {
+        let mut scene = Scene::prepared(2);
+        if is_pulled {
+            scene.disks.pop();
+            scene.mounts.mounted[1].source = "/dev/nvme2n1".to_owned();
+        } else {
+            scene.points[1].1.has_failed = true;
+        }
+        scene.disks.push(disk("nvme9n1", DiskContents::Nothing));
+        for devices in [&[][..], &["nvme9n1"]] {
+            let refused = scene.plan(&request(devices, &[])).expect_err("a dead mount");
+            assert!(refused.contains("umount --lazy /mnt/holdfast2"), "{refused}");
+        }
+    }
+}
+
+/// Goal: no disk is mounted where the node would not use it. Method: a third disk on a node whose
+/// volumes name two mount points, then three.
+#[test]
+fn new_drives_get_only_mount_points_that_the_volumes_name() {
+    let mut scene = Scene::prepared(2);
+    scene.disks.push(disk("nvme9n1", DiskContents::Nothing));
+    let plan = |devices: &[&str], numbers: &[u32]| {
+        let volumes = numbers.iter().map(|n| format!("/mnt/holdfast{n}/data")).collect();
+        scene.plan(&PrepareRequest { volumes, ..request(devices, &[]) })
+    };
+    assert!(plan(&["nvme9n1"], &[1, 2]).expect_err("no place").contains("volumes"));
+    let spare = plan(&[], &[1, 2]).expect("a plan");
+    assert!(spare.jobs.len() == 2 && spare.left.iter().any(|(name, _)| name == "nvme9n1"));
+    let placed = plan(&["nvme9n1"], &[1, 2, 30]).expect("a plan");
+    assert_eq!(places(&placed), [("nvme9n1", "HOLDFAST30", true)]);
 }

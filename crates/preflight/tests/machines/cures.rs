@@ -76,7 +76,9 @@ fn a_new_label_is_nobody_elses() {
 #[test]
 fn a_missing_route_is_told() {
     let silent = but(ALTRA, "port 10.0.2.2:9000", "");
-    assert!(check_of(&silent, "ports").cure.contains("ufw allow 9000/tcp"));
+    for command in ["ufw allow 9000/tcp", "firewall-cmd --permanent --add-port=9000/tcp"] {
+        assert!(check_of(&silent, "ports").cure.contains(command), "{command}");
+    }
     let is_route = |line: &&str| line.starts_with("enP1s0f0\t") || line.starts_with("eno1\t");
     let lines: Vec<&str> = silent.lines().filter(|line| !is_route(line)).collect();
     let cure = check_of(&lines.join("\n"), "ports").cure;

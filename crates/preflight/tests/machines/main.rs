@@ -12,6 +12,7 @@ use unpacked::{
 
 mod compared;
 mod cures;
+mod firewalld;
 mod unpacked;
 mod without_root;
 
@@ -21,7 +22,7 @@ fn good_machines_pass_every_check() {
         let report = judged(text, &nodes(2));
         let odd: Vec<_> =
             report.checks.iter().filter(|check| check.verdict != CheckVerdict::Pass).collect();
-        assert!(odd.is_empty() && report.checks.len() == 22, "{name}: {odd:#?}");
+        assert!(odd.is_empty() && report.checks.len() == 23, "{name}: {odd:#?}");
         assert!(report.checks.iter().all(|check| check.cure.is_empty() && !check.found.is_empty()));
     }
 }
@@ -40,6 +41,7 @@ fn a_bare_machine_is_told_what_to_do() {
         ("open-files-of-all", Warn),
         ("clock", Fail),
         ("drive-link", Fail),
+        ("drive-transfers", Warn),
         ("drives-alike", Warn),
         ("drive-health", Fail),
         ("drives-mounted", Fail),
@@ -122,7 +124,7 @@ const PAGES: &str = "/sys/kernel/mm/transparent_hugepage/enabled";
 const ROOM: &str = "room /mnt/holdfast2";
 
 /// A file or answer, what it says instead, and the check that sees it.
-const FAULTS: [(&str, &str, CheckVerdict, &str); 19] = [
+const FAULTS: [(&str, &str, CheckVerdict, &str); 20] = [
     ("/sys/devices/system/cpu/GOVERNOR", "powersave", CheckVerdict::Warn, "cpu-governor"),
     (PAGES, "[always] never", CheckVerdict::Warn, "huge-pages"),
     (PAGES, "?", CheckVerdict::Unknown, "huge-pages"),
@@ -149,6 +151,12 @@ const FAULTS: [(&str, &str, CheckVerdict, &str); 19] = [
         "34:60 60:10 64:02 68:50 69:20",
         CheckVerdict::Warn,
         "network-card",
+    ),
+    (
+        "/sys/devices/DRIVE/config hex",
+        "34:60 60:10 64:02 68:50 69:20",
+        CheckVerdict::Warn,
+        "drive-transfers",
     ),
     ("host storage-node2", "", CheckVerdict::Fail, "host-names"),
     ("port PORT", "", CheckVerdict::Fail, "ports"),

@@ -58,8 +58,12 @@ fn reported(report: &Report) -> [String; 2] {
 }
 
 const MTU: (&str, CheckVerdict) = ("mtu", CheckVerdict::Unknown);
-const NOTHING: [(&str, CheckVerdict); 3] =
-    [("drive-health", CheckVerdict::Unknown), ("network-card", CheckVerdict::Unknown), MTU];
+const NOTHING: [(&str, CheckVerdict); 4] = [
+    ("drive-transfers", CheckVerdict::Unknown),
+    ("drive-health", CheckVerdict::Unknown),
+    ("network-card", CheckVerdict::Unknown),
+    MTU,
+];
 
 #[test]
 fn a_node_knows_what_root_read() {

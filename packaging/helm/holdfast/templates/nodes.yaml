@@ -75,6 +75,12 @@ spec:
             {{- if .Values.tlsSecret }}
             - name: HOLDFAST_CERTS_DIR
               value: /etc/holdfast/certs
+            # For `kubectl exec POD -- adminctl`, which needs a name that the certificate covers.
+            - name: POD_NAME
+              valueFrom:
+                fieldRef: { fieldPath: metadata.name }
+            - name: HOLDFAST_ENDPOINT
+              value: https://$(POD_NAME).{{ .Release.Name }}-nodes.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}:9000
             {{- end }}
             {{- range $name, $value := .Values.env }}
             - name: {{ $name | quote }}
