@@ -134,9 +134,4 @@ impl GatewayConfig {
             lifecycle_day: DAY,
         }
     }
-
-    /// What URLs of the store begin with.
-    pub(crate) const fn scheme(&self) -> &'static str {
-        if self.tls { "https" } else { "http" }
-    }
 }

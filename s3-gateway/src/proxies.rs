@@ -13,6 +13,9 @@ use crate::activity::ClientAddress;
 /// Each proxy adds here whom it has a request from.
 const FORWARDED_FOR: &str = "x-forwarded-for";
 
+/// The scheme by which a proxy received the request.
+const FORWARDED_PROTO: &str = "x-forwarded-proto";
+
 /// Proxies that are believed about their clients. Nobody else is: whoever sends a request can write that header, too.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TrustedProxies(Vec<IpNetwork>);
@@ -27,28 +30,50 @@ impl TrustedProxies {
         all.map(|one| IpNetwork::read(one).ok_or(one)).collect::<Result<_, _>>().map(Self)
     }
 
-    /// Makes the client the one behind the proxies that the request came through.
-    pub(crate) fn look_behind(&self, parts: &mut Parts) {
-        if let Some(ClientAddress(address)) = parts.extensions.get_mut() {
-            *address = self.client_of(*address, &parts.headers);
+    /// Replaces the request's client address with the one behind the trusted proxies, and returns
+    /// whether that client used TLS. `is_tls` says whether the connection itself does.
+    pub(crate) fn look_behind(&self, parts: &mut Parts, is_tls: bool) -> bool {
+        let Some(ClientAddress(address)) = parts.extensions.get_mut() else { return is_tls };
+        if !self.trusts(*address) {
+            return is_tls;
+        }
+        let (client, hops) = self.client_of(*address, &parts.headers);
+        *address = client;
+        // Each trusted proxy appends or sets at most one entry. Earlier ones are the client's own.
+        let mut schemes = entries(&parts.headers, FORWARDED_PROTO).take(hops.max(1)).peekable();
+        match schemes.peek() {
+            Some(_) => schemes.all(|scheme| scheme.trim().eq_ignore_ascii_case("https")),
+            None => is_tls,
         }
     }
 
-    /// Goes back from the connection's other end for as long as that is a trusted proxy. A header that cannot be read on the way
-    /// is none. What stands before a stranger's address he may have made up, so it is not read.
-    fn client_of(&self, connection: IpAddr, headers: &HeaderMap) -> IpAddr {
-        let lines = headers.get_all(FORWARDED_FOR).iter().rev();
-        let mut said = lines.flat_map(|line| line.to_str().unwrap_or_default().rsplit(','));
+    /// Walks back from the connection's peer while that is a trusted proxy, and returns the client
+    /// with the number of proxies. A header that cannot be parsed on the way is ignored. Entries
+    /// before an untrusted address may be forged, so they are not read.
+    fn client_of(&self, connection: IpAddr, headers: &HeaderMap) -> (IpAddr, usize) {
+        let mut forwarded = entries(headers, FORWARDED_FOR);
         let mut client = connection;
-        while self.0.iter().any(|network| network.has(client)) {
-            match said.next().map(address_of) {
+        let mut hops = 0;
+        while self.trusts(client) {
+            match forwarded.next().map(address_of) {
                 Some(Some(before)) => client = before,
-                Some(None) => return connection,
+                Some(None) => return (connection, 0),
                 None => break,
             }
+            hops += 1;
         }
-        client
+        (client, hops)
     }
+
+    fn trusts(&self, address: IpAddr) -> bool {
+        self.0.iter().any(|network| network.has(address))
+    }
+}
+
+/// The comma-separated entries of a header, the last one first.
+fn entries<'h>(headers: &'h HeaderMap, name: &'static str) -> impl Iterator<Item = &'h str> {
+    let lines = headers.get_all(name).iter().rev();
+    lines.flat_map(|line| line.to_str().unwrap_or_default().rsplit(','))
 }
 
 impl fmt::Display for TrustedProxies {
@@ -68,6 +93,37 @@ fn address_of(text: &str) -> Option<IpAddr> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Goal: only a trusted proxy can say that a client used TLS, or that it did not. Method:
+    /// the header through one proxy, two and none, with entries that the client put in front.
+    #[test]
+    fn forwarded_proto_counts_only_from_trusted_proxies() {
+        let proxies = TrustedProxies::read("10.0.0.0/8").expect("a network");
+        for (peer, is_tls, forwarded_for, proto, expected) in [
+            ("10.0.0.1", false, "203.0.113.9", "https", true),
+            ("10.0.0.1", false, "", "HTTPS", true),
+            ("10.0.0.1", true, "203.0.113.9", "http", false),
+            ("10.0.0.1", true, "203.0.113.9", "", true),
+            ("10.0.0.1", false, "203.0.113.9", "", false),
+            ("10.0.0.1", false, "203.0.113.9", "https, http", false),
+            ("10.0.0.1", false, "203.0.113.9", "http, https", true),
+            ("10.0.0.1", false, "203.0.113.9, 10.0.0.2", "http, https", false),
+            ("10.0.0.1", false, "203.0.113.9, 10.0.0.2", "https", true),
+            ("192.0.2.1", false, "203.0.113.9", "https", false),
+            ("192.0.2.1", true, "203.0.113.9", "http", true),
+        ] {
+            let address = ClientAddress(peer.parse().expect("an address"));
+            let mut request = http::Request::get("/").extension(address);
+            for (name, value) in [(FORWARDED_FOR, forwarded_for), (FORWARDED_PROTO, proto)] {
+                if !value.is_empty() {
+                    request = request.header(name, value);
+                }
+            }
+            let (mut parts, ()) = request.body(()).expect("a request").into_parts();
+            let found = proxies.look_behind(&mut parts, is_tls);
+            assert_eq!(found, expected, "{peer} {forwarded_for:?} {proto:?}");
+        }
+    }
 
     /// Goal: nobody but a trusted proxy says who a client is. Method: headers as they come through one and two proxies, through none,
     /// and with what clients and broken proxies put there.
@@ -93,7 +149,7 @@ mod tests {
             for line in lines {
                 headers.append(FORWARDED_FOR, line.parse().expect("a value"));
             }
-            let found = proxies.client_of(connection.parse().expect("an address"), &headers);
+            let (found, _) = proxies.client_of(connection.parse().expect("an address"), &headers);
             assert_eq!(found.to_string(), client, "{connection} {lines:?}");
         }
         assert_eq!(proxies.to_string(), "10.0.0.0/8,2001:db8::7/128");

@@ -5,7 +5,7 @@ mod cross_origin;
 mod form;
 mod held;
 
-use std::{convert::Infallible, sync::Arc};
+use std::{convert::Infallible, net::IpAddr, sync::Arc};
 
 use futures::future::BoxFuture;
 use holdfast_engine::{ObjectStore, StoreError};
@@ -26,7 +26,10 @@ use tracing::Instrument;
 
 use self::cross_origin::Script;
 use crate::{
-    activity::{Activity, RequestEnd, counted_body::CountedBody, timers::WaitTimer},
+    activity::{
+        Activity, ClientAddress, RequestEnd, counted_body::CountedBody, judgement::Witness,
+        timers::WaitTimer,
+    },
     admin::{self, replay_guard::ReplayGuard},
     admission::{AdmissionPermit, RequestAdmission, Stranger, has_body, has_no_length, read_in},
     body::{
@@ -38,7 +41,7 @@ use crate::{
     cors::CorsRules,
     error::{self, refusal_log::RefusalLog},
     health::{ClusterHealth, HealthQuestion},
-    identity::{Caller, Users, authority::Authorizer, facts::signature_of, rules::RuleCache},
+    identity::{Caller, Users, authority::Authorizer, facts::RequestFacts, rules::RuleCache},
     minio_admin::{AdminRequest, MinioAdmin},
     ops::Operations,
     post_form,
@@ -82,7 +85,8 @@ struct GatewayParts {
     /// For buckets without rules of their own.
     default_cors: CorsRules,
     tokens: TokenService,
-    scheme: &'static str,
+    /// Whether the listener uses TLS.
+    is_tls: bool,
     activity: Arc<Activity>,
 }
 
@@ -91,7 +95,6 @@ struct GatewayParts {
 pub fn service(store: Arc<dyn ObjectStore>, config: GatewayConfig) -> GatewayService {
     let mut bounds = S3Config::default();
     bounds.xml_max_body_size = request_xml::BYTES_MAX;
-    let scheme = config.scheme();
     let host_names = HostNames::new(&config.domains, &config.hosts);
     let hosts = HostResolver::new(host_names, store.clone(), config.clock.clone());
     let users = Users::new(
@@ -113,15 +116,13 @@ pub fn service(store: Arc<dyn ObjectStore>, config: GatewayConfig) -> GatewaySer
     builder.set_config(Arc::new(StaticConfigProvider::new(Arc::new(bounds))));
     builder.set_validation(BucketNames);
     builder.set_auth(NoSecrets);
-    let (clock, is_tls) = (config.clock.clone(), config.tls);
-    builder.set_access(AccessCheck { authorizer: authorizer.clone(), clock, is_tls });
+    builder.set_access(AccessCheck { authorizer: authorizer.clone() });
     let replay_guard = Arc::new(replay_guard(&config));
     let minio = MinioAdmin::new(store, &config, replay_guard.clone(), authorizer.clone());
     let health =
         ClusterHealth::new(config.admin.clone(), &(config.sizes)().node, config.clock.clone());
     let tokens = TokenService {
         users: authorizer.users.clone(),
-        region: authorizer.region.clone(),
         clock: config.clock.clone(),
         random: config.random.clone(),
         web: config.web_identity,
@@ -130,7 +131,7 @@ pub fn service(store: Arc<dyn ObjectStore>, config: GatewayConfig) -> GatewaySer
         tokens,
         default_cors: CorsRules::for_origins(config.cors_origins.clone()),
         proxies: config.trusted_proxies,
-        scheme,
+        is_tls: config.tls,
         health,
         minio,
         s3: builder.build(),
@@ -189,8 +190,16 @@ impl GatewayService {
     /// # Errors
     /// Why nobody is known to, in words.
     pub async fn caller(&self, parts: &Parts) -> Result<String, String> {
-        let access_key = caller::of(parts, &self.inner.authorizer.users, self.now()).await?;
-        let allowed = self.inner.authorizer.administers(&access_key, "admin:Prometheus").await;
+        let inner = &*self.inner;
+        let (caller, access_key, signed) =
+            caller::of(parts, &inner.authorizer.users, self.now()).await?;
+        let mut parts = parts.clone();
+        let is_tls = inner.proxies.look_behind(&mut parts, inner.is_tls);
+        parts.extensions.insert(signed);
+        let client = parts.extensions.get().map(|ClientAddress(address)| address.to_canonical());
+        let facts = self.facts(&parts, client, is_tls);
+        let allowed =
+            inner.authorizer.may(caller, "admin:Prometheus", facts, Witness::default()).await;
         match allowed {
             Ok(true) => Ok(access_key),
             Ok(false) => Err("the user's policies do not allow admin:Prometheus".to_owned()),
@@ -214,16 +223,31 @@ impl GatewayService {
         i64::try_from(self.inner.clock.wall_micros() / 1_000_000).unwrap_or(i64::MAX)
     }
 
+    /// What policies see of a verified request. Every entrance gets its facts from here.
+    fn facts(&self, parts: &Parts, client: Option<IpAddr>, is_tls: bool) -> Arc<RequestFacts> {
+        let region = self.inner.authorizer.region.clone();
+        Arc::new(RequestFacts::of(parts, client, is_tls, self.now(), region))
+    }
+
+    /// Stores the facts in the request's extensions, where all of its decisions find them.
+    fn attach_facts(&self, parts: &mut Parts) -> S3Result<()> {
+        let info = parts.extensions.get::<Arc<RequestInfo>>();
+        let info = info.ok_or_else(|| error::denied("AccessDenied", None, &[]))?;
+        let facts = self.facts(parts, info.activity.client(), info.is_tls);
+        parts.extensions.insert(facts);
+        Ok(())
+    }
+
     /// Answers one request. Every failure is a response, too.
     pub async fn handle<B>(&self, request: Request<B>) -> Response<GatewayBody>
     where
         B: Into<s3s::Body>,
     {
         let (mut parts, body) = request.into_parts();
-        self.inner.proxies.look_behind(&mut parts);
+        let is_tls = self.inner.proxies.look_behind(&mut parts, self.inner.is_tls);
         let request_id = format!("{:016X}", self.inner.random.next_u64());
         let activity = self.inner.activity.begin(&parts, &request_id);
-        let request_info = Arc::new(RequestInfo::new(&parts, request_id, activity));
+        let request_info = Arc::new(RequestInfo::new(&parts, request_id, activity, is_tls));
         // The span begins before the request waits or is refused, which belongs to the request, too.
         let span = self.span(&parts, &request_info);
         let script = Script::of(&parts);
@@ -258,7 +282,7 @@ impl GatewayService {
         let (answer, place) = match answered {
             Ok((answer, place)) => (answer, Some(place)),
             // Clients of STS read another XML than those of S3.
-            Err(error) if request_info.key_request.is_some() => {
+            Err(error) if request_info.is_sts => {
                 (sts::refused(&error, &request_info.request_id), None)
             }
             Err(error) => (response::of_error(error), None),
@@ -362,13 +386,12 @@ impl GatewayService {
         let sender = (&identity.caller, &**request_info);
         let stranger = self.stranger(&parts, &address.resource, &query, sender).await?;
         let _ = request_info.resource.set(address.resource.clone());
+        parts.extensions.insert(identity.signed);
         if asks_for_keys {
             let call = self.give_keys(&parts, body, identity, request_info);
             let (answer, turn) = Box::pin(call).await?;
             return Ok((answer, AdmissionPermit::new(turn, stranger)));
         }
-        // Its marks leave the query next.
-        parts.extensions.insert(signature_of(&parts.headers, &parts.uri));
         validation::check(&mut parts, &address, &mut query, &identity)?;
         let makes_bucket = parts.method == Method::PUT && address.resource.key().is_none();
         inner.hosts.check(host, &address, makes_bucket).await?;
@@ -387,6 +410,7 @@ impl GatewayService {
         let incoming = RequestBody::new(body, identity.payload);
         let answer = match &address.resource {
             Resource::MinioApi(path) => {
+                self.attach_facts(&mut parts)?;
                 let signer = &identity.access_key;
                 let request = AdminRequest { path, parts: &parts, query: &query, signer };
                 let call = self.call_minio(request, &identity.caller, incoming, request_info);
@@ -410,7 +434,8 @@ impl GatewayService {
         let (inner, timers) = (&*self.inner, &request_info.activity.timers);
         let turn = inner.admission.turn(parts, timers, inner.holder(&caller)).await?;
         let body = RequestBody::new(body, payload);
-        let answer = inner.tokens.call(&caller, &access_key, body, request_info).await?;
+        let facts = self.facts(parts, request_info.activity.client(), request_info.is_tls);
+        let answer = inner.tokens.call(&caller, &access_key, body, request_info, &facts).await?;
         Ok((answer, turn))
     }
 
@@ -445,6 +470,7 @@ impl GatewayService {
         original_headers::take_response_headers(&mut parts, &mut query)?;
         parts.uri = written(&resource, &query)?;
         original_headers::replace_misread(&mut parts)?;
+        self.attach_facts(&mut parts)?;
         if resource.is_admin() {
             return Box::pin(self.administer(parts)).await;
         }

@@ -20,7 +20,7 @@ from botocore.auth import S3SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 from botocore.exceptions import BotoCoreError, ClientError
-from harness import ROOT, TIMEOUT, Daemon, free_port, run, shared, until
+from harness import ROOT, TIMEOUT, Daemon, client, free_port, run, shared, until
 
 # A sealed body: salt, kind and nonce, then the text with a tag.
 SEALED = 32 + 1 + 8 + 16
@@ -471,3 +471,40 @@ def test_mc_restarts_and_stops_the_cluster(cluster, mc):
     until("both are back", lambda: "is ready" in mc("ready", "store") and "2 objects" in mc("du", "store/docs"))
     assert "Stopped" in mc("admin", "service", "stop", "store")
     until("both are gone", lambda: all(cluster.log(node).count(" stopped") == 2 for node in (1, 2)))
+
+
+def policy_file(path, *statements):
+    path.write_text(json.dumps({"Version": "2012-10-17", "Statement": statements}))
+    return path
+
+
+def test_policies_keep_the_meaning_of_the_api_they_came_through(cluster, mc, tmp_path):
+    """The same document lets a user list `docs` if it came from `mc`, and not if it came from
+    `adminctl`. A service account's policy has MinIO's meaning too."""
+    path = policy_file(tmp_path / "policy", {"Effect": "Allow", "Action": "s3:*", "Resource": "arn:aws:s3:::docs/*"})
+    mc("admin", "policy", "create", "store", "by-mc", path)
+    cluster.adminctl("policy", "set", "by-flag", path, "--minio")
+    cluster.adminctl("policy", "set", "by-adminctl", path)
+    (tmp_path / "secret").write_text("a secret key")
+    for name in ("by-mc", "by-flag", "by-adminctl"):
+        cluster.adminctl("user", "add", name, "--policy", name, "--password-file", tmp_path / "secret")
+        assert json.loads(cluster.adminctl("policy", "show", name).stdout) == json.loads(path.read_text())
+    keys = "--access-key", "key-by-mc", "--secret-key", "a secret key"
+    mc("admin", "accesskey", "create", "store", "by-mc", *keys, "--policy", path)
+    for name in ("by-mc", "by-flag", "key-by-mc"):
+        assert client(cluster.endpoints[1], name, "a secret key").list_objects_v2(Bucket="docs")["Contents"]
+    with pytest.raises(ClientError, match="AccessDenied"):
+        client(cluster.endpoints[1], "by-adminctl", "a secret key").list_objects_v2(Bucket="docs")
+
+
+def test_policy_limits_the_lifetime_of_service_accounts(cluster, mc, tmp_path):
+    """`svc:DurationSeconds` also refuses a key that never expires, with the operator that MinIO has for that."""
+    too_long = {"NumericGreaterThanIfExists": {"svc:DurationSeconds": "7200"}}
+    deny = {"Effect": "Deny", "Action": "admin:CreateServiceAccount", "Condition": too_long}
+    mc("admin", "policy", "create", "store", "short-keys", policy_file(tmp_path / "policy", deny))
+    (tmp_path / "secret").write_text("a secret key")
+    cluster.adminctl("user", "add", "hasty", "--policy", "short-keys", "--password-file", tmp_path / "secret")
+    mc("alias", "set", "hasty", cluster.endpoints[0], "hasty", "a secret key")
+    mc("admin", "accesskey", "create", "hasty", "--expiry-duration", "1h")
+    mc("admin", "accesskey", "create", "hasty", "--expiry-duration", "3h", fails=True)
+    mc("admin", "accesskey", "create", "hasty", fails=True)

@@ -240,3 +240,15 @@ def test_users_outlast_root():
             assert refused(client(endpoint, *former).list_buckets) == "InvalidAccessKeyId"
         (alice,) = json.loads(adminctl(made, "--json", "user", "list"))
         assert (alice["user"], alice["access_keys"]) == ("alice", 1)
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+def test_policy_show_prints_what_policy_set_takes(cluster, tmp_path, encoding):
+    """Files as editors save them: tabs, CRLF, a byte order mark, and a character that terminals must not get."""
+    document = ALL_OF_PHOTOS | {"Id": "zero\u200bwidth"}
+    text = json.dumps(document, indent="\t", ensure_ascii=False).replace("\n", "\r\n")
+    (tmp_path / "policy").write_bytes(text.encode(encoding))
+    adminctl(cluster, "policy", "set", f"saved-{encoding}", tmp_path / "policy")
+    shown = adminctl(cluster, "policy", "show", f"saved-{encoding}")
+    assert json.loads(shown) == document and shown.isascii()
+    adminctl(cluster, "policy", "set", f"copy-{encoding}", "-", text=shown)

@@ -131,6 +131,9 @@ pub(crate) enum PolicyCommand {
         name: String,
         /// File with the policy document in AWS IAM JSON format, or `-` for standard input.
         file: PathBuf,
+        /// Evaluate the policy by MinIO's rules, as `mc admin policy create` does.
+        #[arg(long)]
+        minio: bool,
     },
     /// Delete a policy that is not attached to any user or group.
     Remove {

@@ -48,15 +48,31 @@ fn asked(name: &str) -> io::Result<String> {
     read.map(|_| line)
 }
 
-/// The text of a file; of the standard input for `-`.
+/// The text of a file, or of the standard input for `-`.
 pub(super) fn text(path: &Path) -> Result<String, ClientError> {
     let read = if path == Path::new("-") {
-        let mut text = String::new();
-        io::stdin().read_to_string(&mut text).map(|_| text)
+        let mut bytes = Vec::new();
+        io::stdin().read_to_end(&mut bytes).map(|_| bytes)
     } else {
-        fs::read_to_string(path)
+        fs::read(path)
     };
-    read.map_err(|error| unreadable(path, &error))
+    read.and_then(|bytes| decode(&bytes)).map_err(|error| unreadable(path, &error))
+}
+
+/// Decodes UTF-8 and drops a byte order mark. Windows PowerShell writes UTF-16 with such a mark.
+fn decode(bytes: &[u8]) -> io::Result<String> {
+    let utf16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
+        let (pairs, odd) = rest.as_chunks();
+        let units: Vec<u16> = pairs.iter().copied().map(unit).collect();
+        String::from_utf16(&units).ok().filter(|_| odd.is_empty())
+    };
+    let text = match bytes {
+        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
+        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
+        [0xef, 0xbb, 0xbf, rest @ ..] => String::from_utf8(rest.to_vec()).ok(),
+        _ => String::from_utf8(bytes.to_vec()).ok(),
+    };
+    text.ok_or_else(|| io::Error::other("the file is not valid text; save it as UTF-8"))
 }
 
 pub(super) fn unreadable(path: &Path, error: &io::Error) -> ClientError {

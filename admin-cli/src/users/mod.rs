@@ -132,7 +132,11 @@ pub(crate) async fn policy(
         PolicyCommand::Show { name } => {
             let policies: Vec<PolicyView> = list(client, "policies").await?;
             let policy = find(policies, |policy| policy.policy == name, "policy", &name)?;
-            return print(json, &policy, || policy.document.clone());
+            if policy.is_minio && !policy.is_built_in && !json {
+                eprintln!("this policy follows MinIO's rules; `policy set --minio` keeps them");
+            }
+            let shown = print(json, &policy, || policy.document.clone())?;
+            return Ok(tables::printable_json(&shown));
         }
         PolicyCommand::Explain(asked) => {
             let question = DecisionQuestion {
@@ -149,7 +153,10 @@ pub(crate) async fn policy(
             let decision: DecisionView = serde_json::from_slice(&decision)?;
             return print(json, &decision, || tables::decision(&decision));
         }
-        PolicyCommand::Set { name, file } => {
+        PolicyCommand::Set { name, file, minio: true } => {
+            UserOrder::SetMinioPolicy { policy: name, document: input::text(&file)? }
+        }
+        PolicyCommand::Set { name, file, minio: false } => {
             UserOrder::SetPolicy { policy: name, document: input::text(&file)? }
         }
         PolicyCommand::Remove { name } => UserOrder::RemovePolicy { policy: name },
@@ -181,7 +188,7 @@ pub(crate) async fn access_key(
             let key = find(keys, |key| key.access_key == access_key, "access key", &access_key)?;
             let text = || {
                 let shown = tables::access_keys(std::slice::from_ref(&key));
-                format!("{shown}\n{}", key.policy)
+                format!("{shown}\n{}", tables::printable_json(&key.policy))
             };
             return print(json, &key, text);
         }

@@ -45,16 +45,39 @@ pub(super) fn groups(groups: &[GroupView]) -> String {
 }
 
 pub(super) fn policies(policies: &[PolicyView]) -> String {
-    let mut rows = table(&["POLICY", "BUILT IN", "USERS", "GROUPS"]);
+    let mut rows = table(&["POLICY", "BUILT IN", "USERS", "GROUPS", "RULES"]);
     for policy in policies {
         rows.add_row([
             Cell::new(&policy.policy),
             Cell::new(if policy.is_built_in { "yes" } else { "" }),
             Cell::new(policy.users.join(", ")),
             Cell::new(policy.groups.join(", ")),
+            Cell::new(if policy.is_minio { "MinIO" } else { "AWS" }),
         ]);
     }
     rows.to_string()
+}
+
+/// The same JSON without characters that adminctl would escape for the terminal, because those
+/// escapes are not JSON. Raw tabs and carriage returns can only be white space between tokens, and
+/// all other such characters can only be inside strings.
+pub(super) fn printable_json(json: &str) -> String {
+    let mut shown = String::with_capacity(json.len());
+    for character in json.chars() {
+        let mut buffer = [0; 4];
+        let text = &*character.encode_utf8(&mut buffer);
+        match character {
+            '\r' => {}
+            '\t' => shown.push_str("  "),
+            _ if holdfast_preflight::text::printable(text) == text => shown.push(character),
+            _ => {
+                for unit in character.encode_utf16(&mut [0; 2]) {
+                    shown.push_str(&format!("\\u{unit:04x}"));
+                }
+            }
+        }
+    }
+    shown
 }
 
 pub(super) fn access_keys(keys: &[AccessKeyView]) -> String {

@@ -3,9 +3,11 @@
 //! Requests are judged by these names. What has no row here is refused to everybody, root included: a new operation
 //! begins with a row, and one that was forgotten is found by the first who tries it.
 //!
-//! Sources: the actions of Amazon S3, of AWS STS, and what MinIO documents besides.
+//! The table also lists actions that Holdfast does not serve, so that it accepts the policies that
+//! AWS and MinIO accept and still catches a misspelt name. Sources: AWS's service authorization
+//! reference for S3, STS and KMS, and `policy/` in minio/pkg.
 
-use std::{slice, sync::LazyLock};
+use std::sync::LazyLock;
 
 use crate::pattern::{Pattern, Signs};
 
@@ -39,76 +41,125 @@ const TABLE: [(&str, ResourceKind, &str); 6] = [
     (
         "s3",
         ResourceKind::Object,
-        "AbortMultipartUpload BypassGovernanceRetention DeleteObject DeleteObjectTagging
-         DeleteObjectVersion DeleteObjectVersionTagging GetObject GetObjectAcl GetObjectAttributes
+        "AbortMultipartUpload BypassGovernanceRetention DeleteObject DeleteObjectAnnotation
+         DeleteObjectTagging DeleteObjectVersion DeleteObjectVersionAnnotation
+         DeleteObjectVersionTagging GetObject GetObjectAcl GetObjectAnnotation GetObjectAttributes
          GetObjectLegalHold GetObjectRetention GetObjectTagging GetObjectTorrent GetObjectVersion
-         GetObjectVersionAcl GetObjectVersionAttributes GetObjectVersionForReplication
-         GetObjectVersionTagging GetObjectVersionTorrent InitiateReplication
-         ListMultipartUploadParts ObjectOwnerOverrideToBucketOwner PutObject PutObjectAcl
-         PutObjectFanOut PutObjectLegalHold PutObjectRetention PutObjectTagging PutObjectVersionAcl
-         PutObjectVersionTagging ReplicateDelete ReplicateObject ReplicateTags RestoreObject
-         UpdateObjectEncryption",
+         GetObjectVersionAcl GetObjectVersionAnnotation GetObjectVersionAnnotationForReplication
+         GetObjectVersionAttributes GetObjectVersionForReplication GetObjectVersionTagging
+         GetObjectVersionTorrent InitiateReplication ListMultipartUploadParts
+         ListObjectAnnotations ListObjectVersionAnnotations ObjectOwnerOverrideToBucketOwner
+         PutObject PutObjectAcl PutObjectAnnotation PutObjectFanOut PutObjectLegalHold
+         PutObjectRetention PutObjectTagging PutObjectVersionAcl PutObjectVersionAnnotation
+         PutObjectVersionTagging ReplicateDelete ReplicateObject ReplicateObjectAnnotation
+         ReplicateTags RestoreObject UpdateObjectEncryption",
     ),
     (
         "s3",
         ResourceKind::Bucket,
-        "CreateBucket CreateBucketMetadataTableConfiguration DeleteBucket
-         DeleteBucketMetadataTableConfiguration DeleteBucketPolicy DeleteBucketWebsite
-         ForceDeleteBucket GetAccelerateConfiguration GetAnalyticsConfiguration GetBucketAbac
-         GetBucketAcl GetBucketCORS GetBucketLocation GetBucketLogging
-         GetBucketMetadataTableConfiguration GetBucketNotification GetBucketObjectLockConfiguration
-         GetBucketOwnershipControls GetBucketPolicy GetBucketPolicyStatus
-         GetBucketPublicAccessBlock GetBucketRequestPayment GetBucketTagging GetBucketVersioning
-         GetBucketWebsite GetEncryptionConfiguration GetIntelligentTieringConfiguration
-         GetInventoryConfiguration GetLifecycleConfiguration GetMetricsConfiguration
-         GetReplicationConfiguration HeadBucket ListBucket ListBucketMultipartUploads
-         ListBucketVersions ListenBucketNotification PauseReplication PutAccelerateConfiguration
-         PutAnalyticsConfiguration PutBucketAbac PutBucketAcl PutBucketCORS PutBucketLogging
-         PutBucketNotification PutBucketObjectLockConfiguration PutBucketOwnershipControls
-         PutBucketPolicy PutBucketPublicAccessBlock PutBucketRequestPayment PutBucketTagging
-         PutBucketVersioning PutBucketWebsite PutEncryptionConfiguration
-         PutIntelligentTieringConfiguration PutInventoryConfiguration PutLifecycleConfiguration
-         PutMetricsConfiguration PutReplicationConfiguration ResetBucketReplicationState
+        "AllowVendedLogDeliveryForResource CreateBucket CreateBucketMetadataTableConfiguration
+         DeleteBucket DeleteBucketCors DeleteBucketMetadataTableConfiguration DeleteBucketPolicy
+         DeleteBucketWebsite ForceDeleteBucket GetAccelerateConfiguration
+         GetAnalyticsConfiguration GetBucketAbac GetBucketAcl GetBucketCORS GetBucketLocation
+         GetBucketLogging GetBucketMetadataTableConfiguration GetBucketNotification
+         GetBucketObjectLockConfiguration GetBucketOwnershipControls GetBucketPolicy
+         GetBucketPolicyStatus GetBucketPublicAccessBlock GetBucketQOS GetBucketRequestPayment
+         GetBucketTagging GetBucketVersioning GetBucketWebsite GetEncryptionConfiguration
+         GetIntelligentTieringConfiguration GetInventoryConfiguration GetLifecycleConfiguration
+         GetMetricsConfiguration GetReplicationConfiguration HeadBucket ListBucket
+         ListBucketMultipartUploads ListBucketVersions ListenBucketNotification PauseReplication
+         PutAccelerateConfiguration PutAnalyticsConfiguration PutBucketAbac PutBucketAcl
+         PutBucketCORS PutBucketLogging PutBucketNotification PutBucketObjectLockConfiguration
+         PutBucketOwnershipControls PutBucketPolicy PutBucketPublicAccessBlock PutBucketQOS
+         PutBucketRequestPayment PutBucketTagging PutBucketVersioning PutBucketWebsite
+         PutEncryptionConfiguration PutIntelligentTieringConfiguration PutInventoryConfiguration
+         PutLifecycleConfiguration PutMetricsConfiguration PutReplicationConfiguration
+         ResetBucketReplicationState UpdateBucketMetadataAnnotationTableConfiguration
          UpdateBucketMetadataInventoryTableConfiguration
          UpdateBucketMetadataJournalTableConfiguration",
     ),
     (
         "s3",
         ResourceKind::Service,
-        "CreateAccessPoint CreateJob DeleteAccessPoint DeleteAccessPointPolicy DescribeJob
-         GetAccessPoint GetAccessPointPolicy GetAccessPointPolicyStatus GetAccountPublicAccessBlock
-         ListAccessPoints ListAllMyBuckets ListenNotification ListJobs ListTagsForResource
-         PutAccessPointPolicy PutAccountPublicAccessBlock TagResource UntagResource
-         UpdateJobPriority UpdateJobStatus",
+        "AssociateAccessGrantsIdentityCenter CreateAccessGrant CreateAccessGrantsInstance
+         CreateAccessGrantsLocation CreateAccessPoint CreateAccessPointForObjectLambda CreateJob
+         CreateMultiRegionAccessPoint CreateStorageLensGroup DeleteAccessGrant
+         DeleteAccessGrantsInstance DeleteAccessGrantsInstanceResourcePolicy
+         DeleteAccessGrantsLocation DeleteAccessPoint DeleteAccessPointForObjectLambda
+         DeleteAccessPointPolicy DeleteAccessPointPolicyForObjectLambda DeleteJobTagging
+         DeleteMultiRegionAccessPoint DeleteStorageLensConfiguration
+         DeleteStorageLensConfigurationTagging DeleteStorageLensGroup DescribeJob
+         DescribeMultiRegionAccessPointOperation DissociateAccessGrantsIdentityCenter
+         GetAccessGrant GetAccessGrantsInstance GetAccessGrantsInstanceForPrefix
+         GetAccessGrantsInstanceResourcePolicy GetAccessGrantsLocation GetAccessPoint
+         GetAccessPointConfigurationForObjectLambda GetAccessPointForObjectLambda
+         GetAccessPointPolicy GetAccessPointPolicyForObjectLambda GetAccessPointPolicyStatus
+         GetAccessPointPolicyStatusForObjectLambda GetAccountPublicAccessBlock GetDataAccess
+         GetJobTagging GetMultiRegionAccessPoint GetMultiRegionAccessPointPolicy
+         GetMultiRegionAccessPointPolicyStatus GetMultiRegionAccessPointRoutes
+         GetStorageLensConfiguration GetStorageLensConfigurationTagging GetStorageLensDashboard
+         GetStorageLensGroup ListAccessGrants ListAccessGrantsInstances ListAccessGrantsLocations
+         ListAccessPoints ListAccessPointsForObjectLambda ListAllMyBuckets ListCallerAccessGrants
+         ListenNotification ListJobs ListMultiRegionAccessPoints ListStorageLensConfigurations
+         ListStorageLensGroups ListTagsForResource PutAccessGrantsInstanceResourcePolicy
+         PutAccessPointConfigurationForObjectLambda PutAccessPointPolicy
+         PutAccessPointPolicyForObjectLambda PutAccessPointPublicAccessBlock
+         PutAccountPublicAccessBlock PutJobTagging PutMultiRegionAccessPointPolicy
+         PutStorageLensConfiguration PutStorageLensConfigurationTagging
+         SubmitMultiRegionAccessPointRoutes TagResource UntagResource UpdateAccessGrantsLocation
+         UpdateJobPriority UpdateJobStatus UpdateStorageLensGroup",
     ),
     (
         "admin",
         ResourceKind::Cluster,
-        "AddUserToGroup AttachUserOrGroupPolicy BandwidthMonitor CancelBatchJob ConfigUpdate
-         ConsoleLog CreatePolicy CreateServiceAccount CreateUser DataUsageInfo Decommission
-         DeletePolicy DeleteUser DescribeBatchJob DisableGroup DisableUser EnableGroup EnableUser
-         ExportBucketMetadata ExportIAM ForceUnlock GetBucketQuota GetBucketTarget GetGroup
-         GetPolicy GetUser Heal ImportBucketMetadata ImportIAM InspectData KMSCreateKey
-         KMSKeyStatus ListBatchJobs ListGroups ListServiceAccounts ListTemporaryAccounts ListTier
-         ListUserPolicies ListUsers OBDInfo Profiling Prometheus Rebalance RemoveServiceAccount
-         RemoveUserFromGroup ReplicationDiff ServerInfo ServerTrace ServerUpdate ServiceFreeze
-         ServiceRestart ServiceStop SetBucketQuota SetBucketTarget SetTier SiteReplicationAdd
-         SiteReplicationDisable SiteReplicationInfo SiteReplicationOperation SiteReplicationRemove
-         SiteReplicationResync StartBatchJob StorageInfo TopLocksInfo UpdatePolicyAssociation
-         UpdateServiceAccount",
+        "AddUserToGroup AttachUserOrGroupPolicy BandwidthMonitor CancelBatchJob ChangeMyPassword
+         ClusterInfo ConfigUpdate ConsoleLog CreatePolicy CreateServiceAccount CreateUser
+         DataUsageInfo Decommission DeletePolicy DeleteUser DeltaSharing DeltaSharingCreateShare
+         DeltaSharingCreateToken DeltaSharingDeleteShare DeltaSharingDeleteToken
+         DeltaSharingGetShare DeltaSharingListShares DeltaSharingListTokens
+         DeltaSharingUpdateShare DescribeBatchJob DisableGroup DisableUser DistJobStatus DriveInfo
+         DriveList EnableGroup EnableUser ExportBucketMetadata ExportIAM ForceUnlock
+         GenerateBatchJob GetBucketCompression GetBucketQuota GetBucketTarget GetGroup GetPolicy
+         GetUser Heal ImportBucketMetadata ImportIAM InspectData InventoryControl KMSBackup
+         KMSCreateKey KMSEnable KMSKeyRotate KMSKeyStatus KMSRestore LicenseInfo ListBatchJobs
+         ListGroups ListServiceAccounts ListTemporaryAccounts ListTier ListUserPolicies ListUsers
+         NodeInfo NodeList OBDInfo PoolInfo PoolList Profiling Prometheus ReadAlerts ReadAPILogs
+         ReadAuditLogs ReadErrorLogs Rebalance RemoveServiceAccount RemoveUserFromGroup
+         ReplicationDiff ServerInfo ServerTrace ServerUpdate ServiceCordon ServiceFreeze
+         ServiceRestart ServiceStop SetBucketCompression SetBucketQuota SetBucketTarget SetInfo
+         SetTier SiteReplicationAdd SiteReplicationDisable SiteReplicationInfo
+         SiteReplicationOperation SiteReplicationRemove SiteReplicationResync StartBatchJob
+         StorageInfo TablesReplicationAdd TablesReplicationCatalogAdmin TablesReplicationInfo
+         TablesReplicationRemove TablesReplicationStartFailover TopLocksInfo
+         UpdatePolicyAssociation UpdateServiceAccount",
     ),
     (
         "kms",
         ResourceKind::Key,
-        "API CreateKey Decrypt DeleteKey DescribeKey Encrypt GenerateDataKey ImportKey KeyStatus
-         ListKeys Metrics Status Version",
+        "API AssignPolicy AuditLog CancelKeyDeletion ConnectCustomKeyStore CreateAlias
+         CreateCustomKeyStore CreateGrant CreateKey Decapsulate Decrypt DeleteAlias
+         DeleteCustomKeyStore DeleteIdentity DeleteImportedKeyMaterial DeleteKey DeletePolicy
+         DeriveSharedSecret DescribeCustomKeyStores DescribeIdentity DescribeKey DescribePolicy
+         DescribeSelfIdentity DisableKey DisableKeyRotation DisconnectCustomKeyStore Enable
+         EnableKey EnableKeyRotation Encapsulate Encrypt ErrorLog GenerateDataKey
+         GenerateDataKeyPair GenerateDataKeyPairWithoutPlaintext GenerateDataKeyWithoutPlaintext
+         GenerateMac GenerateRandom GetKeyLastUsage GetKeyPolicy GetKeyRotationStatus
+         GetParametersForImport GetPolicy GetPublicKey ImportKey ImportKeyMaterial KeyRotate
+         KeyStatus ListAliases ListGrants ListIdentities ListKeyPolicies ListKeyRotations ListKeys
+         ListPolicies ListResourceTags ListRetirableGrants Metrics PutKeyPolicy ReEncryptFrom
+         ReEncryptTo ReplicateKey RetireGrant RevokeGrant RotateKeyOnDemand ScheduleKeyDeletion
+         SetPolicy Sign Status SynchronizeMultiRegionKey TagResource UntagResource UpdateAlias
+         UpdateCustomKeyStore UpdateKeyDescription UpdatePrimaryRegion Verify VerifyMac Version",
     ),
     (
         "sts",
         ResourceKind::Cluster,
-        "AssumeRole AssumeRoleWithCertificate AssumeRoleWithClientGrants AssumeRoleWithCustomToken
-         AssumeRoleWithLDAPIdentity AssumeRoleWithSAML AssumeRoleWithWebIdentity GetCallerIdentity
-         GetFederationToken GetSessionToken",
+        "AssumeRole AssumeRoleLDAPIdentity AssumeRoleWithCertificate
+         AssumeRoleWithClientCertificate AssumeRoleWithClientGrants AssumeRoleWithCustomToken
+         AssumeRoleWithLDAPIdentity AssumeRoleWithSAML AssumeRoleWithWebIdentity AssumeRoot
+         DecodeAuthorizationMessage GetAccessKeyInfo GetCallerIdentity GetDelegatedAccessToken
+         GetFederationToken GetServiceBearerToken GetSessionToken GetWebIdentityToken SetContext
+         SetSourceIdentity TagGetWebIdentityToken TagSession",
     ),
 ];
 
@@ -142,14 +193,22 @@ pub fn find(name: &str) -> Option<&'static Action> {
 }
 
 /// The actions that a policy means by `s3:Get*`.
-pub(crate) fn meant_by(text: &str) -> impl Iterator<Item = &'static Action> {
-    let rows = match find(text) {
-        Some(action) => slice::from_ref(action),
-        None => ACTIONS.as_slice(),
-    };
+pub(crate) fn meant_by(text: &str) -> impl Iterator<Item = &'static Action> + use<> {
+    let lower = text.to_ascii_lowercase();
+    let prefix = lower.split(['*', '?']).next().unwrap_or_default();
+    let rows = &ACTIONS[ACTIONS.partition_point(|action| action.lower.as_str() < prefix)..];
+    let rows = &rows[..rows.partition_point(|action| action.lower.starts_with(prefix))];
+    let is_prefix = lower.strip_prefix(prefix) == Some("*");
     let signs = Signs { wild: true, variables: false };
-    let pattern = Pattern::new(&text.to_ascii_lowercase(), signs);
-    rows.iter().filter(move |action| pattern.covers_plain(&action.lower))
+    let pattern = (!is_prefix).then(|| Pattern::new(&lower, signs));
+    rows.iter().filter(move |action| {
+        pattern.as_ref().is_none_or(|pattern| pattern.covers_plain(&action.lower))
+    })
+}
+
+/// Whether [`meant_by`] has to compare a text with many actions: it has a wildcard before its end.
+pub(crate) fn needs_search(text: &str) -> bool {
+    text.strip_suffix('*').unwrap_or(text).contains(['*', '?'])
 }
 
 /// Whether a service has actions here.
@@ -171,7 +230,7 @@ pub(crate) fn are_elsewhere(text: &str) -> bool {
 pub(crate) struct ActionSet([u64; ActionSet::WORDS]);
 
 impl ActionSet {
-    const WORDS: usize = 5;
+    const WORDS: usize = 8;
     const SIZE: usize = Self::WORDS * 64;
 
     pub fn insert(&mut self, action: &Action) {

@@ -16,6 +16,16 @@ pub enum Principal<'a> {
 pub trait ConditionFacts {
     /// All values of a key; `None` when the request has none. Tags whose names differ only in case answer together.
     fn values(&self, key: &str) -> Option<Vec<String>>;
+
+    /// The API operation, such as `HeadBucket`, where several operations share an action.
+    fn operation(&self) -> &str {
+        ""
+    }
+
+    /// Whether the request is signed with a service account or with temporary credentials.
+    fn has_derived_key(&self) -> bool {
+        false
+    }
 }
 
 /// One question. A copy asks two, a bulk delete one for each key.
@@ -37,13 +47,6 @@ impl Ask<'_> {
     pub(crate) fn values(&self, key: &str) -> Option<Vec<String>> {
         let known = self.facts.values(key).filter(|values| !values.is_empty());
         known.or_else(|| self.principal.fact(key).map(|value| vec![value]))
-    }
-
-    /// What a variable stands for: the one value of its key.
-    pub(crate) fn value(&self, key: &str) -> Option<String> {
-        let mut values = self.values(key)?;
-        let value = values.pop();
-        value.filter(|_| values.is_empty())
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-use crate::policy::{Policy, PolicyKind};
+use crate::{Dialect, Policy, PolicyKind};
 
 const TEXTS: [(&str, &str); 6] = [
     (
@@ -90,7 +90,8 @@ const TEXTS: [(&str, &str); 6] = [
 
 static POLICIES: LazyLock<Vec<(&str, Policy)>> = LazyLock::new(|| {
     let read = |(name, text)| {
-        let policy = Policy::parse(text, PolicyKind::Identity);
+        let dialect = if name == "ownbuckets" { Dialect::Aws } else { Dialect::Minio };
+        let policy = Policy::parse_as(dialect, text, PolicyKind::Identity);
         (name, policy.expect("tests read each of them"))
     };
     TEXTS.into_iter().map(read).collect()

@@ -3,6 +3,7 @@
 //! 1. A Deny that applies refuses, in whichever policy it is.
 //! 2. Each of the limits must allow.
 //! 3. One Allow suffices, by an identity's policy or the bucket's. Root needs none.
+//! 4. A decision that exceeds its [`Budget`] is a denial.
 //!
 //! Root has no policies of his own. A bucket's may refuse him, but never the look at that policy, its replacement and
 //! its removal: "the root user can always use this operation" (S3 API, PutBucketPolicy), or nobody could mend it.
@@ -11,6 +12,7 @@ use std::fmt;
 
 use crate::{
     ask::{Ask, Principal},
+    budget::{Budget, StepMeter},
     policy::{Policy, PolicyQuestion, Statement},
 };
 
@@ -64,14 +66,42 @@ pub struct Reason {
     pub policy: String,
     /// `statement 2 "Uploads"`; `None` when a limit has none that allows.
     pub statement: Option<String>,
-    denies: bool,
+    kind: ReasonKind,
 }
 
-/// Judges a request. Whoever asks for an action that [`crate::actions`] does not have is refused.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum ReasonKind {
+    Allows,
+    Denies,
+    /// The decision ran out of steps in this policy.
+    TooExpensive,
+}
+
+/// Decides a request that needs only this one decision. An action that [`crate::actions`] does not
+/// list is refused.
 #[must_use]
 pub fn decide(ask: &Ask<'_>, policies: &Policies<'_>) -> PolicyDecision {
-    let unmentioned = |by| PolicyDecision { effect: Effect::Unmentioned, by };
-    let Some(question) = PolicyQuestion::new(ask) else { return unmentioned(None) };
+    decide_within(ask, policies, &Budget::default())
+}
+
+/// Makes one of the decisions that share a request's budget.
+#[must_use]
+pub fn decide_within(ask: &Ask<'_>, policies: &Policies<'_>, budget: &Budget) -> PolicyDecision {
+    let meter = budget.meter();
+    let decision = evaluate(ask, policies, &meter)
+        .unwrap_or_else(|by| PolicyDecision { effect: Effect::Denied, by: Some(by) });
+    budget.charge(&meter);
+    decision
+}
+
+/// The error is the reason for a denial.
+fn evaluate(
+    ask: &Ask<'_>,
+    policies: &Policies<'_>,
+    meter: &StepMeter,
+) -> Result<PolicyDecision, Reason> {
+    let unmentioned = |by| Ok(PolicyDecision { effect: Effect::Unmentioned, by });
+    let Some(question) = PolicyQuestion::new(ask, meter) else { return unmentioned(None) };
     let is_root = ask.principal == Principal::Root;
     let identity = if is_root { &[] } else { policies.identity };
     let is_repair = is_root && REPAIRS.contains(&question.action.name.as_str());
@@ -79,40 +109,57 @@ pub fn decide(ask: &Ask<'_>, policies: &Policies<'_>) -> PolicyDecision {
 
     let find = |named: &ExplainedPolicy<'_>, denies| {
         let statement = named.policy.find(&question, denies);
-        statement.map(|statement| Reason::new(named, Some(statement)))
+        if meter.is_exhausted() {
+            return Err(Reason::new(named, None, ReasonKind::TooExpensive));
+        }
+        let kind = if denies { ReasonKind::Denies } else { ReasonKind::Allows };
+        Ok(statement.map(|statement| Reason::new(named, Some(statement), kind)))
     };
-    let mut all = identity.iter().chain(policies.limits).chain(bucket);
-    if let Some(by) = all.find_map(|named| find(named, true)) {
-        return PolicyDecision { effect: Effect::Denied, by: Some(by) };
+    for named in identity.iter().chain(policies.limits).chain(bucket) {
+        if let Some(reason) = find(named, true)? {
+            return Err(reason);
+        }
     }
-    let silent = policies.limits.iter().find(|limit| limit.policy.find(&question, false).is_none());
-    if let Some(limit) = silent {
-        return unmentioned(Some(Reason::new(limit, None)));
+    for limit in policies.limits {
+        if find(limit, false)?.is_none() {
+            return unmentioned(Some(Reason::new(limit, None, ReasonKind::Allows)));
+        }
     }
-    let by = identity.iter().chain(bucket).find_map(|named| find(named, false));
-    if by.is_some() || is_root {
-        PolicyDecision { effect: Effect::Allowed, by }
+    for named in identity.iter().chain(bucket) {
+        if let Some(reason) = find(named, false)? {
+            return Ok(PolicyDecision { effect: Effect::Allowed, by: Some(reason) });
+        }
+    }
+    if is_root {
+        Ok(PolicyDecision { effect: Effect::Allowed, by: None })
     } else {
         unmentioned(None)
     }
 }
 
 impl Reason {
-    fn new(named: &ExplainedPolicy<'_>, statement: Option<&Statement>) -> Self {
-        Self {
-            policy: named.name.to_owned(),
-            statement: statement.map(|statement| statement.name.clone()),
-            denies: statement.is_some_and(|statement| statement.denies),
-        }
+    fn new(named: &ExplainedPolicy<'_>, statement: Option<&Statement>, kind: ReasonKind) -> Self {
+        let statement = statement.map(|statement| statement.name.clone());
+        Self { policy: named.name.to_owned(), statement, kind }
     }
 }
 
 impl fmt::Display for Reason {
     fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let verb = if self.denies { "denies" } else { "allows" };
-        match &self.statement {
-            Some(statement) => write!(to, "{statement} of {} {verb} it", self.policy),
-            None => write!(to, "no statement of {} allows it", self.policy),
+        let policy = &self.policy;
+        match (&self.statement, self.kind) {
+            (_, ReasonKind::TooExpensive) => write!(
+                to,
+                "evaluating {policy} for this request is too expensive; simplify its wildcards \
+                 and variables, or send shorter headers or fewer keys"
+            ),
+            (Some(statement), ReasonKind::Denies) => {
+                write!(to, "{statement} of {policy} denies it")
+            }
+            (Some(statement), ReasonKind::Allows) => {
+                write!(to, "{statement} of {policy} allows it")
+            }
+            (None, _) => write!(to, "no statement of {policy} allows it"),
         }
     }
 }
@@ -120,7 +167,7 @@ impl fmt::Display for Reason {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{ConditionFacts, IDENTITY_POLICY_BYTES_MAX, PolicyKind, pattern::tests::work_of};
+    use crate::{ConditionFacts, IDENTITY_POLICY_BYTES_MAX, PolicyKind};
 
     struct Nothing;
 
@@ -150,18 +197,19 @@ mod tests {
         let policies = Policies { identity: &named, ..Policies::default() };
         let principal = Principal::User("alice");
         let ask = Ask { principal, action: "s3:GetObject", resource, facts: &Nothing };
-        work_of(|| decide(&ask, &policies))
+        let meter = StepMeter::unlimited();
+        (evaluate(&ask, &policies, &meter).expect("nothing denies it"), meter.used())
     }
 
-    /// Goal: a request costs little, and none can be made to cost much. Method: bytes compared for ten policies of usual
-    /// size, and for the largest one full of patterns that nearly fit. `examples/cost` tells the time.
+    /// Goal: honest policies take few steps. Method: ten policies of usual size, and the largest
+    /// one full of patterns that nearly fit. `examples/cost` measures the time.
     #[test]
     fn decisions_take_little_work() {
         let ten: Vec<Policy> = (0..10).map(usual).collect();
-        let (decision, bytes) = work(&ten, "arn:aws:s3:::team-9/home/alice/photos/2030/01/31.jpg");
+        let (decision, steps) = work(&ten, "arn:aws:s3:::team-9/home/alice/photos/2030/01/31.jpg");
         let by = decision.by.map(|reason| reason.to_string());
         assert_eq!(by.as_deref(), Some("statement 1 \"Own\" of policy allows it"));
-        assert!(bytes < 5_000, "{bytes} bytes were compared");
+        assert!(steps < 1_000, "{steps} steps were taken");
 
         let pattern = format!("\"arn:aws:s3:::{}b\",", "*a?a".repeat(50));
         let count = (IDENTITY_POLICY_BYTES_MAX - 200) / pattern.len();
@@ -172,8 +220,8 @@ mod tests {
         );
         let largest = Policy::parse(&text, PolicyKind::Identity).expect("it is faultless");
         let resource = format!("arn:aws:s3:::{}", "a".repeat(1_024));
-        let (decision, bytes) = work(&[largest], &resource);
+        let (decision, steps) = work(&[largest], &resource);
         assert_eq!(decision.effect, Effect::Unmentioned);
-        assert!(bytes < text.len() * resource.len() / 10, "{bytes} bytes were compared");
+        assert!(steps < crate::DECISION_STEPS_MAX, "{steps} steps were taken");
     }
 }

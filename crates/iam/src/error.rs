@@ -58,7 +58,7 @@ impl PolicyError {
     }
 }
 
-/// `; the nearest is "..."`, when a known name is near enough to be what somebody meant.
+/// `; did you mean "..."?`, when a known name is near enough to be what somebody meant.
 pub(crate) fn hint<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> String {
     // No name is longer. Measuring a text of a document's length against all of them would take seconds.
     const NAME_BYTES_MAX: usize = 100;
@@ -69,5 +69,5 @@ pub(crate) fn hint<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> Stri
     let slips = |known: &str| strsim::osa_distance(&lower, &known.to_lowercase());
     let nearest = known.map(|known| (slips(known), known)).min();
     let nearest = nearest.filter(|(slips, known)| slips * 2 < known.len());
-    nearest.map(|(_, known)| format!("; the nearest is {known:?}")).unwrap_or_default()
+    nearest.map(|(_, known)| format!("; did you mean {known:?}?")).unwrap_or_default()
 }

@@ -91,7 +91,7 @@ impl<'de> Visitor<'de> for JsonVisitor {
         let mut members = JsonMembers::new();
         while let Some((name, value)) = from.next_entry::<String, Json>()? {
             if members.contains_key(&name) {
-                return Err(Error::custom(format_args!("{name:?} is there twice")));
+                return Err(Error::custom(format_args!("duplicate key {name:?}")));
             }
             members.insert(name, value);
         }
@@ -111,7 +111,7 @@ mod tests {
         assert!(read(r#"{"a": [{"b": 1, "c": true, "B": null}], "b": -2.5}"#).is_ok());
         for text in [r#"{"a":1,"a":1}"#, r#"[{"x":{"a":1,"b":2,"a":3}}]"#, r#"{"a":1,"\u0061":2}"#]
         {
-            assert!(read(text).unwrap_err().starts_with("\"a\" is there twice"), "{text}");
+            assert!(read(text).unwrap_err().starts_with("duplicate key \"a\""), "{text}");
         }
     }
 }

@@ -4,7 +4,10 @@
 
 use std::{collections::HashSet, sync::LazyLock};
 
-use crate::error::{PolicyError, PolicyFlaw, hint};
+use crate::{
+    Dialect,
+    error::{PolicyError, PolicyFlaw, hint},
+};
 
 /// Keys that requests have here, each those that it is about. `KEY` stands for that of a tag.
 const HERE: &str = "
@@ -29,7 +32,7 @@ const HERE: &str = "
     jwt:phone_number jwt:picture jwt:preferred_username jwt:profile jwt:scope jwt:sub jwt:upn
     jwt:website
 
-    sts:DurationSeconds";
+    sts:DurationSeconds svc:DurationSeconds";
 
 /// Keys that no request has here. A new policy that asks for one would hold a Deny that is void, or an Allow that is dead, and
 /// nobody would notice. One that was stored means what it means for a request without the key.
@@ -49,9 +52,17 @@ const ELSEWHERE: &str = "
     s3:JobSuspendedCause s3:LocationConstraint s3:object-lock-remaining-retention-days
     s3:RequestJobOperation s3:RequestJobPriority s3:TlsVersion
 
-    ldap:groups ldap:user ldap:username
+    ldap:groups ldap:user ldap:username";
 
-    svc:DurationSeconds";
+/// Keys among those above that MinIO accepts. `dialect` gives them the values that they have in
+/// MinIO for a user who does not come from LDAP.
+const OF_MINIO: [&str; 5] = [
+    "ldap:groups",
+    "ldap:user",
+    "ldap:username",
+    "s3:locationconstraint",
+    "s3:object-lock-remaining-retention-days",
+];
 
 /// All that are known, in lower case.
 static KNOWN: LazyLock<HashSet<String>> = LazyLock::new(|| {
@@ -70,17 +81,25 @@ pub(crate) fn check(key: &str) -> Result<(), PolicyError> {
         return Ok(());
     }
     let nearest = hint(key, all());
-    Err(PolicyError::new(PolicyFlaw::ConditionKey, format!("no request has {key:?}{nearest}")))
+    Err(PolicyError::new(
+        PolicyFlaw::ConditionKey,
+        format!("unknown condition key {key:?}{nearest}"),
+    ))
 }
 
 /// Refuses a key that no request has here, too.
-pub(crate) fn check_new(key: &str) -> Result<(), PolicyError> {
+pub(crate) fn check_new(key: &str, dialect: Dialect) -> Result<(), PolicyError> {
     let name = name_of(key);
+    if dialect == Dialect::Minio && OF_MINIO.contains(&name.as_str()) {
+        return Ok(());
+    }
     let mut elsewhere = ELSEWHERE.split_whitespace();
     match elsewhere.find(|known| known.eq_ignore_ascii_case(&name)) {
         None => check(key),
         Some(known) => {
-            let detail = format!("no request has {known:?} here, so that nothing would come of it");
+            let detail = format!(
+                "the condition key {known:?} is not supported: Holdfast never sets it; remove it"
+            );
             Err(PolicyError::new(PolicyFlaw::ConditionKey, detail))
         }
     }

@@ -5,9 +5,15 @@
 //! leftmost place leaves most room for the rest, so nothing is ever tried again. What a variable stands for is compared
 //! as it is: a user who calls himself `*` gets no further than his own folder.
 
-use std::borrow::Cow;
+use std::{borrow::Cow, slice};
 
-use crate::ask::Ask;
+use crate::{budget::StepMeter, context::PolicyContext};
+
+/// Steps for looking at one part of a pattern.
+const PART_STEPS: usize = 6;
+
+/// Bytes that one step compares at a known position. A search takes a step for each byte.
+const BYTES_PER_STEP: usize = 16;
 
 /// What signs mean in a text.
 #[derive(Debug, Clone, Copy)]
@@ -58,43 +64,62 @@ impl Pattern {
             }
             rest = after;
         }
+        // Patterns stay in memory as long as their policies.
+        pattern.runs.iter_mut().for_each(Vec::shrink_to_fit);
+        pattern.runs.shrink_to_fit();
         pattern
     }
 
-    /// Whether the pattern stands for `text`. One with a variable that has no value stands for nothing.
-    pub fn covers(&self, text: &str, ask: &Ask<'_>) -> bool {
-        // Most differ before their first variable, whose value costs more than this look.
-        if let Some(PatternPart::Text(start)) = self.runs[0].first()
-            && !text.starts_with(start.as_str())
-        {
-            return false;
+    /// Whether the pattern matches `text`. A variable without a value matches nothing.
+    pub fn covers(&self, text: &str, context: PolicyContext<'_>) -> bool {
+        let meter = context.meter;
+        if !self.has_variables {
+            return self.matches(text, meter);
         }
-        self.filled(ask).is_some_and(|filled| filled.covers_plain(text))
+        // Most patterns differ before their first variable, whose value costs more than this check.
+        if let Some(start @ PatternPart::Text(_)) = self.runs[0].first()
+            && after(slice::from_ref(start), text, meter).is_none()
+        {
+            return meter.is_exhausted();
+        }
+        let filled = self.filled(context, text.len());
+        filled.is_some_and(|filled| filled.matches(text, meter)) || meter.is_exhausted()
     }
 
-    /// The same for a pattern without variables.
+    /// The same for a pattern without variables and a short, trusted text.
     pub(crate) fn covers_plain(&self, text: &str) -> bool {
-        let (first, others) = self.runs.split_first().expect("there is at least one run");
-        let Some(mut rest) = after(first, text) else { return false };
-        let Some((last, middle)) = others.split_last() else { return rest.is_empty() };
-        for run in middle {
-            let Some(found) = after_leftmost(run, rest) else { return false };
-            rest = found;
-        }
-        is_end(last, rest)
+        self.matches(text, &StepMeter::unlimited())
+    }
+
+    fn matches(&self, text: &str, meter: &StepMeter) -> bool {
+        let search = || {
+            let (first, others) = self.runs.split_first().expect("there is at least one run");
+            let mut rest = after(first, text, meter)?;
+            let Some((last, middle)) = others.split_last() else { return Some(rest.is_empty()) };
+            for run in middle {
+                rest = after_leftmost(run, rest, meter)?;
+            }
+            Some(is_end(last, rest, meter))
+        };
+        meter.exceeds(PART_STEPS) || search() == Some(true) || meter.is_exhausted()
     }
 
     /// Whether each variable has a value in this request.
-    pub fn is_clear(&self, ask: &Ask<'_>) -> bool {
-        self.filled(ask).is_some()
+    pub fn is_clear(&self, context: PolicyContext<'_>) -> bool {
+        !context.meter.exceeds(PART_STEPS) && self.filled(context, usize::MAX).is_some()
     }
 
-    /// The text itself, of a pattern without wildcards.
-    pub fn text(&self, ask: &Ask<'_>) -> Option<String> {
-        match self.filled(ask)?.runs[0].first() {
-            Some(PatternPart::Text(text)) => Some(text.clone()),
-            _ => Some(String::new()),
-        }
+    /// Whether a pattern without wildcards equals a lower-case text, ignoring case.
+    pub(crate) fn equals_ignoring_case(&self, lower: &str, context: PolicyContext<'_>) -> bool {
+        let filled = self.filled(context, usize::MAX);
+        let text = filled.as_deref().and_then(Self::fixed);
+        context.meter.exceeds(8 * PART_STEPS + 2 * text.map_or(0, str::len))
+            || text.is_some_and(|text| text.to_lowercase() == lower)
+    }
+
+    /// Whether the pattern has a `*`.
+    pub(crate) fn has_star(&self) -> bool {
+        self.runs.len() > 1
     }
 
     /// The text of a pattern that stands for one alone, whatever is asked.
@@ -117,20 +142,34 @@ impl Pattern {
         })
     }
 
-    /// With values in the place of variables.
-    fn filled(&self, ask: &Ask<'_>) -> Option<Cow<'_, Self>> {
+    /// The pattern with values in place of its variables. `None` if a variable has no value, or if
+    /// the values alone have more than `bytes_max` bytes, so that no such text can match.
+    fn filled(&self, context: PolicyContext<'_>, bytes_max: usize) -> Option<Cow<'_, Self>> {
         if !self.has_variables {
             return Some(Cow::Borrowed(self));
         }
+        let mut bytes_left = bytes_max;
         let fill = |run: &PatternRun| {
             let mut filled = PatternRun::new();
             for part in run {
-                match part {
-                    PatternPart::Text(text) => push_text(&mut filled, text),
-                    PatternPart::One => filled.push(PatternPart::One),
-                    PatternPart::Variable { key, default } => {
-                        push_text(&mut filled, &ask.value(key).or_else(|| default.clone())?);
+                let bytes = match part {
+                    PatternPart::Text(text) => {
+                        push_text(&mut filled, text);
+                        text.len()
                     }
+                    PatternPart::One => {
+                        filled.push(PatternPart::One);
+                        0
+                    }
+                    PatternPart::Variable { key, default } => {
+                        let value = context.variable(key).or_else(|| default.clone())?;
+                        bytes_left = bytes_left.checked_sub(value.len())?;
+                        push_text(&mut filled, &value);
+                        value.len()
+                    }
+                };
+                if context.meter.exceeds(8 * PART_STEPS + bytes / BYTES_PER_STEP) {
+                    return None;
                 }
             }
             Some(filled)
@@ -176,20 +215,20 @@ fn push_text(run: &mut PatternRun, text: &str) {
     }
 }
 
-/// What follows on `run` in a text that begins with it.
-fn after<'t>(run: &[PatternPart], text: &'t str) -> Option<&'t str> {
+/// The rest of a text that starts with `run`.
+fn after<'t>(run: &[PatternPart], text: &'t str, meter: &StepMeter) -> Option<&'t str> {
     let mut rest = text;
     for part in run {
+        let bytes = if let PatternPart::Text(own) = part { own.len().min(rest.len()) } else { 0 };
+        if meter.exceeds(PART_STEPS + bytes / BYTES_PER_STEP) {
+            return None;
+        }
         rest = match part {
-            PatternPart::Text(own) => {
-                work(own.len().min(rest.len()));
-                rest.strip_prefix(own.as_str())?
-            }
+            PatternPart::Text(own) => rest.strip_prefix(own.as_str())?,
             PatternPart::One => {
-                work(1);
-                let mut signs = rest.chars();
-                signs.next()?;
-                signs.as_str()
+                let mut characters = rest.chars();
+                characters.next()?;
+                characters.as_str()
             }
             PatternPart::Variable { .. } => return None,
         };
@@ -197,59 +236,41 @@ fn after<'t>(run: &[PatternPart], text: &'t str) -> Option<&'t str> {
     Some(rest)
 }
 
-/// What follows on the first place where `run` stands.
-fn after_leftmost<'t>(run: &[PatternPart], text: &'t str) -> Option<&'t str> {
+/// The rest of a text after the first occurrence of `run`.
+fn after_leftmost<'t>(run: &[PatternPart], text: &'t str, meter: &StepMeter) -> Option<&'t str> {
     if let [PatternPart::Text(own)] = run {
-        work(text.len());
-        return text.find(own.as_str()).map(|at| &text[at + own.len()..]);
+        let end = text.find(own.as_str()).map(|at| at + own.len());
+        let steps = 4 * PART_STEPS + own.len() + end.unwrap_or(text.len());
+        return if meter.exceeds(steps) { None } else { Some(&text[end?..]) };
     }
-    text.char_indices().find_map(|(at, _)| after(run, &text[at..]))
+    let starts = text.char_indices().take_while(|_| !meter.exceeds(1));
+    starts.map(|(at, _)| &text[at..]).find_map(|rest| after(run, rest, meter))
 }
 
 /// Whether a text ends with `run`.
-fn is_end(run: &[PatternPart], text: &str) -> bool {
-    let size = |part: &PatternPart| {
-        if let PatternPart::Text(own) = part { own.chars().count() } else { 1 }
-    };
-    match run {
-        [] => true,
-        [PatternPart::Text(own)] => text.ends_with(own.as_str()),
-        _ => {
-            let signs: usize = run.iter().map(size).sum();
-            let start = text.char_indices().rev().nth(signs - 1);
-            start.is_some_and(|(at, _)| after(run, &text[at..]) == Some(""))
+fn is_end(run: &[PatternPart], text: &str, meter: &StepMeter) -> bool {
+    let mut rest = text;
+    for part in run.iter().rev() {
+        let bytes = if let PatternPart::Text(own) = part { own.len().min(rest.len()) } else { 0 };
+        let before = match part {
+            PatternPart::Text(own) => rest.strip_suffix(own.as_str()),
+            PatternPart::One => rest.char_indices().next_back().map(|(at, _)| &rest[..at]),
+            PatternPart::Variable { .. } => None,
+        };
+        let is_exhausted = meter.exceeds(PART_STEPS + bytes / BYTES_PER_STEP);
+        match before {
+            Some(before) if !is_exhausted => rest = before,
+            _ => return false,
         }
     }
+    true
 }
 
-/// Counts bytes that were compared, for tests that bound them.
-#[cfg(not(test))]
-const fn work(_: usize) {}
-
 #[cfg(test)]
-use tests::work;
-
-#[cfg(test)]
-pub(crate) mod tests {
-    use std::cell::Cell;
-
+mod tests {
     use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 
     use super::*;
-
-    thread_local! {
-        static WORK: Cell<usize> = const { Cell::new(0) };
-    }
-
-    pub fn work(bytes: usize) {
-        WORK.with(|work| work.set(work.get() + bytes));
-    }
-
-    /// Bytes that `run` compares.
-    pub(crate) fn work_of<T>(run: impl FnOnce() -> T) -> (T, usize) {
-        WORK.with(|work| work.set(0));
-        (run(), WORK.with(Cell::get))
-    }
 
     fn wild(text: &str) -> Pattern {
         Pattern::new(text, Signs { wild: true, variables: false })
@@ -302,7 +323,9 @@ pub(crate) mod tests {
         let text = "a".repeat(1_000);
         for part in ["*a", "*?a", "*a?", "*aa?a"] {
             let pattern = format!("{}b", part.repeat(100));
-            let (fits, work) = work_of(|| wild(&pattern).covers_plain(&text));
+            let meter = StepMeter::unlimited();
+            let fits = wild(&pattern).matches(&text, &meter);
+            let work = meter.used();
             assert!(!fits && work <= pattern.len() * text.len(), "{part}: {work}");
         }
     }

@@ -13,105 +13,113 @@ use support::{Known, rows};
 
 /// Elements put into a statement of a bucket's policy, where `-` takes one out, with the flaw and a part of what is said.
 const BUCKETS: &str = r#"
-    element      | value                                       | flaw              | said
-    Sid          | "Others"                                    | -                 |
-    Sid          | ["Others"]                                  | Syntax            | statement 1: Sid must be a text
-    Effect       | -                                           | Missing("Effect") |
-    Effect       | "allow"                                     | Syntax            | neither Allow nor Deny
-    Principal    | "*"                                         | -                 |
-    Principal    | {"AWS": ["arn:aws:iam::tenant:user/a/b"]}   | -                 |
-    Principal    | -                                           | Missing("Principal") |
-    Principal    | "alice"                                     | Principal         | it must be "*" or {"AWS": ...}
-    Principal    | {"Service": "cloudtrail.amazonaws.com"}     | -                 |
-    Principal    | {"CanonicalUser": "7"}                      | Principal         | it must be "*" or {"AWS": ...}
-    Principal    | {"AWS": []}                                 | Principal         | it must be "*" or {"AWS": ...}
-    Principal    | {"AWS": "arn:aws:iam::1:role/r"}            | Principal         | write arn:aws:iam:::user/NAME
-    Principal    | {"AWS": "arn:aws:iam:::user/"}              | Principal         | write arn:aws:iam:::user/NAME
-    Principal    | {"AWS": "arn:aws:iam:::user/a*"}            | Principal         | a wildcard is no part of a name
-    NotPrincipal | {"AWS": "alice"}                            | Syntax            | exclude each other
-    Action       | ["s3:Put*", "S3:deleteobject"]              | -                 |
-    Action       | "*"                                         | -                 |
-    Action       | -                                           | Missing("Action") |
-    Action       | []                                          | Missing("Action") | the list is empty
-    Action       | {"s3": "PutObject"}                         | Syntax            | must be a text or texts
-    Action       | "s3:PutObjects"                             | Action            | the nearest is "s3:PutObject"
-    Action       | "s3:put_*"                                  | Action            | no action of buckets
-    Action       | "admin:*"                                   | Action            | no action of buckets
-    Action       | "cloudfront:CreateInvalidation"             | Action            | no action of buckets
-    Action       | ["s3:PutObject", "s3:ListBucket"]           | Misfit            | "s3:ListBucket" is done to buckets
-    NotAction    | "s3:GetObject"                              | Syntax            | exclude each other
-    Resource     | ["arn:aws:s3:::b", "arn:aws:s3:::b/a*"]     | -                 |
-    Resource     | "arn:aws:s3:::b*"                           | -                 |
-    Resource     | "arn:aws:s3:::b/:::kms:x"                   | -                 |
-    Resource     | "arn:aws:s3:::b/${aws:username}/*"          | -                 |
-    Resource     | -                                           | Missing("Resource") |
-    Resource     | "*"                                         | Resource          | does not lie in this bucket, arn:aws:s3:::b
-    Resource     | "arn:aws:s3:::bc/*"                         | Resource          | does not lie in this bucket, arn:aws:s3:::b
-    Resource     | "arn:aws:s3:::b"                            | -                 |
-    Resource     | "arn:aws:s3:::*"                            | -                 |
-    Resource     | "arn:aws:s3:::b/${aws:usrname}/*"           | ConditionKey      | the nearest is "aws:username"
-    Resource     | "arn:aws:s3:::b/${aws:username/*"           | ConditionKey      | no request has "${aws:username/*"
-    Condition    | {}                                          | -                 |
-    Condition    | {"Bool": {"AWS:securetransport": false}}    | -                 |
-    Condition    | "Bool"                                      | Syntax            | Condition must be an object
-    Resource     | "arn:aws:s3:::b/${aws:PrincipalTag/team}/*" | ConditionKey   | no request has "aws:PrincipalTag/KEY" here
-    Condition    | {"StringEquals": {"aws:sourcevpce": "v"}}   | ConditionKey      | no request has "aws:SourceVpce" here
-    Condition    | {"StringEquals": {"aws:Referer": "${s3:TlsVersion}"}} | ConditionKey | no request has "s3:TlsVersion" here
-    Condition    | {"StringEquals": {"aws:PrincipalAccount": ["alice", 123456789012]}} | ConditionKey | write the user's name
-    Condition    | {"StringEqual": {"s3:prefix": ""}}          | Operator          | the nearest is "StringEquals"
-    Condition    | {"NullIfExists": {"s3:prefix": "true"}}     | Operator          | no operator is "NullIfExists"
-    Condition    | {"Bool": {"aws:SecureTransprt": true}}      | ConditionKey      | the nearest is "aws:SecureTransport"
-    Condition    | {"StringLike": {"s3:ExistingObjectTag": ""}} | ConditionKey     | "s3:ExistingObjectTag/KEY"
-    Condition    | {"Bool": {"aws:SecureTransport": "yes"}}    | Syntax            | "yes" is not true or false
-    Condition    | {"IpAddress": {"aws:SourceIp": "10.0/8"}}   | Syntax            | "10.0/8" is not an address
-    Condition    | {"NumericEquals": {"s3:max-keys": "many"}}  | Syntax            | "many" is not a number
-    Condition    | {"DateLessThan": {"aws:CurrentTime": ""}}   | Syntax            | "" is not a date
-    Condition    | {"BinaryEquals": {"s3:prefix": "?"}}        | Syntax            | "?" is not text in Base64
-    Condition    | {"ArnLike": {"aws:PrincipalArn": "alice"}}  | Syntax            | "alice" is not an ARN
-    Condition    | {"StringEquals": {"s3:prefix": []}}         | Syntax            | one text or a list of them
-    Conditions   | {}                                          | Syntax            | no element is called "Conditions"
+    element | value | flaw | said
+    Sid | "Others" | - |
+    Sid | ["Others"] | Syntax | statement 1: Sid must be a string
+    Effect | - | Missing("Effect") |
+    Effect | "allow" | Syntax | must be Allow or Deny
+    Principal | "*" | - |
+    Principal | {"AWS": ["arn:aws:iam::tenant:user/a/b"]} | - |
+    Principal | - | Missing("Principal") |
+    Principal | "alice" | Principal | must be "*" or {"AWS": ...}
+    Principal | {"Service": "cloudtrail.amazonaws.com"} | - |
+    Principal | {"CanonicalUser": "7"} | Principal | must be "*" or {"AWS": ...}
+    Principal | {"AWS": []} | Principal | must be "*" or {"AWS": ...}
+    Principal | {"AWS": "arn:aws:iam::1:role/r"} | Principal | write arn:aws:iam:::user/NAME
+    Principal | {"AWS": "arn:aws:iam:::user/"} | Principal | write arn:aws:iam:::user/NAME
+    Principal | {"AWS": "arn:aws:iam:::user/a*"} | Principal | contains a wildcard
+    NotPrincipal | {"AWS": "alice"} | Syntax | not both
+    Action | ["s3:Put*", "S3:deleteobject"] | - |
+    Action | "*" | - |
+    Action | - | Missing("Action") |
+    Action | [] | Missing("Action") | the list is empty
+    Action | {"s3": "PutObject"} | Syntax | must be a string or a list
+    Action | "s3:PutObjects" | Action | did you mean "s3:PutObject"
+    Action | "s3:put_*" | Action | unknown S3 action
+    Action | "admin:*" | Action | unknown S3 action
+    Action | "cloudfront:CreateInvalidation" | Action | unknown S3 action
+    Action | ["s3:PutObject", "s3:ListBucket"] | Misfit | "s3:ListBucket" applies to buckets
+    NotAction | "s3:GetObject" | Syntax | not both
+    Resource | ["arn:aws:s3:::b", "arn:aws:s3:::b/a*"] | - |
+    Resource | "arn:aws:s3:::b*" | - |
+    Resource | "arn:aws:s3:::b/:::kms:x" | - |
+    Resource | "arn:aws:s3:::b/${aws:username}/*" | - |
+    Resource | - | Missing("Resource") |
+    Resource | "*" | Resource | start it with arn:aws:s3:::b
+    Resource | "arn:aws:s3:::bc/*" | Resource | start it with arn:aws:s3:::b
+    Resource | "arn:aws:s3:::b" | - |
+    Resource | "arn:aws:s3:::*" | - |
+    Resource | "arn:aws:s3:::b/${aws:usrname}/*" | ConditionKey | did you mean "aws:username"
+    Resource | "arn:aws:s3:::b/${aws:username/*"
+        | ConditionKey | unknown condition key "${aws:username/*"
+    Condition | {} | - |
+    Condition | {"Bool": {"AWS:securetransport": false}} | - |
+    Condition | "Bool" | Syntax | Condition must be an object
+    Resource | "arn:aws:s3:::b/${aws:PrincipalTag/team}/*"
+        | ConditionKey | "aws:PrincipalTag/KEY" is not supported
+    Condition | {"StringEquals": {"aws:sourcevpce": "v"}}
+        | ConditionKey | "aws:SourceVpce" is not supported
+    Condition | {"StringEquals": {"aws:Referer": "${s3:TlsVersion}"}}
+        | ConditionKey | "s3:TlsVersion" is not supported
+    Condition | {"StringEquals": {"aws:PrincipalAccount": ["alice", 123456789012]}}
+        | ConditionKey | write the user's name
+    Condition | {"StringEqual": {"s3:prefix": ""}} | Operator | did you mean "StringEquals"
+    Condition | {"NullIfExists": {"s3:prefix": "true"}}
+        | Operator | unknown condition operator "NullIfExists"
+    Condition | {"Bool": {"aws:SecureTransprt": true}}
+        | ConditionKey | did you mean "aws:SecureTransport"
+    Condition | {"StringLike": {"s3:ExistingObjectTag": ""}}
+        | ConditionKey | "s3:ExistingObjectTag/KEY"
+    Condition | {"Bool": {"aws:SecureTransport": "yes"}} | Syntax | "yes" is not true or false
+    Condition | {"IpAddress": {"aws:SourceIp": "10.0/8"}} | Syntax | "10.0/8" is not an IP address
+    Condition | {"NumericEquals": {"s3:max-keys": "many"}} | Syntax | "many" is not a number
+    Condition | {"DateLessThan": {"aws:CurrentTime": ""}} | Syntax | "" is not a date
+    Condition | {"BinaryEquals": {"s3:prefix": "?"}} | Syntax | "?" is not valid Base64
+    Condition | {"ArnLike": {"aws:PrincipalArn": "alice"}} | Syntax | "alice" is not an ARN
+    Condition | {"StringEquals": {"s3:prefix": []}} | Syntax | a string or a non-empty list
+    Conditions | {} | Syntax | unknown element "Conditions"
 "#;
 
 /// The same for an identity's policy.
 const IDENTITIES: &str = r#"
-    element      | value                                       | flaw              | said
-    Principal    | "*"                                         | Syntax            | names no Principal
-    Resource     | "*"                                         | -                 |
-    Resource     | "arn:aws:s3:::*"                            | -                 |
-    Resource     | "arn:aws:s3:*:*:b/*"                        | -                 |
-    Resource     | "arn:aws:s3:eu-1:1:accesspoint/a"           | Resource          | is neither "*" nor
-    Resource     | "arn:aws:s3:::/b"                           | Resource          | is neither "*" nor
-    Resource     | "b/*"                                       | Resource          | is neither "*" nor
-    Resource     | "arn:aws:s3:::b"                            | Misfit            | "s3:PutObject" is done to objects
-    Action       | ["s3:PutObject", "s3:ListBucket"]           | -                 |
-    Action       | ["s3:ListBucket", "s3:GetBucketAcl"]        | Misfit            | "s3:ListBucket" is done to buckets
-    Action       | ["admin:*", "sts:AssumeRole", "kms:*"]      | -                 |
-    Action       | "admin:ServerInfos"                         | Action            | the nearest is "admin:ServerInfo"
-    Action       | ["s3:PutObject", "s3-object-lambda:*"]      | -                 |
-    Action       | ["s3:PutObjects", "s3-object-lambda:*"]     | Action            | the nearest is "s3:PutObject"
-    Action       | "cloudfront:CreateInvalidation"             | -                 |
-    Action       | "cloudfront"                                | Action            | no action is called
-    Action       | "cloud_front:*"                             | Action            | no action is called
-    Resource     | "arn:aws:cloudfront::1:distribution/D"      | Resource          | is neither "*" nor
+    element | value | flaw | said
+    Principal | "*" | Syntax | cannot have a Principal
+    Resource | "*" | - |
+    Resource | "arn:aws:s3:::*" | - |
+    Resource | "arn:aws:s3:*:*:b/*" | - |
+    Resource | "arn:aws:s3:eu-1:1:accesspoint/a" | Resource | is not a resource
+    Resource | "arn:aws:s3:::/b" | Resource | is not a resource
+    Resource | "b/*" | Resource | is not a resource
+    Resource | "arn:aws:s3:::b" | Misfit | "s3:PutObject" applies to objects
+    Action | ["s3:PutObject", "s3:ListBucket"] | - |
+    Action | ["s3:ListBucket", "s3:GetBucketAcl"] | Misfit | "s3:ListBucket" applies to buckets
+    Action | ["admin:*", "sts:AssumeRole", "kms:*"] | - |
+    Action | "admin:ServerInfos" | Action | did you mean "admin:ServerInfo"
+    Action | ["s3:PutObject", "s3-object-lambda:*"] | - |
+    Action | ["s3:PutObjects", "s3-object-lambda:*"] | Action | did you mean "s3:PutObject"
+    Action | "cloudfront:CreateInvalidation" | - |
+    Action | "cloudfront" | Action | unknown action
+    Action | "cloud_front:*" | Action | unknown action
+    Resource | "arn:aws:cloudfront::1:distribution/D" | Resource | is not a resource
 "#;
 
 /// Whole documents. `S` is a statement without a fault.
 const DOCUMENTS: &str = r#"
-    document                                      | flaw                 | said
-    {"Version": "2012-10-17", "Statement": S}     | -                    |
-    {"Version": "2008-10-17", "Statement": [S]}   | -                    |
-    {"Id": "Uploads", "Statement": [S, S]}        | -                    |
-    {"Version": "2012-10-18", "Statement": S}     | Version              | "2012-10-18" is neither
-    {"Version": 2012, "Statement": S}             | Version              | "2012" is neither
-    {"Statement": []}                             | Missing("Statement") | the list is empty
-    {"Statement": null}                           | Syntax               | must be an object or a list
-    {"Statement": ["S"]}                          | Syntax               | statement 1: it must be an object
-    {"Version": "2012-10-17"}                     | Missing("Statement") |
-    {"Statement": S, "Statements": S}             | Syntax               | no element is called "Statements"
-    {"Statement": S, "Statement": S}              | Syntax               | "Statement" is there twice
-    {"Statement": S}}                             | Syntax               | trailing characters
-    [S]                                           | Syntax               | a policy is an object
-    Statement                                     | Syntax               | expected value
+    document | flaw | said
+    {"Version": "2012-10-17", "Statement": S} | - |
+    {"Version": "2008-10-17", "Statement": [S]} | - |
+    {"Id": "Uploads", "Statement": [S, S]} | - |
+    {"Version": "2012-10-18", "Statement": S} | Version | unknown Version "2012-10-18"
+    {"Version": 2012, "Statement": S} | Version | unknown Version "2012"
+    {"Statement": []} | Missing("Statement") | the list is empty
+    {"Statement": null} | Syntax | must be an object or a list
+    {"Statement": ["S"]} | Syntax | statement 1: a statement must be
+    {"Version": "2012-10-17"} | Missing("Statement") |
+    {"Statement": S, "Statements": S} | Syntax | unknown element "Statements"
+    {"Statement": S, "Statement": S} | Syntax | duplicate key "Statement"
+    {"Statement": S}} | Syntax | trailing characters
+    [S] | Syntax | must be a JSON object
+    Statement | Syntax | expected value
 "#;
 
 /// Statements that were stored, and what a user's request for `b/k` comes to when another policy allows all.
@@ -207,7 +215,7 @@ fn statements_for_services_alone_may_ask_for_anything() {
             "StringEquals": {"aws:SourceAccount": "111122223333"},
         });
         let text = json!({"Version": "2012-10-17", "Statement": statement}).to_string();
-        expect(&text, PolicyKind::Bucket("b"), flaw, "no request has \"aws:Source");
+        expect(&text, PolicyKind::Bucket("b"), flaw, "the condition key \"aws:Source");
     }
 }
 
@@ -215,8 +223,8 @@ fn statements_for_services_alone_may_ask_for_anything() {
 fn messages_begin_as_those_of_s3() {
     let text = r#"{"Statement": {"Sid": "Uploads", "Effect": "Allow", "Action": "s3:PutObjects"}}"#;
     let error = Policy::parse(text, PolicyKind::Identity).expect_err("there is no such action");
-    let expected = "Policy has invalid action (statement 1 \"Uploads\": no action is called \
-                    \"s3:PutObjects\"; the nearest is \"s3:PutObject\")";
+    let expected = "Policy has invalid action (statement 1 \"Uploads\": unknown action \
+                    \"s3:PutObjects\"; did you mean \"s3:PutObject\"?)";
     assert_eq!(error.to_string(), expected);
 }
 
@@ -229,7 +237,7 @@ fn documents_have_a_size() {
         &padded(BUCKET_POLICY_BYTES_MAX + 1),
         PolicyKind::Bucket("b"),
         "Size",
-        "20480 are allowed",
+        "the limit is 20480",
     );
 }
 
@@ -348,4 +356,43 @@ fn broken_documents_are_refused_or_read() {
         }
     }
     assert!(accepted > 20, "{accepted} were accepted: the others test little");
+}
+
+/// Goal: a policy is not refused for naming a real action that Holdfast does not serve, with the
+/// resources and condition keys that go with it. Method: one statement for each kind.
+#[test]
+fn unserved_actions_are_accepted_and_allow_nothing() {
+    let role = "arn:aws:iam::123456789012:role/any";
+    for (action, resource, key) in [
+        ("kms:ReEncrypt*", "arn:aws:kms:eu-west-1:123456789012:key/k", "kms:ViaService"),
+        ("kms:AuditLog", "*", "aws:SourceIp"),
+        ("iam:PassRole", role, "iam:PassedToService"),
+        ("sts:TagSession", role, "aws:SourceIp"),
+        ("sts:AssumeRole", role, "aws:SourceIp"),
+        ("s3:GetStorageLensGroup", "arn:aws:s3:eu-west-1:1:storage-lens-group/g", "aws:SourceIp"),
+        ("s3:GetBucketQOS", "arn:aws:s3:::b", "aws:SourceIp"),
+        ("admin:LicenseInfo", "*", "aws:SourceIp"),
+    ] {
+        let text = json!({"Statement": {"Effect": "Allow", "Action": action, "Resource": resource,
+            "Condition": {"StringNotEquals": {key: "x"}}}});
+        let policy = Policy::parse(&text.to_string(), PolicyKind::Identity).expect(action);
+        assert_eq!(judge(&[&policy], "s3:GetObject"), Effect::Unmentioned, "{action}");
+    }
+}
+
+#[test]
+fn byte_order_mark_is_dropped() {
+    let text = json!({"Statement": statement("Allow", false)}).to_string();
+    let policy = Policy::parse(&format!("\u{feff}{text}"), PolicyKind::Identity).expect("valid");
+    assert_eq!(policy.to_stored(), text);
+}
+
+#[test]
+fn actions_with_inner_wildcards_are_limited() {
+    for (count, flaw) in [(100, "-"), (101, "Action")] {
+        let mut statement = statement("Allow", false);
+        statement["Action"] = json!(vec!["s3:*Object"; count]);
+        let text = json!({"Statement": statement}).to_string();
+        expect(&text, PolicyKind::Identity, flaw, "the limit is 100");
+    }
 }

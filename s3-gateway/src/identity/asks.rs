@@ -23,12 +23,14 @@ pub(crate) struct AskedAction {
     pub(crate) prefix: Option<String>,
     /// The entity tag on condition of which a bulk delete takes the key.
     pub(crate) if_match: Option<String>,
+    /// The version that a bulk delete or the source of a copy names.
+    pub(crate) version: Option<String>,
 }
 
 impl AskedAction {
     pub(crate) fn new(action: &'static str, bucket: &str, key: &str) -> Self {
         let (bucket, key) = (bucket.to_owned(), key.to_owned());
-        Self { action, bucket, key, prefix: None, if_match: None }
+        Self { action, bucket, key, prefix: None, if_match: None, version: None }
     }
 
     /// A list of what begins so, which would tell what a request is about to learn otherwise.
@@ -130,13 +132,12 @@ fn gives_list(headers: &HeaderMap) -> bool {
 /// What a copy reads.
 pub(crate) fn copied(headers: &HeaderMap) -> Option<AskedAction> {
     let text = headers.get("x-amz-copy-source")?.to_str().ok()?;
-    let (path, version) = match text.split_once("?versionId=") {
-        Some((path, version)) => (path, !version.is_empty()),
-        None => (text, false),
-    };
+    let (path, version) = text.split_once("?versionId=").unwrap_or((text, ""));
+    let version = (!version.is_empty()).then(|| version.to_owned());
     let path = String::from_utf8(text::decode_path(path).into_owned()).ok()?;
     let (bucket, key) = path.trim_start_matches('/').split_once('/')?;
-    Some(AskedAction::new(versioned("s3:GetObject", version), bucket, key))
+    let action = versioned("s3:GetObject", version.is_some());
+    Some(AskedAction { version, ..AskedAction::new(action, bucket, key) })
 }
 
 pub(crate) fn versioned(action: &'static str, has_version: bool) -> &'static str {

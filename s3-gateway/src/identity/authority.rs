@@ -252,12 +252,17 @@ impl Authority {
             return Ok(verdict);
         }
         let users = &self.authorizer.users;
-        let verdict = self.of_known(asked, (settings, &rules), object, users.directory().await?);
+        let known = users.directory().await?;
+        let verdict = self.of_known(asked, (settings, &rules), object, known.clone());
         if verdict.is_allowed() {
             return Ok(verdict);
         }
         // What was allowed a moment ago may not be known here yet.
-        Ok(self.of_user(asked, &rules, object, &*users.newest().await?))
+        let newest = users.newest().await?;
+        if Arc::ptr_eq(&known, &newest) {
+            return Ok(verdict);
+        }
+        Ok(self.of_user(asked, &rules, object, &newest))
     }
 
     /// What comes of one more thing by the users that are known now, without a look at newer ones: for what a request gets beside
@@ -404,10 +409,15 @@ impl Authority {
         let bucket = rules.policy.as_ref();
         let bucket = bucket.map(|policy| ExplainedPolicy { name: "the bucket's policy", policy });
         let policies = Policies { identity, limits, bucket };
-        let PolicyDecision { effect, by } = holdfast_iam::decide(&ask, &policies);
+        let PolicyDecision { effect, by } =
+            holdfast_iam::decide_within(&ask, &policies, &self.facts.budget);
         let wants_tags = wants.get();
-        let is_restricted = is_stranger && rules.is_policy_public && block.restrict_buckets;
         let why = Why::of(effect, by, identity);
+        // With RestrictPublicBuckets, a public policy grants nothing outside the owner's account.
+        let is_restricted = rules.is_policy_public
+            && block.restrict_buckets
+            && ![Principal::Root, Principal::User(owner)].contains(&principal)
+            && (is_stranger || matches!(why, Why::BucketPolicy(_)));
         if effect == Effect::Allowed && !is_restricted {
             return AccessVerdict { effect, why, wants_tags };
         }

@@ -41,6 +41,6 @@ fn find(
     let ask =
         Ask { principal: known.principal(), action, resource: "arn:aws:s3:::*", facts: &facts };
     let policies = Policies { identity: &identity, limits: limit.as_slice(), bucket: None };
-    let decision = holdfast_iam::decide(&ask, &policies);
+    let decision = holdfast_iam::decide_within(&ask, &policies, &request.budget);
     decision.by.filter(|_| decision.effect == Effect::Denied)
 }

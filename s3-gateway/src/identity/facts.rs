@@ -1,36 +1,51 @@
-//! What policies may want to know of a request.
+//! The values of condition keys for a request.
+//!
+//! [`RequestFacts::of`] is called once for each request, after its signature was verified, whatever
+//! the entrance: S3, HTML forms, STS, metrics or an admin API.
 
-use std::{cell::Cell, net::IpAddr, sync::Arc};
+use std::{
+    cell::Cell,
+    net::IpAddr,
+    sync::{Arc, OnceLock},
+};
 
 use holdfast_iam::{
-    ConditionFacts, Principal,
+    Budget, ConditionFacts, Principal,
     directory::{self, Directory, SortedNames, sessions::Session},
 };
-use holdfast_sigv4::date;
-use http::{HeaderMap, Uri, header, request::Parts};
+use holdfast_sigv4::UNSIGNED_PAYLOAD;
+use http::{HeaderMap, Uri, request::Parts};
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
 use crate::{
     identity::{Caller, asks::AskedAction},
-    request::query,
+    request::{original_headers, query},
 };
 
-/// A request as policies see it. Each value is made when a policy asks for it.
+/// A request as policies see it. Each value is computed when a policy asks for it.
 #[derive(Debug, Clone)]
 pub(crate) struct RequestFacts {
     pub(crate) headers: HeaderMap,
     pub(crate) uri: Uri,
     /// The other end of the connection, or the client behind it ([`crate::proxies`]).
-    pub(crate) client: Option<IpAddr>,
-    pub(crate) is_tls: bool,
+    client: Option<IpAddr>,
+    is_tls: bool,
     /// Seconds since 1970.
-    pub(crate) now: i64,
+    now: i64,
     /// The cluster's region. Clients may sign for any.
-    pub(crate) region: Arc<str>,
-    pub(crate) signature: SignatureFacts,
+    region: Arc<str>,
+    signature: SignatureFacts,
+    /// Known once the request is routed.
+    operation: OnceLock<&'static str>,
+    lifetime: Option<Lifetime>,
+    /// Shared by all decisions of the request, including those on copies of these facts.
+    pub(crate) budget: Arc<Budget>,
+    /// The values of [`PARAMETERS`]. A policy can ask for them any number of times.
+    parameters: OnceLock<[Option<String>; PARAMETERS.len()]>,
+    tags: OnceLock<Vec<(String, String)>>,
 }
 
-/// How a request was signed.
+/// How a request was signed, according to the verification of its signature.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct SignatureFacts {
     /// `REST-HEADER`, `REST-QUERY-STRING` or `POST`.
@@ -39,19 +54,27 @@ pub(crate) struct SignatureFacts {
     pub(crate) version: Option<&'static str>,
     /// Seconds since 1970.
     pub(crate) signed_at: Option<i64>,
+    /// Whether this is a presigned URL whose signature does not cover the body.
+    pub(crate) omits_payload: bool,
 }
 
-/// How long a temporary key is to last, as STS takes it.
-pub(crate) const SESSION_SECONDS: &str = "DurationSeconds";
+/// For how many seconds the credentials that a request creates will be valid.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Lifetime {
+    Session(u64),
+    AccessKey(u64),
+}
 
-/// Keys whose value is a parameter of the query.
-const PARAMETERS: [(&str, &str); 5] = [
-    ("s3:prefix", "prefix"),
-    ("s3:delimiter", "delimiter"),
-    ("s3:max-keys", "max-keys"),
-    ("s3:versionid", "versionId"),
-    ("sts:durationseconds", SESSION_SECONDS),
+/// Keys whose value is a query parameter, and whether only listings have them.
+const PARAMETERS: [(&str, &str, bool); 4] = [
+    ("s3:prefix", "prefix", true),
+    ("s3:delimiter", "delimiter", true),
+    ("s3:max-keys", "max-keys", true),
+    ("s3:versionid", "versionId", false),
 ];
+
+/// Tags of a request that policies see. An object with more than ten is refused anyway.
+const TAGS_MAX: usize = 64;
 
 /// Keys whose value is a header with another beginning.
 const HEADERS: [(&str, &str); 7] = [
@@ -65,7 +88,7 @@ const HEADERS: [(&str, &str); 7] = [
 ];
 
 impl RequestFacts {
-    /// Those of a request that is none of S3's.
+    /// The facts of a verified request, whose extensions hold its [`SignatureFacts`].
     pub(crate) fn of(
         parts: &Parts,
         client: Option<IpAddr>,
@@ -73,17 +96,65 @@ impl RequestFacts {
         now: i64,
         region: Arc<str>,
     ) -> Self {
-        let signature = parts.extensions.get().copied();
-        let signature = signature.unwrap_or_else(|| signature_of(&parts.headers, &parts.uri));
-        let (headers, uri) = (parts.headers.clone(), parts.uri.clone());
-        Self { headers, uri, client, is_tls, now, region, signature }
+        Self {
+            headers: original_headers::as_sent(parts),
+            uri: parts.uri.clone(),
+            client,
+            is_tls,
+            now,
+            region,
+            signature: parts.extensions.get().copied().unwrap_or_default(),
+            operation: OnceLock::new(),
+            lifetime: None,
+            budget: Arc::default(),
+            parameters: OnceLock::new(),
+            tags: OnceLock::new(),
+        }
     }
 
-    /// Whether the request makes an object at once, and not by parts (IAM condition key `s3:ObjectCreationOperation`).
-    fn makes_object(&self) -> String {
-        let query = query::pairs(self.uri.query().unwrap_or_default());
-        let has = |name| query.iter().any(|(known, _)| known == name);
-        (!has("uploads") && !has("partNumber")).to_string()
+    /// Records the operation that the request was routed to.
+    pub(crate) fn set_operation(&self, operation: &'static str) {
+        self.operation.get_or_init(|| operation);
+    }
+
+    /// The same request with other headers.
+    pub(crate) fn with_headers(&self, headers: HeaderMap) -> Self {
+        Self { headers, tags: OnceLock::new(), ..self.clone() }
+    }
+
+    /// The same request, for one operation that its body asks for.
+    pub(crate) fn for_operation(&self, name: &'static str, lifetime: Option<Lifetime>) -> Self {
+        Self { operation: name.into(), lifetime, ..self.clone() }
+    }
+
+    /// A request that was never sent, for `adminctl policy explain`. It has no headers, and comes
+    /// the same way as this one unless `client` is given.
+    pub(crate) fn simulated(&self, uri: Uri, client: Option<IpAddr>, is_signed: bool) -> Self {
+        Self {
+            uri,
+            client: client.or(self.client),
+            signature: if is_signed { self.signature } else { SignatureFacts::default() },
+            parameters: OnceLock::new(),
+            operation: OnceLock::new(),
+            ..self.with_headers(HeaderMap::new())
+        }
+    }
+
+    /// `s3:ObjectCreationOperation`: true for the request that creates an object, and false for the
+    /// earlier steps of a multipart upload.
+    fn creates_object(&self) -> Option<bool> {
+        match self.operation() {
+            "PutObject" | "CopyObject" | "CompleteMultipartUpload" => Some(true),
+            "CreateMultipartUpload" | "UploadPart" | "UploadPartCopy" => Some(false),
+            _ => None,
+        }
+    }
+
+    fn is_listing(&self) -> bool {
+        matches!(
+            self.operation(),
+            "ListObjects" | "ListObjectsV2" | "ListObjectVersions" | "ListMultipartUploads"
+        )
     }
 
     pub(crate) const fn now_micros(&self) -> u64 {
@@ -95,21 +166,27 @@ impl RequestFacts {
         Some(String::from_utf8_lossy(value.as_bytes()).into_owned())
     }
 
-    fn parameter(&self, name: &str) -> Option<String> {
-        let query = query::pairs(self.uri.query().unwrap_or_default());
-        query::value(&query, name).map(str::to_owned)
+    fn parameters(&self) -> &[Option<String>] {
+        self.parameters.get_or_init(|| {
+            let query = query::pairs(self.uri.query().unwrap_or_default());
+            PARAMETERS.map(|(_, name, _)| query::value(&query, name).map(str::to_owned))
+        })
     }
 
     /// Tags that the request brings, as names and values.
-    fn tags(&self) -> Vec<(String, String)> {
-        let text = self.header("x-amz-tagging").unwrap_or_default();
-        let pairs = query::pairs(&text);
-        pairs.into_iter().map(|(name, value)| (name.into_owned(), value.into_owned())).collect()
+    fn tags(&self) -> &[(String, String)] {
+        self.tags.get_or_init(|| {
+            let text = self.header("x-amz-tagging").unwrap_or_default();
+            let pairs = query::pairs(&text).into_iter().take(TAGS_MAX);
+            pairs.map(|(name, value)| (name.into_owned(), value.into_owned())).collect()
+        })
     }
 
     fn value(&self, key: &str) -> Option<String> {
-        if let Some((_, name)) = PARAMETERS.iter().find(|(known, _)| *known == key) {
-            return self.parameter(name);
+        if let Some(at) = PARAMETERS.iter().position(|(known, ..)| *known == key) {
+            let (.., is_of_listings) = PARAMETERS[at];
+            let applies = !is_of_listings || self.is_listing();
+            return applies.then(|| self.parameters()[at].clone())?;
         }
         if let Some((_, name)) = HEADERS.iter().find(|(known, _)| *known == key) {
             return self.header(name);
@@ -118,7 +195,17 @@ impl RequestFacts {
             // Nothing comes here by way of a service of AWS.
             "aws:viaawsservice" | "aws:principalisawsservice" => Some(false.to_string()),
             "aws:requestedregion" => Some(self.region.to_string()),
-            "s3:objectcreationoperation" => Some(self.makes_object()),
+            "s3:objectcreationoperation" => self.creates_object().map(|is_it| is_it.to_string()),
+            "sts:durationseconds" | "svc:durationseconds" => match (key, self.lifetime?) {
+                ("sts:durationseconds", Lifetime::Session(seconds))
+                | ("svc:durationseconds", Lifetime::AccessKey(seconds)) => {
+                    Some(seconds.to_string())
+                }
+                _ => None,
+            },
+            "s3:x-amz-content-sha256" if self.signature.omits_payload => {
+                Some(UNSIGNED_PAYLOAD.to_owned())
+            }
             "aws:sourceip" => self.client.map(|address| address.to_string()),
             "aws:securetransport" => Some(self.is_tls.to_string()),
             "aws:currenttime" => Some(iso_8601(self.now)),
@@ -137,14 +224,16 @@ impl RequestFacts {
 impl ConditionFacts for RequestFacts {
     fn values(&self, key: &str) -> Option<Vec<String>> {
         if let Some(name) = key.strip_prefix("s3:requestobjecttag/") {
-            let of =
-                |(tag, value): (String, String)| tag.eq_ignore_ascii_case(name).then_some(value);
-            return Some(self.tags().into_iter().filter_map(of).collect());
+            return Some(values_of_tag(self.tags(), name));
         }
         if key == "s3:requestobjecttagkeys" {
-            return Some(self.tags().into_iter().map(|(name, _)| name).collect());
+            return Some(self.tags().iter().map(|(name, _)| name.clone()).collect());
         }
         self.value(key).map(|value| vec![value])
+    }
+
+    fn operation(&self) -> &str {
+        self.operation.get().copied().unwrap_or_default()
     }
 }
 
@@ -156,7 +245,10 @@ pub(crate) struct Sender<'a> {
     account: &'a str,
     /// When the user was made: another one may come to have his name.
     pub(crate) made_micros: u64,
-    groups: Option<&'a SortedNames>,
+    /// The user's groups, and the directory that knows which of them are enabled.
+    groups: Option<(&'a SortedNames, &'a Directory)>,
+    /// Whether the request is signed with a service account or with temporary credentials.
+    has_derived_key: bool,
     session: Option<&'a Session>,
 }
 
@@ -166,6 +258,7 @@ impl<'a> Sender<'a> {
         account: "",
         made_micros: 0,
         groups: None,
+        has_derived_key: false,
         session: None,
     };
 
@@ -185,7 +278,8 @@ impl<'a> Sender<'a> {
             principal: known.principal(),
             account: known.user,
             made_micros: user.map_or(0, |user| user.created_micros),
-            groups: user.map(|user| &user.groups),
+            groups: user.map(|user| (&user.groups, directory)),
+            has_derived_key: known.kind != directory::CallerKind::User,
             session: caller.session(),
         }
     }
@@ -195,7 +289,17 @@ impl<'a> Sender<'a> {
             "aws:principalaccount" if !self.account.is_empty() => {
                 Some(vec![self.account.to_owned()])
             }
-            "aws:groups" => Some(self.groups?.iter().map(ToString::to_string).collect()),
+            "aws:groups" => {
+                let (groups, directory) = self.groups?;
+                let is_enabled = |name: &str| directory.group(name).is_some_and(|it| it.is_enabled);
+                Some(
+                    groups
+                        .iter()
+                        .filter(|name| is_enabled(name))
+                        .map(ToString::to_string)
+                        .collect(),
+                )
+            }
             // AWS says it of temporary keys alone. Nobody has a second factor here.
             "aws:multifactorauthpresent" => self.session.map(|_| vec![false.to_string()]),
             "aws:tokenissuetime" => {
@@ -232,6 +336,7 @@ impl ConditionFacts for InBucket<'_> {
             // As a client lists what begins so.
             "s3:delimiter" => asked.prefix.as_ref().map(|_| "/".to_owned()),
             "s3:if-match" => asked.if_match.clone(),
+            "s3:versionid" => asked.version.clone(),
             _ => None,
         });
         if let Some(value) = own {
@@ -244,38 +349,30 @@ impl ConditionFacts for InBucket<'_> {
                     if self.object_tags.is_none() {
                         self.wants_tags.set(true);
                     }
-                    let tags = self.object_tags?.iter();
-                    let of = |(tag, value): &(String, String)| {
-                        tag.eq_ignore_ascii_case(name).then(|| value.clone())
-                    };
-                    Some(tags.filter_map(of).collect())
+                    Some(values_of_tag(self.object_tags?, name))
                 }
                 None => self.sender.values(key).or_else(|| self.request.values(key)),
             },
         }
     }
+
+    fn operation(&self) -> &str {
+        self.request.operation()
+    }
+
+    fn has_derived_key(&self) -> bool {
+        self.sender.has_derived_key
+    }
+}
+
+fn values_of_tag(tags: &[(String, String)], name: &str) -> Vec<String> {
+    let named = tags.iter().filter(|(tag, _)| tag.eq_ignore_ascii_case(name));
+    named.map(|(_, value)| value.clone()).collect()
 }
 
 fn iso_8601(seconds: i64) -> String {
     let at = OffsetDateTime::from_unix_timestamp(seconds).unwrap_or(OffsetDateTime::UNIX_EPOCH);
     at.format(&Rfc3339).unwrap_or_default()
-}
-
-/// How a request was signed, by where the signature stands.
-pub(crate) fn signature_of(headers: &HeaderMap, uri: &Uri) -> SignatureFacts {
-    let query = query::pairs(uri.query().unwrap_or_default());
-    let in_header = headers.contains_key(header::AUTHORIZATION);
-    let signed = query::value(&query, "X-Amz-Date").map(str::to_owned);
-    let signed = signed.or_else(|| {
-        headers.get("x-amz-date").and_then(|value| value.to_str().ok()).map(str::to_owned)
-    });
-    let in_query = query::value(&query, "X-Amz-Signature").map(|_| "REST-QUERY-STRING");
-    let kind = if in_header { Some("REST-HEADER") } else { in_query };
-    SignatureFacts {
-        kind,
-        version: kind.map(|_| "AWS4-HMAC-SHA256"),
-        signed_at: signed.and_then(|text| date::parse(&text)),
-    }
 }
 
 #[cfg(test)]
@@ -331,30 +428,37 @@ mod tests {
             let name = HeaderName::from_bytes(name.as_bytes()).expect("a name");
             (name, HeaderValue::from_static(value))
         });
-        let query = PARAMETERS.map(|(_, name)| format!("{name}=1")).join("&");
-        let (kind, version) = (Some("REST-HEADER"), Some("AWS4-HMAC-SHA256"));
-        let request = Arc::new(RequestFacts {
-            headers: headers.collect(),
-            uri: format!("/b/k?{query}").parse().expect("a URI"),
-            client: Some(IpAddr::from([10, 0, 0, 7])),
-            is_tls: true,
-            now: 1_900_000_000,
-            region: "eu-north-1".into(),
-            signature: SignatureFacts { kind, version, signed_at: Some(1_900_000_000) },
+        let query = PARAMETERS.map(|(_, name, _)| format!("{name}=1")).join("&");
+        let request = http::Request::get(format!("/b/k?{query}")).extension(SignatureFacts {
+            kind: Some("REST-HEADER"),
+            version: Some("AWS4-HMAC-SHA256"),
+            signed_at: Some(1_900_000_000),
+            omits_payload: false,
         });
+        let (mut parts, ()) = request.body(()).expect("a request").into_parts();
+        parts.headers = headers.collect();
+        let client = Some(IpAddr::from([10, 0, 0, 7]));
+        let request = RequestFacts::of(&parts, client, true, 1_900_000_000, "eu-north-1".into());
         let (directory, caller) = alice();
         let known = caller.known_in(&directory, NOW).expect("the session holds");
-        let facts = InBucket {
-            request: &request,
-            asked: None,
-            owner: "alice",
-            sender: Sender::of(&caller, &known, &directory),
-            object_tags: Some(&[("KEY".to_owned(), "said".to_owned())]),
-            wants_tags: &Cell::new(false),
-        };
-        let (principal, action) = (facts.sender.principal, "s3:GetObject");
-        let ask = Ask { principal, action, resource: "arn:aws:s3:::b/k", facts: &facts };
         for key in keys::all() {
+            let request = Arc::new(match key {
+                "sts:DurationSeconds" => request.for_operation("", Some(Lifetime::Session(900))),
+                "svc:DurationSeconds" => request.for_operation("", Some(Lifetime::AccessKey(9))),
+                "s3:ObjectCreationOperation" => request.for_operation("PutObject", None),
+                _ => request.for_operation("ListObjects", None),
+            });
+            let facts = InBucket {
+                request: &request,
+                asked: None,
+                owner: "alice",
+                sender: Sender::of(&caller, &known, &directory),
+                object_tags: Some(&[("KEY".to_owned(), "said".to_owned())]),
+                wants_tags: &Cell::new(false),
+            };
+            let principal = facts.sender.principal;
+            let resource = "arn:aws:s3:::b/k";
+            let ask = Ask { principal, action: "s3:GetObject", resource, facts: &facts };
             let text = format!(
                 r#"{{"Statement": {{"Effect": "Allow", "Action": "s3:GetObject", "Resource": "*",
                     "Condition": {{"Null": {{"{key}": "false"}}}}}}}}"#

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use holdfast_engine::{StoreError, settings::BucketSettings};
-use http::{HeaderMap, Method, StatusCode, Uri, request::Parts};
+use http::{Method, StatusCode, Uri, request::Parts};
 use s3s::{S3Error, S3Result};
 
 use crate::{
@@ -211,37 +211,15 @@ impl Authorizer {
         if self.allows_public && may_be_public { Ok(()) } else { Err(unsigned(witness)) }
     }
 
-    /// Whether who has an access key may do something to the cluster.
-    pub(crate) async fn administers(
-        self: &Arc<Self>,
-        access_key: &str,
-        action: &'static str,
-    ) -> Result<bool, StoreError> {
-        let caller = match access_key {
-            root if root == self.users.root() => Caller::Root,
-            other => Caller::Key(other.into()),
-        };
-        let facts = RequestFacts {
-            headers: HeaderMap::new(),
-            uri: Uri::default(),
-            client: None,
-            is_tls: false,
-            now: self.users.now_seconds(),
-            region: self.region.clone(),
-            signature: Default::default(),
-        };
-        self.may(caller, action, facts, Witness::default()).await
-    }
-
-    async fn may(
+    /// Whether a caller may do something to the cluster.
+    pub(crate) async fn may(
         self: &Arc<Self>,
         caller: Caller,
         action: &'static str,
-        facts: RequestFacts,
+        facts: Arc<RequestFacts>,
         witness: Witness,
     ) -> Result<bool, StoreError> {
-        let (authorizer, asked, facts) = (self.clone(), Vec::new(), Arc::new(facts));
-        let authority = Authority::new(authorizer, caller, asked, facts, witness);
+        let authority = Authority::new(self.clone(), caller, Vec::new(), facts, witness);
         authority.may(&AskedAction::new(action, "*", ""), &BucketSettings::default()).await
     }
 
@@ -249,7 +227,7 @@ impl Authorizer {
         self: &Arc<Self>,
         caller: &Caller,
         action: &'static str,
-        facts: RequestFacts,
+        facts: Arc<RequestFacts>,
         witness: Witness,
     ) -> S3Result<()> {
         let texts = |why: Why| JudgementTexts {
@@ -277,7 +255,7 @@ impl Authorizer {
         self: &Arc<Self>,
         caller: &Caller,
         path: &str,
-        facts: RequestFacts,
+        facts: Arc<RequestFacts>,
         witness: Witness,
     ) -> S3Result<()> {
         let name = name_of(path);
@@ -296,7 +274,7 @@ impl Authorizer {
     pub(crate) async fn check_path(
         self: &Arc<Self>,
         parts: &Parts,
-        facts: RequestFacts,
+        facts: Arc<RequestFacts>,
         witness: Witness,
     ) -> S3Result<()> {
         let caller = parts.extensions.get::<Caller>().cloned().unwrap_or_default();

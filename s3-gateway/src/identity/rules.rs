@@ -88,7 +88,7 @@ pub(crate) struct PublicAccessBlock {
     pub(crate) ignore_acls: bool,
     /// New public policies are refused.
     pub(crate) block_policy: bool,
-    /// A public policy lets in nobody without keys.
+    /// A public policy grants nothing to anonymous clients or to users other than the owner.
     pub(crate) restrict_buckets: bool,
 }
 

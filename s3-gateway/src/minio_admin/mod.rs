@@ -138,7 +138,6 @@ impl MinioAdmin {
                 authorizer,
                 replay_guard: replay_guard.clone(),
                 random: config.random.clone(),
-                is_tls: config.tls,
             },
             store,
             replay_guard,

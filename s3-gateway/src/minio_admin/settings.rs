@@ -20,10 +20,11 @@ use crate::error::{invalid, s3_error};
 const REGION: &str = "region";
 
 /// The settings of an identity provider, by their names here and at MinIO.
-const OPENID: [(&str, &str); 3] = [
+const OPENID: [(&str, &str); 4] = [
     ("HOLDFAST_OPENID_CONFIG_URL", "config_url"),
     ("HOLDFAST_OPENID_CLIENT_ID", "client_id"),
     ("HOLDFAST_OPENID_CLAIM_NAME", "claim_name"),
+    ("HOLDFAST_OPENID_ROLE_POLICY", "role_policy"),
 ];
 
 /// MinIO's name for a provider that was given none.

@@ -270,6 +270,8 @@ async fn visible(
                 Err(StoreError::NoSuchBucket { .. }) => continue,
                 settings => settings?,
             };
+            // Other tenants choose how expensive the policies of their buckets are.
+            tokio::task::coop::consume_budget().await;
             let place = AskedAction::new("s3:GetBucketLocation", &bucket.name, "");
             let mut asked = [AskedAction::list(&bucket.name, ""), place].into_iter();
             if !asked.any(|asked| authority.may_by(&directory, &asked, &settings)) {

@@ -139,7 +139,8 @@ fn asked_of(bucket: &str, key: &api::DeleteKey) -> Vec<AskedAction> {
     let ask = |action| {
         let action = asks::versioned(action, key.version.is_some());
         let asked = AskedAction::new(action, bucket, &String::from_utf8_lossy(&key.key));
-        AskedAction { if_match: if_match.clone(), ..asked }
+        let version = key.version.map(|version| version.to_string());
+        AskedAction { if_match: if_match.clone(), version, ..asked }
     };
     let read = if_match.as_ref().map(|_| ask("s3:GetObject"));
     [ask("s3:DeleteObject")].into_iter().chain(read).collect()
@@ -151,6 +152,8 @@ async fn judge(
     asked: &[AskedAction],
     settings: &BucketSettings,
 ) -> Result<Result<(), StoreError>, StoreError> {
+    // A thousand decisions must not keep other requests off this thread.
+    tokio::task::coop::consume_budget().await;
     for asked in asked {
         match authority.judge(asked, settings).await {
             Ok(()) => {}

@@ -35,7 +35,6 @@ use crate::{
     identity::{
         Authority,
         asks::{self, AskedAction},
-        facts::RequestFacts,
         rules::BucketRules,
     },
     lifecycle::Expiries,
@@ -56,8 +55,6 @@ pub(crate) struct Gateway {
 pub(crate) struct StoreNames {
     pub(crate) region: String,
     pub(crate) owner: OwnerName,
-    /// The scheme of URLs in responses.
-    pub(crate) scheme: &'static str,
 }
 
 impl Gateway {
@@ -123,7 +120,7 @@ impl Gateway {
             let more: Vec<AskedAction> = more.filter(|one| !asked.contains(one)).collect();
             asked.extend(more);
         }
-        let facts = Arc::new(RequestFacts { headers, ..RequestFacts::clone(facts) });
+        let facts = Arc::new(facts.with_headers(headers));
         let (authorizer, caller) = (authorizer.clone(), caller.clone());
         let authority = Authority::new(authorizer, caller, asked, facts, witness.clone());
         self.under(authority.into(), None)
@@ -149,11 +146,7 @@ pub(crate) struct Operations {
 
 impl Operations {
     pub(crate) fn new(store: Arc<dyn ObjectStore>, config: &GatewayConfig) -> Self {
-        let names = StoreNames {
-            region: config.region.clone(),
-            owner: config.owner.clone(),
-            scheme: config.scheme(),
-        };
+        let names = StoreNames { region: config.region.clone(), owner: config.owner.clone() };
         let expiries = Expiries::new(config.lifecycle_day);
         Self { store, names: Arc::new(names), expiries: Arc::new(expiries) }
     }

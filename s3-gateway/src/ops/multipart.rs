@@ -137,7 +137,7 @@ pub(crate) async fn complete(
         e_tag: Some(etag(&info.meta.etag)),
         key: Some(input.key),
         location: request_info
-            .map(|asked| format!("{}://{}{}", gateway.names.scheme, asked.host, asked.path)),
+            .map(|asked| format!("{}://{}{}", asked.scheme(), asked.host, asked.path)),
         version_id: version_header(info.version, false),
         expiration: gateway.expiration(&info.meta).await,
         ..Default::default()

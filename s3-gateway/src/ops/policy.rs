@@ -1,7 +1,7 @@
 //! Policies of buckets, and whether a bucket is public.
 
 use holdfast_engine::StoreError;
-use holdfast_iam::{Policy, PolicyKind};
+use holdfast_iam::{Dialect, Policy, PolicyKind};
 use http::{HeaderMap, HeaderValue, header};
 use s3s::{S3Request, S3Response, S3Result, dto::*};
 
@@ -15,8 +15,10 @@ pub(crate) async fn put(
     gateway: &Gateway,
     request: S3Request<PutBucketPolicyInput>,
 ) -> S3Result<S3Response<PutBucketPolicyOutput>> {
+    // Only the import of an archive sets a dialect.
+    let dialect = request.extensions.get::<Dialect>().copied().unwrap_or_default();
     let input = request.input;
-    let policy = Policy::parse(&input.policy, PolicyKind::Bucket(&input.bucket));
+    let policy = Policy::parse_as(dialect, &input.policy, PolicyKind::Bucket(&input.bucket));
     let policy = policy.map_err(|error| invalid("MalformedPolicy", error.to_string()))?;
     let is_public = policy.is_public();
     let check = |rules: &BucketRules| match is_public && gateway.authority.block(rules).block_policy
@@ -26,7 +28,7 @@ pub(crate) async fn put(
         }),
         false => Ok(()),
     };
-    gateway.set(&input.bucket, names::POLICY, Some(input.policy), &check).await?;
+    gateway.set(&input.bucket, names::POLICY, Some(policy.to_stored()), &check).await?;
     Ok(S3Response::new(PutBucketPolicyOutput {}))
 }
 
@@ -36,7 +38,8 @@ pub(crate) async fn get(
     request: S3Request<GetBucketPolicyInput>,
 ) -> S3Result<S3Response<GetBucketPolicyOutput>> {
     let bucket = &request.input.bucket;
-    let policy = gateway.setting(bucket, names::POLICY, "NoSuchBucketPolicy").await?;
+    let stored = gateway.setting(bucket, names::POLICY, "NoSuchBucketPolicy").await?;
+    let policy = Policy::stored(&stored).map_or(stored, |policy| policy.text().to_owned());
     let json = HeaderValue::from_static("application/json");
     let headers = HeaderMap::from_iter([(header::CONTENT_TYPE, json)]);
     Ok(S3Response::with_headers(GetBucketPolicyOutput { policy: Some(policy) }, headers))

@@ -4,7 +4,6 @@
 use std::sync::Arc;
 
 use holdfast_engine::settings::BucketSettings;
-use holdfast_types::seam::Clock;
 use s3s::{
     S3Result,
     access::{S3Access, S3AccessContext},
@@ -16,12 +15,7 @@ use s3s::{
 use crate::{
     activity,
     error::{self, denied},
-    identity::{
-        Authority, Caller, asks,
-        authority::Authorizer,
-        facts::{RequestFacts, SignatureFacts},
-        rules::names,
-    },
+    identity::{Authority, Caller, asks, authority::Authorizer, facts::RequestFacts, rules::names},
     ops,
     request::{
         address::is_bucket_name,
@@ -36,8 +30,6 @@ use crate::{
 /// what concerns no bucket that is there is decided here.
 pub(crate) struct AccessCheck {
     pub(crate) authorizer: Arc<Authorizer>,
-    pub(crate) clock: Arc<dyn Clock>,
-    pub(crate) is_tls: bool,
 }
 
 #[async_trait::async_trait]
@@ -54,16 +46,9 @@ impl S3Access for AccessCheck {
         // Whatever has no action is nobody's.
         let action = action.ok_or_else(|| denied("AccessDenied", None, &[]))?;
         let caller = context.extensions_mut().get::<Caller>().cloned().unwrap_or_default();
-        let signature = context.extensions_mut().get::<SignatureFacts>().copied();
-        let facts = RequestFacts {
-            headers: context.headers().clone(),
-            uri: context.uri().clone(),
-            client: request.activity.client(),
-            is_tls: self.is_tls,
-            now: i64::try_from(self.clock.wall_micros() / 1_000_000).unwrap_or(i64::MAX),
-            region: self.authorizer.region.clone(),
-            signature: signature.unwrap_or_default(),
-        };
+        let facts = context.extensions_mut().get::<Arc<RequestFacts>>().cloned();
+        let facts = facts.ok_or_else(|| denied("AccessDenied", None, &[]))?;
+        facts.set_operation(operation);
         let query = pairs(context.uri().query().unwrap_or_default());
         let mut asked = match operation {
             // Each key is asked for by itself.
@@ -75,7 +60,7 @@ impl S3Access for AccessCheck {
             asked.push(asks::AskedAction::new("s3:PutBucketTagging", bucket, ""));
         }
         let (authorizer, witness) = (self.authorizer.clone(), request.activity.witness());
-        let authority = Arc::new(Authority::new(authorizer, caller, asked, facts.into(), witness));
+        let authority = Arc::new(Authority::new(authorizer, caller, asked, facts, witness));
         if operation == "CreateBucket" {
             check_new_bucket(&authority).await?;
         }

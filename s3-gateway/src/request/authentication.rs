@@ -14,7 +14,7 @@ use s3s::{S3Error, S3Result};
 
 use crate::{
     error::{denied, invalid, refusal_log, s3_error, with_elements},
-    identity::{Caller, Users},
+    identity::{Caller, Users, facts::SignatureFacts},
     request::{
         context::{Resource, Signature, asks_for_keys},
         query::{Pair, value},
@@ -65,6 +65,8 @@ pub(crate) struct VerifiedRequest {
     pub(crate) covered: Covered,
     pub(crate) payload: Payload,
     pub(crate) signature: Signature,
+    /// What policies may ask about the signature.
+    pub(crate) signed: SignatureFacts,
     pub(crate) caller: Caller,
 }
 
@@ -84,6 +86,7 @@ impl VerifiedRequest {
             covered: Covered::default(),
             payload,
             signature: Signature(String::new()),
+            signed: SignatureFacts::default(),
             caller: Caller::Anonymous,
         })
     }
@@ -154,8 +157,22 @@ pub(crate) async fn verify(
     let payload = payload(signed.payload, chain);
     let signature = Signature(claim.signature.to_ascii_lowercase());
     let access_key = access_key.to_owned();
+    let facts = signed.facts(query);
     let covered = signed.claim.headers.into_iter().collect();
-    Ok(VerifiedRequest { access_key, covered, payload, signature, caller })
+    Ok(VerifiedRequest { access_key, covered, payload, signature, signed: facts, caller })
+}
+
+impl SignedRequest<'_> {
+    fn facts(&self, query: &[Pair<'_>]) -> SignatureFacts {
+        let is_presigned = self.location == SignatureLocation::Query;
+        let hash = value(query, "X-Amz-Content-Sha256").filter(|hash| *hash != UNSIGNED_PAYLOAD);
+        SignatureFacts {
+            kind: Some(if is_presigned { "REST-QUERY-STRING" } else { "REST-HEADER" }),
+            version: Some(ALGORITHM),
+            signed_at: date::parse(&self.date),
+            omits_payload: is_presigned && hash.is_none() && !self.claim.covers(CONTENT_HASH),
+        }
+    }
 }
 
 /// Whose an access key is, and the secret key that belongs to it.

@@ -4,23 +4,28 @@ use holdfast_sigv4::token::{Token, TokenFlaw};
 use http::{header, request::Parts};
 
 use crate::{
-    identity::Users,
-    identity::credentials::CredentialSource as _,
+    identity::{Caller, Users, facts::SignatureFacts},
     request::{authentication, context::host_of, query},
 };
 
-/// The access key of who sends a request, at `now` in seconds since 1970.
+/// The caller of a request, with the access key and the facts of the signature, at
+/// `now` in seconds since 1970.
 ///
 /// # Errors
 /// Why nobody is known to, in words.
-pub(crate) async fn of(parts: &Parts, users: &Users, now: i64) -> Result<String, String> {
+pub(crate) async fn of(
+    parts: &Parts,
+    users: &Users,
+    now: i64,
+) -> Result<(Caller, String, SignatureFacts), String> {
     let authorization = parts.headers.get(header::AUTHORIZATION);
     let authorization = authorization.and_then(|text| text.to_str().ok()).unwrap_or_default();
     if let Some((scheme, token)) = authorization.split_once(' ')
         && scheme.eq_ignore_ascii_case("bearer")
     {
         let holder = holder(token.trim(), users, now).await;
-        return holder.map_err(|flaw| flaw.to_string());
+        let (caller, access_key) = holder.map_err(|flaw| flaw.to_string())?;
+        return Ok((caller, access_key, SignatureFacts::default()));
     }
     let query = query::pairs(parts.uri.query().unwrap_or_default());
     let is_signed = !authorization.is_empty() || query::value(&query, "X-Amz-Signature").is_some();
@@ -30,15 +35,18 @@ pub(crate) async fn of(parts: &Parts, users: &Users, now: i64) -> Result<String,
     let identity =
         authentication::verify(parts, &host_of(&parts.headers, &parts.uri), &query, users, now)
             .await;
-    identity.map(|identity| identity.access_key).map_err(|error| {
-        let why = error.message().unwrap_or_else(|| error.code().as_str());
-        format!("the signature is not valid: {why}")
-    })
+    identity.map(|identity| (identity.caller, identity.access_key, identity.signed)).map_err(
+        |error| {
+            let why = error.message().unwrap_or_else(|| error.code().as_str());
+            format!("the signature is not valid: {why}")
+        },
+    )
 }
 
-async fn holder(token: &str, users: &Users, now: i64) -> Result<String, TokenFlaw> {
+async fn holder(token: &str, users: &Users, now: i64) -> Result<(Caller, String), TokenFlaw> {
     let token = Token::read(token)?;
-    let secret = users.secret_key(&token.access_key).await.ok_or(TokenFlaw::Seal)?;
+    let signer = users.signer(&token.access_key, None).await.ok().flatten();
+    let (caller, secret) = signer.ok_or(TokenFlaw::Seal)?;
     token.check(&secret, now)?;
-    Ok(token.access_key)
+    Ok((caller, token.access_key))
 }

@@ -104,8 +104,10 @@ pub(crate) struct RequestInfo {
     /// The host and port as the client named them.
     pub(crate) host: String,
     pub(crate) path: String,
-    /// Headers and target of a request for temporary keys: policies may ask for them, and nothing else passes them on.
-    pub(crate) key_request: Option<(HeaderMap, Uri)>,
+    /// Whether the request is for STS.
+    pub(crate) is_sts: bool,
+    /// Whether the client used TLS, to this node or to a trusted proxy.
+    pub(crate) is_tls: bool,
     /// The resource, once it is known.
     pub(crate) resource: OnceLock<Resource>,
     /// Whether the client waits for `100 Continue`.
@@ -117,7 +119,12 @@ pub(crate) struct RequestInfo {
 }
 
 impl RequestInfo {
-    pub(crate) fn new(parts: &Parts, request_id: String, activity: Arc<RequestActivity>) -> Self {
+    pub(crate) fn new(
+        parts: &Parts,
+        request_id: String,
+        activity: Arc<RequestActivity>,
+        is_tls: bool,
+    ) -> Self {
         let is = |name, value: &str| {
             let sent = parts.headers.get(name).map(HeaderValue::as_bytes);
             sent.is_some_and(|sent| sent.eq_ignore_ascii_case(value.as_bytes()))
@@ -127,13 +134,19 @@ impl RequestInfo {
             method: parts.method.clone(),
             host: host_of(&parts.headers, &parts.uri),
             path: parts.uri.path().to_owned(),
-            key_request: asks_for_keys(parts).then(|| (parts.headers.clone(), parts.uri.clone())),
+            is_sts: asks_for_keys(parts),
+            is_tls,
             resource: OnceLock::new(),
             waits: parts.version < Version::HTTP_2 && is(header::EXPECT, "100-continue"),
             has_no_body: is(header::CONTENT_LENGTH, "0"),
             is_body_asked_for: Arc::default(),
             activity,
         }
+    }
+
+    /// The scheme of URLs in the response.
+    pub(crate) const fn scheme(&self) -> &'static str {
+        if self.is_tls { "https" } else { "http" }
     }
 
     /// Whether the request is to MinIO's own APIs, whose errors are JSON.

@@ -81,6 +81,15 @@ impl<'r> OriginalHeaders<'r> {
     }
 }
 
+/// All headers of a request, with the originals in place of their stand-ins.
+pub(crate) fn as_sent(parts: &Parts) -> HeaderMap {
+    let mut headers = parts.headers.clone();
+    if let Some(Originals(originals)) = parts.extensions.get() {
+        headers.extend(originals.clone());
+    }
+    headers
+}
+
 /// Replaces what s3s would misread in a verified request.
 ///
 /// # Errors

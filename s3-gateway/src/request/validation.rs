@@ -12,7 +12,6 @@ use s3s::{S3Error, S3Result};
 use crate::{
     body::integrity_headers,
     error::{coded, denied, header_not_implemented, invalid},
-    identity::facts::SignatureFacts,
     request::{
         address::{Address, AddressingStyle},
         allow_list::is_of_a_store,
@@ -54,8 +53,6 @@ pub(crate) fn check(
     }
     if let Some(signed) = &identity.covered.resource {
         check_signed_resource(signed, &address.resource)?;
-        let (kind, version) = (Some("REST-QUERY-STRING"), Some("AWS"));
-        parts.extensions.insert(SignatureFacts { kind, version, ..SignatureFacts::default() });
     }
     refuse_unrouted(query)?;
     take_signature_off(parts, query)?;

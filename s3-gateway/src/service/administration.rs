@@ -21,7 +21,8 @@ impl GatewayService {
         let known = parts.extensions.get::<Arc<RequestInfo>>();
         let known = known.ok_or_else(|| denied("AccessDenied", None, &[]))?;
         known.activity.name(activity::ADMIN);
-        let (facts, witness) = (self.facts(&parts, known), known.activity.witness());
+        let facts = facts_of(&parts)?;
+        let witness = known.activity.witness();
         self.inner.authorizer.check_path(&parts, facts, witness).await?;
         let request = S3Request {
             input: s3s::Body::empty(),
@@ -51,16 +52,14 @@ impl GatewayService {
         incoming: RequestBody,
         known: &RequestInfo,
     ) -> S3Result<Response<s3s::Body>> {
-        let (facts, witness) = (self.facts(request.parts, known), known.activity.witness());
+        let facts = facts_of(request.parts)?;
+        let witness = known.activity.witness();
         self.inner.authorizer.check_call(caller, request.path, facts, witness).await?;
         let held = self.inner.account(caller).await;
         self.inner.minio.answer(request, incoming, held).await
     }
+}
 
-    /// What policies may want to know of a request that is none of S3's.
-    pub(super) fn facts(&self, parts: &Parts, request_info: &RequestInfo) -> RequestFacts {
-        let (is_tls, client) = (self.inner.scheme == "https", request_info.activity.client());
-        let region = self.inner.authorizer.region.clone();
-        RequestFacts::of(parts, client, is_tls, self.now(), region)
-    }
+fn facts_of(parts: &Parts) -> S3Result<Arc<RequestFacts>> {
+    parts.extensions.get().cloned().ok_or_else(|| denied("AccessDenied", None, &[]))
 }

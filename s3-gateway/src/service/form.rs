@@ -72,17 +72,20 @@ impl GatewayService {
         put.extensions.insert(request_info.clone());
         put.extensions.insert(Signature(String::new()));
         put.extensions.insert(caller.clone());
-        put.extensions.insert(SignatureFacts {
+        let facts = SignatureFacts {
             kind: signed.as_ref().map(|_| "POST"),
             version: signed.as_ref().map(|signed| signed.version),
             signed_at: signed.as_ref().and_then(|signed| signed.signed_at),
-        });
+            omits_payload: false,
+        };
+        put.extensions.insert(facts);
         let access_key = signed.map(|signed| signed.access_key).unwrap_or_default();
         inner.authorizer.introduce(&request_info.activity, &caller, &access_key).await;
         // The policy, which is signed, has covered every field.
         let covered = put.headers.keys().map(|name| name.as_str().to_owned()).collect();
         let (payload, signature) = (Payload::Plain, Signature(String::new()));
-        let identity = VerifiedRequest { access_key, covered, payload, signature, caller };
+        let identity =
+            VerifiedRequest { access_key, covered, payload, signature, signed: facts, caller };
         let address = Address { resource, ..address };
         let mut query = Vec::new();
         validation::check(&mut put, &address, &mut query, &identity)?;
@@ -93,7 +96,7 @@ impl GatewayService {
         let turn = inner.admission.turn(&put, &request_info.activity.timers, holder).await?;
         drop(held);
         let stored = self.answer(put, query, address, RequestBody::posted(file)).await?;
-        let url = format!("{}://{}{}", inner.scheme, request_info.host, request_info.path);
+        let url = format!("{}://{}{}", request_info.scheme(), request_info.host, request_info.path);
         Ok((answer.of(stored, &url), AdmissionPermit::new(turn, stranger)))
     }
 

@@ -5,6 +5,7 @@ use http::{HeaderValue, Response, StatusCode, header};
 use quick_xml::escape::escape;
 use s3s::{Body, S3Error};
 
+use super::role::AssumedRole;
 use crate::error::{detail_of, messages};
 
 const NAMESPACE: &str = "https://sts.amazonaws.com/doc/2011-06-15/";
@@ -30,10 +31,12 @@ pub(super) enum StsResult {
     Role {
         keys: SessionKeys,
         expires_micros: u64,
+        role: AssumedRole,
     },
     Federated {
         keys: SessionKeys,
         expires_micros: u64,
+        role: AssumedRole,
         subject: String,
         audience: String,
     },
@@ -49,12 +52,11 @@ pub(super) fn answer(done: &StsResult, request_id: &str) -> Response<Body> {
             );
             ("GetCallerIdentity", result)
         }
-        StsResult::Role { keys, expires_micros } => {
-            let user = "<AssumedRoleUser><Arn/><AssumedRoleId/></AssumedRoleUser>";
-            ("AssumeRole", format!("{user}{}", credentials(keys, *expires_micros)))
+        StsResult::Role { keys, expires_micros, role } => {
+            ("AssumeRole", assumed_role(role) + &credentials(keys, *expires_micros))
         }
-        StsResult::Federated { keys, expires_micros, subject, audience } => {
-            let credentials = credentials(keys, *expires_micros);
+        StsResult::Federated { keys, expires_micros, role, subject, audience } => {
+            let credentials = assumed_role(role) + &credentials(keys, *expires_micros);
             let (subject, audience) = (escape(subject), escape(audience));
             let of = "SubjectFromWebIdentityToken";
             let result =
@@ -66,6 +68,12 @@ pub(super) fn answer(done: &StsResult, request_id: &str) -> Response<Body> {
         "<{action}Response xmlns=\"{NAMESPACE}\"><{action}Result>{result}</{action}Result>\
          <ResponseMetadata><RequestId>{request_id}</RequestId></ResponseMetadata></{action}Response>"
     ))
+}
+
+fn assumed_role(AssumedRole { arn, id }: &AssumedRole) -> String {
+    format!(
+        "<AssumedRoleUser><Arn>{arn}</Arn><AssumedRoleId>{id}</AssumedRoleId></AssumedRoleUser>"
+    )
 }
 
 fn credentials(keys: &SessionKeys, expires_micros: u64) -> String {

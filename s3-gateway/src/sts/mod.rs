@@ -4,13 +4,14 @@
 //! | action | who may |
 //! |---|---|
 //! | `AssumeRole` | users, unless a policy denies it, and root; no keys that are limited, and no temporary ones |
-//! | `AssumeRoleWithWebIdentity` | who brings a token of the identity provider that the operator trusts |
+//! | `AssumeRoleWithWebIdentity` | holders of the provider's tokens, unless a policy denies it |
 //! | `GetCallerIdentity` | whoever signs |
 //!
 //! There are no roles: a session may do what its user may, and less if the request brings a policy. The answers are
 //! STS's XML.
 
 mod answer;
+mod role;
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -27,7 +28,10 @@ use s3s::{Body, S3Result};
 use sha2::{Digest as _, Sha256};
 
 pub(crate) use self::answer::refused;
-use self::answer::{StsResult, answer};
+use self::{
+    answer::{StsResult, answer},
+    role::AssumedRole,
+};
 use crate::{
     activity::{
         ANONYMOUS, RequestActivity, Requester,
@@ -39,13 +43,16 @@ use crate::{
         Caller, Users,
         asks::AskedAction,
         denial::denial,
-        facts::{RequestFacts, SESSION_SECONDS, signature_of},
+        facts::{Lifetime, RequestFacts},
     },
     request::{
         context::RequestInfo,
         query::{self, Pair},
     },
 };
+
+/// The parameter that says how long the credentials are to be valid.
+const SESSION_SECONDS: &str = "DurationSeconds";
 
 /// What can be asked for, and why it is granted.
 const ACTIONS: [(&str, &str); 3] = [
@@ -148,8 +155,6 @@ pub(crate) async fn hashed(parts: &mut Parts, body: Body) -> S3Result<Body> {
 /// Gives out temporary keys.
 pub(crate) struct TokenService {
     pub(crate) users: Arc<Users>,
-    /// The cluster's region.
-    pub(crate) region: Arc<str>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) random: Arc<dyn Random>,
     pub(crate) web: Option<Arc<dyn WebIdentity>>,
@@ -166,11 +171,12 @@ impl TokenService {
         access_key: &str,
         body: RequestBody,
         request_info: &RequestInfo,
+        facts: &RequestFacts,
     ) -> S3Result<Response<Body>> {
         let RequestInfo { request_id, activity, .. } = request_info;
         let text = read(body).await?;
         // MinIO's clients write them into the URL.
-        let in_url = request_info.key_request.as_ref().and_then(|(_, uri)| uri.query());
+        let in_url = facts.uri.query();
         let mut form = query::pairs(&text);
         form.extend(query::pairs(in_url.unwrap_or_default()));
         let field = |name: &str| query::value(&form, name).filter(|text| !text.is_empty());
@@ -181,8 +187,8 @@ impl TokenService {
         activity.name(action);
         let done = match action {
             "GetCallerIdentity" => self.identity(caller, access_key).await,
-            "AssumeRole" => self.assume((caller, access_key), &field, request_info).await,
-            _ => self.assume_by_token(&field, activity).await,
+            "AssumeRole" => self.assume((caller, access_key), &field, facts, activity).await,
+            _ => self.assume_by_token(&field, facts, activity).await,
         };
         let judged = |why: &str| JudgementTexts {
             action: format!("sts:{action}"),
@@ -226,7 +232,8 @@ impl TokenService {
         &self,
         (caller, access_key): (&Caller, &str),
         field: &(impl Fn(&str) -> Option<&'f str> + Sync),
-        request_info: &RequestInfo,
+        facts: &RequestFacts,
+        activity: &RequestActivity,
     ) -> S3Result<StsResult> {
         let directory = self.users.directory().await.map_err(s3_error)?;
         let parent = match caller {
@@ -240,8 +247,10 @@ impl TokenService {
             Caller::Session(_) => return Err(no_sessions()),
             Caller::Anonymous => return Err(unsigned()),
         };
-        let (now, seconds) = (self.clock.wall_micros(), duration(field)?);
-        self.check_denial(caller, seconds, request_info).await?;
+        let now = self.clock.wall_micros();
+        let seconds = duration(field)?;
+        let facts = facts.for_operation("AssumeRole", Some(Lifetime::Session(seconds)));
+        self.check_denial(caller, "sts:AssumeRole", facts, activity).await?;
         let request = SessionRequest {
             parent,
             policy: field("Policy").map(str::to_owned),
@@ -250,33 +259,20 @@ impl TokenService {
             issued_micros: now,
             expires_micros: now + seconds * 1_000_000,
         };
-        let (keys, expires) = self.issue(&request).await?;
-        Ok(StsResult::Role { keys, expires_micros: expires })
+        let (keys, expires_micros) = self.issue(&request).await?;
+        let role = AssumedRole::new(field("RoleArn"), field("RoleSessionName"), &keys.access_key);
+        Ok(StsResult::Role { keys, expires_micros, role })
     }
 
-    /// Users need no permission for temporary keys of their own, but a policy can deny them.
+    /// Temporary credentials need no Allow, but a policy can deny them.
     async fn check_denial(
         &self,
         caller: &Caller,
-        seconds: u64,
-        request_info: &RequestInfo,
+        action: &'static str,
+        facts: RequestFacts,
+        activity: &RequestActivity,
     ) -> S3Result<()> {
-        let (action, activity) = ("sts:AssumeRole", &request_info.activity);
-        let (headers, uri) = request_info.key_request.clone().unwrap_or_default();
-        let signature = signature_of(&headers, &uri);
-        // Policies read it there, wherever it came.
-        let uri = format!("/?{SESSION_SECONDS}={seconds}").parse().expect("digits are a value");
-        let facts = Arc::new(RequestFacts {
-            client: activity.client(),
-            // It is not known here. What is denied without TLS is denied to temporary keys, too.
-            is_tls: true,
-            now: self.users.now_seconds(),
-            region: self.region.clone(),
-            signature,
-            headers,
-            uri,
-        });
-        let why = denial(&self.users, caller, action, &facts).await.map_err(s3_error)?;
+        let why = denial(&self.users, caller, action, &Arc::new(facts)).await.map_err(s3_error)?;
         let Some(why) = why else { return Ok(()) };
         activity.witness().hear(Weight::Refusal, || JudgementTexts {
             action: action.to_owned(),
@@ -286,9 +282,19 @@ impl TokenService {
         Err(denied("AccessDenied", None, &[("Detail", &format!("{action}: {why}"))]))
     }
 
+    /// The caller that new credentials would be, without the session policy that the client chose.
+    async fn future_caller(&self, keys: &sessions::SessionKeys, now: u64) -> S3Result<Caller> {
+        let sealing = self.users.keys().await.map_err(s3_error)?;
+        let session = sessions::open(sealing, keys.token.reveal(), &keys.access_key, now);
+        let mut session = session.map_err(s3s::S3Error::internal_error)?;
+        session.policy = None;
+        Ok(Caller::Session(Arc::new(session)))
+    }
+
     async fn assume_by_token<'f>(
         &self,
         field: &(impl Fn(&str) -> Option<&'f str> + Sync),
+        facts: &RequestFacts,
         activity: &RequestActivity,
     ) -> S3Result<StsResult> {
         let provider = self.web.as_ref();
@@ -298,7 +304,8 @@ impl TokenService {
         let token = field("WebIdentityToken");
         let token =
             token.ok_or_else(|| invalid("MissingParameter", "WebIdentityToken is missing"))?;
-        let said = provider.verify(token).await;
+        // SDKs send a token file as it is, with its final newline.
+        let said = provider.verify(token.trim()).await;
         let said = said.map_err(|error| invalid(error.code(), error.to_string()))?;
         self.check_policies(&said.policies).await?;
         let now = self.clock.wall_micros();
@@ -318,8 +325,14 @@ impl TokenService {
             },
         };
         let (keys, expires_micros) = self.issue(&request).await?;
-        let (subject, audience) = (said.subject, said.audience);
-        Ok(StsResult::Federated { keys, expires_micros, subject, audience })
+        // Issuing stores nothing, so credentials that a policy denies are simply never returned.
+        let caller = self.future_caller(&keys, now).await?;
+        let lifetime = Lifetime::Session((expires_micros - now) / 1_000_000);
+        let facts = facts.for_operation("AssumeRoleWithWebIdentity", Some(lifetime));
+        self.check_denial(&caller, "sts:AssumeRoleWithWebIdentity", facts, activity).await?;
+        let role = AssumedRole::new(field("RoleArn"), field("RoleSessionName"), &keys.access_key);
+        let WebClaims { subject, audience, .. } = said;
+        Ok(StsResult::Federated { keys, expires_micros, role, subject, audience })
     }
 
     /// Refuses a token when none of the policies that it names is here: its keys would do nothing, and nobody would know why.

@@ -8,6 +8,7 @@ mod allow_list;
 mod bodies;
 mod callers;
 mod clients;
+mod condition_keys;
 mod cors;
 mod forms;
 mod fuzz;

@@ -155,3 +155,28 @@ async fn archives_need_the_rights_to_their_settings() {
     assert!(refused["bkt"]["policy"]["error"].is_string(), "{refused}");
     assert_eq!(report(&import("chief").await)["bkt"]["policy"], json!({ "isSet": true }));
 }
+
+/// Goal: a bucket policy keeps the meaning that it had where it was exported. Method: reads with a
+/// version, which only MinIO's `s3:GetObject` allows, after an import from MinIO, after S3 set the
+/// same text, and after each of those was exported and imported again.
+#[tokio::test]
+async fn bucket_policy_keeps_its_dialect() {
+    let import = |archive: Vec<u8>| admin("PUT", "import-bucket-metadata?bucket=").body(archive);
+    for (is_of_minio, status) in [(true, 200), (false, 403)] {
+        let first = Harness::with_bucket().await;
+        let set = match is_of_minio {
+            true => import(packed(&[("bkt/policy.json", POLICY)])),
+            false => Call::new("PUT", "/bkt?policy").body(POLICY),
+        };
+        set.send(&first).await.ok();
+        let archive = admin("GET", "export-bucket-metadata?bucket=").send(&first).await;
+        let second = Harness::new();
+        import(archive.ok().body.to_vec()).send(&second).await.ok();
+        for harness in [first, second] {
+            assert_eq!(get(&harness, "/bkt?policy").await.text(), POLICY);
+            Call::new("PUT", "/bkt/public/k").send(&harness).await.ok();
+            let read = Call::new("GET", "/bkt/public/k?versionId=null");
+            assert_eq!(read.send_unsigned(&harness).await.status, status, "{is_of_minio}");
+        }
+    }
+}

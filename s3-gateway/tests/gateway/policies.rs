@@ -492,3 +492,57 @@ async fn lists_show_no_metadata_of_what_may_not_be_read() {
     assert_eq!(all.ok().tags("UserMetadata").len(), 2);
     assert!(!all.text().contains("tagging"), "{}", all.text());
 }
+
+/// Goal: with RestrictPublicBuckets a public policy grants nothing to other tenants, not even to
+/// one that it names. Method: the same requests before and after the block, by the owner, a tenant,
+/// and a user whose own policy allows them.
+#[tokio::test]
+async fn restricted_public_policy_keeps_other_tenants_out() {
+    let harness = Harness::new();
+    let allow = |action: &str| {
+        format!(r#"{{"Effect": "Allow", "Action": {action}, "Resource": "arn:aws:s3:::*"}}"#)
+    };
+    harness.user("owner", &allow(r#"["s3:CreateBucket", "s3:PutBucket*"]"#)).await;
+    harness.user("auditor", &allow(r#""s3:GetObject""#)).await;
+    harness.user("tenant", "").await;
+    let policy = r#"{"Statement": [
+        {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject",
+         "Resource": "arn:aws:s3:::bkt/*"},
+        {"Effect": "Allow", "Principal": {"AWS": ["arn:aws:iam::tenant:root", "owner"]},
+         "Action": "s3:PutObject", "Resource": "arn:aws:s3:::bkt/*"}]}"#;
+    let block = "<PublicAccessBlockConfiguration><RestrictPublicBuckets>true\
+                 </RestrictPublicBuckets></PublicAccessBlockConfiguration>";
+    Call::new("PUT", "/bkt").by("owner").send(&harness).await.ok();
+    for (setting, text, of_tenant) in [("policy", policy, 200), ("publicAccessBlock", block, 403)] {
+        let set = Call::new("PUT", &format!("/bkt?{setting}")).body(text);
+        set.by("owner").send(&harness).await.ok();
+        for (user, method, path, status) in [
+            ("owner", "PUT", "/bkt/k", 200),
+            ("owner", "GET", "/bkt/k", 200),
+            ("auditor", "GET", "/bkt/k", 200),
+            ("tenant", "GET", "/bkt/k", of_tenant),
+            ("tenant", "PUT", "/bkt/other", of_tenant),
+        ] {
+            let answer = Call::new(method, path).by(user).send(&harness).await;
+            assert_eq!(answer.status, status, "{setting}: {user} {method} {}", answer.text());
+        }
+    }
+    assert_eq!(Call::new("GET", "/bkt?policy").send(&harness).await.text(), policy);
+}
+
+/// Goal: the keys of a bulk delete share one budget. Method: a policy and a header that are
+/// affordable for one key, and too expensive for a hundred.
+#[tokio::test]
+async fn bulk_delete_shares_one_budget() {
+    let harness = Harness::with_bucket().await;
+    let statement = serde_json::json!({"Effect": "Allow", "Action": "s3:*", "Resource": "*",
+        "Condition": {"StringNotLike": {"aws:Referer": vec!["*b*"; 50]}}});
+    harness.user("ann", &statement.to_string()).await;
+    let keys: String = (0..100).map(|key| format!("<Object><Key>{key}</Key></Object>")).collect();
+    for (referer_bytes, refused) in [(10, 0..1), (20_000, 70..100)] {
+        let call = Call::new("POST", "/bkt?delete").body(format!("<Delete>{keys}</Delete>"));
+        let call = call.header("referer", &"a".repeat(referer_bytes)).by("ann");
+        let errors = call.send(&harness).await.ok().tags("Error");
+        assert!(refused.contains(&errors.len()), "{} were refused", errors.len());
+    }
+}

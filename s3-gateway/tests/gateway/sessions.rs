@@ -44,7 +44,7 @@ async fn root_is_told_from_users() {
     let call = Call::new("POST", "/minio/admin/holdfast/v1/users").body(body);
     let refused = call.send(&harness).await;
     assert_eq!(refused.status, 400, "{}", refused.text());
-    assert!(refused.text().contains("root is whoever has the keys of the nodes"), "{refused:?}");
+    assert!(refused.text().contains("the name is reserved for the root user"), "{refused:?}");
 }
 
 /// Goal: a session is what was asked for, or there is none. Method: parameters that would limit or label it, those without an
@@ -123,6 +123,43 @@ async fn refusals_are_in_the_form_of_sts() {
     }
     let unsigned = form("Action=AssumeRole").send_unsigned(&harness).await;
     assert!(unsigned.tag("Message").ends_with("the request has no signature"), "{unsigned:?}");
+}
+
+/// Goal: SDKs that require `AssumedRoleUser` can read the response. Method: both actions, with a
+/// role, without one, and with a session name that XML could not hold.
+#[tokio::test]
+async fn responses_name_the_assumed_role() {
+    let harness = Harness::with(|config| config.web_identity = Some(Arc::new(Naming)));
+    let role = "RoleArn=arn:aws:iam::123456789012:role/team/backup&RoleSessionName=a%3Cb";
+    for action in ["AssumeRole", "AssumeRoleWithWebIdentity&WebIdentityToken=readonly%0A"] {
+        let named = form(&format!("Action={action}&{role}")).send(&harness).await;
+        assert_eq!(named.ok().tag("Arn"), "arn:aws:sts::123456789012:assumed-role/backup/a-b");
+        let id = named.tag("AssumedRoleId");
+        assert!(id.starts_with("AROA") && id.ends_with(":a-b"), "{id}");
+        let unnamed = form(&format!("Action={action}")).send(&harness).await;
+        let key = unnamed.ok().tag("AccessKeyId");
+        assert_eq!(unnamed.tag("Arn"), format!("arn:aws:sts:::assumed-role/holdfast/{key}"));
+    }
+}
+
+/// Goal: a policy that a token names can limit the session, and the client's own session policy has
+/// no say in that. Method: durations on both sides of the limit, and none.
+#[tokio::test]
+async fn web_identity_obeys_a_deny() {
+    let harness = Harness::with(|config| config.web_identity = Some(Arc::new(Naming)));
+    let long = r#"{"Effect": "Deny", "Action": "sts:AssumeRoleWithWebIdentity",
+        "Condition": {"NumericGreaterThan": {"sts:DurationSeconds": 3600}}}"#;
+    harness.user("alice", long).await;
+    for (more, status) in [
+        ("", 200),
+        ("&DurationSeconds=3600", 200),
+        ("&DurationSeconds=3601", 403),
+        (r#"&Policy={"Statement":{"Effect":"Deny","NotAction":"s3:*","Resource":"*"}}"#, 200),
+    ] {
+        let token = "WebIdentityToken=readonly,of-alice";
+        let asked = form(&format!("Action=AssumeRoleWithWebIdentity&{token}{more}"));
+        assert_eq!(asked.send_unsigned(&harness).await.status, status, "{more}");
+    }
 }
 
 /// An identity provider whose tokens are names of policies.

@@ -6,7 +6,7 @@
 mod operator;
 mod values;
 
-use crate::{ask::Ask, error::PolicyError, json::Json, keys};
+use crate::{Dialect, context::PolicyContext, error::PolicyError, json::Json, keys};
 
 pub(crate) use operator::{Operator, Quantity};
 pub(crate) use values::ConditionValues;
@@ -52,29 +52,32 @@ impl Condition {
         std::iter::once(self.key.as_str()).chain(self.values.variables())
     }
 
-    /// Whether it is so. In doubt a Deny counts and an Allow does not.
-    pub fn is_met(&self, ask: &Ask<'_>, denies: bool) -> bool {
+    /// Whether the request meets the condition. If a variable has no value, a negated condition
+    /// holds in a Deny and fails in an Allow.
+    pub fn is_met(&self, context: PolicyContext<'_>, denies: bool) -> bool {
         let Operator { quantity, is_negated, if_exists } = self.operator;
-        let found = ask.values(&self.key);
+        let is_minio = context.dialect == Dialect::Minio;
+        let found = context.values(&self.key);
         if let ConditionValues::Absent(expected) = &self.values {
-            return expected.contains(&found.is_none());
+            return context.meter.exceeds(expected.len()) || expected.contains(&found.is_none());
         }
-        let Some(found) = found else {
-            return if_exists
-                || quantity == Quantity::All
-                || (quantity == Quantity::One && is_negated);
+        // Whether every value of the request must pass, rather than one. MinIO negates the result
+        // of the whole set, and AWS the result for each value.
+        let needs_all = match quantity {
+            Quantity::One => is_negated,
+            Quantity::All => !(is_minio && is_negated),
+            Quantity::Any => is_minio && is_negated,
         };
-        // "Not the own folder" says nothing of somebody without one.
-        if is_negated && !denies && !self.values.are_clear(ask) {
+        let Some(found) = found else {
+            let is_ordered =
+                matches!(self.values, ConditionValues::Numbers(..) | ConditionValues::Dates(..));
+            return if_exists || (needs_all && !(is_minio && is_ordered));
+        };
+        if is_negated && !denies && !self.values.are_clear(context) {
             return false;
         }
-        let mut fits = found.iter().map(|value| self.values.cover(value, ask) != is_negated);
-        match quantity {
-            Quantity::All => fits.all(|fits| fits),
-            Quantity::Any => fits.any(|fits| fits),
-            Quantity::One if is_negated => fits.all(|fits| fits),
-            Quantity::One => fits.any(|fits| fits),
-        }
+        let mut passes = found.iter().map(|value| self.values.cover(value, context) != is_negated);
+        if needs_all { passes.all(|passes| passes) } else { passes.any(|passes| passes) }
     }
 }
 

@@ -91,7 +91,7 @@ impl Operator {
             let nearest = hint(rest, OPERATORS.iter().map(|(known, ..)| *known));
             return Err(PolicyError::new(
                 PolicyFlaw::Operator,
-                format!("no operator is {name:?}{nearest}"),
+                format!("unknown condition operator {name:?}{nearest}"),
             ));
         };
         Ok((Self { quantity, is_negated, if_exists }, form))

@@ -7,7 +7,7 @@ use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
 use super::operator::{OrderTest, ValueTest};
 use crate::{
-    ask::Ask,
+    context::PolicyContext,
     error::{PolicyError, PolicyFlaw},
     json::Json,
     keys,
@@ -32,6 +32,9 @@ pub(crate) enum ConditionValues {
 
 const ARN_FIELDS: usize = 6;
 
+/// Steps for parsing one value of a request.
+const PARSE_STEPS: usize = 64;
+
 /// Which field of an ARN is the account's number.
 const ACCOUNT: usize = 4;
 
@@ -39,7 +42,8 @@ impl ConditionValues {
     /// Reads one value or a list.
     pub fn new(form: ValueTest, values: &Json, variables: bool) -> Result<Self, PolicyError> {
         let texts = values.texts().filter(|texts| !texts.is_empty());
-        let texts = texts.ok_or_else(|| wrong("its values must be one text or a list of them"))?;
+        let texts = texts
+            .ok_or_else(|| wrong("the value must be a string or a non-empty list of strings"))?;
         let all = |wild| texts.iter().map(move |text| pattern(text, Signs { wild, variables }));
         Ok(match form {
             ValueTest::Text { wild } => Self::Texts(all(wild).collect::<Result<_, _>>()?),
@@ -57,12 +61,12 @@ impl ConditionValues {
             ValueTest::Date(order) => {
                 Self::Dates(order, each(&texts, "a date such as 2030-01-31T12:00:00Z", date)?)
             }
-            ValueTest::Binary => Self::Bytes(each(&texts, "text in Base64", |text| {
-                BASE64_STANDARD.decode(text).ok()
-            })?),
+            ValueTest::Binary => {
+                Self::Bytes(each(&texts, "valid Base64", |text| BASE64_STANDARD.decode(text).ok())?)
+            }
             ValueTest::Address => Self::Networks(each(
                 &texts,
-                "an address such as 10.0.0.0/8 or 2001:db8::/32",
+                "an IP address or CIDR range such as 10.0.0.0/8 or 2001:db8::/32",
                 IpNetwork::read,
             )?),
             ValueTest::Absent => Self::Absent(each(&texts, "true or false", boolean)?),
@@ -70,15 +74,28 @@ impl ConditionValues {
     }
 
     /// Whether a value of a request is one of these.
-    pub fn cover(&self, value: &str, ask: &Ask<'_>) -> bool {
+    pub fn cover(&self, value: &str, context: PolicyContext<'_>) -> bool {
+        let steps = match self {
+            Self::Texts(_) | Self::Absent(_) => 0,
+            Self::TextsOfAnyCase(_) | Self::Arns(_) => PARSE_STEPS + 2 * value.len(),
+            Self::Numbers(_, all) => PARSE_STEPS + value.len() + 4 * all.len(),
+            Self::Dates(_, all) => 4 * PARSE_STEPS + value.len() + 4 * all.len(),
+            Self::Bytes(all) => all.len() * (4 + value.len() / 16),
+            Self::Networks(all) => PARSE_STEPS + 4 * all.len(),
+        };
+        if context.meter.exceeds(steps) {
+            return true;
+        }
         match self {
-            Self::Texts(all) => all.iter().any(|pattern| pattern.covers(value, ask)),
+            Self::Texts(all) => all.iter().any(|pattern| pattern.covers(value, context)),
             Self::TextsOfAnyCase(all) => {
                 let value = value.to_lowercase();
-                let mut texts = all.iter().filter_map(|pattern| pattern.text(ask));
-                texts.any(|text| text.to_lowercase() == value)
+                all.iter().any(|pattern| pattern.equals_ignoring_case(&value, context))
             }
-            Self::Arns(all) => all.iter().any(|fields| is_arn(value, fields, ask)),
+            Self::Arns(all) => {
+                let value: Vec<&str> = value.splitn(ARN_FIELDS, ':').collect();
+                value.len() == ARN_FIELDS && all.iter().any(|own| is_arn(&value, own, context))
+            }
             Self::Numbers(order, all) => {
                 number(value).is_some_and(|value| has(*order, &value, all))
             }
@@ -112,12 +129,12 @@ impl ConditionValues {
     }
 
     /// Whether all variables have values in this request.
-    pub(crate) fn are_clear(&self, ask: &Ask<'_>) -> bool {
+    pub(crate) fn are_clear(&self, context: PolicyContext<'_>) -> bool {
         match self {
             Self::Texts(all) | Self::TextsOfAnyCase(all) => {
-                all.iter().all(|text| text.is_clear(ask))
+                all.iter().all(|text| text.is_clear(context))
             }
-            Self::Arns(all) => all.iter().flatten().all(|field| field.is_clear(ask)),
+            Self::Arns(all) => all.iter().flatten().all(|field| field.is_clear(context)),
             _ => true,
         }
     }
@@ -234,18 +251,17 @@ fn arn(text: &str, variables: bool) -> Result<[Pattern; ARN_FIELDS], PolicyError
     let field = |at: usize| match fields.get(at) {
         _ if is_all => pattern("*", signs),
         Some(field) => pattern(field, signs),
-        None => Err(wrong(format!("{text:?} is not an ARN, which has six fields"))),
+        None => Err(wrong(format!("{text:?} is not an ARN; write six fields separated by colons"))),
     };
     Ok([field(0)?, field(1)?, field(2)?, field(3)?, field(4)?, field(5)?])
 }
 
-fn is_arn(value: &str, fields: &[Pattern; ARN_FIELDS], ask: &Ask<'_>) -> bool {
-    let values: Vec<&str> = value.splitn(ARN_FIELDS, ':').collect();
+fn is_arn(values: &[&str], fields: &[Pattern; ARN_FIELDS], context: PolicyContext<'_>) -> bool {
     // There is one account here, and it has no number. Policies from elsewhere give it theirs.
     let fits = |(at, (value, field)): (usize, (&&str, &Pattern))| {
-        (at == ACCOUNT && value.is_empty()) || field.covers(value, ask)
+        (at == ACCOUNT && value.is_empty()) || field.covers(value, context)
     };
-    values.len() == ARN_FIELDS && values.iter().zip(fields).enumerate().all(fits)
+    values.iter().zip(fields).enumerate().all(fits)
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use super::{
     records::{AccessKey, Group, Holder, KeptSecret, NamedPolicy, Parent, SortedNames, User},
     sealing::Secret,
 };
-use crate::{Policy, PolicyKind};
+use crate::{Dialect, Policy, PolicyKind};
 
 type Result<T = Changed> = std::result::Result<T, ChangeError>;
 
@@ -19,6 +19,8 @@ pub(super) struct DirectoryEdit<'a> {
     pub(super) now: u64,
     /// Whether policies have held elsewhere: what this release does not know in them is no mistake then.
     pub(super) takes_stored: bool,
+    /// The dialect of the policies in the next change.
+    pub(super) dialect: Dialect,
 }
 
 impl DirectoryEdit<'_> {
@@ -65,7 +67,7 @@ impl DirectoryEdit<'_> {
     ) -> Result {
         secret.as_ref().map_or(Ok(()), check_secret)?;
         if self.directory.user(&name).is_none() {
-            let why = "a new user needs one";
+            let why = "a new user needs a secret key";
             let secret = secret.ok_or(ChangeError::InvalidSecretKey { why })?;
             return self.add_user(name, secret, is_enabled.unwrap_or(true));
         }
@@ -316,9 +318,9 @@ impl DirectoryEdit<'_> {
 
     fn parse(&self, text: &str) -> Result<Arc<Policy>> {
         let policy = if self.takes_stored {
-            Policy::stored(text)
+            Policy::imported(self.dialect, text)
         } else {
-            Policy::parse(text, PolicyKind::Identity)
+            Policy::parse_as(self.dialect, text, PolicyKind::Identity)
         };
         policy.map(Arc::new).map_err(|cause| ChangeError::MalformedPolicy { cause })
     }

@@ -165,37 +165,37 @@ pub struct Changed {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeError {
     /// Nobody has this name.
-    #[error("find user: there is no `{user}`")]
+    #[error("user `{user}` does not exist")]
     NoSuchUser {
         /// The name.
         user: String,
     },
     /// No group has this name.
-    #[error("find group: there is no `{group}`")]
+    #[error("group `{group}` does not exist")]
     NoSuchGroup {
         /// The name.
         group: String,
     },
     /// No policy has this name.
-    #[error("find policy: there is no `{policy}`")]
+    #[error("policy `{policy}` does not exist")]
     NoSuchPolicy {
         /// The name.
         policy: String,
     },
     /// No access key is this one; users' own are none.
-    #[error("find access key: there is no `{access_key}`")]
+    #[error("access key `{access_key}` does not exist")]
     NoSuchKey {
         /// The key.
         access_key: String,
     },
     /// Policies are attached, or not attached, as they should be.
-    #[error("change policies of {holder}: they are so already")]
+    #[error("the policies of {holder} are already as requested; nothing changed")]
     AlreadyApplied {
         /// Whose.
         holder: Holder,
     },
     /// The group has members.
-    #[error("remove group `{group}`: {members} users are in it; take them out first")]
+    #[error("remove group `{group}`: it still has members ({members}); remove them first")]
     GroupNotEmpty {
         /// The group.
         group: String,
@@ -203,7 +203,7 @@ pub enum ChangeError {
         members: usize,
     },
     /// Somebody has the policy.
-    #[error("remove policy `{policy}`: {holder} has it; detach it first")]
+    #[error("remove policy `{policy}`: it is attached to {holder}; detach it first")]
     PolicyInUse {
         /// The policy.
         policy: String,
@@ -211,13 +211,13 @@ pub enum ChangeError {
         holder: Holder,
     },
     /// The policy is there from the start.
-    #[error("change policy `{policy}`: it is built in; make one with another name")]
+    #[error("change policy `{policy}`: it is built in; create a policy with another name")]
     PolicyBuiltIn {
         /// The policy.
         policy: String,
     },
     /// Not to be a user name or an access key.
-    #[error("make access key `{access_key}`: {why}")]
+    #[error("invalid user name or access key `{access_key}`: {why}")]
     InvalidAccessKey {
         /// The key.
         access_key: String,
@@ -225,13 +225,13 @@ pub enum ChangeError {
         why: &'static str,
     },
     /// Not to be a secret key.
-    #[error("set secret key: {why}")]
+    #[error("invalid secret key: {why}")]
     InvalidSecretKey {
         /// What is wrong.
         why: &'static str,
     },
     /// Not to be the name of a group or a policy, nor the name or description of a key.
-    #[error("set name `{name}`: {why}")]
+    #[error("invalid name `{name}`: {why}")]
     InvalidName {
         /// The name.
         name: String,
@@ -239,36 +239,36 @@ pub enum ChangeError {
         why: &'static str,
     },
     /// Another user or key has the name.
-    #[error("make access key `{access_key}`: a user or another key has this name")]
+    #[error("a user or access key named `{access_key}` already exists; choose another name")]
     NameTaken {
         /// The name.
         access_key: String,
     },
     /// Root has the name.
-    #[error("make access key `{access_key}`: it is root's")]
+    #[error("`{access_key}` is the root user's access key; choose another name")]
     IsRoot {
         /// The name.
         access_key: String,
     },
     /// The document is no policy.
-    #[error("read policy: {cause}")]
+    #[error("invalid policy: {cause}")]
     MalformedPolicy {
         /// What is wrong.
         cause: PolicyError,
     },
     /// The key would have ended before it began.
-    #[error("set expiry of access key `{access_key}`: the time has passed")]
+    #[error("set expiry of access key `{access_key}`: the time is in the past; choose a later one")]
     HasExpired {
         /// The key.
         access_key: String,
     },
     /// One user's keys take too much.
-    #[error("make access key: `{user}` has too many; remove some")]
+    #[error("user `{user}` has too many access keys; remove unused ones")]
     TooManyKeys {
         /// The user.
         user: String,
     },
     /// All takes too much.
-    #[error("change directory: it is full; remove users, keys or policies")]
+    #[error("the user directory is full; remove unused users, access keys or policies")]
     Full,
 }

@@ -29,8 +29,12 @@ pub(crate) const DESCRIPTION_BYTES_MAX: usize = 256;
 /// Characters of a session's policy (STS API, AssumeRole, `Policy`).
 pub const SESSION_POLICY_CHARS_MAX: usize = 2048;
 
-/// Characters of a session's token: it travels in a header of each request, and servers take some 8 KiB of headers.
-pub const TOKEN_CHARS_MAX: usize = 4096;
+/// Characters of a session token. It travels in a header of each request, and HTTP/2 servers accept
+/// 16 KiB of headers by default. Compressed, 200 groups with UUIDs as names take about 6,000.
+pub const TOKEN_CHARS_MAX: usize = 12 << 10;
+
+/// Bytes of a session's policies and claims before compression. Every request parses them.
+pub const SESSION_BYTES_MAX: usize = 128 << 10;
 
 /// How long a session may last: 15 minutes to a year, as clients of MinIO ask for.
 pub const SESSION_SECONDS: std::ops::RangeInclusive<u64> = 900..=31_536_000;
@@ -44,18 +48,18 @@ const ROOT: &str = "root";
 /// What is wrong with a new user name or access key.
 pub(super) fn check_access_key(name: &str) -> Result<(), &'static str> {
     if !ACCESS_KEY_CHARS.contains(&name.chars().count()) {
-        return Err("it needs 3 to 128 characters");
+        return Err("it must have 3 to 128 characters");
     }
     if name.contains(NOT_IN_ACCESS_KEYS)
         || name.chars().any(|c| c.is_whitespace() || c.is_control())
     {
-        return Err("it must be without '=', ',', '/', spaces and control characters");
+        return Err("it cannot contain '=', ',', '/', spaces or control characters");
     }
     if name == ROOT {
-        return Err("root is whoever has the keys of the nodes");
+        return Err("the name is reserved for the root user");
     }
     if name.starts_with(SESSION_KEY_PREFIX) {
-        return Err("temporary keys alone begin with ASIAHF");
+        return Err("the prefix ASIAHF is reserved for temporary credentials");
     }
     Ok(())
 }
@@ -63,16 +67,18 @@ pub(super) fn check_access_key(name: &str) -> Result<(), &'static str> {
 /// What is wrong with a new secret key.
 pub(super) fn check_secret_key(secret: &str) -> Result<(), &'static str> {
     let is_right = SECRET_KEY_CHARS.contains(&secret.chars().count());
-    if is_right { Ok(()) } else { Err("it needs 8 to 128 characters") }
+    if is_right { Ok(()) } else { Err("it must have 8 to 128 characters") }
 }
 
 /// What is wrong with the name of a new group or policy. Clients send several, separated by commas.
 pub(super) fn check_name(name: &str) -> Result<(), &'static str> {
     if !NAME_CHARS.contains(&name.chars().count()) {
-        return Err("it needs 1 to 128 characters");
+        return Err("it must have 1 to 128 characters");
     }
     if name.trim() != name || name.chars().any(|c| ",/".contains(c) || c.is_control()) {
-        return Err("it must be without ',', '/', control characters, and spaces at its ends");
+        return Err(
+            "it cannot contain ',', '/' or control characters, or start or end with a space",
+        );
     }
     Ok(())
 }
@@ -80,10 +86,10 @@ pub(super) fn check_name(name: &str) -> Result<(), &'static str> {
 /// What is wrong with what people call an access key.
 pub(super) fn check_labels(name: &str, description: &str) -> Result<(), &'static str> {
     if name.chars().count() > KEY_NAME_CHARS_MAX {
-        return Err("an access key's name has at most 32 characters");
+        return Err("the name of an access key can have at most 32 characters");
     }
     if description.len() > DESCRIPTION_BYTES_MAX {
-        return Err("the description of an access key has at most 256 bytes");
+        return Err("the description of an access key can have at most 256 bytes");
     }
     Ok(())
 }

@@ -52,6 +52,8 @@ pub use records::{AccessKey, Group, Holder, NamedPolicy, Parent, SortedNames, Us
 pub use sealing::{SealingKey, SealingKeys, Secret};
 pub use stored::DirectoryError;
 
+use crate::Dialect;
+
 /// Users, groups, policies and access keys of a cluster.
 #[derive(Clone)]
 pub struct Directory {
@@ -110,7 +112,23 @@ impl Directory {
     /// # Errors
     /// [`ChangeError`] says why not.
     pub fn change(&mut self, change: Change, now_micros: u64) -> Result<Changed, ChangeError> {
-        self.edit(now_micros, false, |edit| edit.apply(change))
+        self.change_as(Dialect::Aws, change, now_micros)
+    }
+
+    /// The same for a change whose policy documents are in `dialect`.
+    ///
+    /// # Errors
+    /// [`ChangeError`] says why the change was refused.
+    pub fn change_as(
+        &mut self,
+        dialect: Dialect,
+        change: Change,
+        now_micros: u64,
+    ) -> Result<Changed, ChangeError> {
+        self.edit(now_micros, false, |edit| {
+            edit.dialect = dialect;
+            edit.apply(change)
+        })
     }
 
     /// Takes in what another cluster exported, entry by entry, and tells what became of each. What is here stays as it
@@ -133,7 +151,9 @@ impl Directory {
         edit: impl FnOnce(&mut apply::DirectoryEdit<'_>) -> Result<T, ChangeError>,
     ) -> Result<T, ChangeError> {
         let mut next = self.clone();
-        let changed = edit(&mut apply::DirectoryEdit { directory: &mut next, now, takes_stored })?;
+        let dialect = Dialect::Aws;
+        let changed =
+            edit(&mut apply::DirectoryEdit { directory: &mut next, now, takes_stored, dialect })?;
         room::check(&next)?;
         *self = next;
         Ok(changed)

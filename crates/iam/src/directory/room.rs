@@ -10,8 +10,9 @@ use super::{
     records::{AccessKey, Parent, SortedNames, User},
 };
 
-/// What a stored record takes besides its texts, at most: nonce, tag, four times, lengths and flags.
-const RECORD_BYTES: usize = 88;
+/// The most that a stored record takes besides its texts: nonce, tag, four times, lengths, flags,
+/// and the marker of a policy's dialect.
+const RECORD_BYTES: usize = 96;
 
 /// Refuses a directory that would be too long to store, or of which one user takes too much.
 pub(super) fn check(directory: &Directory) -> Result<(), ChangeError> {

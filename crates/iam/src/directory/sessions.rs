@@ -8,9 +8,13 @@
 //! A session ends when it expires, with whose it is, and by [`super::Change::EndSessions`]. The last two are the
 //! directory's to know: [`super::Directory::session`] asks at each request, and alone gives out the secret.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, io::Read as _};
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
+use flate2::{
+    Compression,
+    read::{DeflateDecoder, DeflateEncoder},
+};
 use holdfast_types::codec::{CodecError, Reader, Writer};
 
 use super::{
@@ -22,7 +26,13 @@ use super::{
 };
 use crate::{Policy, PolicyError, PolicyKind};
 
-const VERSION: u8 = 1;
+/// The first byte of a token: its content is plain, or compressed with DEFLATE.
+const PLAIN: u8 = 1;
+const DEFLATED: u8 = 2;
+
+/// The most content that is not compressed: a token of 4,096 characters. Nodes of earlier releases
+/// accept no longer tokens, and no compressed ones.
+const PLAIN_BYTES_MAX: usize = 4096 / 4 * 3 - (1 + 8 + 12 + 16);
 
 /// Random characters of an access key: 70 bits.
 const KEY_CHARS: usize = 14;
@@ -82,33 +92,34 @@ pub struct Session {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SessionError {
     /// The token was not made here, was changed, or is of another access key.
-    #[error("open session: the token is not of this cluster and access key")]
+    #[error("the session token was not issued by this cluster for this access key")]
     Invalid,
     /// Its time is over.
-    #[error("open session: it has expired")]
+    #[error("the session token has expired; request new temporary credentials")]
     Expired,
     /// Nobody has this name, or he may not sign.
-    #[error("issue session: there is no enabled user `{user}`")]
+    #[error("user `{user}` does not exist or is disabled")]
     NoSuchUser {
         /// The name.
         user: String,
     },
     /// A user of the directory could have the name, and policies of buckets would take one for the other.
-    #[error(
-        "issue session: `{name}` could be a user here; name him by his provider, PROVIDER/NAME"
-    )]
+    #[error("`{name}` could be the name of a local user; a federated user's name is PROVIDER/NAME")]
     AmbiguousName {
         /// The name.
         name: String,
     },
     /// Too short or too long.
-    #[error("issue session: it may last from 15 minutes to 365 days")]
+    #[error("a session must last between 15 minutes and 365 days")]
     Duration,
     /// The document is no policy.
-    #[error("issue session: {0}")]
+    #[error("invalid session policy: {0}")]
     MalformedPolicy(#[from] PolicyError),
     /// More than requests can carry.
-    #[error("issue session: policy and claims are too long; a policy has at most 2048 characters")]
+    #[error(
+        "the session policy and claims do not fit into a session token; keep the policy within \
+         2048 characters, or have the identity provider send fewer groups"
+    )]
     TooLarge,
 }
 
@@ -125,10 +136,17 @@ pub fn issue(
     random: FillRandom<'_>,
 ) -> Result<SessionKeys> {
     check(directory, request)?;
-    let content = write(directory, request);
+    let parse = |text| Policy::parse(text, PolicyKind::Identity);
+    let policy = request.policy.as_deref().map(parse).transpose()?;
+    let content = write(directory, request, policy.as_ref());
+    let (version, content) = match content.len() {
+        ..=PLAIN_BYTES_MAX => (PLAIN, content),
+        bytes if bytes <= limits::SESSION_BYTES_MAX => (DEFLATED, deflate(&content)),
+        _ => return Err(SessionError::TooLarge),
+    };
     let access_key = access_key(random);
     let sealed = seal(&keys.current.tokens, &access_key, &content, random);
-    let bytes = [&[VERSION], &keys.current.number.to_be_bytes()[..], &sealed].concat();
+    let bytes = [&[version], &keys.current.number.to_be_bytes()[..], &sealed].concat();
     let token = URL_SAFE_NO_PAD.encode(&bytes);
     if token.len() > limits::TOKEN_CHARS_MAX {
         return Err(SessionError::TooLarge);
@@ -148,6 +166,7 @@ pub fn open(keys: &SealingKeys, token: &str, access_key: &str, now_micros: u64) 
     let (number, sealed) = head(&bytes).ok_or(SessionError::Invalid)?;
     let key = keys.find(number).ok_or(SessionError::Invalid)?;
     let content = unseal(&key.tokens, access_key, sealed).ok_or(SessionError::Invalid)?;
+    let content = if bytes[0] == DEFLATED { inflate(&content)? } else { content };
     let session = read(&content, secret(key, &bytes)).map_err(|_| SessionError::Invalid)?;
     if session.expires_micros <= now_micros {
         return Err(SessionError::Expired);
@@ -173,7 +192,6 @@ fn check(directory: &Directory, request: &SessionRequest) -> Result<()> {
     if policy.chars().count() > limits::SESSION_POLICY_CHARS_MAX {
         return Err(SessionError::TooLarge);
     }
-    Policy::parse(policy, PolicyKind::Identity)?;
     Ok(())
 }
 
@@ -192,11 +210,26 @@ fn secret(key: &SealingKey, token: &[u8]) -> Secret {
 
 /// The number of the key, and what it sealed.
 fn head(token: &[u8]) -> Option<(u64, &[u8])> {
-    let (number, sealed) = token.strip_prefix(&[VERSION])?.split_first_chunk()?;
+    let [PLAIN | DEFLATED, rest @ ..] = token else { return None };
+    let (number, sealed) = rest.split_first_chunk()?;
     Some((u64::from_be_bytes(*number), sealed))
 }
 
-fn write(directory: &Directory, request: &SessionRequest) -> Vec<u8> {
+fn deflate(content: &[u8]) -> Vec<u8> {
+    let mut deflated = Vec::new();
+    let read = DeflateEncoder::new(content, Compression::best()).read_to_end(&mut deflated);
+    read.expect("reading from memory does not fail");
+    deflated
+}
+
+fn inflate(deflated: &[u8]) -> Result<Vec<u8>> {
+    let mut content = Vec::new();
+    let mut decoder = DeflateDecoder::new(deflated).take(limits::SESSION_BYTES_MAX as u64);
+    decoder.read_to_end(&mut content).map_err(|_| SessionError::Invalid)?;
+    Ok(content)
+}
+
+fn write(directory: &Directory, request: &SessionRequest, policy: Option<&Policy>) -> Vec<u8> {
     // The clock of whoever ended the last sessions may have been ahead of this one.
     let issued = request.issued_micros.max(directory.sessions_since(&request.parent));
     let mut out = Writer::new();
@@ -204,7 +237,7 @@ fn write(directory: &Directory, request: &SessionRequest) -> Vec<u8> {
     out.varint(directory.created(&request.parent));
     out.varint(issued);
     out.varint(request.expires_micros);
-    write_text(&mut out, request.policy.as_deref().unwrap_or_default());
+    write_text(&mut out, &policy.map(Policy::to_stored).unwrap_or_default());
     write_all(&mut out, request.policies.iter(), |out, policy| write_text(out, policy));
     write_all(&mut out, request.claims.iter(), |out, (key, value)| {
         write_text(out, key);

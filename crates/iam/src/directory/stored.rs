@@ -21,14 +21,15 @@ const CHECKSUM_BYTES: usize = 16;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DirectoryError {
     /// Not a directory at all.
-    #[error("read users: these bytes are something else")]
+    #[error("read users: the stored document is not a user directory")]
     Foreign,
     /// Bytes have changed since they were written, or are missing.
-    #[error("read users: the checksum does not match, some bytes were damaged")]
+    #[error("read users: the checksum does not match; the stored user directory is corrupt")]
     Damaged,
     /// Another release wrote it. Reading what one knows of it would lose the rest with the next change.
     #[error(
-        "read users: a newer release wrote them in form {version}, and this one reads form {VERSION}; upgrade this node"
+        "read users: a newer release stored them in format {version}, but this release reads \
+         format {VERSION}; upgrade this node"
     )]
     Newer {
         /// The form's version.
@@ -36,8 +37,8 @@ pub enum DirectoryError {
     },
     /// None of the keys sealed it.
     #[error(
-        "read users: the cluster secret is another one than when they were written; set \
-         HOLDFAST_CLUSTER_SECRET_OLD to that one"
+        "read users: they were encrypted with a different cluster secret; set \
+         HOLDFAST_CLUSTER_SECRET_OLD to the previous secret"
     )]
     OtherSecret,
     /// As it was written, and yet not what the format says.
@@ -84,7 +85,7 @@ pub(super) fn write(directory: &Directory, keys: &SealingKeys, random: FillRando
 
 fn write_policy(out: &mut Writer, (name, named): (&str, &NamedPolicy)) {
     write_text(out, name);
-    write_text(out, named.policy.text());
+    write_text(out, &named.policy.to_stored());
     out.varint(named.created_micros);
     out.varint(named.updated_micros);
 }
@@ -114,7 +115,7 @@ fn write_key(out: &mut Writer, name: &str, key: &AccessKey, secret: &[u8]) {
     write_text(out, &key.name);
     write_text(out, &key.description);
     out.varint(key.expires_micros);
-    write_text(out, key.policy.as_ref().map_or("", |policy| policy.text()));
+    write_text(out, &key.policy.as_deref().map(Policy::to_stored).unwrap_or_default());
     out.varint(key.created_micros);
     out.varint(key.updated_micros);
 }
@@ -246,7 +247,7 @@ impl<'a> Reading<'a> {
         let count = self.from.varint()?;
         let name = |_| {
             let name = read_text(&mut self.from)?;
-            let unknown = || malformed(format!("`{name}` is named, and is not there"));
+            let unknown = || malformed(format!("`{name}` is referenced but does not exist"));
             known(&self.directory, name).ok_or_else(unknown)
         };
         (0..count).map(name).collect()
@@ -254,7 +255,7 @@ impl<'a> Reading<'a> {
 
     fn secret(&mut self, access_key: &str) -> Result<KeptSecret> {
         let secret = KeptSecret::open(access_key, self.key, self.from.blob()?);
-        secret.ok_or_else(|| malformed(format!("the secret of `{access_key}` does not open")))
+        secret.ok_or_else(|| malformed(format!("cannot decrypt the secret key of `{access_key}`")))
     }
 
     fn parent(&mut self) -> Result<Parent> {
@@ -264,7 +265,7 @@ impl<'a> Reading<'a> {
             Parent::User(name) => self.directory.user(name).is_some(),
             Parent::Federated(_) => false,
         };
-        if is_known { Ok(parent) } else { Err(malformed("a key has no parent".to_owned())) }
+        if is_known { Ok(parent) } else { Err(malformed("an access key has no owner".to_owned())) }
     }
 
     fn own_policy(&mut self) -> Result<Option<Arc<Policy>>> {
@@ -283,7 +284,7 @@ impl<'a> Reading<'a> {
     fn account(&mut self, name: &str, account: Account) -> Result<()> {
         let accounts = Arc::make_mut(&mut self.directory.accounts);
         let before = accounts.insert(name.into(), account);
-        before.map_or(Ok(()), |_| Err(malformed(format!("`{name}` is there twice"))))
+        before.map_or(Ok(()), |_| Err(malformed(format!("`{name}` is stored twice"))))
     }
 
     fn sessions_since(&mut self) -> Result<()> {

@@ -3,15 +3,39 @@
 
 use super::{
     PolicyKind,
-    reading::{Element, is_elsewhere, is_of_keys},
+    reading::{Element, has_prefix, is_elsewhere, is_of_keys},
 };
 use crate::{
+    Dialect,
     actions::{self, ResourceKind},
     condition::Condition,
     error::{PolicyError, PolicyFlaw, hint},
+    json::Json,
     keys,
     pattern::{Pattern, Signs},
 };
+
+/// Actions such as `s3:*Object` in one policy. Each is compared with hundreds of names whenever a
+/// node reads the policy, and any user can store policies on their access keys.
+const SEARCHING_ACTIONS_MAX: usize = 100;
+
+/// Refuses a policy that would take long to read.
+pub(super) fn check_wildcard_count(statements: &[Json]) -> Result<(), PolicyError> {
+    let texts = statements.iter().filter_map(|statement| match statement {
+        Json::Object(members) => members.get("Action").or(members.get("NotAction"))?.texts(),
+        _ => None,
+    });
+    let searching = |text: &&str| actions::needs_search(text) && !actions::are_elsewhere(text);
+    let count = texts.flatten().filter(searching).count();
+    if count <= SEARCHING_ACTIONS_MAX {
+        return Ok(());
+    }
+    let detail = format!(
+        "{count} actions have a wildcard other than a final *; the limit is \
+         {SEARCHING_ACTIONS_MAX}, so write some of them in full"
+    );
+    Err(PolicyError::new(PolicyFlaw::Action, detail))
+}
 
 /// Looks at actions and resources, and at whether they belong together.
 pub(super) fn check(
@@ -19,21 +43,30 @@ pub(super) fn check(
     action: &Element,
     resource: Option<&Element>,
     variables: bool,
+    dialect: Dialect,
 ) -> Result<(), PolicyError> {
     action.texts.iter().try_for_each(|text| check_action(kind, text))?;
     let Some(resource) = resource else { return Ok(()) };
-    let has_others = kind == PolicyKind::Identity
-        && action.texts.iter().any(|text| actions::are_elsewhere(text));
+    let names = |is_it: fn(&str) -> bool| {
+        kind == PolicyKind::Identity && action.texts.iter().any(|text| is_it(text))
+    };
+    let has_others = names(|text| actions::are_elsewhere(text) || has_prefix(text, "sts:"));
+    let has_control_actions =
+        names(|text| actions::meant_by(text).any(|row| row.scope == ResourceKind::Service));
     for text in &resource.texts {
-        // Who names actions of another service may name what they are done to.
-        if !(has_others && is_elsewhere(text)) {
+        // A statement with actions that Holdfast does not serve may name their resources.
+        let is_foreign = (has_others && is_elsewhere(text))
+            || (has_control_actions && is_control_resource(text));
+        if !is_foreign {
             check_resource(kind, text)?;
         }
         let pattern = Pattern::new(text, Signs { wild: true, variables });
-        pattern.variables().try_for_each(keys::check_new).map_err(|error| error.at(text))?;
+        let checked = pattern.variables().try_for_each(|key| keys::check_new(key, dialect));
+        checked.map_err(|error| error.at(text))?;
     }
-    // What is left when some are taken away is nothing that one names by mistake.
-    if action.is_negated || resource.is_negated {
+    // What is left when some are taken away is nothing that one names by mistake. MinIO has no
+    // such check, and its `BUCKET/*` fits the actions of buckets.
+    if action.is_negated || resource.is_negated || dialect == Dialect::Minio {
         Ok(())
     } else {
         check_fit(kind, action, resource)
@@ -41,12 +74,18 @@ pub(super) fn check(
 }
 
 /// Refuses conditions on what no request has.
-pub(super) fn check_conditions(conditions: &[Condition]) -> Result<(), PolicyError> {
-    conditions.iter().flat_map(Condition::keys).try_for_each(keys::check_new)?;
+pub(super) fn check_conditions(
+    conditions: &[Condition],
+    dialect: Dialect,
+) -> Result<(), PolicyError> {
+    conditions
+        .iter()
+        .flat_map(Condition::keys)
+        .try_for_each(|key| keys::check_new(key, dialect))?;
     let mut numbers = conditions.iter().filter_map(Condition::account_number);
     numbers.next().map_or(Ok(()), |number| {
         let detail = format!(
-            "accounts are users here, and none is called {number}, so that nothing would come of it: write the user's name"
+            "Holdfast has no account {number}: each user is an account, so write the user's name"
         );
         Err(PolicyError::new(PolicyFlaw::ConditionKey, detail))
     })
@@ -63,11 +102,15 @@ fn check_action(kind: PolicyKind<'_>, text: &str) -> Result<(), PolicyError> {
     }
     let names = actions::all().iter().map(|action| action.name.as_str());
     let nearest = hint(text, names.filter(|name| is_right(name)));
-    let where_ = if matches!(kind, PolicyKind::Identity) { "" } else { " of buckets" };
-    Err(PolicyError::new(
-        PolicyFlaw::Action,
-        format!("no action{where_} is called {text:?}{nearest}"),
-    ))
+    let service = if matches!(kind, PolicyKind::Identity) { "" } else { " S3" };
+    Err(PolicyError::new(PolicyFlaw::Action, format!("unknown{service} action {text:?}{nearest}")))
+}
+
+/// Whether an ARN names an access point, a job or another resource of S3 Control. Unlike buckets,
+/// these have an account.
+fn is_control_resource(arn: &str) -> bool {
+    let fields: Vec<&str> = arn.splitn(6, ':').collect();
+    matches!(fields[..], ["arn", _, "s3", _, account, _] if !account.is_empty())
 }
 
 fn check_resource(kind: PolicyKind<'_>, text: &str) -> Result<(), PolicyError> {
@@ -81,7 +124,7 @@ fn check_resource(kind: PolicyKind<'_>, text: &str) -> Result<(), PolicyError> {
             if name.flatten().is_some_and(covers) {
                 return Ok(());
             }
-            format!("{text:?} does not lie in this bucket, arn:aws:s3:::{bucket}")
+            format!("{text:?} is outside this bucket; start it with arn:aws:s3:::{bucket}")
         }
         PolicyKind::Identity => {
             let fields: Vec<&str> = text.splitn(6, ':').collect();
@@ -95,7 +138,10 @@ fn check_resource(kind: PolicyKind<'_>, text: &str) -> Result<(), PolicyError> {
             if is_right {
                 return Ok(());
             }
-            format!("{text:?} is neither \"*\" nor arn:aws:s3:::BUCKET nor arn:aws:s3:::BUCKET/KEY")
+            format!(
+                "{text:?} is not a resource; write \"*\", arn:aws:s3:::BUCKET or \
+                 arn:aws:s3:::BUCKET/KEY"
+            )
         }
     };
     Err(PolicyError::new(PolicyFlaw::Resource, detail))
@@ -129,9 +175,9 @@ fn check_fit(
     };
     let Some(misfit) = misfit else { return Ok(()) };
     let detail = if has_bucket {
-        format!("{misfit:?} is done to objects, arn:aws:s3:::BUCKET/KEY")
+        format!("{misfit:?} applies to objects; add a resource such as arn:aws:s3:::BUCKET/KEY")
     } else {
-        format!("{misfit:?} is done to buckets, arn:aws:s3:::BUCKET")
+        format!("{misfit:?} applies to buckets; add a resource such as arn:aws:s3:::BUCKET")
     };
     Err(PolicyError::new(PolicyFlaw::Misfit, detail))
 }

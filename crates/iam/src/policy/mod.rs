@@ -5,23 +5,32 @@
 //! | `reading` | what strict and lenient reading have in common |
 //! | `check` | what clients may not store though it can be read |
 //! | `statement` | one statement, and whether it applies |
+//! | `targets` | the actions and resources of a statement |
+//! | `action_rules` | requests that another action than their own can decide |
+//! | `stored` | how the dialect is stored with the document |
 //! | `principals` | whom a bucket's policy names |
 //! | `public` | what S3 calls public |
 
+mod action_rules;
 mod check;
 mod principals;
 mod public;
 mod reading;
 mod statement;
+mod stored;
+mod targets;
 
 use crate::{
+    Dialect,
     error::{PolicyError, PolicyFlaw},
     json::Json,
 };
 use reading::{Doubt, take_text, wrong};
 use statement::Language;
+use stored::PolicyRevision;
 
-pub(crate) use statement::{PolicyQuestion, Statement};
+pub(crate) use statement::Statement;
+pub(crate) use targets::PolicyQuestion;
 
 /// Bytes of a bucket's policy, as at S3.
 pub const BUCKET_POLICY_BYTES_MAX: usize = 20 << 10;
@@ -42,6 +51,7 @@ pub enum PolicyKind<'a> {
 #[derive(Debug, Clone)]
 pub struct Policy {
     text: String,
+    revision: PolicyRevision,
     statements: Vec<Statement>,
 }
 
@@ -51,7 +61,28 @@ impl Policy {
     /// # Errors
     /// What is wrong, where, and the nearest name that is known.
     pub fn parse(text: &str, kind: PolicyKind<'_>) -> Result<Self, PolicyError> {
-        Self::read(text, Some(kind))
+        Self::parse_as(Dialect::Aws, text, kind)
+    }
+
+    /// The same for a document in either dialect. A byte order mark is dropped.
+    ///
+    /// # Errors
+    /// As for [`Self::parse`].
+    pub fn parse_as(
+        dialect: Dialect,
+        text: &str,
+        kind: PolicyKind<'_>,
+    ) -> Result<Self, PolicyError> {
+        Self::read_new(dialect, text, Some(kind))
+    }
+
+    /// Reads a document that was in force in another cluster, as leniently as [`Self::stored`].
+    /// [`Self::unsupported`] reports what was not understood.
+    ///
+    /// # Errors
+    /// If it is not a policy at all.
+    pub fn imported(dialect: Dialect, text: &str) -> Result<Self, PolicyError> {
+        Self::read_new(dialect, text, None)
     }
 
     /// Reads what was stored, by any release or by MinIO. What it does not understand, such as a condition of a later
@@ -60,7 +91,28 @@ impl Policy {
     /// # Errors
     /// That it is no policy at all.
     pub fn stored(text: &str) -> Result<Self, PolicyError> {
-        Self::read(text, None)
+        let (text, revision) = PolicyRevision::split(text);
+        Self::read(text, revision, None)
+    }
+
+    /// The text that [`Self::stored`] reads back with the same meaning.
+    #[must_use]
+    pub fn to_stored(&self) -> String {
+        self.revision.append_to(&self.text)
+    }
+
+    /// Whose rules it is evaluated by.
+    #[must_use]
+    pub const fn dialect(&self) -> Dialect {
+        self.revision.dialect()
+    }
+
+    /// The first part of a stored or imported document that this release does not understand.
+    #[must_use]
+    pub fn unsupported(&self) -> Option<String> {
+        self.statements.iter().find_map(|statement| {
+            Some(format!("{}: {}", statement.name, statement.doubt.as_ref()?))
+        })
     }
 
     /// The document as it came.
@@ -84,25 +136,61 @@ impl Policy {
 
     /// The first statement that applies, of those that deny or of those that allow.
     pub(crate) fn find(&self, question: &PolicyQuestion<'_>, denies: bool) -> Option<&Statement> {
+        if question.meter.exceeds(1 + 2 * self.statements.len()) {
+            return None;
+        }
         let mut statements = self.statements.iter().filter(|statement| statement.denies == denies);
-        statements.find(|statement| statement.applies(question))
+        statements
+            .find(|one| one.applies(question, self.dialect()) || question.meter.is_exhausted())
     }
 
-    fn read(text: &str, kind: Option<PolicyKind<'_>>) -> Result<Self, PolicyError> {
-        let is_of_bucket = matches!(kind, Some(PolicyKind::Bucket(_)));
-        let bytes_max =
-            if is_of_bucket { BUCKET_POLICY_BYTES_MAX } else { IDENTITY_POLICY_BYTES_MAX };
+    fn read_new(
+        dialect: Dialect,
+        text: &str,
+        kind: Option<PolicyKind<'_>>,
+    ) -> Result<Self, PolicyError> {
+        let text = text.strip_prefix('\u{feff}').unwrap_or(text);
+        // A client must not choose the dialect by ending its document with a marker.
+        let text = PolicyRevision::without_markers(text);
+        if dialect == Dialect::Minio {
+            return Self::read(text, PolicyRevision::Minio, kind);
+        }
+        let mut policy = Self::read(text, PolicyRevision::NamedAccounts, kind)?;
+        let mut principals = policy.statements.iter().filter_map(|one| one.principals.as_ref());
+        if !principals.any(principals::Principals::names_account) {
+            policy.revision = PolicyRevision::Original;
+        }
+        Ok(policy)
+    }
+
+    fn read(
+        text: &str,
+        revision: PolicyRevision,
+        kind: Option<PolicyKind<'_>>,
+    ) -> Result<Self, PolicyError> {
+        let bytes_max = match kind {
+            Some(PolicyKind::Bucket(_)) => BUCKET_POLICY_BYTES_MAX,
+            // Nodes that do not know the marker count it as a part of the document.
+            _ if revision == PolicyRevision::Minio => {
+                IDENTITY_POLICY_BYTES_MAX - stored::MARKER_BYTES
+            }
+            _ => IDENTITY_POLICY_BYTES_MAX,
+        };
         if text.len() > bytes_max {
-            let detail = format!("it has {} bytes, and {bytes_max} are allowed", text.len());
+            let detail = format!("the policy has {} bytes; the limit is {bytes_max}", text.len());
             return Err(PolicyError::new(PolicyFlaw::Size, detail));
         }
         let document = serde_json::from_str(text).map_err(|error| wrong(error.to_string()))?;
         let Json::Object(mut members) = document else {
-            return Err(wrong("a policy is an object"));
+            return Err(wrong("a policy must be a JSON object"));
         };
-        let mut doubt = Doubt { is_strict: kind.is_some(), is_there: false };
+        let mut doubt = Doubt { is_strict: kind.is_some(), first: None };
         let version = take_text(&mut members, "Version")?;
-        let variables = doubt.clear(has_variables(version.as_deref(), kind.is_some()))?;
+        let variables = match version.as_deref() {
+            // MinIO has only one version of the language.
+            None | Some("") if revision == PolicyRevision::Minio => Some(true),
+            version => doubt.clear(has_variables(version, kind.is_some()))?,
+        };
         // MinIO writes the second.
         take_text(&mut members, "Id")?;
         take_text(&mut members, "ID")?;
@@ -110,11 +198,11 @@ impl Policy {
             Some(Json::List(all)) => all,
             Some(one @ Json::Object(_)) => vec![one],
             Some(Json::Null) if kind.is_none() => Vec::new(),
-            Some(_) => return Err(wrong("Statement must be an object or a list of them")),
+            Some(_) => return Err(wrong("Statement must be an object or a list of objects")),
             None => {
                 return Err(PolicyError::new(
                     PolicyFlaw::Missing("Statement"),
-                    "a policy has statements",
+                    "add at least one statement",
                 ));
             }
         };
@@ -122,10 +210,14 @@ impl Policy {
             return Err(PolicyError::new(PolicyFlaw::Missing("Statement"), "the list is empty"));
         }
         doubt.clear_rest(&members)?;
-        let language = Language { kind, variables: variables.unwrap_or(true), doubt };
+        if kind.is_some() {
+            check::check_wildcard_count(&statements)?;
+        }
+        let language = Language { kind, revision, variables: variables.unwrap_or(true), doubt };
         let numbered = statements.into_iter().zip(1..);
-        let statements = numbered.map(|(from, number)| Statement::new(number, from, language));
-        Ok(Self { text: text.to_owned(), statements: statements.collect::<Result<_, _>>()? })
+        let statements = numbered.map(|(from, number)| Statement::new(number, from, &language));
+        let statements = statements.collect::<Result<_, _>>()?;
+        Ok(Self { text: text.to_owned(), revision, statements })
     }
 }
 
@@ -137,7 +229,7 @@ fn has_variables(version: Option<&str>, is_strict: bool) -> Result<bool, PolicyE
         // MinIO knows one version, and writes none for documents that came without.
         Some("") if !is_strict => Ok(true),
         Some(other) => {
-            let detail = format!("{other:?} is neither 2012-10-17 nor 2008-10-17");
+            let detail = format!("unknown Version {other:?}; use 2012-10-17");
             Err(PolicyError::new(PolicyFlaw::Version, detail))
         }
     }

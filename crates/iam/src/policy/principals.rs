@@ -1,11 +1,17 @@
 //! `Principal` and `NotPrincipal`: whom a bucket's policy concerns.
 //!
-//! There is one account here, and it has no number: `arn:aws:iam:::user/NAME` and `arn:aws:iam::123456789012:user/NAME`
-//! are the same user. The account itself (`...:root`, or its number alone) is root. A Deny for the account concerns all
-//! its users, while an Allow leaves it to their own policies, as at AWS.
+//! The account field of a user's ARN is ignored: `arn:aws:iam:::user/NAME` and
+//! `arn:aws:iam::123456789012:user/NAME` are the same user. An account without a name
+//! (`arn:aws:iam:::root`, or any number) is the cluster. A Deny for it applies to all users, while
+//! an Allow leaves access to their own policies, as at AWS.
+//!
+//! Each user is also an account of their own, which GetCallerIdentity reports. So
+//! `arn:aws:iam::NAME:root` is the user NAME.
 
+use super::stored::PolicyRevision;
 use crate::{
     ask::Principal,
+    context::PolicyContext,
     error::{PolicyError, PolicyFlaw},
     json::Json,
 };
@@ -18,14 +24,21 @@ pub(super) struct Principals {
     is_everyone: bool,
     is_account: bool,
     users: Vec<String>,
+    /// Names from `arn:aws:iam::NAME:root`: those of users, or root's access key.
+    accounts: Vec<String>,
 }
 
 impl Principals {
     /// Reads the element of a statement that denies, or allows.
-    pub fn new(element: &Json, is_negated: bool, denies: bool) -> Result<Self, PolicyError> {
+    pub fn new(
+        element: &Json,
+        is_negated: bool,
+        denies: bool,
+        revision: PolicyRevision,
+    ) -> Result<Self, PolicyError> {
         // IAM does not support it: it would allow whoever comes, were he nobody.
         if is_negated && !denies {
-            return Err(wrong("NotPrincipal goes with Deny alone"));
+            return Err(wrong("NotPrincipal can only be used with Deny"));
         }
         let mut found = Self { is_negated, ..Self::default() };
         let texts = match element {
@@ -42,29 +55,44 @@ impl Principals {
             _ => None,
         };
         let texts = texts.filter(|texts| !texts.is_empty());
-        let texts = texts.ok_or_else(|| wrong("it must be \"*\" or {\"AWS\": ...}"))?;
-        texts.into_iter().try_for_each(|text| found.add(text))?;
+        let texts = texts.ok_or_else(|| wrong("Principal must be \"*\" or {\"AWS\": ...}"))?;
+        texts.into_iter().try_for_each(|text| found.add(text, revision))?;
         Ok(found)
     }
 
     /// Whether only services of AWS are named.
     pub(crate) fn are_nobody(&self) -> bool {
-        !self.is_negated && !self.is_everyone && !self.is_account && self.users.is_empty()
+        !self.is_negated
+            && !self.is_everyone
+            && !self.is_account
+            && self.users.is_empty()
+            && self.accounts.is_empty()
     }
 
     /// Whether a user is named.
     pub fn names(&self, name: &str) -> bool {
-        self.users.iter().any(|user| user == name)
+        self.users.iter().chain(&self.accounts).any(|user| user == name)
     }
 
-    /// Whether who asks is meant.
-    pub fn cover(&self, principal: Principal<'_>, denies: bool) -> bool {
-        let is_named = match principal {
+    /// Whether an account is given by its name.
+    pub(crate) fn names_account(&self) -> bool {
+        !self.accounts.is_empty()
+    }
+
+    /// Whether the caller is meant.
+    pub fn cover(&self, context: PolicyContext<'_>, denies: bool) -> bool {
+        if context.meter.exceeds(4 * (self.users.len() + self.accounts.len())) {
+            return true;
+        }
+        let is_named = match context.ask.principal {
             Principal::Anonymous => false,
-            Principal::Root => self.is_account,
+            Principal::Root if self.is_account || !self.names_account() => self.is_account,
+            Principal::Root => {
+                let account = context.variable("aws:principalaccount");
+                account.is_some_and(|account| self.accounts.contains(&account))
+            }
             Principal::User(name) => {
-                let by_account = self.is_account && denies && !self.is_negated;
-                by_account || self.users.iter().any(|user| user == name)
+                (self.is_account && denies && !self.is_negated) || self.names(name)
             }
         };
         (self.is_everyone || is_named) != self.is_negated
@@ -76,15 +104,20 @@ impl Principals {
     }
 
     /// `*`, an ARN, an account's number, or a user's name.
-    fn add(&mut self, text: &str) -> Result<(), PolicyError> {
+    fn add(&mut self, text: &str, revision: PolicyRevision) -> Result<(), PolicyError> {
         let is_number = text.len() == 12 && text.bytes().all(|byte| byte.is_ascii_digit());
         let fields: Vec<&str> = text.splitn(6, ':').collect();
         match fields[..] {
             ["*"] => self.is_everyone = true,
             _ if text.contains(['*', '?']) => {
-                return Err(wrong(format!("{text:?}: a wildcard is no part of a name")));
+                return Err(wrong(format!("{text:?} contains a wildcard; list each user by name")));
             }
             [_] if is_number => self.is_account = true,
+            ["arn", "aws", "iam", "", account, "root"]
+                if revision != PolicyRevision::Original && is_name(account) =>
+            {
+                self.accounts.push(account.to_owned());
+            }
             ["arn", "aws", "iam", "", _, "root"] => self.is_account = true,
             ["arn", "aws", "iam", "", _, resource]
                 if resource.len() > "user/".len() && resource.starts_with("user/") =>
@@ -92,10 +125,20 @@ impl Principals {
                 self.users.push(resource["user/".len()..].to_owned());
             }
             [name] if !name.is_empty() => self.users.push(name.to_owned()),
-            _ => return Err(wrong(format!("{text:?} is no user; write arn:aws:iam:::user/NAME"))),
+            _ => {
+                return Err(wrong(format!(
+                    "{text:?} is not a user; write arn:aws:iam:::user/NAME"
+                )));
+            }
         }
         Ok(())
     }
+}
+
+/// Whether the account field of an ARN holds a user's name. No user can be called `root`.
+fn is_name(account: &str) -> bool {
+    let is_number = account.len() == 12 && account.bytes().all(|byte| byte.is_ascii_digit());
+    !account.is_empty() && !is_number && account != "root"
 }
 
 fn wrong(detail: impl Into<String>) -> PolicyError {

@@ -33,7 +33,7 @@ const OWNED: [&str; 19] = [
 /// Whether a statement lets strangers in.
 pub(super) fn is_public(statement: &Statement) -> bool {
     let are_fixed = |found: &super::principals::Principals| !found.are_everyone();
-    let is_harmless = statement.denies || statement.has_doubt;
+    let is_harmless = statement.denies || statement.doubt.is_some();
     !is_harmless
         && !statement.principals.as_ref().is_none_or(are_fixed)
         && !statement.conditions.iter().any(is_fixed)

@@ -1,5 +1,7 @@
 //! How documents are read: strictly as clients send them, with doubts as they were stored.
 
+use std::sync::Arc;
+
 use crate::{
     actions::{self, ResourceKind},
     error::{PolicyError, PolicyFlaw},
@@ -7,13 +9,13 @@ use crate::{
 };
 
 /// What a reader does with a part that it does not understand.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub(super) struct Doubt {
     /// Refuses the document. Otherwise there is a doubt from then on, and the part means everything: a Deny counts more
     /// often than it was meant to, and an Allow with a doubt never does.
     pub is_strict: bool,
-    /// Whether there was such a part.
-    pub is_there: bool,
+    /// The first such part.
+    pub first: Option<Arc<str>>,
 }
 
 impl Doubt {
@@ -22,8 +24,8 @@ impl Doubt {
         match part {
             Ok(part) => Ok(Some(part)),
             Err(error) if self.is_strict => Err(error),
-            Err(_) => {
-                self.is_there = true;
+            Err(error) => {
+                self.first.get_or_insert_with(|| error.to_string().into());
                 Ok(None)
             }
         }
@@ -32,8 +34,10 @@ impl Doubt {
     /// Looks at what is left of an object, after all that is known was taken out.
     pub(crate) fn clear_rest(&mut self, rest: &JsonMembers) -> Result<(), PolicyError> {
         let Some(name) = rest.keys().next() else { return Ok(()) };
-        let unknown =
-            PolicyError::new(PolicyFlaw::Syntax, format!("no element is called {name:?}"));
+        let unknown = PolicyError::new(
+            PolicyFlaw::Syntax,
+            format!("unknown element {name:?}; check its spelling"),
+        );
         self.clear::<()>(Err(unknown)).map(|_| ())
     }
 }
@@ -53,14 +57,21 @@ impl Element {
             (Some(values), None) => (values, false),
             (None, Some(values)) => (values, true),
             (None, None) => return Err(PolicyError::new(PolicyFlaw::Missing(name), "")),
-            _ => return Err(wrong(format!("{name} and Not{name} exclude each other"))),
+            _ => return Err(wrong(format!("use either {name} or Not{name}, not both"))),
         };
-        let texts =
-            values.texts().ok_or_else(|| wrong(format!("{name} must be a text or texts")))?;
+        let texts = values
+            .texts()
+            .ok_or_else(|| wrong(format!("{name} must be a string or a list of strings")))?;
         if texts.is_empty() {
             return Err(PolicyError::new(PolicyFlaw::Missing(name), "the list is empty"));
         }
         Ok(Self { texts: texts.into_iter().map(str::to_owned).collect(), is_negated })
+    }
+
+    /// Whether all of these actions belong to services that Holdfast does not have.
+    pub(crate) fn is_unserved(&self) -> bool {
+        let is_unserved = |text: &String| actions::are_elsewhere(text) || has_prefix(text, "kms:");
+        !self.is_negated && self.texts.iter().all(is_unserved)
     }
 
     /// Whether these actions are done to something that a statement must name.
@@ -71,6 +82,11 @@ impl Element {
         let mut texts = self.texts.iter();
         self.is_negated || texts.any(|text| actions::meant_by(text).any(|row| is_named(row.scope)))
     }
+}
+
+/// Whether an action starts with a service's prefix, in any case.
+pub(super) fn has_prefix(action: &str, prefix: &str) -> bool {
+    action.get(..prefix.len()).is_some_and(|start| start.eq_ignore_ascii_case(prefix))
 }
 
 /// Whether an ARN is that of keys of the key management.
@@ -94,6 +110,6 @@ pub(super) fn take_text(from: &mut JsonMembers, name: &str) -> Result<Option<Str
     match from.remove(name) {
         None => Ok(None),
         Some(Json::Text(text)) => Ok(Some(text)),
-        Some(_) => Err(wrong(format!("{name} must be a text"))),
+        Some(_) => Err(wrong(format!("{name} must be a string"))),
     }
 }

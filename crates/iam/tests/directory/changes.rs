@@ -38,30 +38,36 @@ fn users() {
     let enable = |user: &str, is_enabled| Change::EnableUser { user: user.into(), is_enabled };
     check(vec![
         (put_user("dave", secret, None), Ok("")),
-        (put_user("dave", None, None), Err("set secret key: a new user needs one")),
+        (put_user("dave", None, None), Err("invalid secret key: a new user needs a secret key")),
         (
             put_user("dave", Some("short"), None),
-            Err("set secret key: it needs 8 to 128 characters"),
+            Err("invalid secret key: it must have 8 to 128 characters"),
         ),
-        (put_user("da", secret, None), Err("make access key `da`: it needs 3 to 128 characters")),
+        (
+            put_user("da", secret, None),
+            Err("invalid user name or access key `da`: it must have 3 to 128 characters"),
+        ),
         (put_user("alice", secret, None), Ok("-")),
         (
             put_user("alice", Some("short"), None),
-            Err("set secret key: it needs 8 to 128 characters"),
+            Err("invalid secret key: it must have 8 to 128 characters"),
         ),
         (put_user("alice", None, Some(false)), Ok("-")),
         (put_user("bob", None, Some(true)), Ok("")),
         (
             put_user("alice-free", secret, None),
-            Err("make access key `alice-free`: a user or another key has this name"),
+            Err("a user or access key named `alice-free` already exists; choose another name"),
         ),
-        (put_user(ROOT, secret, None), Err("make access key `admin`: it is root's")),
+        (
+            put_user(ROOT, secret, None),
+            Err("`admin` is the root user's access key; choose another name"),
+        ),
         (enable("bob", true), Ok("")),
         (enable("alice", false), Ok("-")),
-        (enable("alice-free", true), Err("find user: there is no `alice-free`")),
+        (enable("alice-free", true), Err("user `alice-free` does not exist")),
         (remove("alice"), Ok("-")),
-        (remove("alice-free"), Err("find user: there is no `alice-free`")),
-        (remove("dave"), Err("find user: there is no `dave`")),
+        (remove("alice-free"), Err("user `alice-free` does not exist")),
+        (remove("dave"), Err("user `dave` does not exist")),
     ]);
 }
 
@@ -77,30 +83,32 @@ fn groups() {
         (add_members("team", &["carol", "alice"]), Ok("")),
         (add_members("idle", &["carol"]), Ok("-")),
         (add_members("new", &["carol"]), Ok("")),
-        (add_members("new", &["carol", "dave"]), Err("find user: there is no `dave`")),
+        (add_members("new", &["carol", "dave"]), Err("user `dave` does not exist")),
         (
             add_members("a,b", &[]),
             Err(
-                "set name `a,b`: it must be without ',', '/', control characters, and spaces at its ends",
+                "invalid name `a,b`: it cannot contain ',', '/' or control characters, or start or \
+                 end with a space",
             ),
         ),
         (leave("team", &["alice", "carol"]), Ok("-")),
-        (leave("team", &["alice", "dave"]), Err("find user: there is no `dave`")),
-        (leave("none", &["alice"]), Err("find group: there is no `none`")),
+        (leave("team", &["alice", "dave"]), Err("user `dave` does not exist")),
+        (leave("none", &["alice"]), Err("group `none` does not exist")),
         (enable("team", false), Ok("-")),
         (enable("team", true), Ok("")),
         (enable("idle", true), Ok("-")),
-        (enable("none", true), Err("find group: there is no `none`")),
+        (enable("none", true), Err("group `none` does not exist")),
         (remove("idle"), Ok("")),
-        (remove("team"), Err("remove group `team`: 2 users are in it; take them out first")),
-        (remove("none"), Err("find group: there is no `none`")),
+        (remove("team"), Err("remove group `team`: it still has members (2); remove them first")),
+        (remove("none"), Err("group `none` does not exist")),
     ]);
 }
 
 #[test]
 fn policies() {
     let remove = |policy: &str| Change::RemovePolicy { policy: policy.into() };
-    let built_in = "change policy `readonly`: it is built in; make one with another name";
+    let built_in = "change policy `readonly`: it is built in; create a policy \
+                    with another name";
     check(vec![
         (put_policy("new", PICTURES), Ok("")),
         (put_policy("new", NO_BOOKS), Ok("-")),
@@ -109,15 +117,23 @@ fn policies() {
         (
             put_policy("new", "{"),
             Err(
-                "read policy: Invalid policy syntax. (EOF while parsing an object at line 1 column 1)",
+                "invalid policy: Invalid policy syntax. (EOF while parsing an object at line 1 column 1)",
             ),
         ),
-        (put_policy("", PICTURES), Err("set name ``: it needs 1 to 128 characters")),
+        (put_policy("", PICTURES), Err("invalid name ``: it must have 1 to 128 characters")),
         (remove("spare"), Ok("-")),
-        (remove("pictures"), Err("remove policy `pictures`: user `alice` has it; detach it first")),
-        (remove("no-books"), Err("remove policy `no-books`: group `idle` has it; detach it first")),
+        (
+            remove("pictures"),
+            Err("remove policy `pictures`: it is attached to user `alice`; \
+                 detach it first"),
+        ),
+        (
+            remove("no-books"),
+            Err("remove policy `no-books`: it is attached to group `idle`; \
+                 detach it first"),
+        ),
         (remove("readonly"), Err(built_in)),
-        (remove("none"), Err("find policy: there is no `none`")),
+        (remove("none"), Err("policy `none` does not exist")),
     ]);
 }
 
@@ -135,19 +151,22 @@ fn attachments() {
         (attach(alice(), &["no-books"]), Ok("-no-books")),
         (
             attach(alice(), &["pictures"]),
-            Err("change policies of user `alice`: they are so already"),
+            Err("the policies of user `alice` are already as requested; nothing changed"),
         ),
-        (attach(alice(), &["spare", "none"]), Err("find policy: there is no `none`")),
-        (attach(user("alice-free"), &["spare"]), Err("find user: there is no `alice-free`")),
+        (attach(alice(), &["spare", "none"]), Err("policy `none` does not exist")),
+        (attach(user("alice-free"), &["spare"]), Err("user `alice-free` does not exist")),
         (attach(team(), &["spare"]), Ok("spare")),
-        (attach(group("none"), &["spare"]), Err("find group: there is no `none`")),
+        (attach(group("none"), &["spare"]), Err("group `none` does not exist")),
         (detach(alice(), &["pictures", "spare"]), Ok("-pictures")),
-        (detach(alice(), &["spare"]), Err("change policies of user `alice`: they are so already")),
+        (
+            detach(alice(), &["spare"]),
+            Err("the policies of user `alice` are already as requested; nothing changed"),
+        ),
         (detach(team(), &["readonly"]), Ok("-readonly")),
         (set(alice(), &["readwrite"]), Ok("-pictures readwrite")),
         (set(alice(), &["pictures"]), Ok("-")),
         (set(alice(), &[]), Ok("-pictures")),
-        (set(user("dave"), &[]), Err("find user: there is no `dave`")),
+        (set(user("dave"), &[]), Err("user `dave` does not exist")),
     ]);
 }
 
@@ -162,50 +181,50 @@ fn access_keys() {
     check(vec![
         (add(new()), Ok("")),
         (add(key(Parent::Root, "new-key", Some(PICTURES))), Ok("")),
-        (add(key(Parent::user("dave"), "new-key", None)), Err("find user: there is no `dave`")),
+        (add(key(Parent::user("dave"), "new-key", None)), Err("user `dave` does not exist")),
         (
             add(key(Parent::user("alice-free"), "new-key", None)),
-            Err("find user: there is no `alice-free`"),
+            Err("user `alice-free` does not exist"),
         ),
-        (
-            add(key(Parent::Federated("x".into()), "new-key", None)),
-            Err("find user: there is no `x`"),
-        ),
+        (add(key(Parent::Federated("x".into()), "new-key", None)), Err("user `x` does not exist")),
         (
             add(key(Parent::Root, "bob", None)),
-            Err("make access key `bob`: a user or another key has this name"),
+            Err("a user or access key named `bob` already exists; choose another name"),
         ),
-        (add(key(Parent::Root, ROOT, None)), Err("make access key `admin`: it is root's")),
+        (
+            add(key(Parent::Root, ROOT, None)),
+            Err("`admin` is the root user's access key; choose another name"),
+        ),
         (
             add(key(Parent::Root, "ASIAHFX", None)),
-            Err("make access key `ASIAHFX`: temporary keys alone begin with ASIAHF"),
+            Err("invalid user name or access key `ASIAHFX`: the prefix ASIAHF is reserved for \
+                 temporary credentials"),
         ),
         (
             add(NewKey { secret: Secret::new("short"), ..new() }),
-            Err("set secret key: it needs 8 to 128 characters"),
+            Err("invalid secret key: it must have 8 to 128 characters"),
         ),
         (
             add(NewKey { expires_micros: NOW + 1, ..new() }),
-            Err("set expiry of access key `new-key`: the time has passed"),
+            Err("set expiry of access key `new-key`: the time is in the past; choose a later one"),
         ),
         (add(NewKey { expires_micros: NOW + 2, ..new() }), Ok("")),
         (
             add(key(Parent::Root, "new-key", Some("[]"))),
-            Err("read policy: Invalid policy syntax. (a policy is an object)"),
+            Err("invalid policy: Invalid policy syntax. (a policy must be a JSON object)"),
         ),
         (with(&"é".repeat(32), &"x".repeat(256)), Ok("")),
         (
             with("33 characters are one too many...", ""),
-            Err(
-                "set name `33 characters are one too many...`: an access key's name has at most 32 characters",
-            ),
+            Err("invalid name `33 characters are one too many...`: the name of an access key can \
+                 have at most 32 characters"),
         ),
         (
             with("n", &"x".repeat(257)),
-            Err("set name `n`: the description of an access key has at most 256 bytes"),
+            Err("invalid name `n`: the description of an access key can have at most 256 bytes"),
         ),
         (remove("alice-free"), Ok("-")),
-        (remove("alice"), Err("find access key: there is no `alice`")),
+        (remove("alice"), Err("access key `alice` does not exist")),
     ]);
 }
 

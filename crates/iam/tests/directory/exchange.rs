@@ -2,9 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_iam::directory::{
-    Change, Directory, Parent,
-    exchange::{EntryOutcome, ExportFiles, Import, ImportedKind, export},
+use holdfast_iam::{
+    Dialect,
+    directory::{
+        Change, Directory, KeyUpdate, Parent,
+        exchange::{EntryOutcome, ExportFiles, Import, ImportedKind, export},
+    },
 };
 
 use crate::support::*;
@@ -111,7 +114,8 @@ fn an_archive_of_minio() {
     };
     use ImportedKind::*;
     for (kind, name, expected) in [
-        (Policy, "pictures", "skipped"),
+        // The policy of that name here has the same text, but AWS's meaning.
+        (Policy, "pictures-imported", "added"),
         (Policy, "readwrite", "skipped"),
         (Policy, "consoleAdmin", "skipped"),
         (Policy, "readonly-imported", "added"),
@@ -127,7 +131,7 @@ fn an_archive_of_minio() {
         (Group, "team", "skipped"),
         (Group, "none", "added"),
         (UserPolicies, "anna", "added"),
-        (UserPolicies, "alice", "skipped"),
+        (UserPolicies, "alice", "added"),
         (UserPolicies, "emma", "failed"),
         (UserPolicies, "carol", "failed"),
         (GroupPolicies, "readers", "added"),
@@ -162,8 +166,7 @@ fn an_archive_of_minio() {
 fn files_of_others() {
     let error = ExportFiles::default().read("iam-assets/users.json", br#"{"anna": "her secret"}"#);
     let error = error.expect_err("a user is an object").to_string();
-    let expected =
-        "read exported file iam-assets/users.json: it is not as MinIO writes it, at line 1";
+    let expected = "iam-assets/users.json is not in MinIO's export format at line 1";
     assert!(error.starts_with(expected) && !error.contains("her secret"), "{error}");
 }
 
@@ -201,4 +204,57 @@ fn out_and_in_again() {
     }
     let text = |directory: &Directory| format!("{:?}", export(directory).write());
     assert_eq!(text(&other).replace("new-root", ROOT), text(&directory));
+}
+
+/// Goal: a policy keeps its dialect when the directory is stored, exported and imported. Method: a
+/// named policy and an access key's policy in each dialect.
+#[test]
+fn dialects_survive_storage_and_export() {
+    let mut directory = cluster();
+    let update = KeyUpdate { policy: Some(PICTURES.into()), ..KeyUpdate::default() };
+    for change in [
+        Change::PutPolicy { policy: "of-minio".into(), text: PICTURES.into() },
+        Change::UpdateKey { access_key: "alice-free".into(), update },
+    ] {
+        directory.change_as(Dialect::Minio, change, NOW).expect("changed");
+    }
+    let stored = Directory::read(&to_bytes(&directory), &keys(), &[ROOT]).expect("read");
+    assert_eq!(stored.policy("of-minio").expect("stored").policy.text(), PICTURES);
+    let written = export(&stored).write();
+    let files = files(written.iter().map(|(path, text)| (&**path, &**text)));
+    let mut imported = Directory::new(&[ROOT]);
+    imported.import(&Import { files, roots: Vec::new() }, NOW).expect("imported");
+    for directory in [stored, imported] {
+        let of_policy = |name| directory.policy(name).map(|named| named.policy.dialect());
+        let of_key = |name| Some(directory.key(name)?.policy.as_ref()?.dialect());
+        let expected = [Some(Dialect::Minio), Some(Dialect::Aws)];
+        assert_eq!(["of-minio", "pictures"].map(of_policy), expected);
+        assert_eq!(["alice-free", "alice-limited"].map(of_key), expected);
+    }
+}
+
+/// Goal: the import names each policy whose meaning it cannot keep, and no other. Method: a
+/// condition key that Holdfast does not know, in a named policy and in a key's, and one of MinIO's.
+#[test]
+fn import_names_policies_that_change_meaning() {
+    let policy = |key: &str| {
+        serde_json::json!({"Version": "2012-10-17", "Statement": [{"Effect": "Allow",
+            "Action": "s3:*", "Resource": "*", "Condition": {"StringEquals": {key: "x"}}}]})
+    };
+    let policies =
+        serde_json::json!({"odd": policy("s3tables:namespace"), "fine": policy("ldap:username")});
+    let keys = serde_json::json!({"odd-key":
+        {"parent": ROOT, "secretKey": "secret of odd", "sessionPolicy": policy("s3:later")}});
+    let files = files([
+        ("iam-assets/policies.json", &*policies.to_string()),
+        ("iam-assets/svcaccts.json", &*keys.to_string()),
+    ]);
+    let report = cluster().import(&Import { files, roots: Vec::new() }, NOW).expect("imported");
+    let failed = report.iter().filter_map(|entry| match &entry.outcome {
+        EntryOutcome::Failed(why) => Some((entry.name.as_str(), why)),
+        _ => None,
+    });
+    let failed: BTreeMap<_, _> = failed.collect();
+    assert_eq!(failed.keys().copied().collect::<Vec<_>>(), ["odd", "odd-key"]);
+    assert!(failed["odd"].contains("s3tables:namespace"), "{failed:?}");
 }

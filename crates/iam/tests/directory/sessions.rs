@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use holdfast_iam::directory::{
     Change, Directory, Parent, SealingKey, SealingKeys,
-    limits::{SESSION_POLICY_CHARS_MAX, SESSION_SECONDS, TOKEN_CHARS_MAX},
+    limits::{SESSION_BYTES_MAX, SESSION_POLICY_CHARS_MAX, SESSION_SECONDS, TOKEN_CHARS_MAX},
     sessions::{Session, SessionError, SessionKeys, SessionRequest, issue, open},
 };
 
@@ -176,14 +176,36 @@ fn refusals() {
         PICTURES.replace("pictures", &format!("pictures{rest}"))
     };
     let session = begin(&directory, &policy(&longest(SESSION_POLICY_CHARS_MAX))).expect("issued");
-    assert!(session.token.reveal().len() < TOKEN_CHARS_MAX);
+    assert!(session.token.reveal().len() < TOKEN_CHARS_MAX.min(4096));
     let session = opened(&session);
     assert_eq!(session.policy.expect("it has one").text().len(), SESSION_POLICY_CHARS_MAX);
     let too_long = policy(&longest(SESSION_POLICY_CHARS_MAX + 1));
     assert_eq!(refused(too_long), Some(SessionError::TooLarge));
-    let claims = BTreeMap::from([("jwt:groups".to_owned(), "g".repeat(TOKEN_CHARS_MAX))]);
-    assert_eq!(
-        refused(SessionRequest { claims, ..request(Parent::Root) }),
-        Some(SessionError::TooLarge)
-    );
+    for groups in [group_ids(1_000).join("\n"), "g".repeat(SESSION_BYTES_MAX)] {
+        let claims = BTreeMap::from([("jwt:groups".to_owned(), groups)]);
+        assert_eq!(
+            refused(SessionRequest { claims, ..request(Parent::Root) }),
+            Some(SessionError::TooLarge)
+        );
+    }
+}
+
+/// Random names, like the UUIDs by which Entra ID names groups.
+fn group_ids(count: usize) -> Vec<String> {
+    use rand::{Rng as _, SeedableRng as _};
+    let mut random = rand::rngs::StdRng::seed_from_u64(9);
+    (0..count).map(|_| format!("{:036x}", random.random::<u128>())).collect()
+}
+
+/// Goal: a user in 200 groups gets a token that fits into the 8 KiB header line of common proxies,
+/// and keeps every group. Method: the groups as a claim and as policy names.
+#[test]
+fn session_with_200_groups_fits_into_a_header() {
+    let policies = group_ids(200);
+    let claims = BTreeMap::from([("jwt:groups".to_owned(), policies.join("\n"))]);
+    let asked = SessionRequest { claims, policies, ..request(Parent::Federated("sso/eve".into())) };
+    let keys = begin(&cluster(), &asked).expect("issued");
+    assert!(keys.token.reveal().len() < 8_000, "{}", keys.token.reveal().len());
+    let session = opened(&keys);
+    assert_eq!((session.claims, session.policies), (asked.claims, asked.policies));
 }

@@ -115,7 +115,7 @@ fn exchanged_secrets() {
     bytes.copy_within(emma..emma + length, anna);
     bytes[emma..emma + length].copy_from_slice(&of_anna);
     let error = read(&summed(bytes), &keys()).expect_err("exchanged");
-    assert_eq!(error.to_string(), "read users: the secret of `anna` does not open");
+    assert_eq!(error.to_string(), "read users: cannot decrypt the secret key of `anna`");
 }
 
 /// Goal: large clusters are stored, read and changed at once. Method: 10,000 users, each with a policy, a group and a key.

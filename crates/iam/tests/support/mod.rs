@@ -15,13 +15,17 @@ impl ConditionFacts for Known {
     }
 }
 
-/// Cells of each line of a table, without its first line, which names the columns.
+/// The cells of each row of a table, without the first row, which names the columns. A line that
+/// starts with `|` continues the row before it.
 pub fn rows<const COLUMNS: usize>(table: &str) -> Vec<[&str; COLUMNS]> {
-    let lines = table.lines().map(str::trim).filter(|line| !line.is_empty()).skip(1);
-    lines
-        .map(|line| {
-            let cells: Vec<&str> = line.split('|').map(str::trim).collect();
-            cells.try_into().unwrap_or_else(|_| panic!("{COLUMNS} columns: {line}"))
-        })
-        .collect()
+    let mut rows: Vec<Vec<&str>> = Vec::new();
+    for line in table.lines().map(str::trim).filter(|line| !line.is_empty()).skip(1) {
+        let cells = line.split('|').map(str::trim);
+        match rows.last_mut() {
+            Some(row) if line.starts_with('|') => row.extend(cells.skip(1)),
+            _ => rows.push(cells.collect()),
+        }
+    }
+    let rows = rows.into_iter().map(<[&str; COLUMNS]>::try_from);
+    rows.map(|row| row.unwrap_or_else(|row| panic!("{COLUMNS} columns: {row:?}"))).collect()
 }

@@ -56,6 +56,8 @@ pub struct PolicyView {
     pub groups: Vec<String>,
     /// The document, as it was written.
     pub document: String,
+    /// Whether the document is evaluated by MinIO's rules instead of AWS's.
+    pub is_minio: bool,
     /// When it was changed last.
     pub updated_at: u64,
 }
@@ -215,6 +217,13 @@ pub enum UserOrder {
     },
     /// Makes a policy, or replaces it for all who have it.
     SetPolicy {
+        /// Its name.
+        policy: String,
+        /// The document.
+        document: String,
+    },
+    /// Creates or replaces a policy that is evaluated by MinIO's rules.
+    SetMinioPolicy {
         /// Its name.
         policy: String,
         /// The document.

@@ -61,6 +61,18 @@ pub(crate) fn read(archive: &[u8]) -> Result<Vec<(String, Vec<u8>)>, &'static st
     Ok(files)
 }
 
+/// Whether [`write`] made an archive. MinIO and zip tools record when each file was written, and
+/// Holdfast writes midnight of the first day with a fixed mode. Exports of releases that did not
+/// record the dialect of policies can only be told from MinIO's in this way.
+pub(crate) fn is_own(archive: &[u8]) -> bool {
+    let first = || {
+        let end = archive.get(memchr::memmem::rfind(archive, END)?..)?;
+        let entry = archive.get(u32_at(end, 16)? as usize..)?;
+        Some((u16_at(entry, 4)?, u16_at(entry, 12)?, u16_at(entry, 14)?, u32_at(entry, 38)?))
+    };
+    first() == Some((MADE_BY, 0, DAY, MODE))
+}
+
 /// An archive of these files.
 pub(crate) fn write(files: &[(String, String)]) -> Vec<u8> {
     let (mut archive, mut entries) = (Vec::new(), Vec::new());

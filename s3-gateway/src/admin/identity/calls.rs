@@ -162,6 +162,10 @@ impl UserAdmin {
             UserOrder::SetPolicy { policy, document } => {
                 Change::PutPolicy { policy, text: document }
             }
+            UserOrder::SetMinioPolicy { policy, document } => {
+                let change = Change::PutPolicy { policy, text: document };
+                return Ok((DirectoryOrder::of_minio(change), None));
+            }
             UserOrder::RemovePolicy { policy } => Change::RemovePolicy { policy },
             UserOrder::Attach { policies, holder } => {
                 Change::Attach { holder: holder_of(holder), policies }

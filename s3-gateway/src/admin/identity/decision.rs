@@ -16,12 +16,7 @@ use super::{UserAdmin, refusal, rights, settings_of};
 use crate::{
     activity::judgement::Witness,
     error::{invalid, s3_error},
-    identity::{
-        Authority, Caller,
-        asks::AskedAction,
-        facts::{RequestFacts, SignatureFacts},
-        users::UsersError,
-    },
+    identity::{Authority, Caller, asks::AskedAction, facts::RequestFacts, users::UsersError},
 };
 
 /// What names of buckets and objects begin with in policies.
@@ -49,7 +44,8 @@ pub(super) async fn decide(
         let missing = ChangeError::NoSuchUser { user: question.user.clone() };
         return Err(refusal(UsersError::Refused(missing)));
     }
-    let (asked, facts) = (asked(question)?, facts(question, &asker.facts)?);
+    let asked = asked(question)?;
+    let facts = facts(question, asked.action, &asker.facts)?;
     let (authorizer, facts) = (admin.authorizer.clone(), Arc::new(facts));
     let witness = Witness::default();
     let authority = Authority::new(authorizer, caller, Vec::new(), facts, witness);
@@ -114,9 +110,13 @@ fn asked(question: &DecisionQuestion) -> S3Result<AskedAction> {
 }
 
 /// The circumstances: those of whoever asks, but for what he says.
-fn facts(question: &DecisionQuestion, asker: &RequestFacts) -> S3Result<RequestFacts> {
+fn facts(
+    question: &DecisionQuestion,
+    action: &str,
+    asker: &RequestFacts,
+) -> S3Result<RequestFacts> {
     let client = match question.source_ip.as_str() {
-        "" => asker.client,
+        "" => None,
         address => Some(address.parse().map_err(|_| {
             invalid("InvalidArgument", format!("{address} is not an IP address such as 10.0.0.7"))
         })?),
@@ -127,9 +127,13 @@ fn facts(question: &DecisionQuestion, asker: &RequestFacts) -> S3Result<RequestF
         (prefix, delimiter) => text::query(&[("prefix", prefix), ("delimiter", delimiter)]),
     };
     let uri = format!("/?{query}").parse().map_err(|_| invalid("InvalidURI", ""))?;
-    let signature = match question.is_anonymous {
-        true => SignatureFacts::default(),
-        false => asker.signature,
-    };
-    Ok(RequestFacts { headers: Default::default(), uri, client, signature, ..asker.clone() })
+    let facts = asker.simulated(uri, client, !question.is_anonymous);
+    match action {
+        "s3:ListBucket" | "s3:ListBucketVersions" | "s3:ListBucketMultipartUploads" => {
+            facts.set_operation("ListObjects");
+        }
+        "s3:PutObject" => facts.set_operation("PutObject"),
+        _ => {}
+    }
+    Ok(facts)
 }

@@ -56,6 +56,12 @@ impl UserAdmin {
         let mut imported = self.authorizer.users.change(change).await.map_err(refusal)?;
         let by = rights::name_of(&authority, &directory);
         tracing::info!(by, "users imported: {} entries", imported.len());
+        // Older MinIO clients show no report.
+        for Imported { kind, name, outcome } in &imported {
+            if let (ImportedKind::Policy, EntryOutcome::Failed(why)) = (kind, outcome) {
+                tracing::warn!(policy = name, "a policy was not carried over: {why}");
+            }
+        }
         imported.extend(left_out);
         Ok(imported)
     }
@@ -84,6 +90,9 @@ fn read(archive: &[u8]) -> S3Result<ExportFiles> {
     let mut files = ExportFiles::default();
     for (path, bytes) in archive::read(archive).map_err(|why| unreadable(why.to_owned()))? {
         files.read(&path, &bytes).map_err(|error| unreadable(error.to_string()))?;
+    }
+    if archive::is_own(archive) {
+        files.dialects.get_or_insert_default();
     }
     Ok(files)
 }

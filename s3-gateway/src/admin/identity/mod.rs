@@ -51,25 +51,17 @@ pub(crate) struct UserAdmin {
     pub(crate) authorizer: Arc<Authorizer>,
     pub(crate) replay_guard: Arc<ReplayGuard>,
     pub(crate) random: Arc<dyn Random>,
-    pub(crate) is_tls: bool,
 }
 
 impl UserAdmin {
     /// What whoever sent a request may do.
     pub(crate) fn authority(&self, request: &Parts) -> Authority {
         let known = request.extensions.get::<Arc<RequestInfo>>();
-        let facts = RequestFacts {
-            headers: request.headers.clone(),
-            uri: request.uri.clone(),
-            client: known.and_then(|known| known.activity.client()),
-            is_tls: self.is_tls,
-            now: self.authorizer.users.now_seconds(),
-            region: self.authorizer.region.clone(),
-            signature: request.extensions.get().copied().unwrap_or_default(),
-        };
+        let facts = request.extensions.get::<Arc<RequestFacts>>().cloned();
+        let facts = facts.expect("the service attaches facts before it routes a request");
         let caller = request.extensions.get::<Caller>().cloned().unwrap_or_default();
         let witness = known.map(|known| known.activity.witness()).unwrap_or_default();
-        Authority::new(self.authorizer.clone(), caller, Vec::new(), Arc::new(facts), witness)
+        Authority::new(self.authorizer.clone(), caller, Vec::new(), facts, witness)
     }
 
     /// The directory as it is now: administrators see at each node what they have changed at another.

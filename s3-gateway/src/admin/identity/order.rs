@@ -2,12 +2,17 @@
 
 use std::fmt;
 
-use holdfast_iam::directory::{Change, ChangeError, Changed, Directory, Holder, Parent};
+use holdfast_iam::{
+    Dialect,
+    directory::{Change, ChangeError, Changed, Directory, Holder, Parent},
+};
 
 /// Changes, and what must be so when they are carried out.
 pub(crate) struct DirectoryOrder {
     pub(super) changes: Vec<Change>,
     pub(super) expected: Vec<OrderPrecondition>,
+    /// The dialect of the policy documents in the changes.
+    dialect: Dialect,
 }
 
 /// What must be so: others may change the directory between the look at it and the order.
@@ -22,7 +27,12 @@ pub(crate) enum OrderPrecondition {
 
 impl DirectoryOrder {
     pub(crate) fn new(changes: Vec<Change>, expected: Vec<OrderPrecondition>) -> Self {
-        Self { changes, expected }
+        Self { changes, expected, dialect: Dialect::Aws }
+    }
+
+    /// A change whose policy document has MinIO's meaning.
+    pub(crate) fn of_minio(change: Change) -> Self {
+        Self { dialect: Dialect::Minio, ..change.into() }
     }
 
     /// Carries it out in a directory that is dropped when this fails.
@@ -34,7 +44,7 @@ impl DirectoryOrder {
         self.expected.iter().try_for_each(|expected| expected.check(directory))?;
         let mut all = Changed::default();
         for change in &self.changes {
-            let changed = directory.change(change.clone(), now)?;
+            let changed = directory.change_as(self.dialect, change.clone(), now)?;
             all.takes_rights |= changed.takes_rights;
             all.policies.extend(changed.policies);
         }

@@ -11,7 +11,7 @@ use std::fmt::Display;
 use holdfast_engine::settings::BucketSettings;
 use holdfast_iam::{
     Effect,
-    directory::{Change, ChangeError, Directory, NewKey, Parent},
+    directory::{Change, ChangeError, Directory, KeyUpdate, NewKey, Parent},
 };
 use s3s::{S3Error, S3Result};
 
@@ -21,7 +21,10 @@ use super::{
 };
 use crate::{
     error::{denied, s3_error},
-    identity::{Authority, Caller, asks::AskedAction, users::UsersError, verdict::AccessVerdict},
+    identity::{
+        Authority, Caller, asks::AskedAction, facts::Lifetime, users::UsersError,
+        verdict::AccessVerdict,
+    },
 };
 
 /// What is done to access keys.
@@ -51,6 +54,30 @@ fn action_of(change: &Change) -> &'static str {
     }
 }
 
+/// The caller's authority, with what policies may ask about one change.
+fn authority_for(authority: &Authority, change: &Change) -> Authority {
+    let Authority { authorizer, caller, facts, witness, .. } = authority;
+    let is_own = |user: &str| matches!(caller, Caller::Key(own) if **own == *user);
+    let operation = match change {
+        Change::PutUser { user, secret: Some(_), .. } if is_own(user) => "ChangeMyPassword",
+        Change::EnableUser { is_enabled: false, .. }
+        | Change::PutUser { is_enabled: Some(false), .. } => "DisableUser",
+        Change::EnableGroup { is_enabled: false, .. } => "DisableGroup",
+        Change::RemoveMembers { .. } => "RemoveUserFromGroup",
+        _ => "",
+    };
+    let expires_micros = match change {
+        Change::AddKey(key) => key.expires_micros,
+        Change::UpdateKey { update: KeyUpdate { expires_micros: Some(micros), .. }, .. } => *micros,
+        _ => 0,
+    };
+    // As in MinIO, a key that never expires has no `svc:DurationSeconds`.
+    let seconds = expires_micros.saturating_sub(facts.now_micros()) / 1_000_000;
+    let lifetime = (expires_micros != 0).then_some(Lifetime::AccessKey(seconds));
+    let facts = facts.for_operation(operation, lifetime).into();
+    Authority::new(authorizer.clone(), caller.clone(), Vec::new(), facts, witness.clone())
+}
+
 /// Whether nobody can do more after a change. Who loses a policy or a group may: they can deny something.
 const fn only_takes(change: &Change) -> bool {
     matches!(
@@ -70,6 +97,7 @@ pub(super) async fn check_order(
 ) -> S3Result<DirectoryOrder> {
     for change in &order.changes {
         let action = action_of(change);
+        let authority = &authority_for(authority, change);
         if !only_takes(change) {
             check_unlimited(authority, directory, action)?;
         }
@@ -227,7 +255,7 @@ fn refused(authority: &Authority, action: &'static str, why: &str) -> S3Error {
 
 #[cfg(test)]
 mod tests {
-    use holdfast_iam::directory::{Holder, KeyUpdate};
+    use holdfast_iam::directory::Holder;
 
     use super::*;
 

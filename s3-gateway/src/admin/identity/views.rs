@@ -50,6 +50,7 @@ pub(crate) fn policies(directory: &Directory) -> Vec<PolicyView> {
         users: of(&users, name),
         groups: of(&groups, name),
         document: known.policy.text().to_owned(),
+        is_minio: known.policy.dialect() == holdfast_iam::Dialect::Minio,
         updated_at: seconds(known.updated_micros),
     });
     policies.collect()

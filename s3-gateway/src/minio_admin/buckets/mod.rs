@@ -10,6 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::future::join_all;
 use holdfast_engine::StoreError;
+use holdfast_iam::Dialect;
 use http::{Extensions, HeaderMap, Method, Response, StatusCode, Uri, request::Parts};
 use s3s::{Body, S3, S3Error, S3Request, S3Result, dto::*};
 use serde_json::{Map, Value, json};
@@ -58,6 +59,14 @@ const NOTHING: (&str, &str) = (
     "<NotificationConfiguration xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\"></NotificationConfiguration>",
 );
 
+/// The file that names the dialect of `policy.json`. Only Holdfast writes it.
+const DIALECT_FILE: &str = "policy-dialect.json";
+
+#[derive(serde::Deserialize)]
+struct DialectFile {
+    dialect: Dialect,
+}
+
 /// Answers with the settings of one bucket, or of all.
 pub(super) async fn export(
     admin: &MinioAdmin,
@@ -93,6 +102,7 @@ pub(super) async fn import(
     request: &AdminRequest<'_>,
     archive: &Bytes,
 ) -> S3Result<Value> {
+    let dialect = if archive::is_own(archive) { Dialect::Aws } else { Dialect::Minio };
     let (archive, only) = (archive.clone(), request.value("bucket"));
     let read = archive::in_background(move || folders::read(&archive)).await?;
     let mut folders =
@@ -111,7 +121,8 @@ pub(super) async fn import(
     let way = Way { admin, parts: request.parts };
     let (folders, mut buckets) = (Vec::from_iter(folders), Map::new());
     for some in folders.chunks(AT_ONCE) {
-        let reports = join_all(some.iter().map(|(bucket, files)| way.set_all(bucket, files))).await;
+        let reports =
+            join_all(some.iter().map(|(bucket, files)| way.set_all(bucket, files, dialect))).await;
         let names = some.iter().map(|(bucket, _)| bucket.clone());
         buckets.extend(names.zip(reports.into_iter().map(Value::Object)));
     }
@@ -160,6 +171,9 @@ impl Way<'_> {
                 Err(error) if error.status_code() == Some(StatusCode::NOT_FOUND) => {}
                 Err(error) => return Err(error),
             }
+        }
+        if let Some(policy) = &self.admin.users.authorizer.rules.of(&settings).policy {
+            files.push((path(DIALECT_FILE), json!({ "dialect": policy.dialect() }).to_string()));
         }
         Ok(files)
     }
@@ -210,7 +224,14 @@ impl Way<'_> {
     }
 
     /// Sets what a bucket's folder says, and answers what became of each file: MinIO's clients mark those with an error.
-    async fn set_all(&self, bucket: &str, files: &FilesByName) -> Map<String, Value> {
+    async fn set_all(
+        &self,
+        bucket: &str,
+        files: &FilesByName,
+        dialect: Dialect,
+    ) -> Map<String, Value> {
+        let named = files.get(DIALECT_FILE).and_then(|text| serde_json::from_slice(text).ok());
+        let dialect = named.map_or(dialect, |file: DialectFile| file.dialect);
         let mut report = ImportStatus::default();
         if let Err(error) = self.make(bucket).await {
             report.note(None, "the bucket", Err(why(&error)));
@@ -218,7 +239,7 @@ impl Way<'_> {
         }
         for kept in &KEPT {
             let Some(text) = files.get(kept.file) else { continue };
-            let outcome = self.set(bucket, kept.setting, text).await;
+            let outcome = self.set(bucket, kept.setting, text, dialect).await;
             report.note(kept.field, kept.file, outcome.map_err(|error| why(&error)));
         }
         for (file, text) in files {
@@ -243,16 +264,20 @@ impl Way<'_> {
         self.admin.s3.create_bucket(asked).await.map(drop)
     }
 
-    async fn set(&self, name: &str, setting: &str, text: &[u8]) -> S3Result<()> {
+    async fn set_policy(&self, name: &str, text: &[u8], dialect: Dialect) -> S3Result<()> {
+        let policy = String::from_utf8(text.to_vec());
+        let policy = policy.map_err(|_| invalid("MalformedPolicy", "it is not UTF-8"))?;
+        let input = PutBucketPolicyInput { bucket: name.to_owned(), policy, ..Default::default() };
+        let mut asked = self.asking("PutBucketPolicy", name, input)?;
+        asked.extensions.insert(dialect);
+        self.admin.s3.put_bucket_policy(asked).await.map(drop)
+    }
+
+    async fn set(&self, name: &str, setting: &str, text: &[u8], dialect: Dialect) -> S3Result<()> {
         let (s3, bucket) = (&self.admin.s3, name.to_owned());
         let (checksum_algorithm, content_md5, expected_bucket_owner) = (None, None, None);
         match setting {
-            names::POLICY => {
-                let policy = String::from_utf8(text.to_vec());
-                let policy = policy.map_err(|_| invalid("MalformedPolicy", "it is not UTF-8"))?;
-                let input = PutBucketPolicyInput { bucket, policy, ..Default::default() };
-                s3.put_bucket_policy(self.asking("PutBucketPolicy", name, input)?).await.map(drop)
-            }
+            names::POLICY => self.set_policy(name, text, dialect).await,
             names::TAGGING => {
                 let input = PutBucketTaggingInput {
                     bucket,

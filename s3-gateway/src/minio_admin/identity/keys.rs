@@ -15,6 +15,7 @@ use serde_json::{Map, Value, json};
 use super::{ResponseForm, is_enabled, opened, policy_of, time};
 use crate::{
     admin::identity::{
+        order::DirectoryOrder,
         refusal,
         rights::{self, Touch},
     },
@@ -69,7 +70,7 @@ pub(super) async fn add(
         expires_micros: new.expiration.0,
         is_enabled: true,
     };
-    admin.users.carry_out(request.parts, Change::AddKey(key).into()).await?;
+    admin.users.carry_out(request.parts, DirectoryOrder::of_minio(Change::AddKey(key))).await?;
     Ok(ResponseForm::Sealed(json!({ "credentials": credentials })))
 }
 
@@ -102,7 +103,7 @@ pub(super) async fn update(
     };
     let access_key = request.value("accessKey").to_owned();
     let change = Change::UpdateKey { access_key, update };
-    admin.users.carry_out(request.parts, change.into()).await?;
+    admin.users.carry_out(request.parts, DirectoryOrder::of_minio(change)).await?;
     Ok(ResponseForm::Gone)
 }
 

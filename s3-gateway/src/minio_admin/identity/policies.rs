@@ -14,7 +14,7 @@ use serde_json::{Map, Value, json};
 
 use super::{ResponseForm, list as names, opened, split, time};
 use crate::{
-    admin::identity::{ALREADY_APPLIED, refusal, views},
+    admin::identity::{ALREADY_APPLIED, order::DirectoryOrder, refusal, views},
     error::invalid,
     identity::{asks::AskedAction, users::UsersError},
     minio_admin::{AdminRequest, MinioAdmin},
@@ -29,7 +29,7 @@ pub(super) async fn add(
     let text =
         text.map_err(|_| invalid("XMinioMalformedIAMPolicy", "the policy must be UTF-8 text"))?;
     let change = Change::PutPolicy { policy: request.value("name").to_owned(), text };
-    admin.users.carry_out(request.parts, change.into()).await?;
+    admin.users.carry_out(request.parts, DirectoryOrder::of_minio(change)).await?;
     Ok(ResponseForm::Done)
 }
 
@@ -54,7 +54,7 @@ pub(super) async fn list(admin: &MinioAdmin, request: &AdminRequest<'_>) -> S3Re
             let resource = AskedAction::new(action, bucket, key).resource();
             let principal = Principal::User("");
             let ask = Ask { principal, action, resource: &resource, facts: &*facts };
-            holdfast_iam::decide(&ask, &policies).effect == Effect::Allowed
+            holdfast_iam::decide_within(&ask, &policies, &facts.budget).effect == Effect::Allowed
         })
     };
     let wanted =

@@ -18,7 +18,7 @@ use s3s::{S3Error, S3Result};
 use super::{CONTENT_HASH, Covered, VerifiedRequest, signer, version_2_refused};
 use crate::{
     error::{denied, invalid, refusal_log},
-    identity::Users,
+    identity::{Users, facts::SignatureFacts},
     request::{
         address::{in_path, is_bucket_name, without_port},
         context::{Resource, Signature, asks_for_keys},
@@ -88,6 +88,12 @@ pub(super) async fn verify(
         access_key: access_key.to_owned(),
         covered: Covered { resource: signed, ..covered.collect() },
         signature: Signature(signature.to_owned()),
+        signed: SignatureFacts {
+            kind: Some("REST-QUERY-STRING"),
+            version: Some("AWS"),
+            signed_at: None,
+            omits_payload: true,
+        },
         caller,
         ..VerifiedRequest::of_nobody(payload)?
     })

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use super::{
-    files::{ExportFiles, ExportedGroup, ExportedKey, ExportedUser, Mapping},
+    files::{Dialects, ExportFiles, ExportedGroup, ExportedKey, ExportedUser, Mapping},
     times::Time,
 };
 use crate::{
@@ -47,6 +47,7 @@ pub fn export(directory: &Directory) -> ExportFiles {
         user_policies: mappings(user_policies),
         group_policies: mappings(group_policies),
         federated_policies: BTreeMap::new(),
+        dialects: Some(dialects(directory)),
         users: users
             .into_iter()
             .map(|(name, user)| {
@@ -56,6 +57,15 @@ pub fn export(directory: &Directory) -> ExportFiles {
             })
             .collect(),
     }
+}
+
+fn dialects(directory: &Directory) -> Dialects {
+    let policies = directory.policies().filter(|(_, named)| !named.is_built_in);
+    let policies = policies.map(|(name, named)| (name.to_owned(), named.policy.dialect()));
+    let keys = directory.keys().into_iter();
+    let keys =
+        keys.filter_map(|(name, key)| Some((name.to_owned(), key.policy.as_ref()?.dialect())));
+    Dialects { policies: policies.collect(), access_keys: keys.collect() }
 }
 
 fn exported(directory: &Directory, access_key: &str, key: &AccessKey) -> (String, ExportedKey) {

@@ -6,7 +6,7 @@ use serde::{Deserialize, Deserializer, Serialize, de::DeserializeOwned};
 use serde_json::Value;
 
 use super::times::Time;
-use crate::directory::sealing::Secret;
+use crate::{Dialect, directory::sealing::Secret};
 
 /// Where the files lie in the archive.
 const FOLDER: &str = "iam-assets/";
@@ -28,6 +28,18 @@ pub struct ExportFiles {
     pub group_policies: BTreeMap<String, Mapping>,
     /// Policies of users whom an identity provider knows.
     pub federated_policies: BTreeMap<String, Mapping>,
+    /// The dialects of the documents. Only Holdfast writes this file, and MinIO ignores it.
+    pub dialects: Option<Dialects>,
+}
+
+/// The dialects of the policies in an export of Holdfast. Those that are not listed have AWS's.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Dialects {
+    /// By the name of the policy.
+    pub policies: BTreeMap<String, Dialect>,
+    /// By the access key that the policy limits.
+    pub access_keys: BTreeMap<String, Dialect>,
 }
 
 /// A user.
@@ -107,7 +119,7 @@ pub struct Mapping {
 
 /// A file that is not what its name says. What is there instead may be a secret, and is not told.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("read exported file {path}: it is not as MinIO writes it, at line {line}, column {column}")]
+#[error("{path} is not in MinIO's export format at line {line}, column {column}")]
 pub struct FileError {
     /// Where it lies in the archive.
     pub path: String,
@@ -118,6 +130,18 @@ pub struct FileError {
 }
 
 impl ExportFiles {
+    /// The dialect of a named policy.
+    pub(super) fn policy_dialect(&self, name: &str) -> Dialect {
+        let listed = |all: &Dialects| all.policies.get(name).copied().unwrap_or_default();
+        self.dialects.as_ref().map_or(Dialect::Minio, listed)
+    }
+
+    /// The dialect of the policy that limits an access key.
+    pub(super) fn key_dialect(&self, access_key: &str) -> Dialect {
+        let listed = |all: &Dialects| all.access_keys.get(access_key).copied().unwrap_or_default();
+        self.dialects.as_ref().map_or(Dialect::Minio, listed)
+    }
+
     /// Takes in the file at `path` of an archive. Files with other names mean nothing.
     ///
     /// # Errors
@@ -131,6 +155,7 @@ impl ExportFiles {
             "user_mappings.json" => fill(&mut self.user_policies, bytes),
             "group_mappings.json" => fill(&mut self.group_policies, bytes),
             "stsuser_mappings.json" => fill(&mut self.federated_policies, bytes),
+            "dialects.json" => fill(&mut self.dialects, bytes),
             _ => Ok(()),
         };
         read.map_err(|error| FileError {
@@ -151,6 +176,7 @@ impl ExportFiles {
             ("user_mappings.json", text(&self.user_policies)),
             ("group_mappings.json", text(&self.group_policies)),
             ("stsuser_mappings.json", text(&self.federated_policies)),
+            ("dialects.json", text(&self.dialects)),
         ];
         files.into_iter().map(|(name, text)| (format!("{FOLDER}{name}"), text)).collect()
     }

@@ -9,7 +9,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::Value;
 
 use super::files::{ExportFiles, ExportedGroup, ExportedKey, ExportedUser, Mapping};
-use crate::directory::{Change, ChangeError, Holder, NewKey, Parent, apply::DirectoryEdit};
+use crate::{
+    Policy,
+    directory::{Change, ChangeError, Holder, NewKey, Parent, apply::DirectoryEdit},
+};
 
 /// What another cluster exported.
 #[derive(Clone, Debug, Default)]
@@ -98,12 +101,17 @@ pub(in crate::directory) fn import(edit: &mut DirectoryEdit<'_>, import: &Import
         to.tell(ImportedKind::GroupPolicies, name, done);
     }
     for name in files.federated_policies.keys() {
-        let why = "users of an identity provider have the policies that it names";
+        let why = "users of an identity provider get their policies from its tokens";
         to.tell(ImportedKind::FederatedPolicies, name, Err(skipped(why)));
     }
     for (access_key, key) in &files.keys {
         let done = to.key(access_key, key);
+        let stored = to.edit.directory.key(access_key).filter(|_| done.is_ok());
+        let problem = stored.and_then(|key| not_carried_over(key.policy.as_deref()?));
         to.tell(ImportedKind::AccessKey, access_key, done);
+        if let Some(problem) = problem {
+            to.tell(ImportedKind::AccessKey, access_key, Err(problem));
+        }
     }
     to.report
 }
@@ -130,15 +138,17 @@ impl<'a> Importing<'a, '_> {
     /// Under its own name, or under another one when that is taken by a policy that says something else.
     fn policy(&mut self, name: &'a str, document: &Value) {
         let other_name = format!("{name}-imported");
+        let dialect = self.import.files.policy_dialect(name);
+        self.edit.dialect = dialect;
         let is_free = |name: &str| match self.edit.directory.policy(name) {
-            Some(known) => says(known.policy.text(), document),
+            Some(known) => known.policy.dialect() == dialect && says(known.policy.text(), document),
             None => true,
         };
         let free = [name, &other_name].into_iter().find(|name| is_free(name));
         let done = match free {
-            None => Err(failed("another policy has this name here")),
+            None => Err(failed("a different policy with this name already exists")),
             Some(free) if self.edit.directory.policy(free).is_some() => {
-                Err(skipped("it is here already"))
+                Err(skipped("it already exists"))
             }
             Some(free) => {
                 let put = Change::PutPolicy { policy: free.to_owned(), text: document.to_string() };
@@ -148,16 +158,22 @@ impl<'a> Importing<'a, '_> {
         let is_here = !matches!(done, Err(EntryOutcome::Failed(_)));
         let name_here = free.unwrap_or(name).to_owned();
         self.tell(ImportedKind::Policy, &name_here, done);
+        let stored = self.edit.directory.policy(&name_here).filter(|_| is_here);
+        if let Some(problem) = stored.and_then(|named| not_carried_over(&named.policy)) {
+            self.tell(ImportedKind::Policy, &name_here, Err(problem));
+        }
         self.policies.insert(name, is_here.then_some(name_here));
     }
 
     fn user(&mut self, name: &'a str, user: &ExportedUser) -> Result {
         if let Some(known) = self.edit.directory.user(name) {
             if known.secret.reveal() != user.secret_key.reveal() {
-                return Err(failed("another user has this name here, with another secret key"));
+                return Err(failed(
+                    "a user with this name and a different secret key already exists",
+                ));
             }
             self.users.insert(name);
-            return Err(skipped("he is here already"));
+            return Err(skipped("the user already exists"));
         }
         self.edit.apply(Change::PutUser {
             user: name.to_owned(),
@@ -170,7 +186,7 @@ impl<'a> Importing<'a, '_> {
 
     fn group(&mut self, name: &'a str, group: &ExportedGroup) -> Result {
         if self.edit.directory.group(name).is_some() {
-            return Err(skipped("there is one here, which stays as it is"));
+            return Err(skipped("the group already exists and was not changed"));
         }
         let is_enabled = is_enabled(&group.status)?;
         let (users, others): (Vec<_>, Vec<_>) =
@@ -179,7 +195,7 @@ impl<'a> Importing<'a, '_> {
         self.edit.apply(Change::EnableGroup { group: name.to_owned(), is_enabled })?;
         self.groups.insert(name);
         for user in others {
-            let why = format!("`{user}` did not come with this import, and is no member");
+            let why = format!("user `{user}` was not imported, so it was not added to the group");
             self.tell(ImportedKind::Group, name, Err(EntryOutcome::Failed(why)));
         }
         Ok(())
@@ -187,17 +203,19 @@ impl<'a> Importing<'a, '_> {
 
     fn attach(&mut self, holder: Holder, is_same: bool, mapping: &Mapping) -> Result {
         if !is_same {
-            return Err(failed("whoever has this name here did not come with this import"));
+            return Err(failed("the user or group was not imported, so no policies were attached"));
         }
         let names = mapping.policy.split(',').map(str::trim).filter(|name| !name.is_empty());
         // Policies that are built in are not always in the files.
         let here = names.map(|name| match self.policies.get(name) {
-            Some(here) => here.clone().ok_or_else(|| format!("`{name}` is not here")),
+            Some(here) => here.clone().ok_or_else(|| format!("policy `{name}` was not imported")),
             None => Ok(name.to_owned()),
         });
         let policies = here.collect::<std::result::Result<_, _>>().map_err(EntryOutcome::Failed)?;
         match self.edit.apply(Change::Attach { holder, policies }) {
-            Err(ChangeError::AlreadyApplied { .. }) => Err(skipped("it is so already")),
+            Err(ChangeError::AlreadyApplied { .. }) => {
+                Err(skipped("the policies are already attached"))
+            }
             done => Ok(done.map(drop)?),
         }
     }
@@ -209,8 +227,9 @@ impl<'a> Importing<'a, '_> {
             && known.secret.reveal() == key.secret_key.reveal()
             && known.parent == parent
         {
-            return Err(skipped("it is here already"));
+            return Err(skipped("it already exists"));
         }
+        self.edit.dialect = self.import.files.key_dialect(access_key);
         self.edit.apply(Change::AddKey(NewKey {
             parent,
             access_key: access_key.to_owned(),
@@ -234,9 +253,18 @@ impl<'a> Importing<'a, '_> {
         if !is_user && (was_root || self.edit.directory.parent(name) == Parent::Root) {
             return Ok(Parent::Root);
         }
-        let why = "did not come with this import; if root was called so, say it when you import";
-        Err(EntryOutcome::Failed(format!("`{name}`, whose it is, {why}")))
+        let why = "was not imported; if it was the root user, pass its name with --root";
+        Err(EntryOutcome::Failed(format!("the key's owner `{name}` {why}")))
     }
+}
+
+/// Reports a policy that was stored but does not mean what it meant in the other cluster.
+fn not_carried_over(policy: &Policy) -> Option<EntryOutcome> {
+    Some(EntryOutcome::Failed(format!(
+        "the policy is stored, but its meaning has changed. {}. An Allow with such a part grants \
+         nothing, and a Deny applies without it; rewrite the policy",
+        policy.unsupported()?
+    )))
 }
 
 /// The policy that limits a key. A key that had one must not lose it.
@@ -247,7 +275,7 @@ fn own_policy(key: &ExportedKey) -> std::result::Result<Option<String>, EntryOut
             Ok(Some(key.session_policy.to_string()))
         }
         Value::Object(_) | Value::Null if !is_embedded => Ok(None),
-        _ => Err(failed("it has a policy of its own, which is missing")),
+        _ => Err(failed("the archive does not contain the policy that limits this key")),
     }
 }
 
@@ -256,7 +284,7 @@ fn is_enabled(status: &str) -> std::result::Result<bool, EntryOutcome> {
     match status {
         "enabled" | "on" | "" => Ok(true),
         "disabled" | "off" => Ok(false),
-        _ => Err(EntryOutcome::Failed(format!("its status `{status}` is not known"))),
+        _ => Err(EntryOutcome::Failed(format!("unknown status `{status}`"))),
     }
 }
 

@@ -8,7 +8,9 @@ mod import;
 mod times;
 
 pub use export::export;
-pub use files::{ExportFiles, ExportedGroup, ExportedKey, ExportedUser, FileError, Mapping};
+pub use files::{
+    Dialects, ExportFiles, ExportedGroup, ExportedKey, ExportedUser, FileError, Mapping,
+};
 pub(super) use import::import;
 pub use import::{EntryOutcome, Import, Imported, ImportedKind};
 pub use times::Time;

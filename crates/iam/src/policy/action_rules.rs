@@ -1,0 +1,70 @@
+//! Requests that another action than their own can allow or deny.
+//!
+//! Sources: `cmd/auth-handler.go` and the handlers in minio/minio.
+
+use crate::{
+    actions::{self, Action},
+    ask::Ask,
+    dialect::writes_object,
+};
+
+/// How MinIO authorizes a request for which AWS checks another action.
+pub(crate) struct MinioRule {
+    /// The action that MinIO checks.
+    pub deciding: &'static Action,
+    /// Whether an Allow that spells out the request's own action is enough, too.
+    pub own_name_allows: bool,
+}
+
+/// Actions that only one operation needs. An Allow of the general action covers the operation, and
+/// a Deny that names the specific one blocks it, in both dialects.
+const SPECIFIC: [(&str, &str); 6] = [
+    ("HeadBucket", "s3:HeadBucket"),
+    ("DeleteBucketCors", "s3:DeleteBucketCors"),
+    ("ChangeMyPassword", "admin:ChangeMyPassword"),
+    ("DisableGroup", "admin:DisableGroup"),
+    ("DisableUser", "admin:DisableUser"),
+    ("RemoveUserFromGroup", "admin:RemoveUserFromGroup"),
+];
+
+/// The specific action of a request's operation, if it has one.
+pub(crate) fn specific_action(ask: &Ask<'_>) -> Option<&'static Action> {
+    let operation = ask.facts.operation();
+    let (_, name) = SPECIFIC.iter().find(|(known, _)| *known == operation)?;
+    actions::find(name)
+}
+
+/// The rule for a request, unless MinIO checks the same action as AWS.
+pub(crate) fn minio_rule(action: &Action, operation: &str) -> Option<MinioRule> {
+    let is_upload = matches!(operation, "PutObject" | "CompleteMultipartUpload");
+    let (deciding, own_name_allows) = match action.name.as_str() {
+        "s3:GetObjectVersion" => ("s3:GetObject", true),
+        "s3:DeleteObjectVersion" => ("s3:DeleteObject", false),
+        "s3:ListBucketVersions" => ("s3:ListBucket", true),
+        "s3:GetObjectVersionTagging" => ("s3:GetObjectTagging", false),
+        "s3:PutObjectVersionTagging" => ("s3:PutObjectTagging", false),
+        "s3:DeleteObjectVersionTagging" => ("s3:DeleteObjectTagging", false),
+        "s3:ListBucket" if operation == "HeadBucket" => ("s3:ListBucket", true),
+        "s3:PutBucketCORS" if operation == "DeleteBucketCors" => ("s3:DeleteBucketCors", false),
+        // Tags and `If-Match` of a write, and the tags that a copy takes along, need nothing more.
+        "s3:PutObjectTagging" if writes_object(operation) => ("s3:PutObject", true),
+        "s3:GetObjectTagging" if operation == "CopyObject" => ("s3:GetObject", true),
+        "s3:GetObject" if is_upload => ("s3:PutObject", true),
+        // MinIO has no actions for these. The setters can make a bucket public, so a user who may
+        // not set the bucket's policy must not get them through a wildcard.
+        "s3:PutBucketAcl"
+        | "s3:PutObjectAcl"
+        | "s3:PutObjectVersionAcl"
+        | "s3:PutBucketOwnershipControls"
+        | "s3:PutBucketPublicAccessBlock" => ("s3:PutBucketPolicy", true),
+        "s3:GetBucketAcl"
+        | "s3:GetObjectAcl"
+        | "s3:GetObjectVersionAcl"
+        | "s3:GetAccelerateConfiguration"
+        | "s3:GetBucketLogging"
+        | "s3:GetBucketRequestPayment"
+        | "s3:GetBucketWebsite" => ("s3:GetBucketPolicy", true),
+        _ => return None,
+    };
+    Some(MinioRule { deciding: actions::find(deciding)?, own_name_allows })
+}

@@ -1,0 +1,201 @@
+//! The actions and resources of a statement, and whether a request is among them.
+
+use std::cell::OnceCell;
+
+use super::{
+    action_rules::{self, MinioRule},
+    reading::{Element, is_of_keys},
+};
+use crate::{
+    Dialect,
+    actions::{self, Action, ActionSet, ResourceKind},
+    ask::Ask,
+    budget::StepMeter,
+    context::PolicyContext,
+    pattern::{Pattern, Signs},
+};
+
+/// What MinIO compares resources with when a request has no bucket.
+const NO_BUCKET: &str = "arn:aws:s3:::/";
+
+/// A request whose action is known.
+pub(crate) struct PolicyQuestion<'a> {
+    pub ask: &'a Ask<'a>,
+    pub action: &'static Action,
+    pub meter: &'a StepMeter,
+    /// What patterns are compared with. Only `*` matches the resource of an action that has none.
+    resource: &'a str,
+    /// A narrower name for the same request, such as `s3:HeadBucket`.
+    specific: Option<&'static Action>,
+    minio_rule: Option<MinioRule>,
+    /// The bucket's ARN with a trailing slash.
+    bucket_directory: OnceCell<String>,
+}
+
+impl<'a> PolicyQuestion<'a> {
+    /// `None` when there is no such action.
+    pub fn new(ask: &'a Ask<'a>, meter: &'a StepMeter) -> Option<Self> {
+        let action = actions::find(ask.action)?;
+        let has_resource = match action.scope {
+            ResourceKind::Object | ResourceKind::Bucket | ResourceKind::Service => true,
+            ResourceKind::Key => is_of_keys(ask.resource),
+            ResourceKind::Cluster => false,
+        };
+        Some(Self {
+            ask,
+            action,
+            meter,
+            resource: if has_resource { ask.resource } else { "" },
+            specific: action_rules::specific_action(ask),
+            minio_rule: action_rules::minio_rule(action, ask.facts.operation()),
+            bucket_directory: OnceCell::new(),
+        })
+    }
+
+    /// The resource that MinIO compares for an action of this scope. Its identity policies see a
+    /// bucket as `BUCKET/`, which is why `BUCKET/*` covers the bucket there.
+    fn minio_resource(&self, scope: ResourceKind, is_bucket_policy: bool) -> &str {
+        let bucket = self.resource.split_once('/').map_or(self.resource, |(bucket, _)| bucket);
+        match scope {
+            ResourceKind::Bucket if is_bucket_policy => bucket,
+            ResourceKind::Bucket => self.bucket_directory.get_or_init(|| format!("{bucket}/")),
+            ResourceKind::Service | ResourceKind::Cluster => NO_BUCKET,
+            ResourceKind::Object | ResourceKind::Key => self.resource,
+        }
+    }
+}
+
+/// The `Action` and `Resource` elements of a statement. `None` covers everything.
+#[derive(Debug, Clone)]
+pub(super) struct Targets {
+    actions: Option<Actions>,
+    resources: Option<Resources>,
+    denies: bool,
+}
+
+impl Targets {
+    pub fn new(
+        action: Option<&Element>,
+        resource: Option<&Element>,
+        denies: bool,
+        variables: bool,
+        dialect: Dialect,
+    ) -> Self {
+        Self {
+            actions: action.map(|action| Actions::new(action, resource, denies, dialect)),
+            resources: resource.map(|resource| Resources::new(resource, variables)),
+            denies,
+        }
+    }
+
+    /// Whether the statement covers the request's action and resource.
+    pub fn cover(
+        &self,
+        question: &PolicyQuestion<'_>,
+        context: PolicyContext<'_>,
+        is_bucket_policy: bool,
+    ) -> bool {
+        let covers_resource = |scope| {
+            let resource = match context.dialect {
+                Dialect::Aws => question.resource,
+                Dialect::Minio => question.minio_resource(scope, is_bucket_policy),
+            };
+            self.resources.as_ref().is_none_or(|all| all.cover(resource, context, self.denies))
+        };
+        let own = question.action;
+        let Some(actions) = &self.actions else { return covers_resource(own.scope) };
+        let covers = |action: &Action| {
+            actions.anywhere.has(action)
+                || (actions.here.has(action) && covers_resource(action.scope))
+        };
+        let spells = |action: &Action| actions.spelled.has(action) && covers(action);
+        if self.denies && question.specific.is_some_and(spells) {
+            return true;
+        }
+        let rule = question.minio_rule.as_ref().filter(|_| context.dialect == Dialect::Minio);
+        let Some(rule) = rule else { return covers(own) };
+        if covers(rule.deciding) {
+            return true;
+        }
+        match self.denies {
+            true => !actions.is_negated && covers(own),
+            false => rule.own_name_allows && spells(question.specific.unwrap_or(own)),
+        }
+    }
+}
+
+#[derive(Debug, Clone, Default)]
+struct Actions {
+    /// Actions that apply to the resources of the statement.
+    here: ActionSet,
+    /// Actions that apply whatever its resources are: `admin:ServerInfo` has none. A `*` on one
+    /// bucket does not include them.
+    anywhere: ActionSet,
+    /// Actions that `Action` lists by their full names.
+    spelled: ActionSet,
+    is_negated: bool,
+}
+
+impl Actions {
+    fn new(action: &Element, resource: Option<&Element>, denies: bool, dialect: Dialect) -> Self {
+        let names_keys = resource.is_some_and(|all| all.texts.iter().any(|text| is_of_keys(text)));
+        let is_negated = action.is_negated;
+        let mut found = Self { is_negated, ..Self::default() };
+        for text in &action.texts {
+            let service = text.split(':').next().unwrap_or_default().to_ascii_lowercase();
+            if service == "iam" && is_negated && !denies {
+                // A user who may do everything but manage users at AWS must not manage them here.
+                actions::meant_by("admin:*").for_each(|action| found.here.insert(action));
+            }
+            let has_no_resource = match service.as_str() {
+                "admin" | "sts" => true,
+                "kms" => !names_keys,
+                _ => false,
+            };
+            let set =
+                if has_no_resource && !is_negated { &mut found.anywhere } else { &mut found.here };
+            actions::meant_by(text).for_each(|action| set.insert(action));
+            if dialect == Dialect::Minio && text.eq_ignore_ascii_case("s3:GetObjectVersion") {
+                actions::meant_by("s3:GetObject").for_each(|action| set.insert(action));
+            }
+            if let Some(action) = actions::find(text).filter(|_| !is_negated) {
+                found.spelled.insert(action);
+            }
+        }
+        if is_negated { Self { here: found.here.others(), ..found } } else { found }
+    }
+}
+
+#[derive(Debug, Clone)]
+struct Resources {
+    patterns: Vec<Pattern>,
+    is_negated: bool,
+}
+
+impl Resources {
+    fn new(resource: &Element, variables: bool) -> Self {
+        let pattern = |text: &String| Pattern::new(text, Signs { wild: true, variables });
+        Self {
+            patterns: resource.texts.iter().map(pattern).collect(),
+            is_negated: resource.is_negated,
+        }
+    }
+
+    fn cover(&self, resource: &str, context: PolicyContext<'_>, denies: bool) -> bool {
+        // "All but the user's own directory" allows nothing to a caller who has none.
+        let is_clear = |pattern: &Pattern| pattern.is_clear(context);
+        if self.is_negated && !denies && !self.patterns.iter().all(is_clear) {
+            return false;
+        }
+        // MinIO also accepts an exact match without the trailing slash. Where a match takes access
+        // away, a wildcard gets that second try too, so that a Deny on `*-secret` has an effect.
+        let trimmed = resource.strip_suffix('/').filter(|_| context.dialect == Dialect::Minio);
+        let restricts = denies != self.is_negated;
+        let matches = |pattern: &Pattern| {
+            let trimmed = trimmed.filter(|_| restricts || !pattern.has_star());
+            pattern.covers(resource, context)
+                || trimmed.is_some_and(|trimmed| pattern.covers(trimmed, context))
+        };
+        self.patterns.iter().any(matches) != self.is_negated
+    }
+}

@@ -1,0 +1,233 @@
+//! Goal: a policy from MinIO means what it meant there, and the same text set through S3 or
+//! adminctl means what it means at AWS. Method: tables of requests with the outcome in each
+//! dialect. The MinIO column follows `cmd/auth-handler.go`, `cmd/bucket-policy.go` and minio/pkg.
+
+mod support;
+
+use holdfast_iam::{
+    Ask, ConditionFacts, Dialect, Effect, ExplainedPolicy, IDENTITY_POLICY_BYTES_MAX, Policies,
+    Policy, PolicyKind, Principal, decide,
+};
+use serde_json::{Value, json};
+use support::{Known, rows};
+
+/// A request is `ACTION RESOURCE [OPERATION]`, and `!` stands for `NotAction`. `-` means that the
+/// dialect refuses the policy. A policy of Deny statements alone also has an Allow of everything.
+const REQUESTS: &str = "
+    request                                 | policy                               | AWS | MinIO
+    s3:ListBucket b                         | Allow s3:* b/*                       | no  | yes
+    s3:ListBucket b                         | Allow s3:ListBucket b/*              | -   | yes
+    s3:ListBucket b                         | Allow s3:* b                         | yes | yes
+    s3:ListBucket b                         | Allow s3:* b/dir/*                   | no  | no
+    s3:ListBucket bc                        | Allow s3:* b/*                       | no  | no
+    s3:ListBucket alice                     | Allow s3:* ${aws:username}           | yes | yes
+    s3:ListBucket a-logs                    | Allow s3:* *-logs                    | yes | no
+    s3:ListBucket a-logs                    | Deny s3:* *-logs                     | no  | no
+    s3:PutBucketPolicy b                    | Deny s3:* b/*                        | yes | no
+    s3:ListAllMyBuckets *                   | Allow s3:* */*                       | no  | yes
+    s3:PutObject b/dir/                     | Allow s3:* b/dir                     | no  | yes
+    s3:GetObjectVersion b/k                 | Allow s3:GetObject b/*               | no  | yes
+    s3:GetObjectVersion b/k                 | Deny s3:GetObject b/*                | yes | no
+    s3:GetObjectVersion b/k                 | Allow !s3:GetObject b/*              | yes | no
+    s3:GetObjectVersion b/k                 | Deny !s3:GetObject b/*               | no  | yes
+    s3:GetObject b/k                        | Allow s3:GetObjectVersion b/*        | no  | yes
+    s3:GetObject b/k                        | Deny s3:GetObjectVersion b/*         | yes | no
+    s3:DeleteObjectVersion b/k              | Allow s3:DeleteObject b/*            | no  | yes
+    s3:DeleteObjectVersion b/k              | Deny s3:DeleteObject b/*             | yes | no
+    s3:DeleteObjectVersion b/k              | Allow s3:DeleteObjectVersion b/*     | yes | no
+    s3:DeleteObjectVersion b/k              | Deny s3:DeleteObjectVersion b/*      | no  | no
+    s3:DeleteObject b/k                     | Deny s3:DeleteObjectVersion b/*      | yes | yes
+    s3:ListBucketVersions b                 | Allow s3:ListBucket b                | no  | yes
+    s3:ListBucketVersions b                 | Allow s3:ListBucketVersions b        | yes | yes
+    s3:ListBucketVersions b                 | Deny s3:ListBucket b                 | yes | no
+    s3:PutObjectVersionTagging b/k          | Deny s3:PutObjectTagging b/*         | yes | no
+    s3:ListBucket b HeadBucket              | Allow s3:HeadBucket b                | no  | yes
+    s3:ListBucket b ListObjects             | Allow s3:HeadBucket b                | no  | no
+    s3:ListBucket b HeadBucket              | Deny s3:HeadBucket b                 | no  | no
+    s3:ListBucket b HeadBucket              | Deny !s3:ListBucket b                | yes | yes
+    s3:PutBucketCORS b DeleteBucketCors     | Allow s3:DeleteBucketCors b          | no  | yes
+    s3:PutBucketCORS b DeleteBucketCors     | Deny s3:DeleteBucketCors b           | no  | no
+    s3:PutBucketCORS b PutBucketCors        | Deny s3:DeleteBucketCors b           | yes | yes
+    s3:PutObjectTagging b/k PutObject       | Allow s3:PutObject b/*               | no  | yes
+    s3:PutObjectTagging b/k                 | Allow s3:PutObject b/*               | no  | no
+    s3:GetObject b/k CopyObject             | Allow s3:PutObject b/*               | no  | no
+    s3:PutObjectAcl b/k PutObject           | Allow s3:PutObject b/*               | no  | no
+    s3:PutObjectAcl b/dir/k                 | Allow s3:* b/dir/*                   | yes | no
+    s3:PutObjectAcl b/dir/k                 | Allow s3:PutObjectAcl b/dir/*        | yes | yes
+    s3:PutObjectAcl b/dir/k                 | Deny s3:* b/dir/*                    | no  | no
+    s3:PutBucketAcl b                       | Deny s3:PutBucketPolicy b            | yes | no
+    s3:GetObjectAcl b/k                     | Allow s3:GetBucketPolicy b           | no  | yes
+    admin:EnableUser * DisableUser          | Deny admin:DisableUser *             | no  | no
+    admin:EnableUser *                      | Deny admin:DisableUser *             | yes | yes
+    admin:ServerInfo *                      | Deny * *                             | yes | no
+    admin:ServerInfo *                      | Allow * b/*                          | no  | no
+";
+
+/// An Allow under one condition, for a service account of alice, who is in two groups.
+const CONDITIONS: &str = r#"
+    operator                     | key                   | value            | AWS | MinIO
+    StringEquals                 | s3:versionid          | ""               | no  | yes
+    StringNotEquals              | s3:versionid          | ""               | yes | no
+    StringLike                   | aws:Referer           | "*"              | no  | yes
+    Null                         | aws:UserAgent         | true             | yes | no
+    StringEquals                 | aws:principaltype     | "AssumedRole"    | no  | yes
+    StringEquals                 | jwt:groups            | "ops"            | no  | yes
+    StringEquals                 | ldap:username         | "alice"          | -   | yes
+    StringEquals                 | s3:prefix             | "${aws:groups}"  | no  | yes
+    StringNotEquals              | s3:LocationConstraint | "eu"             | -   | yes
+    NumericNotEquals             | s3:max-keys           | 5                | yes | no
+    NumericGreaterThanIfExists   | s3:max-keys           | 5                | yes | yes
+    ForAnyValue:StringNotEquals  | aws:groups            | "dev"            | yes | no
+    ForAllValues:StringNotEquals | aws:groups            | "dev"            | no  | yes
+    ForAllValues:StringNotEquals | s3:delimiter          | "/"              | yes | no
+    StringLike                   | s3:x-amz-copy-source  | "/b/*"           | no  | yes
+    StringLike                   | s3:x-amz-copy-source  | "b/*"            | yes | yes
+"#;
+
+struct Request<'a> {
+    known: Known,
+    operation: &'a str,
+}
+
+impl ConditionFacts for Request<'_> {
+    fn values(&self, key: &str) -> Option<Vec<String>> {
+        self.known.values(key)
+    }
+
+    fn operation(&self) -> &str {
+        self.operation
+    }
+
+    fn has_derived_key(&self) -> bool {
+        true
+    }
+}
+
+fn request(operation: &str) -> Request<'_> {
+    let known = [
+        ("aws:groups", "dev ops"),
+        ("s3:prefix", "dev"),
+        ("s3:x-amz-copy-source", "b/k"),
+        ("aws:principalaccount", "admin"),
+    ];
+    let values = |text: &str| text.split(' ').map(str::to_owned).collect();
+    let known = known.into_iter().map(|(key, text)| (key.to_owned(), values(text)));
+    Request { known: Known(known.collect()), operation }
+}
+
+fn document(statements: &[Value]) -> String {
+    json!({"Version": "2012-10-17", "Statement": statements}).to_string()
+}
+
+/// The outcome in each dialect, after the policy was stored and read again.
+fn outcomes(text: &str, kind: PolicyKind<'_>, ask: &Ask<'_>) -> [&'static str; 2] {
+    [Dialect::Aws, Dialect::Minio].map(|dialect| {
+        let Ok(policy) = Policy::parse_as(dialect, text, kind) else { return "-" };
+        let stored = Policy::stored(&policy.to_stored()).expect("it was valid");
+        assert_eq!((stored.text(), stored.dialect()), (text, dialect));
+        if is_allowed(&stored, kind, ask) { "yes" } else { "no" }
+    })
+}
+
+fn is_allowed(policy: &Policy, kind: PolicyKind<'_>, ask: &Ask<'_>) -> bool {
+    let named = [ExplainedPolicy { name: "policy", policy }];
+    let policies = match kind {
+        PolicyKind::Identity => Policies { identity: &named, ..Policies::default() },
+        PolicyKind::Bucket(_) => Policies { bucket: Some(named[0]), ..Policies::default() },
+    };
+    decide(ask, &policies).effect == Effect::Allowed
+}
+
+#[test]
+fn actions_and_resources_follow_the_dialect() {
+    for [asked, written, aws, minio] in rows::<4>(REQUESTS) {
+        let words: Vec<&str> = written.split(' ').collect();
+        let element = if words[1].starts_with('!') { "NotAction" } else { "Action" };
+        let mut statements = vec![json!({"Effect": words[0],
+            element: words[1].trim_start_matches('!'),
+            "Resource": format!("arn:aws:s3:::{}", words[2])})];
+        if words[0] == "Deny" {
+            statements.push(json!({"Effect": "Allow", "Action": "*", "Resource": "*"}));
+        }
+        let words: Vec<&str> = asked.split(' ').collect();
+        let ask = Ask {
+            principal: Principal::User("alice"),
+            action: words[0],
+            resource: &format!("arn:aws:s3:::{}", words[1]),
+            facts: &request(words.get(2).copied().unwrap_or_default()),
+        };
+        let found = outcomes(&document(&statements), PolicyKind::Identity, &ask);
+        assert_eq!(found, [aws, minio], "{asked} under {written}");
+    }
+}
+
+#[test]
+fn conditions_follow_the_dialect() {
+    let facts = &request("ListObjects");
+    let principal = Principal::User("alice");
+    let ask = Ask { principal, action: "s3:ListBucket", resource: "arn:aws:s3:::b", facts };
+    for [operator, key, value, aws, minio] in rows::<5>(CONDITIONS) {
+        let value: Value = serde_json::from_str(value).expect("JSON");
+        let text = document(&[json!({"Effect": "Allow", "Action": "s3:*", "Resource": "*",
+            "Condition": {operator: {key: value}}})]);
+        assert_eq!(outcomes(&text, PolicyKind::Identity, &ask), [aws, minio], "{text}");
+    }
+}
+
+fn bucket_policy(effect: &str, principal: &str) -> String {
+    document(&[json!({"Effect": effect, "Principal": {"AWS": principal},
+        "Action": ["s3:GetObject", "s3:List*"], "Resource": "arn:aws:s3:::b/*"})])
+}
+
+#[test]
+fn bucket_policy_of_minio_applies_to_anonymous_requests_only() {
+    let facts = &request("");
+    for (principal, action, resource, expected) in [
+        (Principal::Anonymous, "s3:GetObject", "arn:aws:s3:::b/k", ["yes", "yes"]),
+        (Principal::Anonymous, "s3:GetObjectVersion", "arn:aws:s3:::b/k", ["no", "yes"]),
+        (Principal::Anonymous, "s3:ListBucket", "arn:aws:s3:::b", ["no", "no"]),
+        (Principal::User("alice"), "s3:GetObject", "arn:aws:s3:::b/k", ["yes", "no"]),
+    ] {
+        let ask = Ask { principal, action, resource, facts };
+        let found = outcomes(&bucket_policy("Allow", "*"), PolicyKind::Bucket("b"), &ask);
+        assert_eq!(found, expected, "{principal:?} {action}");
+    }
+}
+
+/// Earlier releases read `arn:aws:iam::bob:root` as root, and what they stored keeps that meaning.
+#[test]
+fn named_account_is_that_user_in_new_policies() {
+    let kind = PolicyKind::Bucket("b");
+    let facts = &request("");
+    for (effect, account, principal, is_new_allowed, is_old_allowed) in [
+        ("Allow", "bob", Principal::User("bob"), true, false),
+        ("Allow", "bob", Principal::User("alice"), false, false),
+        ("Allow", "123456789012", Principal::User("bob"), false, false),
+        ("Deny", "bob", Principal::Root, true, false),
+        ("Deny", "admin", Principal::Root, false, false),
+    ] {
+        let text = bucket_policy(effect, &format!("arn:aws:iam::{account}:root"));
+        let new = Policy::parse(&text, kind).expect("valid").to_stored();
+        let ask = Ask { principal, action: "s3:GetObject", resource: "arn:aws:s3:::b/k", facts };
+        let found = [new, text.clone()]
+            .map(|stored| is_allowed(&Policy::stored(&stored).expect("valid"), kind, &ask));
+        assert_eq!(found, [is_new_allowed, is_old_allowed], "{principal:?} {text}");
+    }
+}
+
+/// Older nodes read the stored text as a plain document, and refuse the whole directory if it is
+/// not JSON or is too long.
+#[test]
+fn stored_dialect_is_readable_by_older_nodes_and_cannot_be_forged() {
+    let text = document(&[json!({"Effect": "Allow", "Action": "s3:*", "Resource": "*"})]);
+    let parse = |text: &str| Policy::parse_as(Dialect::Minio, text, PolicyKind::Identity);
+    let stored = parse(&text).expect("valid").to_stored();
+    assert_eq!(serde_json::from_str::<Value>(&stored).expect("JSON").to_string(), text);
+    assert!(parse(&(" ".repeat(IDENTITY_POLICY_BYTES_MAX - text.len()) + &text)).is_err());
+
+    let twice = stored.clone() + &stored[text.len()..];
+    for forged in [stored, twice] {
+        let sent = Policy::parse(&forged, PolicyKind::Identity).expect("valid");
+        assert_eq!(Policy::stored(&sent.to_stored()).expect("valid").dialect(), Dialect::Aws);
+    }
+}
