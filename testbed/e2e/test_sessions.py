@@ -8,6 +8,7 @@ import subprocess
 import threading
 import time
 import urllib.parse
+import uuid
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import boto3
@@ -23,13 +24,17 @@ ROLE = {"RoleArn": "arn:aws:iam::123456789012:role/any", "RoleSessionName": "tes
 
 
 class Provider:
-    """An identity provider on loopback with one key."""
+    """An identity provider on loopback with an RSA key and a P-521 key."""
 
     def __init__(self, folder):
         self.key = folder / "key.pem"
         run("openssl", "genpkey", "-algorithm", "RSA", "-out", self.key)
         modulus = run("openssl", "rsa", "-in", self.key, "-noout", "-modulus").stdout.strip().partition("=")[2]
         keys = [{"kty": "RSA", "use": "sig", "kid": "1", "n": encode(bytes.fromhex(modulus)), "e": "AQAB"}]
+        self.ec_key = folder / "ec.pem"
+        run("openssl", "ecparam", "-name", "secp521r1", "-genkey", "-noout", "-out", self.ec_key)
+        point = openssl("pkey", "-in", self.ec_key, "-pubout", "-outform", "DER")[-132:]
+        keys.append({"kty": "EC", "crv": "P-521", "kid": "2", "x": encode(point[:66]), "y": encode(point[66:])})
         documents = {"/keys": {"keys": keys}}
 
         class Handler(BaseHTTPRequestHandler):
@@ -49,12 +54,24 @@ class Provider:
         documents["/.well-known/openid-configuration"] = {"issuer": self.issuer, "jwks_uri": f"{self.issuer}/keys"}
         threading.Thread(target=self.server.serve_forever, daemon=True).start()
 
-    def token(self, **claims):
+    def token(self, algorithm="RS256", **claims):
         """A token that is good for five minutes, but for what is said otherwise."""
         claims = {"iss": self.issuer, "aud": "store", "sub": "eve", "exp": int(time.time()) + 300} | claims
-        signed = ".".join(encode(json.dumps(part).encode()) for part in ({"alg": "RS256", "kid": "1"}, claims))
-        sign = ("openssl", "dgst", "-sha256", "-sign", self.key)
-        return f"{signed}.{encode(subprocess.run(sign, input=signed.encode(), capture_output=True, check=True).stdout)}"
+        header = {"alg": algorithm, "kid": "2" if algorithm == "ES512" else "1"}
+        signed = ".".join(encode(json.dumps(part).encode()) for part in (header, claims))
+        return f"{signed}.{encode(self.sign(algorithm, signed.encode()))}"
+
+    def sign(self, algorithm, message):
+        if algorithm == "ES512":
+            der = openssl("dgst", "-sha512", "-sign", self.ec_key, data=message)
+            numbers = openssl("asn1parse", "-inform", "DER", data=der).splitlines()[1:]
+            return b"".join(int(line.rpartition(b":")[2], 16).to_bytes(66, "big") for line in numbers)
+        pss = ("-sigopt", "rsa_padding_mode:pss", "-sigopt", "rsa_pss_saltlen:digest")
+        return openssl("dgst", "-sha256", "-sign", self.key, *(pss if algorithm == "PS256" else ()), data=message)
+
+
+def openssl(*args, data=b""):
+    return subprocess.run(("openssl", *args), input=data, capture_output=True, check=True).stdout
 
 
 def encode(data):
@@ -198,3 +215,36 @@ def test_refusals_of_sts_are_read(cluster, ann):
         stock(cluster, "sts").assume_role_with_web_identity(**ROLE, WebIdentityToken="none")
     forged = stock(cluster, "sts", ann | {"SecretAccessKey": "another secret key"})
     assert refused(forged.get_caller_identity)[0] == "SignatureDoesNotMatch"
+
+
+@pytest.mark.parametrize("algorithm", ["PS256", "ES512"])
+def test_signatures_of_openssl_are_verified(cluster, provider, algorithm):
+    assume = stock(cluster, "sts").assume_role_with_web_identity
+    for number in range(5):
+        token = provider.token(algorithm, policy="readonly", jti=str(number))
+        assert assume(**ROLE, WebIdentityToken=token + "\n")["AssumedRoleUser"]["Arn"].endswith("/any/test")
+    other = provider.token(algorithm, policy="readwrite")
+    forged = f"{other.rpartition('.')[0]}.{token.rpartition('.')[2]}"
+    assert "signature is wrong" in refused(assume, **ROLE, WebIdentityToken=forged)[1]
+
+
+def test_user_in_200_groups_keeps_them_all(cluster, provider, tmp_path):
+    groups = [f"CN={uuid.uuid4()},OU=Security Groups,DC=corp,DC=example" for _ in range(200)]
+    (tmp_path / "policy").write_text(reading(Condition={"ForAnyValue:StringEquals": {"jwt:groups": groups[-1]}}))
+    cluster.adminctl("policy", "set", "last-group", tmp_path / "policy")
+    token = provider.token(policy="last-group", groups=groups)
+    given = stock(cluster, "sts").assume_role_with_web_identity(**ROLE, WebIdentityToken=token)
+    s3 = stock(cluster, "s3", given["Credentials"], node=2)
+    assert s3.get_object(Bucket="docs", Key="read")["Body"].read() == b"me"
+
+
+def test_role_policy_applies_to_every_token(provider):
+    """MinIO's variable gives a token without a policy claim its permissions, and a claim adds none."""
+    settings = {"CONFIG_URL": provider.url, "CLIENT_ID": "store", "ROLE_POLICY": "writeonly"}
+    with shared(1, 1, env={f"MINIO_IDENTITY_OPENID_{name}": value for name, value in settings.items()}) as node:
+        node.s3(1).create_bucket(Bucket="drop")
+        for token in (provider.token(sub="system:serviceaccount:default:backup"), provider.token(policy="readwrite")):
+            given = stock(node, "sts").assume_role_with_web_identity(**ROLE, WebIdentityToken=token)
+            s3 = stock(node, "s3", given["Credentials"])
+            s3.put_object(Bucket="drop", Key="k", Body=b"")
+            assert refused(s3.get_object, Bucket="drop", Key="k")[0] == "AccessDenied"

@@ -38,6 +38,7 @@ const KNOWN: [&str; 30] = [
     "OPENID_CLAIM_NAME",
     "OPENID_CLIENT_ID",
     "OPENID_CONFIG_URL",
+    "OPENID_ROLE_POLICY",
     "PUBLIC_ACCESS",
     "REGION",
     "REQUESTS",

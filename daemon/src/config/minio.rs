@@ -49,6 +49,7 @@ const SAME: [(&str, &[&str]); 10] = [
     ("OPENID_CONFIG_URL", &["MINIO_IDENTITY_OPENID_CONFIG_URL"]),
     ("OPENID_CLIENT_ID", &["MINIO_IDENTITY_OPENID_CLIENT_ID"]),
     ("OPENID_CLAIM_NAME", &["MINIO_IDENTITY_OPENID_CLAIM_NAME"]),
+    ("OPENID_ROLE_POLICY", &["MINIO_IDENTITY_OPENID_ROLE_POLICY"]),
 ];
 
 /// Turns an identity provider off whose settings are there. Any other word than these leaves it off.
@@ -338,6 +339,7 @@ mod tests {
             ("MINIO_IDENTITY_OPENID_CONFIG_URL", "OPENID_CONFIG_URL"),
             ("MINIO_IDENTITY_OPENID_CLIENT_ID", "OPENID_CLIENT_ID"),
             ("MINIO_IDENTITY_OPENID_CLAIM_NAME", "OPENID_CLAIM_NAME"),
+            ("MINIO_IDENTITY_OPENID_ROLE_POLICY", "OPENID_ROLE_POLICY"),
         ];
         for (theirs, ours) in twins {
             let found = translate(&[(theirs, "sesame")]).expect(theirs);

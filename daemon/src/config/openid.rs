@@ -17,6 +17,8 @@ pub struct OpenIdSettings {
     pub client_id: String,
     /// The claim that names policies.
     pub claim_name: String,
+    /// Comma-separated policies that every token gets, in place of those in the claim.
+    pub role_policy: Option<String>,
 }
 
 impl OpenIdSettings {
@@ -31,16 +33,19 @@ impl OpenIdSettings {
         let (url, client_id) =
             (env("HOLDFAST_OPENID_CONFIG_URL"), env("HOLDFAST_OPENID_CLIENT_ID"));
         let claim_name = env("HOLDFAST_OPENID_CLAIM_NAME").unwrap_or(CLAIM_NAME_DEFAULT);
+        let role_policy = env("HOLDFAST_OPENID_ROLE_POLICY");
+        let role_policy = role_policy.filter(|names| !names.trim().is_empty());
         match (url, client_id) {
             (Some(url), Some(client_id)) => Ok(Some(Self {
                 url: parse_url(url)?,
                 client_id: client_id.to_owned(),
                 claim_name: claim_name.to_owned(),
+                role_policy: role_policy.map(str::to_owned),
             })),
             (None, None) => Ok(None),
             _ => Err(FatalError::new(
-                "read settings: of an identity provider, HOLDFAST_OPENID_CONFIG_URL and HOLDFAST_OPENID_CLIENT_ID are \
-                 not both set",
+                "read settings: an identity provider needs both HOLDFAST_OPENID_CONFIG_URL and \
+                 HOLDFAST_OPENID_CLIENT_ID",
                 "set both, or neither",
             )),
         }
@@ -48,11 +53,12 @@ impl OpenIdSettings {
 }
 
 /// The settings by their names. None is a secret.
-pub(super) fn redacted(openid: Option<&OpenIdSettings>) -> [(&'static str, Option<String>); 3] {
+pub(super) fn redacted(openid: Option<&OpenIdSettings>) -> [(&'static str, Option<String>); 4] {
     [
         ("HOLDFAST_OPENID_CONFIG_URL", openid.map(|openid| openid.url.to_string())),
         ("HOLDFAST_OPENID_CLIENT_ID", openid.map(|openid| openid.client_id.clone())),
         ("HOLDFAST_OPENID_CLAIM_NAME", openid.map(|openid| openid.claim_name.clone())),
+        ("HOLDFAST_OPENID_ROLE_POLICY", openid.and_then(|openid| openid.role_policy.clone())),
     ]
 }
 

@@ -49,6 +49,8 @@ pub(super) struct ExpectedClaims<'e> {
     pub client_id: &'e str,
     /// Which claim names policies.
     pub claim_name: &'e str,
+    /// Comma-separated policies that every token gets. The claim is ignored if there are any.
+    pub role_policy: Option<&'e str>,
     /// Seconds since 1970.
     pub now: u64,
 }
@@ -61,7 +63,7 @@ pub(super) fn judge(
     claims: &Map<String, Value>,
     expected: &ExpectedClaims<'_>,
 ) -> Result<WebClaims, WebIdentityError> {
-    let ExpectedClaims { issuer, client_id, claim_name, now } = *expected;
+    let ExpectedClaims { issuer, client_id, claim_name, role_policy, now } = *expected;
     let text = |name: &str| claims.get(name).and_then(Value::as_str);
     if text("iss") != Some(issuer) {
         return Err(refused(format!("its issuer (iss) is not {issuer}")));
@@ -70,10 +72,14 @@ pub(super) fn judge(
     let expires = check_times(claims, now)?;
     let subject = text("sub").filter(|name| is_name(name));
     let subject = subject.ok_or_else(|| refused("it names no user (sub)"))?;
-    let policies = claims.get(claim_name).map(policies).unwrap_or_default();
+    let policies = match role_policy {
+        Some(names) => policies(&Value::from(names)),
+        None => claims.get(claim_name).map(policies).unwrap_or_default(),
+    };
     if policies.is_empty() {
         return Err(refused(format!(
-            "it names no policies: the provider has to put them into the claim {claim_name:?}"
+            "it names no policies; have the provider list them in the claim {claim_name:?}, or set \
+             HOLDFAST_OPENID_ROLE_POLICY"
         )));
     }
     let (_, provider) = issuer.split_once("://").unwrap_or(("", issuer));
@@ -107,16 +113,16 @@ fn check_times(claims: &Map<String, Value>, now: u64) -> Result<u64, WebIdentity
         let Some(value) = claims.get(name) else { return Ok(None) };
         let seconds = value.as_f64().filter(|seconds| (0.0..=TIME_MAX).contains(seconds));
         let seconds = seconds.map(|seconds| seconds as u64);
-        seconds.map(Some).ok_or_else(|| refused(format!("its {name} is no time")))
+        seconds.map(Some).ok_or_else(|| refused(format!("its {name} is not a time")))
     };
-    let expires = time("exp")?.ok_or_else(|| refused("it never ends (exp)"))?;
+    let expires = time("exp")?.ok_or_else(|| refused("it has no expiry time (exp)"))?;
     if now >= expires + LEEWAY_SECONDS {
         return Err(WebIdentityError::Expired("the token has expired".to_owned()));
     }
     for name in ["nbf", "iat"] {
         if time(name)?.is_some_and(|begins| begins > now + LEEWAY_SECONDS) {
             return Err(refused(format!(
-                "it is from the future ({name}): the clocks of provider and node disagree"
+                "it is not valid yet ({name}); check the clocks of the provider and the node"
             )));
         }
     }
@@ -156,7 +162,7 @@ fn conditions(claims: &Map<String, Value>) -> BTreeMap<String, String> {
 }
 
 fn refused(why: impl std::fmt::Display) -> WebIdentityError {
-    WebIdentityError::Invalid(format!("the token is refused: {why}"))
+    WebIdentityError::Invalid(format!("the token is invalid: {why}"))
 }
 
 #[cfg(test)]
@@ -178,7 +184,11 @@ mod tests {
         }
         claims.retain(|_, value| !value.is_null());
         let (issuer, client_id) = ("https://idp.example/", "store");
-        judge(claims, &ExpectedClaims { issuer, client_id, claim_name: "policy", now: NOW })
+        let claim_name = "policy";
+        judge(
+            claims,
+            &ExpectedClaims { issuer, client_id, claim_name, role_policy: None, now: NOW },
+        )
     }
 
     /// Goal: a token counts for this store, at its time and for somebody, by whatever form its claims have. Method: each
@@ -202,9 +212,9 @@ mod tests {
             (json!({"aud": {"store": "store"}}), "(aud)"),
             (json!({"aud": null}), "(azp)"),
             (json!({"exp": null}), "(exp)"),
-            (json!({"exp": "never"}), "exp is no time"),
-            (json!({"exp": 1e30}), "exp is no time"),
-            (json!({"nbf": "1"}), "nbf is no time"),
+            (json!({"exp": "never"}), "exp is not a time"),
+            (json!({"exp": 1e30}), "exp is not a time"),
+            (json!({"nbf": "1"}), "nbf is not a time"),
             (json!({"nbf": NOW + 61}), "(nbf)"),
             (json!({"iat": NOW + 61}), "(iat)"),
             (json!({"sub": ""}), "(sub)"),

@@ -3,14 +3,18 @@
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
 use ring::signature::{
     ECDSA_P256_SHA256_FIXED, ECDSA_P384_SHA384_FIXED, ED25519, RSA_PKCS1_2048_8192_SHA256,
-    RSA_PKCS1_2048_8192_SHA384, RSA_PKCS1_2048_8192_SHA512, RsaParameters, RsaPublicKeyComponents,
+    RSA_PKCS1_2048_8192_SHA384, RSA_PKCS1_2048_8192_SHA512, RSA_PSS_2048_8192_SHA256,
+    RSA_PSS_2048_8192_SHA384, RSA_PSS_2048_8192_SHA512, RsaParameters, RsaPublicKeyComponents,
     UnparsedPublicKey, VerificationAlgorithm,
 };
 use serde::Deserialize;
 
+use super::p521;
+
 /// The algorithms by which tokens may be signed. `none` and those with a shared secret can never be among them:
 /// everybody has a provider's public keys.
-pub(super) const ALGORITHMS: [&str; 6] = ["RS256", "RS384", "RS512", "ES256", "ES384", "EdDSA"];
+pub(super) const ALGORITHMS: [&str; 10] =
+    ["RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "EdDSA"];
 
 /// The most keys that count. Providers have two to ten; a token that names none is compared with each.
 const KEYS_MAX: usize = 100;
@@ -28,6 +32,7 @@ enum Material {
     Rsa(RsaPublicKeyComponents<Vec<u8>>),
     P256(Vec<u8>),
     P384(Vec<u8>),
+    P521(p521::PublicKey),
     Ed25519(Vec<u8>),
 }
 
@@ -80,6 +85,9 @@ impl VerifyingKey {
             }
             ("EC", Some("P-256")) => Material::P256(point(jwk.x, jwk.y)?),
             ("EC", Some("P-384")) => Material::P384(point(jwk.x, jwk.y)?),
+            ("EC", Some("P-521")) => {
+                Material::P521(p521::PublicKey::new(&bytes(jwk.x)?, &bytes(jwk.y)?)?)
+            }
             ("OKP", Some("Ed25519")) => Material::Ed25519(bytes(jwk.x)?),
             _ => return None,
         };
@@ -102,8 +110,12 @@ impl VerifyingKey {
             (Material::Rsa(key), "RS256") => by_rsa(&RSA_PKCS1_2048_8192_SHA256, key),
             (Material::Rsa(key), "RS384") => by_rsa(&RSA_PKCS1_2048_8192_SHA384, key),
             (Material::Rsa(key), "RS512") => by_rsa(&RSA_PKCS1_2048_8192_SHA512, key),
+            (Material::Rsa(key), "PS256") => by_rsa(&RSA_PSS_2048_8192_SHA256, key),
+            (Material::Rsa(key), "PS384") => by_rsa(&RSA_PSS_2048_8192_SHA384, key),
+            (Material::Rsa(key), "PS512") => by_rsa(&RSA_PSS_2048_8192_SHA512, key),
             (Material::P256(key), "ES256") => by_point(&ECDSA_P256_SHA256_FIXED, key),
             (Material::P384(key), "ES384") => by_point(&ECDSA_P384_SHA384_FIXED, key),
+            (Material::P521(key), "ES512") => key.verifies(message, signature),
             (Material::Ed25519(key), "EdDSA") => by_point(&ED25519, key),
             _ => false,
         }

@@ -8,6 +8,7 @@
 
 mod claims;
 mod key;
+mod p521;
 mod provider;
 mod token;
 
@@ -42,7 +43,8 @@ impl OpenId {
     pub fn open(settings: OpenIdSettings, clock: Arc<dyn Clock>) -> Arc<Self> {
         if settings.url.scheme_str() == Some("http") && !is_loopback(&settings.url) {
             tracing::warn!(
-                "{} is asked without TLS: whoever controls the network can sign tokens",
+                "{} is fetched without TLS, so anyone who controls the network can forge tokens; \
+                 use https://",
                 settings.url
             );
         }
@@ -72,7 +74,7 @@ impl WebIdentity for OpenId {
             SignatureCheck::Right => token.claims().map_err(WebIdentityError::Invalid)?,
             SignatureCheck::Wrong => return Err(invalid("its signature is wrong")),
             SignatureCheck::OfUnknownKey => {
-                return Err(invalid("its key is none of those that the provider publishes"));
+                return Err(invalid("the provider does not publish its signing key"));
             }
         };
         claims::judge(
@@ -81,6 +83,7 @@ impl WebIdentity for OpenId {
                 issuer: &published.issuer,
                 client_id: &self.settings.client_id,
                 claim_name: &self.settings.claim_name,
+                role_policy: self.settings.role_policy.as_deref(),
                 now: self.clock.wall_micros() / 1_000_000,
             },
         )
@@ -88,12 +91,12 @@ impl WebIdentity for OpenId {
 }
 
 fn invalid(why: &str) -> WebIdentityError {
-    WebIdentityError::Invalid(format!("the token is refused: {why}"))
+    WebIdentityError::Invalid(format!("the token is invalid: {why}"))
 }
 
 /// Strangers are not told where the provider is, or what it said.
 fn unreachable_now(_: Away) -> WebIdentityError {
-    let why = "the identity provider gives no keys now; the node's log says why";
+    let why = "cannot fetch the identity provider's keys; see the node's log for the cause";
     WebIdentityError::Unreachable(why.to_owned())
 }
 

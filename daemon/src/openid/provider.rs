@@ -116,7 +116,7 @@ impl Provider {
         // A task of its own: a stranger who asks and hangs up would else keep new keys from everybody.
         let asked = tokio::spawn(async move {
             let answer = tokio::time::timeout(provider.timeout, provider.fetch()).await;
-            let late = |_| Err(format!("{} did not answer in time", provider.url));
+            let late = |_| Err(format!("{} did not respond in time", provider.url));
             provider.remember(answer.unwrap_or_else(late));
             drop(turn);
         });
@@ -127,7 +127,7 @@ impl Provider {
     async fn fetch(&self) -> Result<Published, String> {
         let document = get(&self.url).await?;
         let document: DiscoveryDocument = serde_json::from_slice(&document)
-            .map_err(|error| format!("{} is no discovery document: {error}", self.url))?;
+            .map_err(|error| format!("{} is not a discovery document: {error}", self.url))?;
         let url = self.url_of_keys(&document.jwks_uri)?;
         let keys = key::read_set(&get(&url).await?).map_err(|why| format!("{url}: {why}"))?;
         Ok(Published { issuer: document.issuer, keys })
@@ -140,7 +140,7 @@ impl Provider {
             Some("http") => self.url.scheme_str() == Some("http"),
             _ => false,
         });
-        url.ok_or_else(|| format!("{}: its jwks_uri, {text:?}, is no https:// URL", self.url))
+        url.ok_or_else(|| format!("{}: its jwks_uri, {text:?}, is not an https:// URL", self.url))
     }
 
     /// Keeps an answer. Each outage is logged once.
@@ -149,14 +149,14 @@ impl Provider {
         match answer {
             Ok(published) => {
                 if memory.failure.take().is_some() {
-                    tracing::info!("the identity provider answers again");
+                    tracing::info!("the identity provider is reachable again");
                 }
                 memory.published = Some(Arc::new(published));
                 memory.published_micros = now;
             }
             Err(why) => {
                 if memory.failure.as_ref() != Some(&why) {
-                    tracing::warn!("the identity provider gives no keys: {why}");
+                    tracing::warn!("cannot fetch the identity provider's keys: {why}");
                 }
                 memory.failure = Some(why);
             }
@@ -175,11 +175,11 @@ async fn get(url: &Uri) -> Result<Bytes, String> {
     let request = Request::get(url.clone()).header(header::ACCEPT, "application/json");
     let request = request.body(Bytes::new()).map_err(|error| error.to_string())?;
     let answer = web_client::send(request, tls.as_ref()).await;
-    let answer = answer.map_err(|why| format!("ask {url}: {why}"))?;
+    let answer = answer.map_err(|why| format!("fetch {url}: {why}"))?;
     if answer.status != StatusCode::OK {
         let leads_away = answer.status.is_redirection();
-        let hint = if leads_away { ": name the place that it leads to" } else { "" };
-        return Err(format!("{url} answers {}{hint}", answer.status));
+        let hint = if leads_away { "; configure the URL that it redirects to" } else { "" };
+        return Err(format!("{url} returned {}{hint}", answer.status));
     }
     answer.bytes(ANSWER_BYTES_MAX).await.map_err(|why| format!("read {url}: {why}"))
 }

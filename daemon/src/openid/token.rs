@@ -6,8 +6,8 @@ use serde_json::{Map, Value};
 
 use super::key::{ALGORITHMS, VerifyingKey};
 
-/// As many as AWS takes (STS API, AssumeRoleWithWebIdentity, `WebIdentityToken`).
-const TOKEN_BYTES_MAX: usize = 20_000;
+/// Enough for 200 groups with long LDAP names, and less than the body of an STS request.
+const TOKEN_BYTES_MAX: usize = 56_000;
 
 /// A token whose signature was not checked yet.
 pub(super) struct IdToken<'t> {
@@ -51,17 +51,17 @@ impl<'t> IdToken<'t> {
             (!claims.contains('.')).then_some((signed, header, claims, signature))
         });
         let (signed, header, claims, signature) =
-            parts.ok_or("the token is no JSON Web Token of three parts")?;
+            parts.ok_or("the token is not a JSON Web Token with three parts")?;
         let header: JoseHeader = decode(header, "header")?;
         if !ALGORITHMS.contains(&header.alg.as_str()) {
             let known = ALGORITHMS.join(", ");
-            return Err(format!("the token is signed by {:?}: use {known}", header.alg));
+            return Err(format!("the token is signed by {:?}; use one of {known}", header.alg));
         }
         if header.crit.is_some() {
-            return Err("the token needs extensions that are not known here".to_owned());
+            return Err("the token requires unsupported extensions (crit)".to_owned());
         }
         let signature = BASE64_URL_SAFE_NO_PAD.decode(signature);
-        let signature = signature.map_err(|_| "the token's signature is not in Base64")?;
+        let signature = signature.map_err(|_| "the token's signature is not valid Base64")?;
         Ok(Self { header, signed, claims, signature })
     }
 
@@ -87,7 +87,7 @@ impl<'t> IdToken<'t> {
     /// # Errors
     /// When these are no claims, in words.
     pub fn claims(&self) -> Result<Map<String, Value>, String> {
-        decode(self.claims, "text")
+        decode(self.claims, "payload")
     }
 }
 

@@ -12,7 +12,8 @@ const OTHERS: [(&str, &str); 36] = [
     ),
     (
         "IDENTITY_OPENID",
-        "only one OpenID provider is supported, configured by its URL, client ID and claim name",
+        "only one OpenID provider is supported, configured by its URL, client ID, claim name \
+         and role policy",
     ),
     ("IDENTITY", "LDAP and identity plugins are not supported"),
     ("POLICY", "external authorization plugins are not supported"),

@@ -42,6 +42,7 @@ impl Setting {
             url: url.parse().expect("a URL"),
             client_id: "store".to_owned(),
             claim_name: "policy".to_owned(),
+            role_policy: None,
         };
         let clock = ManualClock::at(NOW * SECOND);
         let openid = OpenId::new(settings, Arc::new(clock.clone()), timeout);
@@ -93,6 +94,21 @@ async fn each_algorithm_is_verified() {
     assert_eq!(setting.provider.asked(), 1, "keys are remembered");
 }
 
+/// Goal: with a role policy every token gets the same policies, and a claim cannot add any. Method:
+/// tokens with and without the claim.
+#[tokio::test]
+async fn role_policy_replaces_the_claim() {
+    let signer = es256();
+    let mut setting = Setting::new([&signer]).await;
+    setting.openid.settings.role_policy = Some("backup, audit".to_owned());
+    for claim in [Value::Null, json!("consoleAdmin")] {
+        let mut claims = setting.claims();
+        claims["policy"] = claim;
+        let verified = setting.verify(&signer.token(&claims)).await.expect("a good token");
+        assert_eq!(verified.policies, ["audit", "backup"]);
+    }
+}
+
 /// Goal: a token cannot choose how it is verified. Method: no signature; the public key as a shared secret; the
 /// algorithm of another key; extensions; what is no token.
 #[tokio::test]
@@ -119,7 +135,7 @@ async fn tokens_do_not_choose_their_rules() {
         (format!("{good}."), "three parts"),
         (format!("{good}="), "Base64"),
         (token(&critical, &claims, |_| Vec::new()), "extensions"),
-        (good + &"A".repeat(20_000), "more than"),
+        (good + &"A".repeat(56_000), "more than"),
         (String::new(), "three parts"),
     ];
     for (token, why) in tokens {
@@ -169,7 +185,7 @@ async fn storms_of_unknown_keys_end_here() {
         assert!(refused.iter().all(Result::is_err));
         for _ in 0..10 {
             let refused = setting.trusts(&stranger).await.expect_err("unknown").to_string();
-            assert!(refused.contains("none of those"), "{refused}");
+            assert!(refused.contains("does not publish"), "{refused}");
         }
         assert_eq!(setting.provider.asked(), round);
     }

@@ -9,7 +9,8 @@ use ring::{
     signature::{
         ECDSA_P256_SHA256_FIXED_SIGNING, ECDSA_P384_SHA384_FIXED_SIGNING, EcdsaKeyPair,
         EcdsaSigningAlgorithm, Ed25519KeyPair, KeyPair as _, RSA_PKCS1_SHA256, RSA_PKCS1_SHA384,
-        RSA_PKCS1_SHA512, RsaEncoding, RsaKeyPair, RsaPublicKeyComponents,
+        RSA_PKCS1_SHA512, RSA_PSS_SHA256, RSA_PSS_SHA384, RSA_PSS_SHA512, RsaEncoding, RsaKeyPair,
+        RsaPublicKeyComponents,
     },
 };
 use serde_json::{Value, json};
@@ -51,6 +52,9 @@ pub fn signers() -> Vec<Signer> {
         es256(),
         ecdsa("ES384", "P-384", &ECDSA_P384_SHA384_FIXED_SIGNING),
         ed25519(),
+        rsa("PS256", &RSA_PSS_SHA256),
+        rsa("PS384", &RSA_PSS_SHA384),
+        rsa("PS512", &RSA_PSS_SHA512),
     ]
 }
 
