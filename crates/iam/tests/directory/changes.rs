@@ -116,9 +116,8 @@ fn policies() {
         (put_policy("readonly", PICTURES), Err(built_in)),
         (
             put_policy("new", "{"),
-            Err(
-                "invalid policy: Invalid policy syntax. (EOF while parsing an object at line 1 column 1)",
-            ),
+            Err("invalid policy: Invalid policy syntax. (EOF while parsing an object at \
+                 line 1 column 1)"),
         ),
         (put_policy("", PICTURES), Err("invalid name ``: it must have 1 to 128 characters")),
         (remove("spare"), Ok("-")),
