@@ -16,7 +16,7 @@ use crate::failure::FatalError;
 const PREFIX: &str = "HOLDFAST_";
 
 /// The settings of the daemon and of adminctl, without the prefix.
-const KNOWN: [&str; 30] = [
+const KNOWN: [&str; 31] = [
     "ADDRESS",
     "ARBITERS",
     "AUDIT_FILE",

@@ -38,7 +38,7 @@ const SECRETS: &str = "/run/secrets";
 const HOME_CERTS: &str = ".minio/certs";
 
 /// Our settings, and those of MinIO that mean the same, the newest name first.
-const SAME: [(&str, &[&str]); 10] = [
+const SAME: [(&str, &[&str]); 11] = [
     ("VOLUMES", &["MINIO_VOLUMES"]),
     ("ADDRESS", &["MINIO_ADDRESS"]),
     ("DOMAIN", &["MINIO_DOMAIN"]),
