@@ -56,7 +56,9 @@ use crate::{
     faults::Faults,
     observe::{container, systemd::notify},
     reconciler::{Reconciler, history::History},
-    server::{listener, node_admin::NodeAdmin, router::RequestRouter, tls},
+    server::{
+        console::ConsoleListener, listener, node_admin::NodeAdmin, router::RequestRouter, tls,
+    },
     system::{
         clock_and_random::{SystemClock, SystemRandom},
         ending::{EndOrders, Ending, StartCheck},
@@ -96,6 +98,7 @@ struct Process {
     ending: CancellationToken,
     /// What operators order.
     end_orders: EndOrders,
+    console: ConsoleListener,
 }
 
 /// The parts that run until the end.
@@ -192,6 +195,7 @@ impl Process {
             audit: Audit::open(&config.audit)?,
             ending: CancellationToken::new(),
             end_orders: EndOrders::new(check),
+            console: ConsoleListener::default(),
             clock,
             random: Arc::new(SystemRandom),
             root,
@@ -424,6 +428,7 @@ impl Process {
         running.router.set_ready(false);
         self.ending.cancel();
         running.stop_listener.send_replace(true);
+        self.console.close().await;
         if let Err(error) = running.listener.await {
             tracing::warn!("the listener failed while stopping: {error}");
         }

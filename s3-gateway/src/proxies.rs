@@ -32,7 +32,7 @@ impl TrustedProxies {
 
     /// Replaces the request's client address with the one behind the trusted proxies, and returns
     /// whether that client used TLS. `is_tls` says whether the connection itself does.
-    pub(crate) fn look_behind(&self, parts: &mut Parts, is_tls: bool) -> bool {
+    pub fn look_behind(&self, parts: &mut Parts, is_tls: bool) -> bool {
         let Some(ClientAddress(address)) = parts.extensions.get_mut() else { return is_tls };
         if !self.trusts(*address) {
             return is_tls;

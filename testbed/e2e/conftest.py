@@ -67,3 +67,28 @@ def checked(request: pytest.FixtureRequest) -> Iterator[tuple[Cluster, bool]]:
     with shared(2, 2, tls=tls) as made:
         made.s3(1).create_bucket(Bucket="sums")
         yield made, tls
+
+
+@pytest.fixture(scope="module")
+def console_browser() -> Iterator[Any]:
+    from console import chromium  # Other tests do not need playwright.
+
+    with chromium() as browser:
+        yield browser
+
+
+@pytest.fixture
+def tabs(console_browser: Any) -> Iterator[Callable[..., Any]]:
+    """Opens tabs for a console's URL. A script error, a CSP violation or a request to another host fails the test."""
+    from console import Tab
+
+    opened = []
+
+    def open_tab(url: str, **options: Any) -> Tab:
+        opened.append(Tab(console_browser, url, **options))
+        return opened[-1]
+
+    yield open_tab
+    for tab in opened:
+        tab.context.close()
+    assert [problem for tab in opened for problem in tab.problems] == []

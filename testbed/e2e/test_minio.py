@@ -50,7 +50,7 @@ def test_a_compose_file_with_one_volume(container):
         s3.put_object(Bucket="uploads", Key="kept", Body=b"x" * 300_000)
         assert s3.get_object(Bucket="uploads", Key="kept")["Body"].read() == b"x" * 300_000
         said = container.remove()
-        for reported in ("MINIO_ROOT_USER is taken", "MINIO_BROWSER: no effect", "--console-address: no effect"):
+        for reported in ("MINIO_ROOT_USER is taken",):
             assert said.count(reported) == 1, said
         assert KEYS[1] not in said
         assert (container.volumes / "minio-data/_data/identity").exists()

@@ -1,15 +1,10 @@
 """Temporary keys, as SDKs ask for them: by a user, by root, and with the token of an identity provider that the test
 runs. What is given out by one node is used at the other."""
 
-import base64
 import http.client
 import json
-import subprocess
-import threading
-import time
 import urllib.parse
 import uuid
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import boto3
 import pytest
@@ -17,65 +12,11 @@ from botocore.auth import S3SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 from botocore.exceptions import ClientError
-from harness import TIMEOUT, run, shared
+from harness import TIMEOUT, shared
+from identity_provider import Provider
 
 # Clients must name a role. There are none here.
 ROLE = {"RoleArn": "arn:aws:iam::123456789012:role/any", "RoleSessionName": "test"}
-
-
-class Provider:
-    """An identity provider on loopback with an RSA key and a P-521 key."""
-
-    def __init__(self, folder):
-        self.key = folder / "key.pem"
-        run("openssl", "genpkey", "-algorithm", "RSA", "-out", self.key)
-        modulus = run("openssl", "rsa", "-in", self.key, "-noout", "-modulus").stdout.strip().partition("=")[2]
-        keys = [{"kty": "RSA", "use": "sig", "kid": "1", "n": encode(bytes.fromhex(modulus)), "e": "AQAB"}]
-        self.ec_key = folder / "ec.pem"
-        run("openssl", "ecparam", "-name", "secp521r1", "-genkey", "-noout", "-out", self.ec_key)
-        point = openssl("pkey", "-in", self.ec_key, "-pubout", "-outform", "DER")[-132:]
-        keys.append({"kty": "EC", "crv": "P-521", "kid": "2", "x": encode(point[:66]), "y": encode(point[66:])})
-        documents = {"/keys": {"keys": keys}}
-
-        class Handler(BaseHTTPRequestHandler):
-            def do_GET(self):
-                body = json.dumps(documents[self.path]).encode()
-                self.send_response(200)
-                self.send_header("Content-Length", str(len(body)))
-                self.end_headers()
-                self.wfile.write(body)
-
-            def log_message(self, *args):
-                pass
-
-        self.server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
-        self.issuer = f"http://127.0.0.1:{self.server.server_port}"
-        self.url = f"{self.issuer}/.well-known/openid-configuration"
-        documents["/.well-known/openid-configuration"] = {"issuer": self.issuer, "jwks_uri": f"{self.issuer}/keys"}
-        threading.Thread(target=self.server.serve_forever, daemon=True).start()
-
-    def token(self, algorithm="RS256", **claims):
-        """A token that is good for five minutes, but for what is said otherwise."""
-        claims = {"iss": self.issuer, "aud": "store", "sub": "eve", "exp": int(time.time()) + 300} | claims
-        header = {"alg": algorithm, "kid": "2" if algorithm == "ES512" else "1"}
-        signed = ".".join(encode(json.dumps(part).encode()) for part in (header, claims))
-        return f"{signed}.{encode(self.sign(algorithm, signed.encode()))}"
-
-    def sign(self, algorithm, message):
-        if algorithm == "ES512":
-            der = openssl("dgst", "-sha512", "-sign", self.ec_key, data=message)
-            numbers = openssl("asn1parse", "-inform", "DER", data=der).splitlines()[1:]
-            return b"".join(int(line.rpartition(b":")[2], 16).to_bytes(66, "big") for line in numbers)
-        pss = ("-sigopt", "rsa_padding_mode:pss", "-sigopt", "rsa_pss_saltlen:digest")
-        return openssl("dgst", "-sha256", "-sign", self.key, *(pss if algorithm == "PS256" else ()), data=message)
-
-
-def openssl(*args, data=b""):
-    return subprocess.run(("openssl", *args), input=data, capture_output=True, check=True).stdout
-
-
-def encode(data):
-    return base64.urlsafe_b64encode(data).rstrip(b"=").decode()
 
 
 @pytest.fixture(scope="module")

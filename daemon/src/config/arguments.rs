@@ -50,7 +50,9 @@ fn command_at(arguments: &[OsString]) -> Option<usize> {
         at += match flag {
             "server" | "gateway" => return Some(at),
             "--allow-root-disk" => 1,
-            "-S" | "--certs-dir" | "--address" | "--domain" => 1 + usize::from(flag == word),
+            "-S" | "--certs-dir" | "--address" | "--console-address" | "--domain" => {
+                1 + usize::from(flag == word)
+            }
             _ => return None,
         };
     }
@@ -113,7 +115,9 @@ mod tests {
             let Some(DaemonCommand::Server(args)) = &cli.command else { panic!("{line}: {cli:?}") };
             assert_eq!(args.volumes, ["/data"], "{line}");
             assert_eq!(cli.common().certs_dir.is_some(), line.contains("/certs"), "{line}");
-            let theirs = ["--console-address", "--quiet", "--json", "-C"];
+            let console = cli.common().console_address.as_deref();
+            assert_eq!(console, line.contains(":9001").then_some(":9001"), "{line}");
+            let theirs = ["--quiet", "--json", "-C"];
             for flag in theirs.into_iter().filter(|flag| line.contains(flag)) {
                 assert!(cli.minio_flags.iter().any(|word| word.starts_with(flag)), "{line}");
             }

@@ -6,7 +6,8 @@ use clap::{Args, Parser, Subcommand};
 
 /// Holdfast: an S3 object store for clusters of nodes with local drives.
 ///
-/// Environment variables: HOLDFAST_VOLUMES, HOLDFAST_ADDRESS, HOLDFAST_NODES, HOLDFAST_ROOT_USER,
+/// Environment variables: HOLDFAST_VOLUMES, HOLDFAST_ADDRESS, HOLDFAST_CONSOLE_ADDRESS, HOLDFAST_CONSOLE_URL,
+/// HOLDFAST_PUBLIC_URL, HOLDFAST_OPENID_CLIENT_SECRET, HOLDFAST_OPENID_SCOPES, HOLDFAST_NODES, HOLDFAST_ROOT_USER,
 /// HOLDFAST_ROOT_PASSWORD, HOLDFAST_CLUSTER_SECRET, HOLDFAST_CLUSTER_SECRET_OLD,
 /// HOLDFAST_CERTS_DIR, HOLDFAST_DOMAIN, HOLDFAST_REGION, HOLDFAST_ARBITERS, HOLDFAST_MEMORY,
 /// HOLDFAST_REQUESTS, HOLDFAST_METRICS, HOLDFAST_AUDIT_FILE, HOLDFAST_AUDIT_WEBHOOK,
@@ -65,6 +66,7 @@ impl Cli {
             "VOLUMES" => volumes,
             "NODES" => nodes,
             "ADDRESS" => common.address.is_none(),
+            "CONSOLE_ADDRESS" => common.console_address.is_none(),
             "CERTS_DIR" => common.certs_dir.is_none(),
             "DOMAIN" => common.domain.is_empty(),
             // adminctl's, and tests'.
@@ -90,6 +92,10 @@ pub struct CommonArgs {
     /// [default: :9000]
     #[arg(long, value_name = "HOST:PORT")]
     pub address: Option<String>,
+    /// Address of the web console, or off [default: :9001 for a node without arguments, otherwise a
+    /// free port, which is logged]
+    #[arg(long, value_name = "HOST:PORT", overrides_with = "console_address")]
+    pub console_address: Option<String>,
     /// Enable TLS for clients and between nodes. The directory contains public.crt, private.key,
     /// and CAs/ with the CA certificates that signed the other nodes' certificates
     #[arg(long, short = 'S', value_name = "DIR")]

@@ -16,7 +16,7 @@ use crate::failure::FatalError;
 const PREFIX: &str = "HOLDFAST_";
 
 /// The settings of the daemon and of adminctl, without the prefix.
-const KNOWN: [&str; 31] = [
+const KNOWN: [&str; 36] = [
     "ADDRESS",
     "ARBITERS",
     "AUDIT_FILE",
@@ -26,6 +26,8 @@ const KNOWN: [&str; 31] = [
     "CERTS_DIR",
     "CLUSTER_SECRET",
     "CLUSTER_SECRET_OLD",
+    "CONSOLE_ADDRESS",
+    "CONSOLE_URL",
     "CORS_ALLOW_ORIGIN",
     "DOMAIN",
     "ENDPOINT",
@@ -37,9 +39,12 @@ const KNOWN: [&str; 31] = [
     "NODES",
     "OPENID_CLAIM_NAME",
     "OPENID_CLIENT_ID",
+    "OPENID_CLIENT_SECRET",
     "OPENID_CONFIG_URL",
     "OPENID_ROLE_POLICY",
+    "OPENID_SCOPES",
     "PUBLIC_ACCESS",
+    "PUBLIC_URL",
     "REGION",
     "REQUESTS",
     "ROOT_PASSWORD",
@@ -73,8 +78,14 @@ const ELSEWHERE: [(&str, &str); 15] = [
 const IN_FILE: &str = "_FILE";
 
 /// The settings that may stand in a file.
-const SECRETS: [&str; 5] =
-    ["ROOT_USER", "ROOT_PASSWORD", "CLUSTER_SECRET", "CLUSTER_SECRET_OLD", "AUDIT_WEBHOOK_TOKEN"];
+const SECRETS: [&str; 6] = [
+    "ROOT_USER",
+    "ROOT_PASSWORD",
+    "CLUSTER_SECRET",
+    "CLUSTER_SECRET_OLD",
+    "AUDIT_WEBHOOK_TOKEN",
+    "OPENID_CLIENT_SECRET",
+];
 
 /// The settings, and notes about them.
 #[derive(Debug, Default)]

@@ -16,10 +16,7 @@ use std::{
 
 pub use self::flags::take_out;
 
-use self::{
-    keys::KEYS,
-    unused::{NO_CONSOLE, meaning_of},
-};
+use self::{keys::KEYS, unused::meaning_of};
 use crate::{
     config::{
         env_file::{self, Assignment},
@@ -38,7 +35,7 @@ const SECRETS: &str = "/run/secrets";
 const HOME_CERTS: &str = ".minio/certs";
 
 /// Our settings, and those of MinIO that mean the same, the newest name first.
-const SAME: [(&str, &[&str]); 11] = [
+const SAME: [(&str, &[&str]); 16] = [
     ("VOLUMES", &["MINIO_VOLUMES"]),
     ("ADDRESS", &["MINIO_ADDRESS"]),
     ("DOMAIN", &["MINIO_DOMAIN"]),
@@ -50,7 +47,16 @@ const SAME: [(&str, &[&str]); 11] = [
     ("OPENID_CLIENT_ID", &["MINIO_IDENTITY_OPENID_CLIENT_ID"]),
     ("OPENID_CLAIM_NAME", &["MINIO_IDENTITY_OPENID_CLAIM_NAME"]),
     ("OPENID_ROLE_POLICY", &["MINIO_IDENTITY_OPENID_ROLE_POLICY"]),
+    ("OPENID_CLIENT_SECRET", &["MINIO_IDENTITY_OPENID_CLIENT_SECRET"]),
+    ("OPENID_SCOPES", &["MINIO_IDENTITY_OPENID_SCOPES"]),
+    ("CONSOLE_ADDRESS", &["MINIO_CONSOLE_ADDRESS"]),
+    ("CONSOLE_URL", &["MINIO_BROWSER_REDIRECT_URL"]),
+    ("PUBLIC_URL", &["MINIO_SERVER_URL"]),
 ];
+
+/// The console's settings. They alone do not make a node look for MinIO's certificates and buckets.
+const OF_CONSOLE: [&str; 5] =
+    ["CONSOLE_ADDRESS", "CONSOLE_URL", "PUBLIC_URL", "OPENID_CLIENT_SECRET", "OPENID_SCOPES"];
 
 /// Turns an identity provider off whose settings are there. Any other word than these leaves it off.
 const OPENID_ENABLE: &str = "MINIO_IDENTITY_OPENID_ENABLE";
@@ -228,7 +234,7 @@ impl Translated {
     /// Whether anything of MinIO's was taken.
     #[must_use]
     pub fn is_used(&self) -> bool {
-        !self.sources.is_empty()
+        self.sources.iter().any(|(ours, _)| !OF_CONSOLE.contains(ours))
     }
 
     /// One line for all settings with the same meaning.
@@ -237,6 +243,7 @@ impl Translated {
             SAME.iter().chain(&KEYS).flat_map(|(_, theirs)| *theirs).copied().collect();
         let is_known = |name: &str| {
             ["MINIO_OPTS", "MINIO_CONFIG_ENV_FILE", OPENID_ENABLE].contains(&name)
+                || ["MINIO_BROWSER", "MINIO_BROWSER_REDIRECT"].contains(&name)
                 || known.contains(&name.strip_suffix("_FILE").unwrap_or(name))
         };
         let has_value =
@@ -409,7 +416,8 @@ mod tests {
         assert_eq!(found.get("HOLDFAST_ADDRESS"), Some(":9002"));
         assert_eq!(found.get("HOLDFAST_CERTS_DIR"), Some("/certs"));
         let notes = found.notes.join("\n");
-        assert!(notes.contains("--console-address") && notes.contains("--quiet"), "{notes}");
+        assert!(notes.contains("--quiet"), "{notes}");
+        assert_eq!(found.get("HOLDFAST_CONSOLE_ADDRESS"), Some(":9001"));
         let (home, volumes) = (("HOME", "/home/op"), ("MINIO_VOLUMES", "/d"));
         let certs = |more: &[(&str, &str)]| taken(&[&[home], more].concat(), "CERTS_DIR");
         assert_eq!(certs(&[volumes]).as_deref(), Some("/home/op/.minio/certs"));
@@ -428,7 +436,8 @@ mod tests {
     fn the_rest_is_told() {
         let found = translate(&[
             ("MINIO_BROWSER", "off"),
-            ("MINIO_CONSOLE_ADDRESS", ":9001"),
+            ("MINIO_BROWSER_LOGIN_ANIMATION", "off"),
+            ("MINIO_BROWSER_HSTS_SECONDS", "60"),
             ("MINIO_STORAGE_CLASS_STANDARD", "EC:4"),
             ("MINIO_NOTIFY_WEBHOOK_ENABLE_PRIMARY", "on"),
             ("MINIO_COLOUR", "red"),
@@ -440,9 +449,7 @@ mod tests {
         let notes = found.expect("told").notes;
         assert_eq!(notes.len(), 5, "{notes:#?}");
         let has = |text: &str| notes.iter().any(|note| note.contains(text));
-        assert!(has(
-            "MINIO_BROWSER, MINIO_CONSOLE_ADDRESS: no effect, because there is no web console"
-        ));
+        assert!(has("MINIO_BROWSER_HSTS_SECONDS, MINIO_BROWSER_LOGIN_ANIMATION: no effect"));
         assert!(
             has("MINIO_COLOUR: no effect") && has("event notifications are not supported"),
             "{notes:#?}"

@@ -5,6 +5,7 @@ mod address;
 mod arguments;
 pub mod audit;
 pub mod cli;
+pub mod console;
 mod cors;
 pub mod domains;
 pub mod environment;
@@ -45,6 +46,7 @@ use crate::failure::FatalError;
 use self::{
     audit::AuditSettings,
     cli::{Cli, CommonArgs, DaemonCommand, GatewayArgs, ServerArgs},
+    console::ConsoleSettings,
     numbers::{parse_arbiters, parse_memory, parse_requests, parse_scale},
     openid::OpenIdSettings,
     secrets::{cluster_secret, root_keys},
@@ -79,6 +81,8 @@ pub struct Config {
     pub role: Role,
     /// Where it listens.
     pub listen: Listen,
+    /// The web console.
+    pub console: ConsoleSettings,
     /// Root's keys; `None` on a node with default volumes, which generates them.
     pub root: Option<RootKeys>,
     /// The cluster secret; `None` on a single node, which makes its own.
@@ -141,9 +145,13 @@ impl Config {
         };
         let CommonArgs { address, certs_dir, domain, .. } = common.clone();
         let address = address.as_deref().or(env("HOLDFAST_ADDRESS")).unwrap_or(address::DEFAULT);
+        let listen = address::parse(address)?;
+        let defaults = matches!(role, Role::Server { defaults: true, .. });
+        let console_address = common.console_address.as_deref();
         let config = Self {
             role,
-            listen: address::parse(address)?,
+            listen,
+            console: ConsoleSettings::read(console_address, env, listen, defaults)?,
             root: root_keys(env("HOLDFAST_ROOT_USER"), env("HOLDFAST_ROOT_PASSWORD"))?,
             secret: cluster_secret(env, "HOLDFAST_CLUSTER_SECRET")?,
             old_secret: cluster_secret(env, "HOLDFAST_CLUSTER_SECRET_OLD")?,

@@ -54,6 +54,7 @@ pub fn settings(config: &Config) -> BTreeMap<String, String> {
         ("HOLDFAST_SCALE", (*scale != 1).then(|| scale.to_string())),
     ];
     let all = all.into_iter().chain(openid::redacted(openid.as_ref()));
+    let all = all.chain(config.console.redacted());
     all.filter_map(|(name, value)| Some((name.to_owned(), value?))).collect()
 }
 
@@ -63,6 +64,7 @@ pub fn secrets(config: &Config, root: &RootKeys) -> Vec<String> {
     let token = config.audit.webhook.as_ref().and_then(|webhook| webhook.token.as_ref());
     let secrets =
         config.secret.iter().chain(&config.old_secret).chain(token).map(|secret| secret.0.clone());
+    let secrets = secrets.chain(config.console.client_secret.iter().map(|it| it.0.clone()));
     secrets.chain([root.password.clone()]).collect()
 }
 

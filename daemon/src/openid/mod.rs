@@ -8,6 +8,7 @@
 
 mod claims;
 mod key;
+pub(crate) mod login;
 mod p521;
 mod provider;
 mod token;

@@ -38,6 +38,8 @@ pub(super) struct Published {
     pub issuer: String,
     /// Its keys.
     pub keys: Vec<VerifyingKey>,
+    /// Its authorization endpoint and token endpoint, if people can sign in there.
+    pub login_endpoints: Option<(Uri, Uri)>,
 }
 
 /// The provider did not say what is needed. The log tells why.
@@ -68,6 +70,8 @@ struct ProviderCache {
 struct DiscoveryDocument {
     issuer: String,
     jwks_uri: String,
+    authorization_endpoint: Option<String>,
+    token_endpoint: Option<String>,
 }
 
 impl Provider {
@@ -130,7 +134,11 @@ impl Provider {
             .map_err(|error| format!("{} is not a discovery document: {error}", self.url))?;
         let url = self.url_of_keys(&document.jwks_uri)?;
         let keys = key::read_set(&get(&url).await?).map_err(|why| format!("{url}: {why}"))?;
-        Ok(Published { issuer: document.issuer, keys })
+        // The same rule for TLS applies to these URLs.
+        let endpoint = |url: Option<String>| self.url_of_keys(&url?).ok();
+        let login_endpoints =
+            endpoint(document.authorization_endpoint).zip(endpoint(document.token_endpoint));
+        Ok(Published { issuer: document.issuer, keys, login_endpoints })
     }
 
     /// Keys come over TLS, unless the operator has the document itself come without.
@@ -164,14 +172,19 @@ impl Provider {
     }
 }
 
-/// Fetches a document of bounded size.
-async fn get(url: &Uri) -> Result<Bytes, String> {
+/// TLS for a URL of the provider; `None` for `http`.
+pub(super) fn connector(url: &Uri) -> Result<Option<TlsConnector>, String> {
     let tls = match url.scheme_str() {
         // Read each time: the system's authorities change while a node runs.
         Some("https") => Some(roots::client_config(None, &[HTTP_1]).map_err(|e| e.to_string())?),
         _ => None,
     };
-    let tls = tls.map(TlsConnector::from);
+    Ok(tls.map(TlsConnector::from))
+}
+
+/// Fetches a document of bounded size.
+async fn get(url: &Uri) -> Result<Bytes, String> {
+    let tls = connector(url)?;
     let request = Request::get(url.clone()).header(header::ACCEPT, "application/json");
     let request = request.body(Bytes::new()).map_err(|error| error.to_string())?;
     let answer = web_client::send(request, tls.as_ref()).await;

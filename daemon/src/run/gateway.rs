@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
+use holdfast_console::{ConsoleConfig, LoginProvider};
 use holdfast_drive::host::supervisor::NodeHandle;
 use holdfast_drive_api::node::Node as _;
 use holdfast_engine::{Engine, ObjectStore};
 use holdfast_fabric::RemoteNode;
 use holdfast_placement::endpoint::authority_of;
 use holdfast_s3_gateway::{
-    ClusterSecrets, GatewayConfig, RootCredentials,
+    ClusterSecrets, GatewayConfig, GatewayService, RootCredentials,
     activity::Activity,
     admin::AdminView,
     lifecycle::{self, Turns},
@@ -20,7 +21,7 @@ use crate::{
     cluster::{local_node::host_and_port, peers::witnesses},
     config::redacted,
     metrics::{MetricSources, Metrics},
-    openid::OpenId,
+    openid::{OpenId, login::OpenIdClient},
     reports::{
         ClusterReports, LocalReports,
         documents::Secrets,
@@ -28,7 +29,7 @@ use crate::{
         process::ProcessReports,
         speed::{self, SpeedTests},
     },
-    server::router::RequestRouter,
+    server::{console::PeerS3Ports, router::RequestRouter},
     system::{open_files, resources::NodeSizes},
 };
 
@@ -102,8 +103,8 @@ impl Process {
         let (clock, orders) = (self.clock.clone(), self.end_orders.clone());
         let process = ProcessReports::new(clock, router.readiness(), orders);
         let here = Arc::new(LocalReports { node, ending: self.ending.clone(), parts, process });
-        let reports = ClusterReports { here: here.clone(), peers: others.to_vec() };
-        config.reports = Some(Arc::new(reports));
+        let reports = Arc::new(ClusterReports { here: here.clone(), peers: others.to_vec() });
+        config.reports = Some(reports.clone());
         let sizes = sizes.clone();
         config.sizes = Arc::new(move || sizes.view());
         config.other_nodes =
@@ -122,7 +123,42 @@ impl Process {
         let reader = (!self.config.metrics_are_public).then(|| self.root.user.clone());
         let names_buckets = self.config.bucket_metrics_are_public;
         let metrics = Metrics::new(sources, &gateway, reader, names_buckets);
-        router.install(gateway, metrics);
+        router.install(gateway.clone(), metrics);
+        self.open_console(router, engine, gateway, reports);
         here
+    }
+
+    /// Opens the web console on its own port, in front of `gateway`.
+    fn open_console(
+        &self,
+        router: &RequestRouter,
+        engine: &Engine,
+        gateway: GatewayService,
+        reports: Arc<ClusterReports>,
+    ) {
+        let settings = &self.config.console;
+        let provider = self.config.openid.as_ref().map(|openid| -> Arc<dyn LoginProvider> {
+            Arc::new(OpenIdClient::new(openid, settings, self.clock.clone()))
+        });
+        let urls = reports.peers.iter().map(|peer| peer.name().to_owned()).collect();
+        // A single node without a cluster secret signs everybody out when it restarts.
+        let random_secret = || (0..2).flat_map(|_| self.random.next_u128().to_le_bytes()).collect();
+        let config = ConsoleConfig {
+            gateway,
+            store: engine.store.clone(),
+            reports,
+            peers: Arc::new(PeerS3Ports { urls, certs: self.certs.clone() }),
+            provider,
+            clock: self.clock.clone(),
+            random: self.random.clone(),
+            secret: self.lasting_secret.clone().unwrap_or_else(random_secret),
+            cluster: engine.membership.current_layout().cluster.to_string(),
+            trusted_proxies: self.config.trusted_proxies.clone(),
+            is_tls: self.certs.is_some(),
+            s3_port: self.config.listen.port,
+            public_url: settings.public_url.clone(),
+            region: self.config.region.as_deref().unwrap_or("us-east-1").to_owned(),
+        };
+        self.console.open(settings, config, self.certs.as_ref(), router);
     }
 }

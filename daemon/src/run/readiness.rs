@@ -60,6 +60,9 @@ impl Process {
         if let Some((file, shows_secret)) = &self.generated {
             let greeting = generated_secrets::greeting(&endpoint, &self.root, file, *shows_secret);
             OutputStream::Stdout.print(&greeting);
+            if let Some(url) = self.console.url() {
+                OutputStream::Stdout.print(&format!("The web console is at {url}\n"));
+            }
         }
         Ok(())
     }

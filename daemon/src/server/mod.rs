@@ -6,12 +6,15 @@
 //! | [`router`] | requests to S3 or to the fabric |
 //! | [`connections`] | who is connected, how long a connection may be idle, and which one makes room for others |
 //! | [`idle_timeout`] | the end of connections whose clients take nothing |
+//! | `console`, `console_redirect` | the web console's listener; the redirect to it from the S3 port |
 //! | [`health`] | health checks |
 //! | [`rollout`] | whether a node should get clients, and whether it may stop |
 //! | [`tls`] | TLS at the listener and towards peers, renewal of certificates |
 //! | [`node_admin`] | what operators see of this node and ask of it |
 
 pub mod connections;
+pub(crate) mod console;
+mod console_redirect;
 pub mod health;
 pub mod idle_timeout;
 pub mod listener;

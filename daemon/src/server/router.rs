@@ -12,6 +12,7 @@ use std::{
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use holdfast_console::{Console, ConsoleBody};
 use holdfast_fabric::{
     FabricService,
     server::{AskedByPeer, PATH_PREFIX},
@@ -27,13 +28,15 @@ use crate::{
     metrics::{ListenerLoad, Metrics, MetricsPage},
     server::{
         connections::{ActiveRequest, ClientConnection, UntakenRefusal},
+        console_redirect::ConsoleRedirect,
         health::{HealthCheck, plain},
         rollout::RolloutState,
     },
 };
 
 /// What answers a request.
-type ResponseBody = Either<GatewayBody, Either<tonic::body::Body, Full<Bytes>>>;
+type ResponseBody =
+    Either<Either<GatewayBody, ConsoleBody>, Either<tonic::body::Body, Full<Bytes>>>;
 
 /// A response up to this size fits the buffers of its connection, so that a client which does not take it keeps nothing
 /// busy.
@@ -92,6 +95,9 @@ pub struct RequestRouter {
     fabric: Option<FabricService>,
     gateway: OnceLock<GatewayService>,
     metrics: OnceLock<Metrics>,
+    /// Set on the console's port, where it serves every request.
+    console: OnceLock<Console>,
+    redirect: OnceLock<ConsoleRedirect>,
     ready: Arc<AtomicBool>,
     rollout: RolloutState,
     /// Connections and requests that were refused because all connections were busy.
@@ -106,10 +112,24 @@ impl RequestRouter {
             fabric,
             gateway: OnceLock::new(),
             metrics: OnceLock::new(),
+            console: OnceLock::new(),
+            redirect: OnceLock::new(),
             ready: Arc::default(),
             rollout: RolloutState::default(),
             refused: AtomicU64::new(0),
         })
+    }
+
+    /// A router for the web console's port.
+    pub(crate) fn for_console(console: Console) -> Arc<Self> {
+        let router = Self::new(None);
+        router.console.get_or_init(|| console);
+        router
+    }
+
+    /// From now on, sends browsers that open `/` to the console.
+    pub(crate) fn redirect_browsers(&self, redirect: ConsoleRedirect) {
+        self.redirect.get_or_init(|| redirect);
     }
 
     /// Opens S3 and the metrics. This happens once.
@@ -209,8 +229,15 @@ impl RequestRouter {
     }
 
     async fn serve(&self, request: Request<Incoming>) -> Response<ResponseBody> {
+        if let Some(console) = self.console.get() {
+            return console.handle(request).await.map(|body| Either::Left(Either::Right(body)));
+        }
         let (ready, gateway) = (self.ready.load(Ordering::SeqCst), self.gateway.get());
         let is_key = |gateway: &GatewayService| gateway.has_bucket_in_host(&request);
+        let redirect = self.redirect.get().and_then(|redirect| redirect.respond(&request));
+        if let Some(redirect) = redirect.filter(|_| !gateway.is_some_and(is_key)) {
+            return redirect.map(|body| Either::Right(Either::Right(body)));
+        }
         let page = MetricsPage::of(&request).filter(|_| !gateway.is_some_and(is_key));
         if let (Some(page), Some(metrics)) = (page, self.metrics.get()) {
             let refused_connections = self.refused.load(Ordering::Relaxed);
@@ -221,7 +248,9 @@ impl RequestRouter {
         }
         let answer = match (HealthCheck::of(&request), gateway) {
             (Some(check), _) => Box::pin(check.answer(ready, gateway, &self.rollout)).await,
-            (None, Some(gateway)) => return gateway.handle(request).await.map(Either::Left),
+            (None, Some(gateway)) => {
+                return gateway.handle(request).await.map(|body| Either::Left(Either::Left(body)));
+            }
             (None, None) => unavailable("ServiceUnavailable", "The node is starting; try again."),
         };
         answer.map(|body| Either::Right(Either::Right(body)))

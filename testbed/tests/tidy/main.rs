@@ -42,9 +42,12 @@ const EDGES: &[(&str, &[&str])] = &[
         &["types", "erasure", "placement", "register", "hashes", "trace", "proto", "drive-api"],
     ),
     ("s3-gateway", &["types", "hashes", "trace", "sigv4", "iam", "engine"]),
+    ("crates/console", &["types", "sigv4", "iam", "engine", "s3-gateway"]),
     (
         "daemon",
         &[
+            "console",
+            "sigv4",
             "types",
             "erasure",
             "placement",

@@ -3,21 +3,24 @@
 use std::ffi::OsString;
 
 use super::{
-    NO_CONSOLE, Translated,
+    Translated,
     unused::{NO_LOG, NOTHING_ALIKE},
 };
 
 /// Flags of both, and the settings that they are.
-const SAME: [(&str, &str); 3] =
-    [("--address", "ADDRESS"), ("--certs-dir", "CERTS_DIR"), ("-S", "CERTS_DIR")];
+const SAME: [(&str, &str); 4] = [
+    ("--address", "ADDRESS"),
+    ("--console-address", "CONSOLE_ADDRESS"),
+    ("--certs-dir", "CERTS_DIR"),
+    ("-S", "CERTS_DIR"),
+];
 
 /// The folder of settings that MinIO had once. What it still reads there are certificates, in `certs`.
 const SETTINGS_DIR: [&str; 2] = ["--config-dir", "-C"];
 
 /// Flags without a meaning here, whether a value follows, and why they have none. A file of settings (`--config`) is not
 /// among them: it names the drives, so that a node must not start without it.
-const OTHERS: [(&[&str], bool, &str); 7] = [
-    (&["--console-address"], true, NO_CONSOLE),
+const OTHERS: [(&[&str], bool, &str); 6] = [
     (
         &["--quiet", "--json", "--anonymous"],
         false,

@@ -1,10 +1,9 @@
 //! Settings of MinIO that have no effect here, and what that means for whoever set them.
 
 /// What becomes of settings that begin so. The first that fits counts.
-const OTHERS: [(&str, &str); 36] = [
-    ("CONSOLE", NO_CONSOLE),
-    ("BROWSER", NO_CONSOLE),
-    ("SERVER_URL", "Holdfast does not need its public URL"),
+const OTHERS: [(&str, &str); 35] = [
+    ("CONSOLE", NOT_IN_CONSOLE),
+    ("BROWSER", NOT_IN_CONSOLE),
     ("STORAGE_CLASS", "parity is derived from the number of drives in an erasure set"),
     (
         "ERASURE_SET_DRIVE_COUNT",
@@ -25,7 +24,7 @@ const OTHERS: [(&str, &str); 36] = [
     ),
     ("LOGGER", NO_LOG),
     ("LOG_", NO_LOG),
-    ("PROMETHEUS", NO_CONSOLE),
+    ("PROMETHEUS", "the web console draws its charts without Prometheus"),
     ("KMS", NO_ENCRYPTION),
     ("AUTO_ENCRYPTION", NO_ENCRYPTION),
     ("SSE", NO_ENCRYPTION),
@@ -51,8 +50,7 @@ const OTHERS: [(&str, &str); 36] = [
     ("UPDATE", "Holdfast does not update itself"),
 ];
 
-/// Why the address of the web console has no effect.
-pub(super) const NO_CONSOLE: &str = "there is no web console; use `adminctl` and S3 clients";
+const NOT_IN_CONSOLE: &str = "the web console has no such setting";
 pub(super) const NO_LOG: &str = "logs are written to standard output, not sent to other servers";
 const NO_ENCRYPTION: &str = "objects are not encrypted on the drives";
 pub(super) const NOTHING_ALIKE: &str = "Holdfast has no equivalent";

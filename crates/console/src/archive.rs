@@ -1,0 +1,187 @@
+//! `api/zip`: objects and directories as one zip file, streamed as they are read.
+//!
+//! The response has begun before most objects are known. An object that cannot be opened is
+//! therefore named in a file at the end of the archive. If one fails halfway, the connection is
+//! cut, and the browser reports a failed download.
+
+use std::time::UNIX_EPOCH;
+
+use bytes::Bytes;
+use http::{HeaderMap, HeaderValue, Method, Response, header};
+use http_body::Frame;
+use http_body_util::{BodyExt as _, StreamBody};
+use tokio::sync::mpsc;
+
+use crate::{
+    client::{StoreRequest, UserClient},
+    message::{
+        ConsoleBody, ConsoleBodyError, ConsoleError, ConsoleResult, FormValues, attachment,
+        url_decode, xml_text, xml_texts,
+    },
+    objects::object_path,
+    zip::ZipEncoder,
+};
+
+/// The central directory stays in memory until the end. This is about 300,000 names.
+const DIRECTORY_BYTES_MAX: usize = 32 << 20;
+
+/// After this many bytes of error messages, the archive ends.
+const ERROR_BYTES_MAX: usize = 1 << 20;
+
+const ERRORS_FILE: &str = "MISSING-FILES.txt";
+
+/// The download cannot continue: the browser left, or an object failed halfway.
+struct DownloadAborted(String);
+
+/// Responds to a form with `bucket`, the `prefix` to remove from names, and a `name` below it for
+/// each object or directory.
+pub(crate) fn download(client: UserClient, form: &FormValues) -> ConsoleResult {
+    let bucket = form.require("bucket")?.to_owned();
+    object_path(&bucket, "")?;
+    // Forms rewrite line breaks, so pages URL-encode keys once more.
+    let prefix = url_decode(form.get("prefix").unwrap_or_default());
+    let names = form.0.iter().filter(|(field, _)| field == "name");
+    let keys: Vec<String> = names.map(|(_, name)| prefix.clone() + &url_decode(name)).collect();
+    let title = prefix.rsplit('/').find(|segment| !segment.is_empty()).unwrap_or(&bucket);
+    let disposition = attachment(&format!("{title}.zip"));
+
+    let (sender, mut receiver) = mpsc::channel(2);
+    let zip = ZipEncoder::default();
+    let failures = sender.clone();
+    let writer = ArchiveWriter { client, bucket, prefix, zip, errors: String::new(), sender };
+    tokio::spawn(async move {
+        if let Err(DownloadAborted(why)) = writer.write(keys).await {
+            // This fails if the browser has left.
+            let _ = failures.send(Err(why)).await;
+        }
+    });
+    let frames = futures::stream::poll_fn(move |context| {
+        let to_frame =
+            |piece: Result<Bytes, String>| piece.map(Frame::data).map_err(ConsoleBodyError::from);
+        receiver.poll_recv(context).map(|piece| piece.map(to_frame))
+    });
+    let mut response = Response::new(ConsoleBody::new(StreamBody::new(frames)));
+    let headers = response.headers_mut();
+    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/zip"));
+    headers.insert(header::CONTENT_DISPOSITION, disposition);
+    Ok(response)
+}
+
+struct ArchiveWriter {
+    client: UserClient,
+    bucket: String,
+    prefix: String,
+    zip: ZipEncoder,
+    errors: String,
+    sender: mpsc::Sender<Result<Bytes, String>>,
+}
+
+impl ArchiveWriter {
+    async fn write(mut self, keys: Vec<String>) -> Result<(), DownloadAborted> {
+        for key in keys {
+            if key.is_empty() || key.ends_with('/') {
+                self.add_directory(&key).await?;
+            } else {
+                self.add_object(&key).await?;
+            }
+        }
+        if self.is_full() {
+            self.errors.push_str("The archive is incomplete: it has too many files or errors. ");
+            self.errors.push_str("Download fewer directories at a time, or use an S3 client.\n");
+        }
+        if !self.errors.is_empty() {
+            let text = Bytes::from(std::mem::take(&mut self.errors));
+            let now = self.client.config.now_seconds();
+            let (entry, header) = self.zip.begin(ERRORS_FILE, text.len() as u64, now);
+            let descriptor = self.zip.end(entry, crc32fast::hash(&text));
+            self.send([&header[..], &text[..], &descriptor[..]].concat().into()).await?;
+        }
+        let end = std::mem::take(&mut self.zip).finish();
+        self.send(end.into()).await
+    }
+
+    async fn add_directory(&mut self, prefix: &str) -> Result<(), DownloadAborted> {
+        let mut token = String::new();
+        while !self.is_full() {
+            let mut query = vec![("list-type", "2"), ("encoding-type", "url"), ("prefix", prefix)];
+            if !token.is_empty() {
+                query.push(("continuation-token", token.as_str()));
+            }
+            let request = StoreRequest::new(Method::GET, &format!("/{}", self.bucket), &query);
+            let xml = match self.client.fetch(request, Bytes::new()).await {
+                Ok(xml) => xml,
+                Err(error) => return self.skip(prefix, &error),
+            };
+            for key in xml_texts(&xml, "Key") {
+                self.add_object(&url_decode(&key)).await?;
+            }
+            token = xml_text(&xml, "NextContinuationToken");
+            if token.is_empty() {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    async fn add_object(&mut self, key: &str) -> Result<(), DownloadAborted> {
+        let name = key.strip_prefix(&self.prefix).unwrap_or(key);
+        if name.is_empty() || self.is_full() {
+            return Ok(());
+        }
+        let opened = match object_path(&self.bucket, key) {
+            Ok(path) => {
+                self.client.send(StoreRequest::new(Method::GET, &path, &[]), Bytes::new()).await
+            }
+            Err(error) => Err(error),
+        };
+        let (stored, mut body) = match opened {
+            Ok(response) => response.into_parts(),
+            Err(error) => return self.skip(key, &error),
+        };
+        let (size, modified) = size_and_time(&stored.headers)
+            .ok_or_else(|| DownloadAborted("an object has no size or date".to_owned()))?;
+        let (entry, header) = self.zip.begin(name, size, modified);
+        self.send(header.into()).await?;
+        let mut crc32 = crc32fast::Hasher::new();
+        loop {
+            let piece = match body.frame().await {
+                Some(Ok(frame)) => frame.into_data().unwrap_or_default(),
+                Some(Err(error)) => return Err(DownloadAborted(error.to_string())),
+                None => break,
+            };
+            crc32.update(&piece);
+            self.send(piece).await?;
+        }
+        let descriptor = self.zip.end(entry, crc32.finalize());
+        self.send(descriptor.into()).await
+    }
+
+    /// Records a key that is left out.
+    fn skip(&mut self, key: &str, error: &ConsoleError) -> Result<(), DownloadAborted> {
+        if self.sender.is_closed() {
+            return Err(browser_left());
+        }
+        self.errors.push_str(&format!("{key:?}: {}: {}\n", error.code, error.message));
+        Ok(())
+    }
+
+    fn is_full(&self) -> bool {
+        self.zip.directory_bytes() > DIRECTORY_BYTES_MAX || self.errors.len() > ERROR_BYTES_MAX
+    }
+
+    async fn send(&self, piece: Bytes) -> Result<(), DownloadAborted> {
+        self.sender.send(Ok(piece)).await.map_err(|_| browser_left())
+    }
+}
+
+fn browser_left() -> DownloadAborted {
+    DownloadAborted("the browser closed the connection".to_owned())
+}
+
+/// An object's size, and its modification time in seconds since 1970.
+fn size_and_time(headers: &HeaderMap) -> Option<(u64, u64)> {
+    let text = |name: &str| headers.get(name)?.to_str().ok();
+    let modified = httpdate::parse_http_date(text("last-modified")?).ok()?;
+    let size = text("content-length")?.parse().ok()?;
+    Some((size, modified.duration_since(UNIX_EPOCH).ok()?.as_secs()))
+}

@@ -1,0 +1,93 @@
+//! What the daemon gives the console.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use holdfast_engine::ObjectStore;
+use holdfast_s3_gateway::{GatewayService, TrustedProxies, admin::reports::NodeReports};
+use holdfast_types::seam::{Clock, Random};
+use http::{Request, StatusCode};
+
+/// The parts and settings of a console.
+pub struct ConsoleConfig {
+    /// Serves every request that the console makes for a user.
+    pub gateway: GatewayService,
+    /// Keeps the list of ended sessions. Objects are never read from here.
+    pub store: Arc<dyn ObjectStore>,
+    /// The source of the charts' samples.
+    pub reports: Arc<dyn NodeReports>,
+    /// Takes admin requests that concern another node.
+    pub peers: Arc<dyn PeerGateways>,
+    /// The OpenID Connect provider, if one is configured.
+    pub provider: Option<Arc<dyn LoginProvider>>,
+    /// The time.
+    pub clock: Arc<dyn Clock>,
+    /// Must be unpredictable: nonces and CSRF tokens come from it.
+    pub random: Arc<dyn Random>,
+    /// The cookie key is derived from this. Nodes with the same secret accept the same sessions.
+    pub secret: Vec<u8>,
+    /// The cluster's id. It names the cookies, because browsers ignore the port in cookies.
+    pub cluster: String,
+    /// Proxies whose `X-Forwarded-For` is trusted.
+    pub trusted_proxies: TrustedProxies,
+    /// Whether the node serves TLS.
+    pub is_tls: bool,
+    /// The node's S3 port, for share links when there is no `public_url`.
+    pub s3_port: u16,
+    /// The URL at which clients reach S3.
+    pub public_url: Option<String>,
+    /// The cluster's region.
+    pub region: String,
+}
+
+impl ConsoleConfig {
+    /// Seconds since 1970.
+    pub(crate) fn now_seconds(&self) -> u64 {
+        self.clock.wall_micros() / 1_000_000
+    }
+
+    /// 256 random bits in hexadecimal.
+    pub(crate) fn draw_token(&self) -> String {
+        format!("{:032x}{:032x}", self.random.next_u128(), self.random.next_u128())
+    }
+}
+
+/// The S3 ports of the cluster's other nodes.
+#[async_trait]
+pub trait PeerGateways: Send + Sync + 'static {
+    /// Whether `node` is the URL of another node of this cluster.
+    fn is_peer(&self, node: &str) -> bool;
+
+    /// Sends a signed request to the node that its URL names.
+    ///
+    /// # Errors
+    /// Why the node did not respond.
+    async fn send(&self, request: Request<Bytes>) -> Result<(StatusCode, Bytes), String>;
+}
+
+/// An authorization code, with the values that it was requested with.
+pub struct CodeExchange<'a> {
+    /// The code.
+    pub code: &'a str,
+    /// The PKCE code verifier.
+    pub verifier: &'a str,
+    /// Where the provider sent the browser.
+    pub redirect_uri: &'a str,
+}
+
+/// An OpenID Connect provider's side of the authorization code flow.
+#[async_trait]
+pub trait LoginProvider: Send + Sync + 'static {
+    /// The URL of the provider's sign-in page, with `parameters`, client id and scopes.
+    ///
+    /// # Errors
+    /// Why the provider cannot be used, for an unauthenticated user.
+    async fn authorization_url(&self, parameters: &[(&str, &str)]) -> Result<String, String>;
+
+    /// Exchanges a code for an ID token, which is not verified yet.
+    ///
+    /// # Errors
+    /// Why there is no token, for an unauthenticated user.
+    async fn redeem(&self, exchange: CodeExchange<'_>) -> Result<String, String>;
+}

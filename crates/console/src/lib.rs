@@ -1,0 +1,48 @@
+//! The web console: static pages, and the small HTTP API that they call.
+//!
+//! Owns sessions and the safe delivery of object bytes to a browser. Never authorizes anything:
+//! each action becomes an ordinary S3 or admin request, is signed here with the user's key, and
+//! goes through the gateway with the browser's address. Policies, limits and the audit log
+//! therefore apply as they do to any client.
+//!
+//! The pages are ES modules in `web/`, embedded as they are. The header of `web/router.js` says
+//! how to add one; a page that uses existing S3 or admin requests needs no Rust beyond a line in
+//! `assets`.
+//!
+//! | module | holds |
+//! |---|---|
+//! | `service` | [`Console`], the routes |
+//! | `config` | [`ConsoleConfig`], and the interfaces that the daemon implements |
+//! | `assets` | the embedded files |
+//! | `message` | request bodies, responses, errors and security headers |
+//! | `cookie` | encrypted cookies |
+//! | `session`, `sign_outs` | who is signed in, on every node |
+//! | `sign_in`, `throttle`, `openid` | sign-in with keys or by OpenID Connect |
+//! | `client` | requests to the gateway, signed with a session's key |
+//! | `bridge` | a page's S3 or admin request, passed on |
+//! | `permissions` | which controls to offer; policy validation |
+//! | `objects` | downloads and share links |
+//! | `archive`, `zip` | many objects as one streamed zip file |
+//! | `history` | an hour of request metrics |
+
+mod archive;
+mod assets;
+mod bridge;
+mod client;
+mod config;
+mod cookie;
+mod history;
+mod message;
+mod objects;
+mod openid;
+mod permissions;
+mod service;
+mod session;
+mod sign_in;
+mod sign_outs;
+mod throttle;
+mod zip;
+
+pub use config::{CodeExchange, ConsoleConfig, LoginProvider, PeerGateways};
+pub use message::ConsoleBody;
+pub use service::Console;

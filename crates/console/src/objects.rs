@@ -1,0 +1,104 @@
+//! One object for the browser itself: downloads, media previews and share links.
+
+use bytes::Bytes;
+use holdfast_sigv4::text;
+use http::{HeaderValue, Method, Response, Uri, header, request::Parts};
+use serde::Deserialize;
+use serde_json::json;
+
+use crate::{
+    client::{StoreRequest, UserClient},
+    message::{ConsoleBody, ConsoleError, ConsoleResult, FormValues, attachment, json_response},
+};
+
+/// The longest life of a presigned URL in S3: 7 days.
+const SHARE_SECONDS_MAX: u64 = 604_800;
+
+/// Responds to `api/object?bucket=&key=` with the object's bytes.
+///
+/// The response is always an attachment, and never has a type that a browser runs as a script or a
+/// style sheet. `<img>`, `<audio>` and `<video>` display an attachment anyway and find its format
+/// in the bytes. Only SVG needs its type (`svg=`), and runs no scripts in `<img>`.
+pub(crate) async fn download(client: &UserClient, browser: &Parts) -> ConsoleResult {
+    let parameters = FormValues::parse(browser.uri.query().unwrap_or_default());
+    let key = parameters.require("key")?;
+    let path = object_path(parameters.require("bucket")?, key)?;
+    let mut request = StoreRequest::new(Method::GET, &path, &[]);
+    if let Some(range) = browser.headers.get(header::RANGE) {
+        request.headers.insert(header::RANGE, range.clone());
+        // A resumed download fails if the object changed, and does not join two versions.
+        let condition = browser.headers.get(header::IF_RANGE);
+        if let Some(etag) = condition.filter(|value| value.as_bytes().starts_with(b"\"")) {
+            request.headers.insert(header::IF_MATCH, etag.clone());
+        }
+    }
+    let (stored, body) = client.send(request, Bytes::new()).await?.into_parts();
+    let mut response = Response::new(ConsoleBody::new(body));
+    *response.status_mut() = stored.status;
+    let headers = response.headers_mut();
+    for name in ["accept-ranges", "content-length", "content-range", "etag"] {
+        if let Some(value) = stored.headers.get(name) {
+            headers.insert(name, value.clone());
+        }
+    }
+    let is_svg = parameters.get("svg").is_some();
+    let content_type = if is_svg { "image/svg+xml" } else { "application/octet-stream" };
+    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
+    headers.insert(header::CONTENT_DISPOSITION, attachment(key.rsplit('/').next().unwrap_or(key)));
+    Ok(response)
+}
+
+/// The share dialog.
+#[derive(Deserialize)]
+pub(crate) struct ShareForm {
+    bucket: String,
+    key: String,
+    seconds: u64,
+    /// The S3 URL that the link begins with.
+    endpoint: String,
+}
+
+/// Responds with a presigned URL. One of temporary credentials ends with them, at `session_end`.
+pub(crate) async fn share(
+    client: &UserClient,
+    form: &ShareForm,
+    session_end: u64,
+) -> ConsoleResult {
+    if !(1..=SHARE_SECONDS_MAX).contains(&form.seconds) {
+        return Err(ConsoleError::invalid("a link can be valid for 1 second to 7 days"));
+    }
+    let endpoint = form.endpoint.parse::<Uri>().ok();
+    let origin = endpoint.as_ref().and_then(|url| Some((url.scheme_str()?, url.authority()?)));
+    let (scheme, host) =
+        origin.ok_or_else(|| ConsoleError::invalid("the S3 endpoint is not a URL"))?;
+    let path = object_path(&form.bucket, &form.key)?;
+    // This records the sharing in the audit log, and fails where the link would.
+    drop(client.send(StoreRequest::new(Method::GET, &path, &[]), Bytes::new()).await?);
+    let now = client.config.now_seconds();
+    let seconds = match client.keys.token {
+        Some(_) => form.seconds.min(session_end.saturating_sub(now)),
+        None => form.seconds,
+    };
+    let path = link_path(&path);
+    let url = format!("{scheme}://{host}{path}?{}", client.presign(host.as_str(), &path, seconds));
+    Ok(json_response(&json!({ "url": url, "expires_at": now + seconds })))
+}
+
+/// The path of an object. These routes take no CSRF token, so it must not be an admin path.
+pub(crate) fn object_path(bucket: &str, key: &str) -> ConsoleResult<String> {
+    let path = format!("/{bucket}/{key}");
+    let is_name = !bucket.is_empty() && !bucket.starts_with('_') && !bucket.contains('/');
+    if !is_name || path.starts_with("/minio/admin/") || path.starts_with("/minio/kms/") {
+        return Err(ConsoleError::invalid("this is not the bucket and key of an object"));
+    }
+    Ok(path)
+}
+
+/// Escapes a path. If it has `.` or `..` segments, which browsers remove, slashes are escaped too.
+fn link_path(path: &str) -> String {
+    let escaped = text::path(path.as_bytes());
+    if path.split('/').any(|segment| segment == "." || segment == "..") {
+        return format!("/{}", escaped[1..].replace('/', "%2F"));
+    }
+    escaped
+}

@@ -1,0 +1,72 @@
+//! Which controls to offer, and whether a policy is valid. Nothing here grants anything.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use holdfast_iam::{Policy, PolicyKind};
+use holdfast_types::view::{DecisionQuestion, DecisionView};
+use http::Method;
+use serde::Deserialize;
+use serde_json::json;
+
+use crate::{
+    client::{StoreRequest, UserClient},
+    message::{ConsoleError, ConsoleResponse, ConsoleResult, json_response},
+};
+
+/// The most questions in one request. A page has fewer controls.
+const QUESTIONS_MAX: usize = 32;
+
+/// A page waits this long for the answers.
+const TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Asks the gateway's authorizer whether the user may do something.
+pub(crate) async fn is_allowed(
+    client: &UserClient,
+    question: &DecisionQuestion,
+) -> ConsoleResult<bool> {
+    // No policy limits root's admin actions. This also works while the users cannot be read.
+    if client.is_root() && question.action.starts_with("admin:") {
+        return Ok(true);
+    }
+    let request = StoreRequest::new(Method::POST, "/minio/admin/holdfast/v1/decision", &[]);
+    let body = serde_json::to_vec(question).expect("a question is JSON");
+    let decision = client.fetch(request, body.into()).await?;
+    Ok(serde_json::from_str::<DecisionView>(&decision).is_ok_and(|it| it.is_allowed))
+}
+
+/// Responds with a boolean for each question. If the cluster cannot decide now, the control is
+/// offered: using it then shows the real error.
+pub(crate) async fn check_all(
+    client: &UserClient,
+    questions: &[DecisionQuestion],
+) -> ConsoleResult {
+    if questions.len() > QUESTIONS_MAX {
+        return Err(ConsoleError::invalid(format!("send at most {QUESTIONS_MAX} questions")));
+    }
+    let checks: Vec<_> = questions.iter().map(|question| is_offered(client, question)).collect();
+    Ok(json_response(&json!(join_all(checks).await)))
+}
+
+async fn is_offered(client: &UserClient, question: &DecisionQuestion) -> bool {
+    match tokio::time::timeout(TIMEOUT, is_allowed(client, question)).await {
+        Ok(Ok(is_allowed)) => is_allowed,
+        Ok(Err(error)) => error.status.is_server_error(),
+        Err(_) => true,
+    }
+}
+
+/// The text in a policy editor.
+#[derive(Deserialize)]
+pub(crate) struct PolicyDraft {
+    document: String,
+    /// Set for a bucket policy.
+    bucket: Option<String>,
+}
+
+/// Responds with the error that saving the policy would give, or `null`.
+pub(crate) fn validate(draft: &PolicyDraft) -> ConsoleResponse {
+    let kind = draft.bucket.as_deref().map_or(PolicyKind::Identity, PolicyKind::Bucket);
+    let error = Policy::parse(&draft.document, kind).err().map(|error| error.to_string());
+    json_response(&json!({ "error": error }))
+}

@@ -1,0 +1,174 @@
+// Starts the console: the sign-in form, or the navigation around the pages.
+
+import { call, may, session } from "./api.js";
+import { errorBox, noticeArea } from "./dialogs.js";
+import { button, field, fill, h, icon, iconButton, input, visible } from "./dom.js";
+import { address, leavePage, PAGES, showPage } from "./router.js";
+
+const root = document.documentElement;
+const app = h("div");
+const brand = () => [h("img", { src: "icon.svg", alt: "", width: 24, height: 24 }), "Holdfast"];
+
+/**
+ * Shows what fits a response of the session routes.
+ * @param {{session?: Session, has_openid?: boolean}} state @param {Content} [problem]
+ */
+function enter(state, problem) {
+  leavePage();
+  for (const dialog of document.querySelectorAll("dialog")) dialog.close();
+  Object.assign(session, state.session ?? { csrf_token: "none" });
+  if (state.session) showShell();
+  else showSignIn(Boolean(state.has_openid), problem);
+}
+
+/** @param {boolean} hasOpenId @param {Content} problem */
+function showSignIn(hasOpenId, problem) {
+  const access = input({ required: true, autocomplete: "username" });
+  const secret = input({ required: true, autocomplete: "current-password", type: "password" });
+  const problems = h("div", {}, problem);
+  const fail = (/** @type {unknown} */ error) => fill(problems, errorBox("Sign-in failed", error));
+  /** @param {Event} event */
+  function onsubmit(event) {
+    event.preventDefault();
+    call("sign-in", { access_key: access.value.trim(), secret_key: secret.value }).then(
+      enter,
+      fail,
+    );
+  }
+  function startOpenId() {
+    sessionStorage.setItem("page", location.hash);
+    const redirect_uri = new URL("oauth_callback", location.href).href;
+    call("openid-start", { redirect_uri }).then(({ url }) => location.assign(url), fail);
+  }
+  const form = h(
+    "form",
+    { onsubmit },
+    h("h1", { class: "brand" }, brand()),
+    field("Access key", access),
+    field("Secret key", secret),
+    problems,
+    h("button", { class: "primary" }, "Sign in"),
+    hasOpenId && button("Sign in with SSO", startOpenId),
+  );
+  fill(app, h("main", { class: "sign-in" }, form));
+  document.title = "Sign in · Holdfast";
+  access.focus();
+}
+
+async function showShell() {
+  const links = h("nav", { "aria-label": "Pages", onclick: () => setMenu(false) });
+  const menu = iconButton("Menu", () => setMenu(menu.ariaExpanded !== "true"), "list");
+  /** @param {boolean} isOpen */
+  function setMenu(isOpen) {
+    menu.ariaExpanded = String(isOpen);
+  }
+  setMenu(false);
+  const user = h("bdi", { title: session.user }, visible(session.user));
+  const controls = [
+    iconButton("Switch theme", switchTheme, "theme"),
+    iconButton("Sign out", signOut, "exit"),
+  ];
+  const sidebar = h(
+    "header",
+    { class: "sidebar" },
+    button("Skip to content", () => document.querySelector("h1")?.focus(), undefined, "skip"),
+    h("div", { class: "brand" }, brand()),
+    menu,
+    links,
+    h("div", { class: "account" }, icon("user"), user, controls),
+  );
+  fill(app, h("div", { class: "shell" }, sidebar, h("main", { class: "page" })));
+  const pages = Object.entries(PAGES).filter(([, page]) => page.group);
+  /** @type {Record<string, Question>} */
+  const questions = {};
+  for (const [, { action }] of pages) if (action) questions[action] = [action];
+  const allowed = await may(questions).catch(() => undefined);
+  let lastGroup;
+  for (const [name, { title, group, icon: symbol, action }] of pages) {
+    if (action && allowed?.[action] === false) continue;
+    if (group !== lastGroup) links.append(h("p", {}, group));
+    lastGroup = group;
+    links.append(h("a", { href: address(name) }, symbol && icon(symbol), title));
+  }
+  showPage();
+}
+
+function switchTheme() {
+  const isDark =
+    (root.dataset.theme ?? (matchMedia("(prefers-color-scheme: dark)").matches && "dark")) ===
+    "dark";
+  root.dataset.theme = isDark ? "light" : "dark";
+  localStorage.setItem("theme", root.dataset.theme);
+}
+
+async function signOut() {
+  dispatchEvent(new Event("signout"));
+  try {
+    enter(await call("sign-out", {}));
+  } catch (error) {
+    enter(await call("session").catch(() => ({})), errorBox("Sign-out is incomplete", error));
+  }
+}
+
+/** Returns to the sign-in form if the session has ended, or follows another tab's sign-in. */
+async function checkSession() {
+  const state = await call("session").catch(() => undefined);
+  if (state && (state.session?.csrf_token ?? "none") !== session.csrf_token) {
+    enter(
+      state,
+      h("p", { class: "callout", role: "alert" }, "Your session has ended. Sign in again."),
+    );
+  }
+}
+
+/**
+ * `/` focuses the page's search box, and the arrow keys move between rows.
+ * @param {KeyboardEvent} event
+ */
+function onKey(event) {
+  const target = /** @type {HTMLElement} */ (event.target);
+  if (
+    event.ctrlKey ||
+    event.metaKey ||
+    event.altKey ||
+    target.closest("dialog, pre, .scroll, select")
+  )
+    return;
+  const isSearch = target.matches("[type=search]");
+  /** @type {Element | null | undefined} */
+  let next;
+  if (event.key === "/" && !isSearch) {
+    next = document.querySelector("[type=search]");
+  } else if (event.key === "ArrowDown" && (isSearch || target.matches("h1"))) {
+    next = document.querySelector("tbody a");
+  } else if (event.key === "ArrowDown" || event.key === "ArrowUp") {
+    const row = target.closest("tr");
+    const neighbour =
+      event.key === "ArrowUp" ? row?.previousElementSibling : row?.nextElementSibling;
+    next = neighbour?.querySelector(target.localName);
+  }
+  if (!(next instanceof HTMLElement)) return;
+  event.preventDefault();
+  next.focus();
+}
+
+/** Completes a sign-in after the identity provider has sent the browser back. */
+function finishOpenId() {
+  const params = new URLSearchParams(location.search);
+  history.replaceState(null, "", `./${sessionStorage.getItem("page") ?? ""}`);
+  if (!params.has("code"))
+    throw new Error(`The identity provider reported: ${params.get("error")}`);
+  return call("openid-finish", { code: params.get("code"), state: params.get("state") });
+}
+
+const theme = localStorage.getItem("theme");
+if (theme) root.dataset.theme = theme;
+document.body.append(app, noticeArea());
+addEventListener("hashchange", showPage);
+addEventListener("sessiondoubt", checkSession);
+addEventListener("keydown", onKey);
+try {
+  enter(await (location.pathname.endsWith("/oauth_callback") ? finishOpenId() : call("session")));
+} catch (error) {
+  enter(await call("session").catch(() => ({})), errorBox("Sign-in failed", error));
+}

@@ -1,0 +1,151 @@
+// What the list of objects and the page of one object share: path, download, share and delete.
+
+import { call, encodeQuery, s3Endpoint, session } from "./api.js";
+import { copyable, errorBox, notify, openDialog } from "./dialogs.js";
+import { field, fill, h, input, mono, muted, select, visible } from "./dom.js";
+import { bytes, date, plural } from "./format.js";
+import { address } from "./router.js";
+import { deleteKeys, walk } from "./s3.js";
+
+/** Deleting more objects than this takes a typed confirmation. */
+const UNCONFIRMED_MAX = 100;
+
+/** @param {string} bucket @param {string} key @param {Query} [more] */
+export const objectUrl = (bucket, key, more) =>
+  `api/object?${encodeQuery({ bucket, key, ...more })}`;
+
+/**
+ * Links to the bucket and to each directory of a key or prefix.
+ * @param {string} bucket @param {string} path
+ */
+export function breadcrumbs(bucket, path) {
+  const segments = [bucket, ...(path.match(/[^/]*\/|[^/]+$/g) ?? [])];
+  return segments.map((segment, at) => {
+    const name = h("bdi", {}, visible(segment.replace(/\/$/, "")) || "(empty)");
+    const href = address("objects", {
+      bucket,
+      prefix: segments.slice(1, at + 1).join("") || undefined,
+    });
+    return at === segments.length - 1 ? [name] : [h("a", { href }, name), muted(" / ")];
+  });
+}
+
+/**
+ * Downloads one object as it is, or several as a zip file.
+ * @param {string} bucket @param {string} prefix @param {Entry[]} entries
+ */
+export function download(bucket, prefix, entries) {
+  if (entries.length === 1 && entries[0].size !== undefined) {
+    h("a", { href: objectUrl(bucket, entries[0].key), download: true }).click();
+    return;
+  }
+  const names = entries.map((entry) => [
+    "name",
+    encodeURIComponent(entry.key.slice(prefix.length)),
+  ]);
+  const fields = [
+    ["csrf", session.csrf_token],
+    ["bucket", bucket],
+    ["prefix", encodeURIComponent(prefix)],
+    ...names,
+  ];
+  const inputs = fields.map(([name, value]) => input({ type: "hidden", name, value }));
+  const form = h("form", { id: "download", method: "post", action: "api/zip" }, inputs);
+  document.body.append(form);
+  form.submit();
+  setTimeout(() => form.remove(), 1000);
+}
+
+/** @param {string} bucket @param {string} key */
+export function share(bucket, key) {
+  const life = select(
+    [
+      [3600, "1 hour"],
+      [86_400, "1 day"],
+      [604_800, "7 days"],
+    ],
+    86_400,
+  );
+  const result = h("div", { class: "stack" });
+  const endpoint = s3Endpoint();
+  async function createLink() {
+    try {
+      const link = await call("share", { bucket, key, endpoint, seconds: Number(life.value) });
+      const note = `Anyone with this link can download the object until ${date(link.expires_at)}.`;
+      const hint =
+        !session.public_url && ` If they cannot reach ${endpoint}, set HOLDFAST_PUBLIC_URL.`;
+      fill(result, copyable("Link", link.url), h("small", {}, note, hint));
+    } catch (error) {
+      fill(result, errorBox("Sharing failed", error));
+    }
+  }
+  life.addEventListener("change", createLink);
+  openDialog("Share", [h("p", {}, mono(`${bucket}/${key}`)), field("Valid for", life), result]);
+  createLink();
+}
+
+/**
+ * Counts what the entries contain, then deletes it after a confirmation.
+ * @param {string} bucket @param {Entry[]} entries @param {() => unknown} onDeleted
+ */
+export function confirmDelete(bucket, entries, onDeleted) {
+  const controller = new AbortController();
+  const { signal } = controller;
+  async function* batches() {
+    yield entries.filter((entry) => entry.size !== undefined);
+    for (const { key, size } of entries) if (size === undefined) yield* walk(bucket, key, signal);
+  }
+  const status = h("p", { role: "status" });
+  const guard = h("div");
+  let count = 0;
+  let deleted = 0;
+  async function countObjects() {
+    let size = 0;
+    for await (const batch of batches()) {
+      count += batch.length;
+      for (const entry of batch) size += entry.size ?? 0;
+      fill(status, `Counting: ${plural(count, "object")} so far`);
+    }
+    fill(
+      status,
+      h("strong", {}, `${plural(count, "object")} (${bytes(size)})`),
+      " will be deleted permanently.",
+    );
+    if (count > UNCONFIRMED_MAX)
+      fill(guard, field("Type delete to confirm", input({ required: true, pattern: "delete" })));
+    confirm.disabled = false;
+  }
+  async function submit() {
+    for await (const batch of batches()) {
+      await deleteKeys(
+        bucket,
+        batch.map((entry) => entry.key),
+      );
+      deleted += batch.length;
+      fill(status, `Deleted ${plural(deleted, "object")} of ${count}`);
+    }
+    notify(`Deleted ${plural(deleted, "object")}`);
+  }
+  const shown = entries
+    .slice(0, 5)
+    .map(({ key, size }) =>
+      h("li", {}, mono(`${bucket}/${key}`), size === undefined && muted(" and all below it")),
+    );
+  const names = h(
+    "ul",
+    {},
+    shown,
+    entries.length > 5 && h("li", {}, `and ${entries.length - 5} more`),
+  );
+  const { dialog, confirm } = openDialog("Delete", [names, status, guard], {
+    label: "Delete",
+    submit,
+    isDangerous: true,
+  });
+  confirm.disabled = true;
+  dialog.addEventListener("close", () => {
+    controller.abort();
+    if (deleted) onDeleted();
+  });
+  countObjects().catch((error) => fill(guard, errorBox("Counting failed", error)));
+}

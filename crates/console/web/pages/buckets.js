@@ -1,0 +1,130 @@
+// The list of buckets, and first steps while there are none.
+
+import { getJson, may, request, requestXml, s3Endpoint, session } from "../api.js";
+import { copyable, openDialog } from "../dialogs.js";
+import {
+  button,
+  emptyState,
+  field,
+  fill,
+  h,
+  heading,
+  icon,
+  input,
+  muted,
+  section,
+  table,
+} from "../dom.js";
+import { bytes, date, number, plural } from "../format.js";
+import { address, go } from "../router.js";
+import { all, text } from "../xml.js";
+
+const ROWS_MAX = 1000;
+
+/** @param {Page} page */
+export default async function render({ main, signal }) {
+  const [xml, allowed] = await Promise.all([
+    requestXml("GET", "/", { signal }),
+    may({ create: ["s3:CreateBucket", "*"], usage: ["admin:DataUsageInfo"] }),
+  ]);
+  const buckets = all(xml, "Buckets/Bucket").map((it) => ({
+    name: text(it, "Name"),
+    created: text(it, "CreationDate"),
+  }));
+  const top = heading(
+    "Buckets",
+    allowed.create && button("Create bucket", create, "plus", "primary"),
+  );
+  if (!buckets.length) {
+    const hint = allowed.create
+      ? "Create one here, or from any S3 client."
+      : "Ask an administrator for access to one.";
+    fill(main, top, emptyState("bucket", "No buckets yet", hint), firstSteps());
+    return;
+  }
+  /** @type {Record<string, {size: number, objectsCount: number}>} */
+  let usage = {};
+  const filter = input({
+    type: "search",
+    placeholder: "Filter buckets",
+    "aria-label": "Filter buckets",
+    oninput: draw,
+  });
+  const rows = h("div");
+  /** @type {Map<string, HTMLElement[]>} */
+  const usageCells = new Map();
+  function drawUsage() {
+    for (const [name, [count, size]] of usageCells) {
+      if (!Object.hasOwn(usage, name)) continue;
+      fill(count, number(usage[name].objectsCount));
+      fill(size, bytes(usage[name].size));
+    }
+  }
+  function draw() {
+    const matches = buckets.filter(({ name }) => name.includes(filter.value.toLowerCase()));
+    usageCells.clear();
+    const cells = matches.slice(0, ROWS_MAX).map(({ name, created }) => {
+      const figures = allowed.usage ? [muted(), muted()] : [];
+      usageCells.set(name, figures);
+      const link = h(
+        "a",
+        { class: "entry", href: address("objects", { bucket: name }) },
+        icon("bucket"),
+        name,
+      );
+      return [link, ...figures, muted(date(created))];
+    });
+    /** @type {import("../dom.js").Column[]} */
+    const figures = allowed.usage
+      ? [
+          ["Objects", "end"],
+          ["Size", "end"],
+        ]
+      : [];
+    const more = matches.length > ROWS_MAX && `; the first ${number(ROWS_MAX)} are shown`;
+    const footer = h("p", { class: "status" }, plural(matches.length, "bucket"), more);
+    fill(rows, table([["Name", "grow"], ...figures, ["Created", "end wide"]], cells), footer);
+    drawUsage();
+  }
+  draw();
+  fill(main, top, h("div", { class: "toolbar" }, filter), rows);
+  if (!allowed.usage) return;
+  // Counting a large store takes time, and the list is useful without it.
+  getJson("/minio/admin/v3/datausageinfo", { signal }).then(
+    (info) => {
+      usage = info.bucketsUsageInfo ?? {};
+      drawUsage();
+    },
+    () => {},
+  );
+}
+
+function create() {
+  const name = input({ required: true, pattern: "[a-z0-9][a-z0-9.\\-]{1,61}[a-z0-9]" });
+  async function submit() {
+    await request("PUT", `/${name.value}`);
+    go("objects", { bucket: name.value });
+  }
+  const hint = "3 to 63 lowercase letters, digits, dots and hyphens.";
+  openDialog("Create bucket", field("Name", name, hint), { label: "Create", submit });
+}
+
+function firstSteps() {
+  const endpoint = s3Endpoint();
+  const lines = [
+    ["AWS CLI", `aws --endpoint-url ${endpoint} s3 mb s3://first`],
+    ["MinIO client", `mc alias set holdfast ${endpoint}`],
+    [
+      "Python",
+      `s3 = boto3.client("s3", endpoint_url="${endpoint}", region_name="${session.region}")`,
+    ],
+  ];
+  const steps = lines.map(([label, line]) =>
+    h("div", { class: "field" }, h("span", {}, label), copyable(`${label} command`, line)),
+  );
+  return h(
+    "div",
+    { class: "narrow" },
+    section("Connect a client", null, h("div", { class: "stack" }, steps)),
+  );
+}

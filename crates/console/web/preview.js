@@ -1,0 +1,195 @@
+// Previews. Media elements show images, audio and video; everything else is read by range and
+// shown as text, so no object is ever rendered as a document.
+
+import { request } from "./api.js";
+import { emptyState, facts, fill, h, mono, section, table, visible } from "./dom.js";
+import { bytes, number, plural } from "./format.js";
+import { objectUrl } from "./object-actions.js";
+import { readFooter } from "./parquet.js";
+
+const TEXT_BYTES_MAX = 256 << 10;
+const IMAGE_BYTES_MAX = 64 << 20;
+const HEADER_BYTES_MAX = 16 << 20;
+const ROWS_MAX = 200;
+const COLUMNS_MAX = 50;
+
+const MEDIA = /** @type {const} */ ([
+  ["img", /^image\/|\.(a?png|jpe?g|gif|webp|avif|bmp|ico|svg)$/],
+  ["audio", /^audio\/|\.(mp3|wav|flac|ogg|opus|m4a|aac)$/],
+  ["video", /^video\/|\.(mp4|webm|mov|m4v|ogv)$/],
+]);
+
+/** @typedef {(start: number, length: number) => Promise<Uint8Array>} RangeReader */
+
+/** @param {string} reason */
+const noPreview = (reason) => emptyState("file", "No preview", reason);
+
+/**
+ * @param {{bucket: string, key: string, size: number, type: string, signal: AbortSignal}} object
+ * @returns {Promise<Content>}
+ */
+export async function preview({ bucket, key, size, type, signal }) {
+  if (!size) return noPreview("The object is empty.");
+  const name = key.toLowerCase();
+  /** @type {RangeReader} */
+  async function read(start, length) {
+    const headers = { range: `bytes=${start}-${start + length - 1}` };
+    return new Uint8Array(
+      await (await request("GET", `/${bucket}/${key}`, { headers, signal })).arrayBuffer(),
+    );
+  }
+  const [tag] = MEDIA.find(([, pattern]) => pattern.test(type) || pattern.test(name)) ?? [];
+  if (tag === "img" && size > IMAGE_BYTES_MAX)
+    return noPreview("The image is too large. Download it to view it.");
+  if (tag) {
+    const src = objectUrl(bucket, key, {
+      svg: name.endsWith(".svg") || type.includes("svg") ? 1 : undefined,
+    });
+    const frame = h("div", { class: "media" });
+    const onerror = () => frame.replaceWith(noPreview("The browser cannot decode this file."));
+    return fill(
+      frame,
+      h(tag, { src, onerror, ...(tag === "img" ? { alt: visible(key) } : { controls: true }) }),
+    );
+  }
+  if (name.endsWith(".parquet")) return parquet(read, size);
+  if (name.endsWith(".safetensors")) return safetensors(read, size);
+  const start = await read(0, TEXT_BYTES_MAX);
+  if (start.includes(0)) return noPreview("This is a binary file. Download it to open it.");
+  const isWhole = size <= TEXT_BYTES_MAX;
+  const text = new TextDecoder().decode(start, { stream: !isWhole });
+  if (/\.[ct]sv$/.test(name) || type.startsWith("text/csv")) return csv(text, isWhole);
+  const isJson = isWhole && (name.endsWith(".json") || type.startsWith("application/json"));
+  const note =
+    !isWhole && h("p", { class: "status" }, `The first ${bytes(TEXT_BYTES_MAX)} of ${bytes(size)}`);
+  return [h("pre", { tabindex: 0 }, isJson ? indentJson(text) : text), note];
+}
+
+/**
+ * Indents valid JSON token by token, because parsing would round large numbers.
+ * @param {string} text
+ */
+function indentJson(text) {
+  try {
+    JSON.parse(text);
+  } catch {
+    return text;
+  }
+  let depth = 0;
+  const line = (/** @type {number} */ level) => `\n${"  ".repeat(Math.min(level, 20))}`;
+  return text.replace(/"(?:[^"\\]|\\.)*"|\[\]|\{\}|[[\]{},:]|\s+/g, (token) => {
+    if (token === "{" || token === "[") return token + line(++depth);
+    if (token === "}" || token === "]") return line(--depth) + token;
+    if (token === ",") return token + line(depth);
+    return token === ":" ? ": " : token.trim();
+  });
+}
+
+/**
+ * A table that scrolls, with at most ROWS_MAX rows.
+ * @param {string[]} titles @param {string[][]} rows @param {string} summary
+ */
+function grid(titles, rows, summary) {
+  const cells = rows
+    .slice(0, ROWS_MAX)
+    .map((row) => titles.map((_, at) => mono((row[at] ?? "").slice(0, 200))));
+  const columns = titles.map(
+    (title, at) => /** @type {[string]} */ ([visible(title.slice(0, 200)).trim() || `${at + 1}`]),
+  );
+  return [
+    h("div", { class: "scroll", tabindex: 0 }, table(columns, cells)),
+    h("p", { class: "status" }, summary),
+  ];
+}
+
+/** @param {string} text @param {boolean} isWhole */
+function csv(text, isWhole) {
+  const first = text.split("\n", 1)[0];
+  const [separator] = [",", "\t", ";"].sort(
+    (one, other) => first.split(other).length - first.split(one).length,
+  );
+  const cell = new RegExp(`(?:"((?:[^"]|"")*)")?([^${separator}\\n]*)(.?)`, "gs");
+  /** @type {string[][]} */
+  const rows = [[]];
+  for (const [, quoted = "", plain, end] of text.trimEnd().matchAll(cell)) {
+    rows[rows.length - 1].push(quoted.replaceAll('""', '"') + plain.replace(/\r$/, ""));
+    if (!end || rows.length > ROWS_MAX + 1) break;
+    if (end === "\n") rows.push([]);
+  }
+  const isCut = !isWhole || rows.length > ROWS_MAX + 1;
+  const body = rows.slice(1, isCut ? -1 : undefined);
+  const columns = rows[0].length > COLUMNS_MAX ? `, the first ${COLUMNS_MAX} columns` : "";
+  return grid(
+    rows[0].slice(0, COLUMNS_MAX),
+    body,
+    `${isCut ? "The first " : ""}${plural(body.length, "row")}${columns}`,
+  );
+}
+
+/** @param {string} format @param {string} why */
+const damaged = (format, why) => new Error(`This is not a valid ${format} file: ${why}`);
+
+/** @param {number} count @param {string} noun */
+const shownOf = (count, noun) =>
+  `${count > ROWS_MAX ? `The first ${ROWS_MAX} of ` : ""}${plural(count, noun)}`;
+
+/** @param {RangeReader} read @param {number} size */
+async function parquet(read, size) {
+  const tail = size >= 12 ? await read(size - 8, 8) : new Uint8Array();
+  if (String.fromCharCode(...tail.slice(4)) !== "PAR1")
+    throw damaged("Parquet", "it does not end with PAR1");
+  const length = new DataView(tail.buffer).getUint32(0, true);
+  if (!length || length > size - 12) throw damaged("Parquet", "the footer's length is wrong");
+  if (length > HEADER_BYTES_MAX) return noPreview(`The footer is too large: ${bytes(length)}.`);
+  const footer = readFooter(await read(size - 8 - length, length));
+  if (!footer) throw damaged("Parquet", "the footer is damaged");
+  const { rows, groups, writer, columns } = footer;
+  const summary = facts([
+    ["Rows", number(rows)],
+    ["Row groups", number(groups)],
+    writer && ["Written by", visible(writer)],
+  ]);
+  return section(
+    "Parquet schema",
+    null,
+    summary,
+    grid(["Column", "Type", "Repetition"], columns, shownOf(columns.length, "column")),
+  );
+}
+
+/** @param {RangeReader} read @param {number} size */
+async function safetensors(read, size) {
+  const length =
+    size > 8 ? Number(new DataView((await read(0, 8)).buffer).getBigUint64(0, true)) : 0;
+  if (!length || length > size - 8) throw damaged("safetensors", "the header's length is wrong");
+  if (length > HEADER_BYTES_MAX) return noPreview(`The header is too large: ${bytes(length)}.`);
+  const source = new TextDecoder().decode(await read(8, length));
+  let parameters = 0n;
+  /** @type {string[][]} */
+  const rows = [];
+  /** @type {Pair[]} */
+  let notes;
+  try {
+    const { __metadata__: metadata, ...tensors } = JSON.parse(source);
+    notes = Object.entries(metadata ?? {})
+      .slice(0, 20)
+      .map(([name, value]) => [visible(name), visible(value.slice(0, 200))]);
+    for (const [name, { dtype, shape, data_offsets: range }] of Object.entries(tensors)) {
+      if (!(range[1] <= size - 8 - length) || shape.length > 32) throw new RangeError();
+      parameters += /** @type {number[]} */ (shape).reduce(
+        (product, side) => product * BigInt(side),
+        1n,
+      );
+      rows.push([name, String(dtype), shape.join(" × "), bytes(range[1] - range[0])]);
+    }
+  } catch {
+    throw damaged("safetensors", "the header is damaged, or the file is cut short");
+  }
+  const summary = facts([["Parameters", number(parameters)], ...notes]);
+  return section(
+    "Tensors",
+    null,
+    summary,
+    grid(["Tensor", "Type", "Shape", "Size"], rows, shownOf(rows.length, "tensor")),
+  );
+}

@@ -1,0 +1,156 @@
+//! The web console's listener, and its way to the S3 ports of other nodes.
+
+use std::{
+    io,
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
+    sync::Arc,
+    time::Duration,
+};
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use holdfast_console::{Console, ConsoleConfig, PeerGateways};
+use holdfast_tls::{Certs, HTTP_1};
+use http::{Request, StatusCode};
+use parking_lot::Mutex;
+use tokio::{net::TcpListener, sync::watch, task::JoinHandle};
+use tokio_rustls::{TlsAcceptor, TlsConnector};
+
+use crate::{
+    config::{
+        Listen,
+        console::{ConsoleAddress, ConsoleSettings},
+    },
+    server::{console_redirect::ConsoleRedirect, listener, router::RequestRouter},
+    system::open_files,
+    web_client,
+};
+
+/// The console may have one connection for this many of the S3 port.
+const CONNECTIONS_SHARE: usize = 8;
+
+/// The longest that an admin request to another node may take. Healing on demand is the slowest.
+const PEER_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The largest response of another node: a long list of quarantined objects.
+const PEER_RESPONSE_BYTES_MAX: usize = 16 << 20;
+
+/// The console's listener, once it is open.
+#[derive(Default)]
+pub(crate) struct ConsoleListener {
+    url: Mutex<Option<String>>,
+    task: Mutex<Option<JoinHandle<()>>>,
+    stop: watch::Sender<bool>,
+}
+
+impl ConsoleListener {
+    /// Starts serving, unless the console is off. A port that is in use is logged and does not stop
+    /// the node: S3 matters more.
+    pub(crate) fn open(
+        &self,
+        settings: &ConsoleSettings,
+        config: ConsoleConfig,
+        certs: Option<&Arc<Certs>>,
+        s3_router: &RequestRouter,
+    ) {
+        let (wanted, bound) = match settings.address {
+            ConsoleAddress::Off => return,
+            ConsoleAddress::Fixed(at) => (at, bind(at)),
+            ConsoleAddress::Preferred(at) => {
+                (at, bind(at).or_else(|_| bind(Listen { port: 0, ..at })))
+            }
+        };
+        let (socket, port) = match bound {
+            Ok(bound) => bound,
+            Err(error) => {
+                tracing::error!(
+                    "the web console is off: listen at {wanted}: {error}; choose another \
+                     --console-address and restart the node"
+                );
+                return;
+            }
+        };
+        let scheme = if certs.is_some() { "https" } else { "http" };
+        let local = SocketAddr::new(wanted.ip.unwrap_or(Ipv4Addr::LOCALHOST.into()), port);
+        let url = settings.url.clone().unwrap_or_else(|| format!("{scheme}://{local}"));
+        tracing::info!(url, port, "web console");
+        *self.url.lock() = Some(url);
+        if settings.redirects {
+            s3_router.redirect_browsers(ConsoleRedirect {
+                url: settings.url.clone(),
+                scheme,
+                port,
+            });
+        }
+        let router = RequestRouter::for_console(Console::new(config));
+        let acceptor = certs.map(|certs| TlsAcceptor::from(certs.server_config()));
+        let connections = open_files::connections(open_files::raise_open_files());
+        let connections = connections.div_ceil(CONNECTIONS_SHARE);
+        let serving = listener::serve(socket, router, acceptor, connections, self.stop.subscribe());
+        *self.task.lock() = Some(tokio::spawn(serving));
+    }
+
+    /// The URL for the start banner.
+    pub(crate) fn url(&self) -> Option<String> {
+        self.url.lock().clone()
+    }
+
+    /// Stops accepting connections, and waits for the requests in flight.
+    pub(crate) async fn close(&self) {
+        self.stop.send_replace(true);
+        let task = self.task.lock().take();
+        if let Some(task) = task
+            && let Err(error) = task.await
+        {
+            tracing::warn!("stop the web console: {error}");
+        }
+    }
+}
+
+/// A listening socket, and its port.
+fn bind(listen: Listen) -> io::Result<(TcpListener, u16)> {
+    let at = |ip: IpAddr| std::net::TcpListener::bind(SocketAddr::new(ip, listen.port));
+    let socket = match listen.ip {
+        Some(ip) => at(ip)?,
+        // An IPv6 socket listens on both families. Machines without IPv6 get an IPv4 socket.
+        None => at(Ipv6Addr::UNSPECIFIED.into()).or_else(|_| at(Ipv4Addr::UNSPECIFIED.into()))?,
+    };
+    socket.set_nonblocking(true)?;
+    let port = socket.local_addr()?.port();
+    Ok((TcpListener::from_std(socket)?, port))
+}
+
+/// The other nodes, as an S3 client reaches them.
+pub(crate) struct PeerS3Ports {
+    pub(crate) urls: Vec<String>,
+    pub(crate) certs: Option<Arc<Certs>>,
+}
+
+impl PeerS3Ports {
+    async fn exchange(&self, request: Request<Bytes>) -> Result<(StatusCode, Bytes), String> {
+        let tls = match &self.certs {
+            Some(certs) => {
+                let mut config =
+                    Arc::unwrap_or_clone(certs.client_config().map_err(|e| e.to_string())?);
+                config.alpn_protocols = vec![HTTP_1.to_vec()];
+                Some(TlsConnector::from(Arc::new(config)))
+            }
+            None => None,
+        };
+        let response = web_client::send(request, tls.as_ref()).await?;
+        let status = response.status;
+        Ok((status, response.bytes(PEER_RESPONSE_BYTES_MAX).await?))
+    }
+}
+
+#[async_trait]
+impl PeerGateways for PeerS3Ports {
+    fn is_peer(&self, node: &str) -> bool {
+        self.urls.iter().any(|url| url == node)
+    }
+
+    async fn send(&self, request: Request<Bytes>) -> Result<(StatusCode, Bytes), String> {
+        let response = tokio::time::timeout(PEER_TIMEOUT, self.exchange(request)).await;
+        response.unwrap_or_else(|_| Err(format!("timed out after {PEER_TIMEOUT:?}")))
+    }
+}
