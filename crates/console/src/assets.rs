@@ -18,7 +18,10 @@ macro_rules! embed {
 
 /// Names and contents.
 const FILES: &[(&str, &str)] = embed![
+    "access.js",
     "api.js",
+    "chart.js",
+    "cluster.js",
     "console.css",
     "crc32c.js",
     "dialogs.js",
@@ -29,15 +32,26 @@ const FILES: &[(&str, &str)] = embed![
     "main.js",
     "object-actions.js",
     "parquet.js",
+    "policy.js",
     "preview.js",
     "router.js",
     "s3.js",
+    "tags.js",
     "transfer.js",
     "uploads.js",
     "xml.js",
     "pages/buckets.js",
+    "pages/drives.js",
+    "pages/groups.js",
+    "pages/keys.js",
     "pages/object.js",
     "pages/objects.js",
+    "pages/overview.js",
+    "pages/policies.js",
+    "pages/repair.js",
+    "pages/settings.js",
+    "pages/trace.js",
+    "pages/users.js",
 ];
 
 /// The same contents compressed, when a browser first asks for one.

@@ -105,6 +105,9 @@ export const iconButton = (label, onclick, symbol) =>
     icon(symbol),
   );
 
+/** @param {string} label @param {() => unknown} onclick */
+export const textButton = (label, onclick) => button(label, onclick, undefined, "quiet");
+
 /**
  * A state in a word and a colour.
  * @param {"good" | "warn" | "bad" | "idle"} level @param {string} word

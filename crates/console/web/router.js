@@ -23,6 +23,15 @@ export const PAGES = {
   buckets: { title: "Buckets", group: "Storage", icon: "bucket" },
   objects: { title: "Objects", parent: "buckets" },
   object: { title: "Object", parent: "buckets" },
+  settings: { title: "Bucket settings", parent: "buckets" },
+  overview: { title: "Overview", group: "Cluster", icon: "pulse", action: "admin:ServerInfo" },
+  drives: { title: "Drives", group: "Cluster", icon: "drive", action: "admin:ServerInfo" },
+  repair: { title: "Repair", group: "Cluster", icon: "shield", action: "admin:Heal" },
+  trace: { title: "Live trace", group: "Cluster", icon: "list", action: "admin:ServerTrace" },
+  users: { title: "Users", group: "Access", icon: "user", action: "admin:ListUsers" },
+  groups: { title: "Groups", group: "Access", icon: "group", action: "admin:ListGroups" },
+  policies: { title: "Policies", group: "Access", icon: "file", action: "admin:ListUserPolicies" },
+  keys: { title: "Access keys", group: "Access", icon: "key" },
 };
 
 /** The previous page stays this long while the next one loads, which avoids flicker. */

@@ -75,22 +75,3 @@ export async function deleteKeys(bucket, keys) {
   const [failure] = all(await sendXml("POST", `/${bucket}`, "delete", document), "Error");
   if (failure) throw new ApiError(400, toXml(failure));
 }
-
-/**
- * The tags of a bucket or an object.
- * @param {string} path @returns {Promise<Pair[]>}
- */
-export async function getTags(path) {
-  return all(await getConfiguration(path, "tagging"), "TagSet/Tag").map((tag) => [
-    text(tag, "Key"),
-    text(tag, "Value"),
-  ]);
-}
-
-/** @param {string} path @param {Pair[]} pairs */
-export function putTags(path, pairs) {
-  const tags = pairs.map(([key, value]) =>
-    element("Tag", [element("Key", key), element("Value", value)]),
-  );
-  return sendXml("PUT", path, "tagging", element("Tagging", [element("TagSet", tags)]));
-}

@@ -54,3 +54,38 @@
  * @property {boolean} replaces Whether an existing object may be overwritten.
  * @property {AbortController} controller
  */
+
+/**
+ * @typedef {{node: string, answers: boolean, drives: number, detail: string}} NodeView
+ * @typedef {{set: number, pool: number, drives: number, drives_serving: number,
+ *   drives_rebuilding: number, write_failures_left: number | null,
+ *   read_failures_left: number | null, uneven: string, cure: string}} SetView
+ * @typedef {{node: string, drive: string, path: string, state: string, set: number,
+ *   capacity_bytes: number, used_bytes: number, free_bytes: number, detail: string,
+ *   moved_from: string, io: {read_bytes: number, written_bytes: number}}} DriveView
+ * @typedef {{nodes: NodeView[], sets: SetView[], drives: DriveView[],
+ *   warnings: string[]}} ClusterView
+ * @typedef {{node: string, path: string, phase: string, seen: number, registers: number,
+ *   bytes: number, rate: number, seconds_left: number | null, short_count: number,
+ *   error: string}} RebuildView
+ * @typedef {{paused: boolean, bytes_per_second: number, rebuilds: RebuildView[],
+ *   workers: {name: string, error: string}[]}} HealView
+ * @typedef {{register: string, bucket: string, key: string, good: number, need: number,
+ *   why: string}} QuarantineRow
+ * @typedef {{node: string, release?: string, heal?: HealView, failed_requests?: number,
+ *   quarantine?: {entries: QuarantineRow[]}, error: string}} NodeCondition
+ * @typedef {{node: string, path: string, state: string, bytes_per_second: number,
+ *   bytes_read: number, bytes_left: number, found: number, seconds_left: number | null,
+ *   last_complete: {finished_at: number} | null, error: string}} ScrubRow
+ * @typedef {{node: string, request_id: string, began_at: number, operation: string, path: string,
+ *   bucket: string, key: string, status: number, error: string, received_bytes: number,
+ *   sent_bytes: number, duration_micros: number, first_byte_micros: number, client: string,
+ *   user: string, user_agent: string, why: string, missed?: number}} RequestView
+ * @typedef {{user: string, is_enabled: boolean, policies: string[], groups: string[],
+ *   access_keys: number}} UserView
+ * @typedef {{group: string, is_enabled: boolean, policies: string[], members: string[]}} GroupView
+ * @typedef {{policy: string, is_built_in: boolean, users: string[], groups: string[],
+ *   document: string}} PolicyView
+ * @typedef {{access_key: string, user: string, is_enabled: boolean, name: string, policy: string,
+ *   expires_at: number}} AccessKeyView
+ */

@@ -13,13 +13,14 @@ import {
   mono,
   muted,
   section,
+  textButton,
   visible,
 } from "../dom.js";
 import { bytes, date, number } from "../format.js";
 import { breadcrumbs, confirmDelete, download, share } from "../object-actions.js";
 import { preview } from "../preview.js";
 import { go, showPage } from "../router.js";
-import { getTags, putTags } from "../s3.js";
+import { pairList, tagSection } from "../tags.js";
 import { all, text } from "../xml.js";
 
 const META = "x-amz-meta-";
@@ -77,7 +78,7 @@ export default async function render({ main, params, signal }) {
   const editMetadata =
     allowed.put &&
     size <= COPY_BYTES_MAX &&
-    button("Edit", () => changeMetadata(path, headers, metadata), undefined, "quiet");
+    textButton("Edit metadata", () => changeMetadata(path, headers, metadata));
   const details = h(
     "div",
     {},
@@ -91,28 +92,6 @@ export default async function render({ main, params, signal }) {
     (nodes) => fill(content, nodes),
     (error) => fill(content, errorBox("The preview failed", error)),
   );
-}
-
-/** @param {Pair[]} pairs */
-const pairList = (pairs) =>
-  pairs.length
-    ? facts(pairs.map(([name, value]) => [visible(name), visible(value)]))
-    : h("p", {}, muted("None"));
-
-/**
- * The tags of an object or a bucket.
- * @param {string} path @param {boolean} mayEdit
- */
-export async function tagSection(path, mayEdit) {
-  const tags = await getTags(path);
-  function edit() {
-    const editor = pairEditor(tags, "tag");
-    openDialog("Edit tags", editor.content, {
-      label: "Save",
-      submit: () => putTags(path, editor.read()).then(showPage),
-    });
-  }
-  return section("Tags", mayEdit && button("Edit", edit, undefined, "quiet"), pairList(tags));
 }
 
 /**

@@ -35,6 +35,9 @@ export default async function render({ main, params, signal }) {
     get: ["s3:GetObject", anyKey],
     put: ["s3:PutObject", anyKey],
     remove: ["s3:DeleteObject", anyKey],
+    settings: ["s3:GetBucketPolicy", bucket],
+    lifecycle: ["s3:GetLifecycleConfiguration", bucket],
+    removeBucket: ["s3:DeleteBucket", bucket],
   });
   const top = heading(breadcrumbs(bucket, prefix));
   const selectionBar = h("div", { class: "actions" });
@@ -182,6 +185,10 @@ export default async function render({ main, params, signal }) {
   fill(main, top, h("div", { class: "toolbar" }, finder, selectionBar), results, status);
   addEventListener("uploaded", () => params.has("search") || load(), { signal });
   permissions.then((allowed) => {
+    if (allowed.settings || allowed.lifecycle || allowed.removeBucket) {
+      const href = address("settings", { bucket });
+      top.lastElementChild?.append(h("a", { class: "button", href }, icon("sliders"), "Settings"));
+    }
     if (allowed.put) top.lastElementChild?.append(...uploadControls(main, signal, bucket, prefix));
   });
   await load();

@@ -1,0 +1,140 @@
+// What the pages for users, groups, policies and access keys share.
+
+import { command, getJson, hasCode } from "./api.js";
+import { copyable, notify, openDialog } from "./dialogs.js";
+import { badge, choice, fill, h, input, muted, table, visible } from "./dom.js";
+import { number, plural } from "./format.js";
+import { showPage } from "./router.js";
+
+export const IAM = "/minio/admin/holdfast/v1/";
+const ROWS_MAX = 500;
+
+/**
+ * Sends a `UserOrder`, and returns the response's text.
+ * @param {string} kind @param {object} fields
+ */
+export const change = (kind, fields) =>
+  command(`${IAM}users`, { body: JSON.stringify({ [kind]: fields }) });
+
+/**
+ * Reports a change, and shows the page with it.
+ * @param {string} message
+ */
+export function finish(message) {
+  notify(message.replaceAll("`", ""));
+  showPage();
+}
+
+/**
+ * The names in a list, or none if the user may not read it.
+ * @param {string} list @param {string} property @returns {Promise<string[]>}
+ */
+export async function namesOf(list, property) {
+  try {
+    return (await getJson(IAM + list)).map((/** @type {any} */ item) => item[property]);
+  } catch (error) {
+    if (hasCode(error, /^AccessDenied$/)) return [];
+    throw error;
+  }
+}
+
+/**
+ * Asks before a change.
+ * @param {string} title @param {string} effect @param {string} kind @param {object} fields
+ */
+export function confirmChange(title, effect, kind, fields) {
+  const submit = () => change(kind, fields).then(finish);
+  const label = title.split(" ")[0];
+  openDialog(title, h("p", {}, visible(effect)), {
+    label,
+    submit,
+    isDangerous: label !== "Enable",
+  });
+}
+
+/**
+ * Shows a new secret key, which the server never reveals again.
+ * @param {string} response
+ */
+export function showSecret(response) {
+  const { access_key, secret_key } = JSON.parse(response);
+  const fields = [
+    ["Access key", access_key],
+    ["Secret key", secret_key],
+  ].map(([label, value]) =>
+    h("div", { class: "field" }, h("span", {}, label), copyable(label, value)),
+  );
+  const note = h("p", {}, "Copy the secret key now. It is not shown again.");
+  openDialog("New credentials", [note, ...fields]).dialog.addEventListener("close", showPage);
+}
+
+/**
+ * Check boxes for names.
+ * @param {string} title @param {string[]} names @param {string[]} [current]
+ */
+export function checklist(title, names, current = []) {
+  const all = [...new Set([...current, ...names])];
+  const boxes = all.map((name) => input({ type: "checkbox", checked: current.includes(name) }));
+  const choices = h(
+    "div",
+    { class: "choices" },
+    all.map((name, at) => choice(visible(name), boxes[at])),
+  );
+  return {
+    content: all.length > 0 && h("fieldset", {}, h("legend", {}, title), choices),
+    added: () => all.filter((name, at) => boxes[at].checked && !current.includes(name)),
+    removed: () => all.filter((name, at) => !boxes[at].checked && current.includes(name)),
+  };
+}
+
+/**
+ * Attaches and detaches policies as a checklist says.
+ * @param {object} holder @param {ReturnType<typeof checklist>} list
+ */
+export async function savePolicies(holder, list) {
+  if (list.added().length) await change("attach", { holder, policies: list.added() });
+  if (list.removed().length) await change("detach", { holder, policies: list.removed() });
+}
+
+/** @param {boolean} isEnabled */
+export const stateBadge = (isEnabled) =>
+  isEnabled ? badge("good", "enabled") : badge("idle", "disabled");
+
+/** @param {string[]} names */
+export function nameList(names) {
+  if (!names.length) return muted("none");
+  return (
+    visible(names.slice(0, 6).join(", ")) +
+    (names.length > 6 ? ` and ${names.length - 6} more` : "")
+  );
+}
+
+/**
+ * A table with a filter box.
+ * @template T
+ * @param {string} noun @param {T[]} items @param {(item: T) => string} searchText
+ * @param {import("./dom.js").Column[]} columns @param {(item: T) => Content[]} cells
+ */
+export function filteredTable(noun, items, searchText, columns, cells) {
+  const filter = input({
+    type: "search",
+    placeholder: "Filter",
+    "aria-label": "Filter",
+    oninput: draw,
+  });
+  const rows = h("div");
+  function draw() {
+    const matches = items.filter((item) =>
+      searchText(item).toLowerCase().includes(filter.value.toLowerCase()),
+    );
+    const more = matches.length > ROWS_MAX && `; the first ${number(ROWS_MAX)} are shown`;
+    const count = plural(matches.length, noun).replace("policys", "policies");
+    fill(
+      rows,
+      table(columns, matches.slice(0, ROWS_MAX).map(cells)),
+      h("p", { class: "status" }, count, more),
+    );
+  }
+  draw();
+  return [h("div", { class: "toolbar" }, filter), rows];
+}

@@ -1,0 +1,186 @@
+// A map of nodes, erasure sets and drives, with the commands for a drive.
+
+import { command, getJson, may } from "../api.js";
+import { fullness, host, levelOf, meter, percentUsed, place } from "../cluster.js";
+import { notify, openDialog, sentence } from "../dialogs.js";
+import {
+  badge,
+  button,
+  choice,
+  facts,
+  field,
+  fill,
+  h,
+  heading,
+  input,
+  mono,
+  refill,
+  section,
+  table,
+  textButton,
+} from "../dom.js";
+import { bytes, plural } from "../format.js";
+import { poll } from "../router.js";
+
+/** Commands by their paths, each with its label and what it does. */
+const COMMANDS = {
+  offline: ["Take offline", "It serves nothing until you bring it online or its node restarts."],
+  online: ["Bring online", "It serves again, and catches up on the writes that it missed."],
+  replace: [
+    "Replace",
+    "Its files are moved aside, and a new drive is rebuilt in the same directory.",
+  ],
+};
+
+/** @param {Page} page */
+export default async function render(page) {
+  const content = h("div");
+  fill(page.main, heading("Drives"), content);
+  const { manage } = await may({ manage: ["admin:Decommission"] });
+  await poll(page, 3, async () => {
+    /** @type {ClusterView} */
+    const cluster = await getJson("/_admin/v1/cluster", { signal: page.signal });
+    const nodes = cluster.nodes.map(({ node, answers }) => {
+      const tiles = cluster.drives
+        .filter((drive) => drive.node === node)
+        .map((drive) => tile(drive, manage));
+      const state = answers ? badge("good", "online") : badge("bad", "unreachable");
+      return h(
+        "div",
+        { class: "node" },
+        h("div", {}, h("h3", {}, host(node)), state),
+        h("div", { class: "tiles" }, tiles),
+      );
+    });
+    refill(
+      content,
+      section("Erasure sets", null, setTable(cluster, manage)),
+      section("Nodes", null, nodes),
+    );
+  });
+}
+
+/** @param {ClusterView} cluster @param {boolean} mayManage */
+function setTable(cluster, mayManage) {
+  const spare = (/** @type {number | null} */ left) =>
+    left === null ? badge("bad", "stopped") : plural(left, "failure");
+  const rows = cluster.sets.map((set) => {
+    const isWhole = set.drives_serving === set.drives && !set.drives_rebuilding;
+    const rebuilding = set.drives_rebuilding ? `, ${set.drives_rebuilding} rebuilding` : "";
+    const percent = fullness(cluster, set.set);
+    const recover =
+      mayManage &&
+      set.write_failures_left === null &&
+      textButton("Recover", () => recoverSet(cluster, set.set));
+    return [
+      `Set ${set.set}`,
+      set.pool,
+      [
+        badge(isWhole ? "good" : "warn", `${set.drives_serving} of ${set.drives}${rebuilding}`),
+        recover,
+      ],
+      spare(set.write_failures_left),
+      spare(set.read_failures_left),
+      h("div", { class: "joined" }, meter(`Space used in set ${set.set}`, percent), `${percent}%`),
+    ];
+  });
+  return table(
+    [
+      ["Set"],
+      ["Pool", "wide"],
+      ["Drives online"],
+      ["Writes survive"],
+      ["Reads survive", "wide"],
+      ["Fullest drive", "wide"],
+    ],
+    rows,
+  );
+}
+
+/** @param {DriveView} drive @param {boolean} mayManage */
+function tile(drive, mayManage) {
+  const level = levelOf(drive.state);
+  const state = level === "good" ? `${percentUsed(drive)}% used` : drive.state;
+  const summary = `Set ${drive.set} · ${state}`;
+  const attributes = {
+    type: "button",
+    class: `tile ${level}`,
+    title: drive.path,
+    onclick: () => showDrive(drive, mayManage),
+  };
+  return h("button", attributes, mono(drive.path.split("/").at(-1) ?? ""), h("small", {}, summary));
+}
+
+/** @param {DriveView} drive @param {boolean} mayManage */
+function showDrive(drive, mayManage) {
+  /** @param {keyof typeof COMMANDS} name */
+  function offer(name) {
+    const [label, effect] = COMMANDS[name];
+    async function submit() {
+      notify(
+        await command(`/_admin/v1/drive/${name}`, {
+          node: drive.node,
+          query: { drive: drive.drive },
+        }),
+      );
+      dialog.close();
+    }
+    const content = [h("p", {}, mono(place(drive))), h("p", {}, effect)];
+    return button(label, () =>
+      openDialog(label, content, { label, submit, isDangerous: name !== "online" }),
+    );
+  }
+  const hasSpace = drive.capacity_bytes > 0;
+  const details = facts([
+    ["State", [badge(levelOf(drive.state), drive.state), " ", sentence(drive.detail)]],
+    ["Location", mono(place(drive))],
+    drive.moved_from && ["Moved from", mono(drive.moved_from)],
+    ["ID", mono(drive.drive)],
+    ["Erasure set", drive.set],
+    hasSpace && ["Space", `${bytes(drive.used_bytes)} used, ${bytes(drive.free_bytes)} free`],
+    hasSpace && [
+      "Since opened",
+      `${bytes(drive.io.read_bytes)} read, ${bytes(drive.io.written_bytes)} written`,
+    ],
+  ]);
+  const actions =
+    mayManage &&
+    h(
+      "div",
+      { class: "joined" },
+      offer(levelOf(drive.state) === "bad" ? "online" : "offline"),
+      offer("replace"),
+    );
+  const { dialog } = openDialog("Drive", [details, actions]);
+}
+
+/** @param {ClusterView} cluster @param {number} set */
+function recoverSet(cluster, set) {
+  const missing = cluster.drives.filter(
+    (drive) => drive.set === set && levelOf(drive.state) === "bad",
+  );
+  const boxes = missing.map(() => input({ type: "checkbox" }));
+  async function submit() {
+    const dead = missing.filter((_, at) => boxes[at].checked).map((drive) => drive.drive);
+    if (!dead.length) throw new Error("Select the drives that are permanently lost");
+    notify(await command("/_admin/v1/set/recover", { query: { set, dead: dead.join(",") } }));
+  }
+  const content = [
+    h(
+      "p",
+      {},
+      "Do this only if the drives will never come back. Objects with too few shards are lost.",
+    ),
+    h(
+      "div",
+      {},
+      missing.map((drive, at) => choice(mono(place(drive)), boxes[at])),
+    ),
+    field("Type recover to confirm", input({ required: true, pattern: "recover" })),
+  ];
+  openDialog(`Recover set ${set}`, content, {
+    label: "Give up these drives",
+    submit,
+    isDangerous: true,
+  });
+}

@@ -1,0 +1,142 @@
+// Access keys (service accounts). Users see their own; administrators see all.
+
+import { change, confirmChange, filteredTable, IAM, showSecret, stateBadge } from "../access.js";
+import { getJson, may, session } from "../api.js";
+import { openDialog } from "../dialogs.js";
+import {
+  badge,
+  button,
+  choice,
+  emptyState,
+  field,
+  fill,
+  h,
+  heading,
+  iconButton,
+  input,
+  mono,
+  muted,
+  select,
+  textButton,
+  visible,
+} from "../dom.js";
+import { date } from "../format.js";
+import { describePolicy, policyEditor, policyOf, statementsOf } from "../policy.js";
+
+const READ_ONLY = [
+  { Effect: "Allow", Action: ["s3:GetObject", "s3:ListBucket"], Resource: ["arn:aws:s3:::*"] },
+];
+
+/** @param {Page} page */
+export default async function render({ main, params, signal }) {
+  const owner = params.get("user") ?? undefined;
+  const [keys, allowed] = await Promise.all([
+    /** @type {Promise<AccessKeyView[]>} */ (
+      getJson(`${IAM}accesskeys`, { query: { user: owner }, signal })
+    ),
+    may({
+      create: ["admin:CreateServiceAccount"],
+      update: ["admin:UpdateServiceAccount"],
+      remove: ["admin:RemoveServiceAccount"],
+    }),
+  ]);
+  // Everybody manages their own keys, except with temporary or restricted credentials.
+  const signer = keys.find((key) => key.access_key === session.access_key);
+  const isRestricted = session.is_temporary || Boolean(signer?.policy || signer?.expires_at);
+
+  function create() {
+    const name = input();
+    const user = input({ value: owner, placeholder: session.user });
+    const life = select([
+      [0, "Never"],
+      [1, "In 1 day"],
+      [30, "In 30 days"],
+      [365, "In 1 year"],
+    ]);
+    const editor = policyEditor(policyOf(READ_ONLY));
+    const limits = h("div", { class: "stack", hidden: true }, editor.content);
+    const restricts = input({ type: "checkbox", onchange: () => limits.toggleAttribute("hidden") });
+    async function submit() {
+      const days = Number(life.value);
+      const expires_at = days && Math.floor(Date.now() / 1000) + days * 86_400;
+      const policy = restricts.checked ? editor.read() : "";
+      showSecret(
+        await change("add-access-key", {
+          user: user.value,
+          name: name.value,
+          description: "",
+          policy,
+          expires_at,
+        }),
+      );
+    }
+    const content = [
+      field("Name", name, "What the key is for."),
+      allowed.create && field("User", user),
+      field("Expires", life),
+      choice("Restrict it to less than the user may do", restricts),
+      limits,
+    ];
+    openDialog("Create access key", content, { label: "Create", submit });
+  }
+
+  /** @param {AccessKeyView} key */
+  function cells({ access_key, user, name, is_enabled, policy, expires_at }) {
+    const isOwn = user === session.user && !isRestricted;
+    const verb = is_enabled ? "Disable" : "Enable";
+    const effect = `${access_key} ${is_enabled ? "stops working" : "works again"}.`;
+    const toggle = () =>
+      confirmChange(`${verb} access key`, effect, "enable-access-key", {
+        access_key,
+        is_enabled: !is_enabled,
+      });
+    const remove = () =>
+      confirmChange("Delete access key", `${access_key} stops working.`, "remove-access-key", {
+        access_key,
+      });
+    const showPolicy = () =>
+      openDialog("Restriction", describePolicy(statementsOf(policy)), { isWide: true });
+    const actions = [
+      (isOwn || (allowed.update && !isRestricted)) && textButton(verb, toggle),
+      (isOwn || allowed.remove) && iconButton(`Delete ${access_key}`, remove, "trash"),
+    ];
+    return [
+      [mono(access_key), " ", muted(visible(name))],
+      visible(user),
+      policy ? textButton("restricted", showPolicy) : muted("as the user"),
+      muted(expires_at ? date(expires_at) : "never"),
+      expires_at && expires_at < Date.now() / 1000
+        ? badge("idle", "expired")
+        : stateBadge(is_enabled),
+      h("div", { class: "actions" }, actions),
+    ];
+  }
+
+  /** @type {import("../dom.js").Column[]} */
+  const columns = [
+    ["Access key", "grow"],
+    ["User", "wide"],
+    ["Permissions", "wide"],
+    ["Expires", "wide"],
+    ["State"],
+    ["Actions", "end unnamed"],
+  ];
+  const list = filteredTable(
+    "access key",
+    keys,
+    (key) => `${key.access_key} ${key.user} ${key.name}`,
+    columns,
+    cells,
+  );
+  const empty = emptyState(
+    "key",
+    "No access keys yet",
+    "Give each application its own key, so that you can revoke it separately.",
+  );
+  const title = owner ? `Access keys of ${visible(owner)}` : "Access keys";
+  fill(
+    main,
+    heading(title, !isRestricted && button("Create access key", create, "plus", "primary")),
+    keys.length ? list : empty,
+  );
+}

@@ -1,0 +1,156 @@
+// Policies, and the question "may this user do that?".
+
+import { change, confirmChange, filteredTable, finish, IAM, nameList } from "../access.js";
+import { getJson, may, request } from "../api.js";
+import { errorBox, openDialog, sentence } from "../dialogs.js";
+import {
+  badge,
+  button,
+  field,
+  fill,
+  h,
+  heading,
+  icon,
+  iconButton,
+  input,
+  section,
+  textButton,
+  visible,
+} from "../dom.js";
+import { describePolicy, policyEditor, policyOf, statementsOf } from "../policy.js";
+
+const EXAMPLE = [
+  { Effect: "Allow", Action: ["s3:ListBucket"], Resource: ["arn:aws:s3:::my-bucket"] },
+  {
+    Effect: "Allow",
+    Action: ["s3:GetObject", "s3:PutObject"],
+    Resource: ["arn:aws:s3:::my-bucket/*"],
+  },
+];
+
+const COMMON_ACTIONS =
+  "s3:GetObject s3:PutObject s3:DeleteObject s3:ListBucket s3:CreateBucket admin:ServerInfo";
+
+/** @param {Page} page */
+export default async function render({ main, signal }) {
+  const [policies, allowed] = await Promise.all([
+    /** @type {Promise<PolicyView[]>} */ (getJson(`${IAM}policies`, { signal })),
+    may({
+      create: ["admin:CreatePolicy"],
+      remove: ["admin:DeletePolicy"],
+      explain: ["admin:GetPolicy"],
+    }),
+  ]);
+
+  /** @param {PolicyView} [current] Left out for a new policy. */
+  function edit(current) {
+    const title = current ? `Policy ${visible(current.policy)}` : "Create policy";
+    if (current && (current.is_built_in || !allowed.create)) {
+      const source = h(
+        "pre",
+        { tabindex: 0 },
+        JSON.stringify(JSON.parse(current.document), null, 2),
+      );
+      openDialog(title, [describePolicy(statementsOf(current.document)), source], { isWide: true });
+      return;
+    }
+    const name = input({ required: true, value: current?.policy });
+    const editor = policyEditor(current?.document ?? policyOf(EXAMPLE));
+    async function submit() {
+      if (!current && policies.some((it) => it.policy === name.value))
+        throw new Error("A policy with this name already exists");
+      finish(await change("set-policy", { policy: name.value, document: editor.read() }));
+    }
+    openDialog(title, [!current && field("Name", name), ...editor.content], {
+      label: "Save",
+      submit,
+      isWide: true,
+    });
+  }
+
+  const list = filteredTable(
+    "policy",
+    policies,
+    (it) => it.policy,
+    [
+      ["Name", "name"],
+      ["Users", "grow"],
+      ["Groups", "name wide"],
+      ["Actions", "end unnamed"],
+    ],
+    (it) => {
+      const { policy } = it;
+      const remove = () =>
+        confirmChange("Delete policy", `${policy} is deleted.`, "remove-policy", { policy });
+      const isUnused = !it.users.length && !it.groups.length;
+      return [
+        textButton(visible(policy), () => edit(it)),
+        nameList(it.users),
+        nameList(it.groups),
+        it.is_built_in
+          ? badge("idle", "built in")
+          : allowed.remove && isUnused && iconButton(`Delete ${policy}`, remove, "trash"),
+      ];
+    },
+  );
+  fill(
+    main,
+    heading("Policies", allowed.create && button("Create policy", () => edit(), "plus", "primary")),
+    list,
+    allowed.explain && checker(),
+  );
+}
+
+function checker() {
+  const user = input({ placeholder: "anonymous" });
+  const action = input({ required: true, value: "s3:GetObject", list: "actions" });
+  const resource = input({ placeholder: "bucket/key" });
+  const result = h("div", { role: "status" });
+  /** @param {Event} event */
+  async function onsubmit(event) {
+    event.preventDefault();
+    const question = {
+      user: user.value,
+      is_anonymous: !user.value,
+      action: action.value,
+      resource: resource.value,
+    };
+    try {
+      const response = await request("POST", `${IAM}decision`, { body: JSON.stringify(question) });
+      const { is_allowed, why, note } = await response.json();
+      const words = h(
+        "div",
+        {},
+        h("strong", {}, is_allowed ? "Allowed" : "Denied"),
+        [why, note].map((line) => line && h("p", {}, sentence(line))),
+      );
+      fill(
+        result,
+        h(
+          "div",
+          { class: `callout ${is_allowed ? "good" : "warn"}` },
+          icon(is_allowed ? "check" : "close"),
+          words,
+        ),
+      );
+    } catch (error) {
+      fill(result, errorBox("The check failed", error));
+    }
+  }
+  const suggestions = h(
+    "datalist",
+    { id: "actions" },
+    COMMON_ACTIONS.split(" ").map((value) => h("option", { value })),
+  );
+  const fields = [
+    field("User or access key", user),
+    field("Action", action),
+    field("Resource", resource),
+  ];
+  return section(
+    "May this user do that?",
+    null,
+    h("form", { class: "inline", onsubmit }, fields, suggestions, h("button", {}, "Check")),
+    result,
+  );
+}

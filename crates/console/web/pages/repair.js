@@ -1,0 +1,194 @@
+// Rebuilds, the scrub, and objects that cannot be restored.
+
+import { command, getJson } from "../api.js";
+import { commandAll, getNodes, meter, place } from "../cluster.js";
+import { attempt, notify, openDialog, sentence } from "../dialogs.js";
+import {
+  badge,
+  field,
+  fill,
+  h,
+  heading,
+  input,
+  mono,
+  muted,
+  refill,
+  section,
+  table,
+  textButton,
+} from "../dom.js";
+import { bytes, date, duration, plural } from "../format.js";
+import { poll } from "../router.js";
+
+const MIB = 1 << 20;
+const ROWS_MAX = 200;
+
+/** @type {Record<string, string>} */
+const PHASES = { urgent: "most exposed objects", all: "all objects", proof: "verifying" };
+
+/** @param {Page} page */
+export default async function render(page) {
+  const { main, signal } = page;
+  const content = h("div");
+  fill(main, heading("Repair"), content);
+  await poll(page, 3, async () => {
+    const [nodes, scrub] = await Promise.all([
+      getNodes(signal),
+      getJson("/_admin/v1/scrub", { signal }),
+    ]);
+    refill(content, rebuilds(nodes), quarantine(nodes), scrubs(scrub.drives));
+  });
+}
+
+/**
+ * @param {string} label @param {number} done @param {number} total @param {number | null} seconds
+ */
+function progress(label, done, total, seconds) {
+  const percent = Math.min(100, Math.floor((100 * done) / (total || 1)));
+  return h(
+    "div",
+    { class: "joined" },
+    meter(label, percent),
+    `${percent}%`,
+    seconds ? muted(`${duration(seconds)} left`) : "",
+  );
+}
+
+/**
+ * @param {string} title @param {string} hint @param {number} current
+ * @param {(bytes: number) => Promise<string>} send
+ */
+function rateButton(title, hint, current, send) {
+  return textButton(title, () => {
+    const rate = input({
+      type: "number",
+      min: 0,
+      step: "any",
+      required: true,
+      value: current / MIB,
+    });
+    const submit = async () => notify(await send(Math.round(rate.valueAsNumber * MIB)));
+    openDialog(title, field("MiB per second", rate, hint), { label: "Save", submit });
+  });
+}
+
+/** @param {NodeCondition[]} nodes */
+function rebuilds(nodes) {
+  const heals = nodes.flatMap((node) => node.heal ?? []);
+  /** @param {string} label @param {string} name */
+  const action = (label, name) =>
+    textButton(label, () => attempt(label, () => commandAll(nodes, `/_admin/v1/heal/${name}`)));
+  const actions = [
+    action("Heal now", "start"),
+    heals.some((heal) => heal.paused)
+      ? action("Resume rebuilds", "resume")
+      : action("Pause rebuilds", "pause"),
+    rateButton(
+      "Limit rebuilds",
+      "For each node. 0 removes the limit.",
+      heals[0]?.bytes_per_second ?? 0,
+      (bytes) => commandAll(nodes, "/_admin/v1/heal/rate", { bytes }),
+    ),
+  ];
+  const rows = heals.flatMap(({ rebuilds, paused }) =>
+    rebuilds.map((it) => {
+      const isDone = it.phase === "done";
+      const note =
+        it.error ||
+        (it.short_count > 0 && `${plural(it.short_count, "object")} still short of shards`);
+      return [
+        [mono(place(it)), note && h("p", {}, muted(sentence(note)))],
+        isDone
+          ? badge("good", "done")
+          : badge("warn", paused ? "paused" : (PHASES[it.phase] ?? it.phase)),
+        !isDone && progress(`Rebuild of ${place(it)}`, it.seen, it.registers, it.seconds_left),
+        `${bytes(it.bytes)} at ${bytes(it.rate)}/s`,
+      ];
+    }),
+  );
+  const list = table(
+    [["Drive", "grow"], ["Phase"], ["Progress", "wide"], ["Restored", "end wide"]],
+    rows,
+  );
+  return section(
+    "Rebuilds",
+    actions,
+    rows.length ? list : h("p", {}, muted("No drive is being rebuilt.")),
+  );
+}
+
+/** @param {NodeCondition[]} nodes */
+function quarantine(nodes) {
+  const entries = nodes.flatMap(({ node, quarantine }) =>
+    (quarantine?.entries ?? []).map((entry) => ({ node, ...entry })),
+  );
+  const rows = entries
+    .slice(0, ROWS_MAX)
+    .map(({ node, register, bucket, key, good, need, why }) => {
+      const restore = () => command("/_admin/v1/quarantine/restore", { node, query: { register } });
+      return [
+        [mono(`${bucket}/${key}`), h("p", {}, muted(sentence(why)))],
+        `${good} of ${need}`,
+        textButton("Retry", () => attempt("Restore", restore)),
+      ];
+    });
+  const list = table([["Object", "grow"], ["Shards"], ["Actions", "end unnamed"]], rows);
+  const count = entries.length > ROWS_MAX && muted(`The first ${ROWS_MAX} of ${entries.length}`);
+  return section(
+    "Quarantine",
+    count,
+    rows.length ? list : h("p", {}, muted("No object is beyond repair.")),
+  );
+}
+
+/** @param {ScrubRow[]} drives */
+function scrubs(drives) {
+  /** @param {string} label @param {string} name */
+  const action = (label, name) =>
+    textButton(label, () => attempt(label, () => command(`/_admin/v1/scrub/${name}`)));
+  const actions = [
+    action("Start scrub", "start"),
+    drives.some((drive) => drive.state === "paused")
+      ? action("Resume scrub", "resume")
+      : action("Pause scrub", "pause"),
+    rateButton(
+      "Limit scrub",
+      "For each drive.",
+      Math.max(...drives.map((drive) => drive.bytes_per_second)),
+      (bytes) => command("/_admin/v1/scrub/rate", { query: { bytes } }),
+    ),
+  ];
+  const rows = drives.map((it) => {
+    const isReading = it.state === "shards" || it.state === "runs";
+    return [
+      mono(place(it)),
+      it.error
+        ? badge("bad", "no status")
+        : badge(isReading ? "good" : "idle", isReading ? "reading" : it.state),
+      it.bytes_left > 0 &&
+        it.state !== "idle" &&
+        progress(
+          `Scrub of ${place(it)}`,
+          it.bytes_read,
+          it.bytes_read + it.bytes_left,
+          it.seconds_left,
+        ),
+      it.found ? badge("warn", plural(it.found, "shard")) : muted(it.error ? "" : "none"),
+      muted(it.last_complete ? date(it.last_complete.finished_at) : !it.error && "never"),
+    ];
+  });
+  return section(
+    "Scrub",
+    actions,
+    table(
+      [
+        ["Drive", "grow"],
+        ["State"],
+        ["Progress", "wide"],
+        ["Corrupt", "wide"],
+        ["Last complete", "end wide"],
+      ],
+      rows,
+    ),
+  );
+}
