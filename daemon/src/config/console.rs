@@ -117,7 +117,7 @@ fn parse_console_url(text: &str) -> Result<String, FatalError> {
         return Ok(format!("{}/", text.trim_end_matches('/')));
     }
     Err(FatalError::new(
-        "read settings: HOLDFAST_CONSOLE_URL is not an http:// or https:// URL",
+        "invalid settings: HOLDFAST_CONSOLE_URL is not an http:// or https:// URL",
         "write the URL at which browsers reach the console, as in https://example.com/console/",
     ))
 }
@@ -128,7 +128,7 @@ fn parse_public_url(text: &str) -> Result<String, FatalError> {
         return Ok(text.trim_end_matches('/').to_owned());
     }
     Err(FatalError::new(
-        "read settings: HOLDFAST_PUBLIC_URL is not an http:// or https:// URL without a path",
+        "invalid settings: HOLDFAST_PUBLIC_URL is not an http:// or https:// URL without a path",
         "write the URL at which clients reach S3, as in https://s3.example.com",
     ))
 }

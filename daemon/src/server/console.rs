@@ -64,7 +64,7 @@ impl ConsoleListener {
             Ok(bound) => bound,
             Err(error) => {
                 tracing::error!(
-                    "the web console is off: listen at {wanted}: {error}; choose another \
+                    "the web console is off: cannot listen on {wanted}: {error}; choose another \
                      --console-address and restart the node"
                 );
                 return;
