@@ -457,7 +457,7 @@ mod tests {
             (
                 &[],
                 vec![("HOLDFAST_MEMORY", "2 GiBs")],
-                "HOLDFAST_MEMORY is 2 GiBs: GiBs is no unit",
+                "HOLDFAST_MEMORY is 2 GiBs: GiBs is not a known unit",
             ),
             (&[], vec![("HOLDFAST_MEMORY", "1M")], "too little"),
             (&[], vec![("HOLDFAST_REQUESTS", "many")], "HOLDFAST_REQUESTS"),

@@ -29,6 +29,6 @@ mod tests {
     fn addresses_and_networks() {
         assert!(parse("10.0.0.5, 10.1.0.0/16").is_ok());
         let refused = parse("10.0.0.5,balancer").expect_err("a name");
-        assert!(refused.cause.contains("names balancer,"), "{refused}");
+        assert!(refused.cause.contains("contains balancer,"), "{refused}");
     }
 }

@@ -127,7 +127,7 @@ mod tests {
         let one = planned(&["/d{1...4}"]);
         let warnings = of_cluster(&one, &incarnations(&one, |_| "sda".to_owned()));
         assert!(warnings[0].contains("4 drives of me are on one disk (sda)"), "{warnings:?}");
-        assert!(warnings[0].contains("everything is lost with that disk"), "{warnings:?}");
+        assert!(warnings[0].contains("everything is lost if that disk fails"), "{warnings:?}");
         let apart = incarnations(&one, str::to_owned);
         assert_eq!(of_cluster(&one, &apart), Vec::<String>::new());
 

@@ -246,7 +246,7 @@ async fn orders_are_told_with_whom_they_are_about() {
     let ours = Call::new("POST", "/minio/admin/holdfast/v1/users").body(order);
     let theirs = Call::new("PUT", "/minio/admin/v3/update-group-members")
         .body(r#"{"group": "staff", "members": ["ann"]}"#);
-    let about = "admin:AddUserToGroup group `staff` has `ann`";
+    let about = "admin:AddUserToGroup group `staff` now includes `ann`";
     for (call, expected) in [
         (ours.clone(), format!("root root-user allowed, {about}: root needs no policy")),
         (theirs, format!("root root-user allowed, {about}: root needs no policy")),

@@ -124,7 +124,7 @@ async fn every_condition_of_a_form_is_kept() {
     Call::new("PUT", "/other").send(&harness).await.ok();
     let cases: [(Change, u16, &str, &str); 14] = [
         (|form| form.say("key", "films/a.png"), 403, "AccessDenied", "$key"),
-        (|form| form.file = b"tin", 400, "EntityTooSmall", "must have 4"),
+        (|form| form.file = b"tin", 400, "EntityTooSmall", "must have at least 4"),
         (|form| form.file = b"large one", 400, "EntityTooLarge", "must not exceed 8"),
         (|form| form.say("Content-Type", "text/html"), 403, "AccessDenied", "$content-type"),
         (|form| form.say("x-amz-meta-album", "winter"), 403, "AccessDenied", "$x-amz-meta-album"),

@@ -364,7 +364,7 @@ mod tests {
     fn the_first_node_forms_when_every_drive_is_seen_blank() {
         let all = [node(1, BLANK), node(2, BLANK)];
         assert_eq!(step(0, &all), BootstrapStep::Form(LayoutDocument::of(layout(9))));
-        waits_for(step(1, &all), "n1:9000 formats");
+        waits_for(step(1, &all), "n1:9000 is formatting");
         waits_for(step(0, &[node(1, BLANK), away(2)]), "n2:9000 (connection refused)");
         waits_for(step(1, &[away(1), node(2, BLANK)]), "n1:9000");
         let rotten = FolderContents::Unusable("device failed".to_owned());
@@ -385,7 +385,7 @@ mod tests {
         for all in [[node(1, one.clone()), node(2, BLANK)], [node(1, BLANK), node(2, one.clone())]]
         {
             assert_eq!(step(0, &all), BootstrapStep::Form(before.clone()));
-            waits_for(step(1, &all), "formats");
+            waits_for(step(1, &all), "is formatting");
         }
         let pools = parse_volumes(&["http://n{1...2}/e{1...2}".to_owned()]).expect("valid");
         let random = SeededRandom::new(4);
@@ -408,7 +408,7 @@ mod tests {
         for grown in [&["/d{1...8}"][..], &["/d{1...5}"], &["/d{1...4}", "/e{1...4}"]] {
             let failure = check_volumes(&planned(grown), &in_force).expect_err("refused");
             assert!(failure.cause.contains("formatted with 4"), "{failure}");
-            assert!(failure.cure.starts_with("start the node with the volumes"), "{failure}");
+            assert!(failure.cure.contains("start the node with the volumes"), "{failure}");
             assert!(!failure.cure.contains("wipe"), "nobody looked what is in it: {failure}");
         }
         for fits in ["/d{1...4}", "/e{1...4}", "/d{1...3}"] {

@@ -31,16 +31,16 @@ fn misspelt_names_are_refused_with_the_right_one() {
         ("HOLDFAST_PASSWORD_FILE", "HOLDFAST_ROOT_PASSWORD_FILE"),
         ("HOLDFAST_ROOT_PASSWORD_FIEL", "HOLDFAST_ROOT_PASSWORD_FILE"),
         ("HOLFAST_ROOT_PASSWORD_FILE", "HOLDFAST_ROOT_PASSWORD_FILE"),
-        ("HOLDFAST_VOLUMES_FILE", "write HOLDFAST_VOLUMES,"),
-        ("HOLDFAST_AUDIT_FIEL", "write HOLDFAST_AUDIT_FILE,"),
+        ("HOLDFAST_VOLUMES_FILE", "rename it to HOLDFAST_VOLUMES,"),
+        ("HOLDFAST_AUDIT_FIEL", "rename it to HOLDFAST_AUDIT_FILE,"),
         ("HOLDFAST_AUDIT_LOG", "HOLDFAST_AUDIT_FILE"),
         ("HOLDFAST_WEBHOOK_TOKEN_FILE", "HOLDFAST_AUDIT_WEBHOOK_TOKEN_FILE"),
         ("export HOLDFAST_VOLUMES", "export"),
-        ("MINIO_VOLUME", "write MINIO_VOLUMES,"),
-        ("minio_volumes", "write MINIO_VOLUMES,"),
-        ("MINO_ADDRESS", "write MINIO_ADDRESS,"),
-        ("MINIO_CERT_DIR", "write MINIO_CERTS_DIR,"),
-        ("MINIO_ROOT_PASWORD", "write MINIO_ROOT_PASSWORD,"),
+        ("MINIO_VOLUME", "rename it to MINIO_VOLUMES,"),
+        ("minio_volumes", "rename it to MINIO_VOLUMES,"),
+        ("MINO_ADDRESS", "rename it to MINIO_ADDRESS,"),
+        ("MINIO_CERT_DIR", "rename it to MINIO_CERTS_DIR,"),
+        ("MINIO_ROOT_PASWORD", "rename it to MINIO_ROOT_PASSWORD,"),
     ];
     for (name, right) in slips {
         let failure = settle(&[(name, "x")]).expect_err(name);

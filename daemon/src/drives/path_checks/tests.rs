@@ -134,7 +134,7 @@ fn drives_that_share_a_file_system_form_no_cluster_unasked() {
         assert_eq!(only.missing(&machine), None, "one drive on a data disk");
         assert_eq!(formed.missing(&machine), None, "drives are folders there");
         let why = others.missing(&machine).expect("mount points look so").why;
-        assert!(why.cause.contains("a folder of /srv, where other drives"), "{why}");
+        assert!(why.cause.contains("a directory on /srv, which other drives"), "{why}");
         assert!(why.cure.contains("--allow-root-disk"), "{why}");
     }
     assert_eq!(others.missing(&reported), None);
@@ -301,7 +301,7 @@ fn a_single_node_takes_folders_of_the_host() {
     let drive = vacancy(&lent, PreviousDrive::NoCluster);
     let exchanged = DrivePath { is_alone: true, is_together: true, was_lent, ..drive };
     let MissingDisk { why, may_come } = exchanged.missing(&container).expect("another folder");
-    assert!(!may_come && why.cause.contains("/data/minio of the host"), "{why}");
+    assert!(!may_come && why.cause.contains("host directory /data/minio"), "{why}");
     let emptied = DrivePath { was_lent: None, ..exchanged.clone() };
     assert_eq!(emptied.missing(&container), None, "somebody emptied it");
     let full = DrivePath { has_files: true, ..exchanged };

@@ -237,7 +237,7 @@ fn a_drive_of_another_node_is_served_here_unless_it_is_there_too() {
     world.opened(mine, 2, 2);
     assert_eq!(world.first(), SeatAction::TakeOver(mine, NodeIndex(2)), "back from there");
     let older = seat(Some(mine), false, Trouble::Amnesic);
-    assert!(explains(&world.act(&older), "opened at http://n3:9000 since"), "nothing is wiped");
+    assert!(explains(&world.act(&older), "later opened at http://n3:9000"), "nothing is wiped");
 }
 
 /// Goal: a new drive takes the slot of a missing drive, never of one that is elsewhere. Method: a folder is free
