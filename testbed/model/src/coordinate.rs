@@ -14,7 +14,6 @@ use holdfast_types::{
 use super::{
     bugs::Bug,
     config::Settles,
-    drive::Request,
     history::{Ask, ClientResult, Id},
     ids::{id_of, is_clients, operation_of, shapes_of, value_of},
     task::{AnyMachine, Ended, Installed, Work},

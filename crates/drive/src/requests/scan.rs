@@ -141,8 +141,10 @@ fn read_live(
         if may_stop && walk.deleted_read() >= DELETED_READ_MAX {
             return found.stop_at(name);
         }
-        // Where many keys are deleted, a page of `limit` records holds few that are not.
-        let wanted = (limit + 1 - found.keys.len()).max(8 * walk.deleted_read());
+        // Where many keys are deleted, a page of `limit` records holds few that are not. Pages
+        // also grow with each wait, because the walk starts again after it.
+        let grown = (8 * walk.deleted_read()).max(16 << (2 * layers.pages_prefetched().min(3)));
+        let wanted = (limit + 1 - found.keys.len()).max(grown);
         let (step, batch) = match walk.step(layers, wanted) {
             Err(BaseError::Waits(_)) if may_stop && layers.pages_prefetched() >= PAGES_MAX => {
                 return found.stop_at(name);
