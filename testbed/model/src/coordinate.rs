@@ -16,6 +16,7 @@ use super::{
     config::Settles,
     history::{Ask, ClientResult, Id},
     ids::{id_of, is_clients, operation_of, shapes_of, value_of},
+    purged,
     task::{AnyMachine, Ended, Installed, Work},
     world::World,
 };
@@ -224,7 +225,7 @@ impl World {
             Work::Client { id, .. } => self.end_client(at, id, ended),
             Work::Sweep => self.tasks[at].over = true,
             Work::Heal => self.end_heal(at, ended),
-            Work::Recheck { .. } => self.end_recheck(at, ended),
+            Work::Recheck { .. } => purged::end_recheck(self, at, ended),
             Work::Rebuild { drive, installs, .. } => self.end_rebuild(at, (drive, installs), ended),
         }
     }
@@ -406,9 +407,9 @@ impl World {
                 continue;
             }
             if head.entry.ballot <= self.drives[usize::from(drive)].facts.purge_floor {
-                self.begin_recheck(drive, epoch, &head);
+                purged::begin_recheck(self, drive, epoch, &head);
             } else {
-                self.post(drive, epoch, super::purged::install(&head, drive, None), None);
+                self.post(drive, epoch, purged::install(&head, drive, None), None);
             }
         }
     }

@@ -76,7 +76,7 @@ impl Prefetched {
 
     /// How many pages were asked for.
     #[must_use]
-    pub fn page_count(&self) -> usize {
+    pub(crate) fn page_count(&self) -> usize {
         self.pages.len()
     }
 

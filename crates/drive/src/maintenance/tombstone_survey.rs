@@ -6,7 +6,7 @@ use bytes::Bytes;
 use crate::{
     lsm::layers::{
         BaseError, Layers,
-        deleted::{LiveWalk, Passed, SCOPE_BYTES, UnreadTombstones},
+        deleted::{LiveWalk, SCOPE_BYTES, UnreadTombstones, WalkItem},
         prefix_end,
     },
     state::decision::Rejection,
@@ -89,7 +89,7 @@ impl Survey {
         let read_before = self.walk.deleted_read();
         let (passed, _) = self.walk.step(layers, STEP_RECORDS)?;
         let deleted = self.walk.deleted_read() - read_before;
-        let live = passed.iter().filter(|passed| matches!(passed, Passed::Live(..))).count();
+        let live = passed.iter().filter(|passed| matches!(passed, WalkItem::Live(..))).count();
         let Some(position) = self.walk.position() else { return Ok(false) };
         if position > self.unread.last {
             return Ok(live == 0 && deleted > 0);

@@ -12,7 +12,7 @@ use holdfast_types::{
 use crate::{
     lsm::layers::{
         BaseError, Layers,
-        deleted::{LiveWalk, Passed},
+        deleted::{LiveWalk, WalkItem},
         prefix_end,
     },
     state::{
@@ -154,13 +154,13 @@ fn read_live(
         basis.add(batch);
         for passed in step {
             match passed {
-                Passed::Live(register, value) => {
+                WalkItem::Live(register, value) => {
                     is_skipping = false;
                     if !found.add(register, &value, limit) {
                         break;
                     }
                 }
-                Passed::Deleted { start, end } => {
+                WalkItem::Deleted { start, end } => {
                     let first = name_bound(&start)?;
                     if found.skipped_bytes >= SKIPPED_BYTES_MAX && first > scan.start {
                         return found.stop_at(first);

@@ -2,13 +2,14 @@
 //! by key.
 //!
 //! Drives leave settled tombstones out, and name the ranges in which they did. A name that no page
-//! shows is gone. A name that one page shows and another may have left out cannot be judged, so the
-//! scan continues from there with a page that includes tombstones (INV-LIST-3).
+//! shows is gone. A name that one page shows and another may have left out is read from that other
+//! drive before it is judged (INV-LIST-3).
 
-use std::{mem, vec};
+use std::{collections::BTreeSet, mem, vec};
 
 use bytes::Bytes;
-use holdfast_drive_api::{DriveReply, DriveRequest, Gap, Scan, ScanPage, ScannedKey};
+use futures::{StreamExt, stream};
+use holdfast_drive_api::{DriveReply, DriveRequest, Gap, Read, Scan, ScanPage, ScannedKey};
 use holdfast_register::{
     Answer, Basis, Candidate, Judgement, KeyView, Verdict, judge_latest, judge_plain,
 };
@@ -16,7 +17,7 @@ use holdfast_types::{BucketStamp, EntryKind, Keyspace, RegisterKey};
 
 use crate::{
     drives::{
-        HIDDEN, SetDrives, describe,
+        HIDDEN, SetDrives, cork, describe,
         health::{AnswerKind, Wait},
         messages::Calls,
         placement::{FrozenUpload, shard_in},
@@ -27,6 +28,9 @@ use crate::{
 };
 
 use super::{Set, draft::ScanResult};
+
+/// Skipped names that are read at once: their requests share messages.
+const READS_AT_ONCE: usize = 256;
 
 /// What a scan does about entries that are open by the word of the drives that showed them.
 #[derive(Clone, Debug)]
@@ -62,7 +66,6 @@ struct CoveringDrive {
     slot: usize,
     counts: bool,
     gaps: Vec<Gap>,
-    skipped: Vec<Gap>,
 }
 
 /// Pages of several drives being merged, each in the order of its names.
@@ -73,29 +76,17 @@ struct PageMerge {
 }
 
 impl Scanning<'_> {
-    pub(super) async fn run(mut self) -> Result<ScanResult, StoreError> {
-        assert!(self.range.limit > 0, "a page has room for a name");
-        let (mut result, is_in_doubt) = self.page(true).await?;
-        let room = self.range.limit.saturating_sub(result.entries.len());
-        if let Some(start) = result.next.clone().filter(|_| is_in_doubt && room > 0) {
-            self.range.start = start;
-            self.range.limit = room;
-            let (rest, _) = self.page(false).await?;
-            result.entries.extend(rest.entries);
-            result.next = rest.next;
-        }
-        Ok(result)
-    }
-
-    /// One page, and whether it ends at a name of which a drive may have left out a tombstone.
-    async fn page(&self, skip_deleted: bool) -> Result<(ScanResult, bool), StoreError> {
+    pub(super) async fn run(self) -> Result<ScanResult, StoreError> {
         let (drives, range) = (&self.set.drives, &self.range);
-        let pages = self.pages(skip_deleted).await?;
+        assert!(range.limit > 0, "a page has room for a name");
+        let mut pages = self.pages(true).await?;
+        if !self.read_skipped(&mut pages).await {
+            pages = self.pages(false).await?;
+        }
         let asked = |(slot, page): &(usize, ScanPage)| CoveringDrive {
             slot: *slot,
             counts: page.counts,
             gaps: page.gaps.clone(),
-            skipped: page.skipped.clone(),
         };
         let asked: Vec<CoveringDrive> = pages.iter().map(asked).collect();
         let mut pages = PageMerge::of(pages);
@@ -104,9 +95,6 @@ impl Scanning<'_> {
         let mut shown = Vec::with_capacity(asked.len());
         let mut said = Vec::with_capacity(asked.len());
         while let Some(name) = pages.next_name(&mut shown) {
-            if asked.iter().any(|drive| drive.has_skipped(&name)) {
-                return Ok((ScanResult { entries, next: Some(name) }, true));
-            }
             let key = RegisterKey { space: range.space, bucket: range.scope.id, name };
             let order = drives.order(&key)?;
             said.clear();
@@ -119,7 +107,52 @@ impl Scanning<'_> {
             entries.extend(judged.map(|candidate| (key, candidate)));
         }
         debug_assert!(entries.is_sorted_by(|(one, _), (next, _)| one.name < next.name));
-        Ok((ScanResult { entries, next: pages.end }, false))
+        Ok(ScanResult { entries, next: pages.end })
+    }
+
+    /// Adds to each page what its drive holds of the names that it skipped and some page shows.
+    /// False when a drive does not answer: the pages cannot be judged then.
+    async fn read_skipped(&self, pages: &mut [(usize, ScanPage)]) -> bool {
+        let end = common_end(pages);
+        let mut wanted = BTreeSet::new();
+        for (at, (slot, page)) in pages.iter().enumerate() {
+            if page.skipped.is_empty() {
+                continue;
+            }
+            let names = pages.iter().flat_map(|(_, other)| &other.keys).map(|key| &key.name);
+            let covered = names.filter(|name| end.as_ref().is_none_or(|end| *name < end));
+            let skipped = covered.filter(|name| has_skipped(page, name));
+            wanted.extend(skipped.map(|name| (at, *slot, name.clone())));
+        }
+        if wanted.is_empty() {
+            return true;
+        }
+        let reads = stream::iter(wanted)
+            .map(|(at, slot, name)| async move { (at, self.read_one(slot, name).await) });
+        let found: Vec<_> = cork::gathered(reads.buffer_unordered(READS_AT_ONCE).collect()).await;
+        for (at, key) in found {
+            let Some(key) = key else { return false };
+            let keys = &mut pages[at].1.keys;
+            match keys.binary_search_by(|shown| shown.name.cmp(&key.name)) {
+                Ok(place) => keys[place] = key,
+                Err(place) => keys.insert(place, key),
+            }
+        }
+        true
+    }
+
+    /// What one drive holds of a name; `None` when it does not answer.
+    async fn read_one(&self, slot: usize, name: Bytes) -> Option<ScannedKey> {
+        let ScanRange { scope, space, .. } = self.range;
+        let drives = &self.set.drives;
+        let key = RegisterKey { space, bucket: scope.id, name: name.clone() };
+        let read = Read { scope: drives.scope(scope), key, version: None, inline: false };
+        match drives.ask_slots(vec![(slot, DriveRequest::Read(read))]).await.pop()? {
+            (_, Ok(DriveReply::View { view, .. })) if view.counts => {
+                Some(ScannedKey { name, view })
+            }
+            _ => None,
+        }
     }
 
     /// Pages of at least R drives that count, for every name. Nobody waits for one that is late while
@@ -227,12 +260,19 @@ impl ScanRange {
     }
 }
 
-impl CoveringDrive {
-    /// Whether the drive may have left out a tombstone of this name.
-    fn has_skipped(&self, name: &Bytes) -> bool {
-        let begun = self.skipped.partition_point(|range| range.first <= *name);
-        self.skipped[..begun].last().is_some_and(|range| range.holds(name))
-    }
+/// Whether a page may have left out a tombstone of this name.
+fn has_skipped(page: &ScanPage, name: &Bytes) -> bool {
+    let begun = page.skipped.partition_point(|range| range.first <= *name);
+    page.skipped[..begun].last().is_some_and(|range| range.holds(name))
+}
+
+/// The first name that not every page covers. A page that has more covers names up to its last
+/// one, or up to where it says.
+fn common_end(pages: &[(usize, ScanPage)]) -> Option<Bytes> {
+    // A page that says "more" and names no end would cover nothing; drives never send it.
+    let behind_last = |page: &ScanPage| page.keys.last().map(|key| name_after(&key.name));
+    let cut = pages.iter().filter(|(_, page)| page.more);
+    cut.filter_map(|(_, page)| page.next.clone().or_else(|| behind_last(page))).min()
 }
 
 /// The first byte string behind everything that begins with `prefix`; `None` when there is none.
@@ -269,7 +309,7 @@ fn views<'a>(
     shown: &'a mut Vec<Option<KeyView>>,
 ) -> impl Iterator<Item = (u8, KeyView)> + 'a {
     asked.iter().zip(shown.drain(..)).filter_map(|(asked, view)| {
-        let CoveringDrive { slot, counts, gaps, .. } = asked;
+        let CoveringDrive { slot, counts, gaps } = asked;
         // A drive whose page covers the name and does not show it holds nothing; in a gap it is silent.
         let is_silent = || gaps.iter().any(|gap| gap.holds(&key.name));
         let nothing = || (!is_silent()).then(|| KeyView { counts: *counts, ..KeyView::default() });
@@ -278,14 +318,9 @@ fn views<'a>(
 }
 
 impl PageMerge {
-    /// A page that has more covers names up to its last one, or up to where it says: nothing
-    /// beyond the smallest such end is known of every drive, so nothing beyond it is returned.
+    /// Nothing beyond the smallest page end is known of every drive, so nothing there is returned.
     fn of(pages: Vec<(usize, ScanPage)>) -> Self {
-        let ends = pages.iter().filter(|(_, page)| page.more);
-        // A page that says "more" and names no end would cover nothing; drives never send it.
-        let behind_last = |page: &ScanPage| page.keys.last().map(|key| name_after(&key.name));
-        let end =
-            ends.filter_map(|(_, page)| page.next.clone().or_else(|| behind_last(page))).min();
+        let end = common_end(&pages);
         Self { rest: pages.into_iter().map(|(_, page)| page.keys.into_iter()).collect(), end }
     }
 

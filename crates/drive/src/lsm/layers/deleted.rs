@@ -66,7 +66,7 @@ pub(crate) struct UnreadTombstones {
 }
 
 /// What a step of a walk came across.
-pub(crate) enum Passed {
+pub(crate) enum WalkItem {
     /// A register that is not deleted.
     Live(Bytes, Arc<Value>),
     /// Nothing but settled tombstones from `start` up to, not including, `end`.
@@ -241,13 +241,13 @@ impl LiveWalk {
         &mut self,
         layers: &mut Layers,
         wanted: usize,
-    ) -> Result<(Vec<Passed>, u64), BaseError> {
+    ) -> Result<(Vec<WalkItem>, u64), BaseError> {
         debug_assert!(layers.rot().is_empty(), "a gap would pass for an empty range");
         let Some(position) = self.position() else { return Ok((Vec::new(), 0)) };
         let is_inside = |next: &Bytes| self.end.as_ref().is_none_or(|end| next < end);
         if let Some(end) = layers.deleted.jump(&position, self.end.as_ref()) {
             self.position = Some(end.clone()).filter(is_inside);
-            return Ok((vec![Passed::Deleted { start: position, end }], layers.deleted.basis));
+            return Ok((vec![WalkItem::Deleted { start: position, end }], layers.deleted.basis));
         }
         let known = layers.deleted.starting_at(&position).next().map(|(start, _)| start.clone());
         let known = known.filter(is_inside);
@@ -267,8 +267,8 @@ impl LiveWalk {
         let mut passed = Vec::with_capacity(page.items.len());
         for (register, value) in page.items {
             if !is_deleted(&register, &value) {
-                add(run.take(), passed.last().and_then(Passed::deleted_end));
-                passed.push(Passed::Live(register, value));
+                add(run.take(), passed.last().and_then(WalkItem::deleted_end));
+                passed.push(WalkItem::Live(register, value));
                 continue;
             }
             if run.as_ref().is_some_and(|(_, count)| *count >= RANGE_TOMBSTONES) {
@@ -278,17 +278,17 @@ impl LiveWalk {
             self.deleted_read += 1;
             let behind = successor(&register);
             match passed.last_mut() {
-                Some(Passed::Deleted { end, .. }) => *end = behind,
-                _ => passed.push(Passed::Deleted { start: register, end: behind }),
+                Some(WalkItem::Deleted { end, .. }) => *end = behind,
+                _ => passed.push(WalkItem::Deleted { start: register, end: behind }),
             }
         }
         // The last range ends with its last tombstone, so that new keys behind it do not drop it.
-        add(run, self.position().or_else(|| passed.last().and_then(Passed::deleted_end)));
+        add(run, self.position().or_else(|| passed.last().and_then(WalkItem::deleted_end)));
         Ok((passed, page.basis))
     }
 }
 
-impl Passed {
+impl WalkItem {
     fn deleted_end(&self) -> Option<Bytes> {
         if let Self::Deleted { end, .. } = self { Some(end.clone()) } else { None }
     }
