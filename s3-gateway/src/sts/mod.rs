@@ -233,7 +233,7 @@ impl TokenService {
         (caller, access_key): (&Caller, &str),
         field: &(impl Fn(&str) -> Option<&'f str> + Sync),
         facts: &RequestFacts,
-        activity: &RequestActivity,
+        activity: &Arc<RequestActivity>,
     ) -> S3Result<StsResult> {
         let directory = self.users.directory().await.map_err(s3_error)?;
         let parent = match caller {
@@ -270,7 +270,7 @@ impl TokenService {
         caller: &Caller,
         action: &'static str,
         facts: RequestFacts,
-        activity: &RequestActivity,
+        activity: &Arc<RequestActivity>,
     ) -> S3Result<()> {
         let why = denial(&self.users, caller, action, &Arc::new(facts)).await.map_err(s3_error)?;
         let Some(why) = why else { return Ok(()) };
@@ -295,7 +295,7 @@ impl TokenService {
         &self,
         field: &(impl Fn(&str) -> Option<&'f str> + Sync),
         facts: &RequestFacts,
-        activity: &RequestActivity,
+        activity: &Arc<RequestActivity>,
     ) -> S3Result<StsResult> {
         let provider = self.web.as_ref();
         let provider = provider.ok_or_else(|| {
