@@ -138,7 +138,6 @@ fn an_archive_of_minio() {
         (GroupPolicies, "team", "failed"),
         (FederatedPolicies, "uid=x,dc=example", "skipped"),
         (AccessKey, "anna-key", "added"),
-        (AccessKey, "limited", "added"),
         (AccessKey, "lost-its-limit", "failed"),
         (AccessKey, "odd-limit", "failed"),
         (AccessKey, "of-a-user-there", "failed"),
@@ -149,6 +148,8 @@ fn an_archive_of_minio() {
         is(kind, name, &[expected]);
     }
     is(Group, "readers", &["failed", "added"]);
+    // Its statement has no Resource, so it allows nothing here.
+    is(AccessKey, "limited", &["added", "failed"]);
     assert_eq!(report.len(), 31);
 
     let anna = caller(&directory, "anna-key", NOW);
