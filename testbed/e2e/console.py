@@ -11,11 +11,11 @@ from typing import Any
 from urllib.parse import urlencode, urlsplit
 
 import pytest
-from harness import ROOT, Cluster
+from harness import ROOT, TIMEOUT, Cluster
 
 playwright = pytest.importorskip("playwright.sync_api", reason="playwright is not installed")
 expect = playwright.expect
-expect.set_options(timeout=15000)
+expect.set_options(timeout=TIMEOUT * 500)
 
 AXE = Path(os.environ.get("AXE_CORE", ROOT / "target/ci-node/node_modules/axe-core/axe.min.js"))
 # `store.test` is not a secure context, like most hosts that serve plain HTTP. Nothing leaves the machine.
@@ -52,7 +52,7 @@ class Tab:
         self.url = url.replace("127.0.0.1", "store.test")
         self.problems: list[str] = []
         self.context = browser.new_context(ignore_https_errors=True, **options)
-        self.context.set_default_timeout(15000)
+        self.context.set_default_timeout(TIMEOUT * 500)
         self.page = self.context.new_page()
         self.page.on("pageerror", lambda error: self.problems.append(f"script error: {error}"))
         self.page.on("console", self.check_message)

@@ -1,0 +1,235 @@
+"""The web console's cluster, access and settings pages, and the accessibility of every page."""
+
+import json
+import re
+import urllib.error
+import urllib.request
+
+import pytest
+from console import add_user, allow, console_url, expect, root_keys
+from harness import client, shared, until
+
+PAGES = {
+    "buckets": {},
+    "objects": {"bucket": "docs"},
+    "object": {"bucket": "docs", "key": "table.csv"},
+    "settings": {"bucket": "docs"},
+    **{name: {} for name in ("overview", "drives", "repair", "trace", "users", "groups", "policies", "keys")},
+}
+# A button on a page that opens a dialog.
+DIALOGS = {"object": "Share", "settings": "Add policy", "users": "Create user"}
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with shared(3, 2) as made:
+        made.s3(1).create_bucket(Bucket="docs")
+        made.s3(1).put_object(Bucket="docs", Key="table.csv", Body=b"a,b\n1,2\n")
+        yield made
+
+
+@pytest.fixture
+def tab(tabs, cluster):
+    return tabs(console_url(cluster.log(1))).sign_in(*root_keys(cluster))
+
+
+def anonymous_status(cluster, path):
+    try:
+        return urllib.request.urlopen(cluster.endpoints[1] + path).status
+    except urllib.error.HTTPError as error:
+        return error.code
+
+
+def test_users_groups_policies_and_keys(tab, tabs, cluster):
+    tab.open("policies")
+    tab.click("Create policy")
+    tab.field("Name").fill("read-docs")
+    tab.field("Policy document").fill(json.dumps({"Statement": [allow("s3:GetObjekt", "docs/*")]}))
+    expect(tab.scope().locator(".callout")).to_contain_text("s3:GetObjekt")
+    tab.field("Policy document").fill(json.dumps({"Statement": [allow("s3:GetObject", "docs/*")]}))
+    tab.sees("s3:GetObject on docs/*")
+    tab.submit("Save")
+
+    tab.open("groups")
+    tab.click("Create group")
+    tab.field("Name").fill("readers")
+    tab.field("read-docs").check()
+    tab.submit("Save")
+
+    tab.open("users")
+    tab.click("Create user")
+    tab.field("Name").fill("ann")
+    tab.field("readers").check()
+    tab.click("Create")
+    tab.sees("It is not shown again")
+    secret = tab.field("Secret key").input_value()
+    tab.submit("Close")
+
+    tab.open("policies")
+    tab.field("User or access key").fill("ann")
+    for resource, verdict in [("docs/table.csv", "Allowed.*read-docs"), ("other/key", "Denied")]:
+        tab.field("Resource").fill(resource)
+        tab.click("Check")
+        tab.sees(re.compile(verdict))
+
+    ann = tabs(console_url(cluster.log(2))).sign_in("ann", secret)
+    expect(ann.page.locator("nav a")).to_have_text(["Buckets", "Access keys"])
+    ann.open("keys")
+    ann.click("Create access key")
+    ann.click("Create")
+    ann.sees("It is not shown again")
+    keys = [ann.field(label).input_value() for label in ("Access key", "Secret key")]
+    ann.submit("Close")
+    s3 = client(cluster.endpoints[2], *keys)
+    assert s3.head_object(Bucket="docs", Key="table.csv")["ContentLength"] == 8
+    ann.click("Disable")
+    ann.submit("Disable")
+    with pytest.raises(s3.exceptions.ClientError, match="403"):
+        s3.head_object(Bucket="docs", Key="table.csv")
+    ann.open("users")
+    ann.sees(re.compile("AccessDenied.*admin:ListUsers"))
+
+    tab.open("users")
+    tab.click("ann")
+    tab.field("readonly").check()
+    tab.submit("Save")
+    assert [user["policies"] for user in cluster.ask("user", "list") if user["user"] == "ann"] == [["readonly"]]
+
+
+def test_bucket_settings(tab, cluster):
+    s3 = cluster.s3(2)
+    at = {"Bucket": "site"}
+    s3.create_bucket(**at)
+    for key in ("public/a", "private/b"):
+        s3.put_object(**at, Key=key, Body=b"")
+    narrow = {"And": {"Prefix": "tmp/", "Tags": [{"Key": "k", "Value": "v"}]}}
+    rule = {"ID": "tagged", "Status": "Enabled", "Filter": narrow, "Expiration": {"Days": 9}}
+    s3.put_bucket_lifecycle_configuration(**at, LifecycleConfiguration={"Rules": [rule]})
+    tab.open("settings", bucket="site")
+
+    tab.click("Edit")
+    tab.field("Delete objects after").fill("30")
+    tab.submit("Save")
+    tab.sees("delete objects after 30 days")
+    assert s3.get_bucket_lifecycle_configuration(**at)["Rules"] == [rule | {"Expiration": {"Days": 30}}]
+
+    tab.click("Add CORS rule")
+    tab.field("Origins").fill("https://a.example, https://b.example")
+    tab.field("Methods").fill("FETCH")
+    tab.click("Save")
+    expect(tab.scope().get_by_role("alert")).to_contain_text("FETCH")
+    tab.field("Methods").fill("GET")
+    tab.submit("Save")
+    [cors] = s3.get_bucket_cors(**at)["CORSRules"]
+    assert cors == {"AllowedOrigins": ["https://a.example", "https://b.example"], "AllowedMethods": ["GET"]}
+
+    tab.sees("https://b.example")
+    tab.click("Edit tags")
+    tab.field("Name of tag").fill("owner")
+    tab.submit("Save")
+    assert s3.get_bucket_tagging(**at)["TagSet"] == [{"Key": "owner", "Value": ""}]
+
+    tab.sees("owner")
+    tab.click("Make public")
+    tab.field("Prefix").fill("public/")
+    tab.submit("Make public")
+    assert [anonymous_status(cluster, f"/site/{key}") for key in ("public/a", "private/b", "")] == [200, 403, 403]
+    tab.click("Make private")
+    tab.submit("Make private")
+    assert anonymous_status(cluster, "/site/public/a") == 403
+
+    tab.sees("Only signed requests")
+    tab.click("Block public access")
+    for box in tab.scope().get_by_role("checkbox").all():
+        box.check()
+    tab.submit("Save")
+    assert all(s3.get_public_access_block(**at)["PublicAccessBlockConfiguration"].values())
+
+    tab.sees("Blocked")
+    tab.click("Delete bucket")
+    tab.click("Delete")
+    tab.sees("BucketNotEmpty")
+
+
+def test_trace_and_charts_show_requests_to_other_nodes(tab, cluster):
+    s3 = cluster.s3(3)
+    tab.open("trace")
+    with pytest.raises(s3.exceptions.NoSuchKey):
+        s3.get_object(Bucket="docs", Key="<b>missing</b>")
+    expect(tab.page.locator("tr", has_text="docs/<b>missing</b>")).to_contain_text("404")
+
+    tab.open("overview")
+    figure = tab.page.locator("figure", has_text="Throughput")
+
+    def has_traffic():
+        s3.get_object(Bucket="docs", Key="table.csv")["Body"].read()
+        return re.search("peak [1-9]", figure.text_content())
+
+    until("the chart should show traffic", has_traffic)
+
+
+def test_drive_commands_reach_the_node_that_owns_the_drive(tab, cluster):
+    cluster.wait_healthy()
+    tab.open("overview")
+    tab.sees("Healthy")
+    tab.open("drives")
+    tile = tab.page.locator(f'.tile[title="{cluster.drive(2, 1)}"]')
+
+    def command(label):
+        tile.click()
+        tab.click(label)
+        tab.submit(label)
+
+    command("Take offline")
+    expect(tile).to_contain_text("offline")
+    tab.open("overview")
+    tab.sees(re.compile(f"Needs attention.*{cluster.drive(2, 1)} is offline"))
+    tab.check_accessibility()
+    tab.open("drives")
+    command("Bring online")
+    cluster.wait_healthy()
+
+    tab.open("repair")
+    tab.click("Pause rebuilds")
+    tab.sees("on 3 of 3 nodes")
+    tab.open("drives")
+    command("Replace")
+    tab.open("repair")
+    rebuild = tab.page.locator("section", has_text="Rebuilds").locator("tr", has_text=str(cluster.drive(2, 1)))
+    expect(rebuild).to_contain_text("paused")
+    tab.click("Resume rebuilds")
+    expect(rebuild).to_contain_text("done")
+    tab.click("Start scrub")
+    expect(tab.page.locator("section", has_text="Last complete")).not_to_contain_text("never")
+
+
+@pytest.mark.parametrize(
+    "options",
+    [{"color_scheme": "light"}, {"color_scheme": "dark", "viewport": {"width": 360, "height": 740}}],
+    ids=["light", "dark phone"],
+)
+def test_every_page_passes_axe(tabs, cluster, options):
+    tab = tabs(console_url(cluster.log(1)), **options)
+    tab.try_sign_in("nobody", "wrong-password")
+    tab.sees("SignInFailed")
+    tab.check_accessibility()
+    tab.sign_in(*add_user(cluster, options["color_scheme"], allow("s3:*", "*"), allow("admin:*")))
+    assert tab.page.evaluate("import('./router.js').then(({PAGES}) => Object.keys(PAGES))") == list(PAGES)
+    for name, query in PAGES.items():
+        tab.open(name, **query)
+        assert tab.page.get_by_role("alert").count() == 0, name
+        tab.check_accessibility()
+        if name in DIALOGS:
+            tab.click(DIALOGS[name])
+            tab.check_accessibility()
+            tab.page.keyboard.press("Escape")
+
+
+def test_root_can_sign_in_and_see_the_cause_when_the_quorum_is_lost(tabs):
+    with shared(3, 1) as cluster:
+        for node in (2, 3):
+            cluster.fault("kill-node", node)
+        tab = tabs(console_url(cluster.log(1)))
+        tab.url += "#/overview"
+        tab.sign_in(*root_keys(cluster))
+        tab.sees(re.compile("Action required.*set 0 cannot accept writes.*is unreachable"))
