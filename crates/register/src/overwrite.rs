@@ -41,13 +41,13 @@ pub(crate) struct OverwriteCheck {
 
 impl OverwriteCheck {
     /// Records that the writer sends its own value under `ballot`.
-    pub fn note_sent(&mut self, ballot: Ballot) {
+    pub(crate) fn note_sent(&mut self, ballot: Ballot) {
         self.highest_sent = self.highest_sent.max(ballot);
     }
 
     /// Records that `count` drives accepted `ballot`. A read quorum includes a holder of every
     /// chosen entry, and that drive would have refused a lower ballot.
-    pub fn note_accepted(&mut self, quorum: Quorum, ballot: Ballot, count: u8) {
+    pub(crate) fn note_accepted(&mut self, quorum: Quorum, ballot: Ballot, count: u8) {
         if count >= quorum.read() {
             self.lower_bound_to(ballot);
         }
@@ -55,7 +55,7 @@ impl OverwriteCheck {
 
     /// Learns from the replies to a Read or a Prepare, and returns whether they show that the write
     /// was overwritten.
-    pub fn is_overwritten(&mut self, quorum: Quorum, answers: &[Answer]) -> bool {
+    pub(crate) fn is_overwritten(&mut self, quorum: Quorum, answers: &[Answer]) -> bool {
         let highest_of = |answer: &Answer| match answer {
             Answer::View(view) if view.counts => Some(view.highest),
             _ => None,

@@ -21,7 +21,7 @@ mod lease;
 mod read_ahead;
 mod receive;
 pub(crate) mod restore;
-mod reupload;
+pub(crate) mod reupload;
 mod source;
 pub(crate) mod stored;
 mod stripes;
@@ -29,7 +29,7 @@ mod upload;
 
 use std::sync::Arc;
 
-use holdfast_types::{Geometry, Keyspace, RegisterKey, limits};
+use holdfast_types::{Geometry, limits};
 
 use crate::drives::SetDrives;
 
@@ -47,13 +47,6 @@ pub(crate) struct Bodies {
 /// The number of data shards of a cluster document. Every drive stores a whole copy, so any read
 /// quorum can return the document, even if it includes only one of the drives that accepted it.
 pub(crate) const DOCUMENT_WIDTH: u8 = 1;
-
-impl Bodies {
-    /// The number of data shards for a new body of `size` bytes, with the drives that are up now.
-    pub(crate) fn width(&self, key: &RegisterKey, size: u64) -> u8 {
-        if key.space == Keyspace::Document { DOCUMENT_WIDTH } else { self.drives.width(size) }
-    }
-}
 
 /// Whether shards of this shape ride inside Accept, and lie in the drives' logs.
 pub(crate) const fn rides_inline(geometry: &Geometry) -> bool {

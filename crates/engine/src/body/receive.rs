@@ -3,17 +3,17 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use holdfast_types::{BucketStamp, Geometry, OperationId, RegisterKey, limits};
+use holdfast_types::{BucketStamp, Geometry, Keyspace, OperationId, RegisterKey, limits};
 
 use crate::{api::BoxBody, error::StoreError};
 
 use super::{
-    Bodies,
+    Bodies, DOCUMENT_WIDTH,
     admission::Length,
     data::{Data, Received},
     inline_max,
     intake::{BodyRoom, Intake},
-    reupload::UploadPlan,
+    reupload::{UploadPlan, Uploader},
     source::{UploadSource, stream_of},
 };
 
@@ -25,6 +25,11 @@ const STRIPES_IN_MEMORY: usize = 4;
 const HASHED_BYTES: usize = 2 << 20;
 
 impl Bodies {
+    /// The number of data shards for a new body of `size` bytes, with the drives that are up now.
+    pub(crate) fn width(&self, key: &RegisterKey, size: u64) -> u8 {
+        if key.space == Keyspace::Document { DOCUMENT_WIDTH } else { self.drives.width(size) }
+    }
+
     /// Takes a body in. A short one is returned whole. A longer one is stored durably on the drives
     /// until an entry names it: under `operation`, or under a new id if the upload had to restart.
     ///
@@ -66,9 +71,10 @@ impl Bodies {
             }
         };
         let route = self.drives.route(key)?;
-        let plan = UploadPlan { scope, route: &route, operation, length, width_max: inline_width };
+        let plan = UploadPlan { operation, length, width_max: inline_width };
         let source = UploadSource::new(stream_of(pieces), Some(&mut intake));
-        let uploaded = Box::pin(self.upload(plan, source)).await?;
+        let uploader = Uploader { bodies: self, scope, route: &route };
+        let uploaded = Box::pin(uploader.upload(plan, source)).await?;
         let uploaded = uploaded.keeping(intake.take_kept().map(Arc::new));
         let permit = intake.into_room().await;
         let size = uploaded.geometry.size;

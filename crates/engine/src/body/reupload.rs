@@ -32,10 +32,16 @@ const RESTARTS_MAX: u32 = 16;
 /// How many restarts may follow a timeout. Each makes the client wait, and clients give up at 60 s.
 const STALLS_MAX: u32 = 2;
 
-/// What to upload, and where.
-pub(super) struct UploadPlan<'a> {
-    pub(super) scope: BucketStamp,
-    pub(super) route: &'a Route,
+/// Uploads bodies for one key.
+#[derive(Clone, Copy)]
+pub(crate) struct Uploader<'a> {
+    pub(crate) bodies: &'a Bodies,
+    pub(crate) scope: BucketStamp,
+    pub(crate) route: &'a Route,
+}
+
+/// What to upload.
+pub(super) struct UploadPlan {
     /// The operation id of the first attempt.
     pub(super) operation: OperationId,
     /// The size of the body, if it is known.
@@ -45,25 +51,26 @@ pub(super) struct UploadPlan<'a> {
     pub(super) width_max: u8,
 }
 
-impl Bodies {
+impl Uploader<'_> {
     /// Streams all of `source` to at least `A_v` drives.
     ///
     /// # Errors
     /// The source's error; [`StoreError::BelowQuorum`], [`StoreError::Full`] or
     /// [`StoreError::Overloaded`] when too few drives take their shards.
     pub(super) async fn upload(
-        &self,
-        plan: UploadPlan<'_>,
+        self,
+        plan: UploadPlan,
         mut source: UploadSource<'_, '_>,
     ) -> Result<UploadedShards, StoreError> {
-        let UploadPlan { scope, route, mut operation, length, width_max } = plan;
+        let Self { bodies, scope, route } = self;
+        let UploadPlan { mut operation, length, width_max } = plan;
         let mut restarts = 0;
         let mut stalls = 0;
         loop {
-            self.drives.writable().await?;
-            let width = self.drives.width(length.unwrap_or(u64::MAX)).min(width_max);
-            let geometry = Geometry::new(width, self.drives.n(), length.unwrap_or(0));
-            let mut upload = BodyUpload::open(self, scope, route, operation, geometry).await;
+            bodies.drives.writable().await?;
+            let width = bodies.drives.width(length.unwrap_or(u64::MAX)).min(width_max);
+            let geometry = Geometry::new(width, bodies.drives.n(), length.unwrap_or(0));
+            let mut upload = BodyUpload::open(bodies, scope, route, operation, geometry).await;
             let size = upload.send_body(&mut source).await?;
             let uploaded = upload.finish(size).await;
             let have = uploaded.holders().count();
@@ -80,47 +87,38 @@ impl Bodies {
                 if have < width {
                     return Err(error);
                 }
-                source.rewind(self.read_back(scope, route, uploaded));
+                source.rewind(self.read_back(uploaded));
             }
-            tracing::debug!(set = %self.drives.index, size, %error, "restarting an upload");
+            tracing::debug!(set = %bodies.drives.index, size, %error, "restarting an upload");
             restarts += 1;
-            operation = OperationId::draw(self.drives.random.as_ref());
+            operation = OperationId::draw(bodies.drives.random.as_ref());
         }
     }
 
     /// Uploads a body that is in memory, with at most `width_max` data shards.
     pub(crate) async fn upload_whole(
-        &self,
-        scope: BucketStamp,
-        route: &Route,
+        self,
         operation: OperationId,
         body: Bytes,
         width_max: u8,
     ) -> Result<UploadedShards, StoreError> {
         let size = body.len() as u64;
-        let plan = UploadPlan { scope, route, operation, length: Some(size), width_max };
+        let plan = UploadPlan { operation, length: Some(size), width_max };
         let pieces = vec![body];
         let uploaded =
             self.upload(plan, UploadSource::new(stream_of(pieces.clone()), None)).await?;
-        let kept = KeptBody::begin(&self.admission, size);
+        let kept = KeptBody::begin(&self.bodies.admission, size);
         Ok(uploaded.keeping(kept.map(|kept| Arc::new(KeptBody { pieces, ..kept }))))
     }
 
     /// Uploads a body again under a new operation id, for the drives that are up now.
-    pub(crate) async fn reupload(
-        &self,
-        scope: BucketStamp,
-        route: &Route,
-        old: &UploadedShards,
-    ) -> Result<UploadedShards, StoreError> {
+    pub(crate) async fn reupload(self, old: &UploadedShards) -> Result<UploadedShards, StoreError> {
         let replay = match &old.body {
             Some(kept) => stream_of(kept.pieces.clone()),
-            None => self.read_back(scope, route, old.clone()),
+            None => self.read_back(old.clone()),
         };
         let plan = UploadPlan {
-            scope,
-            route,
-            operation: OperationId::draw(self.drives.random.as_ref()),
+            operation: OperationId::draw(self.bodies.drives.random.as_ref()),
             length: Some(old.geometry.size),
             width_max: old.geometry.data_shards,
         };
@@ -130,13 +128,19 @@ impl Bodies {
     }
 
     /// The bytes of an upload, decoded from k verified shards. The stream holds the upload's lease.
-    fn read_back(&self, scope: BucketStamp, route: &Route, uploaded: UploadedShards) -> ByteStream {
+    fn read_back(self, uploaded: UploadedShards) -> ByteStream {
         let geometry = uploaded.geometry;
-        let drives = self.drives.clone();
-        let register = RegisterAt { drives, route: route.clone(), scope, version: VersionId::NULL };
+        let drives = self.bodies.drives.clone();
+        let register = RegisterAt {
+            drives,
+            route: self.route.clone(),
+            scope: self.scope,
+            version: VersionId::NULL,
+        };
         let body = StoredBody { register, operation: uploaded.operation, geometry };
         let holders = uploaded.holders();
-        let missing: Vec<u8> = (0..self.drives.n()).filter(|shard| !holders.has(*shard)).collect();
+        let missing: Vec<u8> =
+            (0..self.bodies.drives.n()).filter(|shard| !holders.has(*shard)).collect();
         let stripes = async move {
             let sources = RestoreSources::open(&body, &missing).await?;
             let state = (sources, 0, uploaded.lease);

@@ -1,7 +1,7 @@
 //! Documents of the cluster: registers of the first set that belong to no bucket, each read and written whole.
 //!
-//! Every drive stores a whole copy ([`DOCUMENT_WIDTH`]). Older releases erasure-coded documents like
-//! objects. The first node that reads such a document rewrites it in the background.
+//! Every drive stores a whole copy ([`DOCUMENT_WIDTH`]). Older releases erasure-coded documents
+//! like objects. The first node that reads such a document rewrites it in the background.
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 

@@ -7,7 +7,11 @@ use holdfast_types::{BucketStamp, OperationId, RegisterKey, VersionId};
 
 use super::{pattern, quiet};
 use crate::{
-    ObjectStore, api::Document, body::data::Data, set::draft::Draft, settings::SETTINGS_BYTES_MAX,
+    ObjectStore,
+    api::Document,
+    body::{data::Data, reupload::Uploader},
+    set::draft::Draft,
+    settings::SETTINGS_BYTES_MAX,
     testing::Cluster,
 };
 
@@ -55,7 +59,8 @@ async fn an_erasure_coded_document_is_rewritten_when_it_is_read() {
     let bytes = pattern(2, 1 << 20);
     let scope = BucketStamp::REGISTRY;
     let operation = engine.sets().draw_operation();
-    let uploaded = set.bodies.upload_whole(scope, &route, operation, bytes.clone(), 12).await;
+    let uploader = Uploader { bodies: &set.bodies, scope, route: &route };
+    let uploaded = uploader.upload_whole(operation, bytes.clone(), 12).await;
     let uploaded = uploaded.unwrap();
     assert_eq!(uploaded.geometry.data_shards, 12);
     let draft = Draft::record(operation, Bytes::new()).with_data(Data::Uploaded(uploaded));

@@ -28,7 +28,7 @@ async fn four_engines() -> (Cluster, Vec<Arc<Engine>>) {
     (cluster, engines)
 }
 
-/// Runs `work` while the nodes' latencies keep changing, so that they see writes in different orders.
+/// Runs `work` while the nodes' latencies keep changing, so they see writes in different orders.
 async fn with_jitter<T>(cluster: &Cluster, work: impl Future<Output = T>) -> T {
     let random = SeededRandom::new(7);
     let jitter = async {
@@ -83,7 +83,7 @@ async fn small_writes_of_a_hot_key_all_succeed() {
     }
 }
 
-/// These bodies are too large to stay in memory, and drives drop their shards when they are replaced.
+/// These bodies are too large to stay in memory, and drives drop the shards of replaced ones.
 #[tokio::test(start_paused = true)]
 async fn large_writes_of_a_hot_key_all_succeed_and_leave_no_uploads() {
     let (cluster, engines) = four_engines().await;

@@ -7,7 +7,7 @@ use holdfast_register::HolderMask;
 use holdfast_types::{Ballot, BucketStamp, Entry, Geometry, OperationId};
 
 use crate::{
-    body::{Bodies, data::Data, rides_inline},
+    body::{Bodies, data::Data, reupload::Uploader, rides_inline},
     drives::placement::Route,
     error::StoreError,
 };
@@ -39,7 +39,7 @@ impl Staged {
                 if staged.fits(bodies, route) {
                     return Ok(staged);
                 }
-                let uploaded = Box::pin(bodies.reupload(scope, route, old)).await?;
+                let uploaded = Box::pin(Uploader { bodies, scope, route }.reupload(old)).await?;
                 return Ok(Self::of_upload(draft.with_data(Data::Uploaded(uploaded))));
             }
             Data::Inline(body) => body.clone(),
@@ -58,7 +58,8 @@ impl Staged {
             debug_assert!(body.is_empty() || inline.len() == usize::from(drives.n()));
             return Ok(Self { draft, geometry, inline });
         }
-        let upload = bodies.upload_whole(scope, route, draft.operation, body, geometry.data_shards);
+        let uploader = Uploader { bodies, scope, route };
+        let upload = uploader.upload_whole(draft.operation, body, geometry.data_shards);
         let uploaded = Box::pin(upload).await?;
         Ok(Self::of_upload(draft.with_data(Data::Uploaded(uploaded))))
     }
@@ -78,7 +79,7 @@ impl Staged {
     ) -> Result<Self, StoreError> {
         let draft = self.draft.clone();
         if let Data::Uploaded(old) = &self.draft.data {
-            let uploaded = bodies.reupload(scope, route, old).await?;
+            let uploaded = Uploader { bodies, scope, route }.reupload(old).await?;
             return Ok(Self::of_upload(draft.with_data(Data::Uploaded(uploaded))));
         }
         let operation = OperationId::draw(bodies.drives.random.as_ref());

@@ -47,7 +47,7 @@ impl<D> Updating<'_, D> {
         loop {
             let seen = drives.seen(&route);
             match self.under_membership(&route).await {
-                // Nothing was written, and drives came or went meanwhile: retry with the current ones.
+                // Nothing was written, and drives came or went meanwhile: retry with those left.
                 Err(StoreError::BelowQuorum { .. })
                     if changes < SET_CHANGES_MAX
                         && drives.seen(&route) != seen
