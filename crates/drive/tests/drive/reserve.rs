@@ -89,7 +89,7 @@ fn each_kind_of_write_has_its_share_of_the_reserve() {
         let Accept { scope, key, version, entry, shard, source, .. } =
             inline_put(&name, fresh(&rig), b"healed");
         let holders = HolderMask::full(1);
-        let install = Install { scope, key, version, entry, shard, source, holders };
+        let install = Install { scope, key, version, entry, shard, source, holders, recheck: None };
         let installed = rig.call(DriveRequest::Install(Box::new(install)));
         assert_eq!(installed.map(drop).map_err(|error| error.class()), repair, "{sixteenths}");
     }
