@@ -15,7 +15,6 @@ use crate::{
 
 mod check;
 mod membership;
-mod weights;
 
 /// What the document says it is.
 const FORMAT: &str = "holdfast-layout";
@@ -104,7 +103,7 @@ struct LayoutHeader {
 
 impl Layout {
     /// The first layout of a cluster that is formatted now: generation 1, set epochs 0, fresh drive
-    /// ids, each pool's weight its number of drives until [`Self::weighted_by_bytes`] is applied.
+    /// ids, each pool's weight its number of drives until [`crate::weighted_by_bytes`] is applied.
     /// `local_url` is the node's own URL, for a single
     /// node whose arguments name no host.
     ///

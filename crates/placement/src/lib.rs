@@ -21,6 +21,7 @@
 //! | [`volumes`] | [`parse_volumes`]: arguments to pools, with every refusal |
 //! | [`sets`] | [`set_size`] and [`plan_sets`] |
 //! | [`layout`] | [`Layout`], the document, its validation |
+//! | `weights` | the weights of a new cluster's pools |
 //! | `hash` | the arithmetic of pool, set and order |
 
 pub mod endpoint;
@@ -31,9 +32,11 @@ pub mod notation;
 pub mod sets;
 pub mod typed;
 pub mod volumes;
+mod weights;
 
 pub use endpoint::{Endpoint, Scheme};
 pub use error::PlacementError;
 pub use layout::{DriveSlot, Layout, NodeSpec, Pool, SetLayout};
 pub use sets::{plan_sets, set_size};
 pub use volumes::{PoolSpec, parse_volumes};
+pub use weights::weighted_by_bytes;

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use futures::future::join_all;
 use holdfast_drive_api::{DriveError, node::Node};
 use holdfast_fabric::{RemoteNode, Startup, wire::auth::SKEW_MARK};
-use holdfast_placement::{DriveSlot, Layout};
+use holdfast_placement::{DriveSlot, Layout, weighted_by_bytes};
 use holdfast_proto::{v1, value};
 use holdfast_s3_gateway::admin::{KnownOrders, reports::ReportStream};
 use holdfast_types::{
@@ -337,7 +337,7 @@ async fn weigh_pools(
         sizes.insert(document.layout.node(&node.url), reply?);
     }
     let size_of = |slot: &DriveSlot| sizes.get(&Some(slot.node))?.get(&slot.path).copied();
-    if let Some(weighted) = document.layout.weighted_by_bytes(size_of) {
+    if let Some(weighted) = weighted_by_bytes(&document.layout, size_of) {
         return Ok(LayoutDocument::of(weighted));
     }
     if document.layout.pools.len() > 1 {

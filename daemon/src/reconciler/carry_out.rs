@@ -57,11 +57,8 @@ impl Reconciler {
                 Ok(())
             }
             SeatAction::TakeIn(set, drive) => {
-                self.engine
-                    .membership
-                    .take_in(set, drive)
-                    .await
-                    .map_err(|error| replacement_failure(&error))?;
+                let admitted = self.engine.membership.take_in(set, drive).await;
+                admitted.map_err(|error| replacement_failure(&error))?;
                 tracing::info!(path = seat.path, %drive, "a new drive was admitted to its \
                      erasure set");
                 Ok(())

@@ -2,37 +2,35 @@
 
 use holdfast_types::Quorum;
 
-use super::{DriveSlot, Layout, SetLayout};
+use crate::layout::{DriveSlot, Layout, SetLayout};
 
 /// The unit of a weight: 1 MiB. Weights stay exact in programs that read JSON numbers as floats.
 const WEIGHT_UNIT_BYTES: u64 = 1 << 20;
 
-impl Layout {
-    /// This layout with each pool weighted by the object bytes that it can hold, so that all pools
-    /// fill up at the same time. `None` when `usable_bytes` does not know one of the drives.
-    ///
-    /// Keys are spread evenly over the sets of a pool, and shards evenly over the drives of a set.
-    /// So a pool is full when its smallest drive is.
-    ///
-    /// Call this only before a cluster is formatted, because weights decide where each key is
-    /// stored (INV-PLACE-1).
-    #[must_use]
-    pub fn weighted_by_bytes(
-        &self,
-        usable_bytes: impl Fn(&DriveSlot) -> Option<u64>,
-    ) -> Option<Self> {
-        let data_shards = |set: &SetLayout| u64::from(Quorum::of(set.drives.len() as u8).data());
-        let mut layout = self.clone();
-        for pool in &mut layout.pools {
-            let drives = pool.sets.iter().flat_map(|set| &set.drives);
-            let sizes: Vec<u64> = drives.map(&usable_bytes).collect::<Option<_>>()?;
-            let smallest = sizes.into_iter().min()?;
-            // A pool of weight 0 would get no keys at all.
-            let units = (smallest / WEIGHT_UNIT_BYTES).max(1);
-            pool.weight = units.saturating_mul(pool.sets.iter().map(data_shards).sum());
-        }
-        Some(layout)
+/// A layout with each pool weighted by the object bytes that it can hold, so that all pools
+/// fill up at the same time. `None` when `usable_bytes` does not know one of the drives.
+///
+/// Keys are spread evenly over the sets of a pool, and shards evenly over the drives of a set.
+/// So a pool is full when its smallest drive is.
+///
+/// Call this only before a cluster is formatted, because weights decide where each key is
+/// stored (INV-PLACE-1).
+#[must_use]
+pub fn weighted_by_bytes(
+    planned: &Layout,
+    usable_bytes: impl Fn(&DriveSlot) -> Option<u64>,
+) -> Option<Layout> {
+    let data_shards = |set: &SetLayout| u64::from(Quorum::of(set.drives.len() as u8).data());
+    let mut layout = planned.clone();
+    for pool in &mut layout.pools {
+        let drives = pool.sets.iter().flat_map(|set| &set.drives);
+        let sizes: Vec<u64> = drives.map(&usable_bytes).collect::<Option<_>>()?;
+        let smallest = sizes.into_iter().min()?;
+        // A pool of weight 0 would get no keys at all.
+        let units = (smallest / WEIGHT_UNIT_BYTES).max(1);
+        pool.weight = units.saturating_mul(pool.sets.iter().map(data_shards).sum());
     }
+    Some(layout)
 }
 
 #[cfg(test)]
@@ -50,7 +48,7 @@ mod tests {
     }
 
     fn weights(layout: &Layout, size_of: impl Fn(&str) -> Option<u64>) -> Option<Vec<u64>> {
-        let weighted = layout.weighted_by_bytes(|slot| size_of(&slot.path))?;
+        let weighted = weighted_by_bytes(layout, |slot| size_of(&slot.path))?;
         Some(weighted.pools.iter().map(|pool| pool.weight).collect())
     }
 
@@ -71,7 +69,7 @@ mod tests {
     #[test]
     fn keys_are_shared_in_proportion_to_bytes() {
         let size = |slot: &DriveSlot| Some(if slot.path.starts_with("/a") { 1 } else { 6 } << 30);
-        let layout = planned(["/a{1...4}", "/b{1...4}"]).weighted_by_bytes(size).expect("known");
+        let layout = weighted_by_bytes(&planned(["/a{1...4}", "/b{1...4}"]), size).expect("known");
         let is_in_small_pool = |n: &u32| {
             let key = RegisterKey::object(BucketId(1), n.to_string());
             layout.set_of(&key).expect("an object key").index.get() == 0
