@@ -4,7 +4,6 @@ use std::{
     fmt, fs,
     path::{Path, PathBuf},
     sync::{Arc, OnceLock, PoisonError, RwLock},
-    time::Duration,
 };
 
 use rustls::{
@@ -19,7 +18,8 @@ use crate::{
     H2, HTTP_1, TlsError,
     identity::{IdentityFiles, ServedCertificate},
     provider,
-    roots::{host_name, read, trust, trusting},
+    review::{CertificateReview, KnownIssuers, fields_of},
+    roots::{certificates, host_name, read, system_certificates, trust, trusting},
 };
 
 /// The folder of the authorities' certificates.
@@ -53,6 +53,7 @@ struct Loaded {
     further: Vec<ServedCertificate>,
     /// The configuration for connections to peers; `None` without authorities.
     client: Option<Arc<ClientConfig>>,
+    review: CertificateReview,
 }
 
 impl fmt::Debug for Certs {
@@ -134,18 +135,17 @@ impl Certs {
         Ok(())
     }
 
-    /// When the first of the certificates expires, if that is within `time` from now.
+    /// The files with certificates in use, and when the first in each expires, in seconds since
+    /// 1970. They include the CA in `CAs/` that issued a served chain.
     #[must_use]
-    pub fn expires_within(&self, time: Duration) -> Option<String> {
-        let then =
-            UnixTime::since_unix_epoch(Duration::from_secs(UnixTime::now().as_secs()) + time);
-        let current = self.current();
-        let all = std::iter::once(&current.own).chain(&current.further);
-        let ends = all.filter_map(|identity| match identity.check_time(then) {
-            Err(TlsError::Untimely { at, .. }) => Some(at),
-            _ => None,
-        });
-        ends.min()
+    pub fn expiries(&self) -> Vec<(PathBuf, u64)> {
+        self.current().review.expiries.clone().into_iter().collect()
+    }
+
+    /// Problems that make clients reject the certificates now or soon, each with its fix.
+    #[must_use]
+    pub fn warnings(&self) -> Vec<String> {
+        self.current().review.warnings(UnixTime::now().as_secs())
     }
 
     fn current(&self) -> Arc<Loaded> {
@@ -202,6 +202,9 @@ impl Loaded {
         if self.identity(Some(host)).is_for(&name) {
             return Ok(());
         }
+        if self.own.lacks_alt_names() {
+            return Err(TlsError::NoAltNames { path: dir.join(CERTIFICATE) });
+        }
         Err(TlsError::OtherName { path: dir.join(CERTIFICATE), host: host.to_owned() })
     }
 
@@ -220,13 +223,21 @@ impl Loaded {
         let own = ServedCertificate::of(&files.own)?;
         own.check_time(UnixTime::now())?;
         // One of these that has expired concerns its own name alone.
-        let further = files.further.iter().map(ServedCertificate::of).collect::<Result<_, _>>()?;
+        let further: Vec<_> =
+            files.further.iter().map(ServedCertificate::of).collect::<Result<_, _>>()?;
         let mut store = RootCertStore::empty();
+        let mut known = KnownIssuers { own: Vec::new(), system: fields_of(&system_certificates()) };
         for (path, pem) in &files.authorities {
             trust(&mut store, path, pem)?;
+            let found = fields_of(&certificates(path, pem)?);
+            known.own.extend(found.into_iter().map(|ca| (path.clone(), ca)));
+        }
+        let mut review = CertificateReview::default();
+        for served in std::iter::once(&own).chain(&further) {
+            review.add(&served.path, &fields_of(&served.key.cert), &known);
         }
         let client = (!store.is_empty()).then(|| trusting(store, &[H2]));
-        Ok(Self { files, own, further, client })
+        Ok(Self { files, own, further, client, review })
     }
 }
 
@@ -236,8 +247,6 @@ mod tests {
 
     use super::*;
     use crate::{identity::unusable, testing::Authority};
-
-    const DAY: Duration = Duration::from_secs(86_400);
 
     /// Goal: every kind of bad folder is refused with cause and cure, and a good one is accepted. Method: a good
     /// folder, damaged in each way.
@@ -288,8 +297,10 @@ mod tests {
         );
         assert_eq!(certs.check_name("::1"), Ok(()));
         assert!(matches!(certs.check_name("n1"), Err(TlsError::OtherName { .. })));
-        assert!(certs.expires_within(DAY * 7).is_none());
-        assert!(certs.expires_within(DAY * 60).is_some());
+        assert_eq!(certs.warnings(), [""; 0]);
+        let own = certs.expiries().into_iter().find(|(path, _)| path.ends_with(CERTIFICATE));
+        let days_left = (own.expect("listed").1 - UnixTime::now().as_secs()) / 86_400;
+        assert!((28..=29).contains(&days_left), "{days_left}");
         fs::remove_dir_all(dir.join(AUTHORITIES)).expect("removed");
         let alone = Certs::open(dir).expect("a single node trusts nobody");
         assert!(matches!(alone.client_config(), Err(TlsError::NoAuthorities { .. })));

@@ -59,6 +59,15 @@ pub enum TlsError {
         /// The name.
         host: String,
     },
+    /// The certificate names its host only in its subject.
+    #[error(
+        "the certificate in {} has only a common name, and no subject alternative name",
+        .path.display()
+    )]
+    NoAltNames {
+        /// The file.
+        path: PathBuf,
+    },
     /// The certificate is for other names.
     #[error("cannot use {}: the certificate is not valid for {host}", .path.display())]
     OtherName {
@@ -94,6 +103,10 @@ impl TlsError {
                  self-signed certificate, use that certificate"
             }
             Self::Name { .. } => "use a host name or an IP address",
+            Self::NoAltNames { .. } => {
+                "TLS clients ignore the common name: reissue the certificate with the extension \
+                 subjectAltName=DNS:HOST (or IP:ADDRESS)"
+            }
             Self::OtherName { .. } => {
                 "reissue it with that name or address among its subject alternative names, or \
                  start the nodes with the names that it contains"

@@ -18,6 +18,7 @@ use time::OffsetDateTime;
 use crate::{
     TlsError, provider,
     roots::{certificates, plain_pem, read},
+    x509::CertificateFields,
 };
 
 /// The certificate, within its folder.
@@ -64,7 +65,7 @@ impl IdentityFiles {
 
 /// A certificate that can be served.
 pub(crate) struct ServedCertificate {
-    path: PathBuf,
+    pub(crate) path: PathBuf,
     pub(crate) key: Arc<CertifiedKey>,
 }
 
@@ -77,6 +78,11 @@ impl ServedCertificate {
     pub(crate) fn is_for(&self, host: &ServerName<'_>) -> bool {
         let parsed = self.key.cert.first().map(ParsedCertificate::try_from);
         parsed.is_some_and(|parsed| parsed.is_ok_and(|own| verify_server_name(&own, host).is_ok()))
+    }
+
+    /// Whether the certificate has only a common name.
+    pub(crate) fn lacks_alt_names(&self) -> bool {
+        lacks_alt_names(&self.key.cert)
     }
 
     /// Checks that the certificate is valid at `time`. The verifier checks that before it looks for an issuer, so
@@ -111,6 +117,11 @@ impl ServedCertificate {
     }
 }
 
+fn lacks_alt_names(chain: &[CertificateDer<'_>]) -> bool {
+    let own = chain.first().and_then(|own| CertificateFields::parse(own));
+    own.is_some_and(|own| !own.has_alt_names)
+}
+
 fn day(at: Option<UnixTime>) -> String {
     let at = at.and_then(|at| OffsetDateTime::from_unix_timestamp(at.as_secs() as i64).ok());
     at.map_or("an unknown date".to_owned(), |at| at.date().to_string())
@@ -142,9 +153,14 @@ fn parse(files: &IdentityFiles) -> Result<CertifiedKey, TlsError> {
         Some(at) => chain[..=at].rotate_right(1),
         None => {}
     }
+    let is_unnamed = lacks_alt_names(&chain);
     CertifiedKey::from_der(chain, private, &provider()).map_err(|error| match error {
         Error::InconsistentKeys(_) => {
             TlsError::Mismatch { certificate: certificate.clone(), key: key.clone() }
+        }
+        // OpenSSL writes a certificate without extensions as version 1, which rustls rejects.
+        Error::InvalidCertificate(_) if is_unnamed => {
+            TlsError::NoAltNames { path: certificate.clone() }
         }
         Error::InvalidCertificate(why) => {
             TlsError::NoCertificate { path: certificate.clone(), cause: why.to_string() }

@@ -14,6 +14,8 @@
 //! |---|---|
 //! | [`certs`] | [`Certs`], the folder, renewed when its files change |
 //! | `identity` | a certificate with its key |
+//! | `review` | warnings about expiry, missing names and incomplete chains |
+//! | `x509` | the fields of a certificate that those warnings need |
 //! | [`roots`] | authorities, and the client's configuration that trusts them |
 //! | [`error`] | [`TlsError`]: cause and cure |
 //! | [`peer`] | why a handshake failed, in words |
@@ -23,9 +25,11 @@ pub mod certs;
 pub mod error;
 mod identity;
 pub mod peer;
+mod review;
 pub mod roots;
 #[cfg(feature = "testing")]
 pub mod testing;
+mod x509;
 
 use std::sync::Arc;
 

@@ -36,7 +36,8 @@ fn explain_certificate(why: &CertificateError, url: &str, authorities: &str) -> 
     match why {
         CertificateError::UnknownIssuer | CertificateError::BadSignature => format!(
             "the certificate of {url} is signed by an unknown CA; put that CA's certificate into \
-             {authorities}"
+             {authorities} or, if it is an intermediate CA, append it to the server's certificate \
+             chain"
         ),
         CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
             format!("the certificate of {url} has expired: renew it there")

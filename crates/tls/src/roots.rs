@@ -61,6 +61,12 @@ pub(crate) fn certificates(
     }
 }
 
+/// The operating system's CA certificates; none if they cannot be read.
+pub(crate) fn system_certificates() -> Vec<CertificateDer<'static>> {
+    let mut bundles = SYSTEM_BUNDLES.iter().map(Path::new);
+    bundles.find_map(|path| certificates(path, &read(path).ok()?).ok()).unwrap_or_default()
+}
+
 /// Adds a file's certificates to those trusted.
 pub(crate) fn trust(store: &mut RootCertStore, path: &Path, pem: &[u8]) -> Result<(), TlsError> {
     for certificate in certificates(path, pem)? {

@@ -29,9 +29,6 @@ const LOOK_AGAIN: Duration = Duration::from_secs(10);
 /// How often the log warns of a certificate that expires soon.
 const REMIND: Duration = Duration::from_secs(86_400);
 
-/// A certificate expires soon when it has less time left than this.
-const NEAR_ITS_END: Duration = Duration::from_secs(14 * 86_400);
-
 /// The first byte of a TLS connection: a handshake record (RFC 8446, section 5.1).
 const HANDSHAKE_RECORD: u8 = 0x16;
 
@@ -179,10 +176,7 @@ pub async fn renew(certs: Option<Arc<Certs>>) {
 }
 
 fn remind_of(certs: &Certs) {
-    if let Some(day) = certs.expires_within(NEAR_ITS_END) {
-        tracing::warn!(
-            expires = day,
-            "the certificate expires soon (it is near its end of validity); renew it"
-        );
+    for warning in certs.warnings() {
+        tracing::warn!("{warning}");
     }
 }
