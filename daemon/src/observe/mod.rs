@@ -4,6 +4,7 @@
 //! |---|---|
 //! | [`telemetry`] | the log, and traces to a collector |
 //! | [`collector`] | where spans go, by OpenTelemetry's variables |
+//! | `exporter` | spans over HTTP, and the log of a failing collector |
 //! | [`log_tail`] | the last lines of the log |
 //! | [`output`] | writes the log without blocking the threads that serve |
 //! | [`container`] | the URL for the container image's health check |
@@ -12,6 +13,7 @@
 
 pub mod collector;
 pub mod container;
+mod exporter;
 pub mod log_tail;
 pub mod output;
 pub mod span_filter;

@@ -35,7 +35,8 @@ use tracing_subscriber::{
 use crate::{
     failure::FatalError,
     observe::{
-        collector::{self, Collector},
+        collector::{self, Collector, OtlpProtocol},
+        exporter::{HttpExporter, LoggingExporter},
         log_tail::TailWriter,
         output::OutputStream,
         span_filter::{SpanFilter, is_ours},
@@ -185,13 +186,15 @@ fn resource(attributes: &str, name: Option<&str>, port: u16) -> Resource {
 
 /// The exporter to `collector`, or the reason why there is none.
 fn provider(collector: &Collector, resource: Resource) -> Result<SdkTracerProvider, String> {
-    let mut exporter = SpanExporter::builder().with_tonic().with_endpoint(&collector.endpoint);
-    if collector.endpoint.starts_with("https://") {
-        exporter = exporter.with_channel(channel(collector)?);
-    }
-    let exporter = exporter.build().map_err(|error| format!("{}: {error}", collector.endpoint))?;
-    let provider = SdkTracerProvider::builder()
-        .with_batch_exporter(exporter)
+    let builder = SdkTracerProvider::builder();
+    let builder = match collector.protocol {
+        OtlpProtocol::Grpc => {
+            builder.with_batch_exporter(LoggingExporter::new(grpc_exporter(collector)?, collector))
+        }
+        OtlpProtocol::Http => builder
+            .with_batch_exporter(LoggingExporter::new(HttpExporter::new(collector)?, collector)),
+    };
+    let provider = builder
         // Requests are sampled where they come in, so that every span that exists is exported.
         .with_sampler(Sampler::AlwaysOn)
         .with_resource(resource)
@@ -200,10 +203,20 @@ fn provider(collector: &Collector, resource: Resource) -> Result<SdkTracerProvid
     Ok(provider)
 }
 
+fn grpc_exporter(collector: &Collector) -> Result<SpanExporter, String> {
+    let endpoint = collector.endpoint.to_string();
+    let mut exporter = SpanExporter::builder().with_tonic().with_endpoint(endpoint);
+    if collector.endpoint.scheme_str() == Some("https") {
+        exporter = exporter.with_channel(channel(collector)?);
+    }
+    exporter.build().map_err(|error| format!("{}: {error}", collector.place()))
+}
+
 /// A TLS channel to a collector, which checks its certificate.
 fn channel(collector: &Collector) -> Result<Channel, String> {
-    let endpoint = Endpoint::from_shared(collector.endpoint.clone());
-    let endpoint = endpoint.map_err(|error| format!("{}: {error}", collector.endpoint))?;
+    let endpoint = Endpoint::from(collector.endpoint.clone())
+        .timeout(collector.timeout)
+        .connect_timeout(collector.timeout);
     let authorities = collector.authorities.as_deref().map(Path::new);
     let config = client_config(authorities, &[H2]).map_err(|error| error.to_string())?;
     let connect = move |uri: http::Uri| {
