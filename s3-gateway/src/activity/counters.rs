@@ -3,8 +3,11 @@
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 /// Upper bounds of the histograms' buckets in seconds. A last bucket takes all that is longer.
-pub const SECONDS_MAX: [f64; 15] =
-    [0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0, 10.0, 30.0, 60.0];
+/// They include all of MinIO's bounds, which are [`super::buckets::SECONDS_MAX`].
+pub const SECONDS_MAX: [f64; 17] = [
+    0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.25, 0.5, 1.0, 2.0, 2.5, 5.0, 10.0, 30.0,
+    60.0,
+];
 
 /// Times of requests, counted in buckets.
 #[derive(Default)]
@@ -106,8 +109,8 @@ mod tests {
             times.add(micros);
         }
         let counted = times.cumulative();
-        assert_eq!((counted[0], counted[1], counted[13]), (2, 3, 3));
-        assert_eq!((counted[14], counted[15]), (4, 5));
+        assert_eq!((counted[0], counted[1], counted[15]), (2, 3, 3));
+        assert_eq!((counted[16], counted[17]), (4, 5));
         assert!((times.seconds() - 120.002_002).abs() < 1e-9);
     }
 }

@@ -482,8 +482,9 @@ fn mismatch(
             format!("the signature covers the header {name}, which is missing from the request")
         }
         None => format!(
-            "check the secret key; a proxy must forward the Host header and the path unchanged: \
-             this node received Host {host} and path {path}"
+            "check the secret key; a proxy must forward the Host header and the path unchanged, \
+             so S3 cannot be served below a path prefix: this node received Host {host} and \
+             path {path}"
         ),
     };
     let query = signed_query(query);

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use futures::{StreamExt as _, future::join_all};
 use holdfast_engine::ObjectStore as _;
 use holdfast_fabric::RemoteNode;
-use holdfast_s3_gateway::{GatewayService, usage::Usage};
+use holdfast_s3_gateway::{GatewayService, activity::buckets::SECONDS_MAX, usage::Usage};
 use holdfast_types::view::{ClusterView, NodeQuestion};
 
 use super::{
@@ -25,16 +25,19 @@ const BUCKETS_MAX: usize = 10_000;
 /// What [`within`] counts.
 const WITHIN: &str = "Requests by time to first byte, in seconds.";
 
-/// Counts up to each bound, as MinIO has them: a family of its own, without a sum.
+/// Counts up to each bound, as MinIO has them: a family of its own, without a sum. Queries
+/// match `le` as text, so only MinIO's bounds are served, with its three decimals.
 fn within<const N: usize>(
     of: &Labels,
     seconds_max: &[f64],
     cumulative: [u64; N],
 ) -> Vec<(Labels, u64)> {
     assert_eq!(N, seconds_max.len() + 1, "the last count is of all");
-    let bounds = seconds_max.iter().map(ToString::to_string).chain(["+Inf".to_owned()]);
+    let bounds =
+        seconds_max.iter().map(|bound| SECONDS_MAX.contains(bound).then(|| format!("{bound:.3}")));
     let labelled = |bound: String| of.iter().cloned().chain(labels([("le", &bound)])).collect();
-    bounds.map(labelled).zip(cumulative).collect()
+    let counts = bounds.chain([Some("+Inf".to_owned())]).zip(cumulative);
+    counts.filter_map(|(bound, count)| Some((labelled(bound?), count))).collect()
 }
 
 fn named(
@@ -119,4 +122,23 @@ async fn count_buckets(sources: &MetricSources) -> Option<usize> {
     let listed = sources.engine.store.list_buckets("", "", BUCKETS_MAX);
     let page = tokio::time::timeout(TIMEOUT, listed).await.ok()?.ok()?;
     page.next.is_none().then_some(page.buckets.len())
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_s3_gateway::activity::counters::{self, TimeHistogram};
+
+    use super::*;
+
+    /// The labels are those of `cmd/metrics.go` and `cmd/metrics-v2.go` in MinIO.
+    #[test]
+    fn le_labels_match_minio() {
+        let times = TimeHistogram::default();
+        times.add(220_000);
+        let samples = within(&Vec::new(), &counters::SECONDS_MAX, times.cumulative());
+        let shown: Vec<_> =
+            samples.iter().map(|(of, count)| format!("{}={count}", of[0].1)).collect();
+        let expected = "0.050=0 0.100=0 0.250=1 0.500=1 1.000=1 2.500=1 5.000=1 10.000=1 +Inf=1";
+        assert_eq!(shown.join(" "), expected);
+    }
 }

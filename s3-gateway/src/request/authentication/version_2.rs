@@ -179,7 +179,8 @@ fn resource_of(path: &str) -> Option<Resource> {
 /// Shows what this server took for signed, as the error for version 4 does.
 fn mismatch(host: &str, url: &SignedUrl<'_>, access_key: &str, signature: &str) -> S3Error {
     refusal_log::note_signature(host, url.path);
-    let detail = "check the secret key, and that Content-Type, Content-MD5 and x-amz-* headers are those that were signed";
+    let detail = "check the secret key, and that Content-Type, Content-MD5 and x-amz-* \
+                  headers are those that were signed; S3 cannot be served below a path prefix";
     let elements = [
         ("AWSAccessKeyId", access_key),
         ("StringToSign", &url.string_to_sign()),
