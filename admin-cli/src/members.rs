@@ -156,6 +156,7 @@ mod tests {
             free_bytes: 0,
             detail: String::new(),
             moved_from: String::new(),
+            share: None,
             io: Default::default(),
         }
     }

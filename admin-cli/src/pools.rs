@@ -16,15 +16,28 @@ pub(crate) async fn list(client: &Client, json: bool) -> Result<String, ClientEr
 
 fn pools_table(pools: &[PoolView]) -> String {
     let weights = pools.iter().map(|pool| pool.weight).fold(0, u64::saturating_add);
-    let mut rows = table(&["POOL", "SETS", "DRIVES", "USED", "CAPACITY", "FULL", "SHARE OF KEYS"]);
+    let mut rows = table(&[
+        "POOL",
+        "SETS",
+        "DRIVES",
+        "USED",
+        "CAPACITY",
+        "USABLE",
+        "USABLE FREE",
+        "FULL",
+        "SHARE OF KEYS",
+    ]);
     for pool in pools {
+        let stored = pool.usable_bytes.saturating_sub(pool.usable_free_bytes);
         rows.add_row([
             Cell::new(pool.index),
             number(pool.sets),
             number(pool.drives),
             number(bytes(pool.used_bytes)),
             number(bytes(pool.capacity_bytes)),
-            number(percent(pool.used_bytes, pool.capacity_bytes)),
+            number(bytes(pool.usable_bytes)),
+            number(bytes(pool.usable_free_bytes)),
+            number(percent(stored, pool.usable_bytes)),
             number(percent(pool.weight, weights)),
         ]);
     }
@@ -56,7 +69,8 @@ mod tests {
             };
             rows.map(last_two).collect()
         };
-        let used = PoolView { weight: 1, used_bytes: 1, capacity_bytes: 4, ..PoolView::default() };
+        let used =
+            PoolView { weight: 1, usable_bytes: 4, usable_free_bytes: 3, ..PoolView::default() };
         let offline = PoolView { index: 1, weight: 2, ..PoolView::default() };
         assert_eq!(ends(&[used.clone(), offline]), ["25.0% 33.3%", "- 66.7%"]);
         assert_eq!(ends(&[PoolView { weight: 0, ..used }]), ["25.0% -"]);

@@ -285,6 +285,7 @@ mod tests {
             free_bytes: 0,
             detail: "fsync failed".to_owned(),
             moved_from: String::new(),
+            share: None,
             io: Default::default(),
         };
         let moved = DriveView { moved_from: "http://n2:9000/mnt/b".to_owned(), ..drive.clone() };

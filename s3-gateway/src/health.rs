@@ -138,6 +138,7 @@ mod tests {
             free_bytes: 1,
             detail: String::new(),
             moved_from: String::new(),
+            share: None,
             io: Default::default(),
         };
         let set = SetView {

@@ -32,6 +32,7 @@
 //! | [`admin`] | `/_admin/v1/...`: the cluster as adminctl shows it |
 //! | `minio_admin` | `/minio/admin/v3/...`: the cluster as MinIO's clients ask for it |
 //! | [`usage`] | how many objects each bucket has, of what size |
+//! | `cached_count` | counts over the whole store, run on demand and cached |
 //! | `proxies` | whose requests they are that come through proxies |
 //! | [`health`] | the health of the whole cluster, for clients made for MinIO |
 //! | `convert`, `dates`, `extra_checksums` | values between s3s and the store |
@@ -41,6 +42,7 @@ pub mod activity;
 pub mod admin;
 mod admission;
 mod body;
+mod cached_count;
 pub mod config;
 mod convert;
 pub mod cors;

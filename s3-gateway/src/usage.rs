@@ -1,31 +1,16 @@
 //! How many objects each bucket has, of what size: counted by listing them when somebody asks. A large store is counted on
 //! after the answer, and the next one has the result.
-//!
-//! | who asks | gets |
-//! |---|---|
-//! | [`UsageCounter::look`]: an operator | a count that is no older than [`AGE_SHARE`] times what it took |
-//! | [`UsageCounter::follow`]: Prometheus, again and again | the last count at once; [`FOLLOWED_AGE`] later another one begins |
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc};
 
-use futures::{
-    FutureExt as _,
-    future::{BoxFuture, Shared},
-};
+use futures::FutureExt as _;
 use holdfast_engine::{ObjectStore, StoreError, api::ListObjects};
 use holdfast_types::seam::Clock;
-use parking_lot::Mutex;
 
-use crate::inventory::{self, ObjectPages};
-
-/// An answer waits this long for the count.
-const WAIT: Duration = Duration::from_secs(2);
-
-/// A count holds for this many times as long as it took, so that counting stays a small part of a store's work.
-const AGE_SHARE: u64 = 20;
-
-/// A count holds for this long at least for who comes again and again.
-const FOLLOWED_AGE: Duration = Duration::from_secs(300);
+use crate::{
+    cached_count::CachedCount,
+    inventory::{self, ObjectPages},
+};
 
 /// The sizes in bytes at which one range ends and the next begins.
 pub(crate) const SIZE_BOUNDS: [u64; 6] =
@@ -71,105 +56,65 @@ impl Usage {
     }
 }
 
-/// A count that somebody waits for.
-type UsageCount = Shared<BoxFuture<'static, ()>>;
-
-#[derive(Default)]
-struct UsageCache {
-    last: Option<Arc<Usage>>,
-    /// The time on the monotonic clock when `last` was there, and how long it took.
-    ended: u64,
-    took: u64,
-    counting: Option<UsageCount>,
-}
-
 /// Counts what is in the buckets.
-#[derive(Clone)]
 pub(crate) struct UsageCounter {
-    store: Arc<dyn ObjectStore>,
     clock: Arc<dyn Clock>,
-    counted: Arc<Mutex<UsageCache>>,
+    cached: CachedCount<Usage>,
 }
 
 impl UsageCounter {
     pub(crate) fn new(store: Arc<dyn ObjectStore>, clock: Arc<dyn Clock>) -> Self {
-        Self { store, clock, counted: Arc::default() }
+        let cached = CachedCount::new(clock.clone(), move |clock| {
+            let store = store.clone();
+            async move {
+                let counted = count(&*store, &*clock).await;
+                counted.inspect_err(|error| tracing::warn!("cannot count objects: {error}")).ok()
+            }
+            .boxed()
+        });
+        Self { clock, cached }
     }
 
-    /// The newest count; `None` when the first one is not there yet.
+    /// See [`CachedCount::look`].
     pub(crate) async fn look(&self) -> Option<Arc<Usage>> {
-        if let Some(counting) = self.begin_unless_within(0) {
-            // What is not there in time is for those who ask later.
-            let _ = tokio::time::timeout(WAIT, counting).await;
-        }
-        self.counted.lock().last.clone()
+        self.cached.look().await
     }
 
-    /// The last count, for who asks again and again, and its age in microseconds; `None` when the first one is not there yet.
+    /// See [`CachedCount::follow`]; with the count's age in microseconds.
     pub(crate) async fn follow(&self) -> Option<(Arc<Usage>, u64)> {
-        let age = u64::try_from(FOLLOWED_AGE.as_micros()).expect("minutes fit");
-        let counting = self.begin_unless_within(age);
-        let is_first = self.counted.lock().last.is_none();
-        if let Some(counting) = counting.filter(|_| is_first) {
-            let _ = tokio::time::timeout(WAIT, counting).await;
-        }
-        let last = self.counted.lock().last.clone()?;
+        let last = self.cached.follow().await?;
         let age = self.clock.wall_micros().saturating_sub(last.counted_at);
         Some((last, age))
     }
+}
 
-    /// The count under way, or one that begins now; `None` while the last one holds, for `micros` at least.
-    fn begin_unless_within(&self, micros: u64) -> Option<UsageCount> {
-        let mut counted = self.counted.lock();
-        let holds = micros.max(AGE_SHARE * counted.took);
-        if counted.last.is_some() && self.clock.monotonic_micros() < counted.ended + holds {
-            return None;
-        }
-        let under_way = counted.counting.take().filter(|counting| counting.peek().is_none());
-        Some(counted.counting.insert(under_way.unwrap_or_else(|| self.begin())).clone())
-    }
-
-    fn begin(&self) -> UsageCount {
-        let counter = self.clone();
-        let task = tokio::spawn(async move {
-            let began = counter.clock.monotonic_micros();
-            let usage = counter.count().await;
-            let (now, mut counted) = (counter.clock.monotonic_micros(), counter.counted.lock());
-            match usage {
-                Ok(usage) => {
-                    counted.last = Some(Arc::new(usage));
-                    (counted.ended, counted.took) = (now, now.saturating_sub(began));
-                }
-                Err(error) => tracing::warn!("cannot count objects: {error}"),
+async fn count(store: &dyn ObjectStore, clock: &dyn Clock) -> Result<Usage, StoreError> {
+    let counted_at = clock.wall_micros();
+    let mut buckets = BTreeMap::new();
+    for name in inventory::bucket_names(store).await? {
+        match count_bucket(store, clock, &name).await {
+            Ok(usage) => {
+                buckets.insert(name, usage);
             }
-        });
-        task.map(drop).boxed().shared()
-    }
-
-    async fn count(&self) -> Result<Usage, StoreError> {
-        let counted_at = self.clock.wall_micros();
-        let mut buckets = BTreeMap::new();
-        for name in inventory::bucket_names(&*self.store).await? {
-            match self.bucket(&name).await {
-                Ok(usage) => {
-                    buckets.insert(name, usage);
-                }
-                Err(StoreError::NoSuchBucket { .. }) => {}
-                Err(error) => return Err(error),
-            }
+            Err(StoreError::NoSuchBucket { .. }) => {}
+            Err(error) => return Err(error),
         }
-        Ok(Usage { counted_at, buckets })
     }
+    Ok(Usage { counted_at, buckets })
+}
 
-    async fn bucket(&self, bucket: &str) -> Result<BucketUsage, StoreError> {
-        let mut usage = BucketUsage::default();
-        let list = ListObjects { bucket: bucket.to_owned(), ..ListObjects::default() };
-        let mut pages = ObjectPages::new(&*self.store, &*self.clock, list);
-        while let Some(objects) = pages.next().await? {
-            objects.iter().for_each(|object| usage.add(object.meta.size));
-        }
-        Ok(usage)
+async fn count_bucket(
+    store: &dyn ObjectStore,
+    clock: &dyn Clock,
+    bucket: &str,
+) -> Result<BucketUsage, StoreError> {
+    let mut usage = BucketUsage::default();
+    let list = ListObjects { bucket: bucket.to_owned(), ..ListObjects::default() };
+    let mut pages = ObjectPages::new(store, clock, list);
+    while let Some(objects) = pages.next().await? {
+        objects.iter().for_each(|object| usage.add(object.meta.size));
     }
+    Ok(usage)
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use clap::Subcommand;
 use holdfast_types::{
     amount::show_bytes,
     node_url::is_named,
-    view::{ClusterView, NodeConditionView, SizesView},
+    view::{self, ClusterView, NodeConditionView, SizesView},
 };
 use problems::Problem;
 use serde::Serialize;
@@ -47,13 +47,14 @@ enum StatusQuestion {
     },
 }
 
-/// How full the cluster is. Parity counts.
+/// How full the cluster is.
 #[derive(Serialize, Default, PartialEq, Eq, Debug)]
 struct Capacity {
     percent: u64,
-    used_bytes: u64,
-    free_bytes: u64,
-    capacity_bytes: u64,
+    #[serde(flatten)]
+    bytes: view::Capacity,
+    /// Drives that report no space, and whose part of the figures is an estimate.
+    estimated_drives: usize,
     fullest_set: u32,
     fullest_percent: u64,
 }
@@ -120,43 +121,37 @@ async fn conditions(client: &Client) -> Result<Vec<NodeConditionView>, ClientErr
     documents(&client.get("/_admin/v1/nodes", &[]).await?)
 }
 
-/// How many percent of what objects may take they take. Where others have left them nothing, that is all.
-fn percent(used: u64, free: u64) -> u64 {
-    let all = u128::from(used) + u128::from(free);
-    (u128::from(used) * 100).checked_div(all).unwrap_or(100) as u64
-}
-
 /// A set takes no more when some of its drives are full, so that its fullest counts.
 fn fullest(cluster: &ClusterView, set: u32) -> u64 {
-    let drives = cluster.drives.iter().filter(|drive| drive.set == set && drive.capacity_bytes > 0);
-    drives.map(|drive| percent(drive.used_bytes, drive.free_bytes)).max().unwrap_or_default()
+    let drives = cluster.drives.iter().filter(|drive| drive.set == set);
+    drives.map(|drive| drive.space().percent()).max().unwrap_or_default()
 }
 
 fn capacity(cluster: &ClusterView) -> Capacity {
-    let sum = |of: fn(&holdfast_types::view::DriveView) -> u64| cluster.drives.iter().map(of).sum();
-    let (used_bytes, free_bytes) = (sum(|drive| drive.used_bytes), sum(|drive| drive.free_bytes));
     let sets = cluster.sets.iter().map(|set| (fullest(cluster, set.set), set.set));
     let (fullest_percent, fullest_set) = sets.max().unwrap_or_default();
-    let capacity_bytes = sum(|drive| drive.capacity_bytes);
-    Capacity {
-        percent: if capacity_bytes > 0 { percent(used_bytes, free_bytes) } else { 0 },
-        used_bytes,
-        free_bytes,
-        capacity_bytes,
-        fullest_set,
-        fullest_percent,
-    }
+    let bytes = cluster.capacity();
+    let estimated_drives = cluster.drives.iter().filter(|drive| drive.capacity_bytes == 0).count();
+    Capacity { percent: bytes.percent(), bytes, estimated_drives, fullest_set, fullest_percent }
 }
 
 impl Capacity {
     fn text(&self) -> String {
-        let [used, free] = [self.used_bytes, self.free_bytes].map(show_bytes);
-        let Self { percent, fullest_set, fullest_percent, .. } = self;
-        let fullest = match *fullest_percent > percent + EVEN_PERCENT {
-            true => format!("; set {fullest_set} is the fullest, with {fullest_percent} %"),
-            false => String::new(),
-        };
-        format!("{percent} % full: {used} used and {free} free, parity included{fullest}")
+        let Self { percent, bytes, estimated_drives, fullest_set, fullest_percent } = self;
+        let mut parts = vec![format!(
+            "{percent} % full: {} of objects stored, {} more fit ({} used of {} raw)",
+            show_bytes(bytes.usable_used_bytes),
+            show_bytes(bytes.usable_free_bytes),
+            show_bytes(bytes.used_bytes),
+            show_bytes(bytes.capacity_bytes)
+        )];
+        if *fullest_percent > percent + EVEN_PERCENT {
+            parts.push(format!("set {fullest_set} is the fullest, with {fullest_percent} %"));
+        }
+        if *estimated_drives > 0 {
+            parts.push(format!("offline drives ({estimated_drives}) are estimated"));
+        }
+        parts.join("; ")
     }
 }
 
@@ -216,7 +211,7 @@ mod tests {
             });
             serde_json::from_value::<DriveView>(drive).expect("a drive")
         };
-        let set = SetView { write_failures_left: Some(1), ..SetView::default() };
+        let set = SetView { drives: 2, write_failures_left: Some(1), ..SetView::default() };
         let (nodes, drives) = (vec![node(1), node(2)], vec![drive(1), drive(2)]);
         ClusterView { nodes, drives, sets: vec![set], ..ClusterView::default() }
     }
@@ -226,8 +221,9 @@ mod tests {
     fn answers_are_a_line_each() {
         let mut cluster = cluster();
         let full = capacity(&cluster);
-        assert_eq!((full.percent, full.fullest_percent), (18, 25));
-        assert!(full.text().starts_with("18 % full: 30 B used and 130 B free"), "{}", full.text());
+        assert_eq!((full.percent, full.fullest_percent), (25, 25));
+        let line = "25 % full: 20 B of objects stored, 60 B more fit (30 B used of 200 B raw)";
+        assert_eq!(full.text(), line);
         assert_eq!(capacity(&ClusterView::default()), Capacity::default());
         let mut shared = cluster.clone();
         shared.drives.iter_mut().for_each(|drive| (drive.used_bytes, drive.free_bytes) = (0, 0));

@@ -2,7 +2,8 @@
 
 use holdfast_types::{
     DriveState,
-    view::{ClusterView, HealView, NodeConditionView},
+    amount::show_bytes,
+    view::{ClusterView, DriveView, HealView, NodeConditionView},
 };
 use serde::Serialize;
 
@@ -42,10 +43,12 @@ pub(super) fn text(problems: &[Problem]) -> String {
 pub(super) fn find(cluster: &ClusterView, nodes: &[NodeConditionView]) -> Vec<Problem> {
     let mut found = stopped(cluster);
     found.extend(nodes.iter().filter_map(beyond_repair));
+    found.extend(nodes.iter().flat_map(certificates));
     found.extend(drives(cluster));
     found.extend(weak(cluster));
     let answers = |node: &&NodeConditionView| !is_away(cluster, &node.node);
     found.extend(nodes.iter().filter(answers).flat_map(failures));
+    found.extend(nodes.iter().find_map(abandoned_uploads));
     found.extend(cluster.warnings.iter().map(|warning| problem(warning, "")));
     found
 }
@@ -73,6 +76,27 @@ fn beyond_repair(node: &NodeConditionView) -> Option<Problem> {
     let count = node.quarantine.entries.len();
     let what = format!("{} reports {count} versions that cannot be restored", node.node);
     (count > 0).then(|| problem(what, "`adminctl quarantine list` lists them"))
+}
+
+fn certificates(node: &NodeConditionView) -> impl Iterator<Item = Problem> {
+    let warnings = node.certificate_warnings.iter();
+    warnings.map(|warning| problem(format!("{}: {warning}", node.node), ""))
+}
+
+fn abandoned_uploads(node: &NodeConditionView) -> Option<Problem> {
+    let found = node.abandoned_uploads.as_ref().filter(|found| found.uploads > 0)?;
+    let bucket = &found.largest_bucket;
+    let what = format!(
+        "abandoned multipart uploads ({}, idle for over a day) occupy {}, the largest part in \
+         bucket {bucket}",
+        found.uploads,
+        show_bytes(found.bytes)
+    );
+    let cure = format!(
+        "list them with `mc ls --incomplete --recursive ALIAS/{bucket}` and abort them, or set \
+         HOLDFAST_STALE_UPLOADS_EXPIRY"
+    );
+    Some(problem(what, cure))
 }
 
 /// Drives that do not serve at nodes that answer, those that say something, and those that are being rebuilt.
@@ -109,12 +133,12 @@ fn weak(cluster: &ClusterView) -> Vec<Problem> {
             found.push(problem(what, "bring the missing drives or nodes back first"));
         }
         let full = fullest(cluster, set.set);
-        // Objects have little room, and do not take it themselves.
-        let crowded = cluster.drives.iter().filter(|drive| drive.set == set.set).find(|drive| {
-            let others = drive.capacity_bytes.saturating_sub(drive.used_bytes + drive.free_bytes);
-            drive.free_bytes < drive.capacity_bytes / 10 && others > drive.capacity_bytes / 2
-        });
-        if let Some(drive) = crowded {
+        let drives = || cluster.drives.iter().filter(|drive| drive.set == set.set);
+        // The drive reports this itself, and deleting objects would not help.
+        if drives().any(|drive| drive.space().lacks_inodes) {
+            continue;
+        }
+        if let Some(drive) = drives().find(|drive| is_crowded(drive)) {
             found.push(problem(
                 format!(
                     "files that do not belong to Holdfast fill the disk of drive {}{}",
@@ -130,6 +154,14 @@ fn weak(cluster: &ClusterView) -> Vec<Problem> {
         }
     }
     found
+}
+
+/// Whether objects have little free space on a drive because other files take it.
+fn is_crowded(drive: &DriveView) -> bool {
+    let space = drive.space();
+    let others = space.capacity_bytes.saturating_sub(space.room_bytes());
+    let is_tight = space.free_bytes < space.capacity_bytes / 10;
+    drive.state.serves() && is_tight && others > space.capacity_bytes / 2
 }
 
 /// What failed at a node.
@@ -161,7 +193,7 @@ fn heal_errors(heal: &HealView) -> impl Iterator<Item = String> {
 
 #[cfg(test)]
 mod tests {
-    use holdfast_types::view::{DriveView, NodeView, QuarantineRow, SetView};
+    use holdfast_types::view::{AbandonedUploads, NodeView, QuarantineRow, SetView};
 
     use super::*;
 
@@ -221,5 +253,21 @@ mod tests {
             ]
         );
         assert!(text(&found).contains("faulty: fsync failed"));
+    }
+
+    #[test]
+    fn certificates_and_abandoned_uploads_are_problems() {
+        let uploads =
+            AbandonedUploads { uploads: 2, bytes: 2048, largest_bucket: "logs".to_owned() };
+        let node = NodeConditionView {
+            node: "https://a".to_owned(),
+            certificate_warnings: vec!["the certificate expires".to_owned()],
+            abandoned_uploads: Some(uploads),
+            ..NodeConditionView::default()
+        };
+        let found = find(&ClusterView::default(), &[node]);
+        assert_eq!(found[0].what, "https://a: the certificate expires");
+        assert!(found[1].what.contains("(2, idle for over a day) occupy 2.0 KiB"), "{found:?}");
+        assert!(found[1].cure.contains("ALIAS/logs"), "{found:?}");
     }
 }

@@ -67,7 +67,6 @@ fn drive_rates(drive: &DriveView, before: &DriveIo, seconds: f64) -> DriveRates 
     };
     let rate = |figure| grown(figure) as f64 / seconds;
     let busy_micros = grown(|io| io.call_micros);
-    let room = drive.used_bytes + drive.free_bytes;
     DriveRates {
         node: drive.node.clone(),
         path: drive.path.clone(),
@@ -79,8 +78,7 @@ fn drive_rates(drive: &DriveView, before: &DriveIo, seconds: f64) -> DriveRates 
         written_bytes: rate(|io| io.written_bytes),
         call_micros: busy_micros.checked_div(grown(|io| io.calls)),
         waiting: drive.io.waiting,
-        used_percent: (u128::from(drive.used_bytes) * 100).checked_div(room.into()).unwrap_or(0)
-            as u64,
+        used_percent: if drive.capacity_bytes > 0 { drive.space().percent() } else { 0 },
         busy_micros,
     }
 }

@@ -32,7 +32,8 @@ pub use member::{
 };
 pub use node::Node;
 pub use reply::{
-    DriveFacts, DriveReply, DriveResult, InlineShard, PendingItem, ScanPage, ScannedKey,
+    DeviceFacts, DriveFacts, DriveReply, DriveResult, InlineShard, PendingItem, ScanPage,
+    ScannedKey,
 };
 pub use request::{
     Accept, DriveRequest, Guard, Install, ListPending, PendingKind, Pin, Prepare, Purge, Read,

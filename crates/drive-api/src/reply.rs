@@ -91,8 +91,21 @@ pub struct DriveFacts {
     /// How often its index was set aside since it was opened: it failed, or said something else than the
     /// runs. Nothing is lost by it.
     pub index_faults: u64,
-    /// What its device did since it was opened.
-    pub io: Box<DriveIo>,
+    /// Its device and file system, boxed to keep replies small.
+    pub device: Box<DeviceFacts>,
+}
+
+/// The device and file system below a drive.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct DeviceFacts {
+    /// What the device did since the drive was opened.
+    pub io: DriveIo,
+    /// The same for drives on one file system, and different otherwise; 0 when unknown.
+    pub file_system: u64,
+    /// The part of [`DriveFacts::free_bytes`] that other drives on the file system can take, too.
+    pub shared_free_bytes: u64,
+    /// Whether the file system has free bytes but no inodes to create files with.
+    pub lacks_inodes: bool,
 }
 
 /// What a drive answers.

@@ -1,4 +1,6 @@
-//! Amounts of bytes as people write them.
+//! Amounts of bytes and of time as people write them.
+
+use std::time::Duration;
 
 /// Units by their names in small letters: the decimal ones count by thousands, the binary ones by 1,024.
 const UNITS: [(&str, u64); 14] = [
@@ -47,6 +49,32 @@ pub fn show_bytes(count: u64) -> String {
     format!("{value:.1} {}", UNITS[power - 1])
 }
 
+/// Reads a duration as Go writes it (`1m30.5s`, `100ms`), or with days (`7d`).
+#[must_use]
+pub fn parse_duration(text: &str) -> Option<Duration> {
+    let mut sum = 0.0;
+    let mut rest = text;
+    while !rest.is_empty() {
+        let digits = rest.find(|c: char| !c.is_ascii_digit() && c != '.')?;
+        let (number, behind) = rest.split_at(digits);
+        let end = behind.find(|c: char| c.is_ascii_digit()).unwrap_or(behind.len());
+        let (unit, behind) = behind.split_at(end);
+        let seconds = match unit {
+            "d" => 86_400.0,
+            "h" => 3600.0,
+            "m" => 60.0,
+            "s" => 1.0,
+            "ms" => 1e-3,
+            "us" | "µs" => 1e-6,
+            "ns" => 1e-9,
+            _ => return None,
+        };
+        sum += number.parse::<f64>().ok()? * seconds;
+        rest = behind;
+    }
+    Duration::try_from_secs_f64(sum).ok()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -67,5 +95,18 @@ mod tests {
     fn amounts_are_shown_short() {
         let shown = [0, 1023, 1024, 1536, 15 << 40].map(show_bytes);
         assert_eq!(shown, ["0 B", "1023 B", "1.0 KiB", "1.5 KiB", "15.0 TiB"]);
+    }
+
+    #[test]
+    fn durations_are_those_of_go() {
+        let micros = |text| parse_duration(text).map(|duration| duration.as_micros());
+        for (text, expected) in
+            [("0s", 0), ("", 0), ("100ms", 100_000), ("1m1.5s", 61_500_000), ("5µs", 5)]
+        {
+            assert_eq!(micros(text), Some(expected), "{text}");
+        }
+        for text in ["5", "s", "-1s", "1x", "1.2.3s"] {
+            assert_eq!(micros(text), None, "{text}");
+        }
     }
 }

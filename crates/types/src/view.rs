@@ -4,6 +4,7 @@
 //! Names of states appear only as values of `state`, so that a script may search for them. Fields are
 //! added, never renamed; readers take a missing one for its default.
 
+mod capacity;
 mod condition;
 mod counters;
 mod filter;
@@ -19,7 +20,8 @@ mod users;
 use serde::{Deserialize, Serialize};
 
 pub use self::{
-    condition::{LogView, NodeConditionView},
+    capacity::{Capacity, DriveSpace},
+    condition::{AbandonedUploads, LogView, NodeConditionView},
     counters::{CountersView, OperationCounters, PeerCounters},
     filter::{RequestFilter, is_status},
     process::{ProcessOrder, ProcessView},
@@ -53,6 +55,8 @@ pub struct ClusterView {
     pub drives: Vec<DriveView>,
     /// What would be lost together though it looks apart: drives on one disk, pools on one host.
     pub warnings: Vec<String>,
+    /// The result of [`Self::capacity`], for readers of the JSON such as the console.
+    pub total: Capacity,
 }
 
 /// A node.
@@ -83,10 +87,14 @@ pub struct PoolView {
     pub drives: u32,
     /// Its share of the keys, relative to the weights of the other pools; 0 from older releases.
     pub weight: u64,
-    /// Bytes of its drives that answer.
+    /// [`Capacity::capacity_bytes`] of the pool.
     pub capacity_bytes: u64,
-    /// Bytes used of them.
+    /// [`Capacity::used_bytes`] of the pool.
     pub used_bytes: u64,
+    /// [`Capacity::usable_bytes`] of the pool; 0 from older releases.
+    pub usable_bytes: u64,
+    /// [`Capacity::usable_free_bytes`] of the pool; 0 from older releases.
+    pub usable_free_bytes: u64,
 }
 
 /// An erasure set.
@@ -139,6 +147,9 @@ pub struct DriveView {
     /// Bytes that new objects may still take; 0 when it is full, or does not answer.
     #[serde(default)]
     pub free_bytes: u64,
+    /// Its share of the space, for sums; `None` from older releases. Use [`Self::space`].
+    #[serde(default)]
+    pub share: Option<DriveSpace>,
     /// Why it does not serve, or what is the matter though it does, in words that are no state's name.
     #[serde(default)]
     pub detail: String,

@@ -16,7 +16,7 @@ use crate::failure::FatalError;
 const PREFIX: &str = "HOLDFAST_";
 
 /// The settings of the daemon and of adminctl, without the prefix.
-const KNOWN: [&str; 36] = [
+const KNOWN: [&str; 37] = [
     "ADDRESS",
     "ARBITERS",
     "AUDIT_FILE",
@@ -51,6 +51,7 @@ const KNOWN: [&str; 36] = [
     "ROOT_USER",
     "SABOTAGE",
     "SCALE",
+    "STALE_UPLOADS_EXPIRY",
     "TRUSTED_PROXIES",
     "VOLUMES",
 ];

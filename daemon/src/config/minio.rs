@@ -35,13 +35,14 @@ const SECRETS: &str = "/run/secrets";
 const HOME_CERTS: &str = ".minio/certs";
 
 /// Our settings, and those of MinIO that mean the same, the newest name first.
-const SAME: [(&str, &[&str]); 16] = [
+const SAME: [(&str, &[&str]); 17] = [
     ("VOLUMES", &["MINIO_VOLUMES"]),
     ("ADDRESS", &["MINIO_ADDRESS"]),
     ("DOMAIN", &["MINIO_DOMAIN"]),
     ("REGION", &["MINIO_SITE_REGION", "MINIO_REGION_NAME", "MINIO_REGION"]),
     ("CERTS_DIR", &["MINIO_CERTS_DIR"]),
     ("CORS_ALLOW_ORIGIN", &["MINIO_API_CORS_ALLOW_ORIGIN"]),
+    ("STALE_UPLOADS_EXPIRY", &["MINIO_API_STALE_UPLOADS_EXPIRY"]),
     ("METRICS", &["MINIO_PROMETHEUS_AUTH_TYPE"]),
     ("OPENID_CONFIG_URL", &["MINIO_IDENTITY_OPENID_CONFIG_URL"]),
     ("OPENID_CLIENT_ID", &["MINIO_IDENTITY_OPENID_CLIENT_ID"]),

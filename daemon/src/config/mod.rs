@@ -27,6 +27,7 @@ mod web_url;
 use std::{
     collections::HashMap,
     path::{Path, PathBuf},
+    time::Duration,
 };
 
 use holdfast_placement::{
@@ -47,7 +48,7 @@ use self::{
     audit::AuditSettings,
     cli::{Cli, CommonArgs, DaemonCommand, GatewayArgs, ServerArgs},
     console::ConsoleSettings,
-    numbers::{parse_arbiters, parse_memory, parse_requests, parse_scale},
+    numbers::{parse_arbiters, parse_memory, parse_requests, parse_scale, parse_uploads_expiry},
     openid::OpenIdSettings,
     secrets::{cluster_secret, root_keys},
 };
@@ -101,6 +102,8 @@ pub struct Config {
     pub memory_bytes: Option<u64>,
     /// Requests worked on at a time; `None` to follow the memory.
     pub requests: Option<usize>,
+    /// Uploads that receive no part for this long are aborted; `None` to keep them.
+    pub uploads_expiry: Option<Duration>,
     /// The files that secrets were read from.
     pub secret_files: Vec<PathBuf>,
     /// Whether everybody may read metrics; otherwise root may.
@@ -166,6 +169,8 @@ impl Config {
             arbiters: env("HOLDFAST_ARBITERS").map(parse_arbiters).transpose()?,
             memory_bytes: env("HOLDFAST_MEMORY").map(parse_memory).transpose()?,
             requests: env("HOLDFAST_REQUESTS").map(parse_requests).transpose()?,
+            uploads_expiry: env("HOLDFAST_STALE_UPLOADS_EXPIRY")
+                .map_or(Ok(None), parse_uploads_expiry)?,
             secret_files: secrets::FILES.into_iter().filter_map(env).map(PathBuf::from).collect(),
             metrics_are_public: env("HOLDFAST_METRICS").map_or(Ok(false), public::parse_metrics)?,
             bucket_metrics_are_public: env("MINIO_PROMETHEUS_AUTH_TYPE") == Some("public"),

@@ -1,6 +1,8 @@
 //! Settings that are numbers. A refusal names the setting and what may be written.
 
-use holdfast_types::amount::parse_bytes;
+use std::time::Duration;
+
+use holdfast_types::amount::{parse_bytes, parse_duration};
 
 use crate::failure::FatalError;
 
@@ -47,6 +49,21 @@ pub(super) fn parse_memory(text: &str) -> Result<u64, FatalError> {
     }
 }
 
+/// Reads the expiry of abandoned uploads; `None` when it is off or zero.
+pub(super) fn parse_uploads_expiry(text: &str) -> Result<Option<Duration>, FatalError> {
+    let text = text.trim();
+    if text == "0" || text.eq_ignore_ascii_case("off") {
+        return Ok(None);
+    }
+    let expiry = parse_duration(text).ok_or_else(|| {
+        FatalError::new(
+            format!("invalid settings: HOLDFAST_STALE_UPLOADS_EXPIRY is {text}"),
+            "use a duration with a unit, such as 24h, 1h30m or 7d; or off",
+        )
+    })?;
+    Ok(Some(expiry).filter(|expiry| !expiry.is_zero()))
+}
+
 pub(super) fn parse_scale(text: &str) -> Result<u32, FatalError> {
     let number = text.strip_prefix("1/").unwrap_or(text).parse().ok();
     number.filter(|number| (1..=SCALE_MAX).contains(number)).ok_or_else(|| {
@@ -69,5 +86,18 @@ mod tests {
         }
         assert_eq!((parse_requests("64"), parse_scale("1/1024")), (Ok(64), Ok(1024)));
         assert!(parse_requests("0").is_err() && parse_scale("2/3").is_err());
+    }
+
+    #[test]
+    fn uploads_expiry_is_a_duration_or_off() {
+        for (text, hours) in [("24h", 24), ("24h0m0s", 24), ("1.5h30m", 2), ("7d", 168)] {
+            assert_eq!(parse_uploads_expiry(text), Ok(Some(Duration::from_secs(hours * 3600))));
+        }
+        for text in ["off", "0", "0s"] {
+            assert_eq!(parse_uploads_expiry(text), Ok(None));
+        }
+        for text in ["24", "-1h", "soon"] {
+            assert!(parse_uploads_expiry(text).is_err(), "{text}");
+        }
     }
 }

@@ -51,6 +51,7 @@ pub fn settings(config: &Config) -> BTreeMap<String, String> {
             "HOLDFAST_TRUSTED_PROXIES",
             Some(trusted_proxies.to_string()).filter(|all| !all.is_empty()),
         ),
+        ("HOLDFAST_STALE_UPLOADS_EXPIRY", config.uploads_expiry.map(|time| format!("{time:?}"))),
         ("HOLDFAST_SCALE", (*scale != 1).then(|| scale.to_string())),
     ];
     let all = all.into_iter().chain(openid::redacted(openid.as_ref()));

@@ -248,7 +248,7 @@ mod tests {
             open_count: 1,
             syncs: 0,
             index_faults: 0,
-            io: Box::default(),
+            device: Box::default(),
         };
         let full = drive(DriveState::Healthy, 100, 3);
         let (filling, gone) =

@@ -70,6 +70,13 @@ fn of_drives(sources: &MetricSources, seats: &[SeatFigures]) -> Vec<MetricFamily
         MetricFamily::gauge("holdfast_drive_free_bytes", "Bytes available for new objects.")
             .with(serving(seats, |drive| drive.facts.free_bytes)),
         MetricFamily::gauge(
+            "holdfast_drive_free_inodes",
+            "Free inodes of the drive's file system.",
+        )
+        .with(seats.iter().filter_map(|seat| {
+            Some((of_path(&seat.facts.path), seat.drive.as_ref()?.free_inodes?))
+        })),
+        MetricFamily::gauge(
             "holdfast_drive_versions",
             "Object versions and parts recorded on the drive.",
         )

@@ -9,7 +9,7 @@
 //!
 //! A scrape reads memory and `/proc`, and asks each drive of the cluster for what adminctl shows. It waits for none of them
 //! longer than [`TIMEOUT`], and no device is touched. Objects are counted apart from scrapes, every few minutes while somebody
-//! asks for MinIO's pages ([`holdfast_s3_gateway::usage`]).
+//! asks for MinIO's pages ([`holdfast_s3_gateway::usage`]), and so are abandoned uploads.
 
 mod access;
 mod cluster;
@@ -18,15 +18,18 @@ mod exposition;
 mod minio;
 mod process;
 mod requests;
+mod upkeep;
 
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use holdfast_drive::host::supervisor::{NodeHandle, SeatFigures};
+use holdfast_drive_api::node::Node as _;
 use holdfast_engine::Engine;
 use holdfast_fabric::RemoteNode;
-use holdfast_s3_gateway::{GatewayService, activity::Activity};
-use holdfast_types::seam::Clock;
+use holdfast_s3_gateway::{GatewayService, activity::Activity, lifecycle::AbandonedCounter};
+use holdfast_tls::Certs;
+use holdfast_types::{node_url::authority_of, seam::Clock};
 use http::{HeaderValue, Method, Request, Response, StatusCode, header, request::Parts};
 use http_body_util::Full;
 use tokio::sync::Semaphore;
@@ -57,6 +60,10 @@ pub struct MetricSources {
     pub peers: Vec<Arc<RemoteNode>>,
     /// What it takes on at a time.
     pub sizes: Arc<NodeSizes>,
+    /// Its certificates; `None` without TLS.
+    pub certs: Option<Arc<Certs>>,
+    /// Counts the cluster's abandoned uploads; use it through `abandoned_counter`.
+    pub abandoned: AbandonedCounter,
 }
 
 /// What was measured for one scrape.
@@ -81,6 +88,14 @@ impl MetricSources {
     #[must_use]
     pub fn began_at(clock: &dyn Clock) -> u64 {
         clock.wall_micros().saturating_sub(clock.monotonic_micros())
+    }
+
+    /// The counter of abandoned uploads, if this node is the first of the connected nodes. One node
+    /// counts for all, because a count lists every bucket.
+    pub(crate) fn abandoned_counter(&self) -> Option<&AbandonedCounter> {
+        let mut connected = self.peers.iter().filter(|peer| peer.is_up());
+        let is_first = connected.all(|peer| authority_of(peer.name()) > self.server.as_str());
+        (is_first && self.drives.is_some()).then_some(&self.abandoned)
     }
 
     /// Measures drives and process. A drive may be deciding, so that this has a thread of its own.
@@ -196,8 +211,12 @@ impl Metrics {
 
     async fn own(&self, load: &ListenerLoad) -> Vec<MetricFamily> {
         let sources = &self.sources;
-        let (measured, view) = tokio::join!(sources.measure(), self.gateway.cluster());
+        let (measured, view, uploads) =
+            tokio::join!(sources.measure(), self.gateway.cluster(), upkeep::of_uploads(sources));
         let mut all = cluster::families(sources, load, view.as_deref(), &measured.seats);
+        all.extend(upkeep::of_capacity(view.as_deref()));
+        all.extend(uploads);
+        all.push(upkeep::of_certificates(sources));
         all.extend(requests::families(sources, load));
         all.extend(drives::families(sources, &measured.seats));
         all.extend(process::families(sources, &measured.process));

@@ -65,14 +65,23 @@ impl NodeParts {
         // 501 says that the client asked for what there is not.
         let has_failed = |status: u16| status >= 500 && status != 501;
         let failed = remembered.iter().filter(|request| has_failed(request.status)).count();
+        let sources = self.sources.clone();
         one(async move {
+            let abandoned = async { sources.abandoned_counter()?.look().await };
+            let (abandoned_uploads, quarantine) = tokio::join!(abandoned, admin.quarantine());
             Ok(NodeConditionView {
                 node,
                 release: RELEASE.to_owned(),
                 heal: admin.heal().await,
-                quarantine: admin.quarantine().await,
+                quarantine,
                 sizes,
                 failed_requests: failed as u64,
+                certificate_warnings: sources
+                    .certs
+                    .iter()
+                    .flat_map(|certs| certs.warnings())
+                    .collect(),
+                abandoned_uploads,
                 error: String::new(),
             })
         })

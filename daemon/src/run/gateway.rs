@@ -12,7 +12,7 @@ use holdfast_s3_gateway::{
     ClusterSecrets, GatewayConfig, GatewayService, RootCredentials,
     activity::Activity,
     admin::AdminView,
-    lifecycle::{self, Turns},
+    lifecycle::{self, AbandonedCounter, Turns},
     service,
 };
 
@@ -60,6 +60,16 @@ impl Process {
         config
     }
 
+    /// Starts this node's part of the lifecycle walks.
+    fn start_lifecycle(&self, store: &Arc<dyn ObjectStore>, config: &GatewayConfig, node: &str) {
+        let turns = Turns::new(authority_of(node), &config.other_nodes);
+        let day = config.lifecycle_day;
+        lifecycle::keep(store, self.clock.clone(), day, turns);
+        if let Some(expiry) = self.config.uploads_expiry {
+            lifecycle::expire_uploads(store, self.clock.clone(), day, turns, expiry);
+        }
+    }
+
     /// Opens S3, and returns what this node tells operators. `others` are the cluster's other nodes.
     pub(super) fn open_s3(
         &self,
@@ -77,6 +87,9 @@ impl Process {
         config.requests_max = bounds.requests;
         config.connections_max = open_files::connections(open_files::raise_open_files());
         config.held_bytes_max = usize::try_from(bounds.held_bytes).unwrap_or(usize::MAX);
+        let store: Arc<dyn ObjectStore> = engine.store.clone();
+        // Where sizes are scaled down, the days of lifecycle rules are, too.
+        config.lifecycle_day /= bounds.machine.scale.max(1);
         let node = sizes.view().node;
         config.activity = Activity::new(self.clock.clone(), node.clone());
         self.audit.follow(&config.activity, &node);
@@ -88,6 +101,12 @@ impl Process {
             drives,
             peers: others.to_vec(),
             sizes: sizes.clone(),
+            certs: self.certs.clone(),
+            abandoned: AbandonedCounter::new(
+                store.clone(),
+                self.clock.clone(),
+                config.lifecycle_day,
+            ),
         });
         speed::drives::clean(sizes);
         let parts = NodeParts {
@@ -111,12 +130,8 @@ impl Process {
             others.iter().map(|node| authority_of(node.name()).to_owned()).collect();
         config.known_orders = self.orders.clone();
         config.order_witnesses = witnesses(others);
-        let store: Arc<dyn ObjectStore> = engine.store.clone();
-        // Where sizes are scaled down, the days of lifecycle rules are, too.
-        config.lifecycle_day /= bounds.machine.scale.max(1);
         if has_drives {
-            let turns = Turns::new(authority_of(&here.node), &config.other_nodes);
-            lifecycle::keep(&store, self.clock.clone(), config.lifecycle_day, turns);
+            self.start_lifecycle(&store, &config, &here.node);
         }
         let gateway = service(store, config);
         gateway.users().keep_fresh();

@@ -10,13 +10,16 @@
 //! | `schedule` | what is due by them, and when |
 //! | `expiry` | what responses say of it |
 //! | `calendar` | whether the time of day can be believed |
+//! | `abandoned` | uploads that receive no more parts |
 //! | `walk` | the walk over all buckets, which the nodes share |
 
+mod abandoned;
 mod calendar;
 mod expiry;
 pub(crate) mod rules;
 mod schedule;
 mod walk;
 
+pub use abandoned::AbandonedCounter;
 pub(crate) use expiry::Expiries;
-pub use walk::{Turns, keep};
+pub use walk::{Turns, expire_uploads, keep};

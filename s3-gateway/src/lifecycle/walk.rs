@@ -7,6 +7,9 @@
 //!
 //! The nodes share the buckets. Which node has a bucket's turn changes from walk to walk, so that a node that is away delays what is due
 //! by a quarter of a day. Two that walk over one bucket at a time do no harm.
+//!
+//! If an expiry for abandoned uploads is set, a second walk of the same kind aborts them in every
+//! bucket.
 
 use std::{
     sync::{Arc, Weak},
@@ -18,27 +21,30 @@ use bytes::Bytes;
 use futures::future::join_all;
 use holdfast_engine::{
     ObjectStore, StoreError,
-    api::{ListObjects, ListUploads, ListedObject},
+    api::{ListObjects, ListedObject, UploadInfo},
     meta::ObjectMeta,
     settings::{BucketSettings, Terms},
 };
-use holdfast_types::{limits::PAGE_KEYS_MAX, seam::Clock};
+use holdfast_types::seam::Clock;
 use tokio::task::JoinHandle;
 
 use super::{
-    calendar,
+    abandoned, calendar,
     schedule::{ObjectFacts, Schedule},
 };
 use crate::{
     identity::rules::names,
-    inventory::{self, ObjectPages},
+    inventory::{self, ObjectPages, UploadPages},
 };
 
 /// Walks a day. The first after midnight finds nearly everything.
-const WALKS_A_DAY: u64 = 4;
+const WALKS_A_DAY: u32 = 4;
 
 /// Whether a walk is due is looked at this often, for clocks are set.
 const LOOK_MAX: Duration = Duration::from_secs(60);
+
+/// However short the expiry of uploads is, walks are at least this far apart.
+const PERIOD_MIN: Duration = Duration::from_secs(1);
 
 /// Objects that are deleted at a time.
 const AT_ONCE: usize = 64;
@@ -69,11 +75,58 @@ impl Turns {
 
 /// Deletes what is due by the rules of buckets, as long as the store is there. Must be called within a tokio runtime.
 pub fn keep(store: &Arc<dyn ObjectStore>, clock: Arc<dyn Clock>, day: Duration, turns: Turns) {
-    tokio::spawn(run(Arc::downgrade(store), clock, day, turns));
+    tokio::spawn(run(Arc::downgrade(store), clock, day, turns, WalkJob::Rules));
 }
 
-async fn run(store: Weak<dyn ObjectStore>, clock: Arc<dyn Clock>, day: Duration, turns: Turns) {
+/// Aborts uploads that have received no part for `expiry`, as long as the store exists. Must be
+/// called within a tokio runtime.
+pub fn expire_uploads(
+    store: &Arc<dyn ObjectStore>,
+    clock: Arc<dyn Clock>,
+    day: Duration,
+    turns: Turns,
+    expiry: Duration,
+) {
+    tokio::spawn(run(Arc::downgrade(store), clock, day, turns, WalkJob::IdleUploads(expiry)));
+}
+
+/// The work of a walk in each bucket.
+#[derive(Clone, Copy)]
+enum WalkJob {
+    /// Applies the bucket's lifecycle rules.
+    Rules,
+    /// Aborts the uploads that have been idle for this long.
+    IdleUploads(Duration),
+}
+
+impl WalkJob {
+    /// The time between two walks.
+    fn period(self, day: Duration) -> Duration {
+        match self {
+            Self::Rules => day / WALKS_A_DAY,
+            Self::IdleUploads(expiry) => (expiry.min(day) / WALKS_A_DAY).max(PERIOD_MIN),
+        }
+    }
+
+    /// The subject of the walk's log lines.
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Rules => "lifecycle rules",
+            Self::IdleUploads(_) => "the expiry of abandoned uploads",
+        }
+    }
+}
+
+async fn run(
+    store: Weak<dyn ObjectStore>,
+    clock: Arc<dyn Clock>,
+    day: Duration,
+    turns: Turns,
+    job: WalkJob,
+) {
     let day_micros = u64::try_from(day.as_micros()).unwrap_or(u64::MAX);
+    let period = job.period(day);
+    let period_micros = u64::try_from(period.as_micros()).unwrap_or(u64::MAX);
     let mut looked = None;
     // The last walk whose delay was logged.
     let mut warned = None;
@@ -81,7 +134,7 @@ async fn run(store: Weak<dyn ObjectStore>, clock: Arc<dyn Clock>, day: Duration,
     let mut next: Option<(u64, u64)> = None;
     let mut walking: Option<JoinHandle<Result<(), StoreError>>> = None;
     loop {
-        tokio::time::sleep(LOOK_MAX.min(day / 100)).await;
+        tokio::time::sleep(LOOK_MAX.min(day / 100).min(period / 4)).await;
         let Some(store) = store.upgrade() else { return };
         if let Some(ended) = walking.take_if(|walking| walking.is_finished())
             && let Ok(Err(error)) = ended.await
@@ -89,7 +142,7 @@ async fn run(store: Weak<dyn ObjectStore>, clock: Arc<dyn Clock>, day: Duration,
             tracing::warn!("the lifecycle scan failed: {error}; retrying in a minute");
             looked = None;
         }
-        let walk = clock.wall_micros() / (day_micros / WALKS_A_DAY);
+        let walk = clock.wall_micros() / period_micros;
         if looked != Some(walk) {
             // Also while a long walk is under way: the calendar is about clocks, not about work.
             match calendar::is_open(&store, &*clock, day_micros).await {
@@ -103,7 +156,7 @@ async fn run(store: Weak<dyn ObjectStore>, clock: Arc<dyn Clock>, day: Duration,
             }
         }
         if let Some((walk, now)) = next.take_if(|_| walking.is_none()) {
-            let new = Walking { store, clock: clock.clone(), day, turns, walk, now };
+            let new = Walking { store, clock: clock.clone(), day, turns, job, walk, now };
             walking = Some(tokio::spawn(async move { new.all().await }));
         }
     }
@@ -146,6 +199,7 @@ struct Walking {
     clock: Arc<dyn Clock>,
     day: Duration,
     turns: Turns,
+    job: WalkJob,
     walk: u64,
     /// When it began. What comes to be due later is for the next one, whatever becomes of the clock.
     now: u64,
@@ -168,22 +222,22 @@ impl Walking {
     /// When a full store ended the walk. The space is needed, so the walk is retried soon.
     async fn tell(&self, bucket: &str) -> Result<(), StoreError> {
         let mut done = Done::default();
-        let ended = self.bucket(bucket, &mut done).await;
+        let ended = match self.job {
+            WalkJob::Rules => self.bucket(bucket, &mut done).await,
+            WalkJob::IdleUploads(expiry) => self.idle_uploads(bucket, expiry, &mut done).await,
+        };
+        let job = self.job.name();
         let Done { objects, uploads, failed, why } = done;
         if objects + uploads > 0 {
-            tracing::info!(bucket, objects, uploads, "lifecycle rules deleted expired items");
+            tracing::info!(bucket, objects, uploads, "{job} deleted expired items");
         }
         if failed > 0 {
-            tracing::warn!(
-                bucket,
-                failed,
-                "lifecycle rules could not delete some expired items: {why}"
-            );
+            tracing::warn!(bucket, failed, "{job} could not delete some expired items: {why}");
         }
         match ended {
             Ok(()) | Err(StoreError::NoSuchBucket { .. }) => {}
             Err(error @ StoreError::Full { .. }) => return Err(error),
-            Err(error) => tracing::warn!(bucket, "cannot apply lifecycle rules: {error}"),
+            Err(error) => tracing::warn!(bucket, "cannot apply {job}: {error}"),
         }
         Ok(())
     }
@@ -253,33 +307,50 @@ impl Walking {
         schedule: &Schedule,
         done: &mut Done,
     ) -> Result<(), StoreError> {
-        let mut list = ListUploads {
-            bucket: bucket.to_owned(),
-            prefix: Bytes::copy_from_slice(prefix.as_bytes()),
-            limit: PAGE_KEYS_MAX,
-            ..ListUploads::default()
-        };
-        loop {
-            let page = store.list_uploads(list.clone()).await?;
-            for upload in &page.uploads {
-                if !schedule.is_upload_due(&upload.key, upload.created_micros, self.now) {
-                    continue;
+        let mut pages = UploadPages::new(&**store, bucket, prefix);
+        while let Some(uploads) = pages.next().await? {
+            for upload in &uploads {
+                if schedule.is_upload_due(&upload.key, upload.created_micros, self.now) {
+                    abort(&**store, bucket, upload, done).await?;
                 }
-                match store.abort_upload(bucket, &upload.key, upload.upload).await {
-                    Ok(()) => done.uploads += 1,
-                    Err(StoreError::NoSuchUpload) => {}
+            }
+        }
+        Ok(())
+    }
+
+    async fn idle_uploads(
+        &self,
+        bucket: &str,
+        expiry: Duration,
+        done: &mut Done,
+    ) -> Result<(), StoreError> {
+        let since = abandoned::idle_since(self.now, expiry);
+        let mut pages = UploadPages::new(&*self.store, bucket, "");
+        while let Some(uploads) = pages.next().await? {
+            for upload in &uploads {
+                match abandoned::idle_bytes(&*self.store, bucket, upload, since).await {
+                    Ok(Some(_)) => abort(&*self.store, bucket, upload, done).await?,
+                    Ok(None) => {}
                     Err(error) => done.fail(&upload.key, error)?,
                 }
             }
-            match page.uploads.last().filter(|_| page.truncated) {
-                Some(last) => {
-                    list.after_key = last.key.clone();
-                    list.after_upload = Some(last.upload);
-                }
-                None => return Ok(()),
-            }
         }
+        Ok(())
     }
+}
+
+async fn abort(
+    store: &dyn ObjectStore,
+    bucket: &str,
+    upload: &UploadInfo,
+    done: &mut Done,
+) -> Result<(), StoreError> {
+    match store.abort_upload(bucket, &upload.key, upload.upload).await {
+        Ok(()) => done.uploads += 1,
+        Err(StoreError::NoSuchUpload) => {}
+        Err(error) => done.fail(&upload.key, error)?,
+    }
+    Ok(())
 }
 
 /// A bucket's rules are still these.

@@ -6,7 +6,7 @@ use holdfast_types::{
     DriveState,
     node_url::authority_of,
     quorum::Quorum,
-    view::{ClusterView, DriveView, NodeQuestion, ProcessView, SetView},
+    view::{ClusterView, DriveSpace, DriveView, NodeQuestion, ProcessView, SetView},
 };
 use s3s::S3Result;
 use serde_json::{Map, Value, json};
@@ -34,6 +34,35 @@ pub(super) fn place_of_set(view: &ClusterView, set: u32) -> (u32, usize) {
 
 /// The drives that a filter chooses, as MinIO shows them.
 pub(super) fn drives(view: &ClusterView, wanted: impl Fn(&DriveView) -> bool) -> Vec<Value> {
+    drives_with_space(view, wanted, DriveView::space)
+}
+
+/// The space that `info` reports for each drive, by pool.
+///
+/// `mc admin info` adds up the first drives of each set, as many as the first pool's parity leaves.
+/// That sum is a pool's usable space only if each drive reports an equal part of it.
+fn usable_per_drive(view: &ClusterView) -> BTreeMap<u32, DriveSpace> {
+    let parity = u32::from(parities(view).first().copied().unwrap_or_default());
+    let of_pool = |pool: u32| {
+        let sets = view.sets.iter().filter(|set| set.pool == pool);
+        let added: u32 = sets.map(|set| set.drives.saturating_sub(parity)).sum();
+        let part = |bytes: u64| bytes / u64::from(added.max(1));
+        let sum = view.capacity_of(|set| set.pool == pool);
+        DriveSpace {
+            capacity_bytes: part(sum.usable_bytes),
+            used_bytes: part(sum.usable_used_bytes),
+            free_bytes: part(sum.usable_free_bytes),
+            lacks_inodes: false,
+        }
+    };
+    view.pools.iter().map(|pool| (pool.index, of_pool(pool.index))).collect()
+}
+
+fn drives_with_space(
+    view: &ClusterView,
+    wanted: impl Fn(&DriveView) -> bool,
+    space_of: impl Fn(&DriveView) -> DriveSpace,
+) -> Vec<Value> {
     let mut seen = BTreeMap::<u32, usize>::new();
     let numbered = view.drives.iter().map(|drive| {
         let next = seen.entry(drive.set).or_default();
@@ -42,15 +71,16 @@ pub(super) fn drives(view: &ClusterView, wanted: impl Fn(&DriveView) -> bool) ->
     });
     let shown = numbered.filter(|(drive, _)| wanted(drive)).map(|(drive, index)| {
         let (pool, set) = place_of_set(view, drive.set);
+        let space = space_of(drive);
         json!({
             "endpoint": format!("{}{}", drive.node, drive.path),
             "path": drive.path,
             "uuid": drive.drive,
             "state": state(drive.state),
             "healing": drive.state == DriveState::Rebuilding,
-            "totalspace": drive.capacity_bytes,
-            "usedspace": drive.used_bytes,
-            "availspace": drive.free_bytes,
+            "totalspace": space.capacity_bytes,
+            "usedspace": space.used_bytes,
+            "availspace": space.free_bytes,
             "pool_index": pool,
             "set_index": set,
             "disk_index": index,
@@ -85,6 +115,7 @@ fn server(
     node: &holdfast_types::view::NodeView,
     asked: &str,
     process: Option<&ProcessView>,
+    usable: &BTreeMap<u32, DriveSpace>,
 ) -> Value {
     let scheme = node.node.split_once("://").map_or("http", |(scheme, _)| scheme);
     let online = |answers: bool| if answers { "online" } else { "offline" };
@@ -96,7 +127,10 @@ fn server(
     server.insert("scheme".to_owned(), json!(scheme));
     server.insert("state".to_owned(), json!(online(node.answers)));
     server.insert("poolNumber".to_owned(), json!(pool + 1));
-    server.insert("drives".to_owned(), json!(drives(view, of_node)));
+    let space = |drive: &DriveView| {
+        usable.get(&place_of_set(view, drive.set).0).copied().unwrap_or_default()
+    };
+    server.insert("drives".to_owned(), json!(drives_with_space(view, of_node, space)));
     if let Some(process) = process {
         server.insert("version".to_owned(), json!(process.version));
         server.insert("uptime".to_owned(), json!(process.uptime_seconds));
@@ -116,11 +150,11 @@ fn pools_with_sets(view: &ClusterView) -> Value {
     let mut pools = BTreeMap::<String, Map<String, Value>>::new();
     for set in &view.sets {
         let (pool, index) = place_of_set(view, set.set);
-        let drives = || view.drives.iter().filter(|drive| drive.set == set.set);
+        let sum = view.capacity_of(|other| other.set == set.set);
         let shown = json!({
             "id": index,
-            "rawUsage": drives().map(|drive| drive.used_bytes).sum::<u64>(),
-            "rawCapacity": drives().map(|drive| drive.capacity_bytes).sum::<u64>(),
+            "rawUsage": sum.used_bytes,
+            "rawCapacity": sum.capacity_bytes,
             "healDisks": set.drives_rebuilding,
         });
         pools.entry(pool.to_string()).or_default().insert(index.to_string(), shown);
@@ -145,8 +179,11 @@ pub(super) async fn info(admin: &MinioAdmin) -> S3Result<Value> {
     let processes = processes.iter().filter_map(|said| serde_json::from_slice(said).ok());
     let processes: Vec<ProcessView> = processes.collect();
     let process = |node: &str| processes.iter().find(|process| process.node == node);
-    let servers =
-        view.nodes.iter().map(|node| server(&view, node, &admin.node, process(&node.node)));
+    let usable = usable_per_drive(&view);
+    let servers = view
+        .nodes
+        .iter()
+        .map(|node| server(&view, node, &admin.node, process(&node.node), &usable));
     let (sets, set_drives) = sizes(&view);
     let serving = view.drives.iter().filter(|drive| drive.state.serves()).count();
     let goes_on = view.sets.iter().all(|set| set.write_failures_left.is_some());
@@ -207,14 +244,14 @@ pub(super) async fn pools(admin: &MinioAdmin) -> S3Result<Value> {
     let pools = view.pools.iter().map(|pool| {
         let in_pool = |drive: &&DriveView| place_of_set(&view, drive.set).0 == pool.index;
         let drives: Vec<&DriveView> = view.drives.iter().filter(in_pool).collect();
-        let free = drives.iter().map(|drive| drive.free_bytes).sum::<u64>();
+        let sum = view.capacity_of(|set| set.pool == pool.index);
         json!({
             "id": pool.index,
             "cmdline": first_and_last(&drives),
             "lastUpdate": now,
             "decommissionInfo": {
-                "totalSize": pool.capacity_bytes,
-                "currentSize": free,
+                "totalSize": sum.usable_bytes,
+                "currentSize": sum.usable_free_bytes,
                 "complete": false,
                 "failed": false,
                 "canceled": false,

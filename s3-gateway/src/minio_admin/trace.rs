@@ -29,30 +29,6 @@ const S3_CALLS: u32 = 4;
 const ONLY_CLIENTS: &str = "only client requests can be traced; use OpenTelemetry to see the \
                             node and drive activity within a request";
 
-/// A duration as Go writes it: `1m30.5s`, `100ms`.
-fn duration(text: &str) -> Option<Duration> {
-    let mut sum = 0.0;
-    let mut rest = text;
-    while !rest.is_empty() {
-        let digits = rest.find(|c: char| !c.is_ascii_digit() && c != '.')?;
-        let (number, behind) = rest.split_at(digits);
-        let end = behind.find(|c: char| c.is_ascii_digit()).unwrap_or(behind.len());
-        let (unit, behind) = behind.split_at(end);
-        let seconds = match unit {
-            "h" => 3600.0,
-            "m" => 60.0,
-            "s" => 1.0,
-            "ms" => 1e-3,
-            "us" | "µs" => 1e-6,
-            "ns" => 1e-9,
-            _ => return None,
-        };
-        sum += number.parse::<f64>().ok()? * seconds;
-        rest = behind;
-    }
-    Duration::try_from_secs_f64(sum).ok()
-}
-
 pub(super) async fn follow(
     admin: &MinioAdmin,
     request: &AdminRequest<'_>,
@@ -61,7 +37,7 @@ pub(super) async fn follow(
         return Ok(refusal(admin));
     }
     let text = request.value("threshold");
-    let threshold = duration(text).ok_or_else(|| {
+    let threshold = holdfast_types::amount::parse_duration(text).ok_or_else(|| {
         invalid("InvalidArgument", format!("threshold is not a duration: {text}"))
     })?;
     let filter = RequestFilter {
@@ -157,19 +133,6 @@ fn trace(request: &RequestView) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn durations_are_those_of_go() {
-        let micros = |text| duration(text).map(|duration| duration.as_micros());
-        for (text, expected) in
-            [("0s", 0), ("", 0), ("100ms", 100_000), ("1m1.5s", 61_500_000), ("5µs", 5)]
-        {
-            assert_eq!(micros(text), Some(expected), "{text}");
-        }
-        for text in ["5", "s", "-1s", "1x", "1.2.3s"] {
-            assert_eq!(micros(text), None, "{text}");
-        }
-    }
 
     /// Goal: a request is told in MinIO's words, and nothing else is. Method: documents of a node.
     #[test]

@@ -25,14 +25,11 @@ pub(super) fn add_totals(info: &mut Value, usage: Option<&Usage>) {
 /// `datausageinfo`: what is in each bucket, and the room on the drives.
 pub(super) async fn answer(admin: &MinioAdmin) -> S3Result<Value> {
     let (view, usage) = tokio::join!(admin.cluster(), admin.usage.look());
-    let view = view?;
-    let sum = |of: fn(&holdfast_types::view::DriveView) -> u64| -> u64 {
-        view.drives.iter().map(of).sum()
-    };
+    let sum = view?.capacity();
     let mut answer = json!({
-        "capacity": sum(|drive| drive.capacity_bytes),
-        "freeCapacity": sum(|drive| drive.free_bytes),
-        "usedCapacity": sum(|drive| drive.used_bytes),
+        "capacity": sum.capacity_bytes,
+        "freeCapacity": sum.free_bytes,
+        "usedCapacity": sum.used_bytes,
     });
     let Some(usage) = usage else { return Ok(answer) };
     let buckets = usage.buckets.iter().map(|(name, usage)| {

@@ -28,6 +28,7 @@ impl AdminView for OneDrive {
             free_bytes: 9,
             detail: String::new(),
             moved_from: String::new(),
+            share: None,
             io: Default::default(),
         };
         ClusterView { cluster: "c1".to_owned(), drives: vec![drive], ..ClusterView::default() }

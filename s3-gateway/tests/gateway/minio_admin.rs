@@ -39,6 +39,7 @@ fn drive(index: usize) -> DriveView {
         free_bytes: 9,
         detail: String::new(),
         moved_from: String::new(),
+        share: None,
         io: Default::default(),
     }
 }

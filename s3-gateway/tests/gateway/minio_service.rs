@@ -96,6 +96,7 @@ impl AdminView for Three {
             free_bytes: 0,
             detail: String::new(),
             moved_from: String::new(),
+            share: None,
             io: Default::default(),
         };
         let node = |node: &str| NodeView { node: node.to_owned(), ..NodeView::default() };

@@ -131,6 +131,8 @@ pub struct Space {
     pub free_bytes: u64,
     /// Files that can still be made; `None` where only space bounds them.
     pub free_inodes: Option<u64>,
+    /// Identifies the file system among those of all machines; 0 when unknown.
+    pub file_system: u64,
 }
 
 /// How a file is going to be used.

@@ -12,7 +12,7 @@ use std::{
     fs::{self, File, OpenOptions},
     io::{self, ErrorKind, IoSliceMut},
     num::NonZeroU64,
-    os::unix::fs::FileExt,
+    os::unix::fs::{FileExt, MetadataExt as _},
     path::{Path, PathBuf},
     sync::{Arc, OnceLock},
 };
@@ -66,6 +66,16 @@ struct Device {
     claim: Arc<FolderLock>,
     sectors: Sectors,
     traffic: Traffic,
+    /// See [`Space::file_system`].
+    file_system: u64,
+}
+
+/// Combines a device number with the kernel's random boot ID, which the containers and processes
+/// of one machine share.
+fn file_system_id(device: u64) -> Option<u64> {
+    let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
+    let boot = u64::from_str_radix(boot.replace('-', "").get(..16)?, 16).ok()?;
+    Some(boot ^ device)
 }
 
 impl RealDisk {
@@ -92,7 +102,8 @@ impl RealDisk {
         })?;
         let held = claim.path().unwrap_or_else(|| root.clone());
         let (sectors, traffic) = Default::default();
-        let device = Arc::new(Device { root, held, claim, sectors, traffic });
+        let file_system = file_system_id(found.dev()).unwrap_or_default();
+        let device = Arc::new(Device { root, held, claim, sectors, traffic, file_system });
         Ok(Self { device, name })
     }
 
@@ -266,6 +277,7 @@ impl Disk for RealDisk {
             free_bytes: stat.f_bavail.saturating_mul(stat.f_frsize),
             // btrfs has no inodes to count, and says 0 of 0.
             free_inodes: (stat.f_files > 0).then_some(stat.f_favail),
+            file_system: self.device.file_system,
         })
     }
 

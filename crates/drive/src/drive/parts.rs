@@ -2,7 +2,9 @@
 
 use std::sync::{Arc, atomic::Ordering};
 
-use holdfast_drive_api::{DriveError, DriveFacts, DriveReply, DriveRequest, ShardRead, Standing};
+use holdfast_drive_api::{
+    DeviceFacts, DriveError, DriveFacts, DriveReply, DriveRequest, ShardRead, Standing,
+};
 use holdfast_types::{DriveIo, DriveState};
 
 use crate::{
@@ -163,7 +165,12 @@ impl Parts {
             open_count: facts.open_count,
             syncs: core.syncs.load(Ordering::Relaxed),
             index_faults: core.saved.store.keeper.faults(),
-            io: Box::new(self.io()),
+            device: Box::new(DeviceFacts {
+                io: self.io(),
+                file_system: core.room.device.file_system,
+                shared_free_bytes: core.growth_bytes(),
+                lacks_inodes: core.lacks_inodes(),
+            }),
         }
     }
 

@@ -21,6 +21,11 @@ fn of_files(core: &Core) -> Option<String> {
 }
 
 fn of_space(core: &Core) -> Option<String> {
+    if core.lacks_inodes() {
+        let text = "its file system has no free inodes (`df -i`), so the drive cannot create \
+                    files; delete other files there";
+        return Some(text.to_owned());
+    }
     let takes = match (core.is_full(), core.puttable_bytes()) {
         (true, _) => "deletes only",
         (false, 0) => "deletes and small objects only",

@@ -115,7 +115,11 @@ impl Core {
     /// Refuses a write whose class has used up its share of the device, or makes it wait.
     pub(crate) fn check_space(&self, class: SpaceClass) -> Result<(), Rejection> {
         if self.is_full_for(class) {
-            let message = "accept: only the drive's reserve is left";
+            let message = if self.lacks_inodes() {
+                "accept: the drive's file system has no free inodes"
+            } else {
+                "accept: only the drive's reserve is left"
+            };
             return Err(Rejection::Failed(ErrorClass::Full, message.to_owned()));
         }
         if self.compaction_needs_the_log() {
@@ -163,8 +167,21 @@ impl Core {
         if self.is_full() || self.volumes.is_cramped() {
             return 0;
         }
-        let floor = self.volume_floor(SpaceClass::Client);
-        let spare = self.room.device.free_bytes.saturating_sub(floor);
-        spare + self.volumes.free_blocks() * BLOCK_U64
+        self.growth_bytes() + self.volumes.free_blocks() * BLOCK_U64
+    }
+
+    /// Bytes of the file system that new volumes can have.
+    pub(crate) fn growth_bytes(&self) -> u64 {
+        if self.lacks_inodes() {
+            return 0;
+        }
+        self.room.device.free_bytes.saturating_sub(self.volume_floor(SpaceClass::Client))
+    }
+
+    /// Whether inodes, not bytes, keep the drive from growing. XFS derives its free inodes from its
+    /// free blocks, so it reports none on a disk that is simply full.
+    pub(crate) fn lacks_inodes(&self) -> bool {
+        let device = &self.room.device;
+        device.free_inodes == Some(0) && device.free_bytes >= self.options.segment_bytes
     }
 }

@@ -162,9 +162,13 @@ fn deleting_a_small_share_of_a_full_drive_frees_space() {
         let again = fill(&mut rig).len();
         assert!(deleted > 50 && 2 * again >= deleted, "{again} fit in place of {deleted}");
         tend(&mut rig);
-        let written = rig.drive.facts().io.written_bytes;
+        let written = rig.drive.facts().device.io.written_bytes;
         tend(&mut rig);
-        assert_eq!(rig.drive.facts().io.written_bytes, written, "compaction comes to an end");
+        assert_eq!(
+            rig.drive.facts().device.io.written_bytes,
+            written,
+            "compaction comes to an end"
+        );
         assert_eq!(disk.refusals(), 0, "the device itself is never full");
         let bytes = body(0, OBJECT_BYTES);
         for n in stored.into_iter().skip(1).step_by(14) {

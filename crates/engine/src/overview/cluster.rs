@@ -9,6 +9,7 @@ use holdfast_types::{
     view::{ClusterView, DriveView, NodeView, PoolView, SetView},
 };
 
+use super::shares::DriveShares;
 use crate::{
     drives::members::{Roll, Slot},
     set::{
@@ -20,12 +21,13 @@ use crate::{
 type FactsByDrive = BTreeMap<DriveId, Result<DriveFacts, String>>;
 
 /// The cluster, by what every drive said of itself.
-pub(super) fn view(sets: &Sets, answers: DriveResults) -> ClusterView {
+pub(super) fn view(sets: &Sets, answers: DriveResults, shares: &mut DriveShares) -> ClusterView {
     let facts: FactsByDrive =
         answers.into_iter().map(|(drive, answer)| (drive, facts_of(answer))).collect();
     let mut drives: Vec<DriveView> =
         sets.all().iter().flat_map(|s| drive_views(s, &facts)).collect();
     explain_displaced(&mut drives);
+    shares.assign(&mut drives, &facts.values().flatten().collect::<Vec<_>>());
     let (mut set_views, mut pools) = (Vec::new(), Vec::new());
     for (index, pool) in sets.layout.pools.iter().enumerate() {
         let mut view = PoolView { index: index as u32, weight: pool.weight, ..PoolView::default() };
@@ -34,20 +36,32 @@ pub(super) fn view(sets: &Sets, answers: DriveResults) -> ClusterView {
             let mine: Vec<&DriveView> = mine.collect();
             view.sets += 1;
             view.drives += set.drives.len() as u32;
-            view.capacity_bytes += mine.iter().map(|drive| drive.capacity_bytes).sum::<u64>();
-            view.used_bytes += mine.iter().map(|drive| drive.used_bytes).sum::<u64>();
             set_views.push(set_view(&sets.all()[set.index.get()], index as u32, &mine));
         }
         pools.push(view);
     }
-    ClusterView {
+    let mut view = ClusterView {
         cluster: sets.layout.cluster.to_string(),
         layout_generation: sets.layout.generation,
         nodes: node_views(sets, &facts),
         pools,
         sets: set_views,
         drives,
-        warnings: Vec::new(),
+        ..ClusterView::default()
+    };
+    view.total = view.capacity();
+    view.pools = view.pools.iter().map(|pool| with_capacity(&view, pool)).collect();
+    view
+}
+
+fn with_capacity(view: &ClusterView, pool: &PoolView) -> PoolView {
+    let sum = view.capacity_of(|set| set.pool == pool.index);
+    PoolView {
+        capacity_bytes: sum.capacity_bytes,
+        used_bytes: sum.used_bytes,
+        usable_bytes: sum.usable_bytes,
+        usable_free_bytes: sum.usable_free_bytes,
+        ..pool.clone()
     }
 }
 
@@ -92,7 +106,8 @@ fn drive_views(set: &Set, facts: &FactsByDrive) -> Vec<DriveView> {
             free_bytes: heard.map_or(0, |facts| facts.free_bytes),
             detail: heard.map_or(why, |facts| facts.reason.clone()),
             moved_from: if is_home { String::new() } else { moved_from() },
-            io: heard.map_or_else(Default::default, |facts| *facts.io),
+            io: heard.map_or_else(Default::default, |facts| facts.device.io),
+            share: None,
         }
     };
     members.slots.iter().zip(&members.set.drives).map(view).collect()
@@ -199,6 +214,9 @@ fn cure(set: &Set, drives: &[&DriveView]) -> String {
             "{hanging} of its drives do not respond in time; check their devices, restart their \
              nodes or replace them"
         );
+    }
+    if drives.iter().any(|drive| drive.space().lacks_inodes && is_full(drive)) {
+        return "drives have no free inodes: delete other files in their file systems".to_owned();
     }
     if drives.iter().any(|drive| drive.state.serves() && is_full(drive)) {
         return "drives are full: delete objects, or free up space in their file systems"

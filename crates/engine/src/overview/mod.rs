@@ -3,11 +3,13 @@
 
 mod cluster;
 mod object;
+mod shares;
 
 use std::sync::Arc;
 
 use holdfast_drive_api::DriveRequest;
 use holdfast_types::view::{ClusterView, HealView, ObjectView, WorkerView};
+use parking_lot::Mutex;
 
 use crate::{
     bucket::Buckets,
@@ -26,16 +28,17 @@ pub struct Overview {
     buckets: Arc<Buckets>,
     workers: Arc<Workers>,
     rebuilds: Arc<Rebuilds>,
+    shares: Mutex<shares::DriveShares>,
 }
 
 impl Overview {
-    pub(crate) const fn new(
+    pub(crate) fn new(
         sets: Arc<Sets>,
         buckets: Arc<Buckets>,
         workers: Arc<Workers>,
         rebuilds: Arc<Rebuilds>,
     ) -> Self {
-        Self { sets, buckets, workers, rebuilds }
+        Self { sets, buckets, workers, rebuilds, shares: Mutex::default() }
     }
 
     /// The cluster as it stands now.
@@ -43,7 +46,7 @@ impl Overview {
         // A node without traffic meets no refusals: it asks who is in the sets now.
         self.sets.hear_memberships().await;
         let answers = self.sets.ask_every_drive(&DriveRequest::Facts).await;
-        cluster::view(&self.sets, answers)
+        cluster::view(&self.sets, answers, &mut self.shares.lock())
     }
 
     /// What this process does to bring drives back to full width.

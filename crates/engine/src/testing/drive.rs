@@ -534,7 +534,7 @@ impl MemoryDrive {
             open_count: self.open,
             syncs: self.accepts,
             index_faults: 0,
-            io: Box::default(),
+            device: Box::default(),
         }
     }
 }

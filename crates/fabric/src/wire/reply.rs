@@ -1,7 +1,8 @@
 //! Replies of drives as messages and back.
 
 use holdfast_drive_api::{
-    DriveFacts, DriveReply, DriveResult, InlineShard, PendingItem, ScanPage, ScannedKey,
+    DeviceFacts, DriveFacts, DriveReply, DriveResult, InlineShard, PendingItem, ScanPage,
+    ScannedKey,
 };
 use holdfast_proto::{WireError, v1, value};
 use holdfast_register::{
@@ -224,7 +225,10 @@ fn facts(facts: &DriveFacts) -> v1::DriveFacts {
         open_count: facts.open_count,
         syncs: facts.syncs,
         index_faults: facts.index_faults,
-        io: Some(io(&facts.io)),
+        io: Some(io(&facts.device.io)),
+        file_system: facts.device.file_system,
+        shared_free_bytes: facts.device.shared_free_bytes,
+        lacks_inodes: facts.device.lacks_inodes,
     }
 }
 
@@ -267,6 +271,11 @@ fn read_facts(message: v1::DriveFacts) -> Result<DriveFacts, WireError> {
         open_count: message.open_count,
         syncs: message.syncs,
         index_faults: message.index_faults,
-        io: Box::new(message.io.map(read_io).unwrap_or_default()),
+        device: Box::new(DeviceFacts {
+            io: message.io.map(read_io).unwrap_or_default(),
+            file_system: message.file_system,
+            shared_free_bytes: message.shared_free_bytes,
+            lacks_inodes: message.lacks_inodes,
+        }),
     })
 }

@@ -294,14 +294,19 @@ fn facts(state: DriveState) -> DriveReply {
         open_count: 6,
         syncs: 7,
         index_faults: 2,
-        io: Box::new(DriveIo {
-            reads: 1,
-            read_bytes: 2,
-            writes: 3,
-            written_bytes: 4,
-            calls: 5,
-            call_micros: 6,
-            waiting: 7,
+        device: Box::new(holdfast_drive_api::DeviceFacts {
+            file_system: 8,
+            shared_free_bytes: 9,
+            lacks_inodes: true,
+            io: DriveIo {
+                reads: 1,
+                read_bytes: 2,
+                writes: 3,
+                written_bytes: 4,
+                calls: 5,
+                call_micros: 6,
+                waiting: 7,
+            },
         }),
     })
 }

@@ -58,7 +58,7 @@ pub fn facts(drive: DriveId) -> DriveReply {
         open_count: 6,
         syncs: 7,
         index_faults: 2,
-        io: Box::default(),
+        device: Box::default(),
     })
 }
 

@@ -20,8 +20,24 @@ pub struct NodeConditionView {
     pub sizes: SizesView,
     /// Requests that it remembers as failed on its side, with a 5xx.
     pub failed_requests: u64,
+    /// Problems of its certificates, each with its fix.
+    pub certificate_warnings: Vec<String>,
+    /// The abandoned uploads of the whole cluster, if this node is the one that counts them.
+    pub abandoned_uploads: Option<AbandonedUploads>,
     /// Why the node said nothing; empty when it did.
     pub error: String,
+}
+
+/// Multipart uploads that have received no part for a day.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct AbandonedUploads {
+    /// How many there are.
+    pub uploads: u64,
+    /// The size of their parts.
+    pub bytes: u64,
+    /// The bucket with the most of these bytes; empty when there is no upload.
+    pub largest_bucket: String,
 }
 
 /// The last lines of a node's log.

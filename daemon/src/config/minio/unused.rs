@@ -36,7 +36,7 @@ const OTHERS: [(&str, &str); 35] = [
     ("API_REQUESTS_MAX", "HOLDFAST_REQUESTS limits concurrent requests"),
     ("API_REQUESTS_DEADLINE", "a request over the limit waits in a queue, then gets a 503"),
     ("API_ROOT_ACCESS", "the root credentials are always enabled"),
-    ("API_STALE_UPLOADS", "uploads stay open until a client completes or aborts them"),
+    ("API_STALE_UPLOADS", "the interval follows from HOLDFAST_STALE_UPLOADS_EXPIRY"),
     ("API_REPLICATION", "replication is not supported; use `mc mirror` to copy objects"),
     ("API_TRANSITION", "tiering is not supported"),
     ("API_CLUSTER_DEADLINE", "health checks respond immediately"),

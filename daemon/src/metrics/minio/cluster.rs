@@ -2,7 +2,7 @@
 
 use holdfast_types::{
     Quorum,
-    view::{ClusterView, DriveView, SetView},
+    view::{ClusterView, SetView},
 };
 
 use crate::metrics::exposition::{Labels, MetricFamily, Number, labels};
@@ -25,41 +25,28 @@ fn quorum(set: &SetView) -> Quorum {
 }
 
 fn of_capacity(view: &ClusterView) -> Vec<MetricFamily> {
-    let sum = |figure: fn(&DriveView) -> u64| view.drives.iter().map(figure).sum::<u64>();
-    // What is left of it for objects, beside their parity.
-    let usable = |figure: fn(&DriveView) -> u64| {
-        let of_set = |set: &SetView| {
-            let drives = view.drives.iter().filter(|drive| drive.set == set.set);
-            let (quorum, raw) = (quorum(set), drives.map(figure).sum::<u64>());
-            raw / u64::from(quorum.n()) * u64::from(quorum.data())
-        };
-        view.sets.iter().map(of_set).sum::<u64>()
-    };
+    let sum = view.capacity();
     vec![
         gauge(
             "minio_cluster_capacity_raw_total_bytes",
-            "Raw capacity of the reachable drives in bytes.",
-            sum(|drive| drive.capacity_bytes),
+            "Raw capacity in bytes.",
+            sum.capacity_bytes,
         ),
-        gauge(
-            "minio_cluster_capacity_raw_free_bytes",
-            "Raw free space in bytes.",
-            sum(|drive| drive.free_bytes),
-        ),
+        gauge("minio_cluster_capacity_raw_free_bytes", "Raw free space in bytes.", sum.free_bytes),
         gauge(
             "minio_cluster_capacity_usable_total_bytes",
             "Usable capacity in bytes, excluding parity.",
-            usable(|drive| drive.capacity_bytes),
+            sum.usable_bytes,
         ),
         gauge(
             "minio_cluster_capacity_usable_free_bytes",
             "Usable free space in bytes, excluding parity.",
-            usable(|drive| drive.free_bytes),
+            sum.usable_free_bytes,
         ),
         gauge(
             "minio_cluster_usage_total_bytes",
             "Approximate size of all objects in bytes, excluding parity.",
-            usable(|drive| drive.used_bytes),
+            sum.usable_used_bytes,
         ),
     ]
 }
@@ -127,7 +114,10 @@ fn of_sets(view: &ClusterView) -> Vec<MetricFamily> {
 
 #[cfg(test)]
 mod tests {
-    use holdfast_types::{DriveState, view::NodeView};
+    use holdfast_types::{
+        DriveState,
+        view::{DriveView, NodeView},
+    };
 
     use super::*;
     use crate::metrics::exposition::text;
@@ -144,6 +134,7 @@ mod tests {
             free_bytes: bytes / 4,
             detail: String::new(),
             moved_from: String::new(),
+            share: None,
             io: Default::default(),
         }
     }
@@ -165,7 +156,7 @@ mod tests {
             ClusterView { nodes: nodes.into(), sets: vec![set], drives, ..ClusterView::default() };
         let written = text(&families(&view, Some(7)));
         let parity = Quorum::of(4).parity();
-        let usable = 3000 / 4 * u64::from(4 - parity);
+        let usable = (500 + 250) * u64::from(4 - parity);
         for expected in [
             "minio_cluster_capacity_raw_total_bytes 3000".to_owned(),
             format!("minio_cluster_capacity_usable_total_bytes {usable}"),

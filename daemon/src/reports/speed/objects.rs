@@ -109,8 +109,9 @@ fn room(cluster: &ClusterView, object_bytes: u64) -> Result<u64, String> {
         let set = cluster.sets.iter().find(|set| set.set == drive.set);
         // At least half of a set's drives hold data, the others parity.
         let data = set.map_or(1, |set| u64::from(set.drives / 2).max(1));
-        let left = (drive.used_bytes + drive.free_bytes) / 100 * LEFT_PERCENT;
-        drive.free_bytes.saturating_sub(left).saturating_mul(data)
+        let space = drive.space();
+        let left = space.room_bytes() / 100 * LEFT_PERCENT;
+        space.free_bytes.saturating_sub(left).saturating_mul(data)
     };
     let free = known.map(of_set).min().unwrap_or_default();
     let room = free / ROOM_PART / (cluster.nodes.len() as u64).max(1);

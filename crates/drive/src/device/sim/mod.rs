@@ -440,7 +440,7 @@ impl Disk for SimDisk {
     fn space(&self) -> Result<Space, DiskError> {
         let state = self.enter("statvfs", "")?;
         let free_bytes = state.capacity.saturating_sub(state.used());
-        Ok(Space { capacity_bytes: state.capacity, free_bytes, free_inodes: None })
+        Ok(Space { capacity_bytes: state.capacity, free_bytes, free_inodes: None, file_system: 0 })
     }
 
     fn health(&self) -> DeviceHealth {

@@ -72,6 +72,10 @@ impl OpenRefusal {
             _ => return fault.into(),
         };
         match space.filter(|space| space.free_bytes < segment_bytes) {
+            None if space.is_some_and(|space| space.free_inodes == Some(0)) => Self::new(format!(
+                "cannot open drive {path}: its file system has no free inodes (`df -i`); delete \
+                 other files there ({cause})"
+            )),
             None => fault.into(),
             Some(Space { free_bytes, .. }) => Self::new(format!(
                 "cannot open drive {path}: its disk has {} free, but it needs {}; free up space \
@@ -229,6 +233,8 @@ mod tests {
             "{full:?}"
         );
         assert_eq!(of(fenced(), 1 << 29), fenced().into());
+        let no_inodes = space(1 << 29).map(|space| Space { free_inodes: Some(0), ..space });
+        assert!(OpenRefusal::of(fenced(), "/d1", no_inodes, 16 << 20).reason.contains("inodes"));
         let amnesic = || DriveFault::Amnesic { path: path(), cause: "a gap".to_owned() };
         assert_eq!(of(amnesic(), 0), amnesic().into());
     }

@@ -120,7 +120,7 @@ impl SeatView {
             open_count: 0,
             syncs: 0,
             index_faults: 0,
-            io: Box::default(),
+            device: Box::default(),
         }
     }
 }

@@ -1,0 +1,190 @@
+//! Sums over drives. adminctl, MinIO's admin API and the metrics all use these, so they agree.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::{ClusterView, DriveView, SetView};
+use crate::Quorum;
+
+/// The space of one drive in a form that can be added up. A file system with several drives is
+/// divided between them, and an offline drive has an estimate instead of zeros.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DriveSpace {
+    /// Its part of the file system's size; 0 when unknown.
+    pub capacity_bytes: u64,
+    /// Bytes of live shards.
+    pub used_bytes: u64,
+    /// Bytes available for new shards.
+    pub free_bytes: u64,
+    /// Whether the file system has free bytes but no inodes to create files with.
+    pub lacks_inodes: bool,
+}
+
+impl DriveSpace {
+    /// The bytes that shards can have in all, which excludes the reserve and other files.
+    #[must_use]
+    pub const fn room_bytes(&self) -> u64 {
+        self.used_bytes.saturating_add(self.free_bytes)
+    }
+
+    /// How full the drive is; 0 when unknown.
+    #[must_use]
+    pub fn percent(&self) -> u64 {
+        percent(self.used_bytes, self.room_bytes(), self.capacity_bytes)
+    }
+}
+
+impl DriveView {
+    /// The drive's share of the space, or its own figures if the node reports no share.
+    #[must_use]
+    pub fn space(&self) -> DriveSpace {
+        self.share.unwrap_or(DriveSpace {
+            capacity_bytes: self.capacity_bytes,
+            used_bytes: self.used_bytes,
+            free_bytes: self.free_bytes,
+            lacks_inodes: false,
+        })
+    }
+}
+
+/// The space of some erasure sets. The raw figures include parity, and the usable ones do not.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Capacity {
+    /// Raw size of the file systems.
+    pub capacity_bytes: u64,
+    /// Raw bytes of live shards.
+    pub used_bytes: u64,
+    /// Raw free bytes, including those that the larger drives of a set can never use.
+    pub free_bytes: u64,
+    /// `usable_used_bytes` plus `usable_free_bytes`.
+    pub usable_bytes: u64,
+    /// Approximate size of the stored objects and parts.
+    pub usable_used_bytes: u64,
+    /// Bytes of objects that still fit before the first drive is full.
+    pub usable_free_bytes: u64,
+}
+
+impl Capacity {
+    /// How much of the usable space is used; 0 when unknown.
+    #[must_use]
+    pub fn percent(&self) -> u64 {
+        percent(self.usable_used_bytes, self.usable_bytes, self.capacity_bytes)
+    }
+}
+
+/// A file system that leaves no room for shards is full, even if it stores none.
+fn percent(used: u64, room: u64, capacity: u64) -> u64 {
+    let without_room = if capacity > 0 { 100 } else { 0 };
+    (u128::from(used) * 100).checked_div(room.into()).unwrap_or(without_room) as u64
+}
+
+impl ClusterView {
+    /// The space of the whole cluster.
+    #[must_use]
+    pub fn capacity(&self) -> Capacity {
+        self.capacity_of(|_| true)
+    }
+
+    /// The space of the sets that a filter chooses.
+    ///
+    /// Every object has a shard on each drive of its set, so the drive with the least room limits
+    /// the set. Keys are hashed to sets by weight, so the set that fills first limits the others.
+    #[must_use]
+    pub fn capacity_of(&self, is_chosen: impl Fn(&SetView) -> bool) -> Capacity {
+        let mut by_set = BTreeMap::<u32, Vec<DriveSpace>>::new();
+        for drive in self.drives.iter().filter(|drive| drive.space().capacity_bytes > 0) {
+            by_set.entry(drive.set).or_default().push(drive.space());
+        }
+        let sets: Vec<&SetView> = self.sets.iter().filter(|set| is_chosen(set)).collect();
+        let weights: f64 = sets.iter().map(|set| self.weight_of(set)).sum();
+        let mut sum = Capacity::default();
+        let mut fitting = Vec::new();
+        for set in sets {
+            let Some(drives) = by_set.get(&set.set) else { continue };
+            for drive in drives {
+                sum.capacity_bytes = sum.capacity_bytes.saturating_add(drive.capacity_bytes);
+                sum.used_bytes = sum.used_bytes.saturating_add(drive.used_bytes);
+                sum.free_bytes = sum.free_bytes.saturating_add(drive.free_bytes);
+            }
+            // A drive that is being healed or rebuilt will get as much as the fullest one has.
+            let used = drives.iter().map(|drive| drive.used_bytes).max().unwrap_or_default();
+            let room = drives.iter().map(DriveSpace::room_bytes).min().unwrap_or_default();
+            let data = u64::from(Quorum::of(set.drives.clamp(1, 16) as u8).data());
+            sum.usable_used_bytes = sum.usable_used_bytes.saturating_add(used.saturating_mul(data));
+            let free = room.saturating_sub(used).saturating_mul(data);
+            fitting.push((free as f64 * (weights / self.weight_of(set))).round() as u64);
+        }
+        sum.usable_free_bytes = fitting.into_iter().min().unwrap_or_default();
+        sum.usable_bytes = sum.usable_used_bytes.saturating_add(sum.usable_free_bytes);
+        sum
+    }
+
+    /// A set's relative share of the keys. Older releases weight pools by their number of drives.
+    fn weight_of(&self, set: &SetView) -> f64 {
+        match self.pools.iter().find(|pool| pool.index == set.pool) {
+            Some(pool) if pool.weight > 0 => pool.weight as f64 / f64::from(pool.sets.max(1)),
+            _ => f64::from(set.drives.max(1)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{DriveIo, DriveState, view::PoolView};
+
+    /// Pools of one set of 2 data and 2 parity shards: the weight, and each drive's used and free
+    /// bytes.
+    fn cluster(pools: &[(u64, [(u64, u64); 4])]) -> ClusterView {
+        let mut view = ClusterView::default();
+        for (index, (weight, drives)) in (0..).zip(pools) {
+            view.pools.push(PoolView { index, sets: 1, weight: *weight, ..PoolView::default() });
+            view.sets.push(SetView { set: index, pool: index, drives: 4, ..SetView::default() });
+            view.drives.extend(drives.map(|(used_bytes, free_bytes)| DriveView {
+                node: String::new(),
+                drive: String::new(),
+                path: String::new(),
+                state: DriveState::Healthy,
+                set: index,
+                capacity_bytes: used_bytes + free_bytes + 10,
+                used_bytes,
+                free_bytes,
+                share: None,
+                detail: String::new(),
+                moved_from: String::new(),
+                io: DriveIo::default(),
+            }));
+        }
+        view
+    }
+
+    #[test]
+    fn smallest_drive_limits_its_set() {
+        let sum = cluster(&[(1, [(25, 75), (25, 75), (25, 75), (25, 775)])]).capacity();
+        assert_eq!((sum.capacity_bytes, sum.used_bytes, sum.free_bytes), (1140, 100, 1000));
+        assert_eq!((sum.usable_bytes, sum.usable_free_bytes, sum.percent()), (200, 150, 25));
+    }
+
+    #[test]
+    fn drive_in_rebuild_counts_as_rebuilt() {
+        let sum = cluster(&[(1, [(60, 40), (60, 40), (60, 40), (0, 80)])]).capacity();
+        assert_eq!((sum.usable_used_bytes, sum.usable_free_bytes), (120, 40));
+    }
+
+    #[test]
+    fn set_that_fills_first_limits_the_cluster() {
+        let pools = |weight| cluster(&[(1, [(0, 100); 4]), (weight, [(0, 300); 4])]);
+        assert_eq!(pools(3).capacity().usable_free_bytes, 800);
+        assert_eq!(pools(1).capacity().usable_free_bytes, 400);
+        assert_eq!(pools(1).capacity_of(|set| set.pool == 1).usable_free_bytes, 600);
+    }
+
+    #[test]
+    fn no_room_is_full_and_no_drive_is_empty() {
+        assert_eq!(cluster(&[(1, [(0, 0); 4])]).capacity().percent(), 100);
+        assert_eq!(cluster(&[]).capacity().percent(), 0);
+    }
+}

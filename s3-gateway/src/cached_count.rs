@@ -1,0 +1,107 @@
+//! A count over the whole store that runs on demand and is cached. A slow count continues after the
+//! response, and a later request gets its result.
+//!
+//! | caller | result |
+//! |---|---|
+//! | [`CachedCount::look`]: an operator | no older than [`AGE_SHARE`] times its duration |
+//! | [`CachedCount::follow`]: Prometheus | the last one at once, renewed after [`FOLLOWED_AGE`] |
+
+use std::{sync::Arc, time::Duration};
+
+use futures::{
+    FutureExt as _,
+    future::{BoxFuture, Shared},
+};
+use holdfast_types::seam::Clock;
+use parking_lot::Mutex;
+
+/// A response waits this long for the count.
+const WAIT: Duration = Duration::from_secs(2);
+
+/// A count is valid for this many times as long as it took, so that counting stays a small part of
+/// a store's work.
+const AGE_SHARE: u64 = 20;
+
+/// A count is valid for at least this long for scrapes.
+const FOLLOWED_AGE: Duration = Duration::from_secs(300);
+
+/// Counts once; `None` when that fails.
+type Count<T> = dyn Fn(Arc<dyn Clock>) -> BoxFuture<'static, Option<T>> + Send + Sync;
+
+/// A count in progress.
+type Counting = Shared<BoxFuture<'static, ()>>;
+
+struct CountState<T> {
+    last: Option<Arc<T>>,
+    /// When `last` was finished, on the monotonic clock, and how long it took.
+    ended: u64,
+    took: u64,
+    counting: Option<Counting>,
+}
+
+/// The cached result of a count.
+pub(crate) struct CachedCount<T> {
+    clock: Arc<dyn Clock>,
+    count: Box<Count<T>>,
+    state: Arc<Mutex<CountState<T>>>,
+}
+
+impl<T: Send + Sync + 'static> CachedCount<T> {
+    pub(crate) fn new(
+        clock: Arc<dyn Clock>,
+        count: impl Fn(Arc<dyn Clock>) -> BoxFuture<'static, Option<T>> + Send + Sync + 'static,
+    ) -> Self {
+        let state = CountState { last: None, ended: 0, took: 0, counting: None };
+        Self { clock, count: Box::new(count), state: Arc::new(Mutex::new(state)) }
+    }
+
+    /// The newest count; `None` until the first one is finished.
+    pub(crate) async fn look(&self) -> Option<Arc<T>> {
+        if let Some(counting) = self.begin_unless_within(0) {
+            // A result that comes too late is for the next caller.
+            let _ = tokio::time::timeout(WAIT, counting).await;
+        }
+        self.state.lock().last.clone()
+    }
+
+    /// The last count, for a caller that polls; `None` until the first one is finished.
+    pub(crate) async fn follow(&self) -> Option<Arc<T>> {
+        let age = u64::try_from(FOLLOWED_AGE.as_micros()).expect("minutes fit");
+        let counting = self.begin_unless_within(age);
+        let is_first = self.state.lock().last.is_none();
+        if let Some(counting) = counting.filter(|_| is_first) {
+            let _ = tokio::time::timeout(WAIT, counting).await;
+        }
+        self.state.lock().last.clone()
+    }
+
+    /// The count in progress, or a new one; `None` while the last one is valid, which it is for at
+    /// least `micros`.
+    fn begin_unless_within(&self, micros: u64) -> Option<Counting> {
+        let mut state = self.state.lock();
+        let valid_micros = micros.max(AGE_SHARE * state.took);
+        if state.last.is_some() && self.clock.monotonic_micros() < state.ended + valid_micros {
+            return None;
+        }
+        // The task clears this itself, because the last caller may have stopped waiting for it.
+        Some(state.counting.get_or_insert_with(|| self.begin()).clone())
+    }
+
+    fn begin(&self) -> Counting {
+        let clock = self.clock.clone();
+        let state = self.state.clone();
+        let count = (self.count)(clock.clone());
+        let task = tokio::spawn(async move {
+            let began = clock.monotonic_micros();
+            let counted = count.await;
+            let mut state = state.lock();
+            state.counting = None;
+            if let Some(counted) = counted {
+                state.last = Some(Arc::new(counted));
+                state.ended = clock.monotonic_micros();
+                state.took = state.ended.saturating_sub(began);
+            }
+        });
+        task.map(drop).boxed().shared()
+    }
+}
