@@ -61,34 +61,32 @@ pub(crate) fn install(head: &Candidate, drive: u8, recheck: Option<Recheck>) -> 
     Request::Install { version: head.version, entry: head.entry.clone(), holders, recheck }
 }
 
-    /// The healer's first Install meets the purge floor, and the healer reads the register again.
-    pub(crate) fn begin_recheck(world: &mut World, drive: u8, epoch: SetEpoch, head: &Candidate) {
-        let id = world.next_seal();
-        let request = install(head, drive, Some(Recheck::Begin(id)));
-        let target = world: &mut World.drives[usize::from(drive)];
-        let reply = target.up.then(|| target.handle(request, epoch, world.quorum, world.bug));
-        if !matches!(reply, Some(Reply::Refused(Refusal::Purged { .. }))) {
-            return;
-        }
-        let operation = head.entry.operation;
-        let work = Work::Recheck { drive, identity: target.identity, operation, id };
-        let drives = world.known_drives();
-        let machine = AnyMachine::Read(world.reader(Target::Version(head.version), drives));
-        world.spawn(work, machine, drives, 0, epoch);
+/// The healer's first Install meets the purge floor, and the healer reads the register again.
+pub(crate) fn begin_recheck(world: &mut World, drive: u8, epoch: SetEpoch, head: &Candidate) {
+    let id = world.next_seal();
+    let request = install(head, drive, Some(Recheck::Begin(id)));
+    let target = &mut world.drives[usize::from(drive)];
+    let reply = target.up.then(|| target.handle(request, epoch, world.quorum, world.bug));
+    if !matches!(reply, Some(Reply::Refused(Refusal::Purged { .. }))) {
+        return;
     }
+    let operation = head.entry.operation;
+    let work = Work::Recheck { drive, identity: target.identity, operation, id };
+    let drives = world.known_drives();
+    let machine = AnyMachine::Read(world.reader(Target::Version(head.version), drives));
+    world.spawn(work, machine, drives, 0, epoch);
+}
 
-    /// The healer has read again, and installs the entry if it is still the register's value.
-    pub(crate) fn end_recheck(world: &mut World, at: usize, ended: Ended) {
-        let task = world.tasks.swap_remove(at);
-        let Work::Recheck { drive, identity, operation, id } = task.work else { return };
-        let Ended::Read(Ok(Seen::Found(Some(head)))) = ended else { return };
-        let shards = world.drives.iter().filter(|drive| drive.up && drive.is_whole(operation));
-        if head.entry.operation != operation
-            || shards.count() < usize::from(head.entry.data_shards())
-        {
-            return;
-        }
-        let request = install(&head, drive, Some(Recheck::Done(id)));
-        let message = Message::Request { drive, identity, epoch: task.epoch, request, from: None };
-        if world.rng.chance(50) { world.delayed.push(message) } else { world.net.push(message) }
+/// The healer has read again, and installs the entry if it is still the register's value.
+pub(crate) fn end_recheck(world: &mut World, at: usize, ended: Ended) {
+    let task = world.tasks.swap_remove(at);
+    let Work::Recheck { drive, identity, operation, id } = task.work else { return };
+    let Ended::Read(Ok(Seen::Found(Some(head)))) = ended else { return };
+    let shards = world.drives.iter().filter(|drive| drive.up && drive.is_whole(operation));
+    if head.entry.operation != operation || shards.count() < usize::from(head.entry.data_shards()) {
+        return;
     }
+    let request = install(&head, drive, Some(Recheck::Done(id)));
+    let message = Message::Request { drive, identity, epoch: task.epoch, request, from: None };
+    if world.rng.chance(50) { world.delayed.push(message) } else { world.net.push(message) }
+}
