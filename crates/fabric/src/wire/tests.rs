@@ -10,7 +10,7 @@ use holdfast_drive_api::{
 };
 use holdfast_proto::v1;
 use holdfast_register::{
-    Held, HolderMask, KeyView, Refusal, RegisterState, Registers, Remembered, ShardStatus,
+    Held, HolderMask, KeyView, Recheck, Refusal, RegisterState, Registers, Remembered, ShardStatus,
 };
 use holdfast_types::{
     Ballot, BucketEpoch, BucketId, BucketPhase, BucketStamp, DriveId, DriveIo, DriveState, Entry,
@@ -64,6 +64,33 @@ fn accept(n: u64, source: ShardSource, more: bool) -> DriveRequest {
     }))
 }
 
+fn repair_requests(key: &RegisterKey) -> Vec<DriveRequest> {
+    let mut all = Vec::new();
+    let id = OperationId(9);
+    for recheck in [None, Some(Recheck::Begin(id)), Some(Recheck::Done(id))] {
+        all.push(DriveRequest::Install(Box::new(Install {
+            scope: scope(),
+            key: key.clone(),
+            version: VersionId::NULL,
+            entry: entry(5),
+            shard: ShardIndex(0),
+            source: ShardSource::Held,
+            holders: HolderMask(u16::MAX),
+            recheck,
+        })));
+    }
+    for kind in [
+        PendingKind::Repairs,
+        PendingKind::NewRepairs,
+        PendingKind::Unsettled,
+        PendingKind::Tombstones,
+    ] {
+        let after = (kind == PendingKind::Repairs).then(Bytes::new);
+        all.push(DriveRequest::ListPending(ListPending { kind, age_micros: 1, after, limit: 9 }));
+    }
+    all
+}
+
 fn requests() -> Vec<DriveRequest> {
     let key = RegisterKey::part(BucketId(7), b"k", OperationId(3), 9);
     let (scope, version, operation) = (scope(), VersionId::NULL, OperationId(u128::MAX));
@@ -75,16 +102,6 @@ fn requests() -> Vec<DriveRequest> {
         accept(6, upload, false),
         accept(6, ShardSource::Held, true),
         accept(7, ShardSource::Missing, true),
-        DriveRequest::Install(Box::new(Install {
-            scope,
-            key: key.clone(),
-            version,
-            entry: entry(5),
-            shard: ShardIndex(0),
-            source: ShardSource::Held,
-            holders: HolderMask(u16::MAX),
-            recheck: Some(holdfast_register::Recheck::Done(operation)),
-        })),
         DriveRequest::Settle(Settle {
             scope,
             key: key.clone(),
@@ -111,15 +128,7 @@ fn requests() -> Vec<DriveRequest> {
         }),
     ];
     all.extend(scrub_orders());
-    for kind in [
-        PendingKind::Repairs,
-        PendingKind::NewRepairs,
-        PendingKind::Unsettled,
-        PendingKind::Tombstones,
-    ] {
-        let after = (kind == PendingKind::Repairs).then(Bytes::new);
-        all.push(DriveRequest::ListPending(ListPending { kind, age_micros: 1, after, limit: 9 }));
-    }
+    all.extend(repair_requests(&key));
     for yes in [false, true] {
         let (ballot, since) = (ballot(1), HybridTime(u64::MAX));
         all.push(DriveRequest::Prepare(Prepare {

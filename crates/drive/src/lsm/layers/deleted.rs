@@ -293,3 +293,27 @@ impl WalkItem {
         if let Self::Deleted { end, .. } = self { Some(end.clone()) } else { None }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Goal: the cache stays within its memory, and does not lose or invent a range by joining.
+    /// Method: ten times as many ranges as fit, adjoining but for one hole; then as many apart.
+    #[test]
+    fn a_full_cache_joins_adjoining_ranges() {
+        let bound = |n: u32| Bytes::from(format!("{n:0500}"));
+        let range = |end| DeletedRange { end: bound(end), tombstones: RANGE_TOMBSTONES };
+        let mut ranges = DeletedRanges::default();
+        for n in (0..40_000).filter(|n| *n != 12_345) {
+            assert!(ranges.add(bound(n), range(n + 1)) && ranges.bytes <= RANGES_BYTES_MAX);
+        }
+        assert_eq!(ranges.jump(&bound(0), None), Some(bound(12_345)));
+        assert_eq!(ranges.jump(&bound(12_345), None), None);
+        assert_eq!(ranges.jump(&bound(12_346), None), Some(bound(40_000)));
+        for n in (50_000..130_000).step_by(2) {
+            assert!(ranges.add(bound(n), range(n + 1)) && ranges.bytes <= RANGES_BYTES_MAX);
+            assert_eq!(ranges.jump(&bound(n - 1), None), None);
+        }
+    }
+}
