@@ -59,7 +59,8 @@ pub async fn send(
     let name = roots::server_name(host).map_err(|error| error.to_string())?;
     let stream = tls.connect(name, stream).await;
     // Without the path, which may be as good as a password.
-    let (place, of_system) = (format!("https://{host}"), "the system's CA store");
+    let place = format!("https://{host}");
+    let of_system = "the system's CA store";
     exchange(stream.map_err(|error| explain(&error, &place, of_system))?, request).await
 }
 

@@ -429,7 +429,7 @@ impl PlaceRecord {
         let rotten = match input.u8()? {
             0 => false,
             1 => true,
-            _ => return Err(CodecError::Unknown("rotten flag")),
+            _ => return Err(CodecError::Unknown("corruption flag")),
         };
         let place = Place::decode(&mut input)?;
         input.finish()?;

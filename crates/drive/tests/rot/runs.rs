@@ -146,7 +146,7 @@ fn replay_and_merges_go_on_over_rot() {
             let expected = (!lost.contains(&(n as usize - 1))).then_some(true);
             assert_eq!(rig.held(&newer(n, 500_000)), expected, "{n}: the range is on record");
         }
-        assert!(rig.drive.facts().reason.contains("1 ranges"), "{}", rig.drive.facts().reason);
+        assert!(rig.drive.facts().reason.contains("1 key ranges"), "{}", rig.drive.facts().reason);
         rig.reopen();
     }
 }
@@ -225,5 +225,5 @@ fn a_range_is_replayed() {
     rig.drive.flush();
     rig.reopen();
     let lost = objects.iter().filter(|object| rig.held(object).is_none()).count();
-    assert!(lost > 0 && rig.drive.facts().reason.contains("1 ranges"), "{lost}");
+    assert!(lost > 0 && rig.drive.facts().reason.contains("1 key ranges"), "{lost}");
 }

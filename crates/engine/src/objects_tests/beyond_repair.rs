@@ -105,8 +105,9 @@ async fn rebuilt_without_a_part(nodes: usize, drives: usize, late: Duration) {
     assert!(reported.starts_with("still incomplete: 1 good shards of the 2"), "{reported}");
 }
 
-/// Goal: drives that lack different parts restore them for each other, and "restored" is said when every drive has every
-/// part. Method: each part is lost on two of four drives, so that no drive has all; the object is put on record by hand.
+/// Goal: drives that lack different parts restore them for each other, and "restored" is said when
+/// every drive has every part. Method: each part is lost on two of four drives, so that no drive
+/// has all; the object is put on record by hand.
 #[tokio::test(start_paused = true)]
 async fn parts_lost_here_and_there_are_restored() {
     let (engine, nodes): (Arc<Engine>, Vec<Arc<MemoryNode>>) = with_bucket().await;

@@ -254,7 +254,8 @@ fn measured(links: &[NodeLink]) -> Result<Vec<&NodeLink>, Finding> {
 }
 
 fn clocks(links: &[NodeLink], names: &NodeNames) -> Check {
-    let (name, why) = ("clocks", "nodes reject each other if their clocks differ by 10 s");
+    let name = "clocks";
+    let why = "nodes reject each other if their clocks differ by 10 s";
     let links = match measured(links) {
         Ok(links) => links,
         Err(finding) => return single(name, why, finding),

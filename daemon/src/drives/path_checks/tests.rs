@@ -154,7 +154,8 @@ fn the_line_of_a_missing_disk_is_named() {
     let folder = ground("/srv", "/d1", DATA);
     let on_system = ground("/", "/srv/d1", SYSTEM);
     let container = SystemDisks { is_container: true, has_systemd: false, ..host() };
-    let (line, none) = ("(/etc/fstab line 7)", "(/etc/fstab has no entry for it)");
+    let line = "(/etc/fstab line 7)";
+    let none = "(/etc/fstab has no entry for it)";
     let table = [
         (&folder, Some(expected(Some(7), false)), host(), line),
         (&folder, Some(expected(Some(7), true)), host(), line),

@@ -77,11 +77,8 @@ pub fn families(sources: &MetricSources, measured: &Measured) -> Vec<MetricFamil
             "Limit on open file descriptors.",
             process.open_files_max.number(),
         ),
-        MetricFamily::gauge(
-            "minio_software_version_info",
-            "Always 1. The label contains the version.",
-        )
-        .with([(labels([("version", env!("CARGO_PKG_VERSION"))]), true)]),
+        MetricFamily::gauge("minio_software_version_info", "Always 1; the label has the version.")
+            .with([(labels([("version", env!("CARGO_PKG_VERSION"))]), true)]),
         gauge(
             "minio_node_file_descriptor_open_total",
             "Open file descriptors.",

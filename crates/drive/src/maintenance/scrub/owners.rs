@@ -90,7 +90,7 @@ impl Owners {
         }
         self.sought = std::mem::take(&mut self.wanted);
         let (sought, (base, _)) = (self.sought.clone(), core.table.layers.base());
-        Some(Job::behind(Priority::Scrub, "find whose shards are rotten", move || {
+        Some(Job::behind(Priority::Scrub, "find the owners of corrupt shards", move || {
             who_names(&*base, &sought)
         }))
     }
