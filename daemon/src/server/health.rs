@@ -68,7 +68,7 @@ impl HealthCheck {
     /// Whether the check is answered even when all connections are busy. An orchestrator would
     /// otherwise restart a busy node, or move its load to the remaining nodes.
     #[must_use]
-    pub const fn ignores_load(self) -> bool {
+    pub(crate) const fn ignores_load(self) -> bool {
         matches!(self, Self::Live | Self::MinioLive | Self::Serving | Self::MayStop)
     }
 
