@@ -152,7 +152,7 @@ def test_names_outlast_users(cluster):
     root.put_bucket_policy(Bucket="left", Policy=json.dumps(ALL_OF_PHOTOS | {"Statement": said}))
     assert adminctl(cluster, "user", "remove", "iris").strip().endswith("a new user with the same name: left")
     question = ("policy", "explain", "--user", "iris", "--action", "s3:GetObject", "--resource", "left/k")
-    assert "there is no `iris`" in adminctl(cluster, *question, fails=True)
+    assert "user `iris` does not exist" in adminctl(cluster, *question, fails=True)
 
 
 def test_tenants_do_not_see_each_other(cluster):

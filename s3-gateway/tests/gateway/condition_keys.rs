@@ -143,6 +143,7 @@ async fn harness() -> Harness {
     Call::new("PUT", "/bkt").send(&harness).await.ok();
     Call::new("PUT", "/bkt/k").header("x-amz-tagging", "KEY=old").send(&harness).await.ok();
     harness.user("ann", r#"{"Effect": "Allow", "Action": "*", "Resource": "*"}"#).await;
+    harness.pass_time();
     let change = |directory: &mut Directory, now| {
         for group in ["staff", "disabled"] {
             let users = vec!["ann".to_owned()];
@@ -153,6 +154,7 @@ async fn harness() -> Harness {
         Ok(((), false))
     };
     harness.service.users().change(change).await.expect("the groups exist");
+    harness.pass_time();
     harness
 }
 
@@ -228,8 +230,8 @@ impl Entrance {
         } else {
             harness.user("ann", &format!("{allow}, {deny}")).await;
         }
-        let (parts, body) = self.request(harness).await.into_parts();
         harness.pass_time();
+        let (parts, body) = self.request(harness).await.into_parts();
         if matches!(self.way, Way::Metrics | Way::Bearer) {
             return harness.service.caller(&parts).await.is_err();
         }

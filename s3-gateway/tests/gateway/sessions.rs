@@ -150,6 +150,7 @@ async fn web_identity_obeys_a_deny() {
     let long = r#"{"Effect": "Deny", "Action": "sts:AssumeRoleWithWebIdentity",
         "Condition": {"NumericGreaterThan": {"sts:DurationSeconds": 3600}}}"#;
     harness.user("alice", long).await;
+    harness.pass_time();
     for (more, status) in [
         ("", 200),
         ("&DurationSeconds=3600", 200),

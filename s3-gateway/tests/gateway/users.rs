@@ -359,7 +359,7 @@ async fn orders_do_what_they_say_once() {
         groups: Vec::new(),
     };
     let again = order(&on, &root(), &again).await;
-    assert!(again.status == 400 && again.text().contains("has this name"), "{}", again.text());
+    assert!(again.status == 400 && again.text().contains("already exists"), "{}", again.text());
     let unknown = UserOrder::SetSecretKey { user: "alcie".to_owned(), secret_key };
     assert_eq!(order(&on, &root(), &unknown).await.status, 404);
     let users = call(&root(), "GET", &format!("{CALLS}/users")).send(&on).await;
@@ -409,7 +409,7 @@ async fn decisions_are_explained() {
     assert_eq!(post(&on, &alice, "decision", &get("bob", "photos/a.jpg", "")).await.status, 403);
     assert_eq!(post(&on, &root(), "decision", &get("", "photos", "")).await.status, 400);
     let nobody = post(&on, &root(), "decision", &get("alcie", "photos/a.jpg", "")).await;
-    assert!(nobody.status == 404 && nobody.text().contains("find user"), "{}", nobody.text());
+    assert!(nobody.status == 404 && nobody.text().contains("does not exist"), "{}", nobody.text());
     // As GET does, it tells those who may list an object that there is none.
     let document = r#"{"Version": "2012-10-17", "Statement": {"Effect": "Allow",
         "Action": "s3:ListBucket", "Resource": "arn:aws:s3:::photos"}}"#;
