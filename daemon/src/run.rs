@@ -228,9 +228,10 @@ impl Process {
         let cluster = ClusterId::draw(self.random.as_ref());
         let fresh = Layout::plan(cluster, pools, &url, self.random.as_ref())?;
         let listener = listener::bind(self.config.listen).await?;
-        let folders = self.prepare_folders(my_paths(pools, &url), allow_root_disk).await?;
+        let mut folders = self.prepare_folders(my_paths(pools, &url), allow_root_disk).await?;
         let incarnations = Incarnations::load(folders.paths());
         let sizes = NodeSizes::new(&self.config, &url, folders.paths()).await;
+        folders.limit_segment_bytes(&sizes.current());
         let startup = Arc::new(LocalStartup {
             url: url.clone(),
             folders: Arc::new(folders),

@@ -31,6 +31,7 @@ use crate::{
         permissions,
     },
     failure::FatalError,
+    system::sizing::Sizes,
 };
 
 /// Files can be set aside this many times on one drive before a person has to clean up.
@@ -124,6 +125,13 @@ impl Folders {
         let options = DriveOptions::default();
         let (changing, past, cluster) = (Mutex::default(), Mutex::default(), OnceLock::new());
         Ok(Self { claims, paths, made, clock, rules, options, changing, past, cluster })
+    }
+
+    /// Limits the size of the log segments that a new drive is formatted with. A full drive has no
+    /// space to compact segments that are longer than those it writes later.
+    pub(crate) fn limit_segment_bytes(&mut self, sizes: &Sizes) {
+        let later = sizes.drives.iter().map(|drive| drive.segment_bytes);
+        self.options.segment_bytes = later.fold(self.options.segment_bytes, u64::min);
     }
 
     /// From now on this node serves a cluster, and writes nothing to drives of others.

@@ -329,11 +329,18 @@ impl SegmentInventory {
         self.free.first().map(|(bytes, _)| *bytes)
     }
 
-    /// The sparsest segment below a number, if its share is at most this.
+    /// The sparsest segment below a number with a live share of at most `share_max`, and at most
+    /// `live_bytes_max` to move.
     #[must_use]
-    pub(crate) fn sparsest_below(&self, id: u32, share_max: u16) -> Option<u32> {
+    pub(crate) fn sparsest_below(
+        &self,
+        id: u32,
+        share_max: u16,
+        live_bytes_max: u64,
+    ) -> Option<u32> {
         let sparse = self.live.range(..=(share_max, u32::MAX));
-        sparse.map(|(_, other)| *other).find(|other| *other < id)
+        let fits = |id: u32| self.map.get(id).is_some_and(|used| used.live_bytes <= live_bytes_max);
+        sparse.map(|(_, other)| *other).find(|other| *other < id && fits(*other))
     }
 
     /// Whether one of the segments `ids` is empty, or has a live share of at most `share_max`.
@@ -417,12 +424,15 @@ mod tests {
             let live = plain.iter().filter(|(id, used)| **id < below && used.0 > 0);
             let sparsest = live.map(|(id, used)| (share(used).min(1024), *id)).min();
             let expected = sparsest.filter(|(share, _)| *share <= 512).map(|(_, id)| id);
-            assert_eq!(inventory.sparsest_below(below, WHOLE / 2), expected);
+            assert_eq!(inventory.sparsest_below(below, WHOLE / 2, u64::MAX), expected);
             assert_eq!((inventory.len(), inventory.map().len()), (plain.len(), plain.len()));
         }
         let (copy, restored) =
             (inventory.map().clone(), SegmentInventory::restore(inventory.map()));
-        assert_eq!(restored.sparsest_below(2000, WHOLE), inventory.sparsest_below(2000, WHOLE));
+        assert_eq!(
+            restored.sparsest_below(2000, WHOLE, u64::MAX),
+            inventory.sparsest_below(2000, WHOLE, u64::MAX)
+        );
         inventory.begin(3000, 1);
         assert!(copy.get(3000).is_none() && copy.iter().count() == plain.len());
         assert_eq!(inventory.map().above(1058).collect::<Vec<_>>(), [1059, 3000]);
@@ -436,10 +446,11 @@ mod tests {
         inventory.begin(1, 1_000_000);
         inventory.count(1, 950_000, true, 1);
         inventory.count(1, 10, true, 1);
-        assert_eq!(inventory.sparsest_below(9, WHOLE - 1), None);
+        assert_eq!(inventory.sparsest_below(9, WHOLE - 1, u64::MAX), None);
         assert!(!inventory.has_sparse_in(1..2, WHOLE - 1));
         inventory.count(1, 10, false, 2);
-        assert_eq!(inventory.sparsest_below(9, WHOLE - 1), Some(1));
+        assert_eq!(inventory.sparsest_below(9, WHOLE - 1, u64::MAX), Some(1));
+        assert_eq!(inventory.sparsest_below(9, WHOLE - 1, 900_000), None, "too much to move");
         assert!(inventory.has_sparse_in(1..2, WHOLE - 1));
         assert!(!inventory.has_sparse_in(1..1, WHOLE - 1));
         assert!(!inventory.has_sparse_in(1..2, DENSE));
@@ -470,7 +481,7 @@ mod tests {
         inventory.count(2, 100, true, 1);
         inventory.retain(|id| id == 3);
         assert_eq!((inventory.has(1), inventory.has(2), inventory.len()), (false, false, 2));
-        assert_eq!(inventory.sparsest_below(9, WHOLE), None);
+        assert_eq!(inventory.sparsest_below(9, WHOLE, u64::MAX), None);
         inventory.count(2, 100, false, 2);
         let empty: Vec<u32> = inventory.empty_below(9).map(|(id, _)| id).collect();
         empty.into_iter().for_each(|id| inventory.recycle(id));
@@ -487,9 +498,9 @@ mod tests {
         inventory.count(1, 200, true, 1);
         inventory.set_read_out(1, true);
         inventory.count(1, 200, false, 2);
-        assert_eq!(inventory.sparsest_below(9, WHOLE), None);
+        assert_eq!(inventory.sparsest_below(9, WHOLE, u64::MAX), None);
         inventory.set_read_out(1, false);
-        assert_eq!(inventory.sparsest_below(9, WHOLE), Some(1));
+        assert_eq!(inventory.sparsest_below(9, WHOLE, u64::MAX), Some(1));
         inventory.set_read_out(1, true);
         inventory.count(1, 100, false, 3);
         assert_eq!(inventory.empty_below(9).collect::<Vec<_>>(), [(1, 3)]);

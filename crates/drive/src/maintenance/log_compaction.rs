@@ -110,7 +110,8 @@ impl LogCompaction {
             return None;
         }
         let first = core.saved.first_segment;
-        let segment = core.table.usage.segments.sparsest_below(first, share_max(core))?;
+        let segments = &core.table.usage.segments;
+        let segment = segments.sparsest_below(first, share_max(core), movable_bytes(core))?;
         assert!(segment < first, "what replay needs stays where it is");
         self.emptying = Some(Emptying {
             segment,
@@ -257,6 +258,13 @@ impl LogCompaction {
 /// No client writes to a full drive, so the next checkpoint would not come by itself.
 pub(crate) fn would_free_space(core: &Core, ids: Range<u32>) -> bool {
     core.is_full() && core.table.usage.segments.has_sparse_in(ids, share_max(core))
+}
+
+/// The live bytes that the log can take from one segment. The spare segments hold those of any
+/// segment of the current size. An older, longer one could use up the log before it is free.
+fn movable_bytes(core: &Core) -> u64 {
+    let free = core.room.device.free_bytes + core.table.usage.segments.free_bytes();
+    free.saturating_sub(core.saved.run_bytes()).max(core.options.segment_bytes)
 }
 
 /// The largest share of a segment that may be live for it to be sparse.
