@@ -9,7 +9,7 @@
 
 pub mod base;
 pub mod checkpoint;
-pub(crate) mod key_range;
+pub mod key_range;
 pub(crate) mod layers;
 pub mod manifest;
 pub(crate) mod prefetched;

@@ -5,9 +5,9 @@ use std::{sync::Arc, time::Instant};
 use anyhow::{Result, anyhow, bail};
 use holdfast_drive::{
     index::IndexKeeper,
-    lsm::layers::prefix_end,
     lsm::{
         base::{Base as _, RunsBase},
+        key_range::prefix_end,
         manifest::ManifestStore,
         runs::RunStore,
     },
