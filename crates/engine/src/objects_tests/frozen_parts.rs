@@ -244,6 +244,13 @@ async fn remains_of_a_part_keep_no_drive_from_being_rebuilt() {
 /// Method: the parts of a completed upload are given back; a drive is replaced; it purges something newer; it is rebuilt.
 #[tokio::test(start_paused = true)]
 async fn that_a_part_is_gone_is_said_again() {
+    // A drive of an older release has no rechecks, so the tombstone is written again for it.
+    for is_old_release in [false, true] {
+        rebuild_below_purge_floor_after_parts_are_freed(is_old_release).await;
+    }
+}
+
+async fn rebuild_below_purge_floor_after_parts_are_freed(is_old_release: bool) {
     let frozen = Frozen::new().await;
     let Frozen { engine, at, cluster, .. } = &frozen;
     let request = request_digest(&frozen.complete.parts);
@@ -254,9 +261,16 @@ async fn that_a_part_is_gone_is_said_again() {
         .await;
     reported.expect("the completion goes on where it was");
     let set = engine.sets().of(&at.register());
+    // A part is freed only when all drives hold the object (INV-UPLOAD-4).
+    tokio::time::sleep(Duration::from_secs(60)).await;
+    for node in (0..5).cycle().take(20) {
+        engine.workers.work_off(NodeIndex(node)).await;
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
     (UploadParts { set, at }).free(vec![1]).await;
     let (old, fresh) = (cluster.nodes[2].drives()[0], DriveId(0xf5e5));
     cluster.nodes[2].wipe(old, fresh);
+    cluster.nodes[2].with_drive(fresh, |drive| drive.is_old_release = is_old_release);
     engine.membership.replace_drive(SetIndex(0), old, fresh).await.expect("the others decide");
     engine.membership.take_in(SetIndex(0), fresh).await.expect("the others take it in");
 
@@ -274,4 +288,5 @@ async fn that_a_part_is_gone_is_said_again() {
 
     let proof = engine.rebuilds.rebuild_drive(SetIndex(0), fresh).await;
     assert_eq!(proof.map(|proof| proof.phase).as_deref(), Ok("done"));
+    assert!(read_whole(engine, "k").await == frozen.bytes);
 }
