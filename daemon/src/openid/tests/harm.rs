@@ -62,8 +62,13 @@ fn sets_of_keys() {
 fn what_tokens_say() {
     let samples = [json!("store"), json!(["other", "store"])].map(claims_of);
     let samples = samples.map(|claims| claims.to_string().into_bytes());
-    let expected =
-        ExpectedClaims { issuer: ISSUER, client_id: "store", claim_name: "policy", now: NOW };
+    let expected = ExpectedClaims {
+        issuer: ISSUER,
+        client_id: "store",
+        claim_name: "policy",
+        role_policy: None,
+        now: NOW,
+    };
     torment("claims", 5_000, &samples, |bytes| {
         let Ok(said) = serde_json::from_slice(bytes) else { return false };
         let Ok(judged) = claims::judge(&said, &expected) else { return false };
