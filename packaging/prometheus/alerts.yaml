@@ -105,6 +105,46 @@ groups:
           description: >-
             A full drive accepts only deletes. Delete objects, or free space in its file system.
 
+      - alert: HoldfastClusterAlmostFull
+        expr: max by (job) (1 - holdfast_cluster_usable_free_bytes / holdfast_cluster_usable_bytes) >= 0.85
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: 'The cluster is {{ $value | humanizePercentage }} full'
+          description: '`adminctl status capacity` shows how many bytes of objects still fit.'
+
+      - alert: HoldfastDriveLowOnInodes
+        expr: holdfast_drive_free_inodes < 1000
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: 'Drive {{ $labels.path }} on {{ $labels.instance }} has {{ $value }} free inodes'
+          description: Without inodes the drive cannot grow. Delete other files in its file system.
+
+      - alert: HoldfastAbandonedUploads
+        expr: max by (job) (holdfast_abandoned_upload_bytes / holdfast_cluster_usable_bytes) > 0.05
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: 'Abandoned multipart uploads occupy {{ $value | humanizePercentage }} of the cluster'
+          description: Abort them, or set HOLDFAST_STALE_UPLOADS_EXPIRY.
+
+      - alert: HoldfastCertificateExpiresSoon
+        expr: holdfast_tls_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: 'Certificate {{ $labels.path }} on {{ $labels.instance }} expires within 14 days'
+          description: Replace the file. The node loads it without a restart.
+
+      - alert: HoldfastCertificateExpiresNow
+        expr: holdfast_tls_certificate_expiry_timestamp_seconds - time() < 2 * 86400
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: 'Certificate {{ $labels.path }} on {{ $labels.instance }} has less than 2 days left'
+          description: Clients and other nodes cannot connect once it has expired. Replace the file.
+
       - alert: HoldfastServerErrors
         expr: >-
           sum by (job) (rate(holdfast_s3_requests_total{outcome="server_error"}[5m]))

@@ -82,3 +82,32 @@ def test_the_dashboard_counts_only_holdfast_nodes(check):
     down = node(CHART_JOB, "n1", FAILS, VANISHES) | {'up{job="web"}': ALWAYS}
     check(down | node(CHART_JOB, "n2"), query, {"{}": 0.5})
     check(down, query, {"{}": 0})
+
+
+@pytest.mark.parametrize(
+    ("metric", "alert", "quiet", "alarming"),
+    [
+        ("tls_certificate_expiry_timestamp_seconds", "HoldfastCertificateExpiresSoon", 15 * 86400, 13 * 86400),
+        ("tls_certificate_expiry_timestamp_seconds", "HoldfastCertificateExpiresNow", 3 * 86400, 86400),
+        ("drive_free_inodes", "HoldfastDriveLowOnInodes", 5000, 0),
+        ("cluster_usable_free_bytes", "HoldfastClusterAlmostFull", 20, 10),
+        ("abandoned_upload_bytes", "HoldfastAbandonedUploads", 1, 6),
+    ],
+)
+def test_upkeep_alerts_fire_beyond_their_thresholds(check, metric, alert, quiet, alarming):
+    series = {}
+    for job, value in (("quiet", quiet), ("alarming", alarming)):
+        series[f'holdfast_{metric}{{job="{job}"}}'] = f"{value}x30"
+        series[f'holdfast_cluster_usable_bytes{{job="{job}"}}'] = "100x30"
+    check(series, firing(alert), {'{job="alarming"}': 1})
+
+
+def test_the_dashboard_counts_the_capacity_of_a_cluster_once(check):
+    panels = json.loads((ROOT / "packaging/grafana/holdfast.json").read_text())["panels"]
+    [panel] = [panel for panel in panels if panel["title"] == "Capacity used"]
+    series = {}
+    for job, instance, free in (("a", "n1", 50), ("a", "n2", 50), ("b", "n3", 0)):
+        labels = f'{{job="{job}",instance="{instance}"}}'
+        series["holdfast_cluster_usable_bytes" + labels] = "100x30"
+        series["holdfast_cluster_usable_free_bytes" + labels] = f"{free}x30"
+    check(series, panel["targets"][0]["expr"].replace("$job", ".*"), {"{}": 0.75})

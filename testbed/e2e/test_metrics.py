@@ -117,6 +117,9 @@ def test_requests_are_counted_where_they_were_answered(measured):
     here = measured.endpoints[0].removeprefix("http://")
     cluster = samples(scrape(measured, "/minio/v2/metrics/cluster", node=2)[1])
     assert cluster[f'minio_s3_requests_total{{server="{here}",api="putobject"}}'] == 10
+    ttfb = f'minio_s3_requests_ttfb_seconds_distribution{{server="{here}",api="putobject",le="'
+    bounds = [name.removeprefix(ttfb)[:-2] for name in cluster if name.startswith(ttfb)]
+    assert bounds == ["0.050", "0.100", "0.250", "0.500", "1.000", "2.500", "5.000", "10.000", "+Inf"]
     for spelling in ("drive", "disk"):
         assert cluster[f'minio_cluster_{spelling}_online_total{{server="{other}"}}'] == 4
     assert cluster[f'minio_cluster_bucket_total{{server="{other}"}}'] == 1

@@ -193,3 +193,17 @@ for n in range(60):
     nodes[n % 3].put_object(Bucket="clocks", Key=f"k{n % 7}", Body=b"x" * n)
     nodes[n % 3].put_object(Bucket="clocks", Key=f"made{n}", Body=b"x" * n, IfNoneMatch="*")
 """
+
+
+def test_a_stripped_path_prefix_is_named_in_the_signature_error(checked):
+    """The request is signed below a prefix and arrives without it, as it does behind such a proxy."""
+    cluster, _ = checked
+    keys = cluster.facts["access_key"], cluster.facts["secret_key"]
+    for version in ("s3v4", "s3"):
+        s3 = client(cluster.endpoints[0] + "/prefix", *keys, signature_version=version)
+        url = s3.generate_presigned_url("get_object", {"Bucket": "sums", "Key": "k"})
+        if version == "s3":
+            url = url.replace("/sums/k", "/sums/other")
+        trust = ["--cacert", cluster.facts["ca"]] if cluster.facts["ca"] else []
+        text = run("curl", "-sS", *trust, url.replace("/prefix/", "/")).stdout
+        assert "SignatureDoesNotMatch" in text and "S3 cannot be served below a path prefix" in text, text

@@ -33,7 +33,12 @@ export const percentUsed = (space) =>
  * @param {ClusterView} cluster @param {number} set
  */
 export const fullness = (cluster, set) =>
-  Math.max(0, ...cluster.drives.filter((drive) => drive.set === set).map(percentUsed));
+  Math.max(
+    0,
+    ...cluster.drives
+      .filter((drive) => drive.set === set)
+      .map((drive) => percentUsed(drive.share ?? drive)),
+  );
 
 /** @param {string} label @param {number} percent */
 export const meter = (label, percent) =>
@@ -124,6 +129,16 @@ export function findProblems(cluster, nodes) {
         "warn",
         `${name} failed ${number(failed)} of its requests in the last 15 minutes`,
         "Run adminctl status request to list them",
+      );
+  }
+  for (const { node, certificate_warnings: warnings, abandoned_uploads: abandoned } of nodes) {
+    for (const warning of warnings ?? [])
+      add("warn", `A certificate on ${host(node)} needs attention`, warning);
+    if (abandoned?.uploads)
+      add(
+        "warn",
+        `${plural(abandoned.uploads, "multipart upload")} received no part for over a day`,
+        `Abort them, starting in ${abandoned.largest_bucket}, or set HOLDFAST_STALE_UPLOADS_EXPIRY`,
       );
   }
   for (const warning of cluster.warnings) add("warn", "The configuration needs attention", warning);

@@ -62,8 +62,10 @@
  *   read_failures_left: number | null, uneven: string, cure: string}} SetView
  * @typedef {{node: string, drive: string, path: string, state: string, set: number,
  *   capacity_bytes: number, used_bytes: number, free_bytes: number, detail: string,
+ *   share?: {used_bytes: number, free_bytes: number},
  *   moved_from: string, io: {read_bytes: number, written_bytes: number}}} DriveView
  * @typedef {{nodes: NodeView[], sets: SetView[], drives: DriveView[],
+ *   total: {usable_used_bytes: number, usable_free_bytes: number},
  *   warnings: string[]}} ClusterView
  * @typedef {{node: string, path: string, phase: string, seen: number, registers: number,
  *   bytes: number, rate: number, seconds_left: number | null, short_count: number,
@@ -73,6 +75,8 @@
  * @typedef {{register: string, bucket: string, key: string, good: number, need: number,
  *   why: string}} QuarantineRow
  * @typedef {{node: string, release?: string, heal?: HealView, failed_requests?: number,
+ *   certificate_warnings?: string[],
+ *   abandoned_uploads?: {uploads: number, largest_bucket: string} | null,
  *   quarantine?: {entries: QuarantineRow[]}, error: string}} NodeCondition
  * @typedef {{node: string, path: string, state: string, bytes_per_second: number,
  *   bytes_read: number, bytes_left: number, found: number, seconds_left: number | null,

@@ -100,7 +100,7 @@ function setTable(cluster, mayManage) {
 /** @param {DriveView} drive @param {boolean} mayManage */
 function tile(drive, mayManage) {
   const level = levelOf(drive.state);
-  const state = level === "good" ? `${percentUsed(drive)}% used` : drive.state;
+  const state = level === "good" ? `${percentUsed(drive.share ?? drive)}% used` : drive.state;
   const summary = `Set ${drive.set} · ${state}`;
   const attributes = {
     type: "button",

@@ -57,10 +57,8 @@ function verdict(problems) {
 }
 
 /** @param {ClusterView} cluster @param {NodeCondition[]} conditions */
-function figures({ nodes, drives, sets }, conditions) {
-  const sum = (/** @type {"used_bytes" | "free_bytes"} */ name) =>
-    drives.reduce((total, drive) => total + drive[name], 0);
-  const space = { used_bytes: sum("used_bytes"), free_bytes: sum("free_bytes") };
+function figures({ nodes, drives, sets, total }, conditions) {
+  const space = { used_bytes: total.usable_used_bytes, free_bytes: total.usable_free_bytes };
   const spare = Math.min(...sets.map((set) => set.write_failures_left ?? -1));
   const readSpare = Math.min(...sets.map((set) => set.read_failures_left ?? -1));
   const releases = [...new Set(conditions.map((node) => node.release).filter(Boolean))];
@@ -71,10 +69,10 @@ function figures({ nodes, drives, sets }, conditions) {
     "div",
     { class: "figures" },
     figure(
-      "Raw space used",
+      "Space used",
       bytes(space.used_bytes),
       meter("Space used", percentUsed(space)),
-      `${bytes(space.free_bytes)} free, parity included`,
+      `${bytes(space.free_bytes)} more fit`,
     ),
     figure(
       "Nodes online",
