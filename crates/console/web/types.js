@@ -89,7 +89,7 @@
  *   access_keys: number}} UserView
  * @typedef {{group: string, is_enabled: boolean, policies: string[], members: string[]}} GroupView
  * @typedef {{policy: string, is_built_in: boolean, users: string[], groups: string[],
- *   document: string}} PolicyView
+ *   document: string, is_minio?: boolean}} PolicyView
  * @typedef {{access_key: string, user: string, is_enabled: boolean, name: string, policy: string,
  *   expires_at: number}} AccessKeyView
  */

@@ -144,7 +144,10 @@ pub(crate) async fn hashed(parts: &mut Parts, body: Body) -> S3Result<Body> {
     let whole =
         whole.ok_or_else(|| invalid("InvalidRequest", "the form is truncated or too long"))?;
     let bytes = whole.to_bytes();
-    if !parts.headers.contains_key("x-amz-content-sha256") {
+    // Policies see this header, so an unsigned request must not get it.
+    let is_signed = parts.headers.contains_key(http::header::AUTHORIZATION)
+        || parts.uri.query().is_some_and(|query| query.contains("X-Amz-Signature"));
+    if is_signed && !parts.headers.contains_key("x-amz-content-sha256") {
         let hash = hex::encode(Sha256::digest(&bytes));
         let hash = HeaderValue::from_str(&hash).expect("digits are a value");
         parts.headers.insert("x-amz-content-sha256", hash);

@@ -231,6 +231,9 @@ impl Entrance {
             harness.user("ann", &format!("{allow}, {deny}")).await;
         }
         harness.pass_time();
+        // A denial checks the directory again, and would wait if the last check was a moment ago.
+        harness.service.users().directory().await.expect("the store responds");
+        harness.parts().1.advance_micros(60_000);
         let (parts, body) = self.request(harness).await.into_parts();
         if matches!(self.way, Way::Metrics | Way::Bearer) {
             return harness.service.caller(&parts).await.is_err();

@@ -59,7 +59,9 @@ export default async function render({ main, signal }) {
     async function submit() {
       if (!current && policies.some((it) => it.policy === name.value))
         throw new Error("A policy with this name already exists");
-      finish(await change("set-policy", { policy: name.value, document: editor.read() }));
+      // The same document has another meaning under AWS's rules, so an edit keeps MinIO's.
+      const order = current?.is_minio ? "set-minio-policy" : "set-policy";
+      finish(await change(order, { policy: name.value, document: editor.read() }));
     }
     openDialog(title, [!current && field("Name", name), ...editor.content], {
       label: "Save",
