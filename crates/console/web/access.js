@@ -104,8 +104,8 @@ export const stateBadge = (isEnabled) =>
 export function nameList(names) {
   if (!names.length) return muted("none");
   return (
-    visible(names.slice(0, 6).join(", ")) +
-    (names.length > 6 ? ` and ${names.length - 6} more` : "")
+    visible(names.slice(0, 3).join(", ")) +
+    (names.length > 3 ? ` and ${names.length - 3} more` : "")
   );
 }
 

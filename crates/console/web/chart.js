@@ -28,7 +28,10 @@ export function chart(title, samples, series, format) {
       const y = 100 - (96 * value) / (peak || 1);
       return `${at && shown[at - 1][name] !== null ? "L" : "M"}${x(sample)} ${y}h0`;
     });
-    return svg("path", { class: `series${index}`, d: steps.join("") });
+    const d = steps.join("");
+    const isFilled = !index && shown.length > 1 && steps.every(Boolean);
+    const area = isFilled && svg("path", { class: "area", d: `${d}V100H${x(shown[0])}z` });
+    return [area, svg("path", { class: `series${index}`, d })];
   });
   const legend = h("p");
   /** @param {Sample | undefined} sample */
@@ -54,13 +57,13 @@ export function chart(title, samples, series, format) {
   plot.addEventListener("pointermove", onpointermove);
   plot.addEventListener("pointerleave", () => describe(last));
   describe(last);
-  const axis = [`${span / 60} min ago`, peak ? `peak ${format(peak)}` : "", "now"].map((label) =>
-    h("small", {}, label),
-  );
+  const top = h("small", {}, peak ? `peak ${format(peak)}` : "none");
+  const axis = [`${span / 60} min ago`, "now"].map((label) => h("small", {}, label));
   return h(
     "figure",
     {},
     h("figcaption", {}, h("h3", {}, title), legend),
+    top,
     plot,
     h("footer", {}, axis),
   );

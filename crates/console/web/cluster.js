@@ -78,7 +78,7 @@ export function findProblems(cluster, nodes) {
     !offline.some(({ node }) => node === it.node);
   for (const { node, detail } of offline) {
     const fix = "Check its log (journalctl -u holdfast), then restart it or move its drives";
-    add("warn", `Node ${host(node)} is unreachable`, `${fix}${detail && ` (${detail})`}`, "drives");
+    add("warn", `Node ${host(node)} is unreachable`, detail ? `${detail}. ${fix}` : fix, "drives");
   }
   for (const drive of cluster.drives.filter(isReachable)) {
     const what = `Drive ${place(drive)} is ${drive.state}`;
@@ -141,6 +141,5 @@ export function findProblems(cluster, nodes) {
         `Abort them, starting in ${abandoned.largest_bucket}, or set HOLDFAST_STALE_UPLOADS_EXPIRY`,
       );
   }
-  for (const warning of cluster.warnings) add("warn", "The configuration needs attention", warning);
   return found.sort((one, other) => one.level.localeCompare(other.level));
 }

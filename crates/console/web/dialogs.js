@@ -84,9 +84,13 @@ export function copyable(label, value) {
   function copy() {
     box.select();
     // navigator.clipboard does not exist on plain HTTP.
-    if (document.execCommand("copy")) notify(`${label} copied`);
+    if (!document.execCommand("copy")) return;
+    notify(`${label} copied`);
+    fill(control, icon("check"));
+    setTimeout(() => fill(control, icon("copy")), 1500);
   }
-  return h("div", { class: "joined" }, box, iconButton(`Copy ${label}`, copy, "copy"));
+  const control = iconButton(`Copy ${label}`, copy, "copy");
+  return h("div", { class: "joined" }, box, control);
 }
 
 /**

@@ -3,7 +3,7 @@
 import { call, may, session } from "./api.js";
 import { errorBox, noticeArea } from "./dialogs.js";
 import { button, field, fill, h, icon, iconButton, input, visible } from "./dom.js";
-import { address, leavePage, PAGES, showPage } from "./router.js";
+import { address, leavePage, markCurrentLink, PAGES, showPage } from "./router.js";
 
 const root = document.documentElement;
 const app = h("div");
@@ -78,6 +78,7 @@ async function showShell() {
     h("div", { class: "account" }, icon("user"), user, controls),
   );
   fill(app, h("div", { class: "shell" }, sidebar, h("main", { class: "page" })));
+  showPage();
   const pages = Object.entries(PAGES).filter(([, page]) => page.group);
   /** @type {Record<string, Question>} */
   const questions = {};
@@ -90,7 +91,7 @@ async function showShell() {
     lastGroup = group;
     links.append(h("a", { href: address(name) }, symbol && icon(symbol), title));
   }
-  showPage();
+  markCurrentLink();
 }
 
 function switchTheme() {

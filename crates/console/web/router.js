@@ -38,6 +38,7 @@ export const PAGES = {
 const SWAP_MILLIS = 200;
 
 let current = new AbortController();
+let section = "";
 
 /** @param {string} page @param {Query} query */
 export const address = (page, query = {}) => `#/${page}?${encodeQuery(query)}`.replace(/\?$/, "");
@@ -45,6 +46,13 @@ export const address = (page, query = {}) => `#/${page}?${encodeQuery(query)}`.r
 /** @param {string} page @param {Query} [query] */
 export function go(page, query) {
   location.hash = address(page, query);
+}
+
+/** Highlights the current page in the navigation. */
+export function markCurrentLink() {
+  for (const link of document.querySelectorAll("nav a")) {
+    link.ariaCurrent = link.getAttribute("href") === address(section) ? "page" : null;
+  }
 }
 
 /** Stops the requests and timers of the current page. */
@@ -60,9 +68,8 @@ export async function showPage() {
   leavePage();
   current = new AbortController();
   const { signal } = current;
-  for (const link of document.querySelectorAll("nav a")) {
-    link.ariaCurrent = link.getAttribute("href") === address(parent ?? name) ? "page" : null;
-  }
+  section = parent ?? name;
+  markCurrentLink();
   const main = h("div", { "aria-busy": "true" });
   function swap() {
     if (signal.aborted || main.isConnected) return;

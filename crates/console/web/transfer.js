@@ -14,6 +14,10 @@ export const PARALLEL = 4;
 /** With pauses of up to 10 s, this outlasts a node that is down for five minutes. */
 const ATTEMPTS_MAX = 32;
 
+/** @param {ApiError} error */
+const isTemporary = ({ status, code }) =>
+  [0, 500, 502, 503, 504].includes(status) || code === "RequestTimeout";
+
 let freeSlots = PARALLEL;
 /** @type {((value?: unknown) => void)[]} */
 const waiting = [];
@@ -43,9 +47,8 @@ async function retrying(upload, work) {
       if (attempt > 1) upload.note = "";
       return result;
     } catch (error) {
-      const isTemporary =
-        error instanceof ApiError && (error.status % 500 < 5 || error.code === "RequestTimeout");
-      if (!isTemporary || error.status === 501 || attempt === ATTEMPTS_MAX) throw error;
+      if (!(error instanceof ApiError && isTemporary(error)) || attempt === ATTEMPTS_MAX)
+        throw error;
       upload.note = `Retrying after ${error.code}`;
       await new Promise((resolve) => setTimeout(resolve, Math.min(10, attempt) * 1000));
     }

@@ -18,7 +18,8 @@ export function parseXml(source) {
         isNumber ? String.fromCodePoint(Number(`0${code}`)) : ENTITIES[code],
       );
     } else if (end) {
-      open.pop();
+      // A proxy's error page may close more elements than it opens.
+      if (open.length > 1) open.pop();
     } else if (name[0] !== "?") {
       const child = element(name);
       parent.children.push(child);

@@ -63,7 +63,7 @@ export default async function render(page) {
 /** @param {ClusterView} cluster @param {boolean} mayManage */
 function setTable(cluster, mayManage) {
   const spare = (/** @type {number | null} */ left) =>
-    left === null ? badge("bad", "stopped") : plural(left, "failure");
+    left === null ? badge("bad", "stopped") : plural(left, "lost drive");
   const rows = cluster.sets.map((set) => {
     const isWhole = set.drives_serving === set.drives && !set.drives_rebuilding;
     const rebuilding = set.drives_rebuilding ? `, ${set.drives_rebuilding} rebuilding` : "";

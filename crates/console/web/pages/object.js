@@ -32,6 +32,7 @@ const COPY_BYTES_MAX = 5 * 2 ** 30;
 export default async function render({ main, params, signal }) {
   const bucket = params.get("bucket") ?? "";
   const key = params.get("key") ?? "";
+  if (!key) throw new Error("The address has no key");
   const resource = `${bucket}/${key}`;
   const path = `/${resource}`;
   const title = breadcrumbs(bucket, key);

@@ -13,6 +13,7 @@ import {
   input,
   mono,
   muted,
+  refill,
   row,
   table,
   visible,
@@ -93,7 +94,8 @@ export default async function render({ main, params, signal }) {
     if (!appends)
       fill(results, listing.size() ? listing.table : emptyState("folder", "Nothing here", hint));
     function showMore() {
-      fill(status, "Loading");
+      if (more.ariaBusy) return;
+      more.ariaBusy = "true";
       browse(token, signal, true).catch(
         (error) => signal.aborted || fill(status, errorBox("Listing failed", error)),
       );
@@ -107,7 +109,7 @@ export default async function render({ main, params, signal }) {
             "Next page",
           );
     const summary = `${plural(listing.size(), "item")}${from ? ` from “${visible(from)}” on` : ""}`;
-    fill(status, listing.size() > 0 && summary, token && more);
+    refill(status, listing.size() > 0 && summary, token && more);
   }
 
   /** @param {string} term @param {AbortSignal} signal */

@@ -23,15 +23,16 @@ export default async function render(page) {
     ]);
     refill(
       content,
-      verdict(findProblems(cluster, nodes)),
+      verdict(findProblems(cluster, nodes), cluster.warnings.length),
       figures(cluster, nodes),
       charts(history.samples),
+      advice(cluster.warnings),
     );
   });
 }
 
-/** @param {import("../cluster.js").Problem[]} problems */
-function verdict(problems) {
+/** @param {import("../cluster.js").Problem[]} problems @param {number} risks */
+function verdict(problems, risks) {
   const level = problems[0]?.level ?? "good";
   const title = { good: "Healthy", warn: "Needs attention", bad: "Action required" }[level];
   const items = problems.slice(0, PROBLEMS_MAX).map(({ what, fix, page }) => {
@@ -47,13 +48,29 @@ function verdict(problems) {
     problems.length > PROBLEMS_MAX && h("li", {}, `and ${problems.length - PROBLEMS_MAX} more`);
   const details = problems.length
     ? h("ul", {}, items, more)
-    : h("p", {}, "All nodes and drives are online, and nothing needs repair.");
+    : h(
+        "p",
+        {},
+        "All nodes and drives are online.",
+        risks > 0 && ` The setup has ${plural(risks, "risk")}; see below.`,
+      );
   return h(
     "div",
     { class: `callout verdict ${level}` },
     icon(problems.length ? "alert" : "check"),
     h("div", {}, h("h2", {}, title), details),
   );
+}
+
+/**
+ * Risks in the setup, which are not faults.
+ * @param {string[]} warnings
+ */
+function advice(warnings) {
+  const items = warnings
+    .slice(0, PROBLEMS_MAX)
+    .map((warning) => h("div", { class: "callout" }, icon("alert"), h("p", {}, sentence(warning))));
+  return items.length > 0 && section("Risks in the setup", null, items);
 }
 
 /** @param {ClusterView} cluster @param {NodeCondition[]} conditions */
@@ -72,7 +89,7 @@ function figures({ nodes, drives, sets, total }, conditions) {
       "Space used",
       bytes(space.used_bytes),
       meter("Space used", percentUsed(space)),
-      `${bytes(space.free_bytes)} more fit`,
+      `${bytes(space.free_bytes)} free`,
     ),
     figure(
       "Nodes online",
@@ -86,10 +103,8 @@ function figures({ nodes, drives, sets, total }, conditions) {
     ),
     figure(
       "Writes survive",
-      spare < 0 ? "Stopped" : plural(spare, "failure"),
-      readSpare < 0
-        ? "Reads have stopped"
-        : `Reads survive ${plural(readSpare, "drive failure")} per set`,
+      spare < 0 ? "Stopped" : plural(spare, "lost drive"),
+      readSpare < 0 ? "Reads have stopped" : `per set; reads survive ${readSpare}`,
     ),
   );
 }

@@ -13,6 +13,7 @@ import {
   icon,
   iconButton,
   input,
+  muted,
   section,
   textButton,
   visible,
@@ -76,7 +77,8 @@ export default async function render({ main, signal }) {
     (it) => it.policy,
     [
       ["Name", "name"],
-      ["Users", "grow"],
+      ["Allows", "grow wide"],
+      ["Users", "name"],
       ["Groups", "name wide"],
       ["Actions", "end unnamed"],
     ],
@@ -87,6 +89,7 @@ export default async function render({ main, signal }) {
       const isUnused = !it.users.length && !it.groups.length;
       return [
         textButton(visible(policy), () => edit(it)),
+        muted(nameList(allowedActions(it.document))),
         nameList(it.users),
         nameList(it.groups),
         it.is_built_in
@@ -101,6 +104,12 @@ export default async function render({ main, signal }) {
     list,
     allowed.explain && checker(),
   );
+}
+
+/** @param {string} document @returns {string[]} */
+function allowedActions(document) {
+  const grants = statementsOf(document).filter((statement) => statement.Effect === "Allow");
+  return [...new Set(grants.flatMap((statement) => statement.Action ?? "most actions"))];
 }
 
 function checker() {

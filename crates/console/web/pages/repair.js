@@ -101,13 +101,18 @@ function rebuilds(nodes) {
         isDone
           ? badge("good", "done")
           : badge("warn", paused ? "paused" : (PHASES[it.phase] ?? it.phase)),
-        !isDone && progress(`Rebuild of ${place(it)}`, it.seen, it.registers, it.seconds_left),
+        progress(
+          `Rebuild of ${place(it)}`,
+          isDone ? 1 : it.seen,
+          isDone ? 1 : it.registers,
+          it.seconds_left,
+        ),
         `${bytes(it.bytes)} at ${bytes(it.rate)}/s`,
       ];
     }),
   );
   const list = table(
-    [["Drive", "grow"], ["Phase"], ["Progress", "wide"], ["Restored", "end wide"]],
+    [["Drive", "grow"], ["Phase", "wide"], ["Progress"], ["Restored", "end wide"]],
     rows,
   );
   return section(
@@ -158,7 +163,10 @@ function scrubs(drives) {
       (bytes) => command("/_admin/v1/scrub/rate", { query: { bytes } }),
     ),
   ];
-  const rows = drives.map((it) => {
+  const inOrder = drives.toSorted((one, other) =>
+    place(one).localeCompare(place(other), "en", { numeric: true }),
+  );
+  const rows = inOrder.map((it) => {
     const isReading = it.state === "shards" || it.state === "runs";
     return [
       mono(place(it)),

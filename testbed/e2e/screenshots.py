@@ -1,0 +1,115 @@
+"""Takes screenshots of every console page: light, dark and on a phone; empty, healthy and degraded.
+
+    python testbed/e2e/screenshots.py DIRECTORY [SECONDS_OF_TRAFFIC]
+
+The images in docs/images are copies of some of them."""
+
+import json
+import random
+import struct
+import sys
+import time
+from pathlib import Path
+from typing import Any
+
+from console import Tab, add_user, allow, chromium, console_url
+from harness import ROOT, Cluster, shared
+
+LOOKS: dict[str, dict[str, Any]] = {
+    "light": {"color_scheme": "light", "viewport": {"width": 1200, "height": 720}},
+    "dark": {"color_scheme": "dark", "viewport": {"width": 1200, "height": 720}},
+    "phone": {"color_scheme": "light", "viewport": {"width": 360, "height": 720}},
+}
+PAGES: dict[str, dict[str, str]] = {
+    "buckets": {},
+    "objects": {"bucket": "models", "prefix": "encoder-v3/"},
+    "object": {"bucket": "models", "key": "encoder-v3/model.safetensors"},
+    "settings": {"bucket": "models"},
+    **{name: {} for name in ("overview", "drives", "repair", "trace", "users", "groups", "policies", "keys")},
+}
+DIALOGS = {"object": "Share", "settings": "Edit policy", "users": "inference", "keys": "Create access key"}
+
+
+def fill(cluster: Cluster) -> None:
+    s3 = cluster.s3(1)
+    for bucket in ("backups", "datasets", "logs", "models", "website"):
+        s3.create_bucket(Bucket=bucket)
+    names = ["checkpoints/1", "eval/1", "README.md", "config.json", "metrics.csv", "tokenizer.json", "train.log"]
+    for name in names + [f"shard-{n:05}.parquet" for n in range(9)]:
+        s3.put_object(Bucket="models", Key=f"encoder-v3/{name}", Body=bytes(random.randrange(900_000)))
+    size = 256 * 256 * 2
+    layers = [f"layers.{n}.attention.{part}.weight" for n in range(3) for part in ("query", "key", "value", "output")]
+    tensors = {
+        name: {"dtype": "BF16", "shape": [256, 256], "data_offsets": [n * size, (n + 1) * size]}
+        for n, name in enumerate(layers)
+    }
+    header = json.dumps(tensors).encode()
+    body = struct.pack("<Q", len(header)) + header + bytes(len(layers) * size)
+    extras = {"Metadata": {"run": "sweep-41"}, "Tagging": "stage=production&team=search"}
+    s3.put_object(Bucket="models", Key=PAGES["object"]["key"], Body=body, **extras)
+    rule = {"Status": "Enabled", "Filter": {"Prefix": "scratch/"}, "Expiration": {"Days": 14}}
+    s3.put_bucket_lifecycle_configuration(Bucket="models", LifecycleConfiguration={"Rules": [rule]})
+    cors = {"AllowedOrigins": ["https://lab.example.com"], "AllowedMethods": ["GET", "HEAD"]}
+    s3.put_bucket_cors(Bucket="models", CORSConfiguration={"CORSRules": [cors]})
+    add_user(cluster, "inference", allow("s3:GetObject", "models/*"))
+    policy = {"Statement": [allow("s3:GetObject", "models/*", Principal={"AWS": ["inference"]})]}
+    s3.put_bucket_policy(Bucket="models", Policy=json.dumps(policy))
+    cluster.adminctl("group", "add", "serving", "inference")
+    cluster.adminctl("accesskey", "create", "inference")
+
+
+def make_traffic(cluster: Cluster, seconds: float) -> None:
+    s3 = cluster.s3(2)
+    end = time.monotonic() + seconds
+    while time.monotonic() < end:
+        key = f"app/{random.randrange(40):02}.log"
+        s3.put_object(Bucket="logs", Key=key, Body=bytes(random.randrange(200_000)))
+        s3.get_object(Bucket="models", Key=PAGES["object"]["key"])["Body"].read()
+        time.sleep(0.15 + time.monotonic() % 70 / 100)
+
+
+def main(directory: Path) -> None:
+    directory.mkdir(parents=True, exist_ok=True)
+    with shared(4, 2) as cluster, chromium() as browser:
+        keys = add_user(cluster, "maria", allow("s3:*", "*"), allow("admin:*"))
+        tabs = {look: Tab(browser, console_url(cluster.log(1)), **options) for look, options in LOOKS.items()}
+
+        def shoot(state: str, *pages: str) -> None:
+            for look, tab in tabs.items():
+                for page in pages:
+                    tab.open(page, **PAGES[page])
+                    if page == "trace":
+                        make_traffic(cluster, 2)
+                    tab.page.mouse.move(0, 0)
+                    tab.page.wait_for_timeout(500)
+                    tab.page.screenshot(path=directory / f"{state}-{page}-{look}.png")
+                tab.open("keys")
+
+        for look, tab in tabs.items():
+            tab.page.goto(tab.url)
+            tab.field("Access key").wait_for()
+            tab.page.screenshot(path=directory / f"empty-sign-in-{look}.png")
+            tab.sign_in(*keys)
+        shoot("empty", "buckets", "overview", "groups", "keys")
+        fill(cluster)
+        make_traffic(cluster, float(sys.argv[2]) if sys.argv[2:] else 240)
+        shoot("healthy", *PAGES)
+        for look, tab in tabs.items():
+            for page, button in DIALOGS.items():
+                tab.open(page, **PAGES[page])
+                tab.click(button)
+                tab.page.wait_for_timeout(700)
+                tab.page.screenshot(path=directory / f"dialog-{page}-{look}.png")
+                tab.page.keyboard.press("Escape")
+            tab.open("objects", **PAGES["objects"])
+            tab.upload("Upload files", sorted(ROOT.glob("*.md")))
+            tab.page.locator(".tray", has_text="Uploaded").wait_for()
+            tab.page.screenshot(path=directory / f"dialog-upload-{look}.png")
+            tab.click("Close")
+        cluster.fault("kill-node", 3)
+        time.sleep(5)
+        shoot("degraded", "overview", "drives", "repair")
+
+
+if __name__ == "__main__":
+    main(Path(sys.argv[1]))
