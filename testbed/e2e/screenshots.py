@@ -2,7 +2,7 @@
 
     python testbed/e2e/screenshots.py DIRECTORY [SECONDS_OF_TRAFFIC]
 
-The images in docs/images are copies of some of them."""
+The images in docs/images are crops of some of them."""
 
 import json
 import random

@@ -23,6 +23,9 @@ use crate::{
 /// The time that a user has at the provider's sign-in page.
 const ATTEMPT_SECONDS: u64 = 900;
 
+/// The cookie of a longer session token would exceed the 16 KiB that HTTP/2 headers may have.
+const TOKEN_BYTES_MAX: usize = 9_000;
+
 /// The start of an attempt. Only the browser knows the console's URL behind a proxy; the provider
 /// checks it against the registered ones.
 #[derive(Deserialize)]
@@ -127,10 +130,14 @@ impl OpenIdFlow {
         request.headers.insert(header::CONTENT_TYPE, form_type);
         let anonymous = UserClient::new(&self.config, UserKeys::default(), browser);
         let xml = anonymous.fetch(request, form.into()).await?;
+        let token = xml_text(&xml, "SessionToken");
+        if token.len() > TOKEN_BYTES_MAX {
+            return Err(failed("the ID token is too large for a cookie; remove claims or groups"));
+        }
         Ok(UserKeys {
             access_key: xml_text(&xml, "AccessKeyId"),
             secret_key: xml_text(&xml, "SecretAccessKey"),
-            token: Some(xml_text(&xml, "SessionToken")),
+            token: Some(token),
         })
     }
 

@@ -9,9 +9,14 @@ import { badge, field, fill, h, icon, mono, muted, table } from "./dom.js";
 /** @param {string} document @returns {Statement[]} */
 export const statementsOf = (document) => [JSON.parse(document).Statement ?? []].flat();
 
-/** @param {Statement[]} statements */
-export const policyOf = (statements) =>
-  JSON.stringify({ Version: "2012-10-17", Statement: statements }, null, 2);
+/**
+ * A document with these statements, and the version and id of `previous`.
+ * @param {Statement[]} statements @param {string} [previous]
+ */
+export function policyOf(statements, previous) {
+  const rest = previous ? JSON.parse(previous) : { Version: "2012-10-17" };
+  return JSON.stringify({ ...rest, Statement: statements }, null, 2);
+}
 
 /**
  * The users that a principal names.
@@ -57,7 +62,10 @@ export function describePolicy(statements) {
 
 /** @param {string} document @param {string} [bucket] Set for a bucket policy. */
 export function policyEditor(document, bucket) {
-  const box = h("textarea", { rows: 14, spellcheck: "false", required: true }, document);
+  const readable = document.trim().includes("\n")
+    ? document
+    : policyOf(statementsOf(document), document);
+  const box = h("textarea", { rows: 14, spellcheck: "false", required: true }, readable);
   const verdict = h("div", { role: "status" });
   let timer = 0;
   async function validate() {

@@ -154,7 +154,7 @@ async function publicAccess(bucket, policy, allowed) {
       };
       await putPolicy(
         bucket,
-        policyOf([...statements, reading, ...(lists.checked ? [listing] : [])]),
+        policyOf([...statements, reading, ...(lists.checked ? [listing] : [])], policy),
       );
       showPage();
     }
@@ -171,7 +171,7 @@ async function publicAccess(bucket, policy, allowed) {
   }
   function makePrivate() {
     async function submit() {
-      if (open.length) await putPolicy(bucket, others.length ? policyOf(others) : "");
+      if (open.length) await putPolicy(bucket, others.length ? policyOf(others, policy) : "");
       if (hasPublicAcl)
         await request("PUT", path, { query: { acl: "" }, headers: { "x-amz-acl": "private" } });
       showPage();
