@@ -168,7 +168,7 @@ impl Admin {
         let begun: Begun = self.until("a pass is numbered", number).await?.into_iter().collect();
         let reported = self.post(0, "v1/scrub/start", &[]).await?;
         let all = begun.len();
-        if reported != format!("told {all} of {all} drives") {
+        if !reported.ends_with(&format!(" {all} of {all} drives")) {
             return Err(format!("scrub start: {reported}"));
         }
         Ok(begun)

@@ -8,14 +8,17 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, anyhow, bail};
+use http::Method;
 
 use super::{
-    client::{NO_NODE, Shared},
+    client::{NO_NODE, Shared, Worker},
+    outcome::Outcome,
     plan::Lasting,
     small_drives::SmallDrives,
 };
 use crate::{
     admin::Admin,
+    bench::client::Payload,
     fault::{Fault, bring_about},
 };
 
@@ -24,6 +27,10 @@ const HEALTHY_WITHIN: Duration = Duration::from_secs(120);
 
 /// Lets requests that were about to be sent to a node arrive before it is stopped.
 const DRAIN: Duration = Duration::from_millis(500);
+
+/// The objects that fill the drives: their size, and far more of them than fit.
+const FILLER_BYTES: u64 = 4 << 20;
+const FILLERS_MAX: usize = 500;
 
 const POLL: Duration = Duration::from_millis(500);
 
@@ -68,14 +75,30 @@ impl Degraded {
     async fn full(&self, end: Instant) -> Result<()> {
         let drives = self.drives.as_ref().context("the drives are not small")?;
         drives.fill()?;
+        let filled = self.fill_with_objects().await;
         tokio::time::sleep_until(end.into()).await;
         drives.release()?;
-        if !self.shared.book.causes().keys().any(|cause| cause.contains("space")) {
-            bail!("no write was refused, so the drives never were full: run for longer");
-        }
+        filled?;
         // Drives learn of free space once a second.
         tokio::time::sleep(4 * POLL).await;
         Ok(())
+    }
+
+    /// Writes objects until the cluster refuses one for lack of space. The clients then have only
+    /// the space that their own deletes and overwrites free.
+    async fn fill_with_objects(&self) -> Result<()> {
+        let mut client = Worker::new(self.shared.clone(), self.seed, 7_000);
+        let bytes = self.shared.bytes("filler", 0, FILLER_BYTES);
+        for number in 0..FILLERS_MAX {
+            let key = format!("filler/{number}");
+            let body = Payload::Whole(Some(bytes.clone()));
+            let outcome = client.ask(None, Method::PUT, &key, &[], &[], body).await;
+            if matches!(outcome, Outcome::Unknown { why, .. } if why.starts_with("no space")) {
+                eprintln!("testbed: the drives are full");
+                return Ok(());
+            }
+        }
+        bail!("the drives are not full after {FILLERS_MAX} objects")
     }
 
     async fn rolling(&self, end: Instant) -> Result<()> {
