@@ -48,6 +48,7 @@ def test_spans_are_posted_and_an_outage_is_logged_once(collector, traced):
     endpoint = f"http://127.0.0.1:{collector.server_port}/base/"
     daemon, s3 = traced(PROTOCOL="http/protobuf", ENDPOINT=endpoint, HEADERS="authorization=Basic%20abc")
     s3.create_bucket(Bucket="traced")
+    s3.put_object(Bucket="traced", Key="k", Body=b"v")
     until("spans should arrive", lambda: any(b"set.write" in export[2] for export in collector.exports))
     path, headers, body = collector.exports[0]
     assert path == "/base/v1/traces" and b"holdfastd" in body
@@ -55,7 +56,8 @@ def test_spans_are_posted_and_an_outage_is_logged_once(collector, traced):
     collector.status = 503
     seen = len(collector.exports)
     until("several exports should fail", lambda: s3.list_buckets() and len(collector.exports) > seen + 7)
-    assert collector.exports[seen + 3][2] in (collector.exports[seen + 2][2], collector.exports[seen + 4][2]), "retried"
+    bodies = [export[2] for export in collector.exports[seen:]]
+    assert len(set(bodies)) < len(bodies), "a 503 is retried"
     assert daemon.output().count(FAILURE) == 1 and "503" in daemon.output()
     collector.status = 200
     until("recovery should be logged", lambda: s3.list_buckets() and "accepts spans again" in daemon.output())

@@ -3,58 +3,111 @@
 use std::collections::BTreeMap;
 
 use holdfast_drive_api::DriveFacts;
-use holdfast_types::view::{DriveSpace, DriveView};
+use holdfast_types::{
+    node_url::host_of,
+    view::{DriveSpace, DriveView},
+};
 
-/// The last share of each drive that has reported to this process, by the drive's ID.
+/// The last report of each drive to this process, by the drive's ID.
 #[derive(Default)]
-pub(super) struct DriveShares(BTreeMap<String, DriveSpace>);
+pub(super) struct DriveShares(BTreeMap<String, SpaceReport>);
+
+/// What a drive has reported about its space.
+#[derive(Clone, Copy)]
+struct SpaceReport {
+    /// The file system's ID and size; directories with different quotas have the same ID.
+    file_system: (u64, u64),
+    used_bytes: u64,
+    /// Free blocks in the drive's own files.
+    own_free_bytes: u64,
+    /// Free bytes of the file system, which its other drives can take, too.
+    shared_free_bytes: u64,
+    lacks_inodes: bool,
+    /// False for an offline drive.
+    is_current: bool,
+}
+
+impl SpaceReport {
+    fn of(facts: &DriveFacts) -> Self {
+        let shared_free_bytes = facts.device.shared_free_bytes.min(facts.free_bytes);
+        Self {
+            file_system: (facts.device.file_system, facts.capacity_bytes),
+            used_bytes: facts.used_bytes,
+            own_free_bytes: facts.free_bytes - shared_free_bytes,
+            shared_free_bytes,
+            lacks_inodes: facts.device.lacks_inodes,
+            is_current: true,
+        }
+    }
+
+    const fn outdated(self) -> Self {
+        Self { is_current: false, lacks_inodes: false, ..self }
+    }
+}
 
 impl DriveShares {
     /// Sets the share of every drive. `facts` are those of the drives that responded.
     pub(super) fn assign(&mut self, drives: &mut [DriveView], facts: &[&DriveFacts]) {
-        let mut current = divide_file_systems(facts);
+        // Drives that were replaced are forgotten.
+        let last =
+            |drive: &DriveView| Some((drive.drive.clone(), self.0.get(&drive.drive)?.outdated()));
+        let mut reports: BTreeMap<_, _> = drives.iter().filter_map(last).collect();
+        let reporting = facts.iter().filter(|facts| facts.capacity_bytes > 0);
+        reports.extend(reporting.map(|facts| (facts.drive.to_string(), SpaceReport::of(facts))));
+        self.0.clone_from(&reports);
+        for drive in drives.iter().filter(|drive| !self.0.contains_key(&drive.drive)) {
+            reports.extend(self.guess(drive, drives).map(|report| (drive.drive.clone(), report)));
+        }
+        let shares = divide_file_systems(&reports);
+        let is_current =
+            |drive: &DriveView| reports.get(&drive.drive).is_some_and(|it| it.is_current);
         let mut by_set = BTreeMap::<u32, Vec<DriveSpace>>::new();
-        for drive in &*drives {
-            by_set.entry(drive.set).or_default().extend(current.get(&drive.drive).copied());
+        for drive in drives.iter().filter(|drive| is_current(drive)) {
+            by_set.entry(drive.set).or_default().extend(shares.get(drive.drive.as_str()).copied());
         }
         for drive in drives {
-            let last = self.0.get(&drive.drive).copied();
-            let reported = current.get(&drive.drive).copied();
-            drive.share = Some(reported.unwrap_or_else(|| estimate(last, &by_set[&drive.set])));
-            if let (None, Some(last)) = (reported, last) {
-                current.insert(drive.drive.clone(), last);
-            }
+            let share = shares.get(drive.drive.as_str()).copied();
+            let others = by_set.get(&drive.set).map(Vec::as_slice).unwrap_or_default();
+            drive.share = if is_current(drive) { share } else { Some(estimate(share, others)) };
         }
-        // This forgets drives that were replaced.
-        self.0 = current;
+    }
+
+    /// A report for a drive that has never sent one. If the other drives of its host share one file
+    /// system, it is most likely there, too.
+    fn guess(&self, drive: &DriveView, all: &[DriveView]) -> Option<SpaceReport> {
+        let host = host_of(&drive.node);
+        let beside = all.iter().filter(|other| host_of(&other.node) == host);
+        let reports: Vec<_> = beside.filter_map(|other| self.0.get(&other.drive)).collect();
+        let first = reports.first()?;
+        let is_shared =
+            reports.len() > 1 && reports.iter().all(|it| it.file_system == first.file_system);
+        (is_shared && first.file_system.0 != 0).then(|| first.outdated())
     }
 }
 
-/// The shares of the drives that report their space. Drives on one file system divide it equally.
-fn divide_file_systems(facts: &[&DriveFacts]) -> BTreeMap<String, DriveSpace> {
-    let mut file_systems = BTreeMap::<_, Vec<&DriveFacts>>::new();
-    for drive in facts.iter().copied().filter(|drive| drive.capacity_bytes > 0) {
-        let id = drive.device.file_system;
-        // Directories with different quotas have one ID and different sizes.
-        let key = (id, drive.capacity_bytes, (id == 0).then_some(drive.drive));
-        file_systems.entry(key).or_default().push(drive);
+/// The share of each drive by its ID. Drives on one file system divide it equally.
+fn divide_file_systems(reports: &BTreeMap<String, SpaceReport>) -> BTreeMap<&str, DriveSpace> {
+    let mut file_systems = BTreeMap::<_, Vec<(&str, &SpaceReport)>>::new();
+    for (id, report) in reports {
+        let alone = (report.file_system.0 == 0).then_some(id);
+        file_systems.entry((report.file_system, alone)).or_default().push((id.as_str(), report));
     }
-    let shared = |drive: &DriveFacts| drive.device.shared_free_bytes.min(drive.free_bytes);
     let mut shares = BTreeMap::new();
     for drives in file_systems.values() {
         let count = drives.len() as u64;
-        // Free blocks in a drive's volumes are its own. The file system's are there only once.
-        let own = drives.iter().map(|drive| drive.free_bytes - shared(drive));
-        let common = drives.iter().map(|drive| shared(drive)).max().unwrap_or_default();
-        let free = own.fold(common, u64::saturating_add);
-        for drive in drives {
+        // The file system's free bytes are there only once. A current report of them is preferred.
+        let common = drives.iter().map(|(_, it)| (it.is_current, it.shared_free_bytes)).max();
+        let common = common.map_or(0, |(_, bytes)| bytes);
+        let free = drives.iter().map(|(_, it)| it.own_free_bytes).fold(common, u64::saturating_add);
+        for (id, report) in drives {
+            let reachable = report.own_free_bytes + report.shared_free_bytes;
             let share = DriveSpace {
-                capacity_bytes: drive.capacity_bytes / count,
-                used_bytes: drive.used_bytes,
-                free_bytes: drive.free_bytes.min(free / count),
-                lacks_inodes: drive.device.lacks_inodes,
+                capacity_bytes: report.file_system.1 / count,
+                used_bytes: report.used_bytes,
+                free_bytes: reachable.min(free / count),
+                lacks_inodes: report.lacks_inodes,
             };
-            shares.insert(drive.drive.to_string(), share);
+            shares.insert(*id, share);
         }
     }
     shares
@@ -103,11 +156,14 @@ mod tests {
         }
     }
 
-    /// Capacity, used and free bytes of drives 1 and 2, which form a set.
-    fn assign(shares: &mut DriveShares, facts: &[&DriveFacts]) -> [(u64, u64, u64); 2] {
-        let mut drives = [1, 2].map(|id| DriveView {
+    /// Capacity, used and free bytes of drives 1 to `N`, which form a set.
+    fn assign<const N: usize>(
+        shares: &mut DriveShares,
+        facts: &[&DriveFacts],
+    ) -> [(u64, u64, u64); N] {
+        let mut drives = std::array::from_fn::<_, N, _>(|at| DriveView {
             node: String::new(),
-            drive: DriveId(id).to_string(),
+            drive: DriveId(at as u128 + 1).to_string(),
             path: String::new(),
             state: DriveState::Healthy,
             set: 0,
@@ -129,7 +185,7 @@ mod tests {
     fn shared_file_system_counts_once() {
         let on = |first, second| {
             let facts = [facts(1, first, 50, 800), facts(2, second, 50, 800)];
-            assign(&mut DriveShares::default(), &facts.each_ref())
+            assign::<2>(&mut DriveShares::default(), &facts.each_ref())
         };
         assert_eq!(on(7, 7), [(500, 50, 410); 2]);
         assert_eq!(on(7, 8), [(1000, 50, 810); 2]);
@@ -140,9 +196,19 @@ mod tests {
     fn offline_drive_keeps_its_size_and_follows_its_set() {
         let mut shares = DriveShares::default();
         let large = facts(1, 7, 50, 800);
-        assert_eq!(assign(&mut shares, &[&large]), [(1000, 50, 810); 2], "never seen");
-        assign(&mut shares, &[&large, &facts(2, 8, 50, 100)]);
-        assert_eq!(assign(&mut shares, &[&facts(1, 7, 80, 770)])[1], (1000, 80, 80));
-        assert_eq!(assign(&mut shares, &[]), [(1000, 80, 780), (1000, 50, 110)]);
+        assert_eq!(assign::<2>(&mut shares, &[&large]), [(1000, 50, 810); 2], "never seen");
+        assign::<2>(&mut shares, &[&large, &facts(2, 8, 50, 100)]);
+        assert_eq!(assign::<2>(&mut shares, &[&facts(1, 7, 80, 770)])[1], (1000, 80, 80));
+        assert_eq!(assign::<2>(&mut shares, &[]), [(1000, 80, 780), (1000, 50, 110)]);
+    }
+
+    #[test]
+    fn offline_drive_keeps_its_part_of_a_shared_file_system() {
+        let all = [1, 2, 3, 4].map(|id| facts(id, 7, 50, 800));
+        let all = all.each_ref();
+        let mut shares = DriveShares::default();
+        assert_eq!(assign::<4>(&mut shares, &all[..3]), [(250, 50, 210); 4], "never seen");
+        assign::<4>(&mut shares, &all);
+        assert_eq!(assign::<4>(&mut shares, &all[..1]), [(250, 50, 210); 4]);
     }
 }
