@@ -9,7 +9,7 @@ use clap::{
 use holdfast_types::view::{RequestFilter, RequestView};
 
 /// Those of S3 and STS, and what other requests are counted as.
-const OPERATIONS: [&str; 79] = [
+const OPERATIONS: [&str; 82] = [
     "AbortMultipartUpload",
     "Admin",
     "AssumeRole",
@@ -79,8 +79,11 @@ const OPERATIONS: [&str; 79] = [
     "PutBucketAcl",
     "PutBucketCors",
     "PutBucketLifecycleConfiguration",
+    "PutBucketLogging",
+    "PutBucketNotificationConfiguration",
     "PutBucketOwnershipControls",
     "PutBucketPolicy",
+    "PutBucketRequestPayment",
     "PutBucketTagging",
     "PutObject",
     "PutObjectAcl",

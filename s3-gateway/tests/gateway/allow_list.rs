@@ -40,8 +40,10 @@ async fn subresources_are_not_the_object() {
         ("HEAD", "/bkt/k?annotation", (501, "")),
         ("GET", "/bkt?metadataAnnotationTable", unknown),
         ("GET", "/bkt?list-type=3", misplaced),
-        ("PUT", "/new?metadataAnnotationTable", unknown),
-        ("PUT", "/new?abac", unknown),
+        ("PUT", "/bkt?metadataAnnotationTable", unknown),
+        ("PUT", "/new?metadataAnnotationTable", (404, "NoSuchBucket")),
+        ("PUT", "/bkt?abac", unknown),
+        ("PUT", "/new?abac", (404, "NoSuchBucket")),
     ];
     for (method, path, (status, code)) in calls {
         put(&harness, "/bkt/k", b"precious").await.ok();

@@ -437,7 +437,7 @@ async fn who_waits_for_a_continue_that_does_not_come_gets_another_connection() {
     }
     // The gateway refuses the request without reading its body. This client sends none, but could not be told from one
     // that does.
-    let put = Call::new("PUT", "/none/k").smuggle("expect", "100-continue").body("v");
+    let put = Call::new("PUT", "/bkt/k").smuggle("expect", "100-continue").body("v");
     let put = put.header("x-amz-write-offset-bytes", "1").smuggle("content-length", "1");
     let refused = put.send(&harness).await;
     refused.refused(501, "NotImplemented");

@@ -31,8 +31,8 @@ const EMPTY_BYTES_MAX: u64 = 256 << 10;
 /// Space is free and the nodes are idle within this time.
 const CALM_WITHIN: Duration = Duration::from_secs(200);
 
-/// The share of a core that an idle node may use, in percent; a debug build needs about one.
-const IDLE_PERCENT_MAX: u64 = 5;
+/// The share of a core that an idle node may use, in percent; a debug build needs up to three.
+const IDLE_PERCENT_MAX: u64 = 10;
 
 /// Idle CPU is measured over this time.
 const IDLE_WINDOW: Duration = Duration::from_secs(3);
