@@ -451,28 +451,6 @@ def test_a_node_begins_anew_in_its_place(tmp_path):
     assert heard == ["READY=1", "RELOADING=1", "READY=1", "STOPPING=1"]
 
 
-def test_mc_restarts_and_stops_the_cluster(cluster, mc):
-    """What `mc` shows in a table, here as JSON: it wants a terminal for that. Both nodes are needed for writes, so that
-    they restart at once."""
-    hosts = [url.removeprefix("http://") for url in cluster.endpoints]
-    restart = ("admin", "service", "restart", "--json", "store")
-    # Once in some dozen times `mc` ends well before it has printed the answer.
-    trial = until("`mc` should print the answer", lambda: mc(*restart, "--dry-run"))
-
-    def ends():
-        return [cluster.log(node).count("draining") for node in (1, 2)]
-
-    assert ends() == [0, 0]
-    for said in filter(None, (trial, mc(*restart))):
-        reported = json.loads(said)["result"]
-        assert sorted(row["host"] for row in reported["results"]) == sorted(hosts)
-        assert not any(row.get("err") for row in reported["results"]), reported
-    until("both should end once", lambda: ends() == [1, 1], details=ends)
-    until("both are back", lambda: "is ready" in mc("ready", "store") and "2 objects" in mc("du", "store/docs"))
-    assert "Stopped" in mc("admin", "service", "stop", "store")
-    until("both are gone", lambda: all(cluster.log(node).count(" stopped") == 2 for node in (1, 2)))
-
-
 def policy_file(path, *statements):
     path.write_text(json.dumps({"Version": "2012-10-17", "Statement": statements}))
     return path
@@ -508,3 +486,25 @@ def test_policy_limits_the_lifetime_of_service_accounts(cluster, mc, tmp_path):
     mc("admin", "accesskey", "create", "hasty", "--expiry-duration", "1h")
     mc("admin", "accesskey", "create", "hasty", "--expiry-duration", "3h", fails=True)
     mc("admin", "accesskey", "create", "hasty", fails=True)
+
+
+def test_mc_restarts_and_stops_the_cluster(cluster, mc):
+    """What `mc` shows in a table, here as JSON: it wants a terminal for that. Both nodes are needed for writes, so that
+    they restart at once."""
+    hosts = [url.removeprefix("http://") for url in cluster.endpoints]
+    restart = ("admin", "service", "restart", "--json", "store")
+    # Once in some dozen times `mc` ends well before it has printed the answer.
+    trial = until("`mc` should print the answer", lambda: mc(*restart, "--dry-run"))
+
+    def ends():
+        return [cluster.log(node).count("draining") for node in (1, 2)]
+
+    assert ends() == [0, 0]
+    for said in filter(None, (trial, mc(*restart))):
+        reported = json.loads(said)["result"]
+        assert sorted(row["host"] for row in reported["results"]) == sorted(hosts)
+        assert not any(row.get("err") for row in reported["results"]), reported
+    until("both should end once", lambda: ends() == [1, 1], details=ends)
+    until("both are back", lambda: "is ready" in mc("ready", "store") and "2 objects" in mc("du", "store/docs"))
+    assert "Stopped" in mc("admin", "service", "stop", "store")
+    until("both are gone", lambda: all(cluster.log(node).count(" stopped") == 2 for node in (1, 2)))
