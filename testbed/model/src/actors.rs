@@ -92,7 +92,8 @@ impl World {
                 let machine = Blind::new(drives, version, entry, drives.up);
                 // A quarter of the writers are of a release that lacks the rule.
                 let is_old = self.config.drawn && (id as u64 + self.swarm.salt).is_multiple_of(4);
-                let has_rule = !is_old && Bug::allows_overwrite_rule(self.bug);
+                let has_rule =
+                    self.config.last_writer_wins && !is_old && Bug::allows_overwrite_rule(self.bug);
                 AnyMachine::Blind(if has_rule { machine.last_writer_wins() } else { machine })
             }
             Ask::Create | Ask::Replace(_) => {

@@ -132,6 +132,8 @@ pub struct Config {
     /// Whether choices within an event (clock skew, known-down drives, tiny objects) are drawn.
     pub drawn: bool,
     pub settles: Settles,
+    /// Whether unconditional writers succeed when they are overwritten (INV-REG-9).
+    pub last_writer_wins: bool,
 }
 
 const FAULTS: [(Faults, &str); 6] = [
@@ -190,7 +192,16 @@ impl Config {
         };
         let scripts = draw_scripts(versioned, rng);
         let (drives, settles) = (3 + (index % 3) as u8, Settles::Drawn);
-        Self { drives, versioned, faults, scripts, budgets, drawn: true, settles }
+        Self {
+            drives,
+            versioned,
+            faults,
+            scripts,
+            budgets,
+            drawn: true,
+            settles,
+            last_writer_wins: true,
+        }
     }
 }
 

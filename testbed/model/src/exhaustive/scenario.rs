@@ -5,11 +5,12 @@ use super::super::config::{Budgets, Config, Faults, Plan, Settles};
 /// Who is at work: a name, whether the bucket is versioned, the clients' scripts.
 type Mix = (&'static str, bool, &'static [&'static [Plan]]);
 
-const MIXES: [Mix; 10] = [
+const MIXES: [Mix; 11] = [
     ("put", false, &[&[Plan::Put]]),
     ("put-get", false, &[&[Plan::Put], &[Plan::Get]]),
     ("put-get-get", false, &[&[Plan::Put], &[Plan::Get, Plan::Get]]),
     ("put-put", false, &[&[Plan::Put], &[Plan::Put]]),
+    ("overwrite", false, &[&[Plan::Put], &[Plan::Put]]),
     ("put-delete", false, &[&[Plan::Put], &[Plan::Delete]]),
     ("put-then-delete", false, &[&[Plan::Put, Plan::Delete]]),
     ("put-create", false, &[&[Plan::Put], &[Plan::Create]]),
@@ -60,5 +61,16 @@ pub fn config(name: &str) -> Option<Config> {
     let budgets = Budgets { timeouts, restarts, crashes, redraws, ..Budgets::NONE };
     let scripts = scripts.iter().map(|script| script.to_vec()).collect();
     let faults = Faults::Restarts;
-    Some(Config { drives, versioned, faults, scripts, budgets, drawn: false, settles })
+    // The Read after a refusal multiplies the states, so only one mix has it.
+    let last_writer_wins = mix == "overwrite";
+    Some(Config {
+        drives,
+        versioned,
+        faults,
+        scripts,
+        budgets,
+        drawn: false,
+        settles,
+        last_writer_wins,
+    })
 }
