@@ -29,14 +29,14 @@ const FOLLOWED_AGE: Duration = Duration::from_secs(300);
 type Count<T> = dyn Fn(Arc<dyn Clock>) -> BoxFuture<'static, Option<T>> + Send + Sync;
 
 /// A count in progress.
-type Counting = Shared<BoxFuture<'static, ()>>;
+type CountInProgress = Shared<BoxFuture<'static, ()>>;
 
 struct CountState<T> {
     last: Option<Arc<T>>,
     /// When `last` was finished, on the monotonic clock, and how long it took.
     ended: u64,
     took: u64,
-    counting: Option<Counting>,
+    counting: Option<CountInProgress>,
 }
 
 /// The cached result of a count.
@@ -77,7 +77,7 @@ impl<T: Send + Sync + 'static> CachedCount<T> {
 
     /// The count in progress, or a new one; `None` while the last one is valid, which it is for at
     /// least `micros`.
-    fn begin_unless_within(&self, micros: u64) -> Option<Counting> {
+    fn begin_unless_within(&self, micros: u64) -> Option<CountInProgress> {
         let mut state = self.state.lock();
         let valid_micros = micros.max(AGE_SHARE * state.took);
         if state.last.is_some() && self.clock.monotonic_micros() < state.ended + valid_micros {
@@ -87,7 +87,7 @@ impl<T: Send + Sync + 'static> CachedCount<T> {
         Some(state.counting.get_or_insert_with(|| self.begin()).clone())
     }
 
-    fn begin(&self) -> Counting {
+    fn begin(&self) -> CountInProgress {
         let clock = self.clock.clone();
         let state = self.state.clone();
         let count = (self.count)(clock.clone());

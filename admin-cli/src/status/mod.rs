@@ -49,7 +49,7 @@ enum StatusQuestion {
 
 /// How full the cluster is.
 #[derive(Serialize, Default, PartialEq, Eq, Debug)]
-struct Capacity {
+struct CapacityReport {
     percent: u64,
     #[serde(flatten)]
     bytes: view::Capacity,
@@ -104,7 +104,7 @@ pub(crate) async fn run(
     }
 }
 
-fn overview(capacity: &Capacity, problems: &[Problem], stop: &StopCheck) -> String {
+fn overview(capacity: &CapacityReport, problems: &[Problem], stop: &StopCheck) -> String {
     let worst = match problems {
         [] => "none".to_owned(),
         [only] => only.what.clone(),
@@ -127,15 +127,21 @@ fn fullest(cluster: &ClusterView, set: u32) -> u64 {
     drives.map(|drive| drive.space().percent()).max().unwrap_or_default()
 }
 
-fn capacity(cluster: &ClusterView) -> Capacity {
+fn capacity(cluster: &ClusterView) -> CapacityReport {
     let sets = cluster.sets.iter().map(|set| (fullest(cluster, set.set), set.set));
     let (fullest_percent, fullest_set) = sets.max().unwrap_or_default();
     let bytes = cluster.capacity();
     let estimated_drives = cluster.drives.iter().filter(|drive| drive.capacity_bytes == 0).count();
-    Capacity { percent: bytes.percent(), bytes, estimated_drives, fullest_set, fullest_percent }
+    CapacityReport {
+        percent: bytes.percent(),
+        bytes,
+        estimated_drives,
+        fullest_set,
+        fullest_percent,
+    }
 }
 
-impl Capacity {
+impl CapacityReport {
     fn text(&self) -> String {
         let Self { percent, bytes, estimated_drives, fullest_set, fullest_percent } = self;
         let mut parts = vec![format!(
@@ -224,7 +230,7 @@ mod tests {
         assert_eq!((full.percent, full.fullest_percent), (25, 25));
         let line = "25 % full: 20 B of objects stored, 60 B more fit (30 B used of 200 B raw)";
         assert_eq!(full.text(), line);
-        assert_eq!(capacity(&ClusterView::default()), Capacity::default());
+        assert_eq!(capacity(&ClusterView::default()), CapacityReport::default());
         let mut shared = cluster.clone();
         shared.drives.iter_mut().for_each(|drive| (drive.used_bytes, drive.free_bytes) = (0, 0));
         assert_eq!(capacity(&shared).percent, 100, "the files of others have taken all");

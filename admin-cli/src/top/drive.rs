@@ -115,7 +115,7 @@ mod tests {
     fn drive(id: &str, state: &str, reads: u64, call_micros: u64) -> DriveView {
         let drive = serde_json::json!({
             "node": "http://n1:9000", "drive": id, "path": format!("/{id}"), "state": state,
-            "used_bytes": 30, "free_bytes": 70,
+            "capacity_bytes": 110, "used_bytes": 30, "free_bytes": 70,
             "io": { "reads": reads, "read_bytes": reads * 4096, "writes": 0, "written_bytes": 0,
                     "calls": reads, "call_micros": call_micros, "waiting": 3 },
         });

@@ -93,6 +93,7 @@ impl Process {
         let node = sizes.view().node;
         config.activity = Activity::new(self.clock.clone(), node.clone());
         self.audit.follow(&config.activity, &node);
+        let day = config.lifecycle_day;
         let sources = Arc::new(MetricSources {
             server: authority_of(&node).to_owned(),
             began_at: MetricSources::began_at(self.clock.as_ref()),
@@ -102,11 +103,7 @@ impl Process {
             peers: others.to_vec(),
             sizes: sizes.clone(),
             certs: self.certs.clone(),
-            abandoned: AbandonedCounter::new(
-                store.clone(),
-                self.clock.clone(),
-                config.lifecycle_day,
-            ),
+            abandoned: AbandonedCounter::new(store.clone(), self.clock.clone(), day),
         });
         speed::drives::clean(sizes);
         let parts = NodeParts {

@@ -6,7 +6,7 @@
 //! | [`router`] | requests to S3 or to the fabric |
 //! | [`connections`] | who is connected, how long a connection may be idle, and which one makes room for others |
 //! | [`idle_timeout`] | the end of connections whose clients take nothing |
-//! | `console`, `console_redirect` | the web console's listener; the redirect to it from the S3 port |
+//! | `console`, `console_redirect` | the web console's listener, and the redirect to it |
 //! | [`health`] | health checks |
 //! | [`rollout`] | whether a node should get clients, and whether it may stop |
 //! | [`tls`] | TLS at the listener and towards peers, renewal of certificates |

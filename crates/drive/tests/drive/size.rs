@@ -209,7 +209,8 @@ fn a_drive_filled_again_is_as_good_as_new() {
     let mut rig = Rig::with(Arc::new(SimDisk::new(CAPACITY)), options);
     let (mut live, mut fills, random) = (Vec::new(), Vec::new(), SeededRandom::new(1));
     for _ in 0..4 {
-        let (before, io) = (rig.drive.facts().used_bytes, rig.drive.facts().device.io);
+        let before = rig.drive.facts().used_bytes;
+        let io = rig.drive.facts().device.io;
         let mut refused = 0;
         while refused < 10 {
             let n = fresh(&rig);
@@ -228,7 +229,8 @@ fn a_drive_filled_again_is_as_good_as_new() {
             }
             pass_a_tick(&mut rig);
         }
-        let (after, now) = (rig.drive.facts().used_bytes, rig.drive.facts().device.io);
+        let after = rig.drive.facts().used_bytes;
+        let now = rig.drive.facts().device.io;
         let work = now.read_bytes + now.written_bytes - io.read_bytes - io.written_bytes;
         fills.push((after * 100 / CAPACITY, work * 100 / (after - before)));
         let mut at = 0;
