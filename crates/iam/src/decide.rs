@@ -11,6 +11,7 @@
 use std::fmt;
 
 use crate::{
+    Dialect,
     ask::{Ask, Principal},
     budget::{Budget, StepMeter},
     policy::{Policy, PolicyQuestion, Statement},
@@ -101,32 +102,42 @@ fn evaluate(
     meter: &StepMeter,
 ) -> Result<PolicyDecision, Reason> {
     let unmentioned = |by| Ok(PolicyDecision { effect: Effect::Unmentioned, by });
-    let Some(question) = PolicyQuestion::new(ask, meter) else { return unmentioned(None) };
+    let Some(mut question) = PolicyQuestion::new(ask, meter) else { return unmentioned(None) };
     let is_root = ask.principal == Principal::Root;
     let identity = if is_root { &[] } else { policies.identity };
     let is_repair = is_root && REPAIRS.contains(&question.action.name.as_str());
     let bucket = policies.bucket.as_ref().filter(|_| !is_repair);
 
-    let find = |named: &ExplainedPolicy<'_>, denies| {
-        let statement = named.policy.find(&question, denies);
+    let find = |named: &ExplainedPolicy<'_>, question: &PolicyQuestion<'_>, denies| {
+        let statement = named.policy.find(question, denies);
         if meter.is_exhausted() {
             return Err(Reason::new(named, None, ReasonKind::TooExpensive));
         }
         let kind = if denies { ReasonKind::Denies } else { ReasonKind::Allows };
         Ok(statement.map(|statement| Reason::new(named, Some(statement), kind)))
     };
-    for named in identity.iter().chain(policies.limits).chain(bucket) {
-        if let Some(reason) = find(named, true)? {
+    let all = identity.iter().chain(policies.limits).chain(bucket);
+    for named in all.clone() {
+        if let Some(reason) = find(named, &question, true)? {
             return Err(reason);
         }
     }
     for limit in policies.limits {
-        if find(limit, false)?.is_none() {
+        if find(limit, &question, false)?.is_none() {
             return unmentioned(Some(Reason::new(limit, None, ReasonKind::Allows)));
         }
     }
+    // MinIO's Allow of s3:GetObject extends to versions, and AWS's Deny of it does not. An action
+    // that is denied must not be the reason to allow another one.
+    if identity.iter().any(|named| named.policy.dialect() == Dialect::Minio)
+        && let Some(general) = question.with_minio_action()
+    {
+        for named in all.filter(|named| named.policy.dialect() == Dialect::Aws) {
+            question.needs_own_action |= find(named, &general, true)?.is_some();
+        }
+    }
     for named in identity.iter().chain(bucket) {
-        if let Some(reason) = find(named, false)? {
+        if let Some(reason) = find(named, &question, false)? {
             return Ok(PolicyDecision { effect: Effect::Allowed, by: Some(reason) });
         }
     }

@@ -231,3 +231,36 @@ fn stored_dialect_is_readable_by_older_nodes_and_cannot_be_forged() {
         assert_eq!(Policy::stored(&sent.to_stored()).expect("valid").dialect(), Dialect::Aws);
     }
 }
+
+/// The Allow is in MinIO's dialect, as that of `readonly` is, and the Deny in AWS's.
+#[test]
+fn a_denied_action_allows_no_other_through_minios_rules() {
+    let cases = "
+        request                      | Allow              | Deny                    | allowed
+        s3:GetObjectVersion b/k      | s3:GetObject       | s3:GetObject b/*        | no
+        s3:GetObjectVersion other/k  | s3:GetObject       | s3:GetObject b/*        | yes
+        s3:GetObjectVersion b/k      | s3:*               | s3:GetObject b/*        | yes
+        s3:DeleteObjectVersion b/k   | s3:DeleteObject    | s3:DeleteObject b/*     | no
+        s3:ListBucketVersions b      | s3:ListBucket      | s3:ListBucket b         | no
+        s3:PutObjectAcl b/k          | s3:PutBucketPolicy | s3:PutBucketPolicy b    | no
+        s3:PutObjectAcl b/k          | s3:*               | s3:PutBucketPolicy b    | yes
+    ";
+    let policy = |dialect: Dialect, effect: &str, action: &str, resource: &str| {
+        let resource = format!("arn:aws:s3:::{resource}");
+        let text = document(&[json!({"Effect": effect, "Action": action, "Resource": resource})]);
+        Policy::parse_as(dialect, &text, PolicyKind::Identity).expect("it is valid")
+    };
+    for [asked, allowed, denied, expected] in rows(cases) {
+        let allow = policy(Dialect::Minio, "Allow", allowed, "*");
+        let (action, resource) = denied.split_once(' ').expect("two words");
+        let deny = policy(Dialect::Aws, "Deny", action, resource);
+        let identity = [&allow, &deny].map(|policy| ExplainedPolicy { name: "policy", policy });
+        let (action, resource) = asked.split_once(' ').expect("two words");
+        let resource = format!("arn:aws:s3:::{resource}");
+        let facts = request("");
+        let ask =
+            Ask { principal: Principal::User("alice"), action, resource: &resource, facts: &facts };
+        let decision = decide(&ask, &Policies { identity: &identity, ..Policies::default() });
+        assert_eq!(decision.effect == Effect::Allowed, expected == "yes", "{asked}, {allowed}");
+    }
+}

@@ -28,6 +28,8 @@ pub(crate) struct PolicyQuestion<'a> {
     /// A narrower name for the same request, such as `s3:HeadBucket`.
     specific: Option<&'static Action>,
     minio_rule: Option<MinioRule>,
+    /// Whether an Allow of MinIO's dialect must also cover the request's own action.
+    pub needs_own_action: bool,
     /// The bucket's ARN with a trailing slash.
     bucket_directory: OnceCell<String>,
 }
@@ -48,14 +50,37 @@ impl<'a> PolicyQuestion<'a> {
             resource: if has_resource { ask.resource } else { "" },
             specific: action_rules::specific_action(ask),
             minio_rule: action_rules::minio_rule(action, ask.facts.operation()),
+            needs_own_action: false,
             bucket_directory: OnceCell::new(),
         })
+    }
+
+    /// The same request with the action that MinIO checks for it, if MinIO has a rule of its own.
+    pub fn with_minio_action(&self) -> Option<Self> {
+        let action = self.minio_rule.as_ref()?.deciding;
+        Some(Self {
+            ask: self.ask,
+            action,
+            meter: self.meter,
+            resource: match action.scope {
+                ResourceKind::Bucket => self.bucket(),
+                _ => self.resource,
+            },
+            specific: None,
+            minio_rule: None,
+            needs_own_action: false,
+            bucket_directory: OnceCell::new(),
+        })
+    }
+
+    fn bucket(&self) -> &'a str {
+        self.resource.split_once('/').map_or(self.resource, |(bucket, _)| bucket)
     }
 
     /// The resource that MinIO compares for an action of this scope. Its identity policies see a
     /// bucket as `BUCKET/`, which is why `BUCKET/*` covers the bucket there.
     fn minio_resource(&self, scope: ResourceKind, is_bucket_policy: bool) -> &str {
-        let bucket = self.resource.split_once('/').map_or(self.resource, |(bucket, _)| bucket);
+        let bucket = self.bucket();
         match scope {
             ResourceKind::Bucket if is_bucket_policy => bucket,
             ResourceKind::Bucket => self.bucket_directory.get_or_init(|| format!("{bucket}/")),
@@ -115,7 +140,7 @@ impl Targets {
         let rule = question.minio_rule.as_ref().filter(|_| context.dialect == Dialect::Minio);
         let Some(rule) = rule else { return covers(own) };
         if covers(rule.deciding) {
-            return true;
+            return self.denies || !question.needs_own_action || covers(own);
         }
         match self.denies {
             true => !actions.is_negated && covers(own),
