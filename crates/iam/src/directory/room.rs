@@ -10,9 +10,9 @@ use super::{
     records::{AccessKey, Parent, SortedNames, User},
 };
 
-/// The most that a stored record takes besides its texts: nonce, tag, four times, lengths, flags,
-/// and the marker of a policy's dialect.
-const RECORD_BYTES: usize = 96;
+/// The most that a stored record takes besides its texts: nonce, tag, four times, lengths and flags.
+/// Every release must count alike, or one refuses all changes to a directory that another filled.
+const RECORD_BYTES: usize = 88;
 
 /// Refuses a directory that would be too long to store, or of which one user takes too much.
 pub(super) fn check(directory: &Directory) -> Result<(), ChangeError> {
@@ -30,7 +30,8 @@ pub(super) fn check(directory: &Directory) -> Result<(), ChangeError> {
     let groups = directory.groups();
     all += groups.map(|(name, group)| record(name.len() + names(&group.policies))).sum::<usize>();
     let policies = directory.policies();
-    all += policies.map(|(name, own)| record(name.len() + own.policy.text().len())).sum::<usize>();
+    all +=
+        policies.map(|(name, own)| record(name.len() + own.policy.stored_bytes())).sum::<usize>();
     all += directory.sessions_since.keys().map(|of| record(parent(of))).sum::<usize>();
     if all + of_keys > DOCUMENT_BYTES_MAX { Err(ChangeError::Full) } else { Ok(()) }
 }
@@ -57,7 +58,7 @@ fn user_bytes(user: &User) -> usize {
 }
 
 fn key_bytes(key: &AccessKey) -> usize {
-    let policy = key.policy.as_ref().map_or(0, |policy| policy.text().len());
+    let policy = key.policy.as_ref().map_or(0, |policy| policy.stored_bytes());
     let labels = key.name.len() + key.description.len();
     record(key.secret.reveal().len() + parent(&key.parent) + labels + policy)
 }

@@ -98,7 +98,12 @@ impl Policy {
     /// The text that [`Self::stored`] reads back with the same meaning.
     #[must_use]
     pub fn to_stored(&self) -> String {
-        self.revision.append_to(&self.text)
+        [self.text.as_str(), self.revision.marker()].concat()
+    }
+
+    /// The length of [`Self::to_stored`].
+    pub(crate) fn stored_bytes(&self) -> usize {
+        self.text.len() + self.revision.marker().len()
     }
 
     /// Whose rules it is evaluated by.

@@ -40,13 +40,12 @@ impl PolicyRevision {
         }
     }
 
-    pub(crate) fn append_to(self, document: &str) -> String {
-        let marker = match self {
+    pub(crate) const fn marker(self) -> &'static str {
+        match self {
             Self::Original => "",
             Self::NamedAccounts => NAMED_ACCOUNTS,
             Self::Minio => MINIO,
-        };
-        [document, marker].concat()
+        }
     }
 
     pub const fn dialect(self) -> Dialect {

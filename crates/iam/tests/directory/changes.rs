@@ -320,6 +320,24 @@ fn bounds() {
     assert!(bytes < DOCUMENT_BYTES_MAX && bytes > DOCUMENT_BYTES_MAX * 9 / 10, "{bytes}");
 }
 
+/// A share that an earlier release filled to the last byte must not block other changes.
+#[test]
+fn a_key_takes_as_much_room_as_in_earlier_releases() {
+    let mut directory = cluster();
+    directory.change(put_user("dave", Some("dave's secret"), None), NOW).expect("a new user");
+    let record_bytes = 88 + "key-00".len() + "secret of key-00".len() + "dave".len();
+    let policy_bytes = KEYS_OF_A_USER_BYTES_MAX / 32 - record_bytes;
+    let policy = " ".repeat(policy_bytes - PICTURES.len()) + PICTURES;
+    for at in 0..32 {
+        let key = key(Parent::user("dave"), &format!("key-{at:02}"), Some(&policy));
+        directory.change(Change::AddKey(key), NOW).expect("it fits");
+    }
+    let one_more = Change::AddKey(key(Parent::user("dave"), "key-32", None));
+    let too_many = ChangeError::TooManyKeys { user: "dave".into() };
+    assert_eq!(directory.change(one_more, NOW).err(), Some(too_many));
+    directory.change(put_user("dave", None, Some(false)), NOW).expect("it takes no room");
+}
+
 /// Goal: no secret is printed. Method: what has one, as text for developers.
 #[test]
 fn nothing_prints_secrets() {
