@@ -112,6 +112,17 @@ fn parse_address(text: &str, s3: Listen) -> Result<ConsoleAddress, FatalError> {
     Ok(ConsoleAddress::Fixed(listen))
 }
 
+/// The form that a URL setting, named without its prefix, needs and `text` does not have.
+pub(super) fn missing_url_form(setting: &str, text: &str) -> Option<&'static str> {
+    match setting {
+        "CONSOLE_URL" => parse_console_url(text).err().map(|_| "an http:// or https:// URL"),
+        "PUBLIC_URL" => {
+            parse_public_url(text).err().map(|_| "an http:// or https:// URL without a path")
+        }
+        _ => None,
+    }
+}
+
 fn parse_console_url(text: &str) -> Result<String, FatalError> {
     if web_url(text).is_some_and(|url| url.query().is_none()) {
         return Ok(format!("{}/", text.trim_end_matches('/')));

@@ -19,6 +19,7 @@ pub use self::flags::take_out;
 use self::{keys::KEYS, unused::meaning_of};
 use crate::{
     config::{
+        console::missing_url_form,
         env_file::{self, Assignment},
         names::{SLIPS_MAX, is_service_link, slips},
     },
@@ -163,7 +164,10 @@ impl Translated {
         if !is_open(ours) && value.split_whitespace().all(is_argument) {
             return;
         }
-        if is_open(ours) && !self.has(ours) {
+        // Earlier releases started with any value in MinIO's variables for these URLs.
+        if let Some(form) = missing_url_form(ours, &value) {
+            self.notes.push(format!("{theirs}: no effect, because it is not {form}"));
+        } else if is_open(ours) && !self.has(ours) {
             self.log_lines.push(format!("{theirs} is used as {setting}"));
             self.variables.insert(setting, value);
             self.sources.push((ours, theirs.to_owned()));
@@ -456,6 +460,20 @@ mod tests {
             "{notes:#?}"
         );
         assert!(has("REQUESTS_MAX: no effect, because HOLDFAST_REQUESTS limits"), "{notes:#?}");
+    }
+
+    #[test]
+    fn unusable_console_urls_of_minio_only_cause_a_warning() {
+        for (theirs, ours, unusable) in [
+            ("MINIO_SERVER_URL", "PUBLIC_URL", "https://example.com/s3"),
+            ("MINIO_BROWSER_REDIRECT_URL", "CONSOLE_URL", "example.com"),
+        ] {
+            assert_eq!(taken(&[(theirs, unusable)], ours), None);
+            let notes = translate(&[(theirs, unusable)]).expect(theirs).notes.join("\n");
+            assert!(notes.starts_with(&format!("{theirs}: no effect, because it is not an http")));
+            let usable = "https://example.com";
+            assert_eq!(taken(&[(theirs, usable)], ours).as_deref(), Some(usable));
+        }
     }
 
     /// Goal: a refusal names the setting that the user wrote. Method: a failure about a key that was taken.
