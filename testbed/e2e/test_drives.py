@@ -17,6 +17,7 @@ from harness import BIN, Daemon, client, free_port, is_ready, run, until, wait_r
 
 needs_mounts = pytest.mark.skipif(os.geteuid() != 0, reason="mounts need root")
 needs_xfs = pytest.mark.skipif(not shutil.which("mkfs.xfs"), reason="needs xfsprogs")
+in_long_run = pytest.mark.long("CI covers drives that are directories")
 KEYS = ("someuser", "somepassword")
 ENV = {"HOLDFAST_ROOT_USER": KEYS[0], "HOLDFAST_ROOT_PASSWORD": KEYS[1]}
 MIB = 1 << 20
@@ -171,7 +172,7 @@ def test_readiness_follows_the_drives_of_an_idle_node(node):
 
 
 @needs_mounts
-@pytest.mark.parametrize("disks", ["directories", pytest.param("xfs", marks=needs_xfs)])
+@pytest.mark.parametrize("disks", ["directories", pytest.param("xfs", marks=[needs_xfs, in_long_run])])
 def test_covered_drive_is_missing_and_serves_again(node, disks):
     """A tmpfs over a serving drive became a drive. Three of them and a restart lost an object."""
     if disks == "xfs":
