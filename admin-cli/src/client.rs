@@ -117,7 +117,7 @@ impl ClientError {
                 "NotImplemented" => {
                     "use a node that has drives and runs the same Holdfast version as adminctl"
                 }
-                _ => "check the log on that node (`journalctl -u holdfast`) and retry",
+                _ => "fix that and retry; the node's log (`journalctl -u holdfast`) may say more",
             },
             Self::Strange { .. } => {
                 "check that --endpoint is a node that runs the same Holdfast version as adminctl"

@@ -244,7 +244,7 @@ enum HealCommand {
     Status,
     /// Pause rebuilds. A node resumes them when it restarts.
     Pause,
-    /// Resume a paused scrub.
+    /// Resume paused rebuilds.
     Resume,
     /// Limit rebuild throughput on each node, until that node restarts.
     Rate {

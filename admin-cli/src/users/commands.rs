@@ -125,7 +125,8 @@ pub(crate) enum PolicyCommand {
         /// Policy name.
         name: String,
     },
-    /// Create a policy, or replace it everywhere it is attached.
+    /// Create a policy, or replace it everywhere it is attached. Without --minio, it is evaluated
+    /// by AWS's rules, even if it replaces a policy from MinIO.
     Set {
         /// Policy name.
         name: String,

@@ -137,7 +137,7 @@ impl Reconciler {
             return Err(replacement_failure(&error));
         }
         if seat.serves {
-            let reason = "an operator has it replaced by a new drive in its folder".to_owned();
+            let reason = "an operator ran `adminctl drive replace` for this drive".to_owned();
             self.drives.fail(at, gone, DriveState::Faulty, reason);
             self.closed(at).await?;
             self.clear(&seat.path, set_aside).await?;

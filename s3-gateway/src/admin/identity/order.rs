@@ -94,7 +94,7 @@ fn write_change(f: &mut fmt::Formatter<'_>, change: &Change) -> fmt::Result {
     let ability = |is_enabled| if is_enabled { "enabled" } else { "disabled" };
     match change {
         Change::PutUser { user, secret: Some(_), .. } => {
-            write!(f, "the secret key of user `{user}` is changed")
+            write!(f, "the secret key of user `{user}` is set")
         }
         Change::PutUser { user, is_enabled, .. } => {
             write!(f, "user `{user}` is {}", ability(is_enabled.unwrap_or(true)))
