@@ -36,10 +36,10 @@ fn rows(views: &[SizesView]) -> String {
         "PROCESSORS",
         "OPEN FILES",
         "REQUESTS",
-        "BODIES",
-        "LOGS",
-        "STREAMS",
-        "RESTORED",
+        "OBJECT DATA",
+        "LOG BUFFERS",
+        "VOLUME BUFFERS",
+        "REPAIR DATA",
         "TOTAL OF LIMITS",
     ]);
     let mut drives = table(&[

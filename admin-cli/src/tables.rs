@@ -229,7 +229,9 @@ pub(crate) fn time(micros: u64) -> String {
 /// A time in seconds since 1970, in UTC.
 pub(crate) fn moment(seconds: u64) -> String {
     let at = time::OffsetDateTime::from_unix_timestamp(seconds as i64);
-    at.map_or_else(|_| seconds.to_string(), |at| at.to_string())
+    let format =
+        time::macros::format_description!("[year]-[month]-[day] [hour]:[minute]:[second] UTC");
+    at.ok().and_then(|at| at.format(format).ok()).unwrap_or_else(|| seconds.to_string())
 }
 
 #[cfg(test)]

@@ -157,7 +157,17 @@ pub(crate) async fn policy(
             UserOrder::SetMinioPolicy { policy: name, document: input::text(&file)? }
         }
         PolicyCommand::Set { name, file, minio: false } => {
-            UserOrder::SetPolicy { policy: name, document: input::text(&file)? }
+            let document = input::text(&file)?;
+            // A caller may be allowed to set policies and not to list them.
+            let policies: Vec<PolicyView> = list(client, "policies").await.unwrap_or_default();
+            if policies.iter().any(|old| old.policy == name && old.is_minio && !old.is_built_in) {
+                eprintln!(
+                    "warning: policy {name} followed MinIO's rules, and its replacement follows \
+                     AWS's: BUCKET/* does not cover the bucket itself, so a Deny may cover less. \
+                     To keep MinIO's rules, run the command again with --minio."
+                );
+            }
+            UserOrder::SetPolicy { policy: name, document }
         }
         PolicyCommand::Remove { name } => UserOrder::RemovePolicy { policy: name },
         PolicyCommand::Attach { policies, to, to_group } => {

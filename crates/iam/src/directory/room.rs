@@ -10,7 +10,7 @@ use super::{
     records::{AccessKey, Parent, SortedNames, User},
 };
 
-/// The most that a stored record takes besides its texts: nonce, tag, four times, lengths and flags.
+/// The most that a stored record takes besides its texts: nonce, tag, times, lengths and flags.
 /// Every release must count alike, or one refuses all changes to a directory that another filled.
 const RECORD_BYTES: usize = 88;
 

@@ -56,7 +56,7 @@ impl<'a> PolicyQuestion<'a> {
     }
 
     /// The same request with the action that MinIO checks for it, if MinIO has a rule of its own.
-    pub fn with_minio_action(&self) -> Option<Self> {
+    pub(crate) fn with_minio_action(&self) -> Option<Self> {
         let action = self.minio_rule.as_ref()?.deciding;
         Some(Self {
             ask: self.ask,
