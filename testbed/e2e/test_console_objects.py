@@ -213,6 +213,7 @@ def stored_parts(s3, bucket):
     return sum(map(len, parts))
 
 
+@pytest.mark.long("CI uploads in parts across a killed node")
 def test_upload_resumes_after_a_reload_and_resends_changed_parts(tab, s3, bucket, folder):
     file = folder / "large.bin"
     file.write_bytes(os.urandom(2 * PART + 5))

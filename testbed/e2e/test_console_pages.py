@@ -151,13 +151,17 @@ def test_bucket_settings(tab, cluster):
     tab.sees("BucketNotEmpty")
 
 
-def test_trace_and_charts_show_requests_to_other_nodes(tab, cluster):
+def test_trace_shows_requests_to_other_nodes(tab, cluster):
     s3 = cluster.s3(3)
     tab.open("trace")
     with pytest.raises(s3.exceptions.NoSuchKey):
         s3.get_object(Bucket="docs", Key="<b>missing</b>")
     expect(tab.page.locator("tr", has_text="docs/<b>missing</b>")).to_contain_text("404")
 
+
+@pytest.mark.long("it waits for a sample; CI has unit tests of the samples")
+def test_charts_show_requests_to_other_nodes(tab, cluster):
+    s3 = cluster.s3(3)
     tab.open("overview")
     figure = tab.page.locator("figure", has_text="Throughput")
 
@@ -205,7 +209,13 @@ def test_drive_commands_reach_the_node_that_owns_the_drive(tab, cluster):
 
 @pytest.mark.parametrize(
     "options",
-    [{"color_scheme": "light"}, {"color_scheme": "dark", "viewport": {"width": 360, "height": 740}}],
+    [
+        {"color_scheme": "light"},
+        pytest.param(
+            {"color_scheme": "dark", "viewport": {"width": 360, "height": 740}},
+            marks=pytest.mark.long("CI checks the light theme on a desktop"),
+        ),
+    ],
     ids=["light", "dark phone"],
 )
 def test_every_page_passes_axe(tabs, cluster, options):
@@ -225,6 +235,7 @@ def test_every_page_passes_axe(tabs, cluster, options):
             tab.page.keyboard.press("Escape")
 
 
+@pytest.mark.long("CI checks the overview with a drive offline")
 def test_root_can_sign_in_and_see_the_cause_when_the_quorum_is_lost(tabs):
     with shared(3, 1) as cluster:
         for node in (2, 3):
