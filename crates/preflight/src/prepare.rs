@@ -161,7 +161,7 @@ impl Plan {
             match fate {
                 DiskFate::Ours(place) => plan.jobs.push(request.job(disk, place, found, &[])?),
                 DiskFate::New(erases) => {
-                    new.push(NewDrive::of(request, disk, contents, erases, found))
+                    new.push(NewDrive::of(request, disk, contents, erases, found));
                 }
                 DiskFate::Left(reason) if is_named => {
                     return Err(format!("{}: {reason}", disk.name));

@@ -141,7 +141,7 @@ impl<E: SpanExporter> SpanExporter for LoggingExporter<E> {
                  {error}; check the collector, and the endpoint's scheme, port and protocol"
             ),
             (Ok(()), true) => {
-                tracing::info!("traces: the collector at {place} accepts spans again")
+                tracing::info!("traces: the collector at {place} accepts spans again");
             }
             _ => {}
         }

@@ -242,7 +242,7 @@ impl Entrance {
         let answer =
             harness.service.handle(Request::from_parts(parts, s3s::Body::from(body))).await;
         let status = answer.status();
-        let body = answer.into_body().collect().await.map(|body| body.to_bytes());
+        let body = answer.into_body().collect().await.map(http_body_util::Collected::to_bytes);
         let text = String::from_utf8_lossy(&body.unwrap_or_default()).into_owned();
         let is_denied = text.contains("AccessDenied");
         assert!(is_denied || !status.is_client_error(), "{}: {status} {text}", self.action);

@@ -211,7 +211,7 @@ impl SetDrives {
                     Ok(set) => drop(self.learn_membership(&set)),
                     Err(error) => {
                         tracing::error!(set = %self.index, %error, "cannot read the set's \
-                             membership")
+                             membership");
                     }
                 }
             }

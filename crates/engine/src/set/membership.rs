@@ -478,7 +478,7 @@ impl Membership {
                     Err(error) => tracing::error!(%error, "cannot load the set's membership"),
                 },
                 Err(error) => {
-                    tracing::debug!(set = %set.index(), %error, "cannot load the set's membership")
+                    tracing::debug!(set = %set.index(), %error, "cannot load the set's membership");
                 }
             }
         }

@@ -187,7 +187,7 @@ impl Scanning<'_> {
                 let slot = usize::from(slot);
                 match result {
                     Ok(DriveReply::Page(page)) if self.range.fits(&page, skip_deleted) => {
-                        pages.push((slot, page))
+                        pages.push((slot, page));
                     }
                     Ok(_) => failures.push((slot, "unexpected reply".to_owned())),
                     Err(error) => {
