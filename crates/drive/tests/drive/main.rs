@@ -250,7 +250,10 @@ fn dropped_bytes_are_used_again_but_not_under_a_reader() {
 /// A writer that lost a node reads its finished upload back, and then frees it.
 #[test]
 fn a_finished_upload_is_readable_until_it_is_discarded() {
-    let mut rig = Rig::new(Arc::new(SimDisk::new(1 << 30)));
+    let (_, mut rig) = Rig::sim();
+    // The first request records the bucket, and a read would wait for that flush.
+    rig.put("other", 2, b"x").unwrap();
+    rig.drive.flush();
     let (geometry, shard) = shard_of(1, &vec![7; 700_000]);
     let source = rig.upload("k", 1, &shard, geometry);
     assert_eq!(rig.read_shard(1, geometry), Ok(shard));
