@@ -42,9 +42,13 @@ impl BrowserSession {
         digest(&SHA256, token).as_ref() == digest(&SHA256, self.csrf_token.as_bytes()).as_ref()
     }
 
-    /// Whose sign-outs this session belongs to. Temporary credentials are new at each sign-in.
-    fn owner(&self) -> &str {
-        if self.keys.token.is_some() { &self.user } else { &self.keys.access_key }
+    /// Whose sign-outs this session belongs to. Temporary credentials are new at each sign-in, so
+    /// their user's name is used. Users may choose that name, so it must not equal an access key.
+    fn owner(&self) -> String {
+        match self.keys.token {
+            Some(_) => format!("\0{}", self.user),
+            None => self.keys.access_key.clone(),
+        }
     }
 }
 
@@ -94,7 +98,7 @@ impl BrowserSessions {
             self.cookie.read(request).ok_or_else(ConsoleError::signed_out)?;
         let end = session.expires_at.min(session.renewed_at + IDLE_SECONDS_MAX);
         if self.config.now_seconds() >= end
-            || self.sign_outs.contains(session.owner(), session.began_micros).await
+            || self.sign_outs.contains(&session.owner(), session.began_micros).await
         {
             return Err(ConsoleError::signed_out());
         }
@@ -111,7 +115,7 @@ impl BrowserSessions {
 
     /// Ends a session on all nodes.
     pub(crate) async fn end(&self, session: &BrowserSession) -> ConsoleResult<()> {
-        self.sign_outs.add(session.owner(), session.began_micros).await
+        self.sign_outs.add(&session.owner(), session.began_micros).await
     }
 
     pub(crate) fn clear_cookie(&self, response: &mut HeaderMap) {

@@ -20,6 +20,8 @@ const OFF: [&str; 5] = ["off", "false", "0", "f", "disabled"];
 pub enum ConsoleAddress {
     /// There is no console.
     Off,
+    /// The setting cannot be used. Earlier releases ignored it, so the node still starts.
+    Invalid,
     /// The operator chose the address.
     Fixed(Listen),
     /// This address if it is free, and otherwise a port that the system chooses. Port 0 leaves the
@@ -58,7 +60,9 @@ impl ConsoleSettings {
         let address = match flag.or(env("HOLDFAST_CONSOLE_ADDRESS")) {
             _ if is_off("MINIO_BROWSER") => ConsoleAddress::Off,
             Some("off") => ConsoleAddress::Off,
-            Some(text) if !text.is_empty() => parse_address(text, s3)?,
+            Some(text) if !text.is_empty() => {
+                parse_address(text, s3).unwrap_or(ConsoleAddress::Invalid)
+            }
             // Port 9001 may belong to a neighbouring node that has not started yet.
             _ if has_default_volumes && s3.port == DEFAULT_S3_PORT => {
                 ConsoleAddress::Preferred(Listen { port: DEFAULT_PORT, ..s3 })
@@ -80,7 +84,7 @@ impl ConsoleSettings {
     /// The settings by their names, without the client secret.
     pub(super) fn redacted(&self) -> [(&'static str, Option<String>); 4] {
         let address = match self.address {
-            ConsoleAddress::Off => Some("off".to_owned()),
+            ConsoleAddress::Off | ConsoleAddress::Invalid => Some("off".to_owned()),
             ConsoleAddress::Fixed(listen) => Some(listen.to_string()),
             ConsoleAddress::Preferred(_) => None,
         };
@@ -93,23 +97,14 @@ impl ConsoleSettings {
     }
 }
 
-fn parse_address(text: &str, s3: Listen) -> Result<ConsoleAddress, FatalError> {
-    let wrong = |cause: String| {
-        let fix = "write HOST:PORT or :PORT with a port of its own, as in :9001, or off";
-        FatalError::new(cause, fix).in_setting("HOLDFAST_CONSOLE_ADDRESS")
-    };
-    let parse = |text: &str| {
-        address::parse(text).map_err(|error| wrong(format!("web console: {}", error.cause)))
-    };
+fn parse_address(text: &str, s3: Listen) -> Option<ConsoleAddress> {
     if let Some(host) = text.strip_suffix(":0") {
-        let any_port = parse(&format!("{host}:{DEFAULT_PORT}"))?;
-        return Ok(ConsoleAddress::Preferred(Listen { port: 0, ..any_port }));
+        let any_port = address::parse(&format!("{host}:{DEFAULT_PORT}")).ok()?;
+        return Some(ConsoleAddress::Preferred(Listen { port: 0, ..any_port }));
     }
-    let listen = parse(text)?;
-    if listen.port == s3.port && (listen.ip == s3.ip || listen.ip.is_none() || s3.ip.is_none()) {
-        return Err(wrong(format!("web console: {text} is the S3 address")));
-    }
-    Ok(ConsoleAddress::Fixed(listen))
+    let listen = address::parse(text).ok()?;
+    let shares_ip = listen.ip == s3.ip || listen.ip.is_none() || s3.ip.is_none();
+    (listen.port != s3.port || !shares_ip).then_some(ConsoleAddress::Fixed(listen))
 }
 
 /// The form that a URL setting, named without its prefix, needs and `text` does not have.
@@ -176,9 +171,10 @@ mod tests {
     }
 
     #[test]
-    fn bad_addresses_and_urls_are_rejected() {
-        assert!(read(Some("9001"), &[]).is_err());
-        assert!(read(Some("127.0.0.1:9000"), &[]).is_err());
+    fn a_bad_address_turns_the_console_off_and_a_bad_url_is_rejected() {
+        for bad in ["9001", "127.0.0.1:9000"] {
+            assert_eq!(read(Some(bad), &[]).expect("starts").address, ConsoleAddress::Invalid);
+        }
         assert!(read(None, &[("HOLDFAST_PUBLIC_URL", "https://example.com/s3")]).is_err());
         assert!(read(None, &[("HOLDFAST_CONSOLE_URL", "example.com")]).is_err());
     }

@@ -55,6 +55,13 @@ impl ConsoleListener {
     ) {
         let (wanted, bound) = match settings.address {
             ConsoleAddress::Off => return,
+            ConsoleAddress::Invalid => {
+                tracing::error!(
+                    "the web console is off: --console-address must be HOST:PORT or :PORT, with \
+                     an address of this machine and a port other than that of S3, as in :9001"
+                );
+                return;
+            }
             ConsoleAddress::Fixed(at) => (at, bind(at)),
             ConsoleAddress::Preferred(at) => {
                 (at, bind(at).or_else(|_| bind(Listen { port: 0, ..at })))
