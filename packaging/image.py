@@ -67,7 +67,7 @@ CONFIG = {
     # Without arguments a node keeps everything below its working directory.
     "WorkingDir": "/data",
     "Volumes": {"/data": {}},
-    "ExposedPorts": {"9000/tcp": {}},
+    "ExposedPorts": {"9000/tcp": {}, "9001/tcp": {}},
     "StopSignal": "SIGTERM",
     # Docker's addition to the format: tools that build images drop it.
     # Swarm publishes a container's name after the first success, so checks are frequent. It

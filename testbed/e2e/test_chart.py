@@ -117,7 +117,8 @@ def test_kubernetes_takes_the_chart(helm, values):
     lent = {volume["name"] for volume in nodes["template"]["spec"].get("volumes", [])}
     assert {mount["name"] for mount in container["volumeMounts"]} == claims | lent
     assert len(claims) == values.get("drives", {}).get("count", 4)
-    for name in ("store", "store-nodes"):
+    assert "--console-address=:9001" in container["args"]
+    for name in ("store", "store-nodes", "store-console"):
         service = parts["Service", name]["spec"]
         assert service["selector"].items() <= labels
         assert service["ports"][0].get("targetPort", 9000) in [port[key] for port in container["ports"] for key in port]

@@ -9,6 +9,7 @@ pub use disks::{DiskFacts, DiskHealth, gather as disks};
 pub use folders::{Folder, Planned, SystemUsers};
 pub use hardware::{HARDWARE_FILE, Hardware, READ_AGAIN};
 pub use kernel::{Iommu, Kernel, ProcessorFamily};
+pub(crate) use network::CONSOLE_PORT;
 pub use network::{FirewallZone, FullPackets, Interface, NetworkFacts, Peer};
 pub use pci::{PciDevice, PciLink, Transfers};
 pub use system::System;

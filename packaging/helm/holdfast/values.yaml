@@ -33,6 +33,12 @@ service:
   labels: {}
   annotations: {}
 
+# The web console, on port 9001 of the Service RELEASE-console. For share links that work outside
+# the cluster, set HOLDFAST_PUBLIC_URL in `env`.
+console:
+  enabled: true
+  serviceType: ClusterIP
+
 # An Ingress for S3 clients. S3 signatures cover the host and the path, so the controller must
 # pass both on unchanged, and S3 cannot be served below a path prefix.
 ingress:

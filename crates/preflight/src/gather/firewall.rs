@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeSet, net::IpAddr};
 
-use super::network::{FirewallZone, Peer, is_in_network};
+use super::network::{CONSOLE_PORT, FirewallZone, Peer, is_in_network};
 use crate::machine::{Computer, Known};
 
 /// The zones that other nodes arrive in, or the default zone on a single node. `None` when
@@ -33,7 +33,7 @@ fn inspect_zones(machine: &Computer, peers: &[Peer], port: u16) -> Known<Vec<Fir
     }
     let has_sets = running.iter().flat_map(|it| it.words("sources")).any(|it| it.contains("ipset"));
     let inspect = |name: &str| {
-        let is_open = |zones: &[Section<'_>]| {
+        let is_open = |zones: &[Section<'_>], port: u16| {
             zones.iter().any(|zone| zone.name == name && accepts(machine, zone, port))
         };
         let lines = running.iter().filter(|zone| zone.name == name).flat_map(|zone| &zone.lines);
@@ -41,8 +41,9 @@ fn inspect_zones(machine: &Computer, peers: &[Peer], port: u16) -> Known<Vec<Fir
         FirewallZone {
             name: name.to_owned(),
             port,
-            is_open: is_open(&running),
-            stays_open: is_open(&permanent),
+            is_open: is_open(&running, port),
+            stays_open: is_open(&permanent, port),
+            blocks_console: !is_open(&running, CONSOLE_PORT),
             has_other_rules: has_sets || rules.any(|rule| rule.contains(" accept")),
         }
     };

@@ -65,6 +65,9 @@ pub struct Peer {
     pub packets: Option<FullPackets>,
 }
 
+/// The port that the documentation and the chart give the web console.
+pub(crate) const CONSOLE_PORT: u16 = 9001;
+
 /// How one zone of firewalld treats this node's port.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct FirewallZone {
@@ -78,6 +81,9 @@ pub struct FirewallZone {
     pub stays_open: bool,
     /// Whether rich rules or IP sets, which are not evaluated here, may accept it.
     pub has_other_rules: bool,
+    /// Whether the running configuration does not list the web console's usual port.
+    #[serde(default)]
+    pub blocks_console: bool,
 }
 
 /// The network as this machine sees it.

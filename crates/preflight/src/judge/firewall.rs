@@ -2,7 +2,7 @@
 
 use super::{Finding, check, idle};
 use crate::{
-    gather::{FirewallZone, NetworkFacts},
+    gather::{CONSOLE_PORT, FirewallZone, NetworkFacts},
     report::{Check, CheckVerdict},
     text::word,
 };
@@ -20,7 +20,12 @@ pub(super) fn open_port(network: &NetworkFacts) -> Option<Check> {
     let is_single = network.peers.iter().all(|peer| peer.is_here);
     let closed = if is_single { CheckVerdict::Warn } else { CheckVerdict::Fail };
     let findings = zones.iter().map(|zone| judge_zone(zone, closed)).collect();
-    Some(check(NAME, why, "the node's port is open".to_owned(), findings))
+    // Operators may well keep the console from the networks that nodes and clients use.
+    let notes = zones.iter().filter(|zone| zone.blocks_console).map(|zone| {
+        format!("; zone {} does not list the web console's usual port, {CONSOLE_PORT}", zone.name)
+    });
+    let fine = format!("the node's port is open{}", notes.collect::<String>());
+    Some(check(NAME, why, fine, findings))
 }
 
 fn judge_zone(zone: &FirewallZone, closed: CheckVerdict) -> Finding {

@@ -48,3 +48,13 @@ fn the_fix_opens_the_port_now_and_permanently() {
     assert_eq!(temporary.verdict, CheckVerdict::Warn);
     assert_eq!(temporary.cure, "firewall-cmd --zone=data --add-port=9000/tcp --permanent");
 }
+
+#[test]
+fn a_closed_console_port_is_mentioned_and_passes() {
+    for (ports, is_mentioned) in [("9000/tcp", true), ("9000-9001/tcp", false)] {
+        let zone = format!("data\n  interfaces: enP1s0f0\n  ports: {ports}");
+        let checked = check(&zone, &zone, 2);
+        assert_eq!(checked.verdict, CheckVerdict::Pass);
+        assert_eq!(checked.found.contains("9001"), is_mentioned, "{}", checked.found);
+    }
+}

@@ -62,6 +62,7 @@ spec:
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           args:
             - server
+            - --console-address={{ ternary ":9001" "off" .Values.console.enabled }}
             {{- if .Values.drives.allowRootDisk }}
             - --allow-root-disk
             {{- end }}
@@ -92,6 +93,10 @@ spec:
           ports:
             - name: s3
               containerPort: 9000
+            {{- if .Values.console.enabled }}
+            - name: console
+              containerPort: 9001
+            {{- end }}
           lifecycle:
             # Kubernetes knows only about pods, not about failed drives or rebuilds. The node keeps
             # serving its peers until the cluster can do without it. The first pause lets the

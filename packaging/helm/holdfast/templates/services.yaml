@@ -25,6 +25,22 @@ spec:
     - name: s3
       port: {{ .Values.service.port }}
       targetPort: s3
+{{- if .Values.console.enabled }}
+---
+# The web console has its own Service, so that exposing S3 does not expose it.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ .Release.Name }}-console
+  {{- include "holdfast.metadata" (list .) | nindent 2 }}
+spec:
+  type: {{ .Values.console.serviceType }}
+  selector: {{- include "holdfast.selector" . | nindent 4 }}
+  ports:
+    - name: console
+      port: 9001
+      targetPort: console
+{{- end }}
 ---
 # A drain may evict only one pod at a time.
 apiVersion: policy/v1
