@@ -50,8 +50,8 @@ def test_a_compose_file_with_one_volume(container):
         s3.put_object(Bucket="uploads", Key="kept", Body=b"x" * 300_000)
         assert s3.get_object(Bucket="uploads", Key="kept")["Body"].read() == b"x" * 300_000
         said = container.remove()
-        for reported in ("MINIO_ROOT_USER is taken",):
-            assert said.count(reported) == 1, said
+        assert said.count("MINIO_ROOT_USER is used as") == 1, said
+        assert "web console" not in said, "MINIO_BROWSER=off overrides --console-address"
         assert KEYS[1] not in said
         assert (container.volumes / "minio-data/_data/identity").exists()
 
