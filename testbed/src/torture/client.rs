@@ -98,13 +98,16 @@ pub struct Worker {
     pub(super) random: ChaCha8Rng,
     /// The node that was asked last.
     pub(super) node: usize,
+    /// Whether a lasting fault must not fail its requests. Clients that race to create and delete
+    /// a bucket are sometimes told to retry.
+    must_be_served: bool,
 }
 
 impl Worker {
     /// Client `number` of a run.
     pub fn new(shared: Arc<Shared>, seed: u64, number: u64) -> Self {
         let targets = shared.targets.clone();
-        Self::to(shared, targets, seed, number)
+        Self { must_be_served: true, ..Self::to(shared, targets, seed, number) }
     }
 
     /// A client of other buckets than the objects'.
@@ -112,7 +115,7 @@ impl Worker {
         let now = Instant::now();
         let clients = targets.into_iter().map(|to| (Client::new(to), now)).collect();
         let random = ChaCha8Rng::seed_from_u64(seed.wrapping_mul(1_000_003).wrapping_add(number));
-        Self { shared, clients, random, node: 0 }
+        Self { shared, clients, random, node: 0, must_be_served: false }
     }
 
     /// A client of the administrative paths.
@@ -179,7 +182,7 @@ impl Worker {
                     );
                     if answer.status == StatusCode::INTERNAL_SERVER_ERROR {
                         book.violation(format!("{key}: internal error: {}", answer.message));
-                    } else if !self.shared.may_refuse(self.node, &method) {
+                    } else if self.must_be_served && !self.shared.may_refuse(self.node, &method) {
                         book.violation(format!("{method} {key} was refused: {}", answer.message));
                     }
                     book.cause(&answer.message);
