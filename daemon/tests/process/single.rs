@@ -38,7 +38,13 @@ fn without_arguments_it_serves_and_keeps_what_it_acknowledged() {
     let mut lines = kept.lines().map(str::to_owned);
     let mut next = || lines.next().expect("two lines");
     let client = Client { address: node.address, tls: None, user: next(), password: next() };
-    let said = fs::read_to_string(dir.path().join(format!("out-{port}"))).expect("stdout");
+    // A thread of its own writes the greeting, which may come after the first response.
+    let stdout = || fs::read_to_string(dir.path().join(format!("out-{port}"))).expect("stdout");
+    let begin = std::time::Instant::now();
+    while !stdout().contains("web console") && begin.elapsed() < TEN_SECONDS {
+        std::thread::sleep(Duration::from_millis(20));
+    }
+    let said = stdout();
     assert!(said.contains(&client.user) && said.matches("aws --endpoint-url").count() == 2);
 
     assert_eq!(get(node.address, "/_health/live").0, 200);

@@ -61,7 +61,8 @@ fn systemd_verifies_the_units() {
     let dir = tempfile::tempdir().expect("a folder");
     let program = concat!("=", env!("CARGO_BIN_EXE_holdfastd"), " ");
     let mut verify = Command::new("systemd-analyze");
-    verify.arg("verify");
+    // The man pages that the units name come with the package.
+    verify.args(["verify", "--man=no"]);
     for (name, unit) in [("holdfast.service", UNIT)].into_iter().chain(HARDWARE) {
         let path = dir.path().join(name);
         // adminctl is another package's binary. Only that there is a program matters here.
@@ -82,6 +83,7 @@ fn every_default_is_a_setting() {
     let readers = [
         "config/mod.rs",
         "config/audit.rs",
+        "config/console.rs",
         "config/openid.rs",
         "observe/collector.rs",
         "observe/telemetry.rs",
