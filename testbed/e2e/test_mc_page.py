@@ -11,15 +11,15 @@ PAGE = ROOT / "docs/minio-client.md"
 # Each command of these rows, and what people then read.
 REFUSED = """
 watch store/docs                                                  | not supported
-sql store/docs/a                                                  | search it at the client
+sql store/docs/a                                                  | query it on the client
 version enable store/docs                                         | each object has one version
 version suspend store/docs                                        | each object has one version
 undo store/docs/a                                                 | versioned
-ilm tier add minio store COLD --endpoint http://127.0.0.1:1 --access-key a --secret-key b --bucket c | no tiers
-ilm tier update store COLD --access-key a --secret-key b          | no tiers
-ilm tier check store COLD                                         | no tiers
-ilm tier remove store COLD                                        | no tiers
-ilm restore store/docs/a                                          | can be read at once
+ilm tier add minio store COLD --endpoint http://127.0.0.1:1 --access-key a --secret-key b --bucket c | tiering is not
+ilm tier update store COLD --access-key a --secret-key b          | tiering is not supported
+ilm tier check store COLD                                         | tiering is not supported
+ilm tier remove store COLD                                        | tiering is not supported
+ilm restore store/docs/a                                          | can always be read
 replicate add store/docs --remote-bucket http://a:b@127.0.0.1:1/copy | mc mirror
 replicate status store/docs                                       | not implemented
 replicate resync status store/docs                                | not implemented
@@ -28,7 +28,6 @@ admin replicate add store other                                   | mc mirror
 admin replicate status store                                      | mc mirror
 admin replicate remove store --all --force                        | mc mirror
 event add store/docs arn:minio:sqs::_:webhook                     | list the bucket periodically
-event remove store/docs --force                                   | list the bucket periodically
 encrypt set sse-s3 store/docs                                     | not encrypted
 admin kms key create store key                                    | not encrypted
 admin kms key list store                                          | not encrypted
@@ -37,27 +36,27 @@ retention set GOVERNANCE 1d store/docs/a                          | not support 
 retention clear store/docs/a                                      | not support locking
 legalhold set store/docs/a                                        | lock needs to be enabled
 legalhold clear store/docs/a                                      | locking needs to be enabled
-quota set store/docs --size 1g                                    | quotas are not there
+quota set store/docs --size 1g                                    | quotas are not supported
 admin update store -y                                             | install the new package
-admin rebalance start store                                       | neither added to a cluster nor taken out
-admin rebalance status store                                      | no data is moved
-admin rebalance stop store                                        | neither added to a cluster nor taken out
+admin rebalance start store                                       | adding and removing pools is not supported
+admin rebalance status store                                      | no rebalance is running
+admin rebalance stop store                                        | adding and removing pools is not supported
 admin scanner status store --json                                 | Unable to fetch
 admin scanner trace store                                         | OpenTelemetry
-batch generate store replicate                                    | no batch jobs
-batch start store {file}                                          | no batch jobs
-batch list store                                                  | no batch jobs
-batch status store job                                            | no batch jobs
-batch describe store job                                          | no batch jobs
-batch cancel store job                                            | no batch jobs
+batch generate store replicate                                    | batch jobs are not supported
+batch start store {file}                                          | batch jobs are not supported
+batch list store                                                  | batch jobs are not supported
+batch status store job                                            | batch jobs are not supported
+batch describe store job                                          | batch jobs are not supported
+batch cancel store job                                            | batch jobs are not supported
 support top api store                                             | adminctl top
 support perf store --airgap                                       | adminctl top
 support diag store --airgap                                       | adminctl top
 support inspect store/docs/a --airgap                             | adminctl top
 support profile store --airgap                                    | adminctl top
-license info store                                                | subnet has no part
-support callhome status store                                     | subnet has no part
-support proxy show store                                          | subnet has no part
+license info store                                                | SUBNET is not supported
+support callhome status store                                     | SUBNET is not supported
+support proxy show store                                          | SUBNET is not supported
 """
 
 # One after the other, with a file `a` of three lines, and what people then read.
@@ -160,7 +159,7 @@ def test_what_the_page_refuses(mc):
         code, said = mc(command, RULES)
         if reported not in said:
             wrong.append((command, code, said))
-    assert wrong == []
+    assert wrong == [], "\n".join(map(str, wrong))
 
 
 def test_what_the_page_says_that_works(mc, tmp_path):

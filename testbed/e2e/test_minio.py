@@ -167,7 +167,7 @@ def test_refusals_in_the_words_of_the_file(folder, start, env, reported):
 @pytest.mark.parametrize(
     ("env", "reported"),
     [
-        pytest.param({"MINIO_VOLUME": "/full"}, "write MINIO_VOLUMES,", id="misspelt"),
+        pytest.param({"MINIO_VOLUME": "/full"}, "rename it to MINIO_VOLUMES,", id="misspelt"),
         pytest.param({"MINIO_OPTS": "/full"}, "no volumes are set; MINIO_OPTS is", id="where only a unit reads it"),
         pytest.param({}, "no volumes are set; MINIO_ROOT_PASSWORD is", id="nowhere"),
     ],

@@ -137,7 +137,7 @@ def test_what_reaches_too_few_drives_is_told(cluster):
         assert time.monotonic() - began < 30
         for text in (reported, str(error.value)):
             missing = [f"node{node}/drive{drive}: down" for node in (3, 4) for drive in (1, 2)]
-            for words in ("lacks drives: need 5, have 4", *missing, "repeat"):
+            for words in ("lacks drives: need 5, have 4", *missing, "retry"):
                 assert words in text, text
     finally:
         with ThreadPoolExecutor() as pool:
