@@ -311,6 +311,7 @@ impl Process {
 
     async fn start_gateway(&self, urls: &[String]) -> Result<Running, FatalError> {
         self.certs.as_ref().map(|certs| certs.client_config()).transpose()?;
+        self.check_certs(None)?;
         let name = format!("gateway at port {}", self.config.listen.port);
         let here = watch::Sender::new(self.here(&name));
         let listener = listener::bind(self.config.listen).await?;
@@ -365,6 +366,7 @@ impl Process {
             certs.client_config()?;
             certs.check_name(&host_and_port(url)?.0)?;
         }
+        self.certs.iter().for_each(|certs| tls::remind_of(certs));
         Ok(())
     }
 

@@ -139,7 +139,9 @@ async fn connect(certs: &Certs, uri: &http::Uri) -> io::Result<client::TlsStream
 /// without certificates, too, because SIGHUP must not end the process.
 pub async fn renew(certs: Option<Arc<Certs>>) {
     let Ok(mut hangup) = signal(SignalKind::hangup()) else { return };
+    // The first warnings come from the start itself, once it has accepted the certificates.
     let mut remind = tokio::time::interval(REMIND);
+    remind.reset();
     let mut said = String::new();
     loop {
         let asked = tokio::select! {
@@ -175,7 +177,8 @@ pub async fn renew(certs: Option<Arc<Certs>>) {
     }
 }
 
-fn remind_of(certs: &Certs) {
+/// Logs the problems of certificates that are usable, such as an expiry that is near.
+pub(crate) fn remind_of(certs: &Certs) {
     for warning in certs.warnings() {
         tracing::warn!("{warning}");
     }
