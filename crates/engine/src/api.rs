@@ -282,6 +282,38 @@ pub struct ObjectPage {
     pub next: Option<Bytes>,
 }
 
+/// ListObjectVersions.
+#[derive(Debug, Clone, Default)]
+pub struct ListVersions {
+    /// Bucket, prefix, delimiter and limit. `after` is the key marker.
+    pub list: ListObjects,
+    /// Also the versions of the key `list.after` that are older than this one, which need not
+    /// exist any more.
+    pub after_version: Option<VersionId>,
+}
+
+/// One version or delete marker of a list.
+#[derive(Debug, Clone, PartialEq)]
+pub struct ListedVersion {
+    /// Key, version ID and metadata. A delete marker has only a time.
+    pub object: ListedObject,
+    /// Whether it is the current version of its key.
+    pub is_latest: bool,
+    /// Whether it is a delete marker.
+    pub is_delete_marker: bool,
+}
+
+/// A page of versions. A truncated page is never empty.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct VersionPage {
+    /// By key, and newest first within a key.
+    pub versions: Vec<ListedVersion>,
+    /// Rolled-up prefixes in byte order.
+    pub prefixes: Vec<Bytes>,
+    /// The next page's key marker and version marker, when more follow.
+    pub next: Option<(Bytes, Option<VersionId>)>,
+}
+
 /// CreateMultipartUpload.
 #[derive(Debug, Clone, Default)]
 pub struct CreateUpload {

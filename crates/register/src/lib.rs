@@ -7,6 +7,7 @@
 //! | module | holds |
 //! |---|---|
 //! | [`state`] | [`KeyState`], what one drive holds for one key, and how records change it |
+//! | [`front`] | [`Extent`], how much of a key with many versions a reply contains |
 //! | [`decide`] | whether a drive accepts, promises, settles, installs or purges |
 //! | [`judge`](mod@judge) | what a coordinator concludes from the drives' answers |
 //! | [`finish`] | whether an operation took effect, from the drives' memory |
@@ -80,6 +81,7 @@ pub mod command;
 pub mod conditional;
 pub mod decide;
 pub mod finish;
+pub mod front;
 pub mod judge;
 pub mod overwrite;
 pub mod read;
@@ -101,6 +103,7 @@ pub use decide::{
     decide_prepare, decide_purge, decide_settle,
 };
 pub use finish::{OperationEffect, effect};
+pub use front::Extent;
 pub use judge::{Answer, Basis, Candidate, Judgement, Verdict, judge, judge_latest, judge_plain};
 pub use overwrite::mark_unconditional;
 pub use read::{QuorumRead, ReadOutcome, Seen, Target};

@@ -9,7 +9,8 @@
 //! | [`amount`] | amounts of bytes as people write them |
 //! | [`id`] | 128-bit identifiers and small indexes, each its own type |
 //! | [`ballot`] | hybrid logical time, [`Ballot`] and the clock that draws ballots |
-//! | [`key`] | keyspaces, register keys, version ids and their order-preserving encoding |
+//! | [`key`] | keyspaces, register keys and their order-preserving encoding |
+//! | [`version`] | [`VersionId`], which names a version of an object and ranks it |
 //! | [`entry`] | [`Entry`], what a register holds, and its record format |
 //! | [`geometry`] | how a body is cut into shards and blocks |
 //! | [`node_url`] | URLs of nodes, and what people call nodes by |
@@ -40,6 +41,7 @@ pub mod node_url;
 pub mod quorum;
 pub mod sabotage;
 pub mod seam;
+pub mod version;
 pub mod view;
 
 pub use ballot::{Ballot, BallotClock, Drawn, HybridTime};
@@ -51,5 +53,6 @@ pub use geometry::Geometry;
 pub use id::{
     BucketId, ClusterId, DriveId, NodeIndex, OperationId, PoolIndex, SetIndex, ShardIndex, WriterId,
 };
-pub use key::{Keyspace, RegisterKey, VersionId};
+pub use key::{Keyspace, RegisterKey};
 pub use quorum::Quorum;
+pub use version::VersionId;

@@ -119,6 +119,7 @@ fn read_view(message: v1::KeyView) -> Result<KeyView, WireError> {
     };
     Ok(KeyView {
         registers,
+        more: false,
         highest: value::read_ballot(&message.highest)?,
         promise: value::read_ballot(&message.promise)?,
         memory: message.memory.iter().map(remembered).collect::<Result<_, WireError>>()?,

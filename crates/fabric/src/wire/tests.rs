@@ -259,6 +259,7 @@ fn view() -> KeyView {
             (VersionId::NULL, RegisterState { entries }),
             (VersionId(8), RegisterState { entries: vec![held(3, ShardStatus::Present, true)] }),
         ]),
+        more: false,
         highest: ballot(9),
         promise: ballot(10),
         memory: vec![Remembered { operation: OperationId(1), ballot: ballot(2), at }],
