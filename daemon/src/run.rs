@@ -422,6 +422,7 @@ impl Process {
             clock: self.clock.clone(),
             random: self.random.clone(),
             knobs: sizes.knobs(),
+            level: holdfast_types::ClusterLevel::NEWEST,
         })
     }
 

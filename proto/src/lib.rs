@@ -22,8 +22,8 @@ pub mod v1 {
 /// The oldest protocol version this build speaks.
 pub const PROTOCOL_MIN: u32 = 3;
 
-/// The newest protocol version this build speaks.
-pub const PROTOCOL_MAX: u32 = 3;
+/// The newest protocol version this build speaks. Version 4 comes with cluster level 2.
+pub const PROTOCOL_MAX: u32 = 4;
 
 /// A message that does not say what its contract says.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

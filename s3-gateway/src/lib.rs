@@ -36,7 +36,6 @@
 //! | `proxies` | whose requests they are that come through proxies |
 //! | [`health`] | the health of the whole cluster, for clients made for MinIO |
 //! | `convert`, `dates`, `extra_checksums` | values between s3s and the store |
-//! | `testing` | an in-memory store, behind the feature `testing` |
 
 pub mod activity;
 pub mod admin;
@@ -62,8 +61,6 @@ mod response;
 mod service;
 mod settings_cache;
 pub mod sts;
-#[cfg(feature = "testing")]
-pub mod testing;
 pub mod usage;
 mod xml;
 

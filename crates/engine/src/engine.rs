@@ -5,13 +5,14 @@ use std::sync::Arc;
 use holdfast_drive_api::node::Node;
 use holdfast_placement::Layout;
 use holdfast_types::{
-    NodeIndex,
+    ClusterLevel, NodeIndex, SharedLevel,
     seam::{Clock, Random},
 };
 
 use crate::{
     body::admission::Admission,
     bucket::Buckets,
+    error::StoreError,
     knobs::Knobs,
     multipart::Uploads,
     object::{Objects, store::Store},
@@ -38,6 +39,8 @@ pub struct EngineConfig {
     pub random: Arc<dyn Random>,
     /// What can be tuned.
     pub knobs: Knobs,
+    /// A level that the cluster is known to have reached.
+    pub level: ClusterLevel,
 }
 
 /// Objects across drives, by component.
@@ -63,13 +66,15 @@ impl Engine {
     /// within a tokio runtime.
     #[must_use]
     pub fn new(config: EngineConfig) -> Arc<Self> {
-        let EngineConfig { layout, nodes, local, clock, random, knobs } = config;
+        let EngineConfig { layout, nodes, local, clock, random, knobs, level } = config;
         assert_eq!(nodes.len(), layout.nodes.len(), "there is a way to each node of the layout");
         assert!(local.is_none_or(|node| node.get() < nodes.len()), "this node is one of them");
         knobs.check();
         let knobs = Arc::new(knobs);
         let admission = Arc::new(Admission::new(&knobs));
-        let seams = Seams { nodes: nodes.into(), local, clock, random, knobs: knobs.clone() };
+        let level = SharedLevel::new(level);
+        let seams =
+            Seams { nodes: nodes.into(), local, clock, random, knobs: knobs.clone(), level };
         let sets = Arc::new(Sets::new(seams, layout, &admission));
         let membership = Arc::new(Membership::new(sets.clone()));
         let buckets = Arc::new(Buckets::new(sets.clone()));
@@ -94,6 +99,23 @@ impl Engine {
         let overview = Overview::new(sets, buckets.clone(), workers.clone(), rebuilds.clone());
         let store = Arc::new(Store::new(admission, buckets, objects, uploads));
         Arc::new(Self { store, membership, workers, rebuilds, quarantine, scrubs, overview })
+    }
+
+    /// Reads the stored cluster level.
+    ///
+    /// # Errors
+    /// When the first set has no read quorum.
+    pub async fn read_level(&self) -> Result<ClusterLevel, StoreError> {
+        self.membership.sets.read_level().await
+    }
+
+    /// Stores a cluster level, which enables its features. Every node must have marked its drives
+    /// with that level first (INV-LEVEL-1).
+    ///
+    /// # Errors
+    /// When the first set has no write quorum.
+    pub async fn store_level(&self, level: ClusterLevel) -> Result<(), StoreError> {
+        self.membership.sets.store_level(level).await
     }
 }
 

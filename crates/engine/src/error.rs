@@ -1,6 +1,6 @@
 //! Errors of the store, grouped by what a client can do. The gateway gives each its S3 code.
 
-use holdfast_types::{ErrorClass, RegisterKey, SetIndex, codec::CodecError};
+use holdfast_types::{ClusterLevel, ErrorClass, RegisterKey, SetIndex, codec::CodecError};
 
 /// Why the store did not do what it was asked.
 #[derive(Debug, Clone, thiserror::Error, PartialEq, Eq)]
@@ -175,6 +175,19 @@ pub enum StoreError {
         /// The feature.
         what: &'static str,
     },
+    /// S3: NotImplemented, until an operator raises the cluster level.
+    #[error(
+        "{feature} needs cluster level {needed}, but the cluster is at level {current}; upgrade \
+         all nodes, then run `adminctl level raise`"
+    )]
+    LevelTooLow {
+        /// The feature, as the subject of a sentence.
+        feature: &'static str,
+        /// The level that introduced it.
+        needed: ClusterLevel,
+        /// The cluster's level.
+        current: ClusterLevel,
+    },
     /// A defect of ours: S3 InternalError.
     #[error("internal error: {message}")]
     Internal {
@@ -220,7 +233,7 @@ impl StoreError {
             Self::Overloaded { .. } => ErrorClass::Overloaded,
             Self::Unknown { .. } => ErrorClass::TimedOut,
             Self::Full { .. } => ErrorClass::Full,
-            Self::Unsupported { .. } => ErrorClass::Unsupported,
+            Self::Unsupported { .. } | Self::LevelTooLow { .. } => ErrorClass::Unsupported,
             Self::Internal { .. } => ErrorClass::Internal,
         }
     }

@@ -20,6 +20,7 @@
 //! | `object` | put, get, copy, delete, list |
 //! | `repair` | healer, rebuild, quarantine, scrub orders |
 //! | `overview` | what operators see |
+//! | `testing` | a cluster of in-memory drives, behind the feature `testing` |
 //!
 //! A PUT goes through `object/store`, `object/put`, `body/receive`, `set/write`, `set/coordinator`, `drives/messages`; a GET
 //! through `object/store`, `object/get`, `set/read`, `set/coordinator`, `body/read_ahead`, `body/stripes`, `body/stored`.
@@ -52,8 +53,9 @@ mod engine_tests;
 mod objects_tests;
 #[cfg(test)]
 mod primitives_tests;
-#[cfg(test)]
-mod testing;
+#[cfg(any(test, feature = "testing"))]
+#[cfg_attr(not(test), allow(dead_code, reason = "only this crate's tests inject faults"))]
+pub mod testing;
 
 pub use drives::members::Places;
 pub use engine::{Engine, EngineConfig};

@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use holdfast_types::{OperationId, VersionId};
+use holdfast_types::{ClusterLevel, OperationId, VersionId};
 
 use crate::{
     api::{
@@ -24,6 +24,18 @@ use crate::{
 pub trait ObjectStore: Send + Sync + 'static {
     /// The same store for one request, which goes by these terms in every bucket that it comes to.
     fn under(&self, terms: Arc<dyn Terms>) -> Arc<dyn ObjectStore>;
+
+    /// The cluster level as far as this node knows it, which may lag by a few seconds. Use it to
+    /// choose between two formats that both work.
+    fn level(&self) -> ClusterLevel;
+
+    /// Fails with [`StoreError::LevelTooLow`] unless the cluster has reached `level`. Success
+    /// normally costs no I/O.
+    async fn require_level(
+        &self,
+        level: ClusterLevel,
+        feature: &'static str,
+    ) -> Result<(), StoreError>;
 
     /// Creates a bucket without settings.
     async fn create_bucket(&self, name: &str, location: &str) -> Result<BucketInfo, StoreError> {

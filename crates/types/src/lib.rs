@@ -20,6 +20,7 @@
 //! | [`error`] | [`ErrorClass`], what a caller can do about an error |
 //! | [`codec`] | the little byte writer and reader behind all our record formats |
 //! | [`mutant`] | harmful bytes, for tests of whatever reads bytes |
+//! | [`level`] | the cluster level, which selects formats and messages |
 //! | [`limits`] | every limit, with its reason |
 //! | [`sabotage`] | bugs that test builds plant to see them caught |
 //! | [`seam`] | the traits [`seam::Clock`] and [`seam::Random`] |
@@ -35,6 +36,7 @@ pub mod error;
 pub mod geometry;
 pub mod id;
 pub mod key;
+pub mod level;
 pub mod limits;
 pub mod mutant;
 pub mod node_url;
@@ -54,5 +56,6 @@ pub use id::{
     BucketId, ClusterId, DriveId, NodeIndex, OperationId, PoolIndex, SetIndex, ShardIndex, WriterId,
 };
 pub use key::{Keyspace, RegisterKey};
+pub use level::{ClusterLevel, SharedLevel};
 pub use quorum::Quorum;
 pub use version::VersionId;

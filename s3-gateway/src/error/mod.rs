@@ -47,7 +47,9 @@ pub(crate) fn code_of(error: &StoreError) -> (&'static str, StatusCode) {
         | StoreError::SetChanged { .. }
         | StoreError::UploadNotOpen => ("OperationAborted", S::CONFLICT),
         StoreError::Overloaded { .. } => ("SlowDown", S::SERVICE_UNAVAILABLE),
-        StoreError::Unsupported { .. } => ("NotImplemented", S::NOT_IMPLEMENTED),
+        StoreError::Unsupported { .. } | StoreError::LevelTooLow { .. } => {
+            ("NotImplemented", S::NOT_IMPLEMENTED)
+        }
         StoreError::Internal { .. } => ("InternalError", S::INTERNAL_SERVER_ERROR),
     }
 }

@@ -4,10 +4,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use crate::support::{Call, Harness, get, put};
 use bytes::Bytes;
-use holdfast_engine::{
-    ObjectStore,
-    api::{CopyObject, GetObject, ListObjects, ListUploads},
-};
+use holdfast_engine::api::{CopyObject, GetObject, ListObjects, ListUploads};
 use holdfast_s3_gateway::lifecycle::{Turns, keep};
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
@@ -72,7 +69,6 @@ async fn what_is_old_goes() {
     }
 
     let (store, clock) = harness.parts();
-    let store: Arc<dyn ObjectStore> = store;
     keep(&store, Arc::new(clock.clone()), DAY, Turns::new("node1:9000", &[]));
     tokio::time::pause();
     let (bucket, limit) = ("bkt".to_owned(), 100);

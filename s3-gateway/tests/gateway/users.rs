@@ -5,12 +5,11 @@ use std::sync::Arc;
 
 use crate::support::{ACCESS_KEY, Answer, Call, Harness, Running, SECRET_KEY, put};
 use async_trait::async_trait;
-use holdfast_engine::StoreError;
+use holdfast_engine::{StoreError, testing::memory_store};
 use holdfast_iam::directory::{Change, Directory, Secret};
-use holdfast_s3_gateway::{
-    ClusterSecrets, RootCredentials, admin::AdminView, identity::Users, testing::MemoryStore,
-};
+use holdfast_s3_gateway::{ClusterSecrets, RootCredentials, admin::AdminView, identity::Users};
 use holdfast_types::{
+    ClusterLevel,
     seam::{Clock, ManualClock, SeededRandom},
     view::{
         AccessKeyView, ClusterView, DecisionQuestion, DecisionView, ImportedView, MadeKeyView,
@@ -294,7 +293,7 @@ impl Clock for Machine {
 #[tokio::test(start_paused = true)]
 async fn a_suspended_node_forgets_who_may_sign() {
     let (machine, random) = (Machine::default(), Arc::new(SeededRandom::new(1)));
-    let store = Arc::new(MemoryStore::new(Arc::new(machine.clone()), random.clone()));
+    let store = memory_store(Arc::new(machine.clone()), ClusterLevel::NEWEST);
     let node = |clock: Arc<dyn Clock>| {
         let root = RootCredentials::new(ACCESS_KEY, SECRET_KEY);
         Users::new(root, ClusterSecrets::default(), store.clone(), clock, random.clone())

@@ -192,6 +192,7 @@ fn recover(
         disk,
         log_files,
         identity,
+        level: options.level.get(),
         options,
         clock,
         commits,

@@ -70,6 +70,8 @@ impl DeviceRoom {
 /// What every decision needs.
 pub(crate) struct Core {
     pub identity: Identity,
+    /// The level that the identity file is marked with. No newer format may be written.
+    pub level: holdfast_types::ClusterLevel,
     pub options: DriveOptions,
     pub clock: Arc<dyn Clock>,
     pub disk: Arc<dyn Disk>,

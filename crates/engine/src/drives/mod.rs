@@ -78,7 +78,7 @@ impl SetDrives {
         set: &SetLayout,
         changes: &MembershipChanges,
     ) -> Arc<Self> {
-        let Seams { nodes, local, clock, random, knobs } = seams.clone();
+        let Seams { nodes, local, clock, random, knobs, .. } = seams.clone();
         let drives = Arc::new(Self {
             index: set.index,
             quorum: Quorum::of(set.drives.len() as u8),

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use holdfast_types::{OperationId, VersionId};
+use holdfast_types::{ClusterLevel, OperationId, VersionId};
 
 use crate::{
     api::{
@@ -71,6 +71,18 @@ impl ObjectStore for Store {
         let uploads = Arc::new(Uploads { sets, buckets: buckets.clone() });
         let upgrades = self.document_upgrades.clone();
         Arc::new(Self::sharing(upgrades, self.admission.clone(), buckets, objects, uploads))
+    }
+
+    fn level(&self) -> ClusterLevel {
+        self.objects.sets.level()
+    }
+
+    async fn require_level(
+        &self,
+        level: ClusterLevel,
+        feature: &'static str,
+    ) -> Result<(), StoreError> {
+        self.objects.sets.require_level(level, feature).await
     }
 
     async fn settings(&self, name: &str) -> Result<Arc<BucketSettings>, StoreError> {

@@ -9,6 +9,7 @@
 //! | `draft`, `staged` | what a caller wants written; the same shaped and encoded for its drives |
 //! | `settler` | telling drives what was chosen |
 //! | `sets` | all sets of a layout |
+//! | `level` | the stored cluster level |
 //! | `membership` | how the drives of a set change |
 //! | `key_locks` | writers of one key go one after the other |
 
@@ -17,6 +18,7 @@ pub(crate) mod draft;
 mod explain;
 pub(crate) mod key_locks;
 mod lacking;
+mod level;
 pub mod membership;
 pub(crate) mod read;
 mod resolve;

@@ -49,6 +49,8 @@ impl Drop for StreamPermit {
 pub struct PeerInfo {
     /// Its name for itself.
     pub name: String,
+    /// The protocol version of this session.
+    pub protocol: u32,
     /// Its cluster; nil while it knows none.
     pub cluster: ClusterId,
     /// The generation of its layout.
@@ -205,6 +207,7 @@ async fn shake_hands(
     let signer = CallSigner::new(key, session, 1, config.clone());
     let peer = PeerInfo {
         name: reply.name,
+        protocol: reply.protocol,
         cluster,
         layout_generation: reply.layout_generation,
         serving: reply.serving,

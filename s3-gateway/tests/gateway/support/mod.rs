@@ -9,11 +9,13 @@ use std::{
 };
 
 use bytes::Bytes;
+use holdfast_engine::{ObjectStore, testing::memory_store};
 use holdfast_iam::directory::{Change, Directory, Holder, Secret};
-use holdfast_s3_gateway::{
-    GatewayConfig, GatewayService, RootCredentials, service, testing::MemoryStore,
+use holdfast_s3_gateway::{GatewayConfig, GatewayService, RootCredentials, service};
+use holdfast_types::{
+    ClusterLevel,
+    seam::{Clock, ManualClock, SeededRandom},
 };
-use holdfast_types::seam::{Clock, ManualClock, SeededRandom};
 use http::{HeaderMap, Request};
 use http_body_util::{BodyExt, Full};
 use hyper_util::rt::TokioIo;
@@ -49,11 +51,11 @@ impl Clock for Running {
 /// Between two requests: what a gateway knows of users is older than the next one then.
 const STEP_MICROS: u64 = 60_000;
 
-/// A gateway over an empty in-memory store.
+/// A gateway over the real engine, with empty in-memory drives.
 pub struct Harness {
     pub service: GatewayService,
     clock: ManualClock,
-    store: Arc<MemoryStore>,
+    store: Arc<dyn ObjectStore>,
 }
 
 impl Harness {
@@ -62,13 +64,17 @@ impl Harness {
     }
 
     pub fn with(change: impl FnOnce(&mut GatewayConfig)) -> Self {
+        Self::at_level(ClusterLevel::NEWEST, change)
+    }
+
+    /// A gateway of a cluster whose level is `level`.
+    pub fn at_level(level: ClusterLevel, change: impl FnOnce(&mut GatewayConfig)) -> Self {
         let clock = ManualClock::at(now() * 1_000_000);
-        let random = Arc::new(SeededRandom::new(7));
-        Self::over(Arc::new(MemoryStore::new(Arc::new(clock.clone()), random)), clock, change)
+        Self::over(memory_store(Arc::new(clock.clone()), level), clock, change)
     }
 
     fn over(
-        store: Arc<MemoryStore>,
+        store: Arc<dyn ObjectStore>,
         manual: ManualClock,
         change: impl FnOnce(&mut GatewayConfig),
     ) -> Self {
@@ -113,7 +119,7 @@ impl Harness {
     }
 
     /// What it serves, and the time that both go by.
-    pub fn parts(&self) -> (Arc<MemoryStore>, ManualClock) {
+    pub fn parts(&self) -> (Arc<dyn ObjectStore>, ManualClock) {
         (self.store.clone(), self.clock.clone())
     }
 
