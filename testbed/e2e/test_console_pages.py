@@ -13,6 +13,7 @@ PAGES = {
     "buckets": {},
     "objects": {"bucket": "docs"},
     "object": {"bucket": "docs", "key": "table.csv"},
+    "deleted": {"bucket": "docs"},
     "settings": {"bucket": "docs"},
     **{name: {} for name in ("overview", "drives", "repair", "trace", "users", "groups", "policies", "keys")},
 }

@@ -23,6 +23,7 @@ export const PAGES = {
   buckets: { title: "Buckets", group: "Storage", icon: "bucket" },
   objects: { title: "Objects", parent: "buckets" },
   object: { title: "Object", parent: "buckets" },
+  deleted: { title: "Deleted objects", parent: "buckets" },
   settings: { title: "Bucket settings", parent: "buckets" },
   overview: { title: "Overview", group: "Cluster", icon: "pulse", action: "admin:ServerInfo" },
   drives: { title: "Drives", group: "Cluster", icon: "drive", action: "admin:ServerInfo" },

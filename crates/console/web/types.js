@@ -44,6 +44,27 @@
  */
 
 /**
+ * @typedef {object} RuleKind A configuration that is a list of rules.
+ * @property {string} title
+ * @property {string} subresource
+ * @property {string} root The name of the document's element.
+ * @property {string} rule The name of a rule's element.
+ * @property {import("./dom.js").Column[]} columns
+ * @property {(rule: XmlNode) => Content[]} describe
+ * @property {(rule: XmlNode) => {content: Content, read: () => XmlNode[]}} form
+ */
+
+/**
+ * @typedef {object} Version A version of an object, or a delete marker.
+ * @property {string} key
+ * @property {string} id
+ * @property {boolean} isLatest
+ * @property {boolean} isMarker
+ * @property {number} size
+ * @property {string} modified
+ */
+
+/**
  * @typedef {object} Upload A file in the upload queue.
  * @property {File} file
  * @property {string} bucket
