@@ -55,7 +55,7 @@ fn open(
             move |drive| incarnations.of(drive).count
         }),
         limits: sizes.current().limits(),
-        arbiters,
+        arbiters: arbiters.or(Some(sizes.current().arbiters)),
         clock,
     };
     start_supervisor(config).map_err(|error| {

@@ -91,6 +91,8 @@ pub struct Sizes {
     pub rebuilt_at_once: usize,
     /// Threads for the bytes of each drive.
     pub io_threads: usize,
+    /// Threads for the actors of all drives.
+    pub arbiters: usize,
     /// The drives, in the machine's order.
     pub drives: Vec<DriveSizes>,
 }
@@ -150,6 +152,8 @@ impl Sizes {
             rebuilt_at_once: (8 * machine.processors).clamp(16, 512),
             // A few requests of half a megabyte keep a device busy; a fast one needs some more.
             io_threads: (machine.processors / count).clamp(4, 16),
+            // More threads than half of the processors cost more in wake-ups than they bring.
+            arbiters: (machine.processors / 2).clamp(count.div_ceil(4), count),
             drives: machine.drives.iter().map(drive).collect(),
             machine,
         }
@@ -370,6 +374,13 @@ mod tests {
         assert!(node.rebuilt_at_once == 512 && node.io_threads == 16);
         let files = node.drives[0].capacity_bytes / node.drives[0].volumes.max;
         assert!(files < 1_000, "{files} volumes");
+    }
+
+    #[test]
+    fn each_drive_has_its_own_arbiter_given_two_processors_for_it() {
+        let arbiters = |processors, drives| sizes(GIB, processors, &vec![TB; drives]).arbiters;
+        assert_eq!([arbiters(128, 8), arbiters(16, 8), arbiters(8, 8)], [8, 8, 4]);
+        assert_eq!([arbiters(2, 4), arbiters(2, 16), arbiters(1, 0)], [1, 4, 1]);
     }
 
     /// Goal: a scaled drive has as many of everything as the large one it stands for. Method: 15 GB at 1/1024 beside 15

@@ -106,6 +106,42 @@ async fn start(seats: Vec<Seat>, clock: &ManualClock) -> NodeHandle {
     node
 }
 
+/// A clock that records the arbiters that read it.
+struct ArbiterClock {
+    clock: ManualClock,
+    arbiters: parking_lot::Mutex<std::collections::BTreeSet<String>>,
+}
+
+impl holdfast_types::seam::Clock for ArbiterClock {
+    fn wall_micros(&self) -> u64 {
+        self.clock.wall_micros()
+    }
+
+    fn monotonic_micros(&self) -> u64 {
+        let thread = std::thread::current();
+        let name = thread.name().filter(|name| name.contains("|arbiter:"));
+        self.arbiters.lock().extend(name.map(str::to_owned));
+        self.clock.monotonic_micros()
+    }
+}
+
+/// A request for facts always goes through the drive's actor, which checks its deadline.
+#[tokio::test]
+async fn each_drive_decides_on_its_own_arbiter() {
+    for (arbiters, expected) in [(None, 4), (Some(2), 2)] {
+        let root = tempfile::tempdir().unwrap();
+        let mut config = config(folders(root.path(), 4), &running_clock());
+        let clock = Arc::new(ArbiterClock { clock: running_clock(), arbiters: Default::default() });
+        config.clock = clock.clone();
+        config.arbiters = arbiters;
+        let node = start_supervisor(config).unwrap();
+        assert!(node.opened(TIMEOUT).await);
+        assert!(node.drives(TIMEOUT).await.iter().all(|facts| facts.state.serves()));
+        assert_eq!(clock.arbiters.lock().len(), expected);
+        assert!(node.shutdown(TIMEOUT).await);
+    }
+}
+
 /// The local carrier passes the suite of its trait. On four folders, one Arbiter and two.
 #[tokio::test]
 async fn the_local_node_conforms() {

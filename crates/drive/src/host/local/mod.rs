@@ -1,5 +1,5 @@
 //! [`LocalNode`]: the carrier to the drives of this process. Admission, deadlines and routing; no
-//! thread hop to drives that are idle, one a group to the others.
+//! thread hop to drives that are idle, one to the actor of each other drive.
 //!
 //! Work is bounded at this edge, for mailboxes give no back-pressure: operations, bytes on their way
 //! into the log and bytes of streams each have permits, which travel with the work and are dropped
@@ -108,7 +108,7 @@ impl LocalNode {
         }
     }
 
-    /// Has the drives decide: those that are idle here and now, the others on the threads of their groups, one
+    /// Has the drives decide: idle ones on this thread, the others in their actors, with one
     /// message each.
     fn dispatch(
         &self,
@@ -141,16 +141,10 @@ impl LocalNode {
                 Err(error) => reply.answer(down(routes, drive, &request, error)),
             }
         }
-        let mut queued: Vec<Vec<_>> = routes.groups.iter().map(|_| Vec::new()).collect();
         for (route, requests) in asked {
             if let Err(requests) = route.drive.try_handle(requests, deadline_micros) {
-                queued[route.group].push((route.slot, requests));
-            }
-        }
-        for (group, drives) in routes.groups.iter().zip(queued) {
-            if !drives.is_empty() {
                 let span = tracing::Span::current();
-                group.do_send(RequestBatch { drives, deadline_micros, span });
+                route.actor.do_send(RequestBatch { requests, deadline_micros, span });
             }
         }
     }

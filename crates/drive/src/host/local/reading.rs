@@ -37,7 +37,9 @@ pub(crate) async fn open(shared: &NodeShared, read: ShardRead) -> Result<BlockSt
     });
     let (first, count, verify) = (read.first_block, read.block_count, read.verify);
     let block_bytes = read.geometry.block_bytes;
-    routes.groups[route.group].do_send(OpenShard { slot: route.slot, read, done });
+    if let Some(done) = route.drive.try_open_shard(&read, done) {
+        route.actor.do_send(OpenShard { read, done });
+    }
     let reader = match tokio::time::timeout(PROGRESS, opened).await {
         Ok(Ok(reader)) => reader?,
         Ok(Err(_)) => return Err(crate::host::actor::gone(drive)),

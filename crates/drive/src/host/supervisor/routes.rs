@@ -10,7 +10,7 @@ use tokio::sync::{Notify, Semaphore};
 
 use crate::{
     device::{io_pool::IoPool, suspect::Meter},
-    host::actor::{DriveGroup, DriveHandle},
+    host::actor::{DriveActor, DriveHandle},
     volume::upload::UploadPort,
 };
 
@@ -36,10 +36,8 @@ pub struct Bulk {
 /// Where a serving drive is.
 #[derive(Clone)]
 pub struct DriveRoute {
-    /// Its group.
-    pub group: usize,
-    /// Its slot there.
-    pub slot: usize,
+    /// Its owner.
+    pub(crate) actor: Addr<DriveActor>,
     /// The drive itself, for who finds it idle.
     pub drive: DriveHandle,
     /// Its bulk side.
@@ -128,8 +126,6 @@ impl SeatView {
 /// The drives of the node at one moment.
 #[derive(Clone, Default)]
 pub struct DriveRoutes {
-    /// Groups, by number.
-    pub groups: Vec<Addr<DriveGroup>>,
     /// Seats, in the order of the configuration.
     pub seats: Vec<Option<SeatView>>,
     by_drive: HashMap<DriveId, usize>,
@@ -214,10 +210,6 @@ impl NodeShared {
     pub fn is_settled(&self) -> bool {
         let settled = |seat: &Option<SeatView>| seat.as_ref().is_some_and(|seat| !seat.is_opening);
         self.routes().seats.iter().all(settled)
-    }
-
-    pub(crate) fn set_groups(&self, groups: Vec<Addr<DriveGroup>>) {
-        self.change(|routes| routes.groups = groups);
     }
 
     pub(crate) fn set_seat(&self, at: usize, view: SeatView) {
