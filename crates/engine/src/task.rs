@@ -45,11 +45,3 @@ where
         detach(async move { while calls.next().await.is_some() {} });
     }
 }
-
-/// Never, when there is no time to wait for.
-pub(crate) async fn sleep_until(at: Option<Instant>) {
-    match at {
-        Some(at) => tokio::time::sleep_until(at).await,
-        None => std::future::pending().await,
-    }
-}

@@ -15,6 +15,7 @@ mod offline;
 mod pausing;
 mod quarantine;
 mod reads;
+mod set_actor;
 
 use std::sync::Arc;
 

@@ -376,6 +376,9 @@ impl<M: Machine> QuorumCoordinator<M> {
                 heard = self.calls.next_within(task::until(over)) => heard,
                 () = health_changed => continue,
             };
+            if heard.is_none() {
+                drives.flush_reports().await;
+            }
             let waiting = !self.calls.is_empty();
             if heard.is_some() || !waiting || drives.is_writable() {
                 return heard;

@@ -2,6 +2,7 @@
 //!
 //! | module | holds |
 //! |---|---|
+//! | `actor` | the owner of the set's membership, drive health, batches and repair schedule |
 //! | `read`, `resolve` | linearizable reads of a key; finishing what a writer left open |
 //! | `write`, `update`, `seal` | blind writes; conditional writes; keeping older writes from coming up |
 //! | `scan` | ordered pages of a keyspace |
@@ -13,6 +14,7 @@
 //! | `membership` | how the drives of a set change |
 //! | `key_locks` | writers of one key go one after the other |
 
+pub(crate) mod actor;
 pub(crate) mod coordinator;
 pub(crate) mod draft;
 mod explain;
@@ -32,11 +34,12 @@ mod write;
 
 use std::sync::Arc;
 
+use actix::Addr;
 use bytes::Bytes;
 use holdfast_placement::SetLayout;
 use holdfast_register::{Candidate, Judgement, Reach, Target};
 use holdfast_types::{
-    Ballot, BallotClock, BucketPhase, BucketStamp, Drawn, HybridTime, Keyspace, Quorum,
+    Ballot, BallotClock, BucketPhase, BucketStamp, Drawn, EntryKind, HybridTime, Keyspace, Quorum,
     RegisterKey, SetIndex, VersionId,
 };
 
@@ -45,23 +48,27 @@ use crate::{
         Bodies,
         admission::{Admission, RestorePurpose},
     },
-    drives::{SetDrives, placement::Route, question::Question},
+    drives::{SetDrives, cork, placement::Route, question::Question},
     error::StoreError,
 };
 
 use self::{
+    actor::{
+        DeleteBatcher, SetActor,
+        repairs::{RepairJob, ScheduleRepair},
+    },
     draft::{Draft, DraftDecision, ScanResult},
     key_locks::KeyLocks,
     read::{FoundValue, KeyLookup},
     resolve::Resolving,
     scan::{OpenOnes, ScanRange, Scanning},
     seal::Sealing,
-    settler::{Chosen, Settler},
+    settler::Chosen,
     update::Updating,
     write::Writing,
 };
 
-/// The way to one set. Any number of requests share it.
+/// The handle of one set's actor and of its view. Any number of requests share it.
 #[derive(Clone)]
 pub(crate) struct Set {
     pub(crate) drives: Arc<SetDrives>,
@@ -73,21 +80,23 @@ pub(crate) struct Set {
 struct Coordination {
     ballots: Arc<BallotClock>,
     generation: u32,
-    settler: Settler,
+    actor: Addr<SetActor>,
+    deletes: DeleteBatcher,
     locks: KeyLocks,
 }
 
 impl Set {
-    /// The way to `drives`, under ballots of this process. Must be called within a tokio runtime.
-    pub(crate) fn new(
+    /// The way to `drives`, under ballots of this process.
+    fn new(
+        actor: Addr<SetActor>,
         drives: Arc<SetDrives>,
         admission: Arc<Admission>,
         ballots: Arc<BallotClock>,
         generation: u32,
     ) -> Self {
-        let settler = Settler::start(&drives);
+        let deletes = DeleteBatcher::default();
         let locks = KeyLocks::default();
-        let coordination = Arc::new(Coordination { ballots, generation, settler, locks });
+        let coordination = Arc::new(Coordination { ballots, generation, actor, deletes, locks });
         let bodies =
             Bodies { drives: drives.clone(), admission, purpose: RestorePurpose::Adoption };
         Self { drives, bodies, coordination }
@@ -171,6 +180,14 @@ impl Set {
         draft: Draft,
     ) -> Result<Ballot, StoreError> {
         let route = self.drives.route(&key)?;
+        // The deletes of one DeleteObjects request are a batch already.
+        let is_single_delete = draft.kind != EntryKind::Put && !cork::is_gathering();
+        let direct = is_single_delete.then(|| self.coordination.deletes.try_direct());
+        if matches!(direct, Some(None)) {
+            let set = self.clone();
+            let delete = async move { set.write_on(scope, &route, version, draft).await };
+            return Box::pin(DeleteBatcher::run(&self.coordination.actor, delete)).await;
+        }
         // Not by `write_on`: each async function on the way keeps a copy of the draft.
         Writing::new(self, scope, &route, version).run(draft).await
     }
@@ -271,6 +288,11 @@ impl Set {
 
     /// Has the drives told what was chosen, with the next batch.
     fn settle_soon(&self, chosen: Chosen) {
-        self.coordination.settler.settle_soon(chosen);
+        self.coordination.actor.do_send(chosen);
+    }
+
+    /// Has the set's actor run `job` regularly.
+    pub(crate) fn schedule_repair(&self, job: Box<dyn RepairJob>) {
+        self.coordination.actor.do_send(ScheduleRepair::first(job));
     }
 }

@@ -11,12 +11,12 @@ use holdfast_types::{
 
 use crate::{
     body::admission::Admission,
-    drives::{SetDrives, describe, members::MembershipChanges},
+    drives::{describe, members::MembershipChanges},
     error::StoreError,
     seams::Seams,
 };
 
-use super::Set;
+use super::{Set, actor::SetActor};
 
 /// An operator waits this long for a node; a healthy one answers in milliseconds.
 pub(crate) const FACTS_WAIT: Duration = Duration::from_secs(3);
@@ -39,8 +39,8 @@ impl Sets {
         let ballots = Arc::new(BallotClock::new(writer, seams.clock.clone()));
         let changes = MembershipChanges::default();
         let make = |set| {
-            let drives = SetDrives::new(&seams, &layout, set, &changes);
-            Set::new(drives, admission.clone(), ballots.clone(), layout.generation)
+            let (actor, drives) = SetActor::launch(&seams, &layout, set, &changes);
+            Set::new(actor, drives, admission.clone(), ballots.clone(), layout.generation)
         };
         let all: Vec<Set> = layout.sets().map(make).collect();
         assert!(
