@@ -13,6 +13,7 @@ use crate::{
     body::admission::Admission,
     bucket::Buckets,
     error::StoreError,
+    keys::KeyRing,
     knobs::Knobs,
     multipart::Uploads,
     object::{Objects, store::Store},
@@ -47,6 +48,8 @@ pub struct EngineConfig {
 pub struct Engine {
     /// What clients ask for.
     pub store: Arc<Store>,
+    /// The keys of encrypted objects. It has no root key until it is configured.
+    pub keys: Arc<KeyRing>,
     /// Who is in the sets, and how that changes.
     pub membership: Arc<Membership>,
     /// What the drives list as work: finishing writes, healing, purging.
@@ -71,6 +74,7 @@ impl Engine {
         assert!(local.is_none_or(|node| node.get() < nodes.len()), "this node is one of them");
         knobs.check();
         let knobs = Arc::new(knobs);
+        let keys = Arc::new(KeyRing::new(clock.clone()));
         let admission = Arc::new(Admission::new(&knobs));
         let level = SharedLevel::new(level);
         let seams =
@@ -98,7 +102,8 @@ impl Engine {
         let scrubs = Scrubs::new(sets.clone());
         let overview = Overview::new(sets, buckets.clone(), workers.clone(), rebuilds.clone());
         let store = Arc::new(Store::new(admission, buckets, objects, uploads));
-        Arc::new(Self { store, membership, workers, rebuilds, quarantine, scrubs, overview })
+        keys.attach(store.clone());
+        Arc::new(Self { store, keys, membership, workers, rebuilds, quarantine, scrubs, overview })
     }
 
     /// Reads the stored cluster level.

@@ -102,6 +102,12 @@ pub enum StoreError {
         /// What contradicts what.
         message: String,
     },
+    /// S3: KMS.NotFoundException.
+    #[error("KMS key {name} does not exist; create it with `adminctl kms create`")]
+    NoSuchKmsKey {
+        /// The key asked for.
+        name: String,
+    },
     /// S3: KeyTooLongError.
     #[error("key is longer than 1024 bytes")]
     KeyTooLong,
@@ -150,6 +156,12 @@ pub enum StoreError {
         have: u8,
         /// Which drives are missing, and why.
         detail: String,
+    },
+    /// S3: 503 ServiceUnavailable. The KMS is unreachable, or the root key is wrong.
+    #[error("the encryption key is unavailable: {message}")]
+    KeyUnavailable {
+        /// Which key, and why.
+        message: String,
     },
     /// S3: 503 SlowDown.
     #[error("too many requests: {message}")]
@@ -219,6 +231,7 @@ impl StoreError {
             | Self::AccessDenied { .. }
             | Self::InvalidArgument { .. }
             | Self::InvalidRequest { .. }
+            | Self::NoSuchKmsKey { .. }
             | Self::KeyTooLong
             | Self::EntityTooLarge
             | Self::PartTooSmall { .. }
@@ -229,7 +242,7 @@ impl StoreError {
             Self::BucketChanged { .. } | Self::SetChanged { .. } | Self::UploadNotOpen => {
                 ErrorClass::Outdated
             }
-            Self::BelowQuorum { .. } => ErrorClass::Unavailable,
+            Self::BelowQuorum { .. } | Self::KeyUnavailable { .. } => ErrorClass::Unavailable,
             Self::Overloaded { .. } => ErrorClass::Overloaded,
             Self::Unknown { .. } => ErrorClass::TimedOut,
             Self::Full { .. } => ErrorClass::Full,

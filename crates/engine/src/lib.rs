@@ -11,6 +11,7 @@
 //! | [`settings`], `object_store` | settings of buckets, and the terms that requests go by; the trait [`ObjectStore`] |
 //! | [`wait_queue`], `knobs` | a bound, and the line of those that wait for it; what can be tuned |
 //! | `seams`, `task` | time, chance and nodes; where tasks are started |
+//! | [`keys`] | the key ring and its root keys |
 //! | [`waits`] | how long a request waits for drives |
 //! | `drives` | the drives of one set: who they are, how they fare, and the way to them |
 //! | `body` | bodies on their way to the drives of a set, and back |
@@ -33,6 +34,7 @@ mod conditions;
 mod drives;
 pub mod engine;
 pub mod error;
+pub mod keys;
 mod knobs;
 pub mod meta;
 mod multipart;

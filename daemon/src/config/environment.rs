@@ -16,7 +16,7 @@ use crate::failure::FatalError;
 const PREFIX: &str = "HOLDFAST_";
 
 /// The settings of the daemon and of adminctl, without the prefix.
-const KNOWN: [&str; 37] = [
+const KNOWN: [&str; 38] = [
     "ADDRESS",
     "ARBITERS",
     "AUDIT_FILE",
@@ -32,6 +32,7 @@ const KNOWN: [&str; 37] = [
     "DOMAIN",
     "ENDPOINT",
     "FAULTS",
+    "KMS_KEY",
     "LOG",
     "LOG_FORMAT",
     "MEMORY",
@@ -79,11 +80,12 @@ const ELSEWHERE: [(&str, &str); 15] = [
 const IN_FILE: &str = "_FILE";
 
 /// The settings that may stand in a file.
-const SECRETS: [&str; 6] = [
+const SECRETS: [&str; 7] = [
     "ROOT_USER",
     "ROOT_PASSWORD",
     "CLUSTER_SECRET",
     "CLUSTER_SECRET_OLD",
+    "KMS_KEY",
     "AUDIT_WEBHOOK_TOKEN",
     "OPENID_CLIENT_SECRET",
 ];

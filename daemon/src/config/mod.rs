@@ -10,6 +10,7 @@ mod cors;
 pub mod domains;
 pub mod environment;
 pub mod generated_secrets;
+pub mod kms;
 pub mod minio;
 mod names;
 mod numbers;
@@ -48,6 +49,7 @@ use self::{
     audit::AuditSettings,
     cli::{Cli, CommonArgs, DaemonCommand, GatewayArgs, ServerArgs},
     console::ConsoleSettings,
+    kms::KmsSettings,
     numbers::{parse_arbiters, parse_memory, parse_requests, parse_scale, parse_uploads_expiry},
     openid::OpenIdSettings,
     secrets::{cluster_secret, root_keys},
@@ -90,6 +92,8 @@ pub struct Config {
     pub secret: Option<NodeSecret>,
     /// The cluster secret before this one. Users that were sealed with it can be read.
     pub old_secret: Option<NodeSecret>,
+    /// The root keys for encryption at rest.
+    pub kms: KmsSettings,
     /// The certificates folder; `None`: no TLS.
     pub certs_dir: Option<PathBuf>,
     /// Domains below which buckets stand in the host.
@@ -158,6 +162,7 @@ impl Config {
             root: root_keys(env("HOLDFAST_ROOT_USER"), env("HOLDFAST_ROOT_PASSWORD"))?,
             secret: cluster_secret(env, "HOLDFAST_CLUSTER_SECRET")?,
             old_secret: cluster_secret(env, "HOLDFAST_CLUSTER_SECRET_OLD")?,
+            kms: KmsSettings::read(env)?,
             certs_dir: certs_dir
                 .or(env("HOLDFAST_CERTS_DIR").map(PathBuf::from))
                 .map(|dir| Path::new(base).join(dir)),

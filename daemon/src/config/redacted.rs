@@ -66,6 +66,7 @@ pub fn secrets(config: &Config, root: &RootKeys) -> Vec<String> {
     let secrets =
         config.secret.iter().chain(&config.old_secret).chain(token).map(|secret| secret.0.clone());
     let secrets = secrets.chain(config.console.client_secret.iter().map(|it| it.0.clone()));
+    let secrets = secrets.chain(config.kms.key.iter().map(|key| key.secret.0.clone()));
     secrets.chain([root.password.clone()]).collect()
 }
 

@@ -81,6 +81,8 @@ impl Process {
         others: &[Arc<RemoteNode>],
     ) -> Arc<LocalReports> {
         let mut config = self.gateway_config();
+        engine.keys.configure(crate::kms::key_settings(&self.config));
+        engine.keys.keep_fresh();
         let has_drives = drives.is_some();
         config.admin = Some(admin.clone());
         let bounds = sizes.current();

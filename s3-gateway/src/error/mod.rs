@@ -32,6 +32,8 @@ pub(crate) fn code_of(error: &StoreError) -> (&'static str, StatusCode) {
         StoreError::ConditionalConflict => ("ConditionalRequestConflict", S::CONFLICT),
         StoreError::InvalidArgument { .. } => ("InvalidArgument", S::BAD_REQUEST),
         StoreError::InvalidRequest { .. } => ("InvalidRequest", S::BAD_REQUEST),
+        StoreError::NoSuchKmsKey { .. } => ("KMS.NotFoundException", S::BAD_REQUEST),
+        StoreError::KeyUnavailable { .. } => ("ServiceUnavailable", S::SERVICE_UNAVAILABLE),
         StoreError::KeyTooLong => ("KeyTooLongError", S::BAD_REQUEST),
         StoreError::EntityTooLarge => ("EntityTooLarge", S::BAD_REQUEST),
         StoreError::PartTooSmall { .. } => ("EntityTooSmall", S::BAD_REQUEST),
