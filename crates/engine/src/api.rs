@@ -1,19 +1,20 @@
 //! What the gateway asks of an [`ObjectStore`](crate::ObjectStore), and is told. Keys are opaque bytes; times are
 //! microseconds since the Unix epoch; entity tags are without quotes.
 
-use std::{collections::HashMap, ops::Range, pin::Pin};
+use std::{ops::Range, pin::Pin};
 
 use bytes::Bytes;
 use futures::Stream;
-use holdfast_types::{OperationId, VersionId};
+use holdfast_types::{OperationId, Retention, VersionId};
 
 use crate::{
+    attributes::{Acl, Tags},
     checksum::Algorithm,
     error::StoreError,
     meta::{ListedMeta, ObjectMeta, PartMeta},
 };
 
-pub use crate::checksum::BodyDigest;
+pub use crate::{attributes::ObjectAttributes, checksum::BodyDigest};
 
 /// A body on its way in. The implementer verifies what the client announced (Content-MD5, checksums,
 /// trailers, length, chunk signatures) and ends the stream with an error when it does not match.
@@ -111,21 +112,6 @@ pub enum Document {
     Changed(OperationId, Bytes),
 }
 
-/// Headers and metadata a client gives an object.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct ObjectAttributes {
-    /// See [`ObjectMeta::headers`].
-    pub headers: HashMap<String, String>,
-    /// See [`ObjectMeta::user`].
-    pub user: HashMap<String, String>,
-}
-
-impl From<ObjectMeta> for ObjectAttributes {
-    fn from(meta: ObjectMeta) -> Self {
-        Self { headers: meta.headers, user: meta.user }
-    }
-}
-
 /// PutObject.
 #[derive(Debug, Clone, Default)]
 pub struct PutObject {
@@ -214,29 +200,48 @@ pub struct CopyObject {
     pub bucket: String,
     /// The target key.
     pub key: Bytes,
-    /// `Some` replaces headers and metadata (`x-amz-metadata-directive: REPLACE`).
-    pub replace: Option<ObjectAttributes>,
-    /// Headers that go their own way, whatever becomes of the others.
-    pub apart: Vec<(&'static str, HeaderOfCopy)>,
+    /// What the request gives the target. The redirect, ACL, owner and lock are never copied.
+    pub attributes: ObjectAttributes,
+    /// Whether the headers and user metadata of `attributes` replace those of the source
+    /// (`x-amz-metadata-directive: REPLACE`).
+    pub replace_metadata: bool,
+    /// Which tags the target gets.
+    pub tags: TagsOfCopy,
     /// Conditions on the target.
     pub conditions: Conditions,
     /// The additional checksum algorithm to compute, when the client asked for one.
     pub checksum_algorithm: Option<String>,
 }
 
-/// What becomes of a header that a copy treats by itself.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum HeaderOfCopy {
-    /// The target has the source's.
+/// Which tags the target of a copy gets.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum TagsOfCopy {
+    /// Those of the source.
+    #[default]
     Copied,
-    /// The target has this one, or none.
-    Given(Option<String>),
-    /// The client may not copy it: the source must not have it.
+    /// Those of the request.
+    Replaced,
+    /// The client may not copy tags, so the copy fails if the source has any.
     Denied,
 }
 
-/// A change of an object's headers.
-pub type HeaderEdit<'a> = dyn Fn(&mut HashMap<String, String>) + Send + Sync + 'a;
+/// A change of one version's metadata.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Revision {
+    /// Replaces all tags.
+    Tags(Tags),
+    /// Replaces the ACL.
+    Acl(Acl),
+    /// Replaces or removes the retention.
+    Retention {
+        /// The new retention.
+        retention: Option<Retention>,
+        /// Whether the caller asked to bypass governance mode, and is allowed to.
+        bypass_governance: bool,
+    },
+    /// Turns the legal hold on or off.
+    LegalHold(bool),
+}
 
 /// Whether an object is old enough to go.
 pub type IsDue<'a> = dyn Fn(&ObjectMeta) -> bool + Send + Sync + 'a;

@@ -70,6 +70,13 @@ pub enum StoreError {
         message: String,
     },
 
+    /// S3: AccessDenied, because a retention or legal hold protects the version.
+    #[error("the version is protected by object lock: {reason}")]
+    ObjectLocked {
+        /// Which protection applies, and what would lift it.
+        reason: String,
+    },
+
     // ---- conditions ---------------------------------------------------------------------------
     /// S3: PreconditionFailed, naming the header.
     #[error("condition {condition} failed")]
@@ -229,6 +236,7 @@ impl StoreError {
             | Self::ConditionalConflict => ErrorClass::Conflict,
             Self::IsDeleteMarker
             | Self::AccessDenied { .. }
+            | Self::ObjectLocked { .. }
             | Self::InvalidArgument { .. }
             | Self::InvalidRequest { .. }
             | Self::NoSuchKmsKey { .. }

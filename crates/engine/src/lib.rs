@@ -7,7 +7,7 @@
 //!
 //! | module | holds |
 //! |---|---|
-//! | [`api`], [`meta`], [`checksum`], `conditions`, [`error`] | what the gateway asks and is told; what is stored of an object |
+//! | [`api`], [`attributes`], [`meta`], [`checksum`], `conditions`, [`error`] | what the gateway asks and is told; what is stored of an object |
 //! | [`settings`], `object_store` | settings of buckets, and the terms that requests go by; the trait [`ObjectStore`] |
 //! | [`wait_queue`], `knobs` | a bound, and the line of those that wait for it; what can be tuned |
 //! | `seams`, `task` | time, chance and nodes; where tasks are started |
@@ -27,6 +27,7 @@
 //! through `object/store`, `object/get`, `set/read`, `set/coordinator`, `body/read_ahead`, `body/stripes`, `body/stored`.
 
 pub mod api;
+pub mod attributes;
 mod body;
 mod bucket;
 pub mod checksum;

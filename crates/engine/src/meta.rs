@@ -5,10 +5,13 @@ use std::collections::HashMap;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use holdfast_register::Candidate;
-use holdfast_types::{EntryKind, codec::CodecError, limits::METADATA_BYTES_MAX};
+use holdfast_types::{EntryKind, ObjectLock, codec::CodecError, limits::METADATA_BYTES_MAX, lock};
 use prost::Message;
 
-use crate::error::StoreError;
+use crate::{
+    attributes::{Acl, ObjectAttributes, Tags, stored_headers},
+    error::StoreError,
+};
 
 /// A checksum of S3's additional kinds, as stored and echoed.
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -48,32 +51,64 @@ pub const REDIRECT: &str = "x-amz-website-redirect-location";
 pub const INITIATOR: &str = "x-amz-upload-initiator";
 
 /// What is known of an object beside its bytes.
-#[derive(Clone, PartialEq, Eq, Message)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ObjectMeta {
     /// Bytes of the body.
-    #[prost(uint64, tag = "1")]
     pub size: u64,
     /// Entity tag without quotes: MD5 in hex, `MD5-N` for multipart objects.
-    #[prost(string, tag = "2")]
     pub etag: String,
     /// Last-Modified: the writer's clock, microseconds since the Unix epoch. Survives adoption.
-    #[prost(uint64, tag = "3")]
     pub modified_micros: u64,
-    /// Standard headers by lower-case name: `content-type`, `cache-control`, `content-disposition`,
-    /// `content-encoding`, `content-language`, `expires`, [`REDIRECT`],
-    /// `x-amz-storage-class`.
-    #[prost(map = "string, string", tag = "4")]
+    /// See [`ObjectAttributes::headers`].
     pub headers: HashMap<String, String>,
-    /// User metadata by lower-case name without `x-amz-meta-`.
-    #[prost(map = "string, string", tag = "5")]
+    /// See [`ObjectAttributes::user`].
     pub user: HashMap<String, String>,
+    /// The tags.
+    pub tags: Tags,
+    /// The ACL.
+    pub acl: Acl,
+    /// See [`ObjectAttributes::owner`].
+    pub owner: Option<String>,
+    /// The retention and legal hold.
+    pub lock: ObjectLock,
     /// The checksum the object was sent or completed with.
-    #[prost(message, optional, tag = "6")]
     pub checksum: Option<Checksum>,
     /// Parts of a multipart object, by number; empty for a single PUT.
-    #[prost(message, repeated, tag = "7")]
     pub parts: Vec<PartMeta>,
-    // Number 8 belongs to `PackedChecksums`.
+}
+
+/// The stored form of an [`ObjectMeta`].
+#[derive(Clone, PartialEq, Eq, Message)]
+struct StoredMeta {
+    #[prost(uint64, tag = "1")]
+    size: u64,
+    #[prost(string, tag = "2")]
+    etag: String,
+    #[prost(uint64, tag = "3")]
+    modified_micros: u64,
+    /// See [`ObjectAttributes::stored_headers`].
+    #[prost(map = "string, string", tag = "4")]
+    headers: HashMap<String, String>,
+    #[prost(map = "string, string", tag = "5")]
+    user: HashMap<String, String>,
+    #[prost(message, optional, tag = "6")]
+    checksum: Option<Checksum>,
+    #[prost(message, repeated, tag = "7")]
+    parts: Vec<PartMeta>,
+    // Number 8 belongs to `PackedChecksums`, and 19 to the record of an `ObjectLock`.
+}
+
+impl From<ObjectAttributes> for ObjectMeta {
+    fn from(attributes: ObjectAttributes) -> Self {
+        Self::default().with_attributes(attributes)
+    }
+}
+
+impl From<ObjectMeta> for ObjectAttributes {
+    fn from(meta: ObjectMeta) -> Self {
+        let ObjectMeta { headers, user, tags, acl, owner, lock, .. } = meta;
+        Self { headers, user, tags, acl, owner, lock }
+    }
 }
 
 /// The checksums of an object's parts in binary. They follow the [`ObjectMeta`] in its stored form
@@ -138,21 +173,27 @@ impl ObjectMeta {
         live.map(|found| Self::from_bytes(&found.entry.metadata).map_err(damaged)).transpose()
     }
 
+    /// The same object with other attributes.
+    #[must_use]
+    pub fn with_attributes(self, attributes: ObjectAttributes) -> Self {
+        let ObjectAttributes { headers, user, tags, acl, owner, lock } = attributes;
+        Self { headers, user, tags, acl, owner, lock, ..self }
+    }
+
     /// The stored form.
     #[must_use]
     pub fn to_bytes(&self) -> bytes::Bytes {
-        let plain = self.encode_to_vec();
-        if plain.len() <= METADATA_BYTES_MAX {
-            return plain.into();
-        }
-        let mut meta = self.clone();
-        let pack = |part: &mut PartMeta| {
-            part.etag.clear();
-            let Checksum { algorithm, value, .. } = part.checksum.take().unwrap_or_default();
-            PackedChecksum { algorithm, value: STANDARD.decode(value).unwrap_or_default() }
+        let stored = StoredMeta {
+            size: self.size,
+            etag: self.etag.clone(),
+            modified_micros: self.modified_micros,
+            headers: stored_headers(&self.headers, &self.tags, self.acl, self.owner.as_deref()),
+            user: self.user.clone(),
+            checksum: self.checksum.clone(),
+            parts: self.parts.clone(),
         };
-        let packed = PackedChecksums { parts: meta.parts.iter_mut().map(pack).collect() };
-        [meta.encode_to_vec(), packed.encode_to_vec()].concat().into()
+        let bytes = stored.into_bytes();
+        if self.lock.is_empty() { bytes.into() } else { self.lock.prepend_to(&bytes) }
     }
 
     /// Reads the stored form.
@@ -160,6 +201,35 @@ impl ObjectMeta {
     /// # Errors
     /// [`CodecError::Unknown`] when the bytes are no such message.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, CodecError> {
+        let stored = StoredMeta::from_bytes(bytes)?;
+        let lock = ObjectLock::read(bytes).unwrap_or_default();
+        Ok(Self {
+            size: stored.size,
+            etag: stored.etag,
+            modified_micros: stored.modified_micros,
+            checksum: stored.checksum,
+            parts: stored.parts,
+            ..ObjectAttributes::from_stored(stored.headers, stored.user, lock).into()
+        })
+    }
+}
+
+impl StoredMeta {
+    fn into_bytes(mut self) -> Vec<u8> {
+        let plain = self.encode_to_vec();
+        if plain.len() + lock::RECORD_BYTES <= METADATA_BYTES_MAX {
+            return plain;
+        }
+        let pack = |part: &mut PartMeta| {
+            part.etag.clear();
+            let Checksum { algorithm, value, .. } = part.checksum.take().unwrap_or_default();
+            PackedChecksum { algorithm, value: STANDARD.decode(value).unwrap_or_default() }
+        };
+        let packed = PackedChecksums { parts: self.parts.iter_mut().map(pack).collect() };
+        [self.encode_to_vec(), packed.encode_to_vec()].concat()
+    }
+
+    fn from_bytes(bytes: &[u8]) -> Result<Self, CodecError> {
         let damaged = |_| CodecError::Unknown("object metadata");
         let mut meta = Self::decode(bytes).map_err(damaged)?;
         if meta.parts.first().is_some_and(|part| part.etag.is_empty()) {
@@ -195,7 +265,7 @@ mod tests {
                 PartMeta { number, size, etag: digest.etag, checksum: digest.checksum }
             };
             let meta = ObjectMeta {
-                headers: [("x-amz-tagging".to_owned(), "t".repeat(64 << 10))].into(),
+                tags: [("key".to_owned(), "t".repeat(64 << 10))].into(),
                 parts: (1..=PARTS_MAX as u32).map(part).collect(),
                 ..ObjectMeta::default()
             };

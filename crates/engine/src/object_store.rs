@@ -12,8 +12,8 @@ use holdfast_types::{ClusterLevel, OperationId, VersionId};
 use crate::{
     api::{
         BoxBody, BucketInfo, BucketPage, CompleteUpload, CopyObject, CreateUpload, DeleteKey,
-        Deleted, Document, GetObject, HeaderEdit, IsDue, ListObjects, ListUploads, ObjectInfo,
-        ObjectPage, ObjectRead, PartInfo, PartPage, PutObject, PutPart, UploadInfo, UploadPage,
+        Deleted, Document, GetObject, IsDue, ListObjects, ListUploads, ObjectInfo, ObjectPage,
+        ObjectRead, PartInfo, PartPage, PutObject, PutPart, Revision, UploadInfo, UploadPage,
     },
     error::StoreError,
     settings::{BucketSettings, Edit, Terms},
@@ -121,14 +121,15 @@ pub trait ObjectStore: Send + Sync + 'static {
     /// S3: CopyObject.
     async fn copy_object(&self, copy: CopyObject) -> Result<ObjectInfo, StoreError>;
 
-    /// S3: PutObjectTagging, PutObjectAcl. Changes headers of an object that is there; its bytes, entity tag, checksum and
-    /// time stay. `edit` may be called several times.
-    async fn annotate(
+    /// S3: PutObjectTagging, PutObjectAcl, PutObjectRetention, PutObjectLegalHold. Changes the
+    /// metadata of a version, by default the latest. Its ID, order, bytes, ETag, checksum and
+    /// Last-Modified stay the same.
+    async fn revise(
         &self,
         bucket: &str,
         key: &Bytes,
         version: Option<VersionId>,
-        edit: &HeaderEdit<'_>,
+        revision: Revision,
     ) -> Result<ObjectInfo, StoreError>;
 
     /// S3: ListObjects, ListObjectsV2, ListObjectVersions of an unversioned bucket.

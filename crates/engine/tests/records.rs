@@ -11,7 +11,7 @@ use bytes::Bytes;
 use holdfast_engine::{api, checksum, error, meta, settings};
 use holdfast_register::upload::UploadStatus;
 use holdfast_types::{
-    BucketId, OperationId,
+    BucketId, ObjectLock, OperationId,
     mutant::{Mutants, rounds},
 };
 
@@ -68,6 +68,9 @@ fn object() -> ObjectMeta {
         user: [("colour".to_owned(), "blue".to_owned())].into(),
         checksum: part().checksum,
         parts: vec![part(); 2],
+        tags: [("a b".to_owned(), "c".to_owned())].into(),
+        lock: ObjectLock { legal_hold: Some(true), ..ObjectLock::default() },
+        ..ObjectMeta::default()
     }
 }
 

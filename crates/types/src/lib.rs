@@ -12,6 +12,7 @@
 //! | [`key`] | keyspaces, register keys and their order-preserving encoding |
 //! | [`version`] | [`VersionId`], which names a version of an object and ranks it |
 //! | [`entry`] | [`Entry`], what a register holds, and its record format |
+//! | [`lock`] | the retention and legal hold of a version, and their record |
 //! | [`geometry`] | how a body is cut into shards and blocks |
 //! | [`node_url`] | URLs of nodes, and what people call nodes by |
 //! | [`quorum`] | the quorum table of docs/protocol.md, "Quorums" |
@@ -38,6 +39,7 @@ pub mod id;
 pub mod key;
 pub mod level;
 pub mod limits;
+pub mod lock;
 pub mod mutant;
 pub mod node_url;
 pub mod quorum;
@@ -57,5 +59,6 @@ pub use id::{
 };
 pub use key::{Keyspace, RegisterKey};
 pub use level::{ClusterLevel, SharedLevel};
+pub use lock::{ObjectLock, Retention, RetentionMode};
 pub use quorum::Quorum;
 pub use version::VersionId;

@@ -25,7 +25,9 @@ pub(crate) fn code_of(error: &StoreError) -> (&'static str, StatusCode) {
         StoreError::NoSuchUpload => ("NoSuchUpload", S::NOT_FOUND),
         StoreError::BucketExists { .. } => ("BucketAlreadyOwnedByYou", S::CONFLICT),
         StoreError::BucketNotEmpty { .. } => ("BucketNotEmpty", S::CONFLICT),
-        StoreError::AccessDenied { .. } => ("AccessDenied", S::FORBIDDEN),
+        StoreError::AccessDenied { .. } | StoreError::ObjectLocked { .. } => {
+            ("AccessDenied", S::FORBIDDEN)
+        }
         StoreError::IsDeleteMarker => ("MethodNotAllowed", S::METHOD_NOT_ALLOWED),
         StoreError::PreconditionFailed { .. } => ("PreconditionFailed", S::PRECONDITION_FAILED),
         StoreError::NotModified { .. } => ("NotModified", S::NOT_MODIFIED),

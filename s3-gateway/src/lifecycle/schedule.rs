@@ -1,11 +1,11 @@
 //! What is due by a bucket's lifecycle rules. Pure.
 
-use std::{cell::OnceCell, collections::HashMap, time::Duration};
+use std::time::Duration;
 
-use holdfast_engine::{api::ListedObject, meta::ObjectMeta};
+use holdfast_engine::{api::ListedObject, attributes::Tags, meta::ObjectMeta};
 use s3s::{S3Result, dto::*};
 
-use crate::{ops::object_metadata, xml::document};
+use crate::xml::document;
 
 /// When an object goes.
 #[derive(Debug, Clone, Copy)]
@@ -41,32 +41,25 @@ pub(super) struct ObjectFacts<'a> {
     key: &'a [u8],
     size: u64,
     modified_micros: u64,
-    headers: Option<&'a HashMap<String, String>>,
-    /// Read from the headers when the first rule asks for them: a thousand rules may.
-    tags: OnceCell<Vec<(String, String)>>,
+    tags: Option<&'a Tags>,
 }
 
 impl<'a> ObjectFacts<'a> {
     pub(super) fn listed(object: &'a ListedObject) -> Self {
-        let headers = object.attributes.as_ref().map(|attributes| &attributes.headers);
-        Self::new(&object.key, object.meta.size, object.meta.modified_micros, headers)
+        let tags = object.attributes.as_ref().map(|attributes| &attributes.tags);
+        Self::new(&object.key, object.meta.size, object.meta.modified_micros, tags)
     }
 
     pub(super) fn of(key: &'a [u8], meta: &'a ObjectMeta) -> Self {
-        Self::new(key, meta.size, meta.modified_micros, Some(&meta.headers))
+        Self::new(key, meta.size, meta.modified_micros, Some(&meta.tags))
     }
 
-    const fn new(
-        key: &'a [u8],
-        size: u64,
-        modified_micros: u64,
-        headers: Option<&'a HashMap<String, String>>,
-    ) -> Self {
-        Self { key, size, modified_micros, headers, tags: OnceCell::new() }
+    const fn new(key: &'a [u8], size: u64, modified_micros: u64, tags: Option<&'a Tags>) -> Self {
+        Self { key, size, modified_micros, tags }
     }
 
-    fn tags(&self) -> &[(String, String)] {
-        self.tags.get_or_init(|| self.headers.map(object_metadata::tags_of).unwrap_or_default())
+    fn has_tag(&self, (key, value): &(String, String)) -> bool {
+        self.tags.is_some_and(|tags| tags.get(key) == Some(value))
     }
 }
 
@@ -149,11 +142,10 @@ impl Schedule {
 
 impl ExpiryRule {
     fn is_for(&self, object: &ObjectFacts<'_>) -> bool {
-        let has_tags = || self.tags.iter().all(|wanted| object.tags().contains(wanted));
         object.key.starts_with(self.prefix.as_bytes())
             && self.above.is_none_or(|size| object.size > size)
             && self.below.is_none_or(|size| object.size < size)
-            && (self.tags.is_empty() || has_tags())
+            && self.tags.iter().all(|wanted| object.has_tag(wanted))
     }
 }
 
@@ -235,7 +227,7 @@ mod tests {
     /// it and that just do not.
     #[test]
     fn filters_keep_what_they_do_not_name() {
-        let tagged = HashMap::from([(object_metadata::TAGGING.to_owned(), "a=1&b=2".to_owned())]);
+        let tagged = Tags::from([("a".into(), "1".into()), ("b".into(), "2".into())]);
         let and = "<And><Prefix>t/</Prefix><Tag><Key>a</Key><Value>1</Value></Tag><Tag><Key>b</Key><Value>2</Value></Tag>\
             <ObjectSizeGreaterThan>10</ObjectSizeGreaterThan><ObjectSizeLessThan>20</ObjectSizeLessThan></And>";
         let tag = "<Tag><Key>a</Key><Value>1</Value></Tag>";

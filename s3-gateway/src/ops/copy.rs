@@ -3,11 +3,10 @@
 use bytes::Bytes;
 use holdfast_engine::{
     StoreError,
-    api::{self, HeaderOfCopy},
+    api::{self, TagsOfCopy},
     meta::REDIRECT,
 };
 use holdfast_types::{VersionId, limits::PART_BYTES_MAX};
-use http::HeaderMap;
 use s3s::{S3Request, S3Response, S3Result, dto::*};
 
 use crate::{
@@ -15,11 +14,7 @@ use crate::{
     convert::{checksum_type, etag, set_checksum, version, version_header},
     dates::timestamp,
     error::{denied, invalid, not_implemented, s3_error},
-    ops::{
-        Gateway, acl,
-        object_metadata::{self, ACL, TAGGING, WRITER},
-        tagging,
-    },
+    ops::{Gateway, acl, object_metadata, tagging},
     request::{conditions, original_headers::OriginalHeaders},
 };
 
@@ -34,22 +29,27 @@ pub(crate) async fn copy(
     let input = request.input;
     let mut source = source(gateway, &input.copy_source)?;
     let acl = acl::of_new(gateway, &input.bucket, &request.headers).await?;
-    let acl = acl.is_public().then(|| acl.name().to_owned());
-    let writer = gateway.authority.writer().await.map_err(s3_error)?;
-    let tags = tags(gateway, input.tagging_directive.as_ref(), &request.headers).await?;
-    let replace = match input.metadata_directive.as_ref().map(MetadataDirective::as_str) {
-        None | Some(MetadataDirective::COPY) => None,
-        Some(MetadataDirective::REPLACE) => Some(attributes?),
+    let owner = gateway.authority.writer().await.map_err(s3_error)?;
+    let tags = tags(gateway, input.tagging_directive.as_ref()).await?;
+    let replace_metadata = match input.metadata_directive.as_ref().map(MetadataDirective::as_str) {
+        None | Some(MetadataDirective::COPY) => false,
+        Some(MetadataDirective::REPLACE) => true,
         Some(_) => {
             return Err(invalid("InvalidArgument", "Unknown metadata directive."));
         }
     };
+    let attributes = if replace_metadata { attributes? } else { Default::default() };
+    let mut attributes = api::ObjectAttributes { acl, owner, ..attributes };
+    attributes.headers.extend(input.website_redirect_location.map(|to| (REDIRECT.to_owned(), to)));
+    if tags == TagsOfCopy::Replaced {
+        attributes.tags = tagging::of_header(&request.headers)?;
+    }
     let itself = source.bucket == input.bucket
         && source.key == input.key.as_bytes()
         && source.version.is_none_or(|version| version == VersionId::NULL);
     // A request that names one of these headers changes the object, even if the value stays the same.
     let names = [REDIRECT, "x-amz-storage-class", "x-amz-checksum-algorithm"];
-    if itself && replace.is_none() && !names.iter().any(|name| request.headers.contains_key(*name))
+    if itself && !replace_metadata && !names.iter().any(|name| request.headers.contains_key(*name))
     {
         return Err(invalid(
             "InvalidRequest",
@@ -63,14 +63,9 @@ pub(crate) async fn copy(
         source,
         bucket: input.bucket,
         key: Bytes::from(input.key),
-        replace,
-        apart: vec![
-            (REDIRECT, HeaderOfCopy::Given(input.website_redirect_location)),
-            // Lists are never copied.
-            (ACL, HeaderOfCopy::Given(acl)),
-            (TAGGING, tags),
-            (WRITER, HeaderOfCopy::Given(writer)),
-        ],
+        attributes,
+        replace_metadata,
+        tags,
         conditions: of_target,
         checksum_algorithm: checksum.map(|algorithm| algorithm.name().to_owned()),
     };
@@ -129,30 +124,24 @@ pub(crate) fn source_error(error: StoreError) -> s3s::S3Error {
 
 /// What becomes of the source's tags. Who copies them must have the right to read and to set them (S3 API, CopyObject,
 /// "Permissions"): they can be read at the target, and policies go by them.
-async fn tags(
-    gateway: &Gateway,
-    directive: Option<&TaggingDirective>,
-    headers: &HeaderMap,
-) -> S3Result<HeaderOfCopy> {
+async fn tags(gateway: &Gateway, directive: Option<&TaggingDirective>) -> S3Result<TagsOfCopy> {
     match directive.map(TaggingDirective::as_str) {
         None | Some(TaggingDirective::COPY) => {}
-        Some(TaggingDirective::REPLACE) => {
-            return Ok(HeaderOfCopy::Given(tagging::of_header(headers)?));
-        }
+        Some(TaggingDirective::REPLACE) => return Ok(TagsOfCopy::Replaced),
         Some(_) => return Err(invalid("InvalidArgument", "Unknown tagging directive.")),
     }
     let asked = &gateway.authority.asked;
     let read = asked.iter().find(|asked| asked.reads_object());
     let written = asked.iter().find(|asked| asked.action == "s3:PutObject");
     for (of, action) in [(read, "s3:GetObjectTagging"), (written, "s3:PutObjectTagging")] {
-        let Some(of) = of else { return Ok(HeaderOfCopy::Denied) };
+        let Some(of) = of else { return Ok(TagsOfCopy::Denied) };
         // This is decided here alone: no drive is asked for tags, and would know of newer settings.
         gateway.store.newest_settings(&of.bucket).await.map_err(s3_error)?;
         if !gateway.may_also(action, of).await? {
-            return Ok(HeaderOfCopy::Denied);
+            return Ok(TagsOfCopy::Denied);
         }
     }
-    Ok(HeaderOfCopy::Copied)
+    Ok(TagsOfCopy::Copied)
 }
 
 #[cfg(test)]

@@ -16,10 +16,7 @@ use crate::{
     convert::{KeyText, version},
     error::{invalid, s3_error},
     identity::{Authority, asks},
-    ops::{
-        Gateway,
-        object_metadata::{ACL, TAGGING, WRITER},
-    },
+    ops::Gateway,
     request::minio_extensions,
     xml::list_xml::{ElementKind, ListXml},
 };
@@ -144,12 +141,10 @@ impl ListParameters {
     }
 }
 
-/// Takes headers and metadata off those objects that the request may list and not read, and tags and access control lists off
-/// all: they have their own operations.
+/// Takes headers and metadata off those objects that the request may list and not read.
 async fn hide(gateway: &Gateway, bucket: &str, page: &mut ObjectPage) -> S3Result<()> {
     let may_read = page.objects.iter().map(|object| {
-        let headers = object.attributes.as_ref().map(|attributes| attributes.headers.clone());
-        let meta = ObjectMeta { headers: headers.unwrap_or_default(), ..ObjectMeta::default() };
+        let meta = ObjectMeta::from(object.attributes.clone().unwrap_or_default());
         let key = String::from_utf8_lossy(&object.key);
         let asked = vec![asks::AskedAction::new("s3:GetObject", bucket, &key)];
         let Authority { authorizer, caller, facts, .. } = &*gateway.authority;
@@ -164,9 +159,6 @@ async fn hide(gateway: &Gateway, bucket: &str, page: &mut ObjectPage) -> S3Resul
             Ok(()) => {}
             Err(StoreError::AccessDenied { .. }) => object.attributes = None,
             Err(error) => return Err(s3_error(error)),
-        }
-        if let Some(attributes) = &mut object.attributes {
-            attributes.headers.retain(|name, _| ![ACL, TAGGING, WRITER].contains(&name.as_str()));
         }
     }
     Ok(())

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use holdfast_engine::{
     StoreError,
     api::{self, UploadInfo},
+    attributes::encode_tags,
     checksum::Algorithm,
     meta::{INITIATOR, REDIRECT},
 };
@@ -23,7 +24,7 @@ use crate::{
     identity::authority::authorship,
     ops::{
         Gateway,
-        object_metadata::{ACL, TAGGING, WRITER},
+        object_metadata::{ACL, TAGGING},
         put::attributes,
     },
     request::{conditions, context::RequestInfo, original_headers::OriginalHeaders},
@@ -151,13 +152,18 @@ pub(crate) async fn complete(
 /// gets it now.
 async fn as_begun(gateway: &Gateway, complete: &api::CompleteUpload) -> S3Result<Gateway> {
     let upload = gateway.store.upload(&complete.bucket, &complete.key, complete.upload).await;
-    let headers = match upload {
-        Ok(upload) => upload.attributes.headers,
+    let attributes = match upload {
+        Ok(upload) => upload.attributes,
         // Clients complete again when they did not hear that it was done.
         Err(StoreError::NoSuchUpload) => return Ok(gateway.clone()),
         Err(error) => return Err(s3_error(error)),
     };
-    let said = [ACL, TAGGING, REDIRECT].map(|name| Some((name, headers.get(name)?.as_str())));
+    let tags = encode_tags(&attributes.tags);
+    let said = [
+        attributes.acl.is_public().then(|| (ACL, attributes.acl.name())),
+        (!tags.is_empty()).then_some((TAGGING, tags.as_str())),
+        attributes.headers.get(REDIRECT).map(|to| (REDIRECT, to.as_str())),
+    ];
     let said: Vec<_> = said.into_iter().flatten().collect();
     Ok(gateway.saying(&said))
 }
@@ -274,12 +280,9 @@ pub(crate) fn people(
     upload: &UploadInfo,
     bucket_owner: &Owner,
 ) -> (Owner, Initiator) {
-    let user = |header: &str| {
-        let user = upload.attributes.headers.get(header)?;
-        Some(gateway.owner_called(authorship::name_of(user)))
-    };
-    let owner = user(WRITER).unwrap_or_else(|| bucket_owner.clone());
-    let began = user(INITIATOR);
+    let user = |name: &String| gateway.owner_called(authorship::name_of(name));
+    let owner = upload.attributes.owner.as_ref().map_or_else(|| bucket_owner.clone(), user);
+    let began = upload.attributes.headers.get(INITIATOR).map(user);
     let Owner { id, display_name } = began.unwrap_or_else(|| owner.clone());
     (owner, Initiator { id, display_name })
 }

@@ -14,11 +14,7 @@ use crate::{
     },
     convert::{checksum_type, etag, set_checksum, version_header},
     error::{coded, s3_error},
-    ops::{
-        Gateway, acl,
-        object_metadata::{self, TAGGING, WRITER},
-        tagging,
-    },
+    ops::{Gateway, acl, object_metadata, tagging},
     request::{conditions, original_headers::OriginalHeaders},
 };
 
@@ -65,11 +61,9 @@ pub(crate) async fn attributes(
     metadata: Option<Metadata>,
 ) -> S3Result<api::ObjectAttributes> {
     let mut attributes = object_metadata::from_request(original, metadata)?;
-    acl::keep(acl::of_new(gateway, bucket, headers).await?, &mut attributes.headers);
-    let tags = tagging::of_header(headers)?.map(|tags| (TAGGING.to_owned(), tags));
-    attributes.headers.extend(tags);
-    let writer = gateway.authority.writer().await.map_err(s3_error)?;
-    attributes.headers.extend(writer.map(|user| (WRITER.to_owned(), user)));
+    attributes.acl = acl::of_new(gateway, bucket, headers).await?;
+    attributes.tags = tagging::of_header(headers)?;
+    attributes.owner = gateway.authority.writer().await.map_err(s3_error)?;
     Ok(attributes)
 }
 

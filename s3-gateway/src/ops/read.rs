@@ -198,7 +198,7 @@ async fn headers(
     if let Some(Ok(expiration)) = gateway.expiration(meta).await.map(HeaderValue::try_from) {
         headers.insert("x-amz-expiration", expiration);
     }
-    let count = object_metadata::tags(meta).len();
+    let count = meta.tags.len();
     let object = gateway.authority.asked.first().filter(|_| count > 0);
     if let Some(object) = object
         && Box::pin(gateway.may_also("s3:GetObjectTagging", object)).await?

@@ -140,16 +140,14 @@ pub(crate) fn assemble(
         .ok_or_else(|| StoreError::Internal {
             message: "a part's ETag is not an MD5".to_owned(),
         })?;
-    let mut headers = upload.headers.clone();
-    headers.remove(INITIATOR);
+    let mut attributes = upload.attributes();
+    attributes.headers.remove(INITIATOR);
     let meta = ObjectMeta {
         size,
         etag,
-        modified_micros: 0,
-        headers,
-        user: upload.user.clone(),
         checksum,
         parts: chosen.iter().map(|part| part.record.part.clone()).collect(),
+        ..attributes.into()
     };
     let as_ref = |part: &&FrozenPart| PartRef {
         number: part.record.part.number as u16,

@@ -8,7 +8,7 @@ use holdfast_drive_api::Guard;
 pub(crate) use holdfast_register::upload::UploadPhase;
 use holdfast_register::{Candidate, upload::UploadStatus};
 use holdfast_types::{
-    EntryKind, OperationId, RegisterKey,
+    EntryKind, ObjectLock, OperationId, RegisterKey,
     codec::{CodecError, Reader, Writer},
 };
 use prost::Message;
@@ -42,9 +42,31 @@ pub(crate) struct UploadRecord {
     /// Completing and Completed: the SHA-256 of the parts named, so that a repeated call is known.
     #[prost(bytes = "bytes", tag = "7")]
     pub(crate) request: Bytes,
-    /// Completed: what was answered.
-    #[prost(message, optional, tag = "8")]
-    pub(crate) answer: Option<ObjectMeta>,
+    /// Completed: the stored form of the [`ObjectMeta`] that was returned.
+    #[prost(bytes = "bytes", tag = "8")]
+    pub(crate) answer: Bytes,
+    /// The lock record of the object to be; empty if the request set no lock.
+    #[prost(bytes = "bytes", tag = "10")]
+    pub(crate) lock: Bytes,
+}
+
+impl UploadRecord {
+    /// The record of an upload whose object will have these attributes.
+    pub(crate) fn with_attributes(attributes: ObjectAttributes) -> Self {
+        let lock = Some(attributes.lock).filter(|lock| !lock.is_empty());
+        Self {
+            headers: attributes.stored_headers(),
+            user: attributes.user,
+            lock: lock.map(|lock| lock.prepend_to(&[])).unwrap_or_default(),
+            ..Self::default()
+        }
+    }
+
+    /// The attributes of the object to be.
+    pub(crate) fn attributes(&self) -> ObjectAttributes {
+        let lock = ObjectLock::read(&self.lock).unwrap_or_default();
+        ObjectAttributes::from_stored(self.headers.clone(), self.user.clone(), lock)
+    }
 }
 
 /// An upload.
@@ -88,7 +110,7 @@ impl UploadState {
                 UploadStatus::Completing { operation, request, deadline_micros }
             }
             UploadPhase::Completed => {
-                let answer = record.answer.clone().unwrap_or_default();
+                let answer = ObjectMeta::from_bytes(&record.answer)?;
                 UploadStatus::Completed { request, answer, deadline_micros }
             }
         };
@@ -106,12 +128,12 @@ impl UploadState {
     /// The same upload with another status.
     pub(crate) fn with(self, status: UploadStatus<ObjectMeta>) -> Self {
         let (request, answer, deadline_micros) = match &status {
-            UploadStatus::Open => (Bytes::new(), None, 0),
+            UploadStatus::Open => (Bytes::new(), Bytes::new(), 0),
             UploadStatus::Completing { request, deadline_micros, .. } => {
-                (request.clone(), None, *deadline_micros)
+                (request.clone(), Bytes::new(), *deadline_micros)
             }
             UploadStatus::Completed { request, answer, deadline_micros } => {
-                (request.clone(), Some(answer.clone()), *deadline_micros)
+                (request.clone(), answer.to_bytes(), *deadline_micros)
             }
         };
         let record = UploadRecord { request, answer, deadline_micros, ..self.record };
@@ -137,10 +159,7 @@ impl UploadState {
             created_micros: record.created_micros,
             checksum_algorithm: record.checksum_algorithm.clone(),
             checksum_composite: record.checksum_composite,
-            attributes: ObjectAttributes {
-                headers: record.headers.clone(),
-                user: record.user.clone(),
-            },
+            attributes: record.attributes(),
         }
     }
 }

@@ -41,9 +41,7 @@ impl Uploads {
             created_micros: now,
             checksum_algorithm: create.checksum_algorithm,
             checksum_composite: create.checksum_composite,
-            headers: create.attributes.headers,
-            user: create.attributes.user,
-            ..UploadRecord::default()
+            ..UploadRecord::with_attributes(create.attributes)
         });
         let (upload, operation) = (self.draw_upload(now), self.sets.draw_operation());
         let client = self.buckets.client_of(&create.bucket);

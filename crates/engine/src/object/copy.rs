@@ -7,20 +7,20 @@ use holdfast_types::VersionId;
 
 use crate::{
     api::{
-        CopyObject, GetObject, HeaderOfCopy, ObjectAttributes, ObjectInfo, ObjectRead, PartInfo,
-        PutObject, PutPart, Wanted,
+        CopyObject, GetObject, ObjectAttributes, ObjectInfo, ObjectRead, PartInfo, PutObject,
+        PutPart, TagsOfCopy, Wanted,
     },
     checksum::Algorithm,
     conditions::{as_copy_source, check_copy_source, check_write},
     error::StoreError,
-    meta::ObjectMeta,
+    meta::{ObjectMeta, REDIRECT},
     multipart::{Uploads, check_number},
 };
 
 use super::{
     Objects, check_key,
     digested::{algorithm_of, digested},
-    rewrite::{Revision, Rewriting, Sums},
+    rewrite::{Rewriting, Rewritten, Sums},
 };
 
 /// Copies, from objects to objects and parts.
@@ -41,7 +41,7 @@ impl Copies {
         let read = self.read_source(&copy.source).await?;
         let meta = read.info.meta;
         let algorithm = algorithm.or_else(|| algorithm_of(&meta)).or(Some(Algorithm::DEFAULT));
-        let attributes = copy.attributes(&meta)?;
+        let attributes = copy.target_attributes(&meta)?;
         let put = PutObject {
             bucket: copy.bucket,
             key: copy.key,
@@ -59,10 +59,10 @@ impl Copies {
         let revise = |old: &ObjectMeta| {
             check_copy_source(&copy.source.conditions, old)?;
             check_write(&copy.conditions, Some(old))?;
-            let ObjectAttributes { headers, user } = copy.attributes(old)?;
+            let attributes = copy.target_attributes(old)?;
             let modified_micros = self.objects.sets.now_micros();
-            let meta = ObjectMeta { headers, user, modified_micros, ..old.clone() };
-            Ok(Revision { meta, sums: Sums::Fresh(kind) })
+            let meta = ObjectMeta { modified_micros, ..old.clone() }.with_attributes(attributes);
+            Ok(Rewritten { meta, sums: Sums::Fresh(kind) })
         };
         let object = (copy.bucket.as_str(), &copy.key);
         Rewriting { objects: &self.objects, object, revise: &revise }.run().await
@@ -111,23 +111,23 @@ impl CopyObject {
     /// What the target gets.
     ///
     /// # Errors
-    /// [`StoreError::AccessDenied`] when the source has a header that the client may not copy.
-    pub fn attributes(&self, source: &ObjectMeta) -> Result<ObjectAttributes, StoreError> {
-        let mut target = self.replace.clone().unwrap_or_else(|| source.clone().into());
-        for (name, header) in &self.apart {
-            let value = match (header, source.headers.get(*name)) {
-                (HeaderOfCopy::Given(value), _) => value.clone(),
-                (HeaderOfCopy::Copied, value) => value.cloned(),
-                (HeaderOfCopy::Denied, None) => None,
-                (HeaderOfCopy::Denied, Some(_)) => {
-                    let message = format!("the source has {name}, which may not be copied");
-                    return Err(StoreError::AccessDenied { message });
-                }
-            };
-            match value {
-                Some(value) => target.headers.insert((*name).to_owned(), value),
-                None => target.headers.remove(*name),
-            };
+    /// [`StoreError::AccessDenied`] when the source has tags that the client may not copy.
+    pub fn target_attributes(&self, source: &ObjectMeta) -> Result<ObjectAttributes, StoreError> {
+        let mut target = self.attributes.clone();
+        if !self.replace_metadata {
+            let redirect = target.headers.remove_entry(REDIRECT);
+            target.headers.clone_from(&source.headers);
+            target.headers.remove(REDIRECT);
+            target.headers.extend(redirect);
+            target.user.clone_from(&source.user);
+        }
+        match self.tags {
+            TagsOfCopy::Replaced => {}
+            TagsOfCopy::Denied if !source.tags.is_empty() => {
+                let message = "the source has x-amz-tagging, which may not be copied".to_owned();
+                return Err(StoreError::AccessDenied { message });
+            }
+            TagsOfCopy::Copied | TagsOfCopy::Denied => target.tags.clone_from(&source.tags),
         }
         Ok(target)
     }

@@ -45,10 +45,8 @@ impl Objects {
             size,
             etag: digest.etag,
             modified_micros: self.sets.now_micros(),
-            headers: put.attributes.headers,
-            user: put.attributes.user,
             checksum: digest.checksum,
-            parts: Vec::new(),
+            ..put.attributes.into()
         };
         let client = self.buckets.client_of(&put.bucket);
         let draft = Draft::record(operation, meta.to_bytes()).with_data(data).of_client(client);

@@ -20,7 +20,7 @@ use holdfast_register::{Candidate, HolderMask, Judgement, ShardStatus};
 use holdfast_types::{BucketStamp, EntryKind, PartRef, RegisterKey, VersionId, limits};
 
 use crate::{
-    api::{HeaderEdit, ObjectInfo},
+    api::{ObjectInfo, Revision},
     body::{
         rides_inline,
         stored::{RegisterAt, StoredBody},
@@ -47,20 +47,25 @@ const ROUNDS_MAX: u32 = 4;
 /// Parts asked after at once.
 const PARTS_AT_ONCE: usize = 64;
 
-/// S3: `PutObjectTagging`, `PutObjectAcl`. Changes headers of an object, and nothing else of it.
-pub(super) async fn annotate(
+/// Changes the metadata of a version, and nothing else of it.
+pub(super) async fn revise(
     objects: &Objects,
     object: (&str, &Bytes),
     version: Option<VersionId>,
-    edit: &HeaderEdit<'_>,
+    revision: &Revision,
 ) -> Result<ObjectInfo, StoreError> {
     let revise = |old: &ObjectMeta| {
         if version.is_some_and(|version| version != VersionId::NULL) {
             return Err(StoreError::NoSuchVersion);
         }
         let mut meta = old.clone();
-        edit(&mut meta.headers);
-        Ok(Revision { meta, sums: Sums::Stay })
+        match revision {
+            Revision::Tags(tags) => meta.tags.clone_from(tags),
+            Revision::Acl(acl) => meta.acl = *acl,
+            Revision::Retention { retention, .. } => meta.lock.retention = *retention,
+            Revision::LegalHold(is_on) => meta.lock.legal_hold = Some(*is_on),
+        }
+        Ok(Rewritten { meta, sums: Sums::Stay })
     };
     Rewriting { objects, object, revise: &revise }.run().await
 }
@@ -71,11 +76,11 @@ pub(super) struct Rewriting<'a> {
     /// Bucket and key.
     pub(super) object: (&'a str, &'a Bytes),
     /// Makes its record of the one that is there. May be called several times.
-    pub(super) revise: &'a (dyn Fn(&ObjectMeta) -> Result<Revision, StoreError> + Send + Sync),
+    pub(super) revise: &'a (dyn Fn(&ObjectMeta) -> Result<Rewritten, StoreError> + Send + Sync),
 }
 
 /// What an object's record becomes.
-pub(super) struct Revision {
+pub(super) struct Rewritten {
     pub(super) meta: ObjectMeta,
     pub(super) sums: Sums,
 }
@@ -146,7 +151,7 @@ impl Rewriting<'_> {
         set: &Set,
         question: &Question,
         found: FoundValue,
-        (old, Revision { meta, sums }): (&ObjectMeta, Revision),
+        (old, Rewritten { meta, sums }): (&ObjectMeta, Rewritten),
     ) -> Result<(Draft, ObjectMeta), StoreError> {
         let operation = self.objects.sets.draw_operation();
         if sums.are_of(old)

@@ -9,8 +9,8 @@ use holdfast_types::{ClusterLevel, OperationId, VersionId};
 use crate::{
     api::{
         BoxBody, BucketInfo, BucketPage, CompleteUpload, CopyObject, CreateUpload, DeleteKey,
-        Deleted, Document, GetObject, HeaderEdit, IsDue, ListObjects, ListUploads, ObjectInfo,
-        ObjectPage, ObjectRead, PartInfo, PartPage, PutObject, PutPart, UploadInfo, UploadPage,
+        Deleted, Document, GetObject, IsDue, ListObjects, ListUploads, ObjectInfo, ObjectPage,
+        ObjectRead, PartInfo, PartPage, PutObject, PutPart, Revision, UploadInfo, UploadPage,
     },
     body::admission::Admission,
     bucket::Buckets,
@@ -25,7 +25,7 @@ use super::{
     copy::Copies,
     document::{self, DocumentUpgrades},
     list::Lists,
-    rewrite::annotate,
+    rewrite::revise,
 };
 
 /// Buckets, objects and uploads, as clients ask for them.
@@ -193,15 +193,15 @@ impl ObjectStore for Store {
         self.copies.copy(copy).await
     }
 
-    async fn annotate(
+    async fn revise(
         &self,
         bucket: &str,
         key: &Bytes,
         version: Option<VersionId>,
-        edit: &HeaderEdit<'_>,
+        revision: Revision,
     ) -> Result<ObjectInfo, StoreError> {
         let _under_way = self.admission.operation();
-        annotate(&self.objects, (bucket, key), version, edit).await
+        revise(&self.objects, (bucket, key), version, &revision).await
     }
 
     async fn list_objects(&self, list: ListObjects) -> Result<ObjectPage, StoreError> {

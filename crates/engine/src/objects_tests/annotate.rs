@@ -1,6 +1,6 @@
 //! Headers that change while their objects stay what they are.
 
-use std::{collections::HashMap, time::Duration};
+use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_types::{OperationId, RegisterKey, VersionId};
@@ -12,16 +12,15 @@ use super::{
 };
 use crate::{
     Engine, ObjectMeta, ObjectStore, StoreError,
-    api::{DeleteKey, GetObject, ObjectInfo, Wanted},
+    api::{DeleteKey, GetObject, ObjectInfo, Revision, Wanted},
+    attributes::Tags,
     testing::MemoryNode,
 };
 
 async fn tag(engine: &Engine, key: &str, value: &str) -> Result<ObjectInfo, StoreError> {
-    let edit = |headers: &mut HashMap<String, String>| {
-        headers.insert("tag".to_owned(), value.to_owned());
-    };
+    let tags = Revision::Tags([("tag".to_owned(), value.to_owned())].into());
     let key = Bytes::copy_from_slice(key.as_bytes());
-    engine.store.annotate("b", &key, Some(VersionId::NULL), &edit).await
+    engine.store.revise("b", &key, Some(VersionId::NULL), tags).await
 }
 
 async fn head(engine: &Engine, key: &str) -> ObjectMeta {
@@ -62,8 +61,8 @@ async fn nothing_but_the_header_changes() {
         let written = bytes_of(&engine, "k").await;
         for value in ["one", "two", "three"] {
             let after = tag(&engine, "k", value).await.expect("it is there").meta;
-            let headers = HashMap::from([("tag".to_owned(), value.to_owned())]);
-            assert_eq!(after, ObjectMeta { headers, ..before.clone() });
+            let tags = Tags::from([("tag".to_owned(), value.to_owned())]);
+            assert_eq!(after, ObjectMeta { tags, ..before.clone() });
             assert_eq!(head(&engine, "k").await, after);
             settled().await;
             assert!(read_whole(&engine, "k").await == bytes);
@@ -133,7 +132,7 @@ async fn bytes_that_a_drive_lacks_are_written_anew() {
     for key in ["piece", "parts"] {
         let (before, written) = (head(&engine, key).await, bytes_of(&engine, key).await);
         let after = tag(&engine, key, "x").await.unwrap().meta;
-        assert_eq!(ObjectMeta { headers: HashMap::new(), ..after }, before);
+        assert_eq!(ObjectMeta { tags: Tags::new(), ..after }, before);
         assert!(bytes_of(&engine, key).await.iter().all(|now| !written.contains(now)), "{key}");
     }
     settled().await;
