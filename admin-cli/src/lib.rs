@@ -6,6 +6,7 @@
 //! | module | holds |
 //! |---|---|
 //! | `client` | one signed request |
+//! | `level` | the cluster level |
 //! | `members` | drives, sets and healing: which nodes are asked |
 //! | `metrics` | figures for Prometheus, and its token |
 //! | `nodes` | whether all nodes of the cluster are fit, and the network between them |
@@ -27,6 +28,7 @@
 //! | `wipe` | removes a cluster's files from this machine |
 
 mod client;
+mod level;
 mod members;
 mod metrics;
 mod nodes;
@@ -123,6 +125,9 @@ enum AdminCommand {
     /// Show cluster information and limits, or wipe a cluster.
     #[command(subcommand)]
     Cluster(ClusterCommand),
+    /// Show the cluster level, or raise it after an upgrade to enable new features.
+    #[command(subcommand)]
+    Level(level::LevelCommand),
     /// List, prepare and replace drives, or take them offline.
     #[command(subcommand)]
     Drive(DriveCommand),
@@ -446,6 +451,7 @@ async fn answer(client: &Client, subject: AdminCommand, json: bool) -> Result<St
             | DriveCommand::Online { .. }
             | DriveCommand::Replace { .. }),
         ) => members::drive(client, &command, json).await,
+        AdminCommand::Level(command) => level::run(client, &command, json).await,
         AdminCommand::Pool(PoolCommand::List) => pools::list(client, json).await,
         AdminCommand::Set(command) => members::set(client, command, json).await,
         AdminCommand::Scrub(command) => scrub::scrub(client, &command, json).await,

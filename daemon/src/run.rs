@@ -29,7 +29,7 @@ use holdfast_placement::{Layout, PoolSpec};
 use holdfast_s3_gateway::admin::KnownOrders;
 use holdfast_tls::Certs;
 use holdfast_types::{
-    ClusterId, NodeIndex,
+    ClusterId, ClusterLevel, NodeIndex, SharedLevel,
     seam::{Clock, Random},
 };
 use tokio::{net::TcpListener, sync::watch, task::JoinHandle};
@@ -42,6 +42,8 @@ use crate::{
         bootstrap::check_volumes,
         layout_discovery::{LocalStartup, StartupNode, fetch_layout, find_layout, my_index},
         layout_document::LayoutDocument,
+        level::{LevelKeeper, LevelNodes},
+        level_mark::LevelMark,
         local_node::{Addresses, find_me, host_and_port, my_paths},
         peers::{ClusterNodes, Links, Peers},
     },
@@ -99,6 +101,8 @@ struct Process {
     /// What operators order.
     end_orders: EndOrders,
     console: ConsoleListener,
+    /// The cluster level that drives are marked with, and below which peers are refused.
+    level_mark: SharedLevel,
 }
 
 /// The parts that run until the end.
@@ -109,6 +113,7 @@ struct Running {
     drives: Option<NodeHandle>,
     members: Arc<ClusterNodes>,
     engine: Arc<Engine>,
+    level: Arc<LevelKeeper>,
     reconciler: Option<JoinHandle<()>>,
     /// Folders of drives that may ask for buckets.
     asking: Vec<String>,
@@ -144,7 +149,10 @@ pub async fn run(
     // A node that waits for its peers can be told to end, too.
     let serve = async {
         match process.become_ready(&running).await {
-            Ok(()) => process.watch_readiness(&running).await,
+            Ok(()) => tokio::select! {
+                failure = process.watch_readiness(&running) => failure,
+                failure = running.level.follow() => failure,
+            },
             Err(failure) => failure,
         }
     };
@@ -196,6 +204,7 @@ impl Process {
             ending: CancellationToken::new(),
             end_orders: EndOrders::new(check),
             console: ConsoleListener::default(),
+            level_mark: SharedLevel::default(),
             clock,
             random: Arc::new(SystemRandom),
             root,
@@ -228,18 +237,10 @@ impl Process {
         let cluster = ClusterId::draw(self.random.as_ref());
         let fresh = Layout::plan(cluster, pools, &url, self.random.as_ref())?;
         let listener = listener::bind(self.config.listen).await?;
-        let mut folders = self.prepare_folders(my_paths(pools, &url), allow_root_disk).await?;
-        let incarnations = Incarnations::load(folders.paths());
-        let sizes = NodeSizes::new(&self.config, &url, folders.paths()).await;
-        folders.limit_segment_bytes(&sizes.current());
-        let startup = Arc::new(LocalStartup {
-            url: url.clone(),
-            folders: Arc::new(folders),
-            incarnations: incarnations.clone(),
-            sizes: sizes.clone(),
-            orders: self.orders.clone(),
-            reports: OnceLock::new(),
-        });
+        let folders = self.prepare_folders(my_paths(pools, &url), allow_root_disk).await?;
+        let startup = self.startup(&url, folders).await;
+        let incarnations = startup.incarnations.clone();
+        let sizes = startup.sizes.clone();
         let here = watch::Sender::new(self.here(&url));
         let host = self.host(here.subscribe(), &startup, &sizes.current());
         let router = RequestRouter::new(Some(FabricService::new(host.clone())));
@@ -249,17 +250,20 @@ impl Process {
         if urls.len() > 1 {
             tracing::info!("waiting for the other nodes to report the cluster's layout");
         }
-        let document = find_layout(me, &nodes, &fresh, self.clock.as_ref()).await?;
+        let others = peers.others(&urls, me);
+        let levels = LevelNodes::new(Some((host.clone(), url.clone())), &others);
+        let document = find_layout(me, &nodes, &levels, &fresh, self.clock.as_ref()).await?;
         check_volumes(&fresh, &document.layout)?;
         let my_index = my_index(&document.layout, &url)?;
         here.send_modify(|here| belong(here, &document));
-        let others = peers.others(&urls, me);
+        levels.learn_mark(&startup.level, startup.folders.paths(), document.layout.cluster).await;
         let drives = self.opening(my_index, &others, &sizes).open(&startup, &document).await?;
         let local: Arc<dyn Node> = Traced::new(drives.node(), Side::Local);
         host.serve(local.clone());
         let local = Some((my_index, local));
         let members = Arc::new(ClusterNodes::new(&document.layout, local, &mut peers));
         let engine = self.engine(&document, &members, Some(my_index), &sizes.current());
+        let level = self.level_keeper(&engine, levels);
         let (desired_states, seats) = (Arc::default(), Some(drives.clone()));
         let admin =
             NodeAdmin::new(&engine, my_index, &drives, &desired_states, &incarnations, &others);
@@ -283,7 +287,37 @@ impl Process {
         };
         let asking = startup.folders.asking();
         let (reconciler, drives) = (Some(tokio::spawn(reconciler.run())), Some(drives));
-        Ok(Running { router, listener, stop_listener, drives, members, engine, reconciler, asking })
+        Ok(Running {
+            router,
+            listener,
+            stop_listener,
+            drives,
+            members,
+            engine,
+            level,
+            reconciler,
+            asking,
+        })
+    }
+
+    /// This node's drives as its peers see them before there is a layout.
+    async fn startup(&self, url: &str, mut folders: Folders) -> Arc<LocalStartup> {
+        let incarnations = Incarnations::load(folders.paths());
+        let sizes = NodeSizes::new(&self.config, url, folders.paths()).await;
+        folders.limit_segment_bytes(&sizes.current());
+        Arc::new(LocalStartup {
+            url: url.to_owned(),
+            folders: Arc::new(folders),
+            incarnations,
+            sizes,
+            level: LevelMark { level: self.level_mark.clone(), drives: OnceLock::new() },
+            orders: self.orders.clone(),
+            reports: OnceLock::new(),
+        })
+    }
+
+    fn level_keeper(&self, engine: &Arc<Engine>, nodes: LevelNodes) -> Arc<LevelKeeper> {
+        Arc::new(LevelKeeper { engine: engine.clone(), nodes, mark: self.level_mark.clone() })
     }
 
     /// Claims the folders of this node's drives.
@@ -301,7 +335,8 @@ impl Process {
     /// What peers learn of this process before it knows its cluster.
     fn here(&self, name: &str) -> LocalNodeInfo {
         let settings = self.config.shared_settings(&self.root);
-        LocalNodeInfo { name: name.to_owned(), settings, ..LocalNodeInfo::default() }
+        let level = self.level_mark.clone();
+        LocalNodeInfo { name: name.to_owned(), level, settings, ..LocalNodeInfo::default() }
     }
 
     /// The URL of a node that has no others.
@@ -326,10 +361,21 @@ impl Process {
         let engine = self.engine(&document, &members, None, &sizes.current());
         let all = document.layout.nodes.iter();
         let nodes: Vec<_> = all.map(|node| peers.reach(&node.url)).collect();
+        let level = self.level_keeper(&engine, LevelNodes::new(None, &nodes));
         self.open_s3(&router, &engine, engine.clone(), None, &sizes, &nodes);
         let reconciler = Some(tokio::spawn(incarnations::follow(engine.clone(), nodes)));
         let (drives, asking) = (None, Vec::new());
-        Ok(Running { router, listener, stop_listener, drives, members, engine, reconciler, asking })
+        Ok(Running {
+            router,
+            listener,
+            stop_listener,
+            drives,
+            members,
+            engine,
+            level,
+            reconciler,
+            asking,
+        })
     }
 
     /// The index of this node in `urls`; 0 when there are none.
@@ -422,7 +468,7 @@ impl Process {
             clock: self.clock.clone(),
             random: self.random.clone(),
             knobs: sizes.knobs(),
-            level: holdfast_types::ClusterLevel::NEWEST,
+            level: ClusterLevel::FIRST,
         })
     }
 

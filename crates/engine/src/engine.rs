@@ -106,6 +106,12 @@ impl Engine {
         Arc::new(Self { store, keys, membership, workers, rebuilds, quarantine, scrubs, overview })
     }
 
+    /// The highest cluster level that was read or stored.
+    #[must_use]
+    pub fn level(&self) -> ClusterLevel {
+        self.membership.sets.level()
+    }
+
     /// Reads the stored cluster level.
     ///
     /// # Errors

@@ -66,6 +66,14 @@ impl SharedLevel {
     }
 }
 
+impl PartialEq for SharedLevel {
+    fn eq(&self, other: &Self) -> bool {
+        self.get() == other.get()
+    }
+}
+
+impl Eq for SharedLevel {}
+
 impl Default for SharedLevel {
     fn default() -> Self {
         Self::new(ClusterLevel::FIRST)

@@ -8,6 +8,7 @@ mod capacity;
 mod condition;
 mod counters;
 mod filter;
+mod level;
 mod outage;
 mod process;
 mod question;
@@ -24,6 +25,7 @@ pub use self::{
     condition::{AbandonedUploads, LogView, NodeConditionView},
     counters::{CountersView, OperationCounters, PeerCounters},
     filter::{RequestFilter, is_status},
+    level::LevelView,
     process::{ProcessOrder, ProcessView},
     question::NodeQuestion,
     requests::{DecidedPart, FeedNotice, RefusalSummary, RequestView},
@@ -35,7 +37,10 @@ pub use self::{
         NewAccessKey, PolicyHolder, PolicyView, SecretText, UserOrder, UserView,
     },
 };
-use crate::drive::{DriveIo, DriveState};
+use crate::{
+    drive::{DriveIo, DriveState},
+    level::ClusterLevel,
+};
 
 /// The cluster, as one node knows it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,6 +50,8 @@ pub struct ClusterView {
     pub cluster: String,
     /// Version of the layout document.
     pub layout_generation: u32,
+    /// The cluster level; 1 from releases that have none.
+    pub level: ClusterLevel,
     /// Nodes in layout order.
     pub nodes: Vec<NodeView>,
     /// Pools in layout order.

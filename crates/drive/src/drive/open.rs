@@ -6,7 +6,7 @@ use std::sync::{
 };
 
 use holdfast_drive_api::member::Standing;
-use holdfast_types::{HybridTime, seam::Clock};
+use holdfast_types::{ClusterLevel, HybridTime, seam::Clock};
 
 use crate::{
     device::{Access, Disk, DiskError, DiskErrorKind, identity::Identity, open_files::OpenFiles},
@@ -110,7 +110,7 @@ impl Drive {
         };
         manifests.store(&first).map_err(|e| manifest_fault(&**disk, e))?;
         disk.sync_dir("")?;
-        identity.store(&**disk)
+        identity.store(&**disk, options.level.get())
     }
 
     /// Opens a formatted drive: replays its log, and raises its open count durably before anything is
@@ -157,7 +157,7 @@ fn recover(
     options: DriveOptions,
     clock: Arc<dyn Clock>,
 ) -> Result<Core, DriveFault> {
-    let identity = identify(&*disk, &options)?;
+    let (identity, level) = identify(&*disk, &options)?;
     let syncs = Arc::new(AtomicU64::new(0));
     let (mut table, saved) = load(&disk, &identity, &options)?;
     let log_files = LogFiles::new(disk.clone(), options.open_files_max);
@@ -177,7 +177,7 @@ fn recover(
     let volumes = Arc::new(volumes);
     let open_count = table.facts.open_count.max(replayed.generation) + 1;
     check_age(&*disk, open_count, options.opened_before)?;
-    identity.keep(&*disk)?;
+    identity.keep(&*disk, level)?;
     let commits = Arc::new(CommitWaiters::new(identity.drive, replayed.end.batch - 1));
     let (batch_bytes, highest) =
         (options.batch_bytes_max, replayed.there.last().copied().unwrap_or(0));
@@ -192,7 +192,7 @@ fn recover(
         disk,
         log_files,
         identity,
-        level: options.level.get(),
+        level,
         options,
         clock,
         commits,
@@ -232,15 +232,19 @@ fn check_age(disk: &dyn Disk, open_count: u64, opened_before: u64) -> Result<(),
     Err(DriveFault::Amnesic { path, cause })
 }
 
-/// Reads and checks the identity.
-fn identify(disk: &dyn Disk, options: &DriveOptions) -> Result<Identity, DriveFault> {
+/// Reads and checks the identity. Also returns the level that the drive must be marked with.
+fn identify(
+    disk: &dyn Disk,
+    options: &DriveOptions,
+) -> Result<(Identity, ClusterLevel), DriveFault> {
     let path = || disk.name().to_owned();
-    let identity = Identity::load(disk)?.ok_or_else(|| DriveFault::Blank { path: path() })?;
+    let (identity, marked) =
+        Identity::load_with_level(disk)?.ok_or_else(|| DriveFault::Blank { path: path() })?;
     match options.cluster {
         Some(expected) if expected != identity.cluster => {
             Err(DriveFault::Foreign { path: path(), found: identity.cluster, expected })
         }
-        _ => Ok(identity),
+        _ => Ok((identity, marked.max(options.level.get()))),
     }
 }
 

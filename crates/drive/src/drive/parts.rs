@@ -13,6 +13,7 @@ use crate::{
     maintenance::{
         defragmentation::Defragmentation,
         erasing::Erasing,
+        level_mark::LevelMark,
         log_compaction::LogCompaction,
         log_segments::LogSegments,
         lsm::LsmUpkeep,
@@ -46,6 +47,7 @@ pub(crate) struct Parts {
     pub erasing: Erasing,
     pub tombstone_survey: TombstoneSurvey,
     pub recount: Recount,
+    pub level_mark: LevelMark,
     pub lsm: LsmUpkeep,
     pub log_segments: LogSegments,
     pub log_compaction: LogCompaction,
@@ -81,6 +83,7 @@ impl Parts {
             tombstone_survey: TombstoneSurvey::default(),
             erasing: Erasing::new(&core.table),
             recount: Recount::default(),
+            level_mark: LevelMark::default(),
             lsm: LsmUpkeep::new(&core),
             log_segments: LogSegments::default(),
             log_compaction: LogCompaction::default(),

@@ -7,7 +7,7 @@ use crate::{
     maintenance::{
         defragmentation,
         job::Job,
-        log_compaction, log_segments, lsm,
+        level_mark, log_compaction, log_segments, lsm,
         scrub::{self, ScrubNext, owners::OwningRegister},
         space, verification,
     },
@@ -25,6 +25,7 @@ pub struct JobOutcome(ComponentOutcome);
 /// Whose job it was, and what became of it.
 enum ComponentOutcome {
     Space(space::SpaceOutcome),
+    LevelMark(level_mark::MarkOutcome),
     LogSegment(log_segments::SegmentOutcome),
     LogCompaction(log_compaction::CompactionStep),
     Lsm(lsm::LsmOutcome),
@@ -63,6 +64,8 @@ impl Drive {
     }
 
     fn maintain(&mut self, jobs: &mut Vec<BackgroundJob>) {
+        let mark = self.parts.level_mark.job(&self.parts.core);
+        jobs.extend(named(mark, ComponentOutcome::LevelMark));
         self.record_rot();
         self.recount();
         self.parts.log_segments.recycle(&mut self.parts.core);
@@ -117,6 +120,7 @@ impl Drive {
         let core = &mut self.parts.core;
         match outcome.0 {
             ComponentOutcome::Space(outcome) => self.parts.space.done(core, outcome),
+            ComponentOutcome::LevelMark(outcome) => self.parts.level_mark.done(core, outcome),
             ComponentOutcome::LogSegment(outcome) => {
                 self.parts.log_segments.done(core, outcome);
                 self.parked.room_may_be(&mut self.parts);

@@ -4,6 +4,7 @@
 pub(crate) mod defragmentation;
 pub(crate) mod erasing;
 pub(crate) mod job;
+pub(crate) mod level_mark;
 pub(crate) mod log_compaction;
 pub(crate) mod log_segments;
 pub(crate) mod lsm;

@@ -12,7 +12,7 @@ use holdfast_drive_api::DriveError;
 use holdfast_erasure::Salt;
 use holdfast_register::Rechecks;
 use holdfast_types::{
-    BucketId, DriveId, ErrorClass, Geometry, HybridTime, OperationId, RegisterKey,
+    BucketId, ClusterLevel, DriveId, ErrorClass, Geometry, HybridTime, OperationId, RegisterKey,
     sabotage::{Bug, planted},
     seam::Clock,
 };
@@ -71,7 +71,7 @@ impl DeviceRoom {
 pub(crate) struct Core {
     pub identity: Identity,
     /// The level that the identity file is marked with. No newer format may be written.
-    pub level: holdfast_types::ClusterLevel,
+    pub level: ClusterLevel,
     pub options: DriveOptions,
     pub clock: Arc<dyn Clock>,
     pub disk: Arc<dyn Disk>,

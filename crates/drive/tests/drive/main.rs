@@ -5,6 +5,7 @@ mod erase;
 mod handle;
 mod idle;
 mod index;
+mod level;
 mod manifests;
 mod member;
 mod merges;

@@ -11,6 +11,7 @@ mod expire;
 mod frozen_parts;
 mod hangs;
 mod hot_key;
+mod level;
 mod list;
 mod multipart;
 mod overwritten_uploads;

@@ -19,7 +19,7 @@ use holdfast_drive_api::{
 };
 use holdfast_proto::v1::{self, startup_client::StartupClient};
 use holdfast_types::{
-    ClusterId, DriveId, ErrorClass, limits,
+    ClusterId, DriveId, ErrorClass, SharedLevel, limits,
     seam::{Clock, Random},
 };
 use tokio::sync::watch;
@@ -48,6 +48,8 @@ pub struct LocalNodeInfo {
     pub cluster: Option<ClusterId>,
     /// The generation of its layout.
     pub layout_generation: u32,
+    /// The level that it marks its drives with. Peers of builds below that level are refused.
+    pub level: SharedLevel,
     /// Settings that must be the same on all nodes. Peers get fingerprints of their values.
     pub settings: SharedSettings,
 }
@@ -157,6 +159,14 @@ impl RemoteNode {
         let order = v1::Order { order };
         let answer = self.startup(|mut client| async move { client.witness(order).await }).await;
         answer.map(|witnessed| witnessed.known)
+    }
+
+    /// Queries the node's cluster level, or raises it.
+    ///
+    /// # Errors
+    /// When the node cannot be reached, is of a release without levels, or could not mark a drive.
+    pub async fn level(&self, request: v1::LevelRequest) -> Result<v1::LevelReply, DriveError> {
+        self.startup(|mut client| async move { client.level(request).await }).await
     }
 
     /// Asks the node an operator's question ([`holdfast_types::view::NodeQuestion`] as JSON). Its documents come as they

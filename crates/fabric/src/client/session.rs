@@ -7,7 +7,7 @@ use std::sync::{
 
 use bytes::Bytes;
 use holdfast_proto::{
-    PROTOCOL_MAX, PROTOCOL_MIN,
+    PROTOCOL_MAX, protocol_min,
     v1::{self, control_client::ControlClient},
 };
 use holdfast_types::{ClusterId, ErrorClass};
@@ -177,7 +177,7 @@ async fn shake_hands(
     let cluster =
         here.cluster.map_or_else(Bytes::new, |id| holdfast_proto::value::id(id.to_bytes()));
     let asked = v1::HandshakeRequest {
-        protocol_min: PROTOCOL_MIN,
+        protocol_min: protocol_min(here.level.get()),
         protocol_max: PROTOCOL_MAX,
         cluster,
         layout_generation: here.layout_generation,

@@ -35,6 +35,7 @@ use crate::{
 
 use super::{
     host::{Admitted, Host},
+    sessions::SessionPeer,
     streams::grpc_answer,
 };
 
@@ -63,7 +64,13 @@ where
     let (queue, outgoing) = mpsc::channel(CALLS_QUEUED);
     let mac = |direction| FrameMac::new(&admitted.key, direction, admitted.number);
     let frame_signer = FrameSigner::new(mac(Direction::Answer), host.clock().clone());
-    let serving = Serving { host: host.clone(), queue, mac: mac(Direction::Ask), _permit: permit };
+    let serving = Serving {
+        host: host.clone(),
+        peer: admitted.peer.clone(),
+        queue,
+        mac: mac(Direction::Ask),
+        _permit: permit,
+    };
     tokio::spawn(serving.run(messages));
     Ok(grpc_answer(Body::new(FrameBody::new(None, outgoing, Answering, frame_signer))))
 }
@@ -83,6 +90,7 @@ impl ReplyPart {
 /// One stream that is being served.
 struct Serving {
     host: Arc<Host>,
+    peer: Arc<SessionPeer>,
     queue: mpsc::Sender<QueuedPart<FramePart>>,
     mac: FrameMac,
     _permit: OwnedSemaphorePermit,
@@ -133,6 +141,7 @@ impl Serving {
         &mut self,
         message: bytes::Bytes,
     ) -> Result<Vec<BoxFuture<'static, ReplyPart>>, Status> {
+        self.host.check_level(&self.peer)?;
         let bytes = message.len();
         let (time, parts) = sealed::open(&mut self.mac, message)?;
         let clock = check_clock(self.host.clock().wall_micros(), time).map_err(Status::from);
