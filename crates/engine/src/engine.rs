@@ -10,7 +10,7 @@ use holdfast_types::{
 };
 
 use crate::{
-    body::admission::Admission,
+    body::{admission::Admission, cache::ReadCacheStats},
     bucket::Buckets,
     error::StoreError,
     keys::KeyRing,
@@ -65,6 +65,12 @@ pub struct Engine {
 }
 
 impl Engine {
+    /// The metrics of the read cache, which all sets share.
+    #[must_use]
+    pub fn read_cache(&self) -> ReadCacheStats {
+        self.membership.sets.first().bodies.cache.stats()
+    }
+
     /// Builds the components and, when the knobs say so, starts the background. Must be called
     /// within a tokio runtime.
     #[must_use]

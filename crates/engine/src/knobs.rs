@@ -50,6 +50,8 @@ pub struct Knobs {
     pub client_pause: Duration,
     /// Bytes of bodies and shards in memory over all requests.
     pub body_bytes_max: usize,
+    /// Bytes of verified stripes that are kept for further GETs; zero turns the cache off.
+    pub read_cache_bytes: u64,
     /// Streamed bodies that may wait for their part of that; more are refused at once.
     pub streams_waiting_max: usize,
     /// Bytes in memory of bodies whose lost shards are made anew.
@@ -122,6 +124,7 @@ impl Default for Knobs {
             pin_lease: Duration::from_secs(30),
             client_pause: Duration::from_secs(1),
             body_bytes_max: 1 << 30,
+            read_cache_bytes: 0,
             streams_waiting_max: 512,
             restored_bytes_max: 128 << 20,
             rebuilt_at_once: 16,

@@ -60,6 +60,7 @@ mod primitives_tests;
 #[cfg_attr(not(test), allow(dead_code, reason = "only this crate's tests inject faults"))]
 pub mod testing;
 
+pub use body::cache::ReadCacheStats;
 pub use drives::members::Places;
 pub use engine::{Engine, EngineConfig};
 pub use error::StoreError;

@@ -16,7 +16,7 @@ use crate::failure::FatalError;
 const PREFIX: &str = "HOLDFAST_";
 
 /// The settings of the daemon and of adminctl, without the prefix.
-const KNOWN: [&str; 38] = [
+const KNOWN: [&str; 39] = [
     "ADDRESS",
     "ARBITERS",
     "AUDIT_FILE",
@@ -46,6 +46,7 @@ const KNOWN: [&str; 38] = [
     "OPENID_SCOPES",
     "PUBLIC_ACCESS",
     "PUBLIC_URL",
+    "READ_CACHE",
     "REGION",
     "REQUESTS",
     "ROOT_PASSWORD",

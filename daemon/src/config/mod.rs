@@ -50,7 +50,10 @@ use self::{
     cli::{Cli, CommonArgs, DaemonCommand, GatewayArgs, ServerArgs},
     console::ConsoleSettings,
     kms::KmsSettings,
-    numbers::{parse_arbiters, parse_memory, parse_requests, parse_scale, parse_uploads_expiry},
+    numbers::{
+        parse_arbiters, parse_memory, parse_read_cache, parse_requests, parse_scale,
+        parse_uploads_expiry,
+    },
     openid::OpenIdSettings,
     secrets::{cluster_secret, root_keys},
 };
@@ -100,10 +103,12 @@ pub struct Config {
     pub domains: Vec<String>,
     /// The region of buckets that were made for none; `None` for the usual one.
     pub region: Option<String>,
-    /// Actor threads; `None` to follow the number of drives.
+    /// Actor threads; `None` to follow the numbers of drives and processors.
     pub arbiters: Option<usize>,
     /// Memory that the process may use; `None` for all that the machine or container has.
     pub memory_bytes: Option<u64>,
+    /// The size of the read cache; `None` to follow the memory.
+    pub read_cache_bytes: Option<u64>,
     /// Requests worked on at a time; `None` to follow the memory.
     pub requests: Option<usize>,
     /// Uploads that receive no part for this long are aborted; `None` to keep them.
@@ -173,6 +178,7 @@ impl Config {
             region: env("HOLDFAST_REGION").map(region::parse).transpose()?,
             arbiters: env("HOLDFAST_ARBITERS").map(parse_arbiters).transpose()?,
             memory_bytes: env("HOLDFAST_MEMORY").map(parse_memory).transpose()?,
+            read_cache_bytes: env("HOLDFAST_READ_CACHE").map(parse_read_cache).transpose()?,
             requests: env("HOLDFAST_REQUESTS").map(parse_requests).transpose()?,
             uploads_expiry: env("HOLDFAST_STALE_UPLOADS_EXPIRY")
                 .map_or(Ok(None), parse_uploads_expiry)?,

@@ -43,6 +43,7 @@ pub fn settings(config: &Config) -> BTreeMap<String, String> {
         ("HOLDFAST_REGION", region.clone()),
         ("HOLDFAST_ARBITERS", arbiters.map(|count| count.to_string())),
         ("HOLDFAST_MEMORY", memory_bytes.map(|bytes| bytes.to_string())),
+        ("HOLDFAST_READ_CACHE", config.read_cache_bytes.map(|bytes| bytes.to_string())),
         ("HOLDFAST_REQUESTS", requests.map(|count| count.to_string())),
         ("HOLDFAST_AUDIT_FILE", audit.file.as_ref().map(|file| file.display().to_string())),
         ("HOLDFAST_AUDIT_WEBHOOK", audit.webhook.as_ref().map(WebhookSettings::place)),

@@ -17,6 +17,7 @@ mod drives;
 mod exposition;
 mod minio;
 mod process;
+mod read_cache;
 mod requests;
 mod upkeep;
 
@@ -218,6 +219,7 @@ impl Metrics {
         all.extend(uploads);
         all.push(upkeep::of_certificates(sources));
         all.extend(requests::families(sources, load));
+        all.extend(read_cache::families(sources.engine.read_cache()));
         all.extend(drives::families(sources, &measured.seats));
         all.extend(process::families(sources, &measured.process));
         all

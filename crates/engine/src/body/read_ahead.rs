@@ -207,7 +207,8 @@ impl BodyReader {
         let mut stripe = 0;
         for piece in run {
             stripe = piece.geometry.stripe_bytes();
-            let mut body = StripeReader::new(&self.register, &self.candidate, &piece);
+            let mut body =
+                StripeReader::new(&self.register, &self.bodies.cache, &self.candidate, &piece);
             while let Some(chunks) = body.next_stripe(buffer).await {
                 buffer.put(chunks?);
                 if !buffer.drains_to(STRIPES_READY * stripe, pause).await {

@@ -40,6 +40,7 @@ use crate::{
 
 use super::{
     buffer::Buffer,
+    cache::{CacheLookup, ReadCache, StripeKey},
     stored::{RegisterAt, StoredBody, is_of_block},
 };
 
@@ -119,6 +120,9 @@ struct LateSource {
 /// Reads one body, or one part, stripe by stripe.
 pub(super) struct StripeReader {
     body: Arc<StoredBody>,
+    cache: Arc<ReadCache>,
+    /// The stripe after the last one that the cache supplied, if it supplied any.
+    after_hit: Option<u64>,
     /// Bytes of the body that are wanted.
     wanted: Range<u64>,
     /// The next stripe, and the last one with wanted bytes.
@@ -139,7 +143,12 @@ pub(super) struct StripeReader {
 
 impl StripeReader {
     /// A reader of one piece of a candidate's body.
-    pub(super) fn new(register: &RegisterAt, candidate: &Candidate, piece: &Piece) -> Self {
+    pub(super) fn new(
+        register: &RegisterAt,
+        cache: &Arc<ReadCache>,
+        candidate: &Candidate,
+        piece: &Piece,
+    ) -> Self {
         let Piece { operation, geometry, range } = piece.clone();
         assert!(!range.is_empty() && range.end <= geometry.size, "a piece lies in its body");
         let k = geometry.data_shards;
@@ -149,6 +158,8 @@ impl StripeReader {
         let ready = chosen.map(ShardStream::of).collect();
         Self {
             body: Arc::new(StoredBody { register: register.clone(), operation, geometry }),
+            cache: cache.clone(),
+            after_hit: None,
             stripe: range.start / geometry.stripe_bytes(),
             last: (range.end - 1) / geometry.stripe_bytes(),
             wanted: range,
@@ -188,32 +199,64 @@ impl StripeReader {
         self.wanted.start.clamp(start, end) - start..self.wanted.end.clamp(start, end) - start
     }
 
+    /// The wanted bytes of a stripe, from the cache or the drives.
     async fn read_stripe(
         &mut self,
         stripe: u64,
         buffer: &Buffer,
     ) -> Result<Vec<Bytes>, StoreError> {
+        let StoredBody { operation, geometry, .. } = *self.body;
         let needed = self.needed(stripe);
+        let start = stripe * geometry.stripe_bytes()
+            + u64::from(needed.start) * u64::from(geometry.payload_len(stripe));
+        let cache = self.cache.clone();
+        let key = StripeKey { operation, geometry, stripe, blocks: needed.clone() };
+        let blocks = match cache.lookup(key).await {
+            CacheLookup::Hit(blocks) => {
+                // Open streams would only bring blocks that are skipped.
+                self.ready.iter_mut().for_each(|source| source.stream = None);
+                self.after_hit = Some(stripe + 1);
+                blocks
+            }
+            CacheLookup::Miss(ticket) => {
+                let blocks = self.fetch_stripe(stripe, needed, buffer).await?;
+                if let Some(ticket) = ticket {
+                    ticket.fulfil(&blocks).await;
+                }
+                blocks
+            }
+        };
+        Ok(trim(blocks, start, &self.wanted))
+    }
+
+    /// The verified payloads of the `needed` data shards of a stripe, restored if necessary.
+    async fn fetch_stripe(
+        &mut self,
+        stripe: u64,
+        needed: Range<u8>,
+        buffer: &Buffer,
+    ) -> Result<Vec<Bytes>, StoreError> {
         self.take_back(stripe);
         let payloads = self.gather(stripe, needed.clone(), buffer).await?;
-        let geometry = self.body.geometry;
-        let start = stripe * geometry.stripe_bytes();
-        let here =
-            |shards: Range<u8>| shards.into_iter().all(|s| payloads[usize::from(s)].is_some());
-        if here(needed.clone()) {
-            let len = u64::from(geometry.payload_len(stripe));
-            let from = start + u64::from(needed.start) * len;
-            let data = needed.filter_map(|shard| payloads[usize::from(shard)].clone());
-            return Ok(trim(data.collect(), from, &self.wanted));
+        let needed = usize::from(needed.start)..usize::from(needed.end);
+        if let Some(data) = payloads[needed.clone()].iter().cloned().collect() {
+            return Ok(data);
         }
+        let geometry = self.body.geometry;
         let damaged = |e| StoreError::Internal { message: format!("decode stripe failed: {e}") };
-        let bytes = if geometry.stripe_len(stripe) > HEAVY_BYTES {
+        let data = if geometry.stripe_len(stripe) > HEAVY_BYTES {
             let decode = move || decode_stripe(&geometry, stripe, &payloads);
             task::heavy(decode).await.map_err(damaged)?
         } else {
             decode_stripe(&geometry, stripe, &payloads).map_err(damaged)?
         };
-        Ok(trim(bytes, start, &self.wanted))
+        Ok(data[needed].to_vec())
+    }
+
+    /// The last block of a stream that is opened for `stripe`. After a cache hit, other readers
+    /// are probably fetching the next stripes, so streams start short and double in length.
+    fn stream_end(&self, stripe: u64) -> u64 {
+        self.after_hit.map_or(self.last, |after_hit| self.last.min(2 * stripe - after_hit))
     }
 
     /// The data shards whose blocks of a stripe have wanted bytes.
@@ -295,7 +338,8 @@ impl StripeReader {
                 idle.push(source);
             } else {
                 let last = if lean { self.last_needed(source.shard) } else { self.last };
-                running.push(fetch(self.body.clone(), source, stripe, last.max(stripe)));
+                let last = last.clamp(stripe, self.stream_end(stripe));
+                running.push(fetch(self.body.clone(), source, stripe, last));
             }
         }
         let (mut enough, mut calm) = (if lean { needed.len() } else { k }, CALM);
@@ -330,7 +374,7 @@ impl StripeReader {
             if !well {
                 enough = k;
                 for source in idle.drain(..) {
-                    running.push(fetch(self.body.clone(), source, stripe, self.last));
+                    running.push(fetch(self.body.clone(), source, stripe, self.stream_end(stripe)));
                 }
                 self.call_spare(stripe, &running);
             }
@@ -369,7 +413,8 @@ impl StripeReader {
     fn call_spare(&mut self, stripe: u64, running: &FuturesUnordered<BlockFetch>) {
         let late = &mut self.late;
         if let Some(shard) = self.spares.pop_front().or_else(|| Some(late.pop()?.fetch.shard)) {
-            running.push(fetch(self.body.clone(), ShardStream::of(shard), stripe, self.last));
+            let last = self.stream_end(stripe);
+            running.push(fetch(self.body.clone(), ShardStream::of(shard), stripe, last));
         }
     }
 

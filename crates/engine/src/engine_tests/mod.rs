@@ -14,6 +14,7 @@ mod objects;
 mod offline;
 mod pausing;
 mod quarantine;
+mod read_cache;
 mod reads;
 mod set_actor;
 

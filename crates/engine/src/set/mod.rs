@@ -47,6 +47,7 @@ use crate::{
     body::{
         Bodies,
         admission::{Admission, RestorePurpose},
+        cache::ReadCache,
     },
     drives::{SetDrives, cork, placement::Route, question::Question},
     error::StoreError,
@@ -91,6 +92,7 @@ impl Set {
         actor: Addr<SetActor>,
         drives: Arc<SetDrives>,
         admission: Arc<Admission>,
+        cache: Arc<ReadCache>,
         ballots: Arc<BallotClock>,
         generation: u32,
     ) -> Self {
@@ -98,7 +100,7 @@ impl Set {
         let locks = KeyLocks::default();
         let coordination = Arc::new(Coordination { ballots, generation, actor, deletes, locks });
         let bodies =
-            Bodies { drives: drives.clone(), admission, purpose: RestorePurpose::Adoption };
+            Bodies { drives: drives.clone(), admission, cache, purpose: RestorePurpose::Adoption };
         Self { drives, bodies, coordination }
     }
 

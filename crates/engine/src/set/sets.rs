@@ -10,7 +10,7 @@ use holdfast_types::{
 };
 
 use crate::{
-    body::admission::Admission,
+    body::{admission::Admission, cache::ReadCache},
     drives::{describe, members::MembershipChanges},
     error::StoreError,
     seams::Seams,
@@ -38,9 +38,11 @@ impl Sets {
         let writer = WriterId::draw(seams.random.as_ref());
         let ballots = Arc::new(BallotClock::new(writer, seams.clock.clone()));
         let changes = MembershipChanges::default();
+        let cache = Arc::new(ReadCache::new(seams.knobs.read_cache_bytes));
         let make = |set| {
             let (actor, drives) = SetActor::launch(&seams, &layout, set, &changes);
-            Set::new(actor, drives, admission.clone(), ballots.clone(), layout.generation)
+            let generation = layout.generation;
+            Set::new(actor, drives, admission.clone(), cache.clone(), ballots.clone(), generation)
         };
         let all: Vec<Set> = layout.sets().map(make).collect();
         assert!(
