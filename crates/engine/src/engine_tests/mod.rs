@@ -15,6 +15,7 @@ mod offline;
 mod pausing;
 mod quarantine;
 mod read_cache;
+mod read_pipeline;
 mod reads;
 mod set_actor;
 

@@ -99,6 +99,33 @@ async fn parts_make_an_object() {
     assert!(collect(read.unwrap().body).await == bytes[2]);
 }
 
+/// A client that stops near the end of a part has made the engine open the next one.
+#[tokio::test(start_paused = true)]
+async fn the_next_part_is_opened_before_a_part_ends() {
+    let (engine, nodes) = with_bucket().await;
+    let upload = create(&engine, "big").await;
+    let bytes = pattern(1, 3 * PART);
+    let mut named = Vec::new();
+    for (number, start) in (1..).zip((0..bytes.len()).step_by(PART)) {
+        let part_bytes = bytes.slice(start..start + PART);
+        named.push(part(&engine, &upload, number, part_bytes).await.unwrap());
+    }
+    engine.store.complete_upload(completion(&upload, named)).await.unwrap();
+    let streams = || nodes.iter().map(|node| node.streams()).sum::<u64>();
+    let mut body = engine.store.get_object(get("big")).await.unwrap().body;
+    let mut got = Vec::new();
+    for (taken, expected) in [(PART / 2, 2), (PART - (1 << 20), 4)] {
+        while got.len() < taken {
+            got.extend_from_slice(&body.next().await.unwrap().unwrap());
+        }
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        assert_eq!(streams(), expected, "after {taken} bytes");
+    }
+    got.extend(collect(body).await);
+    assert!(got == bytes);
+    assert_eq!(streams(), 3 * 2, "no stream was opened twice");
+}
+
 fn get(key: &str) -> GetObject {
     GetObject {
         bucket: "b".to_owned(),
