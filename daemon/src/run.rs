@@ -65,7 +65,7 @@ use crate::{
         clock_and_random::{SystemClock, SystemRandom},
         ending::{EndOrders, Ending, StartCheck},
         open_files,
-        resources::NodeSizes,
+        resources::{NodeSizes, transfer_sizes},
         sizing::Sizes,
     },
 };
@@ -403,6 +403,7 @@ impl Process {
             random: self.random.clone(),
             scheme: self.config.scheme(),
             dialer: self.faults.dialer(name, self.certs.clone()),
+            read_chunk_bytes: transfer_sizes(&self.config).chunk_bytes,
         })
     }
 
@@ -428,6 +429,7 @@ impl Process {
             router.clone(),
             acceptor,
             open_files::take_all(),
+            transfer_sizes(&self.config),
             stop.subscribe(),
         );
         (tokio::spawn(serving), stop)

@@ -106,6 +106,9 @@ pub const ERROR_MESSAGE_BYTES_MAX: usize = 2 << 10;
 /// Bytes of one chunk on a bulk stream: two blocks, which fit one HTTP/2 frame. Each stream holds several, at both ends.
 pub const CHUNK_BYTES: usize = 256 << 10;
 
+/// Bytes of a chunk that is read on nodes with much memory: one large block, or eight small ones.
+pub const CHUNK_BYTES_LARGE: usize = BLOCK_BYTES_LARGE as usize;
+
 /// The HTTP/2 window of a stream that a node receives: what a client or a peer may send before anybody reads it. An upload between
 /// nodes sends its blocks one by one, and has one stream for all drives of a node.
 pub const UPLOAD_WINDOW_BYTES: u32 = 1 << 20;

@@ -12,7 +12,7 @@ use crate::{
     drives::path_checks::is_on_root,
     system::{
         open_files,
-        sizing::{MachineResources, Sizes},
+        sizing::{MachineResources, Sizes, TransferSizes},
     },
 };
 
@@ -57,6 +57,11 @@ pub fn memory(set: Option<u64>) -> MemoryLimit {
         Some(bytes) => MemoryLimit { bytes, of: "setting" },
         None => found,
     }
+}
+
+/// The transfer sizes, for connections that are made before the drives are measured.
+pub(crate) fn transfer_sizes(config: &Config) -> TransferSizes {
+    TransferSizes::of(memory(None).bytes.min(config.memory_bytes.unwrap_or(u64::MAX)))
 }
 
 /// The smallest of what the machine has and what any control group around the process allows.

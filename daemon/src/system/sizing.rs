@@ -26,7 +26,7 @@ use holdfast_drive::{
 use holdfast_engine::Knobs;
 use holdfast_fabric::PeerLimits;
 use holdfast_types::{
-    limits::{BATCH_REQUESTS_MAX, CONTROL_MESSAGE_BYTES_MAX},
+    limits::{BATCH_REQUESTS_MAX, CHUNK_BYTES, CHUNK_BYTES_LARGE, CONTROL_MESSAGE_BYTES_MAX},
     view::{DriveSizesView, SizesView},
 };
 
@@ -100,6 +100,34 @@ pub struct Sizes {
     pub arbiters: usize,
     /// The drives, in the machine's order.
     pub drives: Vec<DriveSizes>,
+}
+
+/// The units in which bodies cross connections. Larger ones save system calls, copies and wake-ups,
+/// but every stream and every client that pauses holds some of them.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct TransferSizes {
+    /// One read of a shard, one frame between nodes, and one write to a client.
+    pub chunk_bytes: usize,
+    /// The buffer below an accepted TLS connection, from which rustls reads a few KiB at a time.
+    pub tls_read_bytes: usize,
+    /// What an accepted TLS connection encrypts before it writes to its socket.
+    pub tls_write_bytes: usize,
+}
+
+impl TransferSizes {
+    /// No buffers beyond those that rustls has by default.
+    pub(crate) const SMALL: Self =
+        Self { chunk_bytes: CHUNK_BYTES, tls_read_bytes: 0, tls_write_bytes: 64 << 10 };
+
+    const LARGE: Self = Self {
+        chunk_bytes: CHUNK_BYTES_LARGE,
+        tls_read_bytes: 64 << 10,
+        tls_write_bytes: 256 << 10,
+    };
+
+    pub(crate) const fn of(memory_bytes: u64) -> Self {
+        if memory_bytes >= 16 * GIB { Self::LARGE } else { Self::SMALL }
+    }
 }
 
 /// The sizes of a drive.
@@ -177,12 +205,18 @@ impl Sizes {
         bodies + self.restored_bytes + shards + drives + self.peer_bytes + self.held_bytes / 8 * 9
     }
 
+    const fn chunk_bytes(&self) -> usize {
+        TransferSizes::of(self.machine.memory_bytes).chunk_bytes
+    }
+
     /// The bounds of the engine.
     #[must_use]
     pub fn knobs(&self) -> Knobs {
         Knobs {
             body_bytes_max: count(self.body_bytes),
             read_cache_bytes: self.read_cache_bytes,
+            // A stream's window is two chunks.
+            extra_window_bytes: 2 * (self.chunk_bytes() - CHUNK_BYTES) as u64,
             // The other places are for requests that need little memory.
             streams_waiting_max: self.requests / 2,
             restored_bytes_max: count(self.restored_bytes),
@@ -211,6 +245,7 @@ impl Sizes {
             operations: all_drives.max(2 * BATCH_REQUESTS_MAX),
             inline_bytes: count(self.log_bytes),
             bulk_bytes: count(self.stream_bytes),
+            read_chunk_bytes: self.chunk_bytes(),
             io_threads: self.io_threads,
             ..NodeLimits::default()
         }

@@ -41,6 +41,7 @@ pub(crate) async fn former_ones_are_refused(cluster: &Cluster, drives: &[Json]) 
             // Nodes refuse a handshake whose nonce they have seen.
             random: Arc::new(SeededRandom::new(clock.wall_micros())),
             dialer: Arc::new(TcpDialer),
+            read_chunk_bytes: holdfast_types::limits::CHUNK_BYTES,
         });
         for drive in drives.iter().filter(|drive| drive["node"] == url.as_str()) {
             let id = drive["drive"].as_str().unwrap_or_default();

@@ -190,9 +190,13 @@ impl BodyReader {
         let widest = run.iter().map(|piece| piece.geometry.stripe_bytes()).max();
         let wanted: u64 = run.iter().map(|piece| piece.range.end - piece.range.start).sum();
         let stripe = wanted.min(widest.unwrap_or_default());
+        let streams = u64::from(run[0].geometry.data_shards);
+        let windows = streams * self.drives().knobs.extra_window_bytes;
+        // The next part has its first stripe in memory, and one more in its streams.
+        let next_part = if run.len() > 1 { 2 * stripe + windows } else { 0 };
+        let bytes = stripe * STRIPES_IN_MEMORY + windows + next_part;
         // Of a short run no more than its bytes, and what they are made of.
-        let next_part = if run.len() > 1 { 2 * stripe } else { 0 };
-        let bytes = (stripe * STRIPES_IN_MEMORY + next_part).min(wanted.saturating_mul(2)) as usize;
+        let bytes = bytes.min(wanted.saturating_mul(2)) as usize;
         let length = if self.range.end - self.range.start <= SHORT_BYTES {
             Length::Short
         } else {

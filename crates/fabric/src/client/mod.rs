@@ -68,6 +68,8 @@ pub struct RemoteConfig {
     pub random: Arc<dyn Random>,
     /// The network.
     pub dialer: Arc<dyn Dialer>,
+    /// The chunk size that frames and windows are sized for. Chunks of other sizes work, too.
+    pub read_chunk_bytes: usize,
 }
 
 /// The drives of another node.

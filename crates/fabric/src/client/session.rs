@@ -93,7 +93,7 @@ impl ClientSession {
     /// # Errors
     /// The peer's refusal, or what the transport said.
     pub async fn open(config: Arc<RemoteConfig>, heard: &PeerActivity) -> Result<Self, Status> {
-        let endpoint = endpoint(&config.url)?;
+        let endpoint = endpoint(&config.url, config.read_chunk_bytes as u32)?;
         let dial = || channel(&endpoint, &config.dialer, heard);
         let control = dial();
         let (peer, signer) = shake_hands(control.clone(), &config).await?;
@@ -152,15 +152,15 @@ impl ClientSession {
     }
 }
 
-fn endpoint(url: &str) -> Result<Endpoint, Status> {
+fn endpoint(url: &str, chunk_bytes: u32) -> Result<Endpoint, Status> {
     let endpoint = Endpoint::from_shared(url.to_owned()).map_err(|error| {
         refusal(ErrorClass::Invalid, format!("invalid node URL {url}: {error}"))
     })?;
     Ok(endpoint
         .connect_timeout(settings::CONNECT_TIMEOUT)
-        .initial_stream_window_size(settings::READ_WINDOW_BYTES)
+        .initial_stream_window_size(settings::read_window_bytes(chunk_bytes))
         .initial_connection_window_size(settings::CONNECTION_WINDOW_BYTES)
-        .max_frame_size(settings::FRAME_BYTES)
+        .max_frame_size(chunk_bytes)
         .http2_adaptive_window(false)
         .http2_keep_alive_interval(settings::KEEP_ALIVE_INTERVAL)
         .keep_alive_timeout(settings::KEEP_ALIVE_TIMEOUT)

@@ -197,5 +197,6 @@ pub fn config(address: SocketAddr, seed: u64) -> RemoteConfig {
         clock: Arc::new(ManualClock::at(NOW_MICROS)) as Arc<dyn Clock>,
         random: Arc::new(SeededRandom::new(seed)) as Arc<dyn Random>,
         dialer: Arc::new(TcpDialer),
+        read_chunk_bytes: holdfast_types::limits::CHUNK_BYTES,
     }
 }

@@ -51,7 +51,8 @@ pub(crate) async fn open(shared: &NodeShared, read: ShardRead) -> Result<BlockSt
         return Err(DriveError::failed(drive, ErrorClass::Invalid, message));
     };
     let bulk = route.bulk.clone();
-    let chunk_blocks = u64::from((limits::CHUNK_BYTES as u32 / block_bytes.max(1)).max(1));
+    let chunk_blocks =
+        (shared.limits.read_chunk_bytes as u64 / u64::from(block_bytes.max(1))).max(1);
     let reader = Arc::new(reader);
     Ok(chunks(StreamSource { drive, reader, bulk, verify }, first..end, chunk_blocks))
 }

@@ -76,6 +76,8 @@ pub struct NodeLimits {
     pub inline_bytes: usize,
     /// Bytes of shard streams in memory, over all drives.
     pub bulk_bytes: usize,
+    /// Bytes of a shard that are read from a drive and sent at a time.
+    pub read_chunk_bytes: usize,
     /// One drive may have one such part of operations and stream bytes under way, so that one that
     /// hangs leaves the rest to the others.
     pub share: usize,
@@ -97,6 +99,7 @@ impl Default for NodeLimits {
             operations: 2 * holdfast_types::limits::BATCH_REQUESTS_MAX,
             inline_bytes: 256 << 20,
             bulk_bytes: 128 << 20,
+            read_chunk_bytes: limits::CHUNK_BYTES,
             share: 4,
             io_threads: 4,
             io_depth: 4096,
