@@ -308,6 +308,7 @@ impl NodeSupervisor {
             io: parts.io.clone(),
             meter: meter.clone(),
             bytes,
+            recent_reads: Arc::default(),
         };
         state.judged = Some((meter, Suspicion::default()));
         state.status = SeatStatus::Serving { id: parts.id };

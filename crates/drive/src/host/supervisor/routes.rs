@@ -10,7 +10,10 @@ use tokio::sync::{Notify, Semaphore};
 
 use crate::{
     device::{io_pool::IoPool, suspect::Meter},
-    host::actor::{DriveActor, DriveHandle},
+    host::{
+        actor::{DriveActor, DriveHandle},
+        recent_reads::RecentReads,
+    },
     volume::upload::UploadPort,
 };
 
@@ -31,6 +34,8 @@ pub struct Bulk {
     pub meter: Arc<Meter>,
     /// Admits bytes of streams to this drive: its share of the node's.
     pub bytes: Arc<Semaphore>,
+    /// Tells first reads from repeated ones.
+    pub(crate) recent_reads: Arc<RecentReads>,
 }
 
 /// Where a serving drive is.
