@@ -21,6 +21,9 @@ pub(crate) const EXCHANGE_FRAME_BYTES: usize = 256 << 10;
 /// A call from this many bytes on is large. Several hundred small ones are as long.
 pub(crate) const LARGE_CALL_BYTES: usize = 256 << 10;
 
+/// A call with this many requests is served in a task of its own, as a scan is.
+pub(crate) const HEAVY_CALL_REQUESTS: usize = 64;
+
 /// The longest frame: the longest call joined one that was nearly full.
 pub(crate) const EXCHANGE_MESSAGE_BYTES_MAX: usize =
     limits::CONTROL_MESSAGE_BYTES_MAX + EXCHANGE_FRAME_BYTES + (4 << 10);

@@ -38,7 +38,7 @@ use crate::{
         preference,
     },
     error::StoreError,
-    task,
+    task::{self, ReusedTimer},
 };
 
 use super::{
@@ -146,6 +146,8 @@ pub(super) struct StripeReader {
     /// How often each shard was late.
     lateness: [u8; 16],
     failures: Vec<(usize, String)>,
+    /// Says when a block is late enough to ask a spare.
+    spare_timer: ReusedTimer,
 }
 
 impl StripeReader {
@@ -178,6 +180,7 @@ impl StripeReader {
             late: Vec::new(),
             lateness: [0; 16],
             failures: Vec::new(),
+            spare_timer: ReusedTimer::default(),
         }
     }
 
@@ -394,6 +397,7 @@ impl StripeReader {
                 running.push(fetch(self.body.clone(), source, stripe..=last, opened.clone()));
             }
         }
+        let timeout = self.body.drives().deadline(Wait::Spare(AnswerKind::Block));
         let (mut enough, mut calm) = (if lean { needed.len() } else { k }, CALM);
         loop {
             if self.ready.len() >= enough {
@@ -404,17 +408,16 @@ impl StripeReader {
                 return Ok(payloads);
             }
             self.deliver_early(stripe, &payloads, &opened, buffer);
-            let timeout = self.body.drives().deadline(Wait::Spare(AnswerKind::Block));
-            let well = match tokio::time::timeout(timeout, running.next()).await {
+            let well = match self.spare_timer.timeout(timeout, running.next()).await.ok_or(()) {
                 Ok(Some(fetched)) => {
                     calm = CALM;
                     self.take(fetched, &mut payloads)
                 }
-                Err(_) if calm > 0 && buffer.lying() > 0 => {
+                Err(()) if calm > 0 && buffer.lying() > 0 => {
                     calm -= 1;
                     true
                 }
-                Err(_) if self.spares.is_empty() && self.late.is_empty() && idle.is_empty() => {
+                Err(()) if self.spares.is_empty() && self.late.is_empty() && idle.is_empty() => {
                     // Nobody is left to ask: wait for those that were asked.
                     let Some(fetched) = running.next().await else { return Err(self.too_few()) };
                     self.take(fetched, &mut payloads)
@@ -422,7 +425,7 @@ impl StripeReader {
                 Ok(None) if self.spares.is_empty() && self.late.is_empty() && idle.is_empty() => {
                     return Err(self.too_few());
                 }
-                Err(_) | Ok(None) => false,
+                Err(()) | Ok(None) => false,
             };
             if !well {
                 enough = k;

@@ -21,7 +21,7 @@ use holdfast_placement::SetLayout;
 use holdfast_register::Refusal;
 use holdfast_types::{DriveId, ErrorClass, SetEpoch, quorum::DRIVES_MAX};
 
-use crate::task;
+use crate::task::{self, ReusedTimer};
 
 use super::{
     SetDrives,
@@ -87,6 +87,7 @@ type Hearing = BoxFuture<'static, (u32, MessageReplies)>;
 #[derive(Default)]
 pub(crate) struct Calls {
     pending: FuturesUnordered<Hearing>,
+    timer: ReusedTimer,
 }
 
 impl Calls {
@@ -106,7 +107,7 @@ impl Calls {
 
     /// As [`Self::next`], but `None` also when `wait` has passed.
     pub(crate) async fn next_within(&mut self, wait: Duration) -> Option<(u32, ShardResults)> {
-        tokio::time::timeout(wait, self.next()).await.ok().flatten()
+        self.timer.timeout(wait, next_of(&mut self.pending)).await.flatten()
     }
 
     /// All answers there will be.

@@ -123,8 +123,8 @@ impl LocalNode {
         for (index, (drive, request)) in batch.into_iter().enumerate() {
             let reply = gather.reply(index, drive);
             match routes.route_to(drive) {
-                Ok(route) => match Arc::clone(&route.under_way).try_acquire_owned() {
-                    Ok(permit) => {
+                Ok(route) => match route.under_way.try_acquire() {
+                    Some(permit) => {
                         let item = (request, reply.completion(permit));
                         match asked.iter_mut().find(|(other, _)| std::ptr::eq(*other, route)) {
                             Some((_, requests)) => requests.push(item),
@@ -136,7 +136,7 @@ impl LocalNode {
                         }
                     }
                     // Its siblings are not held up by it.
-                    Err(_) => reply.answer(Err(behind(drive))),
+                    None => reply.answer(Err(behind(drive))),
                 },
                 Err(error) => reply.answer(down(routes, drive, &request, error)),
             }

@@ -40,7 +40,10 @@ pub use self::{
 
 use crate::{
     device::suspect::{self, Meter, Suspicion, WINDOW_MICROS},
-    host::actor::{DriveActor, DriveEvent, DriveHandle, DriveParts, Release},
+    host::{
+        actor::{DriveActor, DriveEvent, DriveHandle, DriveParts, Release},
+        gather::DriveShare,
+    },
     options::DriveOptions,
 };
 
@@ -297,11 +300,9 @@ impl NodeSupervisor {
         let state = &mut self.seats[at];
         let Some(drive) = parts.drive.as_ref() else { return };
         let limits = &self.config.limits;
-        let share = |count: usize| {
-            let permits = (count / limits.share.max(1)).clamp(1, Semaphore::MAX_PERMITS);
-            Arc::new(Semaphore::new(permits))
-        };
+        let share = |count: usize| (count / limits.share.max(1)).clamp(1, Semaphore::MAX_PERMITS);
         let bytes = share(limits.bulk_bytes.max(limits.share * TARGET_BYTES));
+        let bytes = Arc::new(Semaphore::new(bytes));
         let meter = Arc::clone(&parts.meter);
         let bulk = Bulk {
             uploads: drive.upload_port(),
@@ -316,7 +317,8 @@ impl NodeSupervisor {
         let (id, drive) = (parts.id, DriveHandle::new(parts));
         let actor = DriveActor::start_on(&state.arbiter, drive.clone(), self.config.clock.clone());
         state.actor = Some(actor.clone());
-        let route = DriveRoute { actor, drive, bulk, under_way: share(limits.operations) };
+        let under_way = DriveShare::new(share(limits.operations));
+        let route = DriveRoute { actor, drive, bulk, under_way };
         self.shared.set_seat(at, SeatView::serving(&state.seat, id, route));
     }
 }

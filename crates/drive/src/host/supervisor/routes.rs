@@ -12,6 +12,7 @@ use crate::{
     device::{io_pool::IoPool, suspect::Meter},
     host::{
         actor::{DriveActor, DriveHandle},
+        gather::DriveShare,
         recent_reads::RecentReads,
     },
     volume::upload::UploadPort,
@@ -49,7 +50,7 @@ pub struct DriveRoute {
     pub bulk: Bulk,
     /// Admits requests to this drive: its share of the node's. A permit is given back when the drive
     /// has answered or dropped the request, whether anybody waits for that or not.
-    pub under_way: Arc<Semaphore>,
+    pub(crate) under_way: Arc<DriveShare>,
 }
 
 /// A seat as operators and the carrier see it.
