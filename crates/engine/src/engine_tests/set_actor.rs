@@ -66,6 +66,9 @@ async fn concurrent_deletes_share_messages() {
     let world = World::new(4, 4);
     let keys = world.put_keys(200).await;
     world.settle().await;
+    for (node, drive) in world.drives() {
+        node.set_delay(drive, Duration::from_millis(2));
+    }
     let before = world.node_calls();
     for deleted in join_all(keys.iter().map(|key| world.delete(key))).await {
         deleted.unwrap();
