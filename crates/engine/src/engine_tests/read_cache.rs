@@ -22,31 +22,29 @@ fn knobs(read_cache_bytes: u64) -> Knobs {
     Knobs { background: false, read_cache_bytes, ..Knobs::default() }
 }
 
-impl World {
-    async fn with_cache(bytes: u64, body: &Bytes) -> (Self, Cluster) {
-        let cluster = Cluster::new(4, 4);
-        let engine = cluster.engine(Some(NodeIndex(0)), 1, knobs(bytes));
-        let world = Self { engine, nodes: cluster.nodes.clone() };
-        world.put("k", body).await.unwrap();
-        world.settle().await;
-        (world, cluster)
-    }
+async fn with_cache(bytes: u64, body: &Bytes) -> (World, Cluster) {
+    let cluster = Cluster::new(4, 4);
+    let engine = cluster.engine(Some(NodeIndex(0)), 1, knobs(bytes));
+    let world = World { engine, nodes: cluster.nodes.clone() };
+    world.put("k", body).await.unwrap();
+    world.settle().await;
+    (world, cluster)
+}
 
-    fn blocks_sent(&self) -> u64 {
-        self.nodes.iter().map(|node| node.blocks_read()).sum()
-    }
+fn blocks_sent(world: &World) -> u64 {
+    world.nodes.iter().map(|node| node.blocks_read()).sum()
+}
 
-    /// The blocks that drives send for one GET, which must return `body`.
-    async fn cost_of_get(&self, key: &str, body: &Bytes) -> u64 {
-        let before = self.blocks_sent();
-        assert!(self.get(key).await.unwrap() == body, "{key}");
-        self.blocks_sent() - before
-    }
+/// The blocks that drives send for one GET, which must return `body`.
+async fn cost_of_get(world: &World, key: &str, body: &Bytes) -> u64 {
+    let before = blocks_sent(world);
+    assert!(world.get(key).await.unwrap() == body, "{key}");
+    blocks_sent(world) - before
+}
 
-    fn delay_blocks(&self, millis: u64) {
-        for (node, drive) in self.drives() {
-            node.set_block_delay(drive, Duration::from_millis(millis));
-        }
+fn delay_blocks(world: &World, millis: u64) {
+    for (node, drive) in world.drives() {
+        node.set_block_delay(drive, Duration::from_millis(millis));
     }
 }
 
@@ -54,11 +52,11 @@ impl World {
 async fn the_second_read_fills_the_cache_and_the_third_reads_no_drive() {
     let body = pattern(1, SIZE);
     for (capacity, expected) in [(8 << 20, [BLOCKS, BLOCKS, 0]), (0, [BLOCKS; 3])] {
-        let (world, _) = World::with_cache(capacity, &body).await;
-        let first = world.cost_of_get("k", &body).await;
+        let (world, _) = with_cache(capacity, &body).await;
+        let first = cost_of_get(&world, "k", &body).await;
         assert_eq!(world.engine.read_cache().used_bytes, 0, "one read caches nothing");
-        let second = world.cost_of_get("k", &body).await;
-        assert_eq!([first, second, world.cost_of_get("k", &body).await], expected);
+        let second = cost_of_get(&world, "k", &body).await;
+        assert_eq!([first, second, cost_of_get(&world, "k", &body).await], expected);
         let stats = world.engine.read_cache();
         let hit = if capacity > 0 { SIZE as u64 } else { 0 };
         assert_eq!((stats.hit_bytes, stats.miss_bytes), (hit, 2 * hit));
@@ -68,19 +66,19 @@ async fn the_second_read_fills_the_cache_and_the_third_reads_no_drive() {
 #[tokio::test(start_paused = true)]
 async fn concurrent_readers_share_one_fetch() {
     let body = pattern(1, SIZE);
-    let (world, _) = World::with_cache(8 << 20, &body).await;
-    world.delay_blocks(2);
+    let (world, _) = with_cache(8 << 20, &body).await;
+    delay_blocks(&world, 2);
     for read in join_all((0..50).map(|_| world.get("k"))).await {
         assert!(read.unwrap() == body);
     }
-    assert_eq!(world.blocks_sent(), BLOCKS);
+    assert_eq!(blocks_sent(&world), BLOCKS);
 }
 
 #[tokio::test(start_paused = true)]
 async fn readers_go_on_when_the_one_that_fetches_for_them_hangs_up() {
     let body = pattern(1, SIZE);
-    let (world, _) = World::with_cache(8 << 20, &body).await;
-    world.delay_blocks(8);
+    let (world, _) = with_cache(8 << 20, &body).await;
+    delay_blocks(&world, 8);
     let first = tokio::time::timeout(Duration::from_millis(4), world.get("k"));
     let others = async {
         tokio::time::sleep(Duration::from_millis(2)).await;
@@ -94,16 +92,16 @@ async fn readers_go_on_when_the_one_that_fetches_for_them_hangs_up() {
 #[tokio::test(start_paused = true)]
 async fn a_cached_object_is_never_served_after_it_was_replaced() {
     let old = pattern(1, SIZE);
-    let (world, cluster) = World::with_cache(16 << 20, &old).await;
+    let (world, cluster) = with_cache(16 << 20, &old).await;
     let other = World {
         engine: cluster.engine(Some(NodeIndex(1)), 2, knobs(0)),
         nodes: cluster.nodes.clone(),
     };
     for body in [old, pattern(2, SIZE)] {
         put(&other.engine, "k", &body).await.unwrap();
-        world.cost_of_get("k", &body).await;
-        world.cost_of_get("k", &body).await;
-        assert_eq!(world.cost_of_get("k", &body).await, 0);
+        cost_of_get(&world, "k", &body).await;
+        cost_of_get(&world, "k", &body).await;
+        assert_eq!(cost_of_get(&world, "k", &body).await, 0);
     }
     world.nodes.iter().for_each(|node| node.set_all_down(true));
     assert!(matches!(world.get("k").await, Err(StoreError::BelowQuorum { .. })));
@@ -117,19 +115,19 @@ async fn a_cached_object_is_never_served_after_it_was_replaced() {
 async fn ranges_come_from_the_cache_with_the_right_bytes() {
     let body = pattern(1, SIZE + 1234);
     for is_whole_cached in [false, true] {
-        let (world, _) = World::with_cache(64 << 20, &body).await;
+        let (world, _) = with_cache(64 << 20, &body).await;
         world.nodes[2].set_all_down(true);
         for _ in 0..2 * usize::from(is_whole_cached) {
-            world.cost_of_get("k", &body).await;
+            cost_of_get(&world, "k", &body).await;
         }
         for first in (0..body.len()).step_by(393_217) {
             let end = body.len().min(first + 500_000);
             let wanted = Wanted::Range { first: first as u64, last: Some(end as u64 - 1) };
             for read in 0..3 {
-                let before = world.blocks_sent();
+                let before = blocks_sent(&world);
                 assert!(get(&world.engine, "k", wanted).await.unwrap() == body[first..end]);
                 let is_cached = is_whole_cached || read == 2;
-                assert!(!is_cached || world.blocks_sent() == before, "{first} {read}");
+                assert!(!is_cached || blocks_sent(&world) == before, "{first} {read}");
             }
         }
     }
@@ -139,21 +137,21 @@ async fn ranges_come_from_the_cache_with_the_right_bytes() {
 async fn the_cache_keeps_its_limit_and_a_scan_evicts_nothing() {
     let body = pattern(1, SIZE);
     let capacity = 7 << 20;
-    let (world, _) = World::with_cache(capacity, &body).await;
+    let (world, _) = with_cache(capacity, &body).await;
     let keys = ["a", "b", "c", "d"];
     for key in keys {
         world.put(key, &body).await.unwrap();
     }
     for key in [["k"; 4], keys, keys].concat() {
-        world.cost_of_get(key, &body).await;
+        cost_of_get(&world, key, &body).await;
     }
-    assert_eq!(world.cost_of_get("k", &body).await, 0);
+    assert_eq!(cost_of_get(&world, "k", &body).await, 0);
     assert_eq!(world.engine.read_cache().evicted_bytes, 0);
     for key in keys {
-        world.cost_of_get(key, &body).await;
-        world.cost_of_get(key, &body).await;
+        cost_of_get(&world, key, &body).await;
+        cost_of_get(&world, key, &body).await;
         assert!(world.engine.read_cache().used_bytes <= capacity);
-        assert_eq!(world.cost_of_get(key, &body).await, 0, "{key}");
+        assert_eq!(cost_of_get(&world, key, &body).await, 0, "{key}");
     }
     assert!(world.engine.read_cache().evicted_bytes >= 5 * SIZE as u64 - capacity);
 }
@@ -161,7 +159,7 @@ async fn the_cache_keeps_its_limit_and_a_scan_evicts_nothing() {
 #[tokio::test(start_paused = true)]
 async fn a_reader_continues_from_the_drives_after_a_cached_beginning() {
     let body = pattern(1, 24 << 20);
-    let (world, _) = World::with_cache(64 << 20, &body).await;
+    let (world, _) = with_cache(64 << 20, &body).await;
     for _ in 0..2 {
         let mut read = open(&world.engine, "k", Wanted::Whole).await.unwrap();
         read.body.next().await.unwrap().unwrap();
@@ -169,5 +167,5 @@ async fn a_reader_continues_from_the_drives_after_a_cached_beginning() {
     }
     let cached = world.engine.read_cache().used_bytes / (128 << 10);
     assert!(cached >= 12);
-    assert_eq!(world.cost_of_get("k", &body).await, 17 * 12 - cached);
+    assert_eq!(cost_of_get(&world, "k", &body).await, 17 * 12 - cached);
 }

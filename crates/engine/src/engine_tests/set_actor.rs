@@ -12,18 +12,16 @@ use crate::{
 
 use super::World;
 
-impl World {
-    fn node_calls(&self) -> u64 {
-        self.nodes.iter().map(|node| node.calls()).sum()
-    }
+fn node_calls(world: &World) -> u64 {
+    world.nodes.iter().map(|node| node.calls()).sum()
+}
 
-    async fn put_keys(&self, count: usize) -> Vec<String> {
-        let keys: Vec<String> = (0..count).map(|key| format!("key{key}")).collect();
-        for key in &keys {
-            self.put(key, &pattern(1, 1000)).await.unwrap();
-        }
-        keys
+async fn put_keys(world: &World, count: usize) -> Vec<String> {
+    let keys: Vec<String> = (0..count).map(|key| format!("key{key}")).collect();
+    for key in &keys {
+        world.put(key, &pattern(1, 1000)).await.unwrap();
     }
+    keys
 }
 
 #[tokio::test(start_paused = true)]
@@ -32,7 +30,7 @@ async fn only_changes_of_health_reach_the_actor() {
     let drives = &world.engine.sets().first().drives;
     let large = pattern(2, 3 << 20);
     world.put("large", &large).await.unwrap();
-    for key in world.put_keys(50).await {
+    for key in put_keys(&world, 50).await {
         world.get(&key).await.unwrap();
     }
     assert!(world.get("large").await.unwrap() == large);
@@ -42,7 +40,7 @@ async fn only_changes_of_health_reach_the_actor() {
     world.put("first", &large).await.unwrap();
     assert_eq!(drives.health.down_count(), 4, "the request waited for its own reports");
     let reports = drives.reports_sent();
-    for key in world.put_keys(50).await {
+    for key in put_keys(&world, 50).await {
         world.get(&key).await.unwrap();
     }
     assert_eq!(drives.reports_sent(), reports);
@@ -55,26 +53,26 @@ async fn only_changes_of_health_reach_the_actor() {
 #[tokio::test(start_paused = true)]
 async fn settles_of_many_writes_share_one_message_for_each_node() {
     let world = World::new(4, 4);
-    world.put_keys(50).await;
-    let before = world.node_calls();
+    put_keys(&world, 50).await;
+    let before = node_calls(&world);
     world.settle().await;
-    assert_eq!((before, world.node_calls() - before), (50 * 4, 4));
+    assert_eq!((before, node_calls(&world) - before), (50 * 4, 4));
 }
 
 #[tokio::test(start_paused = true)]
 async fn concurrent_deletes_share_messages() {
     let world = World::new(4, 4);
-    let keys = world.put_keys(200).await;
+    let keys = put_keys(&world, 200).await;
     world.settle().await;
     for (node, drive) in world.drives() {
         node.set_delay(drive, Duration::from_millis(2));
     }
-    let before = world.node_calls();
+    let before = node_calls(&world);
     for deleted in join_all(keys.iter().map(|key| world.delete(key))).await {
         deleted.unwrap();
     }
     // One by one they take 800 messages.
-    let calls = world.node_calls() - before;
+    let calls = node_calls(&world) - before;
     assert!(calls <= 100, "{calls} messages");
     for key in &keys {
         assert!(matches!(world.get(key).await, Err(StoreError::NoSuchKey { .. })), "{key}");
@@ -84,7 +82,7 @@ async fn concurrent_deletes_share_messages() {
 #[tokio::test(start_paused = true)]
 async fn each_delete_of_a_batch_gets_its_own_error() {
     let world = World::new(4, 1);
-    let keys = world.put_keys(40).await;
+    let keys = put_keys(&world, 40).await;
     world.nodes[2..].iter().for_each(|node| node.set_all_down(true));
     for deleted in join_all(keys.iter().map(|key| world.delete(key))).await {
         let error = deleted.unwrap_err();
@@ -100,7 +98,7 @@ async fn every_set_heals_on_its_own_schedule_and_actors_end_with_the_engine() {
     let engine = cluster.engine(Some(NodeIndex(0)), 1, Knobs::default());
     let world = World { engine, nodes: cluster.nodes.clone() };
     world.nodes[3].set_all_down(true);
-    world.put_keys(20).await;
+    put_keys(&world, 20).await;
     world.nodes[3].set_all_down(false);
     tokio::time::sleep(Duration::from_secs(20)).await;
     let statuses = world.engine.workers.statuses();

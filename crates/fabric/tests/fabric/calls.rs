@@ -181,7 +181,7 @@ async fn only_large_calls_leave_the_task_of_their_exchange() {
         let answers = client.call(DEADLINE, batch).await;
         assert!(answers.len() == requests && answers.iter().all(Result::is_ok));
     }
-    let tasks = server.double.tasks.lock().clone();
+    let tasks = server.node.tasks.lock().clone();
     let is_exchange: Vec<bool> = tasks.iter().map(|task| *task == tasks[0]).collect();
     assert_eq!(is_exchange, [true, true, false, true]);
 }
