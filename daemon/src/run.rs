@@ -16,6 +16,7 @@ use std::{
 };
 
 use futures::future::BoxFuture;
+use holdfast_admin::KnownOrders;
 use holdfast_drive::host::supervisor::NodeHandle;
 use holdfast_drive_api::{
     node::Node,
@@ -26,7 +27,6 @@ use holdfast_fabric::{
     FabricService, Host, HostConfig, LocalNodeInfo, RemoteNode, wire::auth::CallKey,
 };
 use holdfast_placement::{Layout, PoolSpec};
-use holdfast_s3_gateway::admin::KnownOrders;
 use holdfast_tls::Certs;
 use holdfast_types::{
     ClusterId, ClusterLevel, NodeIndex, SharedLevel,

@@ -13,7 +13,7 @@ use holdfast_types::{limits::PAGE_KEYS_MAX, seam::Clock};
 ///
 /// # Errors
 /// When the store does not answer.
-pub(crate) async fn bucket_names(store: &dyn ObjectStore) -> Result<Vec<String>, StoreError> {
+pub async fn bucket_names(store: &dyn ObjectStore) -> Result<Vec<String>, StoreError> {
     let (mut names, mut after) = (Vec::new(), String::new());
     loop {
         let page = store.list_buckets("", &after, PAGE_KEYS_MAX).await?;

@@ -29,12 +29,10 @@
 //! | [`post_form`] | uploads by HTML forms, which become PUTs |
 //! | `error` | S3's error codes and messages, and the log of refusals |
 //! | [`activity`] | every request counted, and told to listeners |
-//! | [`admin`] | `/_admin/v1/...`: the cluster as adminctl shows it |
-//! | `minio_admin` | `/minio/admin/v3/...`: the cluster as MinIO's clients ask for it |
+//! | [`admin`] | the hand-over of verified admin requests |
 //! | [`usage`] | how many objects each bucket has, of what size |
 //! | `cached_count` | counts over the whole store, run on demand and cached |
 //! | `proxies` | whose requests they are that come through proxies |
-//! | [`health`] | the health of the whole cluster, for clients made for MinIO |
 //! | `convert`, `dates`, `extra_checksums` | values between s3s and the store |
 
 pub mod activity;
@@ -48,11 +46,9 @@ pub mod cors;
 mod dates;
 mod error;
 mod extra_checksums;
-pub mod health;
 pub mod identity;
 mod inventory;
 pub mod lifecycle;
-mod minio_admin;
 mod ops;
 pub mod post_form;
 mod proxies;
@@ -67,7 +63,9 @@ mod xml;
 pub use body::lingering_close::BodyInProgress;
 pub use config::{GatewayConfig, OwnerName};
 pub use identity::credentials::{ClusterSecrets, CredentialSource, RootCredentials};
+pub use inventory::bucket_names;
 pub use ops::bucket::is_new_bucket_name;
 pub use proxies::TrustedProxies;
+pub use request::address::is_bucket_name;
 pub use response::GatewayBody;
 pub use service::{GatewayService, service};

@@ -57,7 +57,7 @@ impl Usage {
 }
 
 /// Counts what is in the buckets.
-pub(crate) struct UsageCounter {
+pub struct UsageCounter {
     clock: Arc<dyn Clock>,
     cached: CachedCount<Usage>,
 }
@@ -75,13 +75,13 @@ impl UsageCounter {
         Self { clock, cached }
     }
 
-    /// See [`CachedCount::look`].
-    pub(crate) async fn look(&self) -> Option<Arc<Usage>> {
+    /// The newest count, for an operator; `None` until the first one is finished.
+    pub async fn look(&self) -> Option<Arc<Usage>> {
         self.cached.look().await
     }
 
-    /// See [`CachedCount::follow`]; with the count's age in microseconds.
-    pub(crate) async fn follow(&self) -> Option<(Arc<Usage>, u64)> {
+    /// The last count, for a caller that polls, with its age in microseconds.
+    pub async fn follow(&self) -> Option<(Arc<Usage>, u64)> {
         let last = self.cached.follow().await?;
         let age = self.clock.wall_micros().saturating_sub(last.counted_at);
         Some((last, age))

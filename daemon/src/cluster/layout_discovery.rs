@@ -9,11 +9,14 @@ use std::{
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::join_all;
+use holdfast_admin::{
+    KnownOrders,
+    reports::{ReportStream, cluster::ReportSource as _},
+};
 use holdfast_drive_api::{DriveError, node::Node};
 use holdfast_fabric::{RemoteNode, Startup, wire::auth::SKEW_MARK};
 use holdfast_placement::{DriveSlot, Layout, weighted_by_bytes};
 use holdfast_proto::{v1, value};
-use holdfast_s3_gateway::admin::{KnownOrders, reports::ReportStream};
 use holdfast_types::{
     ClusterId, ClusterLevel, DriveId, ErrorClass, NodeIndex, error::limit_message, seam::Clock,
 };

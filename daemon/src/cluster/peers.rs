@@ -3,13 +3,13 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
+use holdfast_admin::OrderWitness;
 use holdfast_drive_api::{
     node::Node,
     traced::{Side, Traced},
 };
 use holdfast_fabric::{Dialer, LocalNodeInfo, RemoteConfig, RemoteNode, wire::auth::CallKey};
 use holdfast_placement::{Layout, Scheme, endpoint::authority_of};
-use holdfast_s3_gateway::admin::OrderWitness;
 use holdfast_types::{
     NodeIndex, Quorum,
     seam::{Clock, Random},

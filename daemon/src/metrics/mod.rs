@@ -24,6 +24,7 @@ mod upkeep;
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use holdfast_admin::Admin;
 use holdfast_drive::host::supervisor::{NodeHandle, SeatFigures};
 use holdfast_drive_api::node::Node as _;
 use holdfast_engine::Engine;
@@ -159,7 +160,7 @@ impl MetricsPage {
 /// Answers scrapes.
 pub struct Metrics {
     sources: Arc<MetricSources>,
-    gateway: GatewayService,
+    admin: Arc<Admin>,
     access: MetricsAccess,
     scrapes: Semaphore,
 }
@@ -171,12 +172,13 @@ impl Metrics {
     pub fn new(
         sources: Arc<MetricSources>,
         gateway: &GatewayService,
+        admin: Arc<Admin>,
         reader: Option<String>,
         names_buckets: bool,
     ) -> Self {
         let access = MetricsAccess::new(reader, names_buckets, gateway.clone());
         let scrapes = Semaphore::new(SCRAPES_MAX);
-        Self { sources, gateway: gateway.clone(), access, scrapes }
+        Self { sources, admin, access, scrapes }
     }
 
     /// Answers a request for a page.
@@ -199,8 +201,8 @@ impl Metrics {
                 let measured = self.sources.measure().await;
                 minio::of_node_and_drives(&self.sources, &measured)
             }
-            MetricsPage::MinioBuckets => minio::of_all_buckets(&self.sources, &self.gateway).await,
-            MetricsPage::MinioCluster => minio::of_cluster(&self.sources, &self.gateway).await,
+            MetricsPage::MinioBuckets => minio::of_all_buckets(&self.sources, &self.admin).await,
+            MetricsPage::MinioCluster => minio::of_cluster(&self.sources, &self.admin).await,
             MetricsPage::Unknown => {
                 let why = "MinIO metrics version 3 is not supported. Scrape \
                            /minio/v2/metrics/cluster, or /_metrics on every node.\n";
@@ -213,7 +215,7 @@ impl Metrics {
     async fn own(&self, load: &ListenerLoad) -> Vec<MetricFamily> {
         let sources = &self.sources;
         let (measured, view, uploads) =
-            tokio::join!(sources.measure(), self.gateway.cluster(), upkeep::of_uploads(sources));
+            tokio::join!(sources.measure(), self.admin.health.view(), upkeep::of_uploads(sources));
         let mut all = cluster::families(sources, load, view.as_deref(), &measured.seats);
         all.extend(upkeep::of_capacity(view.as_deref()));
         all.extend(uploads);

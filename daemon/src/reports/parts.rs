@@ -3,9 +3,10 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures::{StreamExt as _, future::ready, stream};
+use holdfast_admin::reports::documents::{Secrets, document, one};
+use holdfast_admin::{AdminView, reports::ReportStream};
 use holdfast_drive_api::node::Node as _;
 use holdfast_preflight::{Computer, MachineFacts, NamedNode, NodeFacts, gather::SystemUsers};
-use holdfast_s3_gateway::admin::{AdminView, reports::ReportStream};
 use holdfast_types::{
     node_url::authority_of,
     seam::Clock,
@@ -13,14 +14,7 @@ use holdfast_types::{
 };
 use tokio::time::MissedTickBehavior;
 
-use crate::{
-    metrics::MetricSources,
-    observe::log_tail,
-    reports::{
-        documents::{Secrets, document, one},
-        speed::SpeedTests,
-    },
-};
+use crate::{metrics::MetricSources, observe::log_tail, reports::speed::SpeedTests};
 
 /// The release of this process.
 const RELEASE: &str = env!("CARGO_PKG_VERSION");

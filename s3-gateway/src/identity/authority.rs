@@ -59,11 +59,6 @@ impl Authority {
         Self { authorizer, caller, asked, facts, witness, allowed: LastAllowed::default() }
     }
 
-    /// What the same request might do if somebody else had sent it.
-    pub(crate) fn of_another(self, caller: Caller) -> Self {
-        Self { caller, allowed: LastAllowed::default(), ..self }
-    }
-
     /// Whether the request may do one more thing in a bucket with these settings.
     pub(crate) async fn may(
         &self,

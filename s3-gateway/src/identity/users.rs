@@ -261,11 +261,6 @@ impl Users {
         Ok(secret.map(|secret| (Caller::Session(Arc::new(session)), secret)))
     }
 
-    /// The time, seconds since 1970.
-    pub(crate) fn now_seconds(&self) -> i64 {
-        i64::try_from(self.clock.wall_micros() / 1_000_000).unwrap_or(i64::MAX)
-    }
-
     /// Root's access key.
     #[must_use]
     pub fn root(&self) -> &str {

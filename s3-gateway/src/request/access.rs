@@ -20,7 +20,7 @@ use crate::{
     request::{
         address::is_bucket_name,
         allow_list,
-        context::{ADMIN_BUCKET, RequestInfo, Resource},
+        context::{RequestInfo, Resource},
         query::pairs,
     },
     xml::bucket_tags::NewBucketTags,
@@ -90,12 +90,12 @@ impl S3Auth for NoSecrets {
     }
 }
 
-/// S3's rules for bucket names, and the one reserved name: [`crate::admin::PREFIX`].
+/// S3's rules for bucket names.
 pub(crate) struct BucketNames;
 
 impl NameValidation for BucketNames {
     fn validate_bucket_name(&self, name: &str) -> bool {
-        name == ADMIN_BUCKET || is_bucket_name(name)
+        is_bucket_name(name)
     }
 }
 

@@ -116,7 +116,8 @@ pub(crate) fn in_path(path: &str) -> Resource {
 }
 
 /// S3 user guide, "Bucket naming rules". s3s allows labels that begin or end with a hyphen.
-pub(crate) fn is_bucket_name(name: &str) -> bool {
+#[must_use]
+pub fn is_bucket_name(name: &str) -> bool {
     let is_label = |label: &str| !label.starts_with('-') && !label.ends_with('-');
     s3s::path::check_bucket_name(name) && name.split('.').all(is_label)
 }

@@ -19,7 +19,7 @@ use crate::{
     activity::RequestEnd,
     admission::AdmissionPermit,
     error::{ErrorElements, messages},
-    extra_checksums, minio_admin,
+    extra_checksums,
     request::context::RequestInfo,
     xml::list_xml::ListXml,
 };
@@ -298,7 +298,7 @@ fn name_error(request_info: &RequestInfo, answer: &mut Response<s3s::Body>) {
     answer.headers_mut().remove(header::CONTENT_LENGTH);
     if request_info.is_minio_api() {
         let more = more.iter().find(|(name, _)| *name == "Detail").map(|(_, detail)| &detail[..]);
-        minio_admin::write_error(request_info, answer, (code, message, detail.or(more)));
+        write_minio_error(request_info, answer, (code, message, detail.or(more)));
         return;
     }
     let mut written = format!("{DECLARATION}\n<Error><Code>{code}</Code>");
@@ -324,4 +324,26 @@ fn name_error(request_info: &RequestInfo, answer: &mut Response<s3s::Body>) {
     write("HostId", &request_info.request_id);
     written.push_str("</Error>");
     *answer.body_mut() = written.into();
+}
+
+/// Writes an error as MinIO does. Clients show the message alone.
+fn write_minio_error(
+    request_info: &RequestInfo,
+    answer: &mut Response<s3s::Body>,
+    (code, message, detail): (&str, &str, Option<&str>),
+) {
+    let message = match detail {
+        Some(detail) => format!("{}: {detail}", message.trim_end_matches('.')),
+        None => message.to_owned(),
+    };
+    let error = serde_json::json!({
+        "Code": code,
+        "Message": message,
+        "Resource": request_info.path,
+        "RequestId": request_info.request_id,
+        "HostId": request_info.request_id,
+    });
+    *answer.body_mut() = error.to_string().into();
+    let kind = HeaderValue::from_static("application/json");
+    answer.headers_mut().insert(header::CONTENT_TYPE, kind);
 }

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use crate::support::{Call, Harness, get};
 use async_trait::async_trait;
+use holdfast_admin::{AdminAction, AdminView};
 use holdfast_engine::StoreError;
-use holdfast_s3_gateway::admin::{AdminAction, AdminView};
 use holdfast_types::{
     DriveState,
     view::{ClusterView, DriveView, ObjectView, TicketView},
@@ -48,7 +48,7 @@ impl AdminView for OneDrive {
 }
 
 fn harness() -> Harness {
-    Harness::with(|config| config.admin = Some(Arc::new(OneDrive)))
+    Harness::with_admin(|_| {}, |config| config.view = Some(Arc::new(OneDrive)))
 }
 
 #[tokio::test]

@@ -7,11 +7,11 @@ use crate::support::{Answer, Call, Harness, put};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
-use holdfast_engine::StoreError;
-use holdfast_s3_gateway::admin::{
+use holdfast_admin::{
     AdminView,
     reports::{NodeReport, NodeReports},
 };
+use holdfast_engine::StoreError;
 use holdfast_types::{
     DriveState,
     seam::ManualClock,
@@ -136,10 +136,13 @@ const LOG: [&str; 4] = [
 ];
 
 async fn harness() -> Harness {
-    let harness = Harness::with(|config| {
-        config.admin = Some(Arc::new(FourDrives));
-        config.reports = Some(Arc::new(OneAnswers));
-    });
+    let harness = Harness::with_admin(
+        |_| {},
+        |config| {
+            config.view = Some(Arc::new(FourDrives));
+            config.reports = Some(Arc::new(OneAnswers));
+        },
+    );
     put(&harness, "/bkt", b"").await.ok();
     put(&harness, "/bkt/a", b"1234").await.ok();
     put(&harness, "/bkt/b", b"567").await.ok();
@@ -254,7 +257,8 @@ async fn objects_are_counted_now_and_then() {
     let harness = Harness::with(|config| config.clock = Arc::new(clock.clone()));
     put(&harness, "/bkt", b"").await.ok();
     put(&harness, "/bkt/a", b"1234").await.ok();
-    let objects = async || harness.service.usage().await.expect("counted").0.total().objects;
+    let usage = harness.service.usage();
+    let objects = async || usage.follow().await.expect("counted").0.total().objects;
     assert_eq!(objects().await, 1);
     put(&harness, "/bkt/b", b"567").await.ok();
     for _ in 0..100 {

@@ -7,11 +7,11 @@ use crate::support::{Answer, Call, Harness};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
-use holdfast_engine::StoreError;
-use holdfast_s3_gateway::admin::{
+use holdfast_admin::{
     AdminView,
     reports::{NodeReport, NodeReports},
 };
+use holdfast_engine::StoreError;
 use holdfast_types::view::{
     ClusterView, DriveView, NodeQuestion, NodeView, ObjectView, ProcessOrder, ProcessView, SetView,
 };
@@ -117,10 +117,13 @@ impl AdminView for Three {
 fn cluster(failures_left: u32, lost: Option<usize>) -> (Harness, Arc<Three>) {
     let (nodes, happened) = (Mutex::default(), Mutex::default());
     let three = Arc::new(Three { failures_left, lost, nodes, happened });
-    let harness = Harness::with(|config| {
-        config.admin = Some(three.clone());
-        config.reports = Some(three.clone());
-    });
+    let harness = Harness::with_admin(
+        |_| {},
+        |config| {
+            config.view = Some(three.clone());
+            config.reports = Some(three.clone());
+        },
+    );
     (harness, three)
 }
 

@@ -13,7 +13,7 @@ use aes_gcm::{
 };
 use async_trait::async_trait;
 use futures::{StreamExt as _, stream};
-use holdfast_s3_gateway::admin::reports::{NodeReport, NodeReports};
+use holdfast_admin::reports::{NodeReport, NodeReports};
 use holdfast_types::view::NodeQuestion;
 use serde_json::{Value, json};
 use sha2::Sha256;
@@ -342,7 +342,7 @@ async fn identity_providers() {
     let mut mc = Client::new();
     assert_eq!(mc.secret("idp-config/openid").await, json!([]));
     assert_eq!(mc.call("GET", "idp-config/openid/_").await.status, 501);
-    mc.on = Harness::with(|config| config.reports = Some(Arc::new(Trusting)));
+    mc.on = Harness::with_admin(|_| {}, |config| config.reports = Some(Arc::new(Trusting)));
     let provider = json!([{ "type": "openid", "name": "_", "enabled": true }]);
     assert_eq!(mc.secret("idp-config/openid").await, provider);
     let reported = mc.secret("idp-config/openid/_").await;

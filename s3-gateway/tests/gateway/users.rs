@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use crate::support::{ACCESS_KEY, Answer, Call, Harness, Running, SECRET_KEY, put};
 use async_trait::async_trait;
+use holdfast_admin::AdminView;
 use holdfast_engine::{StoreError, testing::memory_store};
 use holdfast_iam::directory::{Change, Directory, Secret};
-use holdfast_s3_gateway::{ClusterSecrets, RootCredentials, admin::AdminView, identity::Users};
+use holdfast_s3_gateway::{ClusterSecrets, RootCredentials, identity::Users};
 use holdfast_types::{
     ClusterLevel,
     seam::{Clock, ManualClock, SeededRandom},
@@ -43,10 +44,10 @@ impl AdminView for Bare {
 }
 
 fn gateway() -> Harness {
-    Harness::with(|config| {
-        config.clock = Arc::new(Running::default());
-        config.admin = Some(Arc::new(Bare));
-    })
+    Harness::with_admin(
+        |config| config.clock = Arc::new(Running::default()),
+        |config| config.view = Some(Arc::new(Bare)),
+    )
 }
 
 /// An access key and its secret.

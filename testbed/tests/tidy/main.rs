@@ -53,10 +53,12 @@ const EDGES: &[(&str, &[&str])] = &[
         ],
     ),
     ("s3-gateway", &["types", "hashes", "trace", "sigv4", "iam", "engine"]),
-    ("crates/console", &["types", "sigv4", "iam", "engine", "s3-gateway"]),
+    ("crates/admin", &["types", "sigv4", "iam", "drive-api", "fabric", "engine", "s3-gateway"]),
+    ("crates/console", &["types", "sigv4", "iam", "engine", "s3-gateway", "admin"]),
     (
         "daemon",
         &[
+            "admin",
             "console",
             "sigv4",
             "types",

@@ -9,6 +9,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use holdfast_admin::AdminConfig;
 use holdfast_engine::{ObjectStore, testing::memory_store};
 use holdfast_iam::directory::{Change, Directory, Holder, Secret};
 use holdfast_s3_gateway::{GatewayConfig, GatewayService, RootCredentials, service};
@@ -70,25 +71,40 @@ impl Harness {
     /// A gateway of a cluster whose level is `level`.
     pub fn at_level(level: ClusterLevel, change: impl FnOnce(&mut GatewayConfig)) -> Self {
         let clock = ManualClock::at(now() * 1_000_000);
-        Self::over(memory_store(Arc::new(clock.clone()), level), clock, change)
+        Self::over(memory_store(Arc::new(clock.clone()), level), clock, change, |_| {})
+    }
+
+    /// A gateway whose administration has test doubles for drives and nodes.
+    pub fn with_admin(
+        change: impl FnOnce(&mut GatewayConfig),
+        change_admin: impl FnOnce(&mut AdminConfig),
+    ) -> Self {
+        let clock = ManualClock::at(now() * 1_000_000);
+        let store = memory_store(Arc::new(clock.clone()), ClusterLevel::NEWEST);
+        Self::over(store, clock, change, change_admin)
     }
 
     fn over(
         store: Arc<dyn ObjectStore>,
         manual: ManualClock,
         change: impl FnOnce(&mut GatewayConfig),
+        change_admin: impl FnOnce(&mut AdminConfig),
     ) -> Self {
         let clock: Arc<dyn Clock> = Arc::new(manual.clone());
         let root = RootCredentials::new(ACCESS_KEY, SECRET_KEY);
         let mut config = GatewayConfig::new(root, clock, Arc::new(SeededRandom::new(8)));
         change(&mut config);
-        Self { service: service(store.clone(), config), clock: manual, store }
+        let mut admin = AdminConfig::new(store.clone(), &config);
+        change_admin(&mut admin);
+        let service = service(store.clone(), config);
+        holdfast_admin::install(&service, admin);
+        Self { service, clock: manual, store }
     }
 
     /// Another gateway over the same store, which has this name for root.
     pub fn with_root(&self, name: &str) -> Self {
         let root = RootCredentials::new(name, SECRET_KEY);
-        Self::over(self.store.clone(), self.clock.clone(), |config| config.root = root)
+        Self::over(self.store.clone(), self.clock.clone(), |config| config.root = root, |_| {})
     }
 
     /// A gateway with bucket `bkt`.
