@@ -44,6 +44,8 @@ pub struct ScanPage {
     pub skipped: Vec<Gap>,
     /// Set when the page ends early: it covers the names below this one, even if it has no keys.
     pub next: Option<Bytes>,
+    /// The page also covers the versions below this one of the key `next`.
+    pub next_version: VersionId,
 }
 
 /// One piece of work.

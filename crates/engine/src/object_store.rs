@@ -12,8 +12,9 @@ use holdfast_types::{ClusterLevel, OperationId, VersionId};
 use crate::{
     api::{
         BoxBody, BucketInfo, BucketPage, CompleteUpload, CopyObject, CreateUpload, DeleteKey,
-        Deleted, Document, GetObject, IsDue, ListObjects, ListUploads, ObjectInfo, ObjectPage,
-        ObjectRead, PartInfo, PartPage, PutObject, PutPart, Revision, UploadInfo, UploadPage,
+        Deleted, Document, GetObject, IsDue, ListObjects, ListUploads, ListVersions, ObjectInfo,
+        ObjectPage, ObjectRead, PartInfo, PartPage, PutObject, PutPart, Revision, UploadInfo,
+        UploadPage, VersionPage,
     },
     error::StoreError,
     settings::{BucketSettings, Edit, Terms},
@@ -132,8 +133,12 @@ pub trait ObjectStore: Send + Sync + 'static {
         revision: Revision,
     ) -> Result<ObjectInfo, StoreError>;
 
-    /// S3: ListObjects, ListObjectsV2, ListObjectVersions of an unversioned bucket.
+    /// S3: ListObjects, ListObjectsV2. A key whose latest version is a delete marker is left out.
     async fn list_objects(&self, list: ListObjects) -> Result<ObjectPage, StoreError>;
+
+    /// S3: ListObjectVersions. The version marker of the next page is a position: for the version
+    /// `null` of a key with other versions, it is an ID that no version has.
+    async fn list_versions(&self, list: ListVersions) -> Result<VersionPage, StoreError>;
 
     /// S3: CreateMultipartUpload.
     async fn create_upload(&self, create: CreateUpload) -> Result<UploadInfo, StoreError>;

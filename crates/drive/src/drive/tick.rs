@@ -137,8 +137,10 @@ impl Drive {
             ComponentOutcome::Defragmentation(step) => {
                 if let Some(next) = self.parts.defragmentation.done(core, step) {
                     self.work(move |parts| {
-                        let Parts { core, defragmentation, verification, .. } = parts;
-                        defragmentation.go_on(core, verification, &next)
+                        let Parts { core, defragmentation, verification, scrub, .. } = parts;
+                        let outcome = defragmentation.go_on(core, verification, &next);
+                        defragmentation.unowned.drain(..).for_each(|lost| scrub.owners.want(lost));
+                        outcome
                     });
                 }
             }

@@ -36,6 +36,7 @@ use crate::{
 };
 
 use super::{
+    bounds::Bounds,
     decision::{BasisBatch, DriveDecision, Rejection},
     pins::Pins,
     promises::Promises,
@@ -84,6 +85,7 @@ pub(crate) struct Core {
     pub table: Table,
     pub saved: Saved,
     pub promises: Promises,
+    pub bounds: Bounds,
     /// Installs below the purge floor that are in progress, by encoded register.
     pub rechecks: Rechecks<Bytes>,
     pub pins: Pins,

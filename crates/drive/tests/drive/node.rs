@@ -21,6 +21,7 @@ use holdfast_drive_api::{
     Accept, DriveError, DriveReply, DriveRequest, Prepare, Read, Scope, ShardSource, node::Node,
 };
 use holdfast_erasure::{Salt, encode_body};
+use holdfast_register::Extent;
 use holdfast_types::{
     Ballot, BucketEpoch, BucketId, BucketPhase, BucketStamp, ClusterId, DriveId, DriveState, Entry,
     EntryKind, ErrorClass, Geometry, HybridTime, OperationId, RegisterKey, SetEpoch, SetIndex,
@@ -221,7 +222,10 @@ async fn put(node: &dyn Node, write: &Write) {
 async fn holds(node: &dyn Node, write: &Write) -> bool {
     let read = |drive| {
         let (scope, key) = (scope(), write.key.clone());
-        (DriveId(drive), DriveRequest::Read(Read { scope, key, version: None, inline: true }))
+        (
+            DriveId(drive),
+            DriveRequest::Read(Read { scope, key, extent: Extent::Front, inline: true }),
+        )
     };
     let answers = node.call(TIMEOUT, (1..=4).map(read).collect()).await;
     let right = |(answer, shard): (&_, &Bytes)| match answer {
@@ -414,14 +418,17 @@ async fn drives_that_cannot_serve_are_faulty_and_the_others_serve() {
     }
     let down = [3, 4, 60, 7].map(DriveId);
     let prepare = Prepare {
+        extent: Extent::Front,
         scope: scope(),
         key: RegisterKey::object(BucketId(5), "k"),
         ballot: write(1).entry.ballot,
         since: HybridTime(0),
         inline: false,
     };
-    let batch: Vec<_> =
-        down.iter().map(|drive| (*drive, DriveRequest::Prepare(prepare.clone()))).collect();
+    let batch: Vec<_> = down
+        .iter()
+        .map(|drive| (*drive, DriveRequest::Prepare(Box::new(prepare.clone()))))
+        .collect();
     for answer in node.node().call(TIMEOUT, batch).await {
         assert_eq!(answer.unwrap_err().class(), ErrorClass::Unavailable);
     }

@@ -9,8 +9,9 @@ use holdfast_types::{ClusterLevel, OperationId, VersionId};
 use crate::{
     api::{
         BoxBody, BucketInfo, BucketPage, CompleteUpload, CopyObject, CreateUpload, DeleteKey,
-        Deleted, Document, GetObject, IsDue, ListObjects, ListUploads, ObjectInfo, ObjectPage,
-        ObjectRead, PartInfo, PartPage, PutObject, PutPart, Revision, UploadInfo, UploadPage,
+        Deleted, Document, GetObject, IsDue, ListObjects, ListUploads, ListVersions, ObjectInfo,
+        ObjectPage, ObjectRead, PartInfo, PartPage, PutObject, PutPart, Revision, UploadInfo,
+        UploadPage, VersionPage,
     },
     body::admission::Admission,
     bucket::Buckets,
@@ -207,6 +208,11 @@ impl ObjectStore for Store {
     async fn list_objects(&self, list: ListObjects) -> Result<ObjectPage, StoreError> {
         let _under_way = self.admission.operation();
         self.lists.objects(&list).await
+    }
+
+    async fn list_versions(&self, list: ListVersions) -> Result<VersionPage, StoreError> {
+        let _under_way = self.admission.operation();
+        self.lists.versions(&list).await
     }
 
     async fn create_upload(&self, create: CreateUpload) -> Result<UploadInfo, StoreError> {

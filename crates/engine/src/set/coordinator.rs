@@ -15,7 +15,7 @@ use holdfast_drive_api::{
     ShardSource,
 };
 use holdfast_register::{
-    Candidate, Command, HolderMask, Machine, Refusal, Reply, Round, Source, Step,
+    Candidate, Command, Extent, HolderMask, Machine, Refusal, Reply, Round, Source, Step,
     bucket::FollowedBucket,
 };
 use holdfast_types::{Ballot, BucketStamp, Drawn, Entry, SetEpoch, ShardIndex, VersionId};
@@ -329,11 +329,18 @@ impl<M: Machine> QuorumCoordinator<M> {
             }
             Command::Prepare { ballot, since } => {
                 let inline = self.wants_inline;
-                DriveRequest::Prepare(Prepare { scope, key, ballot, since, inline })
+                DriveRequest::Prepare(Box::new(Prepare {
+                    scope,
+                    key,
+                    extent: Extent::Through(VersionId::LAST),
+                    ballot,
+                    since,
+                    inline,
+                }))
             }
             Command::Read => {
-                let (version, inline) = (self.version, self.wants_inline);
-                DriveRequest::Read(Read { scope, key, version, inline })
+                let extent = self.version.map_or(Extent::Through(VersionId::LAST), Extent::Only);
+                DriveRequest::Read(Read { scope, key, extent, inline: self.wants_inline })
             }
         })
     }

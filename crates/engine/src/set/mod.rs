@@ -5,7 +5,7 @@
 //! | `actor` | the owner of the set's membership, drive health, batches and repair schedule |
 //! | `read`, `resolve` | linearizable reads of a key; finishing what a writer left open |
 //! | `write`, `update`, `seal` | blind writes; conditional writes; keeping older writes from coming up |
-//! | `scan` | ordered pages of a keyspace |
+//! | `scan`, `version_scan` | ordered pages of a keyspace; of all versions of objects |
 //! | `coordinator`, `explain` | the quorum coordinator, which drives the machines of `holdfast-register` for all of these |
 //! | `draft`, `staged` | what a caller wants written; the same shaped and encoded for its drives |
 //! | `settler` | telling drives what was chosen |
@@ -30,6 +30,7 @@ pub(crate) mod sets;
 pub(crate) mod settler;
 mod staged;
 mod update;
+pub(crate) mod version_scan;
 mod write;
 
 use std::sync::Arc;
@@ -257,7 +258,8 @@ impl Set {
         open: OpenOnes,
     ) -> Result<ScanResult, StoreError> {
         let (start, end) = names;
-        let range = ScanRange { scope, space, start, end, limit: limit.max(1), open };
+        let range =
+            ScanRange { scope, space, start, versions_from: None, end, limit: limit.max(1), open };
         Scanning { set: self, range }.run().await
     }
 

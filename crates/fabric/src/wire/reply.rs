@@ -98,6 +98,7 @@ fn view(view: &KeyView) -> v1::KeyView {
         memory: view.memory.iter().map(remembered).collect(),
         remembers: view.remembers,
         counts: view.counts,
+        more: view.more,
     }
 }
 
@@ -119,7 +120,7 @@ fn read_view(message: v1::KeyView) -> Result<KeyView, WireError> {
     };
     Ok(KeyView {
         registers,
-        more: false,
+        more: message.more,
         highest: value::read_ballot(&message.highest)?,
         promise: value::read_ballot(&message.promise)?,
         memory: message.memory.iter().map(remembered).collect::<Result<_, WireError>>()?,
@@ -172,6 +173,7 @@ fn page(page: &ScanPage) -> v1::ScanPage {
         gaps: page.gaps.iter().map(member::gap).collect(),
         skipped: page.skipped.iter().map(member::gap).collect(),
         next: page.next.clone(),
+        next_version: (!page.next_version.is_null()).then(|| value::version(page.next_version)),
     }
 }
 
@@ -180,6 +182,7 @@ fn read_page(message: v1::ScanPage) -> Result<ScanPage, WireError> {
         Ok(ScannedKey { name, view: read_view(view.ok_or(WireError::Missing("view"))?)? })
     };
     let keys = read_all(message.keys, key)?;
+    let next_version = message.next_version.map(|next| value::read_version(&next)).transpose()?;
     Ok(ScanPage {
         keys,
         gaps: message.gaps.into_iter().map(member::read_gap).collect(),
@@ -187,6 +190,7 @@ fn read_page(message: v1::ScanPage) -> Result<ScanPage, WireError> {
         counts: message.counts,
         skipped: message.skipped.into_iter().map(member::read_gap).collect(),
         next: message.next,
+        next_version: next_version.unwrap_or_default(),
     })
 }
 

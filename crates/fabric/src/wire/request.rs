@@ -3,12 +3,13 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use holdfast_drive_api::{
     Accept, DriveRequest, Guard, Install, ListPending, PendingKind, Pin, Prepare, Purge, Read,
     Scan, Settle, ShardRead, UploadTarget, Verify,
 };
 use holdfast_proto::{WireError, v1, value};
-use holdfast_register::{HolderMask, Recheck};
+use holdfast_register::{Extent, HolderMask, Recheck};
 use holdfast_types::{
     DriveId, Entry, HybridTime, Keyspace, RegisterKey, ShardIndex, VersionId, limits,
 };
@@ -137,11 +138,14 @@ fn request<'a>(command: &'a DriveRequest, to: &mut Tables<'a>) -> v1::drive_requ
             ballot: value::ballot(&prepare.ballot),
             since: prepare.since.0,
             inline: prepare.inline,
+            version: only(prepare.extent),
+            through: through(prepare.extent),
         }),
         DriveRequest::Read(read) => Kind::Read(v1::Read {
             scope: Some(scope(&read.scope)),
             key: to.key(&read.key),
-            version: read.version.map(value::version),
+            version: only(read.extent),
+            through: through(read.extent),
             inline: read.inline,
         }),
         DriveRequest::Settle(settle) => Kind::Settle(v1::Settle {
@@ -213,6 +217,23 @@ fn register<'a>(key: &'a RegisterKey, version: VersionId, to: &mut Tables<'a>) -
     v1::Register { key: to.key(key), version: value::version(version) }
 }
 
+fn only(extent: Extent) -> Option<Bytes> {
+    if let Extent::Only(version) = extent { Some(value::version(version)) } else { None }
+}
+
+fn through(extent: Extent) -> Option<Bytes> {
+    if let Extent::Through(version) = extent { Some(value::version(version)) } else { None }
+}
+
+fn read_extent(only: Option<Bytes>, through: Option<Bytes>) -> Result<Extent, WireError> {
+    match (only, through) {
+        (None, None) => Ok(Extent::Front),
+        (Some(only), None) => value::read_version(&only).map(Extent::Only),
+        (None, Some(through)) => value::read_version(&through).map(Extent::Through),
+        (Some(_), Some(_)) => Err(WireError::Malformed("extent")),
+    }
+}
+
 fn scanned(scan: &Scan) -> v1::Scan {
     v1::Scan {
         scope: Some(scope(&scan.scope)),
@@ -222,6 +243,7 @@ fn scanned(scan: &Scan) -> v1::Scan {
         limit: scan.limit,
         metadata: scan.metadata,
         skip_deleted: scan.skip_deleted,
+        versions_from: scan.versions_from.map(value::version),
     }
 }
 
@@ -248,7 +270,7 @@ struct DecodedRecords {
 }
 
 impl DecodedRecords {
-    fn new(keys: &[bytes::Bytes], entries: &[bytes::Bytes]) -> Result<Self, WireError> {
+    fn new(keys: &[Bytes], entries: &[Bytes]) -> Result<Self, WireError> {
         // A request names at most two keys (its own and a guard's) and one entry.
         let most = limits::BATCH_REQUESTS_MAX;
         if keys.len() > 2 * most || entries.len() > most {
@@ -281,17 +303,18 @@ impl DecodedRecords {
         Ok(match message {
             Kind::Accept(accept) => DriveRequest::Accept(Box::new(self.accept(accept)?)),
             Kind::Install(install) => DriveRequest::Install(Box::new(self.install(install)?)),
-            Kind::Prepare(prepare) => DriveRequest::Prepare(Prepare {
+            Kind::Prepare(prepare) => DriveRequest::Prepare(Box::new(Prepare {
                 scope: read_scope(prepare.scope.as_ref())?,
                 key: self.key(prepare.key)?,
+                extent: read_extent(prepare.version, prepare.through)?,
                 ballot: value::read_ballot(&prepare.ballot)?,
                 since: HybridTime(prepare.since),
                 inline: prepare.inline,
-            }),
+            })),
             Kind::Read(read) => DriveRequest::Read(Read {
                 scope: read_scope(read.scope.as_ref())?,
                 key: self.key(read.key)?,
-                version: read.version.map(|v| value::read_version(&v)).transpose()?,
+                extent: read_extent(read.version, read.through)?,
                 inline: read.inline,
             }),
             Kind::Settle(settle) => DriveRequest::Settle(self.settle(&settle)?),
@@ -392,6 +415,7 @@ fn read_scan(message: v1::Scan) -> Result<Scan, WireError> {
         limit: message.limit,
         metadata: message.metadata,
         skip_deleted: message.skip_deleted,
+        versions_from: message.versions_from.map(|from| value::read_version(&from)).transpose()?,
     })
 }
 

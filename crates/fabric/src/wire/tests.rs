@@ -10,7 +10,8 @@ use holdfast_drive_api::{
 };
 use holdfast_proto::v1;
 use holdfast_register::{
-    Held, HolderMask, KeyView, Recheck, Refusal, RegisterState, Registers, Remembered, ShardStatus,
+    Extent, Held, HolderMask, KeyView, Recheck, Refusal, RegisterState, Registers, Remembered,
+    ShardStatus,
 };
 use holdfast_types::{
     Ballot, BucketEpoch, BucketId, BucketPhase, BucketStamp, DriveId, DriveIo, DriveState, Entry,
@@ -131,15 +132,17 @@ fn requests() -> Vec<DriveRequest> {
     all.extend(repair_requests(&key));
     for yes in [false, true] {
         let (ballot, since) = (ballot(1), HybridTime(u64::MAX));
-        all.push(DriveRequest::Prepare(Prepare {
+        all.push(DriveRequest::Prepare(Box::new(Prepare {
+            extent: if yes { Extent::Through(version) } else { Extent::Only(version) },
             scope,
             key: key.clone(),
             ballot,
             since,
             inline: yes,
-        }));
-        let version = yes.then_some(version);
-        all.push(DriveRequest::Read(Read { scope, key: key.clone(), version, inline: yes }));
+        })));
+        for extent in [Extent::Front, Extent::Through(version), Extent::Only(version)] {
+            all.push(DriveRequest::Read(Read { scope, key: key.clone(), extent, inline: yes }));
+        }
         let (start, end) = (Bytes::from_static(b"a"), yes.then(Bytes::new));
         let space = Keyspace::Upload;
         all.push(DriveRequest::Scan(Scan {
@@ -150,6 +153,7 @@ fn requests() -> Vec<DriveRequest> {
             limit: 5,
             metadata: yes,
             skip_deleted: !yes,
+            versions_from: yes.then_some(version),
         }));
     }
     all.extend(members().into_iter().map(DriveRequest::Member));
@@ -259,7 +263,7 @@ fn view() -> KeyView {
             (VersionId::NULL, RegisterState { entries }),
             (VersionId(8), RegisterState { entries: vec![held(3, ShardStatus::Present, true)] }),
         ]),
-        more: false,
+        more: true,
         highest: ballot(9),
         promise: ballot(10),
         memory: vec![Remembered { operation: OperationId(1), ballot: ballot(2), at }],
@@ -347,6 +351,7 @@ fn results() -> Vec<DriveResult> {
             counts: true,
             skipped: gaps(),
             next: Some(Bytes::from_static(b"next")),
+            next_version: VersionId(7),
         })),
         Ok(DriveReply::Page(ScanPage::default())),
         Ok(DriveReply::Pending(vec![item])),

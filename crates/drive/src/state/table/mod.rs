@@ -18,13 +18,14 @@ use std::{
 };
 
 use bytes::Bytes;
-use holdfast_register::{KeyState, RegisterState, ShardStatus};
-use holdfast_types::{Ballot, BucketId, BucketStamp, OperationId, RegisterKey, VersionId};
+use holdfast_register::{Extent, KeyState, RegisterState, ShardStatus};
+use holdfast_types::{Ballot, BucketId, BucketStamp, OperationId, VersionId};
 
 use crate::{
     log::{inventory::SegmentInventory, record::Record},
     lsm::{
         checkpoint::{Checkpoint, DurableFacts},
+        front::{register_of, version_of},
         layers::{Base, BaseError, Found, Layers},
     },
     value::{PlaceRecord, RegisterRecord, Value},
@@ -57,8 +58,19 @@ pub struct Dropped {
 pub(crate) struct KeyFound {
     /// Registers; promise and memory are the drive's and volatile.
     pub state: KeyState,
+    /// Whether older versions may follow the ones that were read.
+    pub more: bool,
     /// Answers that rest on it wait for this batch.
     pub basis: u64,
+}
+
+impl KeyFound {
+    fn add(&mut self, version: VersionId, held: &Found) {
+        self.basis = self.basis.max(held.basis);
+        if let Some(Value::Register(record)) = held.value.as_deref() {
+            self.state.registers.insert(version, record.state.clone());
+        }
+    }
 }
 
 /// A register as it is held, shared with the layers that hold it; one without entries when none is.
@@ -157,25 +169,24 @@ impl Table {
         table
     }
 
-    /// All registers of a key.
+    /// The registers of the encoded `key` that a decision about `extent` needs. For a single
+    /// register, these are also `null` and the newest version, which have the highest ballots
+    /// unless [`crate::state::bounds::Bounds`] knows a higher one.
     ///
     /// # Errors
     /// When the base cannot say.
-    pub fn key(&self, key: &RegisterKey) -> Result<KeyFound, BaseError> {
-        self.encoded_key(&key.encode())
-    }
-
-    /// As [`Self::key`], of one that is encoded already.
-    ///
-    /// # Errors
-    /// When the base cannot say.
-    pub(crate) fn encoded_key(&self, key: &[u8]) -> Result<KeyFound, BaseError> {
-        let mut found = KeyFound::default();
-        for (register, Found { value, basis }) in &self.layers.key(key)? {
-            found.basis = found.basis.max(*basis);
-            let held = value.as_ref().and_then(|value| as_register(register, value));
-            let Some((version, record)) = held else { continue };
-            found.state.registers.insert(version, record.state.clone());
+    pub(crate) fn key(&self, key: &Bytes, extent: Extent) -> Result<KeyFound, BaseError> {
+        let read = self.layers.versions(key, VersionId::NULL, |version, register| {
+            matches!(extent, Extent::Only(_)) || extent.ends_at(version, register)
+        })?;
+        let mut found = KeyFound { more: read.next.is_some(), ..KeyFound::default() };
+        for (register, held) in &read.registers {
+            found.add(version_of(register), held);
+        }
+        if let Extent::Only(version) = extent
+            && read.next.is_some_and(|next| version >= next)
+        {
+            found.add(version, &self.layers.get(&register_of(key, version))?);
         }
         Ok(found)
     }
@@ -259,13 +270,6 @@ impl Table {
         };
         self.layers.ready(operations.into_iter().map(|o| PlaceRecord::key(o).into()))
     }
-}
-
-/// A register's version and record.
-fn as_register<'a>(key: &[u8], value: &'a Value) -> Option<(VersionId, &'a RegisterRecord)> {
-    let Value::Register(record) = value else { return None };
-    let version: [u8; 16] = key.get(key.len().checked_sub(16)?..)?.try_into().ok()?;
-    Some((VersionId(u128::from_be_bytes(version)), record))
 }
 
 /// The status of a shard that may be needed and may be there.
