@@ -77,3 +77,12 @@ def test_processes_with_different_memory_read_from_each_other(start, nodes, gate
         for s3 in (through_gateway, cluster.s3(1, attempts=1)):
             assert get(s3, "model") == BODY
             assert get(s3, "model", Range="bytes=1000001-9000000") == BODY[1000001:9000001]
+
+
+def test_bench_reports_threads_and_a_tcp_copy():
+    with shared(1, 2) as cluster:
+        report = cluster.bench("put", "--size", "2MiB", "--objects", 8, "--concurrency", 2)
+    assert report["threads"]["switches_per_object"] > 1 and report["threads"]["usable_cores_by_log_threads"] > 1
+    servers = report["cost"]["server_cpu_seconds"] / (8 * 2 * MIB / 1e9)
+    assert report["server_cpu_per_tcp_copy"] == pytest.approx(servers / report["tcp_copy_cpu_seconds_per_gb"])
+    assert 0.01 < report["tcp_copy_cpu_seconds_per_gb"] < 20
