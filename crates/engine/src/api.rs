@@ -246,6 +246,30 @@ pub enum Revision {
 /// Whether an object is old enough to go.
 pub type IsDue<'a> = dyn Fn(&ObjectMeta) -> bool + Send + Sync + 'a;
 
+/// A version or delete marker, as lifecycle rules see it.
+#[derive(Debug, Clone, PartialEq)]
+pub struct KeyVersion {
+    /// Its ID.
+    pub version: VersionId,
+    /// Whether it is a delete marker, whose `meta` has only a time.
+    pub is_delete_marker: bool,
+    /// Its record.
+    pub meta: ObjectMeta,
+}
+
+/// Whether the version at an index is due for deletion. The versions are those of its key, from the
+/// newest down to this one, and then the next older one if there is any.
+pub type IsVersionDue<'a> = dyn Fn(&[KeyVersion], usize) -> bool + Send + Sync + 'a;
+
+/// The result of a copy.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Copied<T> {
+    /// The object or part that was written.
+    pub target: T,
+    /// The version that was read.
+    pub source_version: VersionId,
+}
+
 /// What LIST is asked for.
 #[derive(Debug, Clone, Default)]
 pub struct ListObjects {

@@ -18,7 +18,7 @@ pub fn check_write(
     let etag = current.map(|meta| meta.etag.as_str());
     if let Some(wanted) = &conditions.if_match {
         if current.is_none() {
-            return Err(StoreError::NoSuchKey { delete_marker: false });
+            return Err(StoreError::NoSuchKey { delete_marker: None });
         }
         if !wanted.matches(etag) {
             return Err(failed("If-Match"));
@@ -98,7 +98,7 @@ mod tests {
     #[test]
     fn the_table_of_conditional_writes() {
         let object = object();
-        let gone = Err(StoreError::NoSuchKey { delete_marker: false });
+        let gone = Err(StoreError::NoSuchKey { delete_marker: None });
         let rows = [
             (Some(EtagCondition::Any), None, Ok(()), gone.clone()),
             (tags(&["e", "f"]), None, Ok(()), gone.clone()),

@@ -1,6 +1,17 @@
 //! Errors of the store, grouped by what a client can do. The gateway gives each its S3 code.
 
-use holdfast_types::{ClusterLevel, ErrorClass, RegisterKey, SetIndex, codec::CodecError};
+use holdfast_types::{
+    ClusterLevel, ErrorClass, RegisterKey, SetIndex, VersionId, codec::CodecError,
+};
+
+/// A delete marker that a read has met.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct DeleteMarker {
+    /// Its version ID.
+    pub version: VersionId,
+    /// When it was created, in microseconds since the Unix epoch.
+    pub modified_micros: u64,
+}
 
 /// Why the store did not do what it was asked.
 #[derive(Debug, Clone, thiserror::Error, PartialEq, Eq)]
@@ -15,9 +26,8 @@ pub enum StoreError {
     /// S3: NoSuchKey (or NoSuchVersion, when a version was asked for).
     #[error("key does not exist")]
     NoSuchKey {
-        /// Whether the head of the key is a delete marker (S3 then answers
-        /// `x-amz-delete-marker: true`).
-        delete_marker: bool,
+        /// The delete marker that is the key's latest version, if there is one.
+        delete_marker: Option<DeleteMarker>,
     },
     /// S3: NoSuchVersion.
     #[error("version does not exist")]
@@ -39,7 +49,7 @@ pub enum StoreError {
     },
     /// S3: MethodNotAllowed: the version asked for is a delete marker.
     #[error("the version is a delete marker")]
-    IsDeleteMarker,
+    IsDeleteMarker(DeleteMarker),
 
     /// A drive knows a newer stamp of the bucket, or its phase does not take the request. Never
     /// leaves the engine: the request starts again under the current stamp.
@@ -234,7 +244,7 @@ impl StoreError {
             | Self::PreconditionFailed { .. }
             | Self::NotModified { .. }
             | Self::ConditionalConflict => ErrorClass::Conflict,
-            Self::IsDeleteMarker
+            Self::IsDeleteMarker(_)
             | Self::AccessDenied { .. }
             | Self::ObjectLocked { .. }
             | Self::InvalidArgument { .. }

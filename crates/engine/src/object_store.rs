@@ -11,10 +11,10 @@ use holdfast_types::{ClusterLevel, OperationId, VersionId};
 
 use crate::{
     api::{
-        BoxBody, BucketInfo, BucketPage, CompleteUpload, CopyObject, CreateUpload, DeleteKey,
-        Deleted, Document, GetObject, IsDue, ListObjects, ListUploads, ListVersions, ObjectInfo,
-        ObjectPage, ObjectRead, PartInfo, PartPage, PutObject, PutPart, Revision, UploadInfo,
-        UploadPage, VersionPage,
+        BoxBody, BucketInfo, BucketPage, CompleteUpload, Copied, CopyObject, CreateUpload,
+        DeleteKey, Deleted, Document, GetObject, IsDue, IsVersionDue, ListObjects, ListUploads,
+        ListVersions, ObjectInfo, ObjectPage, ObjectRead, PartInfo, PartPage, PutObject, PutPart,
+        Revision, UploadInfo, UploadPage, VersionPage,
     },
     error::StoreError,
     settings::{BucketSettings, Edit, Terms},
@@ -80,7 +80,7 @@ pub trait ObjectStore: Send + Sync + 'static {
         bytes: Bytes,
     ) -> Result<bool, StoreError>;
 
-    /// S3: DeleteBucket. Anything but tombstones in it: [`StoreError::BucketNotEmpty`].
+    /// S3: DeleteBucket. Any object, version or delete marker in it: [`StoreError::BucketNotEmpty`].
     async fn delete_bucket(&self, name: &str) -> Result<(), StoreError>;
 
     /// S3: ListBuckets, names that begin with `prefix` and lie behind `after`.
@@ -111,16 +111,26 @@ pub trait ObjectStore: Send + Sync + 'static {
         keys: Vec<DeleteKey>,
     ) -> Result<Vec<Result<Deleted, StoreError>>, StoreError>;
 
-    /// Deletes an object if what is at its key by then `is_due`. Answers whether it was.
+    /// Deletes the current object as DeleteObject would, if it `is_due` at the moment of the write.
+    /// A key whose latest version is a delete marker has no current object.
     async fn expire_object(
         &self,
         bucket: &str,
         key: &Bytes,
         is_due: &IsDue<'_>,
-    ) -> Result<bool, StoreError>;
+    ) -> Result<Option<Deleted>, StoreError>;
+
+    /// Permanently deletes a version or delete marker, if it `is_due` at the moment of the write.
+    async fn expire_version(
+        &self,
+        bucket: &str,
+        key: &Bytes,
+        version: VersionId,
+        is_due: &IsVersionDue<'_>,
+    ) -> Result<Option<Deleted>, StoreError>;
 
     /// S3: CopyObject.
-    async fn copy_object(&self, copy: CopyObject) -> Result<ObjectInfo, StoreError>;
+    async fn copy_object(&self, copy: CopyObject) -> Result<Copied<ObjectInfo>, StoreError>;
 
     /// S3: PutObjectTagging, PutObjectAcl, PutObjectRetention, PutObjectLegalHold. Changes the
     /// metadata of a version, by default the latest. Its ID, order, bytes, ETag, checksum and
@@ -155,7 +165,11 @@ pub trait ObjectStore: Send + Sync + 'static {
     async fn put_part(&self, put: PutPart, body: BoxBody) -> Result<PartInfo, StoreError>;
 
     /// S3: UploadPartCopy.
-    async fn copy_part(&self, source: GetObject, put: PutPart) -> Result<PartInfo, StoreError>;
+    async fn copy_part(
+        &self,
+        source: GetObject,
+        put: PutPart,
+    ) -> Result<Copied<PartInfo>, StoreError>;
 
     /// S3: ListParts, numbers above `after`.
     async fn list_parts(

@@ -13,6 +13,9 @@ pub const SETTINGS_BYTES_MAX: usize = 256 << 10;
 /// The name of the setting that holds a bucket's [`Versioning`].
 pub const VERSIONING: &str = "versioning";
 
+/// The settings that determine what a write stores, and where.
+const WRITE_SETTINGS: [&str; 1] = [VERSIONING];
+
 /// Whether a bucket keeps versions. A bucket never becomes `Unversioned` again.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Versioning {
@@ -67,6 +70,11 @@ impl BucketSettings {
     #[must_use]
     pub fn versioning(&self) -> Versioning {
         Versioning::of(&self.texts)
+    }
+
+    /// Whether a write that was decided under these settings is the same under `other`.
+    pub(crate) fn writes_like(&self, other: &Self) -> bool {
+        WRITE_SETTINGS.iter().all(|name| self.get(name) == other.get(name))
     }
 
     /// The bytes that they take.

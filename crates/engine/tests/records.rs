@@ -105,7 +105,8 @@ fn uploads() {
     let headers = object().headers;
     let open = UploadState::open(UploadRecord { created_micros: 5, headers, ..Default::default() });
     let (request, deadline_micros) = (Bytes::from_static(b"the parts that were named"), 9);
-    let (operation, answer) = (OperationId(1), object());
+    let operation = OperationId(1);
+    let answer = api::ObjectInfo { version: holdfast_types::VersionId(9), meta: object() };
     let statuses = [
         UploadStatus::Open,
         UploadStatus::Completing { operation, request: request.clone(), deadline_micros },

@@ -203,7 +203,7 @@ pub fn decide_accept(
     if entry.ballot == highest {
         return Err(Refusal::BallotReused);
     }
-    if entry.ballot < highest {
+    if entry.ballot < highest || shares_time(state, version, entry) {
         return Err(Refusal::Stale { highest });
     }
     if entry.ballot < promise {
@@ -221,6 +221,15 @@ pub fn decide_accept(
         return Err(Refusal::Crowded);
     }
     Ok(AcceptVerdict::Record)
+}
+
+/// Whether a write would take a rank among versions at the very time of what the drive holds. IDs
+/// contain only part of the writer, so they could rank the two differently than ballots do
+/// (INV-VERSION-1).
+fn shares_time(state: &KeyState, version: VersionId, entry: &Entry) -> bool {
+    let has_versions = !version.is_null() || state.registers.keys().any(|other| !other.is_null());
+    let takes_rank = entry.order == entry.ballot && entry.kind != EntryKind::Tombstone;
+    has_versions && takes_rank && entry.ballot.time <= state.highest().time
 }
 
 /// Whether the drive takes over a *settled* entry at its own ballot: state transfer by the healer,

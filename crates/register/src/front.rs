@@ -28,6 +28,11 @@ pub enum Extent {
 }
 
 impl Extent {
+    /// The front, extended through `version` unless that is `null`.
+    pub(crate) const fn through(version: VersionId) -> Self {
+        if version.is_null() { Self::Front } else { Self::Through(version) }
+    }
+
     /// Whether a reply that has reached `register`, in the order of IDs, needs no further one.
     #[must_use]
     pub fn ends_at(self, version: VersionId, register: &RegisterState) -> bool {

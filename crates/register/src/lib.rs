@@ -10,6 +10,7 @@
 //! | [`front`] | [`Extent`], how much of a key with many versions a reply contains |
 //! | [`decide`] | whether a drive accepts, promises, settles, installs or purges |
 //! | [`judge`](mod@judge) | what a coordinator concludes from the drives' answers |
+//! | `latest` | [`judge_latest`], which of a key's versions is the latest |
 //! | [`finish`] | whether an operation took effect, from the drives' memory |
 //! | [`command`] | what machines and their callers say to each other: [`Machine`], [`Step`] |
 //! | [`write`] | [`Blind`], a write without conditions |
@@ -83,6 +84,7 @@ pub mod decide;
 pub mod finish;
 pub mod front;
 pub mod judge;
+mod latest;
 pub mod overwrite;
 pub mod read;
 pub mod rebuild;
@@ -95,7 +97,8 @@ pub mod write;
 
 pub use answers::DecidedAnswers;
 pub use command::{
-    Command, Drives, Failure, Machine, Reply, Round, Settlement, Source, Step, WRITE_ATTEMPTS_MAX,
+    Command, Destination, Drives, Failure, Machine, Reply, Round, Settlement, Source, Step,
+    WRITE_ATTEMPTS_MAX,
 };
 pub use conditional::{Conditional, DecideOutcome, Decided, Decision, Subject};
 pub use decide::{
@@ -104,7 +107,8 @@ pub use decide::{
 };
 pub use finish::{OperationEffect, effect};
 pub use front::Extent;
-pub use judge::{Answer, Basis, Candidate, Judgement, Verdict, judge, judge_latest, judge_plain};
+pub use judge::{Answer, Basis, Candidate, Judgement, Verdict, judge, judge_plain};
+pub use latest::{judge_latest, judge_latest_without};
 pub use overwrite::mark_unconditional;
 pub use read::{QuorumRead, ReadOutcome, Seen, Target};
 pub use recheck::{Recheck, Rechecks};

@@ -12,7 +12,9 @@ use holdfast_types::{Ballot, VersionId};
 
 use crate::{
     command::{Command, Drives, Failure, Machine, Reply, Round, Settlement, Step},
-    judge::{Answer, Basis, Candidate, Judgement, Verdict, judge, judge_latest},
+    front::Extent,
+    judge::{Answer, Basis, Candidate, Judgement, Verdict, judge},
+    latest::judge_latest,
     round::ViewRound,
     state::HolderMask,
 };
@@ -24,6 +26,17 @@ pub enum Target {
     Latest,
     /// This one.
     Version(VersionId),
+}
+
+impl Target {
+    /// What drives are asked for first.
+    #[must_use]
+    pub const fn extent(self) -> Extent {
+        match self {
+            Self::Latest => Extent::Front,
+            Self::Version(version) => Extent::Only(version),
+        }
+    }
 }
 
 /// How a read ends well.
@@ -138,6 +151,10 @@ impl Machine for QuorumRead {
         }
         self.round.waiting = HolderMask::default();
         self.conclude()
+    }
+
+    fn extent(&self) -> Extent {
+        self.target.extent()
     }
 
     fn settlement(&self) -> Option<Settlement> {

@@ -58,6 +58,11 @@ impl AcceptRound {
         true
     }
 
+    /// Whether so many drives refused, or were never asked, that this round chooses nothing.
+    pub fn has_failed(&self, quorum: Quorum) -> bool {
+        self.accepted.union(self.silent).union(self.waiting).count() < quorum.write()
+    }
+
     /// How many may yet hold the entry whole.
     pub fn possible(&self) -> u8 {
         self.whole.count() + self.waiting.count()

@@ -28,7 +28,7 @@ pub(crate) fn code_of(error: &StoreError) -> (&'static str, StatusCode) {
         StoreError::AccessDenied { .. } | StoreError::ObjectLocked { .. } => {
             ("AccessDenied", S::FORBIDDEN)
         }
-        StoreError::IsDeleteMarker => ("MethodNotAllowed", S::METHOD_NOT_ALLOWED),
+        StoreError::IsDeleteMarker(_) => ("MethodNotAllowed", S::METHOD_NOT_ALLOWED),
         StoreError::PreconditionFailed { .. } => ("PreconditionFailed", S::PRECONDITION_FAILED),
         StoreError::NotModified { .. } => ("NotModified", S::NOT_MODIFIED),
         StoreError::ConditionalConflict => ("ConditionalRequestConflict", S::CONFLICT),
@@ -95,7 +95,7 @@ pub(crate) fn s3_error(error: StoreError) -> S3Error {
     let mut answer = coded(code, status, message_of(&error));
     let mut headers = HeaderMap::new();
     match &error {
-        StoreError::NoSuchKey { delete_marker: true } | StoreError::IsDeleteMarker => {
+        StoreError::NoSuchKey { delete_marker: Some(_) } | StoreError::IsDeleteMarker(_) => {
             headers.insert("x-amz-delete-marker", HeaderValue::from_static("true"));
         }
         StoreError::InvalidRange { size } => {

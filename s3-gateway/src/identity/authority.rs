@@ -181,7 +181,7 @@ impl Authority {
             let listing = self.decide(&list, settings, None).await?;
             if listing.is_allowed() {
                 self.tell(&list, true, &listing.why);
-                return Err(StoreError::NoSuchKey { delete_marker: false });
+                return Err(StoreError::NoSuchKey { delete_marker: None });
             }
             // Who is refused anyway hears the same of an object that is there.
             if verdict.is_allowed() {

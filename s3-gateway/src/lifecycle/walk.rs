@@ -291,7 +291,7 @@ impl Walking {
                 let outcomes = join_all(some.iter().map(delete)).await;
                 for (key, outcome) in some.iter().zip(outcomes) {
                     match outcome {
-                        Ok(is_gone) => done.objects += usize::from(is_gone),
+                        Ok(deleted) => done.objects += usize::from(deleted.is_some()),
                         Err(error) => done.fail(key, error)?,
                     }
                 }

@@ -69,7 +69,7 @@ pub(crate) async fn copy(
         conditions: of_target,
         checksum_algorithm: checksum.map(|algorithm| algorithm.name().to_owned()),
     };
-    let info = gateway.store.copy_object(copy).await.map_err(source_error)?;
+    let info = gateway.store.copy_object(copy).await.map_err(source_error)?.target;
     let expiration = gateway.expiration(&info.meta).await;
     let mut result = CopyObjectResult {
         e_tag: Some(etag(&info.meta.etag)),

@@ -74,7 +74,7 @@ pub(crate) async fn copy(
         number: part_number(input.part_number)?,
         ..Default::default()
     };
-    let part = gateway.store.copy_part(source, put).await.map_err(source_error)?;
+    let part = gateway.store.copy_part(source, put).await.map_err(source_error)?.target;
     let mut result = CopyPartResult {
         e_tag: Some(etag(&part.part.etag)),
         last_modified: Some(timestamp(part.modified_micros)),

@@ -3,9 +3,8 @@
 
 use holdfast_register::{
     Basis, Candidate, Command, Decided, Decision, Failure, Judgement, Refusal, Reply, Resolve,
-    Round, Seen, Settlement, Step, Target, Verdict, entries_mut,
-    judge::{judge, judge_latest_without},
-    resolve::Reach,
+    Round, Seen, Settlement, Step, Target, Verdict, entries_mut, judge::judge,
+    judge_latest_without, resolve::Reach,
 };
 use holdfast_types::{
     Ballot, EntryKind, HybridTime, OperationId, WriterId, ballot::AHEAD_OF_CLOCK_MICROS,

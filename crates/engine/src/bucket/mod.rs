@@ -14,4 +14,4 @@ pub(crate) mod record;
 mod registry;
 mod remembered;
 
-pub(crate) use registry::Buckets;
+pub(crate) use self::{registry::Buckets, remembered::LiveBucket};

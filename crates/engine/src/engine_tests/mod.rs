@@ -65,7 +65,7 @@ impl World {
         let operation = self.engine.sets().draw_operation();
         let client = self.engine.store.buckets.client_of("b");
         let objects = &self.engine.store.objects;
-        objects.delete_under(bucket_stamp(), &delete, operation, &client).await.map(|_| ())
+        objects.delete_under(&bucket_stamp().into(), &delete, operation, &client).await.map(|_| ())
     }
 
     /// The operation a key's current entry was written by.

@@ -4,12 +4,14 @@
 //! |---|---|
 //! | `uploads` | creating and aborting uploads, sending and listing parts |
 //! | `complete` | what becomes of an upload: completing it, finishing what others began |
+//! | `destination` | which version a completion writes |
 //! | `parts` | the registers of one upload on its set |
 //! | `cleanup`, `schedule` | what finished uploads leave behind, and when it is swept |
 //! | `record`, `judge` | what the register of an upload holds; which parts make an object |
 
 mod cleanup;
 mod complete;
+mod destination;
 pub(crate) mod judge;
 mod parts;
 pub(crate) mod record;

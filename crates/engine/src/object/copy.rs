@@ -1,5 +1,6 @@
 //! Copies: what is read is written, verified on the way, as an object or a part of its own. Keys never share
-//! bytes. A copy onto itself changes the metadata alone ([`super::rewrite`]).
+//! bytes. A copy onto itself changes the metadata alone ([`super::rewrite`]), unless the bucket has
+//! versions: each version owns its bytes.
 
 use std::sync::Arc;
 
@@ -7,9 +8,10 @@ use holdfast_types::VersionId;
 
 use crate::{
     api::{
-        CopyObject, GetObject, ObjectAttributes, ObjectInfo, ObjectRead, PartInfo, PutObject,
-        PutPart, TagsOfCopy, Wanted,
+        Copied, CopyObject, GetObject, ObjectAttributes, ObjectInfo, ObjectRead, PartInfo,
+        PutObject, PutPart, TagsOfCopy, Wanted,
     },
+    bucket::LiveBucket,
     checksum::Algorithm,
     conditions::{as_copy_source, check_copy_source, check_write},
     error::StoreError,
@@ -31,15 +33,18 @@ pub(super) struct Copies {
 
 impl Copies {
     /// S3: `CopyObject`.
-    pub(super) async fn copy(&self, copy: CopyObject) -> Result<ObjectInfo, StoreError> {
+    pub(super) async fn copy(&self, copy: CopyObject) -> Result<Copied<ObjectInfo>, StoreError> {
         check_key(&copy.key)?;
         let onto_itself = copy.source.bucket == copy.bucket && copy.source.key == copy.key;
-        if onto_itself && copy.source.version.is_none_or(|version| version == VersionId::NULL) {
-            return self.rewrite(&copy).await;
+        if onto_itself
+            && copy.source.version.is_none_or(VersionId::is_null)
+            && let Some(target) = self.rewrite(&copy).await?
+        {
+            return Ok(Copied { target, source_version: VersionId::NULL });
         }
         let algorithm = wanted_algorithm(&copy)?;
         let read = self.read_source(&copy.source).await?;
-        let meta = read.info.meta;
+        let ObjectInfo { version: source_version, meta } = read.info;
         let algorithm = algorithm.or_else(|| algorithm_of(&meta)).or(Some(Algorithm::DEFAULT));
         let attributes = copy.target_attributes(&meta)?;
         let put = PutObject {
@@ -49,12 +54,13 @@ impl Copies {
             conditions: copy.conditions,
             length: Some(read.range.end - read.range.start),
         };
-        let stamp = self.objects.buckets.scope(&put.bucket).await?;
-        self.objects.put_under(stamp, put, digested(read.body, algorithm)).await
+        let bucket = self.objects.buckets.allowed(&put.bucket).await?;
+        let target = self.objects.put_under(bucket, put, digested(read.body, algorithm)).await?;
+        Ok(Copied { target, source_version })
     }
 
-    /// A copy onto itself: the same bytes under other metadata.
-    async fn rewrite(&self, copy: &CopyObject) -> Result<ObjectInfo, StoreError> {
+    /// A copy onto itself: the same bytes under other metadata. `None` if the bucket has versions.
+    async fn rewrite(&self, copy: &CopyObject) -> Result<Option<ObjectInfo>, StoreError> {
         let kind = wanted_algorithm(copy)?;
         let revise = |old: &ObjectMeta| {
             check_copy_source(&copy.source.conditions, old)?;
@@ -65,7 +71,14 @@ impl Copies {
             Ok(Rewritten { meta, sums: Sums::Fresh(kind) })
         };
         let object = (copy.bucket.as_str(), &copy.key);
-        Rewriting { objects: &self.objects, object, revise: &revise }.run().await
+        let rewriting = &Rewriting { objects: &self.objects, object, revise: &revise };
+        let work = |live: LiveBucket| async move {
+            match live.destination().is_ranked() {
+                true => Ok(None),
+                false => rewriting.under(live).await.map(Some),
+            }
+        };
+        self.objects.buckets.with_live(&copy.bucket, work).await
     }
 
     /// S3: `UploadPartCopy`. The range must lie within the source.
@@ -73,7 +86,7 @@ impl Copies {
         &self,
         source: GetObject,
         put: PutPart,
-    ) -> Result<PartInfo, StoreError> {
+    ) -> Result<Copied<PartInfo>, StoreError> {
         check_number(put.number)?;
         let upload = self.uploads.info(&put.bucket, &put.key, put.upload).await?;
         let of_upload = upload.checksum_algorithm.as_deref();
@@ -87,7 +100,8 @@ impl Copies {
         }
         let length = Some(read.range.end - read.range.start);
         let put = PutPart { length, checksum: algorithm, ..put };
-        self.uploads.put_part(put, digested(read.body, algorithm)).await
+        let target = self.uploads.put_part(put, digested(read.body, algorithm)).await?;
+        Ok(Copied { target, source_version: read.info.version })
     }
 
     /// The source of a copy: one operation's bytes, pinned, under the copy-source conditions.

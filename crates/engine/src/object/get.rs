@@ -11,12 +11,12 @@ use crate::{
     body::{inline::InlineBody, rides_inline},
     conditions::check_read,
     drives::question::Question,
-    error::StoreError,
+    error::{DeleteMarker, StoreError},
     meta::ObjectMeta,
     set::read::FoundValue,
 };
 
-use super::{Objects, check_key, range::resolve_range};
+use super::{Objects, check_key, key_version, range::resolve_range};
 
 /// Times a GET looks again, because the entry it found was overwritten before its first byte came.
 const LOOKS_MAX: u32 = 4;
@@ -56,9 +56,6 @@ impl Objects {
         want: BodyOrHead,
     ) -> Result<ObjectRead, StoreError> {
         check_key(&get.key)?;
-        if get.version.is_some_and(|version| version != VersionId::NULL) {
-            return Err(StoreError::NoSuchVersion);
-        }
         let key = RegisterKey::object(stamp.id, get.key.clone());
         let set = self.sets.of(&key);
         let route = set.drives.route(&key)?;
@@ -121,16 +118,25 @@ impl Objects {
 }
 
 /// What can be read of what was found.
-fn live(found: Option<FoundValue>, version: Option<VersionId>) -> Result<FoundValue, StoreError> {
+pub(super) fn live(
+    found: Option<FoundValue>,
+    version: Option<VersionId>,
+) -> Result<FoundValue, StoreError> {
     let absent = || match version {
         Some(_) => StoreError::NoSuchVersion,
-        None => StoreError::NoSuchKey { delete_marker: false },
+        None => StoreError::NoSuchKey { delete_marker: None },
     };
     let found = found.ok_or_else(absent)?;
-    match (found.candidate.entry.kind, version) {
-        (EntryKind::Put, _) => Ok(found),
-        (EntryKind::Tombstone, _) => Err(absent()),
-        (EntryKind::DeleteMarker, None) => Err(StoreError::NoSuchKey { delete_marker: true }),
-        (EntryKind::DeleteMarker, Some(_)) => Err(StoreError::IsDeleteMarker),
+    match found.candidate.entry.kind {
+        EntryKind::Put => Ok(found),
+        EntryKind::Tombstone => Err(absent()),
+        EntryKind::DeleteMarker => {
+            let modified_micros = key_version(&found.candidate)?.meta.modified_micros;
+            let marker = DeleteMarker { version: found.candidate.version, modified_micros };
+            Err(match version {
+                Some(_) => StoreError::IsDeleteMarker(marker),
+                None => StoreError::NoSuchKey { delete_marker: Some(marker) },
+            })
+        }
     }
 }

@@ -2,11 +2,12 @@
 //! byte came.
 
 use holdfast_register::Candidate;
-use holdfast_types::{BucketStamp, RegisterKey, VersionId};
+use holdfast_types::RegisterKey;
 
 use crate::{
     api::{BoxBody, ObjectInfo, PutObject},
     body::data::Received,
+    bucket::LiveBucket,
     conditions::check_write,
     error::StoreError,
     meta::ObjectMeta,
@@ -23,17 +24,19 @@ impl Objects {
         body: BoxBody,
     ) -> Result<ObjectInfo, StoreError> {
         check_key(&put.key)?;
-        let stamp = self.buckets.scope(&put.bucket).await?;
-        self.put_under(stamp, put, body).await
+        let bucket = self.buckets.allowed(&put.bucket).await?;
+        self.put_under(bucket, put, body).await
     }
 
-    /// As [`Self::put`], beginning under a stamp.
+    /// As [`Self::put`], beginning in a bucket that was looked up.
     pub(crate) async fn put_under(
         &self,
-        stamp: BucketStamp,
+        bucket: impl Into<LiveBucket>,
         put: PutObject,
         body: BoxBody,
     ) -> Result<ObjectInfo, StoreError> {
+        let bucket: LiveBucket = bucket.into();
+        let stamp = bucket.stamp;
         let operation = self.sets.draw_operation();
         let key = RegisterKey::object(stamp.id, put.key.clone());
         let set = self.sets.of(&key);
@@ -48,36 +51,41 @@ impl Objects {
             checksum: digest.checksum,
             ..put.attributes.into()
         };
-        let client = self.buckets.client_of(&put.bucket);
-        let draft = Draft::record(operation, meta.to_bytes()).with_data(data).of_client(client);
         let conditions = &put.conditions;
-        let write = |current: BucketStamp| {
-            let (key, draft) = (key.clone(), draft.clone());
+        // Everything that depends on the bucket's settings is decided anew for each stamp.
+        let write = |current: LiveBucket| {
+            let meta = meta.clone();
+            let client = self.buckets.writer_of(&put.bucket, &current);
+            let draft = Draft::record(operation, meta.to_bytes()).with_data(data.clone());
+            let draft = draft.of_client(client);
+            let key = key.clone();
             async move {
-                if current.id != stamp.id {
+                if current.stamp.id != stamp.id {
                     let message =
                         "the bucket was deleted and recreated during the request".to_owned();
                     return Err(StoreError::Overloaded { message });
                 }
+                let to = current.destination();
                 if conditions.is_empty() {
-                    return set.write(current, key, VersionId::NULL, draft).await.map(|_| ());
+                    let version = set.write(current.stamp, key, to, draft).await?;
+                    return Ok(ObjectInfo { version, meta });
                 }
-                let decide = |held: Option<&Candidate>| {
-                    let held = ObjectMeta::of(held)?;
-                    check_write(conditions, held.as_ref())?;
+                let decide = |latest: Option<&Candidate>| {
+                    check_write(conditions, ObjectMeta::of(latest)?.as_ref())?;
                     Ok(DraftDecision::Write(draft.clone(), ()))
                 };
-                set.update(current, key, VersionId::NULL, decide).await
+                let ((), version) = set.update_latest(current.stamp, key, to, decide).await?;
+                Ok(ObjectInfo { version, meta })
             }
         };
         // The stamp is remembered: this costs nothing when it still holds.
-        match write(stamp).await {
+        let written = match write(bucket).await {
             Err(StoreError::BucketChanged { .. }) => {
-                Box::pin(self.buckets.with_bucket(&put.bucket, write)).await?;
+                Box::pin(self.buckets.with_live(&put.bucket, write)).await
             }
-            outcome => outcome?,
-        }
+            outcome => outcome,
+        };
         drop(permit);
-        Ok(ObjectInfo { version: VersionId::NULL, meta })
+        written
     }
 }

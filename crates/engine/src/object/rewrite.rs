@@ -17,7 +17,7 @@ use bytes::Bytes;
 use futures::stream::{self, StreamExt};
 use holdfast_drive_api::{DriveReply, DriveResult, ShardSource};
 use holdfast_register::{Candidate, HolderMask, Judgement, ShardStatus};
-use holdfast_types::{BucketStamp, EntryKind, PartRef, RegisterKey, VersionId, limits};
+use holdfast_types::{EntryKind, PartRef, RegisterKey, VersionId, limits};
 
 use crate::{
     api::{ObjectInfo, Revision},
@@ -25,6 +25,7 @@ use crate::{
         rides_inline,
         stored::{RegisterAt, StoredBody},
     },
+    bucket::LiveBucket,
     checksum::Algorithm,
     drives::{cork, question::Question},
     error::StoreError,
@@ -111,20 +112,21 @@ impl Rewriting<'_> {
     pub(super) async fn run(self) -> Result<ObjectInfo, StoreError> {
         let (bucket, key) = self.object;
         check_key(key)?;
-        self.objects.buckets.with_bucket(bucket, |stamp| self.under(stamp)).await
+        self.objects.buckets.with_live(bucket, |live| self.under(live)).await
     }
 
-    async fn under(&self, stamp: BucketStamp) -> Result<ObjectInfo, StoreError> {
+    pub(super) async fn under(&self, live: LiveBucket) -> Result<ObjectInfo, StoreError> {
+        let stamp = live.stamp;
         let (bucket, key) = self.object;
         let key = RegisterKey::object(stamp.id, key.clone());
         let set = self.objects.sets.of(&key);
         let route = set.drives.route(&key)?;
         let question = Question { scope: stamp, route, version: None, inline: true };
-        let client = self.objects.buckets.client_of(bucket);
+        let client = self.objects.buckets.writer_of(bucket, &live);
         for _ in 0..ROUNDS_MAX {
             let found = set.look(&question).await?;
             let live = found.filter(|found| found.candidate.entry.kind == EntryKind::Put);
-            let found = live.ok_or(StoreError::NoSuchKey { delete_marker: false })?;
+            let found = live.ok_or(StoreError::NoSuchKey { delete_marker: None })?;
             let read = found.candidate.entry.operation;
             let old = ObjectMeta::of(Some(&found.candidate))?.expect("what is live has a record");
             let revision = (self.revise)(&old)?;

@@ -8,10 +8,10 @@ use holdfast_types::{ClusterLevel, OperationId, VersionId};
 
 use crate::{
     api::{
-        BoxBody, BucketInfo, BucketPage, CompleteUpload, CopyObject, CreateUpload, DeleteKey,
-        Deleted, Document, GetObject, IsDue, ListObjects, ListUploads, ListVersions, ObjectInfo,
-        ObjectPage, ObjectRead, PartInfo, PartPage, PutObject, PutPart, Revision, UploadInfo,
-        UploadPage, VersionPage,
+        BoxBody, BucketInfo, BucketPage, CompleteUpload, Copied, CopyObject, CreateUpload,
+        DeleteKey, Deleted, Document, GetObject, IsDue, IsVersionDue, ListObjects, ListUploads,
+        ListVersions, ObjectInfo, ObjectPage, ObjectRead, PartInfo, PartPage, PutObject, PutPart,
+        Revision, UploadInfo, UploadPage, VersionPage,
     },
     body::admission::Admission,
     bucket::Buckets,
@@ -184,12 +184,23 @@ impl ObjectStore for Store {
         bucket: &str,
         key: &Bytes,
         is_due: &IsDue<'_>,
-    ) -> Result<bool, StoreError> {
+    ) -> Result<Option<Deleted>, StoreError> {
         let _under_way = self.admission.operation();
         self.objects.expire(bucket, key, is_due).await
     }
 
-    async fn copy_object(&self, copy: CopyObject) -> Result<ObjectInfo, StoreError> {
+    async fn expire_version(
+        &self,
+        bucket: &str,
+        key: &Bytes,
+        version: VersionId,
+        is_due: &IsVersionDue<'_>,
+    ) -> Result<Option<Deleted>, StoreError> {
+        let _under_way = self.admission.operation();
+        self.objects.expire_version(bucket, key, version, is_due).await
+    }
+
+    async fn copy_object(&self, copy: CopyObject) -> Result<Copied<ObjectInfo>, StoreError> {
         let _under_way = self.admission.operation();
         self.copies.copy(copy).await
     }
@@ -235,7 +246,11 @@ impl ObjectStore for Store {
         self.uploads.put_part(put, body).await
     }
 
-    async fn copy_part(&self, source: GetObject, put: PutPart) -> Result<PartInfo, StoreError> {
+    async fn copy_part(
+        &self,
+        source: GetObject,
+        put: PutPart,
+    ) -> Result<Copied<PartInfo>, StoreError> {
         let _under_way = self.admission.operation();
         self.copies.copy_part(source, put).await
     }

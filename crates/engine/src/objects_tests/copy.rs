@@ -56,7 +56,7 @@ async fn copies_are_objects_of_their_own() {
         put_object(&engine, "from", bytes.clone(), renamed("old")).await.unwrap();
         let request =
             CopyObject { checksum_algorithm: Some("CRC32".to_owned()), ..copy("from", "to") };
-        let copied = engine.store.copy_object(request).await.unwrap();
+        let copied = engine.store.copy_object(request).await.unwrap().target;
         let mut digester = crate::checksum::Digester::new(Some(crate::checksum::Algorithm::Crc32));
         digester.update(&bytes);
         let digest = digester.finish();
@@ -72,7 +72,7 @@ async fn copies_are_objects_of_their_own() {
         assert_eq!(user_name(&engine, "to2").await.as_deref(), Some("new"));
     }
     let missing = engine.store.copy_object(copy("none", "to")).await;
-    assert_eq!(missing, Err(StoreError::NoSuchKey { delete_marker: false }));
+    assert_eq!(missing, Err(StoreError::NoSuchKey { delete_marker: None }));
 }
 
 /// Goal: whoever writes to a full store is told that there is no space. Method: puts, copies, parts, parts that are copied,
@@ -149,7 +149,7 @@ async fn a_copy_onto_itself_changes_the_metadata_alone() {
         tokio::time::sleep(std::time::Duration::from_secs(1)).await;
         for name in ["one", "two"] {
             let request = renaming(name, copy("k", "k"));
-            let after = engine.store.copy_object(request).await.unwrap();
+            let after = engine.store.copy_object(request).await.unwrap().target;
             assert_eq!(after.meta.size, before.meta.size);
             assert_eq!(user_name(&engine, "k").await.as_deref(), Some(name));
             tokio::time::sleep(std::time::Duration::from_secs(1)).await;
@@ -203,8 +203,8 @@ async fn parts_are_copied_in_ranges() {
         checksum: None,
     };
     let range = |first, last| GetObject { wanted: Wanted::Range { first, last }, ..source("from") };
-    let one = engine.store.copy_part(range(3, Some((5 << 20) + 2)), put(1)).await.unwrap();
-    let two = engine.store.copy_part(source("from"), put(2)).await.unwrap();
+    let one = engine.store.copy_part(range(3, Some((5 << 20) + 2)), put(1)).await.unwrap().target;
+    let two = engine.store.copy_part(source("from"), put(2)).await.unwrap().target;
     assert_eq!((one.part.size, two.part.size), (5 << 20, 6 << 20));
     let beyond = engine.store.copy_part(range(0, Some(6 << 20)), put(3)).await;
     assert_eq!(beyond.map(|_| ()), Err(StoreError::InvalidRange { size: 6 << 20 }));

@@ -158,7 +158,7 @@ async fn a_failed_completion_leaves_the_upload_open() {
         ..completion(&upload, vec![right.clone()])
     };
     let outcome = engine.store.complete_upload(under(Some(EtagCondition::Any), None)).await;
-    assert_eq!(outcome, Err(StoreError::NoSuchKey { delete_marker: false }));
+    assert_eq!(outcome, Err(StoreError::NoSuchKey { delete_marker: None }));
     part(&engine, &upload, 2, pattern(2, 100)).await.expect("the upload is open again");
     engine
         .store

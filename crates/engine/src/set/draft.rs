@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use holdfast_drive_api::Guard;
 use holdfast_register::Candidate;
-use holdfast_types::{BucketStamp, EntryKind, OperationId, PartRef, RegisterKey};
+use holdfast_types::{BucketStamp, EntryKind, OperationId, PartRef, RegisterKey, VersionId};
 
 use crate::{body::data::Data, error::StoreError};
 
@@ -36,6 +36,16 @@ pub(crate) struct Draft {
 pub(crate) trait Reconsider: fmt::Debug + Send + Sync {
     /// The stamp to go on under, now that drives have named `changed`.
     async fn reconsider(&self, changed: BucketStamp) -> Result<BucketStamp, StoreError>;
+
+    /// Whether [`Self::record_destination`] must precede the write.
+    fn records_destination(&self) -> bool {
+        false
+    }
+
+    /// Stores which operation is about to be sent to which register, for whoever has to seal it.
+    async fn record_destination(&self, _: VersionId, _: OperationId) -> Result<(), StoreError> {
+        Ok(())
+    }
 }
 
 impl Draft {

@@ -38,9 +38,9 @@ use std::sync::Arc;
 use actix::Addr;
 use bytes::Bytes;
 use holdfast_placement::SetLayout;
-use holdfast_register::{Candidate, Judgement, Reach, Target};
+use holdfast_register::{Candidate, Destination, Judgement, Reach, Subject, Target};
 use holdfast_types::{
-    Ballot, BallotClock, BucketPhase, BucketStamp, Drawn, EntryKind, HybridTime, Keyspace, Quorum,
+    BallotClock, BucketPhase, BucketStamp, Drawn, EntryKind, HybridTime, Keyspace, Quorum,
     RegisterKey, SetIndex, VersionId,
 };
 
@@ -168,8 +168,7 @@ impl Set {
         Resolving { set: self, scope, route, target, reach }.run().await
     }
 
-    /// Writes an entry, whatever is there. Answers the order it took: its place among the key's
-    /// versions.
+    /// Writes an entry, whatever is there. Returns the version that it has become.
     ///
     /// # Errors
     /// [`StoreError::BelowQuorum`] when too few drives are there and nothing was written,
@@ -179,20 +178,21 @@ impl Set {
         &self,
         scope: BucketStamp,
         key: RegisterKey,
-        version: VersionId,
+        to: impl Into<Destination> + Send,
         draft: Draft,
-    ) -> Result<Ballot, StoreError> {
+    ) -> Result<VersionId, StoreError> {
         let route = self.drives.route(&key)?;
+        let to = to.into();
         // The deletes of one DeleteObjects request are a batch already.
         let is_single_delete = draft.kind != EntryKind::Put && !cork::is_gathering();
         let direct = is_single_delete.then(|| self.coordination.deletes.try_direct());
         if matches!(direct, Some(None)) {
             let set = self.clone();
-            let delete = async move { set.write_on(scope, &route, version, draft).await };
+            let delete = async move { set.write_on(scope, &route, to, draft).await };
             return Box::pin(DeleteBatcher::run(&self.coordination.actor, delete)).await;
         }
         // Not by `write_on`: each async function on the way keeps a copy of the draft.
-        Writing::new(self, scope, &route, version).run(draft).await
+        Writing::new(self, scope, &route, to).run(draft).await
     }
 
     /// As [`Self::write`], on a route that the caller knows.
@@ -200,10 +200,10 @@ impl Set {
         &self,
         scope: BucketStamp,
         route: &Route,
-        version: VersionId,
+        to: Destination,
         draft: Draft,
-    ) -> Result<Ballot, StoreError> {
-        Writing::new(self, scope, route, version).run(draft).await
+    ) -> Result<VersionId, StoreError> {
+        Writing::new(self, scope, route, to).run(draft).await
     }
 
     /// Decides on the current value of a register and writes under the promise that nothing came in
@@ -215,7 +215,6 @@ impl Set {
     /// # Errors
     /// What `decide` answers; [`StoreError::BelowQuorum`] when nothing was written,
     /// [`StoreError::Unknown`], [`StoreError::ConditionalConflict`] when others won too often, or were before it for too long.
-    #[tracing::instrument(name = "set.update", target = "holdfast_trace", skip_all, fields(set = %self.index(), ?key))]
     pub(crate) async fn update<T: Send>(
         &self,
         scope: BucketStamp,
@@ -223,7 +222,37 @@ impl Set {
         version: VersionId,
         decide: impl FnMut(Option<&Candidate>) -> Result<DraftDecision<T>, StoreError> + Send,
     ) -> Result<T, StoreError> {
-        Updating { set: self, scope, key: &key, version, decide }.run().await
+        Ok(self.update_latest(scope, key, version.into(), decide).await?.0)
+    }
+
+    /// As [`Self::update`], but a write that takes a rank among the key's versions is decided on
+    /// the latest of them. Also returns the version that was written, if one was.
+    #[tracing::instrument(name = "set.update", target = "holdfast_trace", skip_all, fields(set = %self.index(), ?key))]
+    pub(crate) async fn update_latest<T: Send>(
+        &self,
+        scope: BucketStamp,
+        key: RegisterKey,
+        destination: Destination,
+        mut decide: impl FnMut(Option<&Candidate>) -> Result<DraftDecision<T>, StoreError> + Send,
+    ) -> Result<(T, VersionId), StoreError> {
+        let subject = if destination.is_ranked() { Subject::Latest } else { Subject::Register };
+        let decide = |current: Option<&Candidate>, _: &[Candidate]| decide(current);
+        Updating { set: self, scope, key: &key, destination, subject, decide }.run().await
+    }
+
+    /// As [`Self::update`], but decided on the key's live versions, from the newest down to the
+    /// first that is older than `version`.
+    pub(crate) async fn update_among_versions<T: Send>(
+        &self,
+        scope: BucketStamp,
+        key: RegisterKey,
+        version: VersionId,
+        mut decide: impl FnMut(&[Candidate]) -> Result<DraftDecision<T>, StoreError> + Send,
+    ) -> Result<T, StoreError> {
+        let decide = |_: Option<&Candidate>, versions: &[Candidate]| decide(versions);
+        let destination = version.into();
+        let subject = Subject::Versions;
+        Ok(Updating { set: self, scope, key: &key, destination, subject, decide }.run().await?.0)
     }
 
     /// One page of a keyspace of this set, in key order: names from `start` up to, not including,
@@ -282,6 +311,18 @@ impl Set {
     ) -> Result<Judgement, StoreError> {
         let route = self.drives.route(key)?;
         let question = Question { scope, route, version: None, inline: false };
+        question.judged(&self.drives).await
+    }
+
+    /// As [`Self::judged_by_all`], of one version. A tombstone is shown as such.
+    pub(crate) async fn version_judged_by_all(
+        &self,
+        scope: BucketStamp,
+        key: &RegisterKey,
+        version: VersionId,
+    ) -> Result<Judgement, StoreError> {
+        let route = self.drives.route(key)?;
+        let question = Question { scope, route, version: Some(version), inline: false };
         question.judged(&self.drives).await
     }
 

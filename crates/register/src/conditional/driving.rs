@@ -2,10 +2,11 @@
 
 use holdfast_types::Ballot;
 
-use super::{Conditional, ConditionalPhase, DecideOutcome, Decided, Then};
+use super::{Conditional, ConditionalPhase, DecideOutcome, Decided, Subject, Then};
 use crate::{
     adopting::{Adopting, AdoptionProgress, TooFew},
     command::{Failure, Machine, Reply, Round, Settlement, Step},
+    front::Extent,
     round::{AcceptRound, Tail, ViewRound, prepare},
 };
 
@@ -49,6 +50,13 @@ impl Machine for Conditional {
         self.advance(true)
     }
 
+    fn extent(&self) -> Extent {
+        match self.subject {
+            Subject::Register => Extent::Only(self.version),
+            Subject::Latest | Subject::Versions => Extent::through(self.through.max(self.version)),
+        }
+    }
+
     fn settlement(&self) -> Option<Settlement> {
         if let ConditionalPhase::Over(tail) = &self.phase { tail.settlement() } else { None }
     }
@@ -87,6 +95,9 @@ impl Conditional {
         let traces = self.dirty || !round.accepted.union(round.silent).is_empty();
         if !round.refused.is_empty() && traces && round.possible() < need {
             self.dirty = true;
+            if round.has_failed(self.drives.quorum) {
+                self.failed = Some(entry.ballot);
+            }
             return self.ask_ballot(round.winner.max(entry.ballot));
         }
         if !idle {
@@ -138,6 +149,9 @@ impl Conditional {
             Then::Kept => self.end(adopting.chosen(), Ok(Decided::Kept)),
             Then::Written => self.written(adopting),
             Then::Resolved => self.ask_ballot(ballot),
+            Then::Sealed if self.destination.is_ranked() => {
+                self.end(adopting.chosen(), Err(Failure::Overtaken))
+            }
             Then::Sealed => {
                 self.dirty = false;
                 self.attempts.clear();
