@@ -43,8 +43,8 @@ use crate::{
         layout_discovery::{LocalStartup, StartupNode, fetch_layout, find_layout, my_index},
         layout_document::LayoutDocument,
         level::{LevelKeeper, LevelNodes},
-        level_mark::LevelMark,
         local_node::{Addresses, find_me, host_and_port, my_paths},
+        node_level::NodeLevel,
         peers::{ClusterNodes, Links, Peers},
     },
     config::{Config, DEFAULT_DATA, Role, RootKeys, generated_secrets, own_addresses::is_own},
@@ -310,7 +310,7 @@ impl Process {
             folders: Arc::new(folders),
             incarnations,
             sizes,
-            level: LevelMark { level: self.level_mark.clone(), drives: OnceLock::new() },
+            level: NodeLevel { level: self.level_mark.clone(), drives: OnceLock::new() },
             orders: self.orders.clone(),
             reports: OnceLock::new(),
         })

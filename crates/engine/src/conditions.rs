@@ -11,7 +11,7 @@ const SECOND_MICROS: u64 = 1_000_000;
 ///
 /// # Errors
 /// [`StoreError::NoSuchKey`] when `If-Match` meets no object, [`StoreError::PreconditionFailed`].
-pub fn check_write(
+pub(crate) fn check_write(
     conditions: &Conditions,
     current: Option<&ObjectMeta>,
 ) -> Result<(), StoreError> {

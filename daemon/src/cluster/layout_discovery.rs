@@ -26,7 +26,7 @@ use crate::{
         bootstrap::{BEGIN_ANEW, BootstrapStep, NodeSurvey, next_step, proposals, tell_new},
         layout_document::LayoutDocument,
         level::LevelNodes,
-        level_mark::LevelMark,
+        node_level::NodeLevel,
     },
     drives::{
         folder_contents::{FolderContents, REMAINS, SurveyedFolder},
@@ -58,7 +58,7 @@ pub(crate) struct LocalStartup {
     /// The sizes of its drives.
     pub sizes: Arc<NodeSizes>,
     /// The cluster level that its drives are marked with.
-    pub level: LevelMark,
+    pub level: NodeLevel,
     /// Orders of operators that were carried out.
     pub orders: Arc<KnownOrders>,
     /// What operators want to know of this node, once it serves.

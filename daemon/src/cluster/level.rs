@@ -16,7 +16,7 @@ use holdfast_fabric::{Host, RemoteNode};
 use holdfast_proto::{PROTOCOL_MIN, v1, value};
 use holdfast_types::{ClusterId, ClusterLevel, SharedLevel, view::LevelView};
 
-use super::level_mark::LevelMark;
+use super::node_level::NodeLevel;
 
 /// The stored level is read this often while it is below the newest.
 const READ_EVERY: Duration = Duration::from_secs(2);
@@ -76,7 +76,7 @@ impl LevelNodes {
     }
 
     /// Sets the mark of a starting node to the highest that its drives at `paths` or a peer have.
-    pub async fn learn_mark(&self, mark: &LevelMark, paths: &[String], cluster: ClusterId) {
+    pub(crate) async fn learn_mark(&self, mark: &NodeLevel, paths: &[String], cluster: ClusterId) {
         // A single node has no peers to stay compatible with.
         if self.0.len() == 1 {
             mark.level.raise(ClusterLevel::NEWEST);

@@ -1,8 +1,8 @@
 //! Who a drive is: its own UUID and its cluster's, not its mount point (docs/format/identity.md).
 //!
 //! ```text
-//! magic 7 "HFDRIVE" | cluster level u8 | drive 16 | cluster 16 | set hint u16 (0xffff: none) | formatted at, us u64
-//!   | XXH3-128 of all before, 16
+//! magic 7 "HFDRIVE" | cluster level u8 | drive 16 | cluster 16 | set hint u16 (0xffff: none)
+//!   | formatted at, us u64 | XXH3-128 of all before, 16
 //! ```
 //!
 //! Written last when a drive is formatted: a drive without it was never in use. Its copy speaks where it rots: one bad sector
@@ -124,8 +124,7 @@ impl Identity {
         Ok(replace_file(disk, IDENTITY_FILE, &self.encode(level))?)
     }
 
-    /// Writes what of file and copy does not say it: what rotted, the copy of a drive that had none, and a
-    /// lower level.
+    /// Rewrites the file and the copy if they are corrupt, missing or marked with another level.
     ///
     /// # Errors
     /// When the device fails.

@@ -8,7 +8,8 @@ use super::quiet;
 
 #[tokio::test(start_paused = true)]
 async fn a_stored_level_enables_features_on_every_node_and_never_falls() {
-    let (first, needed) = (ClusterLevel::FIRST, ClusterLevel::VERSIONS);
+    let first = ClusterLevel::FIRST;
+    let needed = ClusterLevel::VERSIONS;
     let cluster = Cluster { level: first, ..Cluster::new(4, 1) };
     let [one, two, three] =
         [0, 1, 2].map(|n| cluster.engine(Some(NodeIndex(n)), n.into(), quiet()));

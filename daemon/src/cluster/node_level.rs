@@ -15,16 +15,16 @@ const MARK_TIMEOUT: Duration = Duration::from_secs(8);
 const CHECK_EVERY: Duration = Duration::from_millis(20);
 
 /// The level of this node.
-pub(crate) struct LevelMark {
+pub(crate) struct NodeLevel {
     /// Shared with the drives and the fabric.
     pub level: SharedLevel,
     /// The drives, once they are open. A drive that opens later writes the mark as it opens.
     pub drives: OnceLock<NodeHandle>,
 }
 
-impl LevelMark {
+impl NodeLevel {
     /// Raises the level to the highest mark on the drives of `cluster` at `paths`.
-    pub async fn read_drives(&self, paths: Vec<String>, cluster: ClusterId) {
+    pub(crate) async fn read_drives(&self, paths: Vec<String>, cluster: ClusterId) {
         let read = move || paths.iter().filter_map(|path| level_of_drive(path, cluster)).max();
         let highest = tokio::task::spawn_blocking(read).await.expect("reading does not panic");
         self.level.raise(highest.unwrap_or_default());
