@@ -231,9 +231,7 @@ impl Process {
         allow_root_disk: bool,
     ) -> Result<Running, FatalError> {
         let urls = self.config.node_urls();
-        let me = self.find_me(&urls).await?;
-        let url = urls.get(me).cloned().unwrap_or_else(|| self.single_url());
-        self.check_certs(urls.get(me).filter(|_| urls.len() > 1))?;
+        let (me, url) = self.identify(&urls).await?;
         let cluster = ClusterId::draw(self.random.as_ref());
         let fresh = Layout::plan(cluster, pools, &url, self.random.as_ref())?;
         let listener = listener::bind(self.config.listen).await?;
@@ -247,9 +245,6 @@ impl Process {
         let (listener, stop_listener) = self.listen(listener, &router);
         let mut peers = self.peers(&url, here.subscribe());
         let nodes = startup_nodes(&urls, me, &startup, &mut peers);
-        if urls.len() > 1 {
-            tracing::info!("waiting for the other nodes to report the cluster's layout");
-        }
         let others = peers.others(&urls, me);
         let levels = LevelNodes::new(Some((host.clone(), url.clone())), &others);
         let document = find_layout(me, &nodes, &levels, &fresh, self.clock.as_ref()).await?;
@@ -267,7 +262,8 @@ impl Process {
         let (desired_states, seats) = (Arc::default(), Some(drives.clone()));
         let admin =
             NodeAdmin::new(&engine, my_index, &drives, &desired_states, &incarnations, &others);
-        startup.report_by(self.open_s3(&router, &engine, Arc::new(admin), seats, &sizes, &others));
+        let admin = Arc::new(admin);
+        startup.report_by(self.open_s3(&router, &engine, admin, &level, seats, &sizes, &others));
         let reconciler = Reconciler {
             folders: startup.folders.clone(),
             drives: drives.clone(),
@@ -278,10 +274,7 @@ impl Process {
             desired_states,
             incarnations,
             peers: others,
-            is_ready: Box::new({
-                let (members, engine) = (members.clone(), engine.clone());
-                move || members.missing(&engine.membership.nodes_of_sets()).is_none()
-            }),
+            is_ready: Box::new(takes_writes(members.clone(), engine.clone())),
             end_orders: self.end_orders.clone(),
             history: History::default(),
         };
@@ -362,7 +355,7 @@ impl Process {
         let all = document.layout.nodes.iter();
         let nodes: Vec<_> = all.map(|node| peers.reach(&node.url)).collect();
         let level = self.level_keeper(&engine, LevelNodes::new(None, &nodes));
-        self.open_s3(&router, &engine, engine.clone(), None, &sizes, &nodes);
+        self.open_s3(&router, &engine, engine.clone(), &level, None, &sizes, &nodes);
         let reconciler = Some(tokio::spawn(incarnations::follow(engine.clone(), nodes)));
         let (drives, asking) = (None, Vec::new());
         Ok(Running {
@@ -376,6 +369,13 @@ impl Process {
             reconciler,
             asking,
         })
+    }
+
+    /// This node's index in `urls` and its URL, which its certificate must name.
+    async fn identify(&self, urls: &[String]) -> Result<(usize, String), FatalError> {
+        let me = self.find_me(urls).await?;
+        self.check_certs(urls.get(me).filter(|_| urls.len() > 1))?;
+        Ok((me, urls.get(me).cloned().unwrap_or_else(|| self.single_url())))
     }
 
     /// The index of this node in `urls`; 0 when there are none.
@@ -503,6 +503,11 @@ impl Process {
     }
 }
 
+/// A check of whether the nodes that writes need are connected.
+fn takes_writes(members: Arc<ClusterNodes>, engine: Arc<Engine>) -> impl Fn() -> bool {
+    move || members.missing(&engine.membership.nodes_of_sets()).is_none()
+}
+
 fn belong(here: &mut LocalNodeInfo, document: &LayoutDocument) {
     here.cluster = Some(document.layout.cluster);
     here.layout_generation = document.layout.generation;
@@ -517,6 +522,9 @@ fn startup_nodes(
 ) -> Vec<StartupNode> {
     if urls.is_empty() {
         return vec![StartupNode::Me(startup.clone())];
+    }
+    if urls.len() > 1 {
+        tracing::info!("waiting for the other nodes to report the cluster's layout");
     }
     let node = |(n, url): (usize, &String)| match n == me {
         true => StartupNode::Me(startup.clone()),

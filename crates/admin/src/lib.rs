@@ -17,6 +17,7 @@
 //! | `minio` | `/minio/admin/v3/...` |
 //! | `operations` | [`Admin`], which both APIs call |
 //! | `cluster` | [`AdminView`] and [`AdminAction`]: drives, healing and scrubs |
+//! | `level` | [`LevelControl`]: the cluster level |
 //! | `users` | users, groups, policies and access keys |
 //! | `restart` | restarting and stopping all nodes |
 //! | [`reports`] | what each node reports about itself |
@@ -28,6 +29,7 @@ mod archive;
 mod cluster;
 pub mod health;
 mod incoming;
+mod level;
 mod minio;
 mod operations;
 mod permissions;
@@ -41,6 +43,7 @@ mod service;
 mod users;
 
 pub use cluster::{AdminAction, AdminView};
+pub use level::LevelControl;
 pub use operations::{Admin, AdminConfig};
 pub use replay_guard::{KnownOrders, OrderWitness};
 pub use service::install;

@@ -17,6 +17,7 @@ use holdfast_types::{
 use crate::{
     cluster::AdminView,
     health::ClusterHealth,
+    level::LevelControl,
     replay_guard::{KnownOrders, OrderWitness, ReplayGuard},
     reports::{self, NodeReport, NodeReports},
     restart::RestartTurn,
@@ -39,6 +40,8 @@ pub struct AdminConfig {
     pub region: String,
     /// The drives and sets. Without it, requests about them get `NotImplemented`.
     pub view: Option<Arc<dyn AdminView>>,
+    /// The cluster level. Without it, requests about it get `NotImplemented`.
+    pub level: Option<Arc<dyn LevelControl>>,
     /// The reports of the nodes. Without it, there are none.
     pub reports: Option<Arc<dyn NodeReports>>,
     /// The limits and sizes of this node.
@@ -61,6 +64,7 @@ impl AdminConfig {
             random: gateway.random.clone(),
             region: gateway.region.clone(),
             view: None,
+            level: None,
             reports: None,
             sizes: Arc::new(SizesView::default),
             other_nodes: Vec::new(),
@@ -78,6 +82,7 @@ pub struct Admin {
     pub usage: Arc<UsageCounter>,
     pub(crate) store: Arc<dyn ObjectStore>,
     view: Option<Arc<dyn AdminView>>,
+    level: Option<Arc<dyn LevelControl>>,
     pub(crate) reports: Option<Arc<dyn NodeReports>>,
     pub(crate) sizes: SizesSource,
     pub(crate) replay_guard: Arc<ReplayGuard>,
@@ -113,6 +118,7 @@ impl Admin {
             usage: gateway.usage().clone(),
             store: config.store,
             view: config.view,
+            level: config.level,
             reports: config.reports,
             sizes: config.sizes,
             replay_guard,
@@ -129,6 +135,11 @@ impl Admin {
     /// The drives and sets.
     pub(crate) fn view(&self) -> AdminResult<&Arc<dyn AdminView>> {
         self.view.as_ref().ok_or_else(|| not_implemented("the admin API on this node"))
+    }
+
+    /// The cluster level.
+    pub(crate) fn level(&self) -> AdminResult<&Arc<dyn LevelControl>> {
+        self.level.as_ref().ok_or_else(|| not_implemented("the cluster level on this node"))
     }
 
     /// The reports of the nodes.

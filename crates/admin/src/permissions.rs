@@ -139,6 +139,8 @@ const PATHS: &[(&str, &str)] = &[
     ("drive/online", "admin:Decommission"),
     ("drive/replace", "admin:Decommission"),
     ("set/recover", "admin:Decommission"),
+    ("level", "admin:ServerInfo"),
+    ("level/raise", "admin:ServerUpdate"),
     ("perf/drive", "admin:OBDInfo"),
     ("perf/net", "admin:OBDInfo"),
     ("perf/object", "admin:OBDInfo"),

@@ -9,7 +9,9 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
+use async_trait::async_trait;
 use futures::future::join_all;
+use holdfast_admin::LevelControl;
 use holdfast_drive_api::node::Node as _;
 use holdfast_engine::{Engine, StoreError};
 use holdfast_fabric::{Host, RemoteNode};
@@ -155,8 +157,27 @@ impl LevelKeeper {
         self.engine.membership.current_layout().cluster
     }
 
-    /// The stored level, and the obstacles to raising it.
-    pub async fn view(&self) -> Result<LevelView, StoreError> {
+    /// Reads the stored level, and finishes a raise that has begun.
+    pub async fn catch_up(&self) {
+        if let Err(error) = self.raise(self.mark.get()).await {
+            tracing::debug!(%error, "cannot update the cluster level");
+        }
+        self.mark.raise(self.engine.level().min(ClusterLevel::NEWEST));
+    }
+
+    /// Follows the stored level. Never returns.
+    pub async fn follow<T>(&self) -> T {
+        while self.engine.level().min(self.mark.get()) < ClusterLevel::NEWEST {
+            tokio::time::sleep(READ_EVERY).await;
+            self.catch_up().await;
+        }
+        std::future::pending().await
+    }
+}
+
+#[async_trait]
+impl LevelControl for LevelKeeper {
+    async fn view(&self) -> Result<LevelView, StoreError> {
         let level = self.engine.read_level().await?;
         let newest = ClusterLevel::NEWEST;
         let obstacles = match level < newest {
@@ -166,8 +187,7 @@ impl LevelKeeper {
         Ok(LevelView { level, newest, obstacles })
     }
 
-    /// Raises the cluster to `level`. Repeating this is harmless.
-    pub async fn raise(&self, level: ClusterLevel) -> Result<(), StoreError> {
+    async fn raise(&self, level: ClusterLevel) -> Result<(), StoreError> {
         if level > ClusterLevel::NEWEST {
             let newest = ClusterLevel::NEWEST;
             let message = format!("this node supports levels up to {newest}, not {level}");
@@ -188,22 +208,5 @@ impl LevelKeeper {
         }
         tracing::info!(%level, "raised the cluster level");
         Ok(())
-    }
-
-    /// Reads the stored level, and finishes a raise that has begun.
-    pub async fn catch_up(&self) {
-        if let Err(error) = self.raise(self.mark.get()).await {
-            tracing::debug!(%error, "cannot update the cluster level");
-        }
-        self.mark.raise(self.engine.level().min(ClusterLevel::NEWEST));
-    }
-
-    /// Follows the stored level. Never returns.
-    pub async fn follow<T>(&self) -> T {
-        while self.engine.level().min(self.mark.get()) < ClusterLevel::NEWEST {
-            tokio::time::sleep(READ_EVERY).await;
-            self.catch_up().await;
-        }
-        std::future::pending().await
     }
 }

@@ -21,7 +21,7 @@ use holdfast_s3_gateway::{
 
 use super::Process;
 use crate::{
-    cluster::{local_node::host_and_port, peers::witnesses},
+    cluster::{level::LevelKeeper, local_node::host_and_port, peers::witnesses},
     config::redacted,
     metrics::{MetricSources, Metrics},
     openid::{OpenId, login::OpenIdClient},
@@ -97,6 +97,7 @@ impl Process {
         router: &RequestRouter,
         engine: &Arc<Engine>,
         admin: Arc<dyn AdminView>,
+        level: &Arc<LevelKeeper>,
         drives: Option<NodeHandle>,
         sizes: &Arc<NodeSizes>,
         others: &[Arc<RemoteNode>],
@@ -144,7 +145,9 @@ impl Process {
         let ending = self.ending.clone();
         let reports =
             Arc::new(ClusterReports { here: here.clone(), ending, peers: others.to_vec() });
-        let admin = self.admin_config(AdminConfig::new(store.clone(), &config), &here, &reports);
+        let mut admin =
+            self.admin_config(AdminConfig::new(store.clone(), &config), &here, &reports);
+        admin.level = Some(level.clone());
         if has_drives {
             let turns = Turns::new(authority_of(&here.node), &admin.other_nodes);
             self.start_lifecycle(&store, &config, turns);

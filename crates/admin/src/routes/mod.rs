@@ -9,6 +9,7 @@
 //! | `/_admin/v1/heal` | [`HealView`] of the node asked |
 //! | `/_admin/v1/scrub` | [`ScrubView`] of the drives of all nodes |
 //! | `/_admin/v1/quarantine` | [`QuarantineView`] of the node asked |
+//! | `/_admin/v1/level` | [`LevelView`](holdfast_types::view::LevelView) |
 //! | `/_admin/v1/sizes` | [`SizesView`] of the node asked |
 //! | `/_admin/v1/requests?filter=` | requests of all nodes' clients as they end, a [`RequestView`](holdfast_types::view::RequestView) a line; `filter` is a [`RequestFilter`](holdfast_types::view::RequestFilter) as JSON |
 //! | `/_admin/v1/ticket` | [`TicketView`], for one `POST` to the node asked |
@@ -24,6 +25,7 @@
 //! | `/_admin/v1/scrub/rate?bytes=` | how fast each drive reads, bytes a second |
 //! | `/_admin/v1/drive/offline?drive=`, `/online`, `/replace` | a drive of the node asked |
 //! | `/_admin/v1/quarantine/restore?register=` | tries at once to restore what the node asked has on record |
+//! | `/_admin/v1/level/raise?to=` | raises the cluster level |
 //! | `/_admin/v1/set/recover?dead=ID,ID&set=` | gives up drives that are gone for good |
 //!
 //! These requests have no bodies. Those about users do: adminctl sends them to `/minio/admin/holdfast/v1/...`
@@ -40,7 +42,7 @@ use holdfast_s3_gateway::admin::{
     error::{AdminResult, invalid, not_implemented},
 };
 use holdfast_types::{
-    DriveId, ScrubOrder, SetIndex,
+    ClusterLevel, DriveId, ScrubOrder, SetIndex,
     view::{NodeQuestion, RequestFilter, TicketView},
 };
 use http::{HeaderValue, Method, Response};
@@ -80,6 +82,7 @@ async fn show(
         "scrub" => json(&view.scrub().await),
         "quarantine" => json(&view.quarantine().await),
         "heal" => json(&view.heal().await),
+        "level" => json(&admin.level()?.view().await?),
         "sizes" => json(&(admin.sizes)()),
         "ticket" => {
             let ticket = admin.replay_guard.ticket(request.permissions.caller())?;
@@ -104,6 +107,14 @@ async fn change(
     if let Some(question) = questions::ordered(request, path)? {
         admit().await?;
         return ask_all(admin, &question).await;
+    }
+    if path == "level/raise" {
+        let text = request.required("to")?;
+        let wrong = |_| invalid("InvalidArgument", format!("{text} is not a cluster level"));
+        let level = ClusterLevel(text.parse().map_err(wrong)?);
+        admit().await?;
+        admin.level()?.raise(level).await?;
+        return Ok(response::text(format!("the cluster is at level {}", admin.store.level())));
     }
     let action = action(request, path)?;
     admit().await?;
