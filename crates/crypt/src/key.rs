@@ -9,12 +9,9 @@ use ring::{
 
 /// A 256-bit key. It is never printed.
 #[derive(Clone)]
-pub struct Key([u8; Self::BYTES]);
+pub struct Key([u8; 32]);
 
 impl Key {
-    /// The length of a key.
-    pub const BYTES: usize = 32;
-
     /// A new key from the operating system's random source.
     #[must_use]
     pub fn generate() -> Self {
@@ -36,7 +33,7 @@ impl Key {
 
     /// The secret bytes.
     #[must_use]
-    pub const fn expose(&self) -> &[u8; Self::BYTES] {
+    pub const fn expose(&self) -> &[u8; 32] {
         &self.0
     }
 

@@ -12,7 +12,7 @@ use crate::{error::CryptError, key::random};
 const FORMAT: u32 = 1;
 
 /// Versions of all keys together. Every node reads the whole ring and unwraps each of them.
-pub const VERSIONS_MAX: usize = 10_000;
+const VERSIONS_MAX: usize = 10_000;
 
 /// The length of a key's name.
 pub const NAME_BYTES_MAX: usize = 128;
