@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use holdfast_engine::keys::KeyRing;
 use holdfast_types::seam::{Clock, Random};
 
 use crate::{
@@ -43,6 +44,30 @@ impl Default for OwnerName {
     }
 }
 
+/// How objects are encrypted when neither their request nor their bucket says.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum DefaultEncryption {
+    /// Not at all.
+    #[default]
+    Off,
+    /// With SSE-S3.
+    S3,
+    /// With SSE-KMS and the default key.
+    Kms,
+}
+
+/// The cluster's settings for encryption at rest.
+#[derive(Clone, Default)]
+pub struct EncryptionConfig {
+    /// The store's key ring, against which a bucket's default key is checked.
+    pub keys: Option<Arc<KeyRing>>,
+    /// The cluster's default.
+    pub default: DefaultEncryption,
+    /// Whether the default is ignored while the cluster level is too low, instead of failing every
+    /// write. That suits a setting which the previous release ignored.
+    pub waits_for_level: bool,
+}
+
 /// Everything a gateway needs beside the store.
 #[derive(Clone)]
 pub struct GatewayConfig {
@@ -53,6 +78,8 @@ pub struct GatewayConfig {
     pub root: RootCredentials,
     /// What seals users' secrets.
     pub secrets: ClusterSecrets,
+    /// Encryption at rest.
+    pub encryption: EncryptionConfig,
     /// Whether buckets and objects can be public at all.
     pub allows_public: bool,
     /// Origins whose scripts may use buckets that have no CORS rules. `*` stands for any text.
@@ -94,6 +121,7 @@ impl GatewayConfig {
         Self {
             region: REGION_DEFAULT.to_owned(),
             secrets: ClusterSecrets::default(),
+            encryption: EncryptionConfig::default(),
             allows_public: true,
             cors_origins: Vec::new(),
             trusted_proxies: TrustedProxies::default(),

@@ -20,6 +20,7 @@
 //! | [`identity`] | who sends requests, and what they may do |
 //! | `body` | bodies of requests: framing, hashes, timeouts |
 //! | `xml` | XML that s3s alone would not verify, or would write slowly |
+//! | `sse` | the headers and defaults of server-side encryption |
 //! | [`sts`] | temporary keys |
 //! | `ops` | the operations, one module a family |
 //! | `response` | responses on their way out |
@@ -56,6 +57,7 @@ mod request;
 mod response;
 mod service;
 mod settings_cache;
+mod sse;
 pub mod sts;
 pub mod usage;
 mod xml;

@@ -28,7 +28,6 @@ admin replicate add store other                                   | mc mirror
 admin replicate status store                                      | mc mirror
 admin replicate remove store --all --force                        | mc mirror
 event add store/docs arn:minio:sqs::_:webhook                     | list the bucket periodically
-encrypt set sse-s3 store/docs                                     | not encrypted
 admin kms key create store key                                    | not encrypted
 admin kms key list store                                          | not encrypted
 admin kms key status store                                        | not encrypted

@@ -9,7 +9,7 @@ use clap::{
 use holdfast_types::view::{RequestFilter, RequestView};
 
 /// Those of S3 and STS, and what other requests are counted as.
-const OPERATIONS: [&str; 82] = [
+const OPERATIONS: [&str; 83] = [
     "AbortMultipartUpload",
     "Admin",
     "AssumeRole",
@@ -78,6 +78,7 @@ const OPERATIONS: [&str; 82] = [
     "Preflight",
     "PutBucketAcl",
     "PutBucketCors",
+    "PutBucketEncryption",
     "PutBucketLifecycleConfiguration",
     "PutBucketLogging",
     "PutBucketNotificationConfiguration",

@@ -26,6 +26,7 @@ const FILES: &[(&str, &str)] = embed![
     "crc32c.js",
     "dialogs.js",
     "dom.js",
+    "encryption.js",
     "format.js",
     "icon.svg",
     "index.html",

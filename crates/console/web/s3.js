@@ -112,15 +112,21 @@ export async function deleteObjects(bucket, targets) {
 }
 
 /**
- * Copies an object, or one of its versions, onto its own key. The copy keeps a public ACL.
+ * Copies an object, or one of its versions, onto its own key. The copy keeps a public ACL and
+ * the encryption.
  * @param {string} path @param {Record<string, string>} headers @param {string} [versionId]
  */
 export async function copyInPlace(path, headers, versionId) {
   const acl = await cannedAcl(path, versionId);
+  const stored = await request("HEAD", path, { query: { versionId } });
+  const encryption = [...stored.headers].filter(([name]) =>
+    name.startsWith("x-amz-server-side-encryption"),
+  );
   const source = encodeURIComponent(path).replaceAll("%2F", "/");
   const copy = {
     "x-amz-copy-source": versionId ? `${source}?versionId=${versionId}` : source,
     ...(acl && { "x-amz-acl": acl }),
+    ...Object.fromEntries(encryption),
   };
   await requestXml("PUT", path, { headers: { ...headers, ...copy } });
 }

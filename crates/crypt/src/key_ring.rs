@@ -36,12 +36,12 @@ pub struct RingKey {
     /// The version for new objects. `None` while the key is being created.
     pub current: Option<KeyVersionId>,
     /// In the order in which they were added.
-    pub versions: Vec<KeyVersion>,
+    pub versions: Vec<WrappedVersion>,
 }
 
 /// One version of a key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct KeyVersion {
+pub struct WrappedVersion {
     /// Identifies it in envelopes.
     pub id: KeyVersionId,
     /// When it was created, in microseconds since the Unix epoch.
@@ -85,13 +85,13 @@ impl RingDocument {
     }
 
     /// Every version, with the name of its key.
-    pub fn versions(&self) -> impl Iterator<Item = (&str, &KeyVersion)> {
+    pub fn versions(&self) -> impl Iterator<Item = (&str, &WrappedVersion)> {
         self.keys.iter().flat_map(|(name, key)| key.versions.iter().map(|v| (name.as_str(), v)))
     }
 
     /// One version of a key.
     #[must_use]
-    pub fn version(&self, name: &str, id: KeyVersionId) -> Option<&KeyVersion> {
+    pub fn version(&self, name: &str, id: KeyVersionId) -> Option<&WrappedVersion> {
         self.keys.get(name)?.versions.iter().find(|version| version.id == id)
     }
 
@@ -102,7 +102,7 @@ impl RingDocument {
     }
 
     /// Adds a version unless it is there, without making it the current one.
-    pub fn add(&mut self, name: &str, version: KeyVersion) {
+    pub fn add(&mut self, name: &str, version: WrappedVersion) {
         if self.version(name, version.id).is_none() {
             self.keys.entry(name.to_owned()).or_default().versions.push(version);
         }

@@ -5,7 +5,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use holdfast_crypt::{
     CryptError, Envelope, Key, Mode, ObjectName,
-    key_ring::{KeyVersion, KeyVersionId, RingDocument, is_key_name},
+    key_ring::{KeyVersionId, RingDocument, WrappedVersion, is_key_name},
     segments::{HEADER_BYTES, stored_len, stored_range},
     stream::{self, Decryptor, Encryptor},
 };
@@ -178,7 +178,7 @@ fn the_key_ring_has_a_fixed_format_and_refuses_inconsistent_documents() {
     let id = KeyVersionId(u64::MAX);
     let mut ring = RingDocument::new("key:00");
     for _ in 0..2 {
-        ring.add("a", KeyVersion { id, created_micros: 5, wrapped: vec![1, 2, 3] });
+        ring.add("a", WrappedVersion { id, created_micros: 5, wrapped: vec![1, 2, 3] });
     }
     assert_eq!(ring.current("a"), None);
     ring.keys.get_mut("a").unwrap().current = Some(id);
@@ -187,7 +187,7 @@ fn the_key_ring_has_a_fixed_format_and_refuses_inconsistent_documents() {
     for (good, bad) in [(":1,", ":2,"), (r#""a""#, r#""../a""#), ("ffff", "0000"), ("AQID", "?")] {
         assert!(RingDocument::from_bytes(RING.replacen(good, bad, 1).as_bytes()).is_err(), "{bad}");
     }
-    ring.add("b", KeyVersion { id, created_micros: 5, wrapped: Vec::new() });
+    ring.add("b", WrappedVersion { id, created_micros: 5, wrapped: Vec::new() });
     assert!(ring.to_bytes().is_err(), "two versions with one ID");
     assert!(is_key_name("my-key_1.a") && !is_key_name("") && !is_key_name(&"a".repeat(129)));
 }

@@ -5,6 +5,7 @@ use std::{ops::Range, pin::Pin};
 
 use bytes::Bytes;
 use futures::Stream;
+use holdfast_crypt::{Envelope, Key};
 use holdfast_types::{OperationId, Retention, VersionId};
 
 use crate::{
@@ -112,6 +113,31 @@ pub enum Document {
     Changed(OperationId, Bytes),
 }
 
+/// Server-side encryption: what wraps the key of a new object.
+#[derive(Debug, Clone)]
+pub enum Sse {
+    /// SSE-S3: the default key.
+    S3,
+    /// SSE-KMS.
+    Kms {
+        /// `NAME` or `arn:aws:kms:NAME`; `None` for the default key.
+        key_id: Option<String>,
+        /// The encryption context as the client sent it, or empty.
+        context: String,
+    },
+    /// SSE-C: the client's key.
+    Customer(Key),
+}
+
+/// What a client's read of an encrypted object brings and needs.
+#[derive(Debug, Clone, Default)]
+pub struct KeyAccess {
+    /// The key of an object with SSE-C.
+    pub customer_key: Option<Key>,
+    /// Whether HEAD is to decrypt the checksums. GET always does.
+    pub wants_checksums: bool,
+}
+
 /// PutObject.
 #[derive(Debug, Clone, Default)]
 pub struct PutObject {
@@ -125,6 +151,8 @@ pub struct PutObject {
     pub conditions: Conditions,
     /// Bytes of the body, when the client announced them.
     pub length: Option<u64>,
+    /// How the object is encrypted.
+    pub encryption: Option<Sse>,
 }
 
 /// What part of an object a GET wants.
@@ -159,6 +187,8 @@ pub struct GetObject {
     pub conditions: Conditions,
     /// What part.
     pub wanted: Wanted,
+    /// Without it, HEAD returns the record of an encrypted object as stored and checks no key.
+    pub key_access: Option<KeyAccess>,
 }
 
 /// A GET's answer.
@@ -211,6 +241,8 @@ pub struct CopyObject {
     pub conditions: Conditions,
     /// The additional checksum algorithm to compute, when the client asked for one.
     pub checksum_algorithm: Option<String>,
+    /// How the target is encrypted.
+    pub encryption: Option<Sse>,
 }
 
 /// Which tags the target of a copy gets.
@@ -241,6 +273,13 @@ pub enum Revision {
     },
     /// Turns the legal hold on or off.
     LegalHold(bool),
+    /// Replaces the envelope of an encrypted object, if it is still `old`.
+    Envelope {
+        /// The envelope that was unwrapped.
+        old: Envelope,
+        /// The same object key under another version of the ring key.
+        new: Envelope,
+    },
 }
 
 /// Whether an object is old enough to go.
@@ -356,6 +395,8 @@ pub struct CreateUpload {
     pub checksum_algorithm: Option<String>,
     /// Whether its checksum is composite (`COMPOSITE`) rather than `FULL_OBJECT`.
     pub checksum_composite: bool,
+    /// How the object is encrypted.
+    pub encryption: Option<Sse>,
 }
 
 /// An upload.
@@ -373,6 +414,8 @@ pub struct UploadInfo {
     pub checksum_composite: bool,
     /// Headers and metadata.
     pub attributes: ObjectAttributes,
+    /// The wrapped key, if the upload is encrypted.
+    pub envelope: Option<Envelope>,
 }
 
 /// UploadPart.
@@ -390,6 +433,8 @@ pub struct PutPart {
     pub length: Option<u64>,
     /// The checksum that comes with the body; the upload's, when it has one.
     pub checksum: Option<Algorithm>,
+    /// The key of an upload with SSE-C.
+    pub customer_key: Option<Key>,
 }
 
 /// A part as ListParts shows it.
@@ -399,6 +444,8 @@ pub struct PartInfo {
     pub part: PartMeta,
     /// When it was sent.
     pub modified_micros: u64,
+    /// That of its upload, in the response to the request that sent the part.
+    pub envelope: Option<Envelope>,
 }
 
 /// A page of parts.
@@ -487,4 +534,6 @@ pub struct CompleteUpload {
     pub conditions: Conditions,
     /// What the client thinks it makes.
     pub announced: AnnouncedObject,
+    /// The key of an upload with SSE-C.
+    pub customer_key: Option<Key>,
 }

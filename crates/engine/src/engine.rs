@@ -88,8 +88,10 @@ impl Engine {
         let sets = Arc::new(Sets::new(seams, layout, &admission));
         let membership = Arc::new(Membership::new(sets.clone()));
         let buckets = Arc::new(Buckets::new(sets.clone()));
-        let uploads = Arc::new(Uploads { sets: sets.clone(), buckets: buckets.clone() });
-        let objects = Arc::new(Objects { sets: sets.clone(), buckets: buckets.clone() });
+        let uploads =
+            Arc::new(Uploads { sets: sets.clone(), buckets: buckets.clone(), keys: keys.clone() });
+        let objects =
+            Arc::new(Objects { sets: sets.clone(), buckets: buckets.clone(), keys: keys.clone() });
         let throttle = Arc::new(Throttle::new(&sets, admission.clone()));
         let quarantine = Arc::new(Quarantine::new(sets.clone(), buckets.clone()));
         let rebuilds = Arc::new(Rebuilds::new(

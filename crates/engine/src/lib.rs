@@ -16,6 +16,7 @@
 //! | `drives` | the drives of one set: who they are, how they fare, and the way to them |
 //! | `body` | bodies on their way to the drives of a set, and back |
 //! | `set` | the registers on a set: reading, writing, scanning, membership |
+//! | `encryption` | encrypting and decrypting bodies and checksums |
 //! | `bucket` | the registry, the life of a bucket, clean-up |
 //! | `multipart` | uploads, their completion, clean-up |
 //! | `object` | put, get, copy, delete, list |
@@ -33,6 +34,7 @@ mod bucket;
 pub mod checksum;
 mod conditions;
 mod drives;
+mod encryption;
 pub mod engine;
 pub mod error;
 pub mod keys;

@@ -4,8 +4,12 @@
 use std::collections::HashMap;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
+use bytes::Bytes;
+pub use holdfast_crypt::{Envelope, Mode};
 use holdfast_register::Candidate;
-use holdfast_types::{EntryKind, ObjectLock, codec::CodecError, limits::METADATA_BYTES_MAX, lock};
+use holdfast_types::{
+    EntryKind, ObjectLock, codec::CodecError, limits::PLAIN_METADATA_BYTES_MAX, lock,
+};
 use prost::Message;
 
 use crate::{
@@ -44,6 +48,23 @@ pub struct PartMeta {
     pub checksum: Option<Checksum>,
 }
 
+/// What decrypts an object or a part (`docs/format/encryption.md`). No request header sets it.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Encryption {
+    /// The object key. A part uses that of its upload.
+    #[prost(message, optional, tag = "1")]
+    pub(crate) envelope: Option<Envelope>,
+    /// The stream header of the body, or of each part in order.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub(crate) headers: Bytes,
+    /// The value of the checksum, encrypted.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub(crate) checksum: Bytes,
+    /// The checksums of the parts, encrypted.
+    #[prost(bytes = "bytes", tag = "4")]
+    pub(crate) part_checksums: Bytes,
+}
+
 /// The header that says where an object redirects to when its bucket is a website.
 pub const REDIRECT: &str = "x-amz-website-redirect-location";
 
@@ -75,6 +96,9 @@ pub struct ObjectMeta {
     pub checksum: Option<Checksum>,
     /// Parts of a multipart object, by number; empty for a single PUT.
     pub parts: Vec<PartMeta>,
+    /// Set if the body is encrypted. Sizes are those of the plaintext then, and checksums have
+    /// values only after a request has unwrapped the key.
+    pub encryption: Option<Box<Encryption>>,
 }
 
 /// The stored form of an [`ObjectMeta`].
@@ -95,6 +119,8 @@ struct StoredMeta {
     checksum: Option<Checksum>,
     #[prost(message, repeated, tag = "7")]
     parts: Vec<PartMeta>,
+    #[prost(message, optional, boxed, tag = "20")]
+    encryption: Option<Box<Encryption>>,
     // Number 8 belongs to `PackedChecksums`, and 19 to the record of an `ObjectLock`.
 }
 
@@ -173,6 +199,32 @@ impl ObjectMeta {
         live.map(|found| Self::from_bytes(&found.entry.metadata).map_err(damaged)).transpose()
     }
 
+    /// The wrapped key, if the object is encrypted.
+    #[must_use]
+    pub fn envelope(&self) -> Option<&Envelope> {
+        self.encryption.as_ref()?.envelope.as_ref()
+    }
+
+    /// Fails if the object was overwritten since `old` was read: `new` would not decrypt it.
+    pub(crate) fn replace_envelope(
+        &mut self,
+        old: &Envelope,
+        new: &Envelope,
+    ) -> Result<(), StoreError> {
+        let same = self.encryption.as_mut().filter(|it| it.envelope.as_ref() == Some(old));
+        same.ok_or(StoreError::ConditionalConflict)?.envelope = Some(new.clone());
+        Ok(())
+    }
+
+    /// The same record without what grows with the number of parts.
+    pub(crate) fn without_parts(mut self) -> Self {
+        if let Some(encryption) = &mut self.encryption {
+            encryption.headers = Bytes::new();
+            encryption.part_checksums = Bytes::new();
+        }
+        Self { parts: Vec::new(), ..self }
+    }
+
     /// The same object with other attributes.
     #[must_use]
     pub fn with_attributes(self, attributes: ObjectAttributes) -> Self {
@@ -182,7 +234,7 @@ impl ObjectMeta {
 
     /// The stored form.
     #[must_use]
-    pub fn to_bytes(&self) -> bytes::Bytes {
+    pub fn to_bytes(&self) -> Bytes {
         let stored = StoredMeta {
             size: self.size,
             etag: self.etag.clone(),
@@ -191,6 +243,7 @@ impl ObjectMeta {
             user: self.user.clone(),
             checksum: self.checksum.clone(),
             parts: self.parts.clone(),
+            encryption: self.encryption.clone(),
         };
         let bytes = stored.into_bytes();
         if self.lock.is_empty() { bytes.into() } else { self.lock.prepend_to(&bytes) }
@@ -209,6 +262,7 @@ impl ObjectMeta {
             modified_micros: stored.modified_micros,
             checksum: stored.checksum,
             parts: stored.parts,
+            encryption: stored.encryption,
             ..ObjectAttributes::from_stored(stored.headers, stored.user, lock).into()
         })
     }
@@ -216,8 +270,16 @@ impl ObjectMeta {
 
 impl StoredMeta {
     fn into_bytes(mut self) -> Vec<u8> {
+        if self.encryption.is_some() {
+            // Checksums would tell something about the plaintext. `Encryption` holds them.
+            self.checksum.iter_mut().for_each(|checksum| checksum.value.clear());
+            for part in &mut self.parts {
+                *part = PartMeta { number: part.number, size: part.size, ..PartMeta::default() };
+            }
+            return self.encode_to_vec();
+        }
         let plain = self.encode_to_vec();
-        if plain.len() + lock::RECORD_BYTES <= METADATA_BYTES_MAX {
+        if plain.len() + lock::RECORD_BYTES <= PLAIN_METADATA_BYTES_MAX {
             return plain;
         }
         let pack = |part: &mut PartMeta| {
@@ -232,7 +294,8 @@ impl StoredMeta {
     fn from_bytes(bytes: &[u8]) -> Result<Self, CodecError> {
         let damaged = |_| CodecError::Unknown("object metadata");
         let mut meta = Self::decode(bytes).map_err(damaged)?;
-        if meta.parts.first().is_some_and(|part| part.etag.is_empty()) {
+        if meta.encryption.is_none() && meta.parts.first().is_some_and(|part| part.etag.is_empty())
+        {
             let packed = PackedChecksums::decode(bytes).map_err(damaged)?;
             for (part, sum) in meta.parts.iter_mut().zip(packed.parts) {
                 part.checksum = (!sum.algorithm.is_empty()).then(|| Checksum {
@@ -270,7 +333,7 @@ mod tests {
                 ..ObjectMeta::default()
             };
             let stored = meta.to_bytes();
-            assert!(stored.len() <= METADATA_BYTES_MAX, "{algorithm:?}: {}", stored.len());
+            assert!(stored.len() <= PLAIN_METADATA_BYTES_MAX, "{algorithm:?}: {}", stored.len());
             let visible = |meta: &ObjectMeta| -> Vec<_> {
                 meta.parts.iter().map(|p| (p.number, p.size, p.checksum.clone())).collect()
             };

@@ -7,6 +7,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use holdfast_crypt::Key;
 use holdfast_types::{ClusterLevel, OperationId, VersionId};
 
 use crate::{
@@ -143,6 +144,15 @@ pub trait ObjectStore: Send + Sync + 'static {
         revision: Revision,
     ) -> Result<ObjectInfo, StoreError>;
 
+    /// Wraps the key of an encrypted object with the current version of its ring key. Returns
+    /// `false` if there was nothing to do, as with SSE-C.
+    async fn rewrap_object(
+        &self,
+        bucket: &str,
+        key: &Bytes,
+        version: Option<VersionId>,
+    ) -> Result<bool, StoreError>;
+
     /// S3: ListObjects, ListObjectsV2. A key whose latest version is a delete marker is left out.
     async fn list_objects(&self, list: ListObjects) -> Result<ObjectPage, StoreError>;
 
@@ -179,6 +189,7 @@ pub trait ObjectStore: Send + Sync + 'static {
         upload: OperationId,
         after: u16,
         limit: usize,
+        customer_key: Option<Key>,
     ) -> Result<PartPage, StoreError>;
 
     /// S3: ListMultipartUploads.

@@ -81,7 +81,7 @@ fn objects_and_parts() {
     // A list reads the same bytes, and writes none.
     let listed = |bytes: &[u8]| ListedMeta::from_bytes(bytes).ok().map(drop);
     torment("listed object", &samples, listed, |_| object().to_bytes());
-    let record = PartRecord { part: part(), modified_micros: 5 };
+    let record = PartRecord { part: part(), modified_micros: 5, encryption: None };
     let read = |bytes: &[u8]| PartRecord::from_bytes(bytes).ok();
     torment("part", &[record.to_bytes()], read, PartRecord::to_bytes);
 }

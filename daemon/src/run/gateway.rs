@@ -105,6 +105,7 @@ impl Process {
         let mut config = self.gateway_config();
         engine.keys.configure(crate::kms::key_settings(&self.config));
         engine.keys.keep_fresh();
+        config.encryption.keys = Some(engine.keys.clone());
         let has_drives = drives.is_some();
         let bounds = sizes.current();
         config.requests_max = bounds.requests;

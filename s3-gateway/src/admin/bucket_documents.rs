@@ -18,6 +18,7 @@ use crate::{
     identity::{Authority, asks::AskedAction, rules::names},
     ops::{self, Operations},
     request::access::check_new_bucket,
+    sse,
     xml::{document, schema},
 };
 
@@ -39,6 +40,7 @@ pub const KEPT: &[KeptSetting] = &[
         field: None,
     },
     KeptSetting { setting: names::OWNERSHIP, file: "ownership-controls.xml", field: None },
+    KeptSetting { setting: sse::SETTING, file: "bucket-encryption.xml", field: Some("sse") },
     KeptSetting { setting: names::ACL, file: "acl.xml", field: None },
     KeptSetting { setting: names::POLICY, file: "policy.json", field: Some("policy") },
     KeptSetting { setting: names::TAGGING, file: "tagging.xml", field: Some("tagging") },
@@ -135,6 +137,13 @@ impl BucketDocuments<'_> {
                 let asked = self.asking("GetBucketCors", name, input)?;
                 document::write(&s3.get_bucket_cors(asked).await?.output)
             }
+            sse::SETTING => {
+                let input = GetBucketEncryptionInput { bucket, ..Default::default() };
+                let asked = self.asking("GetBucketEncryption", name, input)?;
+                let output = s3.get_bucket_encryption(asked).await?.output;
+                let configuration = output.server_side_encryption_configuration;
+                configuration.as_ref().map_or(Ok(String::new()), document::write)
+            }
             names::LIFECYCLE => {
                 let input = GetBucketLifecycleConfigurationInput { bucket, ..Default::default() };
                 let asked = self.asking("GetBucketLifecycleConfiguration", name, input)?;
@@ -183,12 +192,25 @@ impl BucketDocuments<'_> {
         self.operations.put_bucket_policy(asked).await.map(drop)
     }
 
+    async fn set_encryption(&self, name: &str, text: &[u8]) -> S3Result<()> {
+        let input = PutBucketEncryptionInput {
+            bucket: name.to_owned(),
+            server_side_encryption_configuration: document::read(text)?,
+            checksum_algorithm: None,
+            content_md5: None,
+            expected_bucket_owner: None,
+        };
+        let asked = self.asking("PutBucketEncryption", name, input)?;
+        self.operations.put_bucket_encryption(asked).await.map(drop)
+    }
+
     async fn set(&self, name: &str, setting: &str, text: &[u8], dialect: Dialect) -> S3Result<()> {
         let s3 = self.operations;
         let bucket = name.to_owned();
         let (checksum_algorithm, content_md5, expected_bucket_owner) = (None, None, None);
         match setting {
             names::POLICY => self.set_policy(name, text, dialect).await,
+            sse::SETTING => self.set_encryption(name, text).await,
             names::TAGGING => {
                 let input = PutBucketTaggingInput {
                     bucket,

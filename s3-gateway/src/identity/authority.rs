@@ -9,7 +9,11 @@ mod expected_owner;
 mod found;
 mod last_allowed;
 
-use std::{cell::Cell, fmt, sync::Arc};
+use std::{
+    cell::Cell,
+    fmt,
+    sync::{Arc, OnceLock},
+};
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -44,6 +48,8 @@ pub(crate) struct Authority {
     pub(crate) facts: Arc<RequestFacts>,
     /// Who is told of each decision that counts.
     pub(crate) witness: Witness,
+    /// The bucket's default encryption, if the request chose how to encrypt by it.
+    pub(crate) default_encryption: OnceLock<Option<String>>,
     allowed: LastAllowed,
 }
 
@@ -56,7 +62,9 @@ impl Authority {
         facts: Arc<RequestFacts>,
         witness: Witness,
     ) -> Self {
-        Self { authorizer, caller, asked, facts, witness, allowed: LastAllowed::default() }
+        let default_encryption = OnceLock::new();
+        let allowed = LastAllowed::default();
+        Self { authorizer, caller, asked, facts, witness, default_encryption, allowed }
     }
 
     /// Whether the request may do one more thing in a bucket with these settings.

@@ -29,7 +29,7 @@ pub(crate) struct RequestFacts {
     pub(crate) uri: Uri,
     /// The other end of the connection, or the client behind it ([`crate::proxies`]).
     client: Option<IpAddr>,
-    is_tls: bool,
+    pub(crate) is_tls: bool,
     /// Seconds since 1970.
     now: i64,
     /// The cluster's region. Clients may sign for any.

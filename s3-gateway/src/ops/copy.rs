@@ -14,8 +14,9 @@ use crate::{
     convert::{checksum_type, etag, set_checksum, version, version_header},
     dates::timestamp,
     error::{denied, invalid, not_implemented, s3_error},
-    ops::{Gateway, acl, object_metadata, tagging},
+    ops::{Gateway, acl, encryption::Encrypting, object_metadata, tagging},
     request::{conditions, original_headers::OriginalHeaders},
+    sse::OF_SOURCE,
 };
 
 pub(crate) async fn copy(
@@ -44,20 +45,15 @@ pub(crate) async fn copy(
     if tags == TagsOfCopy::Replaced {
         attributes.tags = tagging::of_header(&request.headers)?;
     }
+    let encryption = Encrypting(gateway).new_object(&input.bucket).await?;
     let itself = source.bucket == input.bucket
         && source.key == input.key.as_bytes()
         && source.version.is_none_or(|version| version == VersionId::NULL);
-    // A request that names one of these headers changes the object, even if the value stays the same.
-    let names = [REDIRECT, "x-amz-storage-class", "x-amz-checksum-algorithm"];
-    if itself && !replace_metadata && !names.iter().any(|name| request.headers.contains_key(*name))
-    {
-        return Err(invalid(
-            "InvalidRequest",
-            "This copy request is illegal because it is trying to copy an object to itself without changing the \
-             object's metadata, storage class, website redirect location or encryption attributes.",
-        ));
+    if itself && !replace_metadata && encryption.is_none() {
+        check_changes_something(&request.headers)?;
     }
     source.conditions = of_source;
+    source.key_access = Some(Encrypting(gateway).source(&input.bucket).await?);
     let checksum = integrity_headers::asked(&request.headers)?;
     let copy = api::CopyObject {
         source,
@@ -67,6 +63,7 @@ pub(crate) async fn copy(
         replace_metadata,
         tags,
         conditions: of_target,
+        encryption,
         checksum_algorithm: checksum.map(|algorithm| algorithm.name().to_owned()),
     };
     let info = gateway.store.copy_object(copy).await.map_err(source_error)?.target;
@@ -77,14 +74,29 @@ pub(crate) async fn copy(
         ..Default::default()
     };
     set_checksum!(result, &info.meta.checksum);
-    result.checksum_type = info.meta.checksum.map(|checksum| checksum_type(checksum.composite));
+    result.checksum_type = info.meta.checksum.as_ref().map(|sum| checksum_type(sum.composite));
     let output = CopyObjectOutput {
         copy_object_result: Some(result),
         version_id: version_header(info.version, false),
         expiration,
         ..Default::default()
     };
-    Ok(S3Response::new(output))
+    Ok(Encrypting(gateway).respond(output, info.meta.envelope()))
+}
+
+/// S3 refuses a copy onto itself that changes nothing. A request that names one of these headers
+/// changes the object, even if the value stays the same.
+fn check_changes_something(headers: &http::HeaderMap) -> S3Result<()> {
+    let names = [REDIRECT, "x-amz-storage-class", "x-amz-checksum-algorithm", OF_SOURCE.key];
+    if names.iter().any(|name| headers.contains_key(*name)) {
+        return Ok(());
+    }
+    Err(invalid(
+        "InvalidRequest",
+        "This copy request is illegal because it is trying to copy an object to itself without \
+         changing the object's metadata, storage class, website redirect location or encryption \
+         attributes.",
+    ))
 }
 
 /// What `x-amz-copy-source` names: the very object that the request asked to read.

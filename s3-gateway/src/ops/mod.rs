@@ -6,6 +6,7 @@ pub(crate) mod bucket;
 mod copy;
 mod cors;
 mod delete;
+mod encryption;
 mod grants;
 mod lifecycle;
 mod list;
@@ -30,7 +31,7 @@ use http::{Extensions, HeaderName, HeaderValue};
 use s3s::{S3, S3Request, S3Response, S3Result, dto::*};
 
 use crate::{
-    config::{GatewayConfig, OwnerName},
+    config::{EncryptionConfig, GatewayConfig, OwnerName},
     error::{denied, s3_error},
     identity::{
         Authority,
@@ -51,10 +52,11 @@ pub(crate) struct Gateway {
     expiries: Arc<Expiries>,
 }
 
-/// How the store is called.
+/// How the store is called, and its defaults.
 pub(crate) struct StoreNames {
     pub(crate) region: String,
     pub(crate) owner: OwnerName,
+    pub(crate) encryption: EncryptionConfig,
 }
 
 impl Gateway {
@@ -105,11 +107,19 @@ impl Gateway {
     /// The same for a request that says in headers what it says in its body, or said when its upload began: policies hear of it,
     /// whichever way it came, and it needs the same rights.
     pub(crate) fn saying(&self, said: &[(&'static str, &str)]) -> Self {
+        self.with_headers(said.iter().map(|&(name, value)| (name, Some(value))))
+    }
+
+    /// As [`Self::saying`]; `None` removes a header.
+    pub(crate) fn with_headers<'a>(
+        &self,
+        said: impl IntoIterator<Item = (&'static str, Option<&'a str>)>,
+    ) -> Self {
         let Authority { authorizer, caller, asked, facts, witness, .. } = &*self.authority;
         let mut headers = facts.headers.clone();
-        for &(name, value) in said {
+        for (name, value) in said {
             headers.remove(name);
-            let value = HeaderValue::from_bytes(value.as_bytes()).ok();
+            let value = value.and_then(|value| HeaderValue::from_bytes(value.as_bytes()).ok());
             headers.extend(value.map(|value| (Some(HeaderName::from_static(name)), value)));
         }
         let mut asked = asked.clone();
@@ -146,7 +156,11 @@ pub(crate) struct Operations {
 
 impl Operations {
     pub(crate) fn new(store: Arc<dyn ObjectStore>, config: &GatewayConfig) -> Self {
-        let names = StoreNames { region: config.region.clone(), owner: config.owner.clone() };
+        let names = StoreNames {
+            region: config.region.clone(),
+            owner: config.owner.clone(),
+            encryption: config.encryption.clone(),
+        };
         let expiries = Expiries::new(config.lifecycle_day);
         Self { store, names: Arc::new(names), expiries: Arc::new(expiries) }
     }
@@ -235,6 +249,12 @@ operations! {
     get_object_tagging: GetObjectTaggingInput => GetObjectTaggingOutput = tagging::of_object, "s3:GetObjectTagging";
     put_object_tagging: PutObjectTaggingInput => PutObjectTaggingOutput = tagging::put_on_object, "s3:PutObjectTagging";
     delete_object_tagging: DeleteObjectTaggingInput => DeleteObjectTaggingOutput = tagging::remove_from_object, "s3:DeleteObjectTagging";
+    get_bucket_encryption: GetBucketEncryptionInput => GetBucketEncryptionOutput
+        = encryption::get, "s3:GetEncryptionConfiguration";
+    put_bucket_encryption: PutBucketEncryptionInput => PutBucketEncryptionOutput
+        = encryption::put, "s3:PutEncryptionConfiguration";
+    delete_bucket_encryption: DeleteBucketEncryptionInput => DeleteBucketEncryptionOutput
+        = encryption::delete, "s3:PutEncryptionConfiguration";
     get_bucket_cors: GetBucketCorsInput => GetBucketCorsOutput = cors::get, "s3:GetBucketCORS";
     put_bucket_cors: PutBucketCorsInput => PutBucketCorsOutput = cors::put, "s3:PutBucketCORS";
     delete_bucket_cors: DeleteBucketCorsInput => DeleteBucketCorsOutput = settings::remove_cors, "s3:PutBucketCORS";
@@ -247,7 +267,6 @@ operations! {
     get_bucket_notification_configuration: GetBucketNotificationConfigurationInput => GetBucketNotificationConfigurationOutput = unconfigured::notification, "s3:GetBucketNotification";
     get_bucket_request_payment: GetBucketRequestPaymentInput => GetBucketRequestPaymentOutput = unconfigured::request_payment, "s3:GetBucketRequestPayment";
     get_bucket_accelerate_configuration: GetBucketAccelerateConfigurationInput => GetBucketAccelerateConfigurationOutput = unconfigured::accelerate, "s3:GetAccelerateConfiguration";
-    get_bucket_encryption: GetBucketEncryptionInput => GetBucketEncryptionOutput = unconfigured::encryption, "s3:GetEncryptionConfiguration";
     get_bucket_website: GetBucketWebsiteInput => GetBucketWebsiteOutput = unconfigured::website, "s3:GetBucketWebsite";
     get_bucket_replication: GetBucketReplicationInput => GetBucketReplicationOutput = unconfigured::replication, "s3:GetReplicationConfiguration";
     get_object_lock_configuration: GetObjectLockConfigurationInput => GetObjectLockConfigurationOutput = unconfigured::object_lock, "s3:GetBucketObjectLockConfiguration";
@@ -260,7 +279,6 @@ operations! {
     put_bucket_request_payment: PutBucketRequestPaymentInput => PutBucketRequestPaymentOutput
         = unconfigured::owner_pays, "s3:PutBucketRequestPayment";
 
-    delete_bucket_encryption: DeleteBucketEncryptionInput => DeleteBucketEncryptionOutput = unconfigured::no_encryption, "s3:PutEncryptionConfiguration";
     delete_bucket_website: DeleteBucketWebsiteInput => DeleteBucketWebsiteOutput = unconfigured::no_website, "s3:DeleteBucketWebsite";
     delete_bucket_replication: DeleteBucketReplicationInput => DeleteBucketReplicationOutput = unconfigured::no_replication, "s3:PutReplicationConfiguration";
 

@@ -24,6 +24,7 @@ use crate::{
     identity::authority::authorship,
     ops::{
         Gateway,
+        encryption::Encrypting,
         object_metadata::{ACL, TAGGING},
         put::attributes,
     },
@@ -49,10 +50,11 @@ pub(crate) async fn create(
         attributes,
         checksum_algorithm: algorithm.map(|algorithm| algorithm.name().to_owned()),
         checksum_composite: composite,
+        encryption: Encrypting(gateway).new_object(&input.bucket).await?,
     };
     let upload = gateway.store.create_upload(create).await.map_err(s3_error)?;
     let (abort_date, abort_rule_id) = gateway.abort_rule(&input.bucket, &upload).await.unzip();
-    Ok(S3Response::new(CreateMultipartUploadOutput {
+    let output = CreateMultipartUploadOutput {
         abort_date,
         abort_rule_id,
         bucket: Some(input.bucket),
@@ -61,7 +63,8 @@ pub(crate) async fn create(
         key: Some(input.key),
         upload_id: Some(upload.upload.to_string()),
         ..Default::default()
-    }))
+    };
+    Ok(Encrypting(gateway).respond(output, upload.envelope.as_ref()))
 }
 
 fn composite(algorithm: Option<Algorithm>, kind: Option<&ChecksumType>) -> S3Result<bool> {
@@ -115,6 +118,7 @@ pub(crate) async fn complete(
     let conditions = conditions::of_write(&OriginalHeaders::of(&request))?;
     let input = request.input;
     let upload = upload_id(&input.upload_id)?;
+    let gateway = &Encrypting(gateway).continuing(upload).await?;
     let announced = api::AnnouncedObject {
         checksum: integrity_headers::named(&request.headers)?,
         composite: input.checksum_type.as_ref().map(is_composite).transpose()?,
@@ -129,6 +133,7 @@ pub(crate) async fn complete(
         parts,
         conditions,
         announced,
+        customer_key: Encrypting(gateway).upload(&input.bucket).await?,
     };
     let gateway = as_begun(gateway, &complete).await?;
     let info = gateway.store.complete_upload(complete).await.map_err(s3_error)?;
@@ -144,8 +149,8 @@ pub(crate) async fn complete(
         ..Default::default()
     };
     set_checksum!(output, &info.meta.checksum);
-    output.checksum_type = info.meta.checksum.map(|checksum| checksum_type(checksum.composite));
-    Ok(S3Response::new(output))
+    output.checksum_type = info.meta.checksum.as_ref().map(|sum| checksum_type(sum.composite));
+    Ok(Encrypting(&gateway).respond(output, info.meta.envelope()))
 }
 
 /// The gateway for a request that completes an upload. What the upload's beginning asked for must still be allowed: its object

@@ -14,7 +14,7 @@ use crate::{
     },
     convert::{checksum_type, etag, set_checksum, version_header},
     error::{coded, s3_error},
-    ops::{Gateway, acl, object_metadata, tagging},
+    ops::{Gateway, acl, encryption::Encrypting, object_metadata, tagging},
     request::{conditions, original_headers::OriginalHeaders},
 };
 
@@ -33,12 +33,14 @@ pub(crate) async fn put(
     let (bucket, metadata) = (&request.input.bucket, request.input.metadata.clone());
     let attributes = attributes(gateway, bucket, (&request.headers, &original), metadata).await?;
     let input = request.input;
+    let encryption = Encrypting(gateway).new_object(&input.bucket).await?;
     let put = api::PutObject {
         bucket: input.bucket,
         key: Bytes::from(input.key),
         attributes,
         conditions,
         length: announced.length,
+        encryption,
     };
     let body = UploadBody::new(sent, announced);
     let info = gateway.store.put_object(put, Box::pin(body)).await.map_err(s3_error)?;
@@ -49,8 +51,8 @@ pub(crate) async fn put(
         ..Default::default()
     };
     set_checksum!(output, &info.meta.checksum);
-    output.checksum_type = info.meta.checksum.map(|checksum| checksum_type(checksum.composite));
-    Ok(S3Response::new(output))
+    output.checksum_type = info.meta.checksum.as_ref().map(|sum| checksum_type(sum.composite));
+    Ok(Encrypting(gateway).respond(output, info.meta.envelope()))
 }
 
 /// Headers, metadata, tags and access control list that a request gives a new object.

@@ -19,7 +19,7 @@ use crate::{
     convert::{self, checksum_type, etag, set_checksum, version, version_header},
     dates::timestamp,
     error::{invalid, s3_error},
-    ops::{Gateway, object_metadata},
+    ops::{Gateway, encryption::Encrypting, object_metadata},
     request::{
         conditions::{self, Validator},
         original_headers::{AskedExpires, OriginalHeaders},
@@ -28,12 +28,13 @@ use crate::{
 
 /// The read that GET and HEAD ask for. Their inputs have fields of the same names.
 macro_rules! asked {
-    ($input:ident, $conditions:ident) => {
+    ($input:ident, $conditions:ident, $key_access:ident) => {
         api::GetObject {
             bucket: $input.bucket,
             key: Bytes::from($input.key),
             version: version($input.version_id.as_deref())?,
             conditions: $conditions,
+            key_access: Some($key_access),
             wanted: wanted($input.range, $input.part_number)?,
         }
     };
@@ -69,7 +70,8 @@ pub(crate) async fn get(
         (conditions::of_read(&original)?, conditions::if_range(&original));
     let asked_expires = request.extensions.get().cloned();
     let input = request.input;
-    let get = asked!(input, conditions);
+    let key_access = Encrypting(gateway).read(&input.bucket, input.checksum_mode.is_some()).await?;
+    let get = asked!(input, conditions, key_access);
     let asked = get.version;
     let read = |get| gateway.store.get_object(get);
     let (read, wanted) = read_validated(gateway, get, validator, read).await?;
@@ -99,7 +101,8 @@ pub(crate) async fn head(
         (conditions::of_read(&original)?, conditions::if_range(&original));
     let asked_expires = request.extensions.get().cloned();
     let input = request.input;
-    let get = asked!(input, conditions);
+    let key_access = Encrypting(gateway).read(&input.bucket, input.checksum_mode.is_some()).await?;
+    let get = asked!(input, conditions, key_access);
     let asked = get.version;
     let read = |get| gateway.store.head_object(get);
     let (read, wanted) = read_validated(gateway, get, validator, read).await?;
@@ -198,6 +201,7 @@ async fn headers(
     if let Some(Ok(expiration)) = gateway.expiration(meta).await.map(HeaderValue::try_from) {
         headers.insert("x-amz-expiration", expiration);
     }
+    Encrypting(gateway).headers().echo(meta.envelope(), &mut headers);
     let count = meta.tags.len();
     let object = gateway.authority.asked.first().filter(|_| count > 0);
     if let Some(object) = object

@@ -37,7 +37,6 @@ empty! {
     no_logging: PutBucketLoggingInput => PutBucketLoggingOutput;
     no_notification:
         PutBucketNotificationConfigurationInput => PutBucketNotificationConfigurationOutput;
-    no_encryption: DeleteBucketEncryptionInput => DeleteBucketEncryptionOutput;
     no_website: DeleteBucketWebsiteInput => DeleteBucketWebsiteOutput;
     no_replication: DeleteBucketReplicationInput => DeleteBucketReplicationOutput;
     no_analytics: DeleteBucketAnalyticsConfigurationInput => DeleteBucketAnalyticsConfigurationOutput;
@@ -62,7 +61,6 @@ macro_rules! missing {
 }
 
 missing! {
-    encryption: GetBucketEncryptionInput => GetBucketEncryptionOutput, "ServerSideEncryptionConfigurationNotFoundError";
     website: GetBucketWebsiteInput => GetBucketWebsiteOutput, "NoSuchWebsiteConfiguration";
     replication: GetBucketReplicationInput => GetBucketReplicationOutput, "ReplicationConfigurationNotFoundError";
     analytics: GetBucketAnalyticsConfigurationInput => GetBucketAnalyticsConfigurationOutput, "NoSuchConfiguration";

@@ -84,6 +84,13 @@ const OBJECT: &[&str] = &[
     "x-amz-acl",
     "x-amz-grant-*",
     "x-amz-meta-*",
+    "x-amz-server-side-encryption",
+    "x-amz-server-side-encryption-aws-kms-key-id",
+    "x-amz-server-side-encryption-context",
+    // Parts and completions do need the customer's key.
+    "x-amz-server-side-encryption-customer-algorithm",
+    "x-amz-server-side-encryption-customer-key",
+    "x-amz-server-side-encryption-customer-key-md5",
     "x-amz-tagging",
     "x-amz-website-redirect-location",
 ];
@@ -99,6 +106,9 @@ const SOURCE: &[&str] = &[
     "x-amz-copy-source-if-modified-since",
     "x-amz-copy-source-if-none-match",
     "x-amz-copy-source-if-unmodified-since",
+    "x-amz-copy-source-server-side-encryption-customer-algorithm",
+    "x-amz-copy-source-server-side-encryption-customer-key",
+    "x-amz-copy-source-server-side-encryption-customer-key-md5",
 ];
 /// Conditions on the object that is replaced.
 const CONDITIONS: &[&str] = &["if-match", "if-none-match"];
@@ -208,6 +218,9 @@ const OPERATIONS: &[AllowedNames] = &[
     AllowedNames { operation: "GetObjectTagging", query: &["tagging", "versionId"], headers: READS },
     AllowedNames { operation: "PutObjectTagging", query: &["tagging", "versionId"], headers: &[CHECKSUM] },
     AllowedNames { operation: "DeleteObjectTagging", query: &["tagging", "versionId"], headers: &[] },
+    AllowedNames { operation: "GetBucketEncryption", query: &["encryption"], headers: READS },
+    AllowedNames { operation: "PutBucketEncryption", query: &["encryption"], headers: &[CHECKSUM] },
+    AllowedNames { operation: "DeleteBucketEncryption", query: &["encryption"], headers: &[] },
     AllowedNames { operation: "GetBucketCors", query: &["cors"], headers: READS },
     AllowedNames { operation: "PutBucketCors", query: &["cors"], headers: &[CHECKSUM] },
     AllowedNames { operation: "DeleteBucketCors", query: &["cors"], headers: &[] },
@@ -220,7 +233,6 @@ const OPERATIONS: &[AllowedNames] = &[
     AllowedNames { operation: "GetBucketNotificationConfiguration", query: &["notification"], headers: READS },
     AllowedNames { operation: "GetBucketRequestPayment", query: &["requestPayment"], headers: READS },
     AllowedNames { operation: "GetBucketAccelerateConfiguration", query: &["accelerate"], headers: READS },
-    AllowedNames { operation: "GetBucketEncryption", query: &["encryption"], headers: READS },
     AllowedNames { operation: "GetBucketWebsite", query: &["website"], headers: READS },
     AllowedNames { operation: "GetBucketReplication", query: &["replication"], headers: READS },
     AllowedNames { operation: "GetObjectLockConfiguration", query: &["object-lock"], headers: READS },
@@ -237,7 +249,6 @@ const OPERATIONS: &[AllowedNames] = &[
         headers: &[CHECKSUM],
     },
 
-    AllowedNames { operation: "DeleteBucketEncryption", query: &["encryption"], headers: &[] },
     AllowedNames { operation: "DeleteBucketWebsite", query: &["website"], headers: &[] },
     AllowedNames { operation: "DeleteBucketReplication", query: &["replication"], headers: &[] },
 

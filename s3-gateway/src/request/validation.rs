@@ -216,12 +216,6 @@ fn refuse_unsupported(headers: &HeaderMap) -> S3Result<()> {
 pub(crate) fn unsupported(name: &str, value: &str) -> Option<S3Error> {
     let is_off = value.eq_ignore_ascii_case("false") || value == "OFF";
     match name {
-        "server-side-encryption-bucket-key-enabled" if is_off => None,
-        _ if name.starts_with("server-side-encryption")
-            || name.starts_with("copy-source-server-side-encryption") =>
-        {
-            Some(header_not_implemented("server-side encryption"))
-        }
         "object-lock-legal-hold" | "object-lock-event-hold" | "bucket-object-lock-enabled"
             if is_off =>
         {

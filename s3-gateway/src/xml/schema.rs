@@ -10,7 +10,7 @@ struct Schema {
     elements: &'static [&'static [u8]],
 }
 
-const SCHEMAS: [Schema; 12] = [
+const SCHEMAS: [Schema; 13] = [
     // Only the empty configurations, which turn these features off, are accepted.
     Schema { root: b"BucketLoggingStatus", elements: &[] },
     Schema { root: b"NotificationConfiguration", elements: &[] },
@@ -76,6 +76,16 @@ const SCHEMAS: [Schema; 12] = [
             b"BlockPublicPolicy",
             b"IgnorePublicAcls",
             b"RestrictPublicBuckets",
+        ],
+    },
+    Schema {
+        root: b"ServerSideEncryptionConfiguration",
+        elements: &[
+            b"ApplyServerSideEncryptionByDefault",
+            b"BucketKeyEnabled",
+            b"KMSMasterKeyID",
+            b"Rule",
+            b"SSEAlgorithm",
         ],
     },
     Schema { root: b"Tagging", elements: &[b"Key", b"Tag", b"TagSet", b"Value"] },

@@ -155,6 +155,10 @@ pub struct Args {
     /// Bucket to use. It is created if it does not exist.
     #[arg(long, default_value = "testbed")]
     bucket: String,
+    /// Make SSE-S3 the bucket's default first. Existing objects stay as they are, so use a bucket
+    /// of its own.
+    #[arg(long)]
+    encrypt: bool,
     /// Seed for the objects' names and contents.
     #[arg(long, default_value_t = 1)]
     seed: u64,
@@ -183,6 +187,9 @@ async fn measure(args: &Args) -> Result<Report> {
     let cluster = args.dir.as_deref().map(Cluster::load).transpose()?;
     let targets = targets(args, cluster.as_ref())?;
     let mut load = load_of(args);
+    if args.encrypt {
+        prepare::encrypt(&targets).await.context("set the bucket's default encryption")?;
+    }
     let count = prepare::prepare(&load, &targets).await;
     load.objects.count = count.context("prepare the bucket")?;
     let pids = pids(args, cluster.as_ref());

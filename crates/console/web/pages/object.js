@@ -17,6 +17,7 @@ import {
   textButton,
   visible,
 } from "../dom.js";
+import { encryptionOf } from "../encryption.js";
 import { bytes, date, number } from "../format.js";
 import { breadcrumbs, confirmDelete, downloadObject, share } from "../object-actions.js";
 import { preview } from "../preview.js";
@@ -77,12 +78,14 @@ export default async function render({ main, params, signal }) {
     button("Download", () => downloadObject(bucket, key, versionId), "download", "primary"),
   );
   const checksum = [...headers].find(([name]) => /^x-amz-checksum-(?!type)/.test(name));
+  const encryption = encryptionOf(headers);
   const properties = facts([
     ["Size", [bytes(size), size > 1023 && muted(` (${number(size)} bytes)`)]],
     ["Modified", date(headers.get("last-modified") ?? "")],
     ["Type", visible(type)],
     ["ETag", mono(headers.get("etag")?.replace(/^W\/|"/g, "") ?? "")],
     storedVersion ? ["Version", mono(storedVersion)] : null,
+    encryption ? ["Encryption", encryption] : null,
     checksum ? [checksum[0].slice(15).toUpperCase(), mono(checksum[1])] : null,
   ]);
   /** @type {Pair[]} */

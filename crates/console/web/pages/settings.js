@@ -18,6 +18,7 @@ import {
   table,
   textButton,
 } from "../dom.js";
+import { encryptionSection } from "../encryption.js";
 import { LIFECYCLE } from "../lifecycle.js";
 import { describePolicy, policyEditor, policyOf, principalsOf, statementsOf } from "../policy.js";
 import { address, go, showPage } from "../router.js";
@@ -38,6 +39,7 @@ const SUBJECTS = [
   "BucketPolicy",
   "BucketPublicAccessBlock",
   "BucketVersioning",
+  "EncryptionConfiguration",
   "LifecycleConfiguration",
   "BucketCORS",
   "BucketTagging",
@@ -59,6 +61,8 @@ export default async function render({ main, params }) {
     policy !== false && publicAccess(bucket, policy, allowed),
     policy !== false && policySection(bucket, policy, allowed.PutBucketPolicy),
     allowed.GetBucketVersioning && versioningSection(bucket, allowed.PutBucketVersioning),
+    allowed.GetEncryptionConfiguration &&
+      encryptionSection(bucket, allowed.PutEncryptionConfiguration),
     allowed.GetLifecycleConfiguration &&
       ruleSection(path, LIFECYCLE, allowed.PutLifecycleConfiguration),
     allowed.GetBucketCORS && ruleSection(path, CORS, allowed.PutBucketCORS),

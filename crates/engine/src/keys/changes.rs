@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use holdfast_crypt::{
     Key,
-    key_ring::{KeyVersion, KeyVersionId, NAME_BYTES_MAX, RingDocument, is_key_name},
+    key_ring::{KeyVersionId, NAME_BYTES_MAX, RingDocument, WrappedVersion, is_key_name},
 };
 use holdfast_types::ClusterLevel;
 
@@ -172,7 +172,10 @@ impl KeyRing {
             // A key that the KMS creates but does not unwrap must not become the current one.
             root.unwrap(name, &wrapped).await.map_err(|error| error.for_key(name))?;
             let id = KeyVersionId::generate();
-            ring.add(name, KeyVersion { id, created_micros: self.clock.wall_micros(), wrapped });
+            ring.add(
+                name,
+                WrappedVersion { id, created_micros: self.clock.wall_micros(), wrapped },
+            );
             if self.write(&known, &ring).await? {
                 return Ok(id);
             }

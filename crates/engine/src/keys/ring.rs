@@ -11,7 +11,7 @@ use std::{
 
 use holdfast_crypt::{
     Key,
-    key_ring::{KeyVersion, KeyVersionId, RingDocument},
+    key_ring::{KeyVersionId, RingDocument, WrappedVersion},
 };
 use holdfast_types::{OperationId, seam::Clock};
 use parking_lot::RwLock;
@@ -264,7 +264,7 @@ impl KeyRing {
         &self,
         ring: &RingDocument,
         name: &str,
-        version: &KeyVersion,
+        version: &WrappedVersion,
     ) -> Result<Key, StoreError> {
         let outcome = async { self.root(&ring.root)?.unwrap(name, &version.wrapped).await }.await;
         let now = self.clock.boottime_micros();

@@ -27,7 +27,8 @@ use crate::{
 use super::{
     Uploads,
     destination::RecordingClient,
-    judge::{FrozenPart, assemble, check_request, request_digest},
+    encrypted,
+    judge::{FrozenPart, check_request, request_digest},
     parts::{UploadAt, UploadParts},
     record::{UploadPhase, UploadState, guard},
 };
@@ -93,7 +94,10 @@ impl Uploads {
     ) -> Result<ObjectInfo, StoreError> {
         let change = UploadChange::complete(operation, request);
         match self.change(&at, change, UploadWrites::Object(complete, operation)).await? {
-            UploadOutcome::Completed(info) => Ok(info),
+            UploadOutcome::Completed(mut info) => {
+                encrypted::reveal_answer(&self.keys, &at, complete, &mut info.meta).await?;
+                Ok(info)
+            }
             outcome => Err(unexpected(&outcome)),
         }
     }
@@ -288,7 +292,8 @@ impl Uploads {
                 (part.number, FrozenPart { record: part.record, operation, geometry })
             })
             .collect();
-        let mut made = assemble(upload.record(), &parts, &complete.parts, &complete.announced)?;
+        let mut made =
+            encrypted::assemble(&self.keys, at, upload.record(), parts, complete).await?;
         made.meta.modified_micros = self.sets.now_micros();
         let to = live.destination();
         let mut client = self.buckets.writer_of(&complete.bucket, &live);
@@ -320,7 +325,7 @@ impl Uploads {
 /// The response to a completion, which the upload's register keeps for a day. It does not list the
 /// parts, which could make that register too large.
 fn without_parts(version: VersionId, meta: ObjectMeta) -> ObjectInfo {
-    ObjectInfo { version, meta: ObjectMeta { parts: Vec::new(), ..meta } }
+    ObjectInfo { version, meta: meta.without_parts() }
 }
 
 /// Whether an error says that the object was not written, and never will be by this operation: what the
@@ -335,6 +340,7 @@ const fn wrote_nothing(error: &StoreError) -> bool {
             | StoreError::InvalidRequest { .. }
             | StoreError::BodyRejected { .. }
             | StoreError::EntityTooLarge
+            | StoreError::KeyUnavailable { .. }
             | StoreError::PreconditionFailed { .. }
             | StoreError::NoSuchKey { .. }
     )

@@ -4,6 +4,7 @@
 use std::collections::HashMap;
 
 use bytes::Bytes;
+use holdfast_crypt::Envelope;
 use holdfast_drive_api::Guard;
 pub(crate) use holdfast_register::upload::UploadPhase;
 use holdfast_register::{Candidate, upload::UploadStatus};
@@ -54,6 +55,9 @@ pub(crate) struct UploadRecord {
     /// Completing, in a bucket with versions: the operation that is sent there, 16 bytes.
     #[prost(bytes = "bytes", tag = "12")]
     pub(crate) object_operation: Bytes,
+    /// The wrapped key of an encrypted upload.
+    #[prost(message, optional, tag = "20")]
+    pub(crate) envelope: Option<Envelope>,
 }
 
 impl UploadRecord {
@@ -195,6 +199,7 @@ impl UploadState {
             checksum_algorithm: record.checksum_algorithm.clone(),
             checksum_composite: record.checksum_composite,
             attributes: record.attributes(),
+            envelope: record.envelope.clone(),
         }
     }
 }

@@ -8,8 +8,8 @@ use holdfast_types::VersionId;
 
 use crate::{
     api::{
-        Copied, CopyObject, GetObject, ObjectAttributes, ObjectInfo, ObjectRead, PartInfo,
-        PutObject, PutPart, TagsOfCopy, Wanted,
+        Copied, CopyObject, EtagCondition, GetObject, ObjectAttributes, ObjectInfo, ObjectRead,
+        PartInfo, PutObject, PutPart, TagsOfCopy, Wanted,
     },
     bucket::LiveBucket,
     checksum::Algorithm,
@@ -25,6 +25,9 @@ use super::{
     rewrite::{Rewriting, Rewritten, Sums},
 };
 
+/// Ends the attempt to keep the bytes of an encrypted object. No client sees it.
+const NEEDS_NEW_BYTES: StoreError = StoreError::Unsupported { what: "keeping encrypted bytes" };
+
 /// Copies, from objects to objects and parts.
 pub(super) struct Copies {
     pub(super) objects: Arc<Objects>,
@@ -38,6 +41,7 @@ impl Copies {
         let onto_itself = copy.source.bucket == copy.bucket && copy.source.key == copy.key;
         if onto_itself
             && copy.source.version.is_none_or(VersionId::is_null)
+            && copy.encryption.is_none()
             && let Some(target) = self.rewrite(&copy).await?
         {
             return Ok(Copied { target, source_version: VersionId::NULL });
@@ -47,22 +51,39 @@ impl Copies {
         let ObjectInfo { version: source_version, meta } = read.info;
         let algorithm = algorithm.or_else(|| algorithm_of(&meta)).or(Some(Algorithm::DEFAULT));
         let attributes = copy.target_attributes(&meta)?;
+        // A copy that replaces its source must not undo a write that came in between.
+        let is_encrypted = meta.encryption.is_some() || copy.encryption.is_some();
+        let replaces_source = onto_itself && copy.source.version.is_none() && is_encrypted;
+        let mut conditions = copy.conditions;
+        if replaces_source {
+            check_write(&conditions, Some(&meta))?;
+            conditions.if_match = Some(EtagCondition::Tags(vec![meta.etag]));
+        }
         let put = PutObject {
             bucket: copy.bucket,
             key: copy.key,
             attributes,
-            conditions: copy.conditions,
+            conditions,
+            encryption: copy.encryption,
             length: Some(read.range.end - read.range.start),
         };
         let bucket = self.objects.buckets.allowed(&put.bucket).await?;
-        let target = self.objects.put_under(bucket, put, digested(read.body, algorithm)).await?;
-        Ok(Copied { target, source_version })
+        match self.objects.put_under(bucket, put, digested(read.body, algorithm)).await {
+            Err(StoreError::PreconditionFailed { .. }) if replaces_source => {
+                Err(StoreError::ConditionalConflict)
+            }
+            target => Ok(Copied { target: target?, source_version }),
+        }
     }
 
-    /// A copy onto itself: the same bytes under other metadata. `None` if the bucket has versions.
+    /// A copy onto itself: the same bytes under other metadata. `None` if the bucket has versions,
+    /// or if the object is encrypted, because its copy gets a new key or none.
     async fn rewrite(&self, copy: &CopyObject) -> Result<Option<ObjectInfo>, StoreError> {
         let kind = wanted_algorithm(copy)?;
         let revise = |old: &ObjectMeta| {
+            if old.encryption.is_some() {
+                return Err(NEEDS_NEW_BYTES);
+            }
             check_copy_source(&copy.source.conditions, old)?;
             check_write(&copy.conditions, Some(old))?;
             let attributes = copy.target_attributes(old)?;
@@ -75,7 +96,10 @@ impl Copies {
         let work = |live: LiveBucket| async move {
             match live.destination().is_ranked() {
                 true => Ok(None),
-                false => rewriting.under(live).await.map(Some),
+                false => match rewriting.under(live).await {
+                    Err(error) if error == NEEDS_NEW_BYTES => Ok(None),
+                    outcome => outcome.map(Some),
+                },
             }
         };
         self.objects.buckets.with_live(&copy.bucket, work).await

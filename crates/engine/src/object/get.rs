@@ -11,6 +11,7 @@ use crate::{
     body::{inline::InlineBody, rides_inline},
     conditions::check_read,
     drives::question::Question,
+    encryption,
     error::{DeleteMarker, StoreError},
     meta::ObjectMeta,
     set::read::FoundValue,
@@ -71,13 +72,18 @@ impl Objects {
                 return Err(error);
             }
             let meta = ObjectMeta::of(Some(&found.candidate))?;
-            let meta = meta.expect("what is live has a record");
+            let mut meta = meta.expect("what is live has a record");
+            let wants_body = want == BodyOrHead::Bytes;
+            let object_key = encryption::unlock(&self.keys, stamp.id, get, &mut meta, wants_body);
+            let object_key = object_key.await?;
             check_read(&get.conditions, &meta)?;
             let range = resolve_range(get.wanted, &meta)?;
             let version = found.candidate.version;
-            let body = match want {
-                BodyOrHead::Head => Ok(stream::empty().boxed()),
-                BodyOrHead::Bytes => self.open_found(&question, found, range.clone()).await,
+            let open = |stored| self.open_found(&question, found, stored);
+            let body = match &object_key {
+                _ if !wants_body => Ok(stream::empty().boxed()),
+                None => open(range.clone()).await,
+                Some(key) => Box::pin(encryption::read(key, &meta, range.clone(), open)).await,
             };
             match body {
                 Ok(body) => {

@@ -7,6 +7,7 @@
 //! | `document` | documents of the cluster, beside all buckets |
 //! | `copy` | copies of objects, and into parts |
 //! | `rewrite` | the same bytes under another record: copies onto themselves, annotations |
+//! | `rewrap` | new envelopes for encrypted objects |
 //! | `digested` | bodies that digest what passes |
 //! | `list`, `list_merge` | LIST over all sets; the pure merge behind it |
 //! | `range` | which bytes a request wants |
@@ -20,6 +21,7 @@ mod list;
 mod list_merge;
 mod put;
 mod range;
+mod rewrap;
 mod rewrite;
 pub mod store;
 
@@ -29,13 +31,15 @@ use holdfast_register::Candidate;
 use holdfast_types::{EntryKind, limits};
 
 use crate::{
-    api::KeyVersion, bucket::Buckets, error::StoreError, meta::ObjectMeta, set::sets::Sets,
+    api::KeyVersion, bucket::Buckets, error::StoreError, keys::KeyRing, meta::ObjectMeta,
+    set::sets::Sets,
 };
 
 /// The objects of all buckets.
 pub(crate) struct Objects {
     pub(crate) sets: Arc<Sets>,
     pub(crate) buckets: Arc<Buckets>,
+    pub(crate) keys: Arc<KeyRing>,
 }
 
 /// S3: "The object key name ... up to 1,024 bytes long".

@@ -9,6 +9,7 @@ use crate::{
     body::data::Received,
     bucket::LiveBucket,
     conditions::check_write,
+    encryption::{self, BodyTarget, ObjectKey, WHOLE_OBJECT},
     error::StoreError,
     meta::ObjectMeta,
     set::draft::{Draft, DraftDecision},
@@ -40,7 +41,12 @@ impl Objects {
         let operation = self.sets.draw_operation();
         let key = RegisterKey::object(stamp.id, put.key.clone());
         let set = self.sets.of(&key);
-        let received = set.bodies.receive(stamp, &key, operation, body, put.length).await?;
+        let sse = put.encryption.as_ref();
+        let object_key = ObjectKey::create(&self.keys, sse, (stamp.id, &put.key)).await?;
+        let bodies = &set.bodies;
+        let target = BodyTarget { bodies, stamp, register: &key, operation, part: WHOLE_OBJECT };
+        let (received, encryption) =
+            encryption::receive(target, object_key.as_deref(), body, put.length).await?;
         let Received { data, size, digest, permit } = received;
         debug_assert!(put.length.is_none_or(|length| length == size), "a body has its length");
         self.buckets.look_again(&put.bucket).await?;
@@ -49,6 +55,7 @@ impl Objects {
             etag: digest.etag,
             modified_micros: self.sets.now_micros(),
             checksum: digest.checksum,
+            encryption,
             ..put.attributes.into()
         };
         let conditions = &put.conditions;

@@ -65,6 +65,7 @@ pub(super) async fn revise(
             Revision::Acl(acl) => meta.acl = *acl,
             Revision::Retention { retention, .. } => meta.lock.retention = *retention,
             Revision::LegalHold(is_on) => meta.lock.legal_hold = Some(*is_on),
+            Revision::Envelope { old, new } => meta.replace_envelope(old, new)?,
         }
         Ok(Rewritten { meta, sums: Sums::Stay })
     };
@@ -161,9 +162,9 @@ impl Rewriting<'_> {
         {
             return Ok((Draft::record(operation, meta.to_bytes()).with_parts(parts), meta));
         }
-        let size = old.size;
+        let size = found.candidate.entry.body_len();
         let kind = match sums {
-            Sums::Stay if size > limits::PART_BYTES_MAX => return Err(too_large(set)),
+            Sums::Stay if size > limits::STORED_BODY_BYTES_MAX => return Err(too_large(set)),
             Sums::Stay => None,
             Sums::Fresh(kind) => kind.or_else(|| algorithm_of(old)),
         };

@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use holdfast_crypt::Key;
 use holdfast_types::{ClusterLevel, OperationId, VersionId};
 
 use crate::{
@@ -26,6 +27,7 @@ use super::{
     copy::Copies,
     document::{self, DocumentUpgrades},
     list::Lists,
+    rewrap::rewrap,
     rewrite::revise,
 };
 
@@ -68,8 +70,10 @@ impl ObjectStore for Store {
     fn under(&self, terms: Arc<dyn Terms>) -> Arc<dyn ObjectStore> {
         let buckets = Arc::new(self.buckets.under(terms));
         let sets = self.objects.sets.clone();
-        let objects = Arc::new(Objects { sets: sets.clone(), buckets: buckets.clone() });
-        let uploads = Arc::new(Uploads { sets, buckets: buckets.clone() });
+        let keys = self.objects.keys.clone();
+        let objects =
+            Arc::new(Objects { sets: sets.clone(), buckets: buckets.clone(), keys: keys.clone() });
+        let uploads = Arc::new(Uploads { sets, buckets: buckets.clone(), keys });
         let upgrades = self.document_upgrades.clone();
         Arc::new(Self::sharing(upgrades, self.admission.clone(), buckets, objects, uploads))
     }
@@ -216,6 +220,16 @@ impl ObjectStore for Store {
         revise(&self.objects, (bucket, key), version, &revision).await
     }
 
+    async fn rewrap_object(
+        &self,
+        bucket: &str,
+        key: &Bytes,
+        version: Option<VersionId>,
+    ) -> Result<bool, StoreError> {
+        let _under_way = self.admission.operation();
+        rewrap(&self.objects, (bucket, key), version).await
+    }
+
     async fn list_objects(&self, list: ListObjects) -> Result<ObjectPage, StoreError> {
         let _under_way = self.admission.operation();
         self.lists.objects(&list).await
@@ -262,9 +276,10 @@ impl ObjectStore for Store {
         upload: OperationId,
         after: u16,
         limit: usize,
+        customer_key: Option<Key>,
     ) -> Result<PartPage, StoreError> {
         let _under_way = self.admission.operation();
-        self.uploads.list_parts(bucket, key, upload, after, limit).await
+        self.uploads.list_parts(bucket, key, upload, after, limit, customer_key).await
     }
 
     async fn list_uploads(&self, list: ListUploads) -> Result<UploadPage, StoreError> {

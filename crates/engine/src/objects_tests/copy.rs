@@ -199,8 +199,7 @@ async fn parts_are_copied_in_ranges() {
         key: "to".into(),
         upload: upload.upload,
         number,
-        length: None,
-        checksum: None,
+        ..PutPart::default()
     };
     let range = |first, last| GetObject { wanted: Wanted::Range { first, last }, ..source("from") };
     let one = engine.store.copy_part(range(3, Some((5 << 20) + 2)), put(1)).await.unwrap().target;

@@ -43,7 +43,7 @@ pub(super) async fn part(
         upload: upload.upload,
         number,
         length: Some(bytes.len() as u64),
-        checksum: None,
+        ..PutPart::default()
     };
     let info = engine.store.put_part(put, body(bytes)).await?;
     Ok(CompletedPart { number, etag: info.part.etag, checksum: None })
@@ -76,7 +76,7 @@ async fn parts_make_an_object() {
     for (at, bytes) in bytes.iter().enumerate() {
         named.push(part(&engine, &upload, at as u16 * 3 + 1, bytes.clone()).await.unwrap());
     }
-    let listed = engine.store.list_parts("b", b"big", upload.upload, 1, 1).await.unwrap();
+    let listed = engine.store.list_parts("b", b"big", upload.upload, 1, 1, None).await.unwrap();
     assert_eq!((listed.parts[0].part.number, listed.truncated), (4, true));
     assert!(engine.store.get_object(get("big")).await.is_err(), "nothing is there before");
     let done = engine.store.complete_upload(completion(&upload, named.clone())).await.unwrap();
@@ -284,7 +284,7 @@ async fn finished_uploads_give_their_parts_back() {
     part(&engine, &aborted, 1, pattern(1, 64)).await.unwrap();
     engine.store.abort_upload("b", b"a", aborted.upload).await.unwrap();
     assert_eq!(
-        engine.store.list_parts("b", b"a", aborted.upload, 0, 10).await,
+        engine.store.list_parts("b", b"a", aborted.upload, 0, 10, None).await,
         Err(StoreError::NoSuchUpload)
     );
     tokio::time::sleep(Duration::from_secs(5)).await;
@@ -484,6 +484,7 @@ async fn contradictions_are_refused_and_the_upload_stays_open() {
         number: 1,
         length: Some(7),
         checksum: Some(Algorithm::Crc32),
+        customer_key: None,
     };
     let other = engine.store.put_part(put, body(pattern(1, 7))).await;
     assert!(matches!(other, Err(StoreError::InvalidRequest { .. })), "{other:?}");
