@@ -97,6 +97,33 @@ def test_users_groups_policies_and_keys(tab, tabs, cluster):
     assert [user["policies"] for user in cluster.ask("user", "list") if user["user"] == "ann"] == [["readonly"]]
 
 
+def test_default_encryption_is_set_and_survives_a_change_of_metadata(tab, cluster):
+    s3 = cluster.s3(1)
+    s3.create_bucket(Bucket="vault")
+    tab.open("settings", bucket="vault")
+    tab.click("Change encryption")
+    tab.field("Mode").select_option("SSE-KMS")
+    tab.field("KMS key").fill("missing")
+    tab.click("Save")
+    expect(tab.scope().get_by_role("alert")).to_contain_text("missing does not exist")
+    tab.field("KMS key").fill("")
+    tab.submit("Save")
+    tab.sees("encrypted with the default key")
+    assert s3.put_object(Bucket="vault", Key="k", Body=b"x")["SSEKMSKeyId"] == "default"
+    tab.click("Change encryption")
+    tab.field("Mode").select_option("Off")
+    tab.submit("Save")
+    assert "ServerSideEncryption" not in s3.put_object(Bucket="vault", Key="plain")
+
+    tab.open("object", bucket="vault", key="k")
+    tab.sees("SSE-KMS with default")
+    tab.click("Edit metadata")
+    tab.field("Content type").fill("text/x-changed")
+    tab.submit("Save")
+    head = s3.head_object(Bucket="vault", Key="k")
+    assert (head["ContentType"], head["SSEKMSKeyId"]) == ("text/x-changed", "default")
+
+
 def test_bucket_settings(tab, cluster):
     s3 = cluster.s3(2)
     at = {"Bucket": "site"}

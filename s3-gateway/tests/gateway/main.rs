@@ -10,6 +10,7 @@ mod callers;
 mod clients;
 mod condition_keys;
 mod cors;
+mod encryption;
 mod forms;
 mod fuzz;
 mod held_bodies;
