@@ -31,10 +31,6 @@ event add store/docs arn:minio:sqs::_:webhook                     | list the buc
 admin kms key create store key                                    | not encrypted
 admin kms key list store                                          | not encrypted
 admin kms key status store                                        | not encrypted
-retention set GOVERNANCE 1d store/docs/a                          | not support locking
-retention clear store/docs/a                                      | not support locking
-legalhold set store/docs/a                                        | lock needs to be enabled
-legalhold clear store/docs/a                                      | locking needs to be enabled
 quota set store/docs --size 1g                                    | quotas are not supported
 admin update store -y                                             | install the new package
 admin rebalance start store                                       | adding and removing pools is not supported
@@ -87,6 +83,10 @@ anonymous set download store/docs                                 | is set to `d
 tag set store/docs a=b                                            | Tags set
 cors get store/docs                                               | CORS configuration
 ilm rule add --expire-days 3 store/docs                           | rule added
+mb --with-lock store/vault                                        | Bucket created
+put a store/vault/a                                               | -> `store/vault/a
+retention set GOVERNANCE 1d store/vault/a                         | successfully set
+legalhold set store/vault/a                                       | successfully set
 ping --count 1 store                                              | status=ok
 ready store                                                       | is ready
 admin info store                                                  | Drives: 4/4 OK

@@ -26,6 +26,7 @@ ListBucketMetricsConfigurations ListBuckets ListMultipartUploads ListObjectVersi
 ListParts PutBucketAcl PutBucketCors PutBucketLifecycleConfiguration PutBucketOwnershipControls PutBucketPolicy
 PutBucketEncryption PutBucketLogging PutBucketNotificationConfiguration PutBucketRequestPayment
 PutBucketTagging PutObject PutObjectAcl PutObjectTagging PutPublicAccessBlock UploadPart UploadPartCopy
+GetObjectLegalHold GetObjectRetention PutObjectLegalHold PutObjectLockConfiguration PutObjectRetention
 """.split()  # noqa: SIM905
 
 

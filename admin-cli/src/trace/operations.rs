@@ -9,7 +9,7 @@ use clap::{
 use holdfast_types::view::{RequestFilter, RequestView};
 
 /// Those of S3 and STS, and what other requests are counted as.
-const OPERATIONS: [&str; 83] = [
+const OPERATIONS: [&str; 88] = [
     "AbortMultipartUpload",
     "Admin",
     "AssumeRole",
@@ -59,7 +59,9 @@ const OPERATIONS: [&str; 83] = [
     "GetObject",
     "GetObjectAcl",
     "GetObjectAttributes",
+    "GetObjectLegalHold",
     "GetObjectLockConfiguration",
+    "GetObjectRetention",
     "GetObjectTagging",
     "GetPublicAccessBlock",
     "HeadBucket",
@@ -88,6 +90,9 @@ const OPERATIONS: [&str; 83] = [
     "PutBucketTagging",
     "PutObject",
     "PutObjectAcl",
+    "PutObjectLegalHold",
+    "PutObjectLockConfiguration",
+    "PutObjectRetention",
     "PutObjectTagging",
     "PutPublicAccessBlock",
     "Rejected",

@@ -210,6 +210,8 @@ pub struct DeleteKey {
     pub version: Option<VersionId>,
     /// `If-Match` on the current version.
     pub conditions: Conditions,
+    /// Whether the caller asked to bypass governance mode, and is allowed to.
+    pub bypass_governance: bool,
 }
 
 /// What a delete did. Deleting what is not there succeeds.

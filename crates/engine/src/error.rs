@@ -47,6 +47,12 @@ pub enum StoreError {
         /// The bucket asked for.
         bucket: String,
     },
+    /// S3: InvalidBucketState: the bucket's other settings do not allow this change.
+    #[error("{message}")]
+    InvalidBucketState {
+        /// Which settings conflict.
+        message: String,
+    },
     /// S3: MethodNotAllowed: the version asked for is a delete marker.
     #[error("the version is a delete marker")]
     IsDeleteMarker(DeleteMarker),
@@ -241,6 +247,7 @@ impl StoreError {
             | Self::NoSuchUpload => ErrorClass::NotFound,
             Self::BucketExists { .. }
             | Self::BucketNotEmpty { .. }
+            | Self::InvalidBucketState { .. }
             | Self::PreconditionFailed { .. }
             | Self::NotModified { .. }
             | Self::ConditionalConflict => ErrorClass::Conflict,

@@ -8,7 +8,7 @@
 //! | module | holds |
 //! |---|---|
 //! | [`api`], [`attributes`], [`meta`], [`checksum`], `conditions`, [`error`] | what the gateway asks and is told; what is stored of an object |
-//! | [`settings`], `object_store` | settings of buckets, and the terms that requests go by; the trait [`ObjectStore`] |
+//! | [`settings`], [`bucket_lock`], `object_store` | settings of buckets, and the terms that requests go by; the trait [`ObjectStore`] |
 //! | [`wait_queue`], `knobs` | a bound, and the line of those that wait for it; what can be tuned |
 //! | `seams`, `task` | time, chance and nodes; where tasks are started |
 //! | [`keys`] | the key ring and its root keys |
@@ -31,6 +31,7 @@ pub mod api;
 pub mod attributes;
 mod body;
 mod bucket;
+pub mod bucket_lock;
 pub mod checksum;
 mod conditions;
 mod drives;

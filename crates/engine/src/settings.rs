@@ -13,8 +13,11 @@ pub const SETTINGS_BYTES_MAX: usize = 256 << 10;
 /// The name of the setting that holds a bucket's [`Versioning`].
 pub const VERSIONING: &str = "versioning";
 
+/// The name of the setting that holds a bucket's [`BucketLock`](crate::bucket_lock::BucketLock).
+pub const OBJECT_LOCK: &str = "object-lock";
+
 /// The settings that determine what a write stores, and where.
-const WRITE_SETTINGS: [&str; 1] = [VERSIONING];
+const WRITE_SETTINGS: [&str; 2] = [VERSIONING, OBJECT_LOCK];
 
 /// Whether a bucket keeps versions. A bucket never becomes `Unversioned` again.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

@@ -7,7 +7,10 @@ use holdfast_types::{
     sabotage::{Bug, planted},
 };
 
-use crate::state::{Held, HolderMask, KeyState, RegisterState, ShardStatus, UNSETTLED_MAX};
+use crate::{
+    lock::lacks_mark,
+    state::{Held, HolderMask, KeyState, RegisterState, ShardStatus, UNSETTLED_MAX},
+};
 
 /// Drive-wide facts that decisions rest on.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
@@ -99,6 +102,10 @@ pub enum Refusal {
     /// What a Purge names is not a settled tombstone.
     #[error("the register is not a settled tombstone")]
     NotPurgeable,
+    /// The register's settled entry has an object lock, and the new entry lacks the mark of a
+    /// write that evaluated it (INV-LOCK-2).
+    #[error("the version is locked")]
+    Locked,
 }
 
 impl Refusal {
@@ -220,6 +227,9 @@ pub fn decide_accept(
     if register.is_some_and(|r| r.entries.len() > UNSETTLED_MAX) {
         return Err(Refusal::Crowded);
     }
+    if lacks_mark(register, entry) {
+        return Err(Refusal::Locked);
+    }
     Ok(AcceptVerdict::Record)
 }
 
@@ -262,6 +272,9 @@ pub fn decide_install(
     }
     if register.entries.iter().any(|held| held.entry.ballot == entry.ballot) {
         return Err(Refusal::BallotReused);
+    }
+    if lacks_mark(Some(register), entry) {
+        return Err(Refusal::Locked);
     }
     Ok(AcceptVerdict::Record)
 }

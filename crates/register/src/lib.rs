@@ -16,6 +16,7 @@
 //! | [`write`] | [`Blind`], a write without conditions |
 //! | [`overwrite`] | when such a write succeeds because another one overwrote it |
 //! | [`conditional`] | [`Conditional`], a write that depends on what the key holds |
+//! | [`lock`] | [`lock::may_replace`], what may replace a version under object lock |
 //! | [`answers`] | [`DecidedAnswers`], what its caller is told |
 //! | [`read`] | [`QuorumRead`], an answer from just enough drives |
 //! | [`resolve`] | [`Resolve`], which settles what is open |
@@ -85,6 +86,7 @@ pub mod finish;
 pub mod front;
 pub mod judge;
 mod latest;
+pub mod lock;
 pub mod overwrite;
 pub mod read;
 pub mod rebuild;

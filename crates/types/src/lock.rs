@@ -66,6 +66,12 @@ impl ObjectLock {
         *self == Self::default()
     }
 
+    /// Whether it has a retention, which may have ended, or a legal hold that is on.
+    #[must_use]
+    pub fn protects(&self) -> bool {
+        self.retention.is_some() || self.legal_hold == Some(true)
+    }
+
     /// Reads the lock record at the start of an entry's metadata, if there is one. Unknown values
     /// are read as the strictest ones.
     #[must_use]

@@ -24,6 +24,7 @@ pub(crate) fn code_of(error: &StoreError) -> (&'static str, StatusCode) {
         StoreError::NoSuchVersion => ("NoSuchVersion", S::NOT_FOUND),
         StoreError::NoSuchUpload => ("NoSuchUpload", S::NOT_FOUND),
         StoreError::BucketExists { .. } => ("BucketAlreadyOwnedByYou", S::CONFLICT),
+        StoreError::InvalidBucketState { .. } => ("InvalidBucketState", S::CONFLICT),
         StoreError::BucketNotEmpty { .. } => ("BucketNotEmpty", S::CONFLICT),
         StoreError::AccessDenied { .. } | StoreError::ObjectLocked { .. } => {
             ("AccessDenied", S::FORBIDDEN)

@@ -94,6 +94,12 @@ pub(crate) fn of(
     if action == "s3:CreateBucket" && headers.contains_key("x-amz-object-ownership") {
         asked.push(AskedAction::new("s3:PutBucketOwnershipControls", bucket, ""));
     }
+    let lock = headers.get("x-amz-bucket-object-lock-enabled");
+    let enables_lock = lock.is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"true"));
+    if action == "s3:CreateBucket" && enables_lock {
+        asked.push(AskedAction::new("s3:PutBucketObjectLockConfiguration", bucket, ""));
+        asked.push(AskedAction::new("s3:PutBucketVersioning", bucket, ""));
+    }
     if action == "s3:DeleteObject" && headers.contains_key(header::IF_MATCH) {
         // The answer tells as much as that to a PUT.
         asked.push(AskedAction::new(versioned("s3:GetObject", version), bucket, key));

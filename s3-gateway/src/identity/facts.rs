@@ -150,6 +150,13 @@ impl RequestFacts {
         }
     }
 
+    /// The days from now to the retain-until date that the request sets, rounded up.
+    fn retention_days(&self) -> Option<u64> {
+        let until = self.header("x-amz-object-lock-retain-until-date")?;
+        let until = OffsetDateTime::parse(&until, &Rfc3339).ok()?.unix_timestamp();
+        Some(u64::try_from(until - self.now).unwrap_or(0).div_ceil(86_400))
+    }
+
     fn is_listing(&self) -> bool {
         matches!(
             self.operation(),
@@ -203,6 +210,9 @@ impl RequestFacts {
                 }
                 _ => None,
             },
+            "s3:object-lock-remaining-retention-days" => {
+                self.retention_days().map(|days| days.to_string())
+            }
             "s3:x-amz-content-sha256" if self.signature.omits_payload => {
                 Some(UNSIGNED_PAYLOAD.to_owned())
             }
@@ -437,6 +447,8 @@ mod tests {
         });
         let (mut parts, ()) = request.body(()).expect("a request").into_parts();
         parts.headers = headers.collect();
+        let until = HeaderValue::from_static("2040-01-01T00:00:00Z");
+        parts.headers.insert("x-amz-object-lock-retain-until-date", until);
         let client = Some(IpAddr::from([10, 0, 0, 7]));
         let request = RequestFacts::of(&parts, client, true, 1_900_000_000, "eu-north-1".into());
         let (directory, caller) = alice();

@@ -14,7 +14,7 @@ use crate::{
     convert::{checksum_type, etag, set_checksum, version, version_header},
     dates::timestamp,
     error::{denied, invalid, not_implemented, s3_error},
-    ops::{Gateway, acl, encryption::Encrypting, object_metadata, tagging},
+    ops::{Gateway, acl, encryption::Encrypting, object_lock, object_metadata, tagging},
     request::{conditions, original_headers::OriginalHeaders},
     sse::OF_SOURCE,
 };
@@ -30,6 +30,8 @@ pub(crate) async fn copy(
     let input = request.input;
     let mut source = source(gateway, &input.copy_source)?;
     let acl = acl::of_new(gateway, &input.bucket, &request.headers).await?;
+    let lock =
+        object_lock::headers::of_new_object(gateway, &input.bucket, &request.headers).await?;
     let owner = gateway.authority.writer().await.map_err(s3_error)?;
     let tags = tags(gateway, input.tagging_directive.as_ref()).await?;
     let replace_metadata = match input.metadata_directive.as_ref().map(MetadataDirective::as_str) {
@@ -40,7 +42,7 @@ pub(crate) async fn copy(
         }
     };
     let attributes = if replace_metadata { attributes? } else { Default::default() };
-    let mut attributes = api::ObjectAttributes { acl, owner, ..attributes };
+    let mut attributes = api::ObjectAttributes { acl, owner, lock, ..attributes };
     attributes.headers.extend(input.website_redirect_location.map(|to| (REDIRECT.to_owned(), to)));
     if tags == TagsOfCopy::Replaced {
         attributes.tags = tagging::of_header(&request.headers)?;

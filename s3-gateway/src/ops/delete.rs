@@ -1,7 +1,7 @@
 //! DeleteObject and DeleteObjects.
 
 use bytes::Bytes;
-use futures::future::join_all;
+use futures::future::{join_all, try_join_all};
 use holdfast_engine::{StoreError, api, settings::BucketSettings};
 use holdfast_types::limits::PAGE_KEYS_MAX;
 use s3s::{S3Error, S3Request, S3Response, S3Result, dto::*};
@@ -13,7 +13,7 @@ use crate::{
         Authority,
         asks::{self, AskedAction},
     },
-    ops::{Gateway, terms::DecidedTerms},
+    ops::{Gateway, object_lock, terms::DecidedTerms},
     request::{conditions, minio_extensions, original_headers::OriginalHeaders},
 };
 
@@ -37,7 +37,8 @@ pub(crate) async fn one(
     }
     let key = Bytes::from(input.key);
     let version = version(input.version_id.as_deref())?;
-    let delete = api::DeleteKey { key, version, conditions };
+    let (gateway, bypass_governance) = object_lock::bypass(gateway, &request.headers).await?;
+    let delete = api::DeleteKey { key, version, conditions, bypass_governance };
     let deleted = gateway.store.delete_object(&input.bucket, delete).await.map_err(s3_error)?;
     let output = DeleteObjectOutput {
         delete_marker: deleted.delete_marker.then_some(true),
@@ -50,6 +51,7 @@ pub(crate) async fn one(
 /// Deletes all objects whose keys begin so, until there is one that the request may not delete. One that comes meanwhile
 /// may stay. When the client leaves, so do the rest; asking again goes on.
 pub(crate) async fn below(gateway: &Gateway, bucket: &str, prefix: Bytes) -> S3Result<()> {
+    object_lock::refuse_forced_delete(gateway, bucket).await?;
     let (bucket, limit) = (bucket.to_owned(), PAGE_KEYS_MAX);
     let mut list = api::ListObjects { bucket, prefix, limit, ..Default::default() };
     loop {
@@ -70,6 +72,7 @@ pub(crate) async fn many(
     request: S3Request<DeleteObjectsInput>,
 ) -> S3Result<S3Response<DeleteObjectsOutput>> {
     let input = request.input;
+    let bypass_governance = object_lock::asks_to_bypass(&request.headers);
     let quiet = input.delete.quiet.unwrap_or(false);
     let objects = input.delete.objects;
     if objects.is_empty() || objects.len() > PAGE_KEYS_MAX {
@@ -86,7 +89,7 @@ pub(crate) async fn many(
     for object in objects {
         match to_delete(&object) {
             Ok(key) => {
-                keys.push(key);
+                keys.push(api::DeleteKey { bypass_governance, ..key });
                 asked.push(object);
             }
             Err(error) => errors.push(refused(object, &error)),
@@ -117,7 +120,11 @@ async fn each(
     let judged = asked.iter().map(|asked| judge(&gateway.authority, asked, &settings));
     let judged = join_all(judged).await.into_iter().collect::<Result<Vec<_>, _>>()?;
     let allowed = keys.into_iter().zip(asked).zip(&judged).filter(|(_, judged)| judged.is_ok());
-    let (keys, allowed): (Vec<_>, Vec<_>) = allowed.map(|(allowed, _)| allowed).unzip();
+    let (mut keys, mut allowed): (Vec<_>, Vec<_>) = allowed.map(|(allowed, _)| allowed).unzip();
+    let bypasses = keys.iter_mut().zip(&mut allowed);
+    let authorize =
+        |(key, allowed)| object_lock::authorize_bypass(gateway, &settings, key, allowed);
+    try_join_all(bypasses.filter(|(key, _)| key.bypass_governance).map(authorize)).await?;
     let deleted = match keys.is_empty() {
         true => Vec::new(),
         false => {
@@ -181,6 +188,7 @@ fn to_delete(object: &ObjectIdentifier) -> S3Result<api::DeleteKey> {
         key: Bytes::from(object.key.clone()),
         version: version(object.version_id.as_deref())?,
         conditions: api::Conditions { if_match, ..Default::default() },
+        bypass_governance: false,
     })
 }
 

@@ -12,6 +12,7 @@ mod lifecycle;
 mod list;
 mod multipart;
 mod object_attributes;
+pub(crate) mod object_lock;
 pub(crate) mod object_metadata;
 mod parts;
 mod policy;
@@ -269,7 +270,21 @@ operations! {
     get_bucket_accelerate_configuration: GetBucketAccelerateConfigurationInput => GetBucketAccelerateConfigurationOutput = unconfigured::accelerate, "s3:GetAccelerateConfiguration";
     get_bucket_website: GetBucketWebsiteInput => GetBucketWebsiteOutput = unconfigured::website, "s3:GetBucketWebsite";
     get_bucket_replication: GetBucketReplicationInput => GetBucketReplicationOutput = unconfigured::replication, "s3:GetReplicationConfiguration";
-    get_object_lock_configuration: GetObjectLockConfigurationInput => GetObjectLockConfigurationOutput = unconfigured::object_lock, "s3:GetBucketObjectLockConfiguration";
+
+    get_object_lock_configuration
+        : GetObjectLockConfigurationInput => GetObjectLockConfigurationOutput
+        = object_lock::bucket::get, "s3:GetBucketObjectLockConfiguration";
+    put_object_lock_configuration
+        : PutObjectLockConfigurationInput => PutObjectLockConfigurationOutput
+        = object_lock::bucket::put, "s3:PutBucketObjectLockConfiguration";
+    get_object_retention: GetObjectRetentionInput => GetObjectRetentionOutput
+        = object_lock::version::get_retention, "s3:GetObjectRetention";
+    put_object_retention: PutObjectRetentionInput => PutObjectRetentionOutput
+        = object_lock::version::put_retention, "s3:PutObjectRetention";
+    get_object_legal_hold: GetObjectLegalHoldInput => GetObjectLegalHoldOutput
+        = object_lock::version::get_legal_hold, "s3:GetObjectLegalHold";
+    put_object_legal_hold: PutObjectLegalHoldInput => PutObjectLegalHoldOutput
+        = object_lock::version::put_legal_hold, "s3:PutObjectLegalHold";
 
     put_bucket_logging: PutBucketLoggingInput => PutBucketLoggingOutput
         = unconfigured::no_logging, "s3:PutBucketLogging";

@@ -25,6 +25,7 @@ use crate::{
     ops::{
         Gateway,
         encryption::Encrypting,
+        object_lock,
         object_metadata::{ACL, TAGGING},
         put::attributes,
     },
@@ -169,7 +170,9 @@ async fn as_begun(gateway: &Gateway, complete: &api::CompleteUpload) -> S3Result
         (!tags.is_empty()).then_some((TAGGING, tags.as_str())),
         attributes.headers.get(REDIRECT).map(|to| (REDIRECT, to.as_str())),
     ];
-    let said: Vec<_> = said.into_iter().flatten().collect();
+    let lock = object_lock::headers::describe(attributes.lock);
+    let lock = lock.iter().map(|(name, value)| (*name, value.as_str()));
+    let said: Vec<_> = said.into_iter().flatten().chain(lock).collect();
     Ok(gateway.saying(&said))
 }
 

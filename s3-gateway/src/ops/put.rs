@@ -14,7 +14,7 @@ use crate::{
     },
     convert::{checksum_type, etag, set_checksum, version_header},
     error::{coded, s3_error},
-    ops::{Gateway, acl, encryption::Encrypting, object_metadata, tagging},
+    ops::{Gateway, acl, encryption::Encrypting, object_lock, object_metadata, tagging},
     request::{conditions, original_headers::OriginalHeaders},
 };
 
@@ -65,6 +65,7 @@ pub(crate) async fn attributes(
     let mut attributes = object_metadata::from_request(original, metadata)?;
     attributes.acl = acl::of_new(gateway, bucket, headers).await?;
     attributes.tags = tagging::of_header(headers)?;
+    attributes.lock = object_lock::headers::of_new_object(gateway, bucket, headers).await?;
     attributes.owner = gateway.authority.writer().await.map_err(s3_error)?;
     Ok(attributes)
 }

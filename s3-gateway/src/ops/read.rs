@@ -19,7 +19,7 @@ use crate::{
     convert::{self, checksum_type, etag, set_checksum, version, version_header},
     dates::timestamp,
     error::{invalid, s3_error},
-    ops::{Gateway, encryption::Encrypting, object_metadata},
+    ops::{Gateway, encryption::Encrypting, object_lock, object_metadata},
     request::{
         conditions::{self, Validator},
         original_headers::{AskedExpires, OriginalHeaders},
@@ -202,6 +202,9 @@ async fn headers(
         headers.insert("x-amz-expiration", expiration);
     }
     Encrypting(gateway).headers().echo(meta.envelope(), &mut headers);
+    if !meta.lock.is_empty() {
+        Box::pin(object_lock::headers::show(gateway, meta.lock, &mut headers)).await?;
+    }
     let count = meta.tags.len();
     let object = gateway.authority.asked.first().filter(|_| count > 0);
     if let Some(object) = object

@@ -67,7 +67,6 @@ missing! {
     tiering: GetBucketIntelligentTieringConfigurationInput => GetBucketIntelligentTieringConfigurationOutput, "NoSuchConfiguration";
     inventory: GetBucketInventoryConfigurationInput => GetBucketInventoryConfigurationOutput, "NoSuchConfiguration";
     metrics: GetBucketMetricsConfigurationInput => GetBucketMetricsConfigurationOutput, "NoSuchConfiguration";
-    object_lock: GetObjectLockConfigurationInput => GetObjectLockConfigurationOutput, "ObjectLockConfigurationNotFoundError";
 }
 
 /// Features of which a bucket may have several configurations.

@@ -42,12 +42,12 @@ struct AllowedNames {
 /// - because it describes how the request travels;
 /// - because it asks for the default: [`crate::request::validation`] refuses values that ask for more
 ///   (`x-amz-storage-class: GLACIER`);
-/// - or because it is about something that does not exist here: a copy's source where there is none; locks, annotations
+/// - or because it is about something that does not exist here: a copy's source where there is none; annotations
 ///   and devices.
-const HARMLESS: [&str; 24] = [
+const HARMLESS: [&str; 22] = [
     "x-amz-api-version",
     "x-amz-bucket-namespace",
-    "x-amz-bucket-object-lock-enabled",
+    // It only matters to operations that could break a retention, and those read it.
     "x-amz-bypass-governance-retention",
     "x-amz-cf-id",
     "x-amz-checksum-mode",
@@ -60,7 +60,6 @@ const HARMLESS: [&str; 24] = [
     "x-amz-mfa",
     "x-amz-object-annotation-directive",
     "x-amz-object-lock-event-hold",
-    "x-amz-object-lock-legal-hold",
     // Nobody but the owner pays.
     "x-amz-request-payer",
     "x-amz-sdk-checksum-algorithm",
@@ -84,6 +83,9 @@ const OBJECT: &[&str] = &[
     "x-amz-acl",
     "x-amz-grant-*",
     "x-amz-meta-*",
+    "x-amz-object-lock-legal-hold",
+    "x-amz-object-lock-mode",
+    "x-amz-object-lock-retain-until-date",
     "x-amz-server-side-encryption",
     "x-amz-server-side-encryption-aws-kms-key-id",
     "x-amz-server-side-encryption-context",
@@ -96,7 +98,7 @@ const OBJECT: &[&str] = &[
 ];
 /// An access control list.
 const ACL: &[&str] = &["x-amz-acl", "x-amz-grant-*"];
-const OWNERSHIP: &[&str] = &["x-amz-object-ownership"];
+const NEW_BUCKET: &[&str] = &["x-amz-bucket-object-lock-enabled", "x-amz-object-ownership"];
 /// What it confirms cannot happen: root can always change a policy.
 const CONFIRMED: &[&str] = &["x-amz-confirm-remove-self-bucket-access"];
 /// The source of a copy.
@@ -134,6 +136,8 @@ const READ: &[&str] = &[
     "response-expires",
     "versionId",
 ];
+const RETENTION: &[&str] = &["retention", "versionId"];
+const LEGAL_HOLD: &[&str] = &["legal-hold", "versionId"];
 const PART: &[&str] = &["partNumber", "uploadId"];
 /// `allow-unordered` is Ceph's. Listing in order fulfils it.
 const LIST_1: &[&str] =
@@ -172,7 +176,7 @@ const LIST_PARTS: &[&str] = &["encoding-type", "max-parts", "part-number-marker"
 /// The operations of [`crate::ops`]. s3s's names are S3's.
 #[rustfmt::skip]
 const OPERATIONS: &[AllowedNames] = &[
-    AllowedNames { operation: "CreateBucket", query: &[], headers: &[ACL, OWNERSHIP, CHECKSUM, FORCE_CREATE] },
+    AllowedNames { operation: "CreateBucket", query: &[], headers: &[ACL, NEW_BUCKET, CHECKSUM, FORCE_CREATE] },
     AllowedNames { operation: "HeadBucket", query: &[], headers: READS },
     AllowedNames { operation: "ListBuckets", query: LIST_BUCKETS, headers: READS },
     AllowedNames { operation: "DeleteBucket", query: &[], headers: &[FORCE_DELETE] },
@@ -236,6 +240,16 @@ const OPERATIONS: &[AllowedNames] = &[
     AllowedNames { operation: "GetBucketWebsite", query: &["website"], headers: READS },
     AllowedNames { operation: "GetBucketReplication", query: &["replication"], headers: READS },
     AllowedNames { operation: "GetObjectLockConfiguration", query: &["object-lock"], headers: READS },
+    AllowedNames {
+        operation: "PutObjectLockConfiguration",
+        query: &["object-lock"],
+        // S3 no longer needs this token to enable object lock on an existing bucket.
+        headers: &[CHECKSUM, &["x-amz-bucket-object-lock-token"]],
+    },
+    AllowedNames { operation: "GetObjectRetention", query: RETENTION, headers: READS },
+    AllowedNames { operation: "PutObjectRetention", query: RETENTION, headers: &[CHECKSUM] },
+    AllowedNames { operation: "GetObjectLegalHold", query: LEGAL_HOLD, headers: READS },
+    AllowedNames { operation: "PutObjectLegalHold", query: LEGAL_HOLD, headers: &[CHECKSUM] },
 
     AllowedNames { operation: "PutBucketLogging", query: &["logging"], headers: &[CHECKSUM] },
     AllowedNames {
@@ -277,8 +291,7 @@ const HTTP: [&str; 6] = [
 ];
 
 /// Parameters of S3 that none of [`OPERATIONS`] takes. S3 would answer them with a client error.
-const OTHERS_OF_S3: [&str; 6] =
-    ["legal-hold", "restore", "retention", "select", "select-type", "torrent"];
+const OTHERS_OF_S3: [&str; 4] = ["restore", "select", "select-type", "torrent"];
 
 /// Checks a request that s3s has routed.
 pub(crate) fn check(context: &S3AccessContext<'_>) -> S3Result<()> {
@@ -466,7 +479,7 @@ mod tests {
             ("DeleteBucket", &delete, "versioning", "InvalidArgument"),
             ("DeleteObjectTagging", &delete, "tagging", ""),
             ("PutObjectTagging", &put, "tagging", ""),
-            ("PutObjectRetention", &put, "retention", "NotImplemented"),
+            ("RestoreObject", &Method::POST, "restore", "NotImplemented"),
             ("GetObject", &get, "v=2&utm_source=x&prefix=p", ""),
             ("GetObject", &get, "x-id=Another&versionId", ""),
             ("GetObject", &get, "annotation&annotationName=n", "NotImplemented"),

@@ -9,9 +9,6 @@ const INSTEAD: &[(&str, &str)] = &[
     ("Versioning", "each object has one version"),
     ("Notification", "list the bucket periodically to find new objects"),
     ("Replication", "use a client such as mc mirror to copy new objects"),
-    ("ObjectLock", "Object Lock is not supported"),
-    ("ObjectRetention", "Object Lock is not supported"),
-    ("ObjectLegalHold", "Object Lock is not supported"),
     ("SelectObjectContent", "download the object and query it on the client"),
     ("RestoreObject", "objects are never archived and can always be read"),
 ];

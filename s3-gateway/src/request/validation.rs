@@ -216,13 +216,10 @@ fn refuse_unsupported(headers: &HeaderMap) -> S3Result<()> {
 pub(crate) fn unsupported(name: &str, value: &str) -> Option<S3Error> {
     let is_off = value.eq_ignore_ascii_case("false") || value == "OFF";
     match name {
-        "object-lock-legal-hold" | "object-lock-event-hold" | "bucket-object-lock-enabled"
-            if is_off =>
-        {
-            None
+        "object-lock-event-hold" if is_off => None,
+        _ if name.starts_with("object-lock-event-hold") => {
+            Some(header_not_implemented("an event hold"))
         }
-        "bucket-object-lock-enabled" => Some(header_not_implemented("object lock")),
-        _ if name.starts_with("object-lock-") => Some(header_not_implemented("object lock")),
         "bucket-namespace" if value != "global" => {
             Some(header_not_implemented("a bucket namespace other than global"))
         }

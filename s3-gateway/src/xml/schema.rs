@@ -10,7 +10,7 @@ struct Schema {
     elements: &'static [&'static [u8]],
 }
 
-const SCHEMAS: [Schema; 13] = [
+const SCHEMAS: &[Schema] = &[
     // Only the empty configurations, which turn these features off, are accepted.
     Schema { root: b"BucketLoggingStatus", elements: &[] },
     Schema { root: b"NotificationConfiguration", elements: &[] },
@@ -68,6 +68,12 @@ const SCHEMAS: [Schema; 13] = [
             b"Value",
         ],
     },
+    Schema {
+        root: b"ObjectLockConfiguration",
+        elements: &[b"Days", b"DefaultRetention", b"Mode", b"ObjectLockEnabled", b"Rule", b"Years"],
+    },
+    Schema { root: b"Retention", elements: &[b"Mode", b"RetainUntilDate"] },
+    Schema { root: b"LegalHold", elements: &[b"Status"] },
     Schema { root: b"OwnershipControls", elements: &[b"ObjectOwnership", b"Rule"] },
     Schema {
         root: b"PublicAccessBlockConfiguration",
@@ -143,6 +149,7 @@ const NUMBERS: &[&[u8]] = &[
     b"ObjectSizeLessThan",
     b"PartNumber",
     b"Size",
+    b"Years",
 ];
 
 /// Elements that hold others. s3s passes over their text: `<Filter>tmp/</Filter>` would name everything.
@@ -152,6 +159,7 @@ const HOLDERS: &[&[u8]] = &[
     b"And",
     b"Bucket",
     b"CORSRule",
+    b"DefaultRetention",
     b"Expiration",
     b"Filter",
     b"Grant",

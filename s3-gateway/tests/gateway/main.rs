@@ -21,6 +21,7 @@ mod minio_buckets;
 mod minio_extensions;
 mod minio_service;
 mod minio_users;
+mod object_lock;
 mod original_headers;
 mod policies;
 mod responses;

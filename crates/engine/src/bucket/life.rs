@@ -19,13 +19,14 @@ use holdfast_types::{
 
 use crate::{
     api::{BucketInfo, BucketPage},
+    bucket_lock,
     error::StoreError,
     set::{
         Set,
         draft::{Draft, DraftDecision},
         scan::prefix_end,
     },
-    settings::{Edit, SETTINGS_BYTES_MAX, VERSIONING, Versioning},
+    settings::{Edit, OBJECT_LOCK, SETTINGS_BYTES_MAX, VERSIONING, Versioning},
 };
 
 use super::{
@@ -71,7 +72,9 @@ impl RegistryWrites<'_> {
         };
         if let (true, Self::Edited(edit)) = (is_edit, self) {
             let before = Versioning::of(&record.settings);
+            let had_lock = record.settings.contains_key(OBJECT_LOCK);
             edit(&mut record.settings)?;
+            bucket_lock::check_settings(had_lock, &record.settings)?;
             check_transition(before, &record.settings, level)?;
             check_size(&record)?;
         }
@@ -132,6 +135,7 @@ impl Buckets {
         let (id, now) = (BucketId::draw(self.sets.seams.random.as_ref()), self.sets.now_micros());
         let fresh = BucketRecord { settings, ..BucketRecord::creating(id, location, now) };
         check_size(&fresh)?;
+        bucket_lock::check_settings(false, &fresh.settings)?;
         if fresh.settings.contains_key(VERSIONING) {
             self.sets.require_level(ClusterLevel::VERSIONS, VERSIONING).await?;
             check_transition(Versioning::Unversioned, &fresh.settings, self.sets.level())?;

@@ -14,6 +14,7 @@ use holdfast_types::{OperationId, VersionId, limits};
 
 use crate::{
     api::{CompleteUpload, ObjectInfo},
+    bucket_lock::lock_of_new_version,
     conditions::check_write,
     drives::placement::FrozenUpload,
     error::{StoreError, damaged},
@@ -294,7 +295,9 @@ impl Uploads {
             .collect();
         let mut made =
             encrypted::assemble(&self.keys, at, upload.record(), parts, complete).await?;
-        made.meta.modified_micros = self.sets.now_micros();
+        let now = self.sets.now_micros();
+        made.meta.modified_micros = now;
+        made.meta.lock = lock_of_new_version(&live.settings.texts, made.meta.lock, now)?;
         let to = live.destination();
         let mut client = self.buckets.writer_of(&complete.bucket, &live);
         if to.is_ranked() {

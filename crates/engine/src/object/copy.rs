@@ -2,7 +2,7 @@
 //! bytes. A copy onto itself changes the metadata alone ([`super::rewrite`]), unless the bucket has
 //! versions: each version owns its bytes.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use holdfast_types::VersionId;
 
@@ -12,6 +12,7 @@ use crate::{
         PartInfo, PutObject, PutPart, TagsOfCopy, Wanted,
     },
     bucket::LiveBucket,
+    bucket_lock::lock_of_new_version,
     checksum::Algorithm,
     conditions::{as_copy_source, check_copy_source, check_write},
     error::StoreError,
@@ -88,11 +89,20 @@ impl Copies {
             check_write(&copy.conditions, Some(old))?;
             let attributes = copy.target_attributes(old)?;
             let modified_micros = self.objects.sets.now_micros();
+            // A bucket without versions has no object lock.
+            let lock = lock_of_new_version(&BTreeMap::new(), attributes.lock, modified_micros)?;
+            let attributes = ObjectAttributes { lock, ..attributes };
             let meta = ObjectMeta { modified_micros, ..old.clone() }.with_attributes(attributes);
             Ok(Rewritten { meta, sums: Sums::Fresh(kind) })
         };
         let object = (copy.bucket.as_str(), &copy.key);
-        let rewriting = &Rewriting { objects: &self.objects, object, revise: &revise };
+        let rewriting = &Rewriting {
+            objects: &self.objects,
+            object,
+            version: None,
+            bypass_governance: false,
+            revise: &revise,
+        };
         let work = |live: LiveBucket| async move {
             match live.destination().is_ranked() {
                 true => Ok(None),

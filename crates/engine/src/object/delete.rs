@@ -179,6 +179,7 @@ impl Objects {
         let to = live.destination();
         if let Some(version) = delete.version.filter(|id| to.is_ranked() || !id.is_null()) {
             let draft = Draft::tombstone(operation).of_client(client.clone());
+            let draft = Draft { bypass_governance: delete.bypass_governance, ..draft };
             return Box::pin(self.delete_version(live.stamp, key, version, delete, draft)).await;
         }
         let set = self.sets.of(&key);

@@ -8,6 +8,7 @@ use crate::{
     api::{BoxBody, ObjectInfo, PutObject},
     body::data::Received,
     bucket::LiveBucket,
+    bucket_lock::lock_of_new_version,
     conditions::check_write,
     encryption::{self, BodyTarget, ObjectKey, WHOLE_OBJECT},
     error::StoreError,
@@ -61,10 +62,9 @@ impl Objects {
         let conditions = &put.conditions;
         // Everything that depends on the bucket's settings is decided anew for each stamp.
         let write = |current: LiveBucket| {
-            let meta = meta.clone();
+            let mut meta = meta.clone();
+            let data = data.clone();
             let client = self.buckets.writer_of(&put.bucket, &current);
-            let draft = Draft::record(operation, meta.to_bytes()).with_data(data.clone());
-            let draft = draft.of_client(client);
             let key = key.clone();
             async move {
                 if current.stamp.id != stamp.id {
@@ -72,6 +72,10 @@ impl Objects {
                         "the bucket was deleted and recreated during the request".to_owned();
                     return Err(StoreError::Overloaded { message });
                 }
+                let texts = &current.settings.texts;
+                meta.lock = lock_of_new_version(texts, meta.lock, meta.modified_micros)?;
+                let draft = Draft::record(operation, meta.to_bytes()).with_data(data);
+                let draft = draft.of_client(client);
                 let to = current.destination();
                 if conditions.is_empty() {
                     let version = set.write(current.stamp, key, to, draft).await?;

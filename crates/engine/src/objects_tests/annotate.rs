@@ -3,18 +3,18 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_types::{OperationId, RegisterKey, VersionId};
+use holdfast_types::{ClusterLevel, OperationId, RegisterKey, VersionId};
 
 use super::{
     down,
     multipart::{at, completion, create, part},
-    pattern, put_object, read_whole, with_bucket,
+    pattern, put_object, quiet, read_whole, with_bucket,
 };
 use crate::{
     Engine, ObjectMeta, ObjectStore, StoreError,
     api::{DeleteKey, GetObject, ObjectInfo, Revision, Wanted},
     attributes::Tags,
-    testing::MemoryNode,
+    testing::{Cluster, MemoryNode},
 };
 
 async fn tag(engine: &Engine, key: &str, value: &str) -> Result<ObjectInfo, StoreError> {
@@ -111,11 +111,14 @@ async fn parts_go_with_the_last_who_names_them() {
     assert_eq!(shards(&nodes), 0, "nobody else names them");
 }
 
-/// Goal: a drive that lacks bytes is not forgotten: what names them anew would not say so. Method: an object in parts and one in
+/// Goal: at the first level, a drive that lacks bytes is not forgotten: what names them anew would not say so. Method: an object in parts and one in
 /// a piece, written while a node is down and annotated when it is back; then another node is lost.
 #[tokio::test(start_paused = true)]
 async fn bytes_that_a_drive_lacks_are_written_anew() {
-    let (engine, nodes) = with_bucket().await;
+    let cluster = Cluster { level: ClusterLevel::FIRST, ..Cluster::new(4, 1) };
+    let engine = cluster.engine(None, 1, quiet());
+    let nodes = cluster.nodes;
+    engine.store.buckets.create("b", "").await.unwrap();
     let whole = pattern(1, 3 << 20);
     let upload = create(&engine, "parts").await;
     down(&nodes[3], true);

@@ -15,6 +15,7 @@ mod hot_key;
 mod key_ring;
 mod level;
 mod list;
+mod lock;
 mod multipart;
 mod overwritten_uploads;
 mod sets;

@@ -72,6 +72,9 @@ impl<M: Machine> QuorumCoordinator<M> {
                 StoreError::Unknown { message: why.to_string() }
             }
             Failure::Refused(Refusal::UploadNotOpen) => StoreError::UploadNotOpen,
+            Failure::Refused(Refusal::Locked) => {
+                StoreError::ObjectLocked { reason: "the drives refused to replace it".to_owned() }
+            }
             Failure::Refused(Refusal::Crowded) => {
                 StoreError::Overloaded { message: "the key has too many open writes".to_owned() }
             }

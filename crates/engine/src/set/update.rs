@@ -103,6 +103,31 @@ impl<D> Updating<'_, D> {
         Err(StoreError::ConditionalConflict)
     }
 
+    /// What the caller decides, unless an object lock protects the entry that it would replace.
+    fn decision<T>(
+        &mut self,
+        current: Option<&Candidate>,
+        versions: &[Candidate],
+    ) -> Result<DraftDecision<T>, StoreError>
+    where
+        D: FnMut(Option<&Candidate>, &[Candidate]) -> Result<DraftDecision<T>, StoreError>,
+    {
+        let decided = (self.decide)(current, versions)?;
+        let register = match self.destination {
+            Destination::Register(version) => version,
+            Destination::NullVersion => VersionId::NULL,
+            Destination::NewVersion => return Ok(decided),
+        };
+        let replaced = current.into_iter().chain(versions).find(|it| it.version == register);
+        match (decided, replaced) {
+            (DraftDecision::Write(draft, answer), Some(replaced)) => {
+                let now_micros = self.set.drives.clock.wall_micros();
+                Ok(DraftDecision::Write(draft.replacing(&replaced.entry, now_micros)?, answer))
+            }
+            (decided, _) => Ok(decided),
+        }
+    }
+
     /// Drives one machine to its end, in as many shapes as the set needs.
     async fn as_one_operation<T: Send>(
         &mut self,
@@ -152,14 +177,16 @@ impl<D> Updating<'_, D> {
             if coordinator.staged.is_none() {
                 coordinator.check_bucket()?;
             }
-            let ruling = match (self.decide)(current.as_ref(), &coordinator.machine.versions()) {
+            let ruling = match self.decision(current.as_ref(), &coordinator.machine.versions()) {
                 Err(error) => drafts.answers.keep(Err(error)),
                 Ok(DraftDecision::Keep(answer)) => drafts.answers.keep(Ok(answer)),
                 Ok(DraftDecision::Write(draft, answer)) => {
+                    let kept = current.filter(|_| draft.is_revision).map(|it| it.entry.order);
                     let staged = drafts.stage(draft, answer).await?;
-                    let (entry, own) = (staged.entry(Ballot::ZERO), staged.own(seen.up));
+                    let entry = staged.entry(kept.unwrap_or(Ballot::ZERO));
+                    let own = staged.own(seen.up);
                     coordinator.stage(staged, attempt < WRITE_ATTEMPTS_MAX);
-                    Decision::Write { entry, own, keeps_order: false }
+                    Decision::Write { entry, own, keeps_order: kept.is_some() }
                 }
             };
             step = coordinator.machine.on_decision(ruling);

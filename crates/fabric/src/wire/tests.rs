@@ -291,6 +291,7 @@ fn refusals() -> Vec<Refusal> {
         Refusal::UploadNotOpen,
         Refusal::Crowded,
         Refusal::NotPurgeable,
+        Refusal::Locked,
     ]
 }
 
