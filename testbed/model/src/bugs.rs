@@ -21,6 +21,8 @@ pub enum Part {
     Buckets,
     /// Settings of buckets that change under requests.
     Settings,
+    /// Revisions and object lock.
+    Locks,
     /// Multipart uploads.
     Uploads,
 }
@@ -108,6 +110,12 @@ pub enum Bug {
     GoesOnUndecided,
     /// Of two changes of a bucket's settings that began at one epoch, each takes the other's for its own.
     SettingsByEpoch,
+    /// Drives evaluate a legal hold themselves, by the entry that they have.
+    DrivesJudgeLock,
+    /// A lock is evaluated on an earlier read instead of under the write's promise.
+    LockReadEarly,
+    /// A write is marked only if the version is still locked.
+    MarkOnlyIfLocked,
     /// A write succeeds because a conditional write overwrote it.
     YieldsToConditional,
     /// A write succeeds because of a write that finished before it began.
@@ -116,7 +124,7 @@ pub enum Bug {
 
 impl Bug {
     /// All of them, with the name on the command line and what it breaks.
-    pub const ALL: [(Self, &'static str, &'static str); 41] = [
+    pub const ALL: [(Self, &'static str, &'static str); 44] = [
         (Self::EarlyAck, "early-ack", "success answered at W - 1 accepts"),
         (Self::ThinAck, "thin-ack", "success answered at A_v - 1 holders"),
         (Self::VolatilePromises, "volatile-promises", "promises are lost in a restart"),
@@ -160,6 +168,9 @@ impl Bug {
         (Self::WriterReorders, "writer-reorders", "a writer that finishes moves its version up"),
         (Self::GoesOnUndecided, "goes-on-undecided", "old decisions hold under new settings"),
         (Self::SettingsByEpoch, "settings-by-epoch", "two changes of settings pass for one"),
+        (Self::DrivesJudgeLock, "drives-judge-lock", "drives evaluate a stale legal hold"),
+        (Self::LockReadEarly, "lock-read-early", "a lock is evaluated before the promise"),
+        (Self::MarkOnlyIfLocked, "mark-only-if-locked", "a released version's delete is unmarked"),
         (Self::YieldsToConditional, "yields-to-conditional", "a conditional write hides a write"),
         (Self::YieldsToEarlier, "yields-to-earlier", "an earlier write hides a write"),
     ];
@@ -214,6 +225,7 @@ impl Bug {
             Self::RecheckSurvivesPurge => Part::Purged,
             Self::BucketEpochIgnored | Self::NoSecondList | Self::OpenIsEmpty => Part::Buckets,
             Self::GoesOnUndecided | Self::SettingsByEpoch => Part::Settings,
+            Self::DrivesJudgeLock | Self::LockReadEarly | Self::MarkOnlyIfLocked => Part::Locks,
             Self::PartGuardIgnored
             | Self::NoFreeze
             | Self::NoRollBackSeal

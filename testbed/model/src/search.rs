@@ -47,7 +47,9 @@ pub fn run(part: Part, seed: u64, bug: Option<Bug>, traced: bool) -> Report {
         Part::Register | Part::Rot | Part::Ahead | Part::Replaced | Part::Purged => {
             walk::run(part, seed, bug, traced)
         }
-        Part::Buckets | Part::Settings | Part::Uploads => scopes::run(part, seed, bug, traced),
+        Part::Buckets | Part::Settings | Part::Locks | Part::Uploads => {
+            scopes::run(part, seed, bug, traced)
+        }
     }
 }
 
@@ -58,6 +60,7 @@ fn config_name(part: Part, seed: u64) -> String {
             config::name(walk::config_of(part, seed))
         }
         Part::Buckets => format!("n{}-buckets", scopes::drives(seed)),
+        Part::Locks => format!("n{}-locks", scopes::drives(seed)),
         Part::Settings => format!("n{}-settings", scopes::drives(seed)),
         Part::Uploads => format!("n{}-uploads", scopes::drives(seed)),
     }

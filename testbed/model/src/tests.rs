@@ -19,6 +19,7 @@ fn a_short_walk_breaks_nothing() {
         (Part::Purged, 6_000),
         (Part::Buckets, 12_000),
         (Part::Settings, 8_000),
+        (Part::Locks, 5_000),
         (Part::Uploads, 8_000),
     ];
     for (part, walks) in parts {
@@ -82,7 +83,7 @@ fn a_seed_replays() {
             (run(Part::Register, seed, None, false), run(Part::Register, seed, None, true));
         assert_eq!((first.events, first.excused), (second.events, second.excused));
         assert!(!second.trace.is_empty());
-        for part in [Part::Buckets, Part::Settings, Part::Uploads] {
+        for part in [Part::Buckets, Part::Settings, Part::Locks, Part::Uploads] {
             let (first, second) = (run(part, seed, None, false), run(part, seed, None, true));
             assert_eq!(first.events, second.events);
             assert!(!second.trace.is_empty());
