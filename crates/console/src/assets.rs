@@ -33,6 +33,7 @@ const FILES: &[(&str, &str)] = embed![
     "lifecycle.js",
     "main.js",
     "object-actions.js",
+    "object-lock.js",
     "parquet.js",
     "policy.js",
     "preview.js",

@@ -20,6 +20,7 @@ import {
 import { encryptionOf } from "../encryption.js";
 import { bytes, date, number } from "../format.js";
 import { breadcrumbs, confirmDelete, downloadObject, share } from "../object-actions.js";
+import { versionLockSection } from "../object-lock.js";
 import { preview } from "../preview.js";
 import { address, go, showPage } from "../router.js";
 import { COPY_BYTES_MAX, copyInPlace } from "../s3.js";
@@ -102,6 +103,7 @@ export default async function render({ main, params, signal }) {
     {},
     section("Properties", null, properties, copyable("S3 URI", `s3:/${path}`)),
     section("Metadata", editMetadata, pairList(metadata)),
+    storedVersion && (await versionLockSection(path, storedVersion)),
     allowed.getTags && (await tagSection(path, allowed.putTags, versionId)),
   );
   const content = h("div", { class: "preview" });

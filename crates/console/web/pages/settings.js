@@ -1,4 +1,4 @@
-// A bucket's settings: public access, policy, versioning, lifecycle, CORS and tags.
+// A bucket's settings: public access, policy, versioning, object lock, lifecycle, CORS and tags.
 
 import { hasCode, may, request } from "../api.js";
 import { errorBox, notify, openDialog } from "../dialogs.js";
@@ -20,6 +20,7 @@ import {
 } from "../dom.js";
 import { encryptionSection } from "../encryption.js";
 import { LIFECYCLE } from "../lifecycle.js";
+import { bucketLockSection } from "../object-lock.js";
 import { describePolicy, policyEditor, policyOf, principalsOf, statementsOf } from "../policy.js";
 import { address, go, showPage } from "../router.js";
 import { getConfiguration, sendXml } from "../s3.js";
@@ -39,6 +40,7 @@ const SUBJECTS = [
   "BucketPolicy",
   "BucketPublicAccessBlock",
   "BucketVersioning",
+  "BucketObjectLockConfiguration",
   "EncryptionConfiguration",
   "LifecycleConfiguration",
   "BucketCORS",
@@ -61,6 +63,8 @@ export default async function render({ main, params }) {
     policy !== false && publicAccess(bucket, policy, allowed),
     policy !== false && policySection(bucket, policy, allowed.PutBucketPolicy),
     allowed.GetBucketVersioning && versioningSection(bucket, allowed.PutBucketVersioning),
+    allowed.GetBucketObjectLockConfiguration &&
+      bucketLockSection(bucket, allowed.PutBucketObjectLockConfiguration),
     allowed.GetEncryptionConfiguration &&
       encryptionSection(bucket, allowed.PutEncryptionConfiguration),
     allowed.GetLifecycleConfiguration &&
