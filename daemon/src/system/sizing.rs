@@ -115,9 +115,10 @@ pub struct TransferSizes {
 }
 
 impl TransferSizes {
-    /// No buffers beyond those that rustls has by default.
+    /// No buffers beyond those that rustls has by default: reads bypass a buffer of one byte, which
+    /// is the smallest that tokio allows.
     pub(crate) const SMALL: Self =
-        Self { chunk_bytes: CHUNK_BYTES, tls_read_bytes: 0, tls_write_bytes: 64 << 10 };
+        Self { chunk_bytes: CHUNK_BYTES, tls_read_bytes: 1, tls_write_bytes: 64 << 10 };
 
     const LARGE: Self = Self {
         chunk_bytes: CHUNK_BYTES_LARGE,
