@@ -7,8 +7,9 @@
 //!
 //! | module | holds |
 //! |---|---|
-//! | [`api`], [`attributes`], [`meta`], [`checksum`], `conditions`, [`error`] | what the gateway asks and is told; what is stored of an object |
-//! | [`settings`], [`bucket_lock`], `object_store` | settings of buckets, and the terms that requests go by; the trait [`ObjectStore`] |
+//! | [`api`], [`meta`], [`checksum`], `conditions`, [`error`] | what the gateway asks and is told; what is stored of an object |
+//! | [`settings`], `object_store` | settings of buckets, and the terms that requests go by; the trait [`ObjectStore`] |
+//! | [`attributes`], [`bucket_lock`] | what clients set on an object; a bucket's object lock |
 //! | [`wait_queue`], `knobs` | a bound, and the line of those that wait for it; what can be tuned |
 //! | `seams`, `task` | time, chance and nodes; where tasks are started |
 //! | [`keys`] | the key ring and its root keys |

@@ -86,6 +86,20 @@ fn objects_and_parts() {
     torment("part", &[record.to_bytes()], read, PartRecord::to_bytes);
 }
 
+/// Tags, the ACL and the owner are parsed from the stored headers.
+#[test]
+fn attributes() {
+    let read = |bytes: &[u8]| {
+        let tags = ("x-amz-tagging".to_owned(), String::from_utf8(bytes.to_vec()).ok()?);
+        let lock = ObjectLock::default();
+        Some(api::ObjectAttributes::from_stored([tags].into(), [].into(), lock))
+    };
+    let write = |attributes: &api::ObjectAttributes| {
+        attributes.stored_headers().remove("x-amz-tagging").unwrap_or_default().into()
+    };
+    torment("attributes", &[Bytes::from_static(b"a%20b=%C3%A9&c=")], read, write);
+}
+
 #[test]
 fn buckets() {
     let plain = BucketRecord::creating(BucketId(7), "eu", 10);

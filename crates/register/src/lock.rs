@@ -13,7 +13,7 @@ use crate::state::RegisterState;
 
 /// The entry that a conditional write wants to put in the place of the current one.
 #[derive(Clone, Copy, Debug)]
-pub struct Replacement<'a> {
+pub struct Successor<'a> {
     /// Its metadata, including the lock that it asks for.
     pub metadata: &'a Bytes,
     /// Whether it is the same version with other metadata. Anything else destroys the version.
@@ -46,7 +46,7 @@ pub enum LockViolation {
 /// The [`LockViolation`] that forbids it.
 pub fn may_replace(
     current: &Entry,
-    new: Replacement<'_>,
+    new: Successor<'_>,
     now_micros: u64,
 ) -> Result<Bytes, LockViolation> {
     let Some(lock) = ObjectLock::read(&current.metadata) else { return Ok(new.metadata.clone()) };
@@ -123,7 +123,7 @@ mod tests {
         now_micros: u64,
     ) -> Result<Bytes, LockViolation> {
         let metadata = &new.map(|lock| lock.prepend_to(&[])).unwrap_or_default();
-        let new = Replacement { metadata, is_revision: new.is_some(), bypass_governance };
+        let new = Successor { metadata, is_revision: new.is_some(), bypass_governance };
         may_replace(&entry(1, old.prepend_to(b"object")), new, now_micros)
     }
 
@@ -167,7 +167,7 @@ mod tests {
     #[test]
     fn other_content_with_the_same_lock_is_not_a_revision() {
         let metadata = &retained(Compliance, UNTIL).prepend_to(&[]);
-        let new = Replacement { metadata, is_revision: false, bypass_governance: false };
+        let new = Successor { metadata, is_revision: false, bypass_governance: false };
         let refused = may_replace(&entry(1, metadata.clone()), new, 0);
         assert_eq!(refused, Err(LockViolation::Compliance));
     }

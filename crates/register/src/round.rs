@@ -66,7 +66,7 @@ impl AcceptRound {
     /// How many of the drives that accepted `entry` count towards its acknowledgement. An entry
     /// without data of its own adds no bytes, so a drive counts even if it lacks a shard of the
     /// parts. It is not named as a holder, and is healed.
-    pub fn acknowledging(&self, entry: &Entry) -> u8 {
+    pub(crate) fn acknowledging(&self, entry: &Entry) -> u8 {
         if entry.data_shards() == 0 { self.accepted.count() } else { self.whole.count() }
     }
 

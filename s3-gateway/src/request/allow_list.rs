@@ -42,8 +42,8 @@ struct AllowedNames {
 /// - because it describes how the request travels;
 /// - because it asks for the default: [`crate::request::validation`] refuses values that ask for more
 ///   (`x-amz-storage-class: GLACIER`);
-/// - or because it is about something that does not exist here: a copy's source where there is none; annotations
-///   and devices.
+/// - or because it is about something that does not exist here: a copy's source where there is
+///   none, annotations and devices.
 const HARMLESS: [&str; 22] = [
     "x-amz-api-version",
     "x-amz-bucket-namespace",
@@ -176,7 +176,11 @@ const LIST_PARTS: &[&str] = &["encoding-type", "max-parts", "part-number-marker"
 /// The operations of [`crate::ops`]. s3s's names are S3's.
 #[rustfmt::skip]
 const OPERATIONS: &[AllowedNames] = &[
-    AllowedNames { operation: "CreateBucket", query: &[], headers: &[ACL, NEW_BUCKET, CHECKSUM, FORCE_CREATE] },
+    AllowedNames {
+        operation: "CreateBucket",
+        query: &[],
+        headers: &[ACL, NEW_BUCKET, CHECKSUM, FORCE_CREATE],
+    },
     AllowedNames { operation: "HeadBucket", query: &[], headers: READS },
     AllowedNames { operation: "ListBuckets", query: LIST_BUCKETS, headers: READS },
     AllowedNames { operation: "DeleteBucket", query: &[], headers: &[FORCE_DELETE] },

@@ -160,7 +160,7 @@ impl CopyObject {
     ///
     /// # Errors
     /// [`StoreError::AccessDenied`] when the source has tags that the client may not copy.
-    pub fn target_attributes(&self, source: &ObjectMeta) -> Result<ObjectAttributes, StoreError> {
+    fn target_attributes(&self, source: &ObjectMeta) -> Result<ObjectAttributes, StoreError> {
         let mut target = self.attributes.clone();
         if !self.replace_metadata {
             let redirect = target.headers.remove_entry(REDIRECT);

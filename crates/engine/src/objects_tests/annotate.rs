@@ -111,8 +111,8 @@ async fn parts_go_with_the_last_who_names_them() {
     assert_eq!(shards(&nodes), 0, "nobody else names them");
 }
 
-/// Goal: at the first level, a drive that lacks bytes is not forgotten: what names them anew would not say so. Method: an object in parts and one in
-/// a piece, written while a node is down and annotated when it is back; then another node is lost.
+/// At the first level a drive would not notice that it lacks a revision's bytes, so they are
+/// copied. Both objects are written while a node is down, and tagged when it is back.
 #[tokio::test(start_paused = true)]
 async fn bytes_that_a_drive_lacks_are_written_anew() {
     let cluster = Cluster { level: ClusterLevel::FIRST, ..Cluster::new(4, 1) };

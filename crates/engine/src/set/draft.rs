@@ -7,7 +7,7 @@ use bytes::Bytes;
 use holdfast_drive_api::Guard;
 use holdfast_register::{
     Candidate,
-    lock::{Replacement, may_replace},
+    lock::{Successor, may_replace},
 };
 use holdfast_types::{BucketStamp, Entry, EntryKind, OperationId, PartRef, RegisterKey, VersionId};
 
@@ -100,7 +100,7 @@ impl Draft {
     /// drives then insist on (INV-LOCK-1).
     pub(super) fn replacing(self, current: &Entry, now_micros: u64) -> Result<Self, StoreError> {
         let Self { is_revision, bypass_governance, .. } = self;
-        let new = Replacement { metadata: &self.metadata, is_revision, bypass_governance };
+        let new = Successor { metadata: &self.metadata, is_revision, bypass_governance };
         let metadata = may_replace(current, new, now_micros)
             .map_err(|violation| StoreError::ObjectLocked { reason: violation.to_string() })?;
         // A delete may be decided twice, before and after its version got a lock. An operation has

@@ -83,7 +83,8 @@ impl Conditional {
         let entry = self.attempts.last().map(|attempt| attempt.entry.clone());
         let entry = entry.expect("an Accept of ours is on its way only after it was noted");
         let need = self.drives.quorum.acknowledged(entry.data_shards());
-        let (have, idle) = (round.acknowledging(&entry), round.waiting.is_empty());
+        let have = round.acknowledging(&entry);
+        let idle = round.waiting.is_empty();
         if have >= need {
             if idle || grace_over {
                 let tail = Tail::settling(round, self.version, entry.operation);

@@ -14,13 +14,13 @@ use crate::{
 };
 
 /// The version that a request is about.
-struct Target {
+struct NamedVersion {
     bucket: String,
     key: String,
     version_id: Option<String>,
 }
 
-impl Target {
+impl NamedVersion {
     async fn lock(self, gateway: &Gateway) -> S3Result<ObjectLock> {
         let version = version(self.version_id.as_deref())?;
         require_enabled(gateway, &self.bucket).await?;
@@ -57,7 +57,7 @@ pub(crate) async fn put_retention(
     let gateway = headers::setting(gateway, ObjectLock { retention, legal_hold: None });
     let (gateway, bypass_governance) = bypass(&gateway, &request.headers).await?;
     let revision = Revision::Retention { retention, bypass_governance };
-    Target { bucket, key, version_id }.revise(&gateway, revision).await?;
+    NamedVersion { bucket, key, version_id }.revise(&gateway, revision).await?;
     Ok(S3Response::new(PutObjectRetentionOutput::default()))
 }
 
@@ -66,7 +66,7 @@ pub(crate) async fn get_retention(
     request: S3Request<GetObjectRetentionInput>,
 ) -> S3Result<S3Response<GetObjectRetentionOutput>> {
     let GetObjectRetentionInput { bucket, key, version_id, .. } = request.input;
-    let lock = Target { bucket, key, version_id }.lock(gateway).await?;
+    let lock = NamedVersion { bucket, key, version_id }.lock(gateway).await?;
     let retention = lock.retention.ok_or_else(not_set)?;
     let retention = Some(ObjectLockRetention {
         mode: Some(ObjectLockRetentionMode::from_static(retention.mode.name())),
@@ -84,7 +84,7 @@ pub(crate) async fn put_legal_hold(
     let is_on = is_on.ok_or_else(|| malformed("Status must be ON or OFF"))?;
     let lock = ObjectLock { retention: None, legal_hold: Some(is_on) };
     let gateway = headers::setting(gateway, lock);
-    Target { bucket, key, version_id }.revise(&gateway, Revision::LegalHold(is_on)).await?;
+    NamedVersion { bucket, key, version_id }.revise(&gateway, Revision::LegalHold(is_on)).await?;
     Ok(S3Response::new(PutObjectLegalHoldOutput::default()))
 }
 
@@ -93,7 +93,7 @@ pub(crate) async fn get_legal_hold(
     request: S3Request<GetObjectLegalHoldInput>,
 ) -> S3Result<S3Response<GetObjectLegalHoldOutput>> {
     let GetObjectLegalHoldInput { bucket, key, version_id, .. } = request.input;
-    let lock = Target { bucket, key, version_id }.lock(gateway).await?;
+    let lock = NamedVersion { bucket, key, version_id }.lock(gateway).await?;
     let status = hold_status(lock.legal_hold.ok_or_else(not_set)?);
     let status = Some(ObjectLockLegalHoldStatus::from_static(status));
     let legal_hold = Some(ObjectLockLegalHold { status });

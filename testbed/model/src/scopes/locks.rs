@@ -12,7 +12,7 @@ use std::{cell::RefCell, rc::Rc};
 use bytes::Bytes;
 use holdfast_register::{
     Candidate,
-    lock::{Replacement, may_replace},
+    lock::{Successor, may_replace},
 };
 use holdfast_types::{
     BucketStamp, Entry, EntryKind, ObjectLock, PartRef, Retention, RetentionMode, VersionId,
@@ -118,7 +118,7 @@ impl Client {
             let draft = self.draft(plan, &current.entry);
             let is_revision = draft.kind == EntryKind::Put;
             let bypass_governance = plan == Plan::Bypass;
-            let new = Replacement { metadata: &draft.metadata, is_revision, bypass_governance };
+            let new = Successor { metadata: &draft.metadata, is_revision, bypass_governance };
             let marked = may_replace(judged, new, self.of.now()).map_err(|_| Fail::Mismatch)?;
             let is_unmarked = self.of.has(Bug::MarkOnlyIfLocked) && !lock_of(judged).protects();
             let metadata = if is_unmarked { draft.metadata.clone() } else { marked };
