@@ -20,6 +20,8 @@ mod multipart;
 mod overwritten_uploads;
 mod sets;
 mod settings;
+mod version_faults;
+mod versions;
 
 use std::sync::Arc;
 

@@ -58,29 +58,55 @@ fn a_write_seen_below_a_version_since_deleted_is_unknown() {
     assert!(matches!(step, Step::Done(Err(Failure::Unknown { .. }))), "{step:?}");
 }
 
-/// Goal: INV-VERSION-2: a version that nobody can have read is sealed, and never written again under its
-/// ID. Method: the same write and tombstone, but one drive alone holds the version, as its writer wrote it.
-#[test]
-fn a_write_that_nobody_chose_is_sealed_and_overtaken() {
-    let mut machine = finishing();
-    let mut step = Step::Wait;
+/// The first Accept of a finishing write that one drive alone holds, below an entry of `kind`.
+fn accept_of_unchosen_write(machine: &mut Blind, kind: EntryKind) -> (VersionId, Entry) {
     for drive in 0..4 {
         let mut view = adopted_below_a_deleted_version();
-        let mine = RegisterState { entries: vec![held(1, ballot(10))] };
         view.registers.remove(&VersionId::of(ballot(10)));
+        entries_mut(&mut view.registers).for_each(|above| above.entry.kind = kind);
         if drive == 0 {
+            let mine = RegisterState { entries: vec![held(1, ballot(10))] };
             view.registers.insert(VersionId::of(ballot(10)), mine);
         }
-        step = machine.on_reply(Round(2), drive, Reply::View(view));
-        if is_accept(&step) {
-            break;
+        if let Step::Send { commands, .. } = machine.on_reply(Round(2), drive, Reply::View(view))
+            && let Command::Accept { version, entry, .. } = &commands[0].1
+        {
+            return (*version, entry.clone());
         }
     }
-    let Step::Send { commands, .. } = step else { panic!("{step:?}") };
-    assert!(matches!(&commands[0].1, Command::Accept { entry, version, .. }
-        if entry.kind == EntryKind::Tombstone && *version == VersionId::of(ballot(10))));
+    panic!("nothing was sent");
+}
+
+/// Goal: the rule above costs nothing where nobody can have read the version. Method: the same write and
+/// the same tombstone, but one drive alone holds the version, as its writer wrote it.
+#[test]
+fn a_write_that_nobody_chose_becomes_the_latest() {
+    let (version, entry) = accept_of_unchosen_write(&mut finishing(), EntryKind::Tombstone);
+    assert_eq!(version, VersionId::of(ballot(10)));
+    assert_eq!((entry.operation, entry.order), (OperationId(1), ballot(10)));
+}
+
+/// INV-VERSION-2: below a live version it is sealed, and never written again under its ID.
+#[test]
+fn an_overtaken_write_is_sealed() {
+    let mut machine = finishing();
+    let (version, entry) = accept_of_unchosen_write(&mut machine, EntryKind::DeleteMarker);
+    assert_eq!((version, entry.kind), (VersionId::of(ballot(10)), EntryKind::Tombstone));
     let accepted = |drive| machine.on_reply(Round(3), drive, Reply::Accepted(ShardStatus::NoData));
-    assert_eq!((0..4).map(accepted).last(), Some(Step::Done(Err(Failure::Overtaken))));
+    let steps: Vec<_> = (0..4).map(accepted).collect();
+    assert_eq!(steps[3], Step::Done(Err(Failure::Overtaken)));
+}
+
+/// INV-VERSION-1: of two first writes at one time, the ID could rank the later one lower.
+#[test]
+fn a_version_needs_a_later_time_than_the_key_has_seen() {
+    let same_time = Ballot { writer: WriterId(u128::MAX), ..ballot(10) };
+    let state = key(&[(1, 10)]);
+    let verdict = |version| {
+        decide_accept(&state, &drive(), version, &entry(2, same_time), ShardStatus::Present)
+    };
+    assert_eq!(verdict(NULL), Ok(AcceptVerdict::Record));
+    assert_eq!(verdict(VersionId::of(same_time)), Err(Refusal::Stale { highest: ballot(10) }));
 }
 
 /// Goal: INV-REG-5: a version that may have been read keeps its place among the key's versions.
