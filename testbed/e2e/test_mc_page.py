@@ -12,9 +12,6 @@ PAGE = ROOT / "docs/minio-client.md"
 REFUSED = """
 watch store/docs                                                  | not supported
 sql store/docs/a                                                  | query it on the client
-version enable store/docs                                         | each object has one version
-version suspend store/docs                                        | each object has one version
-undo store/docs/a                                                 | versioned
 ilm tier add minio store COLD --endpoint http://127.0.0.1:1 --access-key a --secret-key b --bucket c | tiering is not
 ilm tier update store COLD --access-key a --secret-key b          | tiering is not supported
 ilm tier check store COLD                                         | tiering is not supported
@@ -78,6 +75,11 @@ share download store/docs/a                                       | X-Amz-Signat
 share upload store/docs/new                                       | -F key=new
 share list upload                                                 | -F key=new
 mb store/third                                                    | Bucket created
+version enable store/third                                        | versioning is enabled
+version info store/third                                          | versioning is enabled
+cp a store/third/                                                 | -> `store/third/a
+undo store/third/a                                                | is reverted
+version suspend store/third                                       | versioning is suspended
 rb --force store/more                                             | Removed `store/more
 anonymous set download store/docs                                 | is set to `download
 tag set store/docs a=b                                            | Tags set

@@ -9,7 +9,7 @@ use clap::{
 use holdfast_types::view::{RequestFilter, RequestView};
 
 /// Those of S3 and STS, and what other requests are counted as.
-const OPERATIONS: [&str; 88] = [
+const OPERATIONS: [&str; 89] = [
     "AbortMultipartUpload",
     "Admin",
     "AssumeRole",
@@ -88,6 +88,7 @@ const OPERATIONS: [&str; 88] = [
     "PutBucketPolicy",
     "PutBucketRequestPayment",
     "PutBucketTagging",
+    "PutBucketVersioning",
     "PutObject",
     "PutObjectAcl",
     "PutObjectLegalHold",

@@ -65,9 +65,10 @@ impl Process {
     /// Starts this node's part of the lifecycle walks.
     fn start_lifecycle(&self, store: &Arc<dyn ObjectStore>, config: &GatewayConfig, turns: Turns) {
         let day = config.lifecycle_day;
-        lifecycle::keep(store, self.clock.clone(), day, turns);
+        let activity = config.activity.clone();
+        lifecycle::keep(store, self.clock.clone(), activity.clone(), day, turns);
         if let Some(expiry) = self.config.uploads_expiry {
-            lifecycle::expire_uploads(store, self.clock.clone(), day, turns, expiry);
+            lifecycle::expire_uploads(store, self.clock.clone(), activity, day, turns, expiry);
         }
     }
 

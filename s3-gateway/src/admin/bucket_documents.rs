@@ -4,7 +4,8 @@
 
 use std::sync::Arc;
 
-use holdfast_engine::StoreError;
+use bytes::Bytes;
+use holdfast_engine::{StoreError, settings::VERSIONING};
 use holdfast_iam::Dialect;
 use http::{Extensions, HeaderMap, Method, StatusCode, Uri};
 use s3s::{S3, S3Request, S3Result, dto::*};
@@ -19,7 +20,10 @@ use crate::{
     ops::{self, Operations},
     request::access::check_new_bucket,
     sse,
-    xml::{document, schema},
+    xml::{
+        document::{self, RawXml},
+        schema,
+    },
 };
 
 /// A setting that is kept here.
@@ -45,6 +49,7 @@ pub const KEPT: &[KeptSetting] = &[
     KeptSetting { setting: names::POLICY, file: "policy.json", field: Some("policy") },
     KeptSetting { setting: names::TAGGING, file: "tagging.xml", field: Some("tagging") },
     KeptSetting { setting: names::CORS, file: "cors.xml", field: Some("cors") },
+    KeptSetting { setting: VERSIONING, file: "versioning.xml", field: Some("versioning") },
     KeptSetting { setting: names::LIFECYCLE, file: "lifecycle.xml", field: Some("lifecycle") },
 ];
 
@@ -147,7 +152,15 @@ impl BucketDocuments<'_> {
             names::LIFECYCLE => {
                 let input = GetBucketLifecycleConfigurationInput { bucket, ..Default::default() };
                 let asked = self.asking("GetBucketLifecycleConfiguration", name, input)?;
-                document::write(&s3.get_bucket_lifecycle_configuration(asked).await?.output)
+                let xml = s3.get_bucket_lifecycle_configuration(asked).await?.extensions.remove();
+                Ok(xml
+                    .map(|RawXml(xml)| String::from_utf8_lossy(&xml).into_owned())
+                    .unwrap_or_default())
+            }
+            VERSIONING => {
+                let input = GetBucketVersioningInput { bucket, ..Default::default() };
+                let asked = self.asking("GetBucketVersioning", name, input)?;
+                document::write(&s3.get_bucket_versioning(asked).await?.output)
             }
             names::ACL => {
                 let input = GetBucketAclInput { bucket, ..Default::default() };
@@ -204,6 +217,27 @@ impl BucketDocuments<'_> {
         self.operations.put_bucket_encryption(asked).await.map(drop)
     }
 
+    async fn set_lifecycle(&self, name: &str, text: &[u8]) -> S3Result<()> {
+        let input =
+            PutBucketLifecycleConfigurationInput { bucket: name.to_owned(), ..Default::default() };
+        let mut asked = self.asking("PutBucketLifecycleConfiguration", name, input)?;
+        asked.extensions.insert(RawXml(Bytes::copy_from_slice(text)));
+        self.operations.put_bucket_lifecycle_configuration(asked).await.map(drop)
+    }
+
+    async fn set_versioning(&self, name: &str, text: &[u8]) -> S3Result<()> {
+        let input = PutBucketVersioningInput {
+            bucket: name.to_owned(),
+            versioning_configuration: document::read(text)?,
+            checksum_algorithm: None,
+            content_md5: None,
+            expected_bucket_owner: None,
+            mfa: None,
+        };
+        let asked = self.asking("PutBucketVersioning", name, input)?;
+        self.operations.put_bucket_versioning(asked).await.map(drop)
+    }
+
     async fn set(&self, name: &str, setting: &str, text: &[u8], dialect: Dialect) -> S3Result<()> {
         let s3 = self.operations;
         let bucket = name.to_owned();
@@ -231,16 +265,8 @@ impl BucketDocuments<'_> {
                 };
                 s3.put_bucket_cors(self.asking("PutBucketCors", name, input)?).await.map(drop)
             }
-            names::LIFECYCLE => {
-                let lifecycle_configuration = Some(document::read(text)?);
-                let input = PutBucketLifecycleConfigurationInput {
-                    bucket,
-                    lifecycle_configuration,
-                    ..Default::default()
-                };
-                let asked = self.asking("PutBucketLifecycleConfiguration", name, input)?;
-                s3.put_bucket_lifecycle_configuration(asked).await.map(drop)
-            }
+            names::LIFECYCLE => self.set_lifecycle(name, text).await,
+            VERSIONING => self.set_versioning(name, text).await,
             names::ACL => {
                 let access_control_policy = Some(document::read(text)?);
                 let input =

@@ -95,7 +95,8 @@ impl Permissions {
         settings: &BucketSettings,
     ) -> Result<AdminDecision, StoreError> {
         let asked = AskedAction::new(action, bucket, key);
-        let (verdict, is_object_missing) = self.0.explain(&asked, settings).await?;
+        let (verdict, absence) = self.0.explain(&asked, settings).await?;
+        let is_object_missing = absence.is_some();
         let why = verdict.why.to_string();
         Ok(AdminDecision {
             effect: verdict.effect,

@@ -1,6 +1,6 @@
 //! The table from the store's errors to S3's codes. Their messages are in [`messages`].
 
-use holdfast_engine::StoreError;
+use holdfast_engine::{StoreError, error::DeleteMarker};
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 use s3s::{S3Error, S3ErrorCode};
 
@@ -96,8 +96,11 @@ pub(crate) fn s3_error(error: StoreError) -> S3Error {
     let mut answer = coded(code, status, message_of(&error));
     let mut headers = HeaderMap::new();
     match &error {
-        StoreError::NoSuchKey { delete_marker: Some(_) } | StoreError::IsDeleteMarker(_) => {
-            headers.insert("x-amz-delete-marker", HeaderValue::from_static("true"));
+        StoreError::NoSuchKey { delete_marker } => describe_marker(&mut headers, *delete_marker),
+        StoreError::IsDeleteMarker(marker) => {
+            describe_marker(&mut headers, Some(*marker));
+            insert(&mut headers, header::LAST_MODIFIED, &dates::http_date(marker.modified_micros));
+            headers.insert(header::ALLOW, HeaderValue::from_static("DELETE"));
         }
         StoreError::InvalidRange { size } => {
             insert(&mut headers, header::CONTENT_RANGE, &format!("bytes */{size}"));
@@ -117,6 +120,14 @@ pub(crate) fn s3_error(error: StoreError) -> S3Error {
         answer.set_headers(headers);
     }
     answer
+}
+
+fn describe_marker(headers: &mut HeaderMap, marker: Option<DeleteMarker>) {
+    let is_marker = if marker.is_some() { "true" } else { "false" };
+    headers.insert("x-amz-delete-marker", HeaderValue::from_static(is_marker));
+    if let Some(DeleteMarker { version, .. }) = marker {
+        insert(headers, header::HeaderName::from_static("x-amz-version-id"), &version.to_string());
+    }
 }
 
 /// An error with a code that s3s may not know.

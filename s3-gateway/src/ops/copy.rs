@@ -6,7 +6,7 @@ use holdfast_engine::{
     api::{self, TagsOfCopy},
     meta::REDIRECT,
 };
-use holdfast_types::{VersionId, limits::PART_BYTES_MAX};
+use holdfast_types::limits::PART_BYTES_MAX;
 use s3s::{S3Request, S3Response, S3Result, dto::*};
 
 use crate::{
@@ -14,6 +14,7 @@ use crate::{
     convert::{checksum_type, etag, set_checksum, version, version_header},
     dates::timestamp,
     error::{denied, invalid, not_implemented, s3_error},
+    identity::asks::AskedAction,
     ops::{Gateway, acl, encryption::Encrypting, object_lock, object_metadata, tagging},
     request::{conditions, original_headers::OriginalHeaders},
     sse::OF_SOURCE,
@@ -48,11 +49,10 @@ pub(crate) async fn copy(
         attributes.tags = tagging::of_header(&request.headers)?;
     }
     let encryption = Encrypting(gateway).new_object(&input.bucket).await?;
-    let itself = source.bucket == input.bucket
-        && source.key == input.key.as_bytes()
-        && source.version.is_none_or(|version| version == VersionId::NULL);
+    let source_bucket = source.bucket.clone();
+    let itself = source.bucket == input.bucket && source.key == input.key.as_bytes();
     if itself && !replace_metadata && encryption.is_none() {
-        check_changes_something(&request.headers)?;
+        check_changes_object(gateway, &source, &request.headers).await?;
     }
     source.conditions = of_source;
     source.key_access = Some(Encrypting(gateway).source(&input.bucket).await?);
@@ -68,7 +68,8 @@ pub(crate) async fn copy(
         encryption,
         checksum_algorithm: checksum.map(|algorithm| algorithm.name().to_owned()),
     };
-    let info = gateway.store.copy_object(copy).await.map_err(source_error)?.target;
+    let copied = gateway.store.copy_object(copy).await.map_err(source_error)?;
+    let info = copied.target;
     let expiration = gateway.expiration(&info.meta).await;
     let mut result = CopyObjectResult {
         e_tag: Some(etag(&info.meta.etag)),
@@ -79,18 +80,27 @@ pub(crate) async fn copy(
     result.checksum_type = info.meta.checksum.as_ref().map(|sum| checksum_type(sum.composite));
     let output = CopyObjectOutput {
         copy_object_result: Some(result),
-        version_id: version_header(info.version, false),
+        copy_source_version_id: gateway.shown_version(&source_bucket, copied.source_version).await,
+        version_id: version_header(info.version),
         expiration,
         ..Default::default()
     };
     Ok(Encrypting(gateway).respond(output, info.meta.envelope()))
 }
 
-/// S3 refuses a copy onto itself that changes nothing. A request that names one of these headers
-/// changes the object, even if the value stays the same.
-fn check_changes_something(headers: &http::HeaderMap) -> S3Result<()> {
+/// Fails for a copy of an object onto itself that would change nothing.
+async fn check_changes_object(
+    gateway: &Gateway,
+    source: &api::GetObject,
+    headers: &http::HeaderMap,
+) -> S3Result<()> {
+    // A request with one of these headers changes the object, even if the value stays the same.
     let names = [REDIRECT, "x-amz-storage-class", "x-amz-checksum-algorithm", OF_SOURCE.key];
     if names.iter().any(|name| headers.contains_key(*name)) {
+        return Ok(());
+    }
+    // Copying a named version onto its key is how S3 restores it.
+    if source.version.is_some() && gateway.has_versions(&source.bucket).await? {
         return Ok(());
     }
     Err(invalid(
@@ -106,14 +116,16 @@ pub(crate) fn source(gateway: &Gateway, source: &CopySource) -> S3Result<api::Ge
     let CopySource::Bucket { bucket, key, version_id } = source else {
         return Err(not_implemented("copying from access points"));
     };
-    let mut asked = gateway.authority.asked.iter();
-    if !asked.any(|a| a.reads_object() && a.bucket == **bucket && a.key == **key) {
+    let version = version(version_id.as_deref())?;
+    let named = version.map(|version| version.to_string()).unwrap_or_default();
+    let read = AskedAction::on_version("s3:GetObject", bucket, key, &named);
+    if !gateway.authority.asked.contains(&read) {
         return Err(denied("AccessDenied", None, &[]));
     }
     Ok(api::GetObject {
         bucket: bucket.to_string(),
         key: Bytes::copy_from_slice(key.as_bytes()),
-        version: version(version_id.as_deref())?,
+        version,
         ..Default::default()
     })
 }
@@ -124,6 +136,11 @@ pub(crate) fn source_error(error: StoreError) -> s3s::S3Error {
     s3_error(match error {
         StoreError::NotModified { .. } => {
             StoreError::PreconditionFailed { condition: "x-amz-copy-source-if-none-match" }
+        }
+        StoreError::IsDeleteMarker(_) => {
+            let message = "The source of a copy request may not specifically refer to a delete \
+                           marker by version id.";
+            StoreError::InvalidRequest { message: message.to_owned() }
         }
         StoreError::EntityTooLarge => {
             let message = format!(

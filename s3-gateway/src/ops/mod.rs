@@ -23,11 +23,12 @@ mod settings;
 mod tagging;
 mod terms;
 mod unconfigured;
+mod versioning;
 
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use holdfast_engine::{ObjectStore, api::UploadInfo, meta::ObjectMeta};
+use holdfast_engine::{ObjectStore, api::UploadInfo, meta::ObjectMeta, settings::Versioning};
 use http::{Extensions, HeaderName, HeaderValue};
 use s3s::{S3, S3Request, S3Response, S3Result, dto::*};
 
@@ -78,6 +79,10 @@ impl Gateway {
     pub(crate) async fn expiration(&self, meta: &ObjectMeta) -> Option<Expiration> {
         let of = self.authority.asked.first()?;
         let settings = self.store.known_settings(&of.bucket).await.ok()?;
+        if of.version.is_some() && settings.versioning() != Versioning::Unversioned {
+            // The version may be noncurrent, and the header is about current versions.
+            return None;
+        }
         self.expiries.header(&settings, of.key.as_bytes(), meta)
     }
 
@@ -100,7 +105,8 @@ impl Gateway {
     /// Whether the request may do one thing more to something that it asked for, by what is known of rights now.
     pub(crate) async fn may_also(&self, action: &'static str, to: &AskedAction) -> S3Result<bool> {
         let settings = self.store.known_settings(&to.bucket).await.map_err(s3_error)?;
-        let asked = AskedAction { action, ..to.clone() };
+        let version = to.version.as_deref().unwrap_or_default();
+        let asked = AskedAction::on_version(action, &to.bucket, &to.key, version);
         let verdict = self.authority.glance(&asked, &settings).await.map_err(s3_error)?;
         Ok(verdict.is_allowed())
     }
@@ -263,7 +269,11 @@ operations! {
     put_bucket_lifecycle_configuration: PutBucketLifecycleConfigurationInput => PutBucketLifecycleConfigurationOutput = lifecycle::put, "s3:PutLifecycleConfiguration";
     delete_bucket_lifecycle: DeleteBucketLifecycleInput => DeleteBucketLifecycleOutput = settings::remove_lifecycle, "s3:PutLifecycleConfiguration";
 
-    get_bucket_versioning: GetBucketVersioningInput => GetBucketVersioningOutput = unconfigured::versioning, "s3:GetBucketVersioning";
+    get_bucket_versioning: GetBucketVersioningInput => GetBucketVersioningOutput
+        = versioning::get, "s3:GetBucketVersioning";
+    put_bucket_versioning: PutBucketVersioningInput => PutBucketVersioningOutput
+        = versioning::put, "s3:PutBucketVersioning";
+
     get_bucket_logging: GetBucketLoggingInput => GetBucketLoggingOutput = unconfigured::logging, "s3:GetBucketLogging";
     get_bucket_notification_configuration: GetBucketNotificationConfigurationInput => GetBucketNotificationConfigurationOutput = unconfigured::notification, "s3:GetBucketNotification";
     get_bucket_request_payment: GetBucketRequestPaymentInput => GetBucketRequestPaymentOutput = unconfigured::request_payment, "s3:GetBucketRequestPayment";

@@ -145,7 +145,7 @@ pub(crate) async fn complete(
         key: Some(input.key),
         location: request_info
             .map(|asked| format!("{}://{}{}", asked.scheme(), asked.host, asked.path)),
-        version_id: version_header(info.version, false),
+        version_id: version_header(info.version),
         expiration: gateway.expiration(&info.meta).await,
         ..Default::default()
     };

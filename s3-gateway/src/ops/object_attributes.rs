@@ -6,7 +6,7 @@ use holdfast_types::limits::PAGE_KEYS_MAX;
 use s3s::{S3Request, S3Response, S3Result, dto::*};
 
 use crate::{
-    convert::{checksum_type, etag, set_checksum, version, version_header},
+    convert::{checksum_type, etag, set_checksum, version},
     dates::timestamp,
     error::{invalid, s3_error},
     ops::{Gateway, encryption::Encrypting},
@@ -31,11 +31,14 @@ pub(crate) async fn attributes(
         key_access,
         ..Default::default()
     };
-    let info = gateway.store.head_object(get).await.map_err(s3_error)?.info;
+    let info = match gateway.store.head_object(get).await {
+        Ok(found) => found.info,
+        Err(error) => return Err(s3_error(gateway.authority.absent(error).await)),
+    };
     let meta = &info.meta;
     let mut output = GetObjectAttributesOutput {
         last_modified: Some(timestamp(meta.modified_micros)),
-        version_id: version_header(info.version, asked.is_some()),
+        version_id: gateway.read_version(info.version).await,
         ..Default::default()
     };
     output.e_tag = wants(ObjectAttributes::ETAG).then(|| etag(&meta.etag));

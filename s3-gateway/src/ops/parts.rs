@@ -83,14 +83,20 @@ pub(crate) async fn copy(
         number: part_number(input.part_number)?,
         ..Default::default()
     };
-    let part = gateway.store.copy_part(source, put).await.map_err(source_error)?.target;
+    let source_bucket = source.bucket.clone();
+    let copied = gateway.store.copy_part(source, put).await.map_err(source_error)?;
+    let part = copied.target;
     let mut result = CopyPartResult {
         e_tag: Some(etag(&part.part.etag)),
         last_modified: Some(timestamp(part.modified_micros)),
         ..Default::default()
     };
     set_checksum!(result, &part.part.checksum);
-    let output = UploadPartCopyOutput { copy_part_result: Some(result), ..Default::default() };
+    let output = UploadPartCopyOutput {
+        copy_part_result: Some(result),
+        copy_source_version_id: gateway.shown_version(&source_bucket, copied.source_version).await,
+        ..Default::default()
+    };
     Ok(Encrypting(gateway).respond(output, part.envelope.as_ref()))
 }
 

@@ -46,7 +46,7 @@ pub(crate) async fn put(
     let info = gateway.store.put_object(put, Box::pin(body)).await.map_err(s3_error)?;
     let mut output = PutObjectOutput {
         e_tag: Some(etag(&info.meta.etag)),
-        version_id: version_header(info.version, false),
+        version_id: version_header(info.version),
         expiration: gateway.expiration(&info.meta).await,
         ..Default::default()
     };

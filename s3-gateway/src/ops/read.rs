@@ -16,7 +16,7 @@ use http_body::{Frame, SizeHint};
 use s3s::{Body, S3Request, S3Response, S3Result, dto::*};
 
 use crate::{
-    convert::{self, checksum_type, etag, set_checksum, version, version_header},
+    convert::{self, checksum_type, etag, set_checksum, version},
     dates::timestamp,
     error::{invalid, s3_error},
     ops::{Gateway, encryption::Encrypting, object_lock, object_metadata},
@@ -42,7 +42,7 @@ macro_rules! asked {
 
 /// Fills the fields that GET and HEAD have in common.
 macro_rules! described {
-    ($output:ident, $read:ident, $wanted:ident, $version:ident, $checksum:expr) => {{
+    ($output:ident, $read:ident, $wanted:ident, $checksum:expr) => {{
         let meta = &$read.info.meta;
         $output.accept_ranges = Some("bytes".to_owned());
         $output.content_length = i64::try_from($read.range.end - $read.range.start).ok();
@@ -51,7 +51,6 @@ macro_rules! described {
         $output.last_modified = Some(timestamp(meta.modified_micros));
         $output.metadata = object_metadata::user(meta);
         $output.parts_count = parts_count($wanted, meta);
-        $output.version_id = version_header($read.info.version, $version.is_some());
         $output.website_redirect_location = object_metadata::header(meta, REDIRECT);
         if $checksum {
             let (checksum, kind) = shown_checksum($wanted, meta);
@@ -72,7 +71,6 @@ pub(crate) async fn get(
     let input = request.input;
     let key_access = Encrypting(gateway).read(&input.bucket, input.checksum_mode.is_some()).await?;
     let get = asked!(input, conditions, key_access);
-    let asked = get.version;
     let read = |get| gateway.store.get_object(get);
     let (read, wanted) = read_validated(gateway, get, validator, read).await?;
     let length = read.range.end - read.range.start;
@@ -86,7 +84,8 @@ pub(crate) async fn get(
         content_type: Some(object_metadata::content_type(meta)),
         ..Default::default()
     };
-    described!(output, read, wanted, asked, input.checksum_mode.is_some());
+    output.version_id = gateway.read_version(read.info.version).await;
+    described!(output, read, wanted, input.checksum_mode.is_some());
     output.body =
         Some(Body::http_body_unsync(OutgoingBody { source: read.body, left: length }).into());
     Ok(S3Response::with_headers(output, headers))
@@ -103,7 +102,6 @@ pub(crate) async fn head(
     let input = request.input;
     let key_access = Encrypting(gateway).read(&input.bucket, input.checksum_mode.is_some()).await?;
     let get = asked!(input, conditions, key_access);
-    let asked = get.version;
     let read = |get| gateway.store.head_object(get);
     let (read, wanted) = read_validated(gateway, get, validator, read).await?;
     let meta = &read.info.meta;
@@ -119,7 +117,8 @@ pub(crate) async fn head(
         content_type: Some(kind),
         ..Default::default()
     };
-    described!(output, read, wanted, asked, input.checksum_mode.is_some());
+    output.version_id = gateway.read_version(read.info.version).await;
+    described!(output, read, wanted, input.checksum_mode.is_some());
     Ok(S3Response::with_headers(output, headers))
 }
 

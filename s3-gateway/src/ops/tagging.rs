@@ -10,7 +10,7 @@ use http::{HeaderMap, StatusCode};
 use s3s::{S3Request, S3Response, S3Result, dto::*};
 
 use crate::{
-    convert::{version, version_header},
+    convert::version,
     error::{invalid, s3_error},
     identity::rules::names,
     ops::{Gateway, object_metadata::TAGGING},
@@ -85,7 +85,7 @@ async fn set(
     let gateway = gateway.saying(&[(TAGGING, &encode_tags(&tags))]);
     let asked = version(version_id)?;
     let info = gateway.store.revise(bucket, &Bytes::from(key), asked, Revision::Tags(tags)).await;
-    Ok(version_header(info.map_err(s3_error)?.version, asked.is_some()))
+    Ok(gateway.read_version(info.map_err(s3_error)?.version).await)
 }
 
 pub(crate) async fn of_object(
@@ -97,7 +97,7 @@ pub(crate) async fn of_object(
     let get = api::GetObject { bucket: input.bucket, key, version, ..Default::default() };
     let info = gateway.store.head_object(get).await.map_err(s3_error)?.info;
     let tag_set = shown(info.meta.tags);
-    let version_id = version_header(info.version, version.is_some());
+    let version_id = gateway.read_version(info.version).await;
     Ok(S3Response::new(GetObjectTaggingOutput { tag_set, version_id }))
 }
 

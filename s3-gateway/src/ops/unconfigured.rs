@@ -29,7 +29,6 @@ macro_rules! empty {
 }
 
 empty! {
-    versioning: GetBucketVersioningInput => GetBucketVersioningOutput;
     logging: GetBucketLoggingInput => GetBucketLoggingOutput;
     notification: GetBucketNotificationConfigurationInput => GetBucketNotificationConfigurationOutput;
     accelerate: GetBucketAccelerateConfigurationInput => GetBucketAccelerateConfigurationOutput;

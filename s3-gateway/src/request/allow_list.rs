@@ -237,6 +237,8 @@ const OPERATIONS: &[AllowedNames] = &[
     AllowedNames { operation: "DeleteBucketLifecycle", query: &["lifecycle"], headers: &[] },
 
     AllowedNames { operation: "GetBucketVersioning", query: &["versioning"], headers: READS },
+    AllowedNames { operation: "PutBucketVersioning", query: &["versioning"], headers: &[CHECKSUM] },
+
     AllowedNames { operation: "GetBucketLogging", query: &["logging"], headers: READS },
     AllowedNames { operation: "GetBucketNotificationConfiguration", query: &["notification"], headers: READS },
     AllowedNames { operation: "GetBucketRequestPayment", query: &["requestPayment"], headers: READS },

@@ -21,7 +21,7 @@ use crate::{
     error::{ErrorElements, messages},
     extra_checksums,
     request::context::RequestInfo,
-    xml::list_xml::ListXml,
+    xml::{document::RawXml, list_xml::ListXml},
 };
 
 /// The beginning of every XML document.
@@ -151,6 +151,9 @@ pub(crate) fn finish(
         name_error(request_info, &mut answer);
     } else if let Some(rows) = answer.extensions_mut().remove::<ListXml>() {
         rows.put_into(&mut answer);
+    } else if let Some(RawXml(xml)) = answer.extensions_mut().remove() {
+        answer.headers_mut().remove(header::CONTENT_LENGTH);
+        *answer.body_mut() = xml.into();
     } else {
         let is_plain = answer.extensions_mut().remove::<UnquotedEtag>().is_some();
         rewrite(&mut answer, is_plain);

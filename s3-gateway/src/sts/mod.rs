@@ -197,6 +197,7 @@ impl TokenService {
             action: format!("sts:{action}"),
             resource: AskedAction::new("", "*", "").resource(),
             why: why.to_owned(),
+            ..JudgementTexts::default()
         };
         let witness = activity.witness();
         match &done {
@@ -281,6 +282,7 @@ impl TokenService {
             action: action.to_owned(),
             resource: AskedAction::new(action, "*", "").resource(),
             why: why.to_string(),
+            ..JudgementTexts::default()
         });
         Err(denied("AccessDenied", None, &[("Detail", &format!("{action}: {why}"))]))
     }

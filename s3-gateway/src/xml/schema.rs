@@ -49,7 +49,9 @@ const SCHEMAS: &[Schema] = &[
             b"Date",
             b"Days",
             b"DaysAfterInitiation",
+            b"DelMarkerExpiration",
             b"Expiration",
+            b"ExpiredObjectAllVersions",
             b"ExpiredObjectDeleteMarker",
             // When MinIO's rules changed, which its archives tell.
             b"ExpiryUpdatedAt",
@@ -94,6 +96,7 @@ const SCHEMAS: &[Schema] = &[
             b"SSEAlgorithm",
         ],
     },
+    Schema { root: b"VersioningConfiguration", elements: &[b"MfaDelete", b"Status"] },
     Schema { root: b"Tagging", elements: &[b"Key", b"Tag", b"TagSet", b"Value"] },
     Schema {
         root: b"CreateBucketConfiguration",
@@ -160,6 +163,7 @@ const HOLDERS: &[&[u8]] = &[
     b"Bucket",
     b"CORSRule",
     b"DefaultRetention",
+    b"DelMarkerExpiration",
     b"Expiration",
     b"Filter",
     b"Grant",
@@ -287,6 +291,11 @@ fn unknown(schema: &Schema, name: &[u8]) -> StoreError {
         b"NotificationConfiguration" => {
             "event notifications are not implemented; list the bucket periodically to find new \
              objects"
+                .to_owned()
+        }
+        b"VersioningConfiguration" if name.starts_with("Exclude") => {
+            "excluding prefixes or folders from versioning is not implemented; add a lifecycle \
+             rule that expires their noncurrent versions"
                 .to_owned()
         }
         _ => format!("element {name:?} of {root} is not implemented"),

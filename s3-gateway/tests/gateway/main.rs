@@ -31,3 +31,4 @@ mod support;
 mod tagging;
 mod uploads;
 mod users;
+mod versioning;

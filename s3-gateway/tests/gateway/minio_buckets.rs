@@ -117,7 +117,8 @@ async fn what_is_not_kept_is_named() {
         reported[bucket][field]["error"].as_str().unwrap_or_default().to_owned()
     };
     assert_eq!(error("bkt", "policy"), "");
-    assert!(error("bkt", "versioning").contains("one version"));
+    assert_eq!(error("bkt", "versioning"), "");
+    assert_eq!(get(&harness, "/bkt?versioning").await.ok().tag("Status"), "Enabled");
     assert!(error("bkt", "quota").contains("quotas are not supported"));
     assert!(error("bkt", "tagging").contains("TagValue"), "& stands in no tag");
     assert_ne!(error("other", "policy"), "", "it is for another bucket");

@@ -66,8 +66,6 @@ const INSTEAD: &[(&str, &str)] = &[
 #[rustfmt::skip]
 const SETTINGS_OF_BUCKETS: &[(&str, Option<&str>, &str)] = &[
     ("object-lock.xml", Some("olock"), "Object Lock is not supported"),
-    ("versioning.xml", Some("versioning"), "versioning is not supported; each object has one \
-                                            version"),
     ("notification.xml", Some("notification"), "event notifications are not supported; mc find \
                                                 --newer-than lists new objects"),
     ("quota.json", Some("quota"), "bucket quotas are not supported"),

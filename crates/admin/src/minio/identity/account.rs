@@ -1,6 +1,6 @@
 //! `accountinfo`: what the caller may do, and the buckets that he may use. Consoles log in by it.
 
-use holdfast_engine::StoreError;
+use holdfast_engine::{StoreError, settings::Versioning};
 use holdfast_s3_gateway::admin::{
     AdminRequest,
     error::{AdminError, AdminResult},
@@ -38,7 +38,12 @@ pub(super) async fn info(admin: &Admin, request: &AdminRequest<'_>) -> AdminResu
             "size": usage.bytes,
             "objects": usage.objects,
             "access": { "read": reads, "write": writes },
-            "details": { "versioning": false, "locking": false, "replication": false },
+            "details": {
+                "versioning": settings.versioning() == Versioning::Enabled,
+                "versioningSuspended": settings.versioning() == Versioning::Suspended,
+                "locking": false,
+                "replication": false,
+            },
         }));
     }
     let own = UserAdmin::parent_named(request, &directory, "")?;
