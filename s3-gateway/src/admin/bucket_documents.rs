@@ -5,7 +5,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use holdfast_engine::{StoreError, settings::VERSIONING};
+use holdfast_engine::{
+    StoreError,
+    settings::{OBJECT_LOCK, VERSIONING},
+};
 use holdfast_iam::Dialect;
 use http::{Extensions, HeaderMap, Method, StatusCode, Uri};
 use s3s::{S3, S3Request, S3Result, dto::*};
@@ -50,6 +53,7 @@ pub const KEPT: &[KeptSetting] = &[
     KeptSetting { setting: names::TAGGING, file: "tagging.xml", field: Some("tagging") },
     KeptSetting { setting: names::CORS, file: "cors.xml", field: Some("cors") },
     KeptSetting { setting: VERSIONING, file: "versioning.xml", field: Some("versioning") },
+    KeptSetting { setting: OBJECT_LOCK, file: "object-lock.xml", field: Some("olock") },
     KeptSetting { setting: names::LIFECYCLE, file: "lifecycle.xml", field: Some("lifecycle") },
 ];
 
@@ -162,6 +166,12 @@ impl BucketDocuments<'_> {
                 let asked = self.asking("GetBucketVersioning", name, input)?;
                 document::write(&s3.get_bucket_versioning(asked).await?.output)
             }
+            OBJECT_LOCK => {
+                let input = GetObjectLockConfigurationInput { bucket, ..Default::default() };
+                let asked = self.asking("GetObjectLockConfiguration", name, input)?;
+                let output = s3.get_object_lock_configuration(asked).await?.output;
+                output.object_lock_configuration.as_ref().map_or(Ok(String::new()), document::write)
+            }
             names::ACL => {
                 let input = GetBucketAclInput { bucket, ..Default::default() };
                 let asked = self.asking("GetBucketAcl", name, input)?;
@@ -238,6 +248,16 @@ impl BucketDocuments<'_> {
         self.operations.put_bucket_versioning(asked).await.map(drop)
     }
 
+    async fn set_object_lock(&self, name: &str, text: &[u8]) -> S3Result<()> {
+        let input = PutObjectLockConfigurationInput {
+            bucket: name.to_owned(),
+            object_lock_configuration: Some(document::read(text)?),
+            ..Default::default()
+        };
+        let asked = self.asking("PutObjectLockConfiguration", name, input)?;
+        self.operations.put_object_lock_configuration(asked).await.map(drop)
+    }
+
     async fn set(&self, name: &str, setting: &str, text: &[u8], dialect: Dialect) -> S3Result<()> {
         let s3 = self.operations;
         let bucket = name.to_owned();
@@ -267,6 +287,7 @@ impl BucketDocuments<'_> {
             }
             names::LIFECYCLE => self.set_lifecycle(name, text).await,
             VERSIONING => self.set_versioning(name, text).await,
+            OBJECT_LOCK => self.set_object_lock(name, text).await,
             names::ACL => {
                 let access_control_policy = Some(document::read(text)?);
                 let input =

@@ -65,7 +65,6 @@ const INSTEAD: &[(&str, &str)] = &[
 /// Files of MinIO for settings of buckets that are not kept here: where its report names them, and what there is instead.
 #[rustfmt::skip]
 const SETTINGS_OF_BUCKETS: &[(&str, Option<&str>, &str)] = &[
-    ("object-lock.xml", Some("olock"), "Object Lock is not supported"),
     ("notification.xml", Some("notification"), "event notifications are not supported; mc find \
                                                 --newer-than lists new objects"),
     ("quota.json", Some("quota"), "bucket quotas are not supported"),

@@ -1,6 +1,9 @@
 //! `accountinfo`: what the caller may do, and the buckets that he may use. Consoles log in by it.
 
-use holdfast_engine::{StoreError, settings::Versioning};
+use holdfast_engine::{
+    StoreError,
+    settings::{OBJECT_LOCK, Versioning},
+};
 use holdfast_s3_gateway::admin::{
     AdminRequest,
     error::{AdminError, AdminResult},
@@ -41,7 +44,7 @@ pub(super) async fn info(admin: &Admin, request: &AdminRequest<'_>) -> AdminResu
             "details": {
                 "versioning": settings.versioning() == Versioning::Enabled,
                 "versioningSuspended": settings.versioning() == Versioning::Suspended,
-                "locking": false,
+                "locking": settings.get(OBJECT_LOCK).is_some(),
                 "replication": false,
             },
         }));
