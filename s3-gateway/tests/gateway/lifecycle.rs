@@ -7,7 +7,9 @@ use crate::{
     versioning::{set_status, versioned, write},
 };
 use bytes::Bytes;
-use holdfast_engine::api::{CopyObject, GetObject, ListObjects, ListUploads, ListVersions};
+use holdfast_engine::api::{
+    CopyObject, GetObject, ListObjects, ListUploads, ListVersions, ListedVersion,
+};
 use holdfast_s3_gateway::{
     activity::Activity,
     lifecycle::{Turns, keep},
@@ -170,12 +172,16 @@ async fn run_for_days(harness: &Harness, days: u32) -> Vec<(String, String)> {
     records.map(|record| (record.key.clone(), record.why.clone())).collect()
 }
 
-/// Each key's versions, newest first: `v` for an object and `m` for a delete marker.
-async fn histories(harness: &Harness) -> BTreeMap<String, String> {
+async fn versions_left(harness: &Harness) -> Vec<ListedVersion> {
     let list = ListObjects { bucket: "bkt".to_owned(), limit: 100, ..ListObjects::default() };
     let page = harness.parts().0.list_versions(ListVersions { list, after_version: None }).await;
+    page.expect("a list").versions
+}
+
+/// Each key's versions, newest first: `v` for an object and `m` for a delete marker.
+async fn histories(harness: &Harness) -> BTreeMap<String, String> {
     let mut found: BTreeMap<String, String> = BTreeMap::new();
-    for version in page.expect("a list").versions {
+    for version in versions_left(harness).await {
         let key = String::from_utf8_lossy(&version.object.key).into_owned();
         found.entry(key).or_default().push(if version.is_delete_marker { 'm' } else { 'v' });
     }
@@ -238,4 +244,29 @@ async fn expiry_replaces_null_while_versioning_is_suspended() {
     set(&harness, rules(ALL_AFTER_A_DAY)).await.ok();
     assert_eq!(run_for_days(&harness, 5).await.len(), 1);
     assert_eq!(histories(&harness).await["k"], "mv");
+}
+
+/// Goal: no rule deletes a locked version, and it does not become current either. Method: a legal
+/// hold on the middle one of three versions, under both actions that would delete it.
+#[tokio::test]
+async fn locked_versions_are_spared() {
+    let harness = Harness::new();
+    let create = Call::new("PUT", "/bkt").header("x-amz-bucket-object-lock-enabled", "true");
+    create.send(&harness).await.ok();
+    let old = "<NoncurrentVersionExpiration><NoncurrentDays>1</NoncurrentDays>\
+        </NoncurrentVersionExpiration>";
+    let all = "<Expiration><Days>1</Days>\
+        <ExpiredObjectAllVersions>true</ExpiredObjectAllVersions></Expiration>";
+    set(&harness, rules(&(rule_for("old", old) + &rule_for("all", all)))).await.ok();
+    let mut kept = Vec::new();
+    for path in ["/bkt/all", "/bkt/old"] {
+        write(&harness, path, b"oldest").await;
+        let held = Call::new("PUT", path).header("x-amz-object-lock-legal-hold", "ON");
+        let held = held.header("content-md5", "1B2M2Y8AsgTpgAmY7PhCfg==").send(&harness).await;
+        kept.push(write(&harness, path, b"current").await);
+        kept.push(held.ok().header("x-amz-version-id").to_owned());
+    }
+    assert_eq!(run_for_days(&harness, 3).await.len(), 2);
+    let left = versions_left(&harness).await.into_iter().map(|row| row.object.version.to_string());
+    assert_eq!(left.collect::<Vec<_>>(), kept);
 }
