@@ -113,6 +113,9 @@ impl ClientError {
                 "XMinioMalformedIAMPolicy" => {
                     "fix the policy document; `adminctl policy show readwrite` prints an example"
                 }
+                "KMS.NotFoundException" | "KMS.AlreadyExistsException" => {
+                    "run `adminctl kms status` to see all keys"
+                }
                 "RequestTimeTooSkewed" => "synchronize this machine's clock with NTP",
                 "NoSuchBucket" | "NoSuchKey" | "NoSuchVersion" => {
                     "check the bucket name and the object key"

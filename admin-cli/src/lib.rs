@@ -7,6 +7,7 @@
 //! |---|---|
 //! | `client` | one signed request |
 //! | `level` | the cluster level |
+//! | `kms` | the keys for encryption at rest |
 //! | `members` | drives, sets and healing: which nodes are asked |
 //! | `metrics` | figures for Prometheus, and its token |
 //! | `nodes` | whether all nodes of the cluster are fit, and the network between them |
@@ -28,6 +29,7 @@
 //! | `wipe` | removes a cluster's files from this machine |
 
 mod client;
+mod kms;
 mod level;
 mod members;
 mod metrics;
@@ -163,6 +165,9 @@ enum AdminCommand {
     /// Manage access keys (service accounts) for applications.
     #[command(subcommand, name = "accesskey")]
     AccessKey(users::AccessKeyCommand),
+    /// Manage the keys for encryption at rest.
+    #[command(subcommand)]
+    Kms(kms::KmsCommand),
     /// Show Prometheus metrics, or create a token for scraping them.
     #[command(subcommand)]
     Metrics(MetricsCommand),
@@ -421,6 +426,7 @@ async fn run(arguments: Arguments) -> Result<(String, ExitCode), ClientError> {
     let json = arguments.json;
     let (text, is_good) = match arguments.subject {
         AdminCommand::Status(asked) => status::run(&client, &asked, json).await?,
+        AdminCommand::Kms(command) => kms::run(&client, &command, json).await?,
         AdminCommand::Perf(test) => perf::run(client, &test, json).await?,
         AdminCommand::Trace(asked) => match trace::run(&client, &asked, json).await? {},
         AdminCommand::Preflight(asked) => {
@@ -440,6 +446,7 @@ async fn answer(client: &Client, subject: AdminCommand, json: bool) -> Result<St
         }
         AdminCommand::Top(what) => top::run(client, &what, json).await,
         AdminCommand::Status(_)
+        | AdminCommand::Kms(_)
         | AdminCommand::Perf(_)
         | AdminCommand::Preflight(_)
         | AdminCommand::Trace(_) => {

@@ -22,7 +22,7 @@ use holdfast_drive_api::{
     node::Node,
     traced::{Side, Traced},
 };
-use holdfast_engine::{Engine, EngineConfig};
+use holdfast_engine::{Engine, EngineConfig, keys::KeySettings};
 use holdfast_fabric::{
     FabricService, Host, HostConfig, LocalNodeInfo, RemoteNode, wire::auth::CallKey,
 };
@@ -88,6 +88,8 @@ struct Process {
     key: CallKey,
     /// The cluster secret, if it is the same after a restart.
     lasting_secret: Option<Vec<u8>>,
+    /// The root keys for encryption at rest.
+    root_keys: KeySettings,
     certs: Option<Arc<Certs>>,
     /// The file with generated credentials, if there is one, and whether the secret is to be shown.
     generated: Option<(PathBuf, bool)>,
@@ -196,6 +198,7 @@ impl Process {
         };
         Ok(Self {
             certs: config.certs_dir.as_deref().map(Certs::open).transpose()?,
+            root_keys: crate::kms::key_settings(&config)?,
             key: CallKey::of_secret(secret.0.as_bytes()),
             lasting_secret: (config.secret.is_some() || defaults)
                 .then(|| secret.0.as_bytes().to_vec()),

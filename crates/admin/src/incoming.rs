@@ -11,6 +11,9 @@ use crate::users::import::ARCHIVE_BYTES_MAX;
 /// The longest body of a call. MinIO takes as much.
 const BODY_BYTES_MAX: usize = 256 << 10;
 
+/// An exported key ring with the most versions that it can have, indented.
+const KEY_RING_BYTES_MAX: usize = 8 << 20;
+
 /// A body is held this many times: as it came, as it was sealed in, and as what it says.
 const COPIES: usize = 3;
 
@@ -22,6 +25,7 @@ const LENGTH_AT: usize = 24;
 pub(crate) async fn read(incoming: &mut AdminRequestBody, call: &str) -> AdminResult<Bytes> {
     let (bytes_max, copies) = match takes_archive(call) {
         true => (ARCHIVE_BYTES_MAX, 1),
+        false if call == "kms/import" => (KEY_RING_BYTES_MAX, COPIES),
         false => (BODY_BYTES_MAX, COPIES),
     };
     let body = incoming.collect(bytes_max, copies).await?;

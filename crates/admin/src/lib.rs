@@ -19,6 +19,7 @@
 //! | `cluster` | [`AdminView`] and [`AdminAction`]: drives, healing and scrubs |
 //! | `level` | [`LevelControl`]: the cluster level |
 //! | `users` | users, groups, policies and access keys |
+//! | `kms` | the key ring for encryption at rest |
 //! | `restart` | restarting and stopping all nodes |
 //! | [`reports`] | what each node reports about itself |
 //! | [`health`] | the cached health of the cluster, for load balancers |
@@ -30,6 +31,7 @@ mod cluster;
 pub mod health;
 mod incoming;
 mod level;
+mod kms;
 mod minio;
 mod operations;
 mod permissions;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use holdfast_engine::ObjectStore;
+use holdfast_engine::{ObjectStore, keys::KeyRing};
 use holdfast_s3_gateway::{
     GatewayConfig, GatewayService,
     admin::error::{AdminResult, invalid, not_implemented},
@@ -44,6 +44,8 @@ pub struct AdminConfig {
     pub level: Option<Arc<dyn LevelControl>>,
     /// The reports of the nodes. Without it, there are none.
     pub reports: Option<Arc<dyn NodeReports>>,
+    /// The key ring. Without it, there is no key management.
+    pub keys: Option<Arc<KeyRing>>,
     /// The limits and sizes of this node.
     pub sizes: SizesSource,
     /// Hosts and ports of the other nodes. This node rejects requests that are signed for them.
@@ -66,6 +68,7 @@ impl AdminConfig {
             view: None,
             level: None,
             reports: None,
+            keys: gateway.encryption.keys.clone(),
             sizes: Arc::new(SizesView::default),
             other_nodes: Vec::new(),
             known_orders: KnownOrders::new(gateway.clock.clone()),
@@ -84,6 +87,7 @@ pub struct Admin {
     view: Option<Arc<dyn AdminView>>,
     level: Option<Arc<dyn LevelControl>>,
     pub(crate) reports: Option<Arc<dyn NodeReports>>,
+    pub(crate) keys: Option<Arc<KeyRing>>,
     pub(crate) sizes: SizesSource,
     pub(crate) replay_guard: Arc<ReplayGuard>,
     pub(crate) users: UserAdmin,
@@ -120,6 +124,7 @@ impl Admin {
             view: config.view,
             level: config.level,
             reports: config.reports,
+            keys: config.keys,
             sizes: config.sizes,
             replay_guard,
             users,

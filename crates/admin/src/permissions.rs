@@ -65,7 +65,13 @@ const CALLS: &[(&str, &str)] = &[
     ("tier", "admin:ListTier"),
     ("tier-stats", "admin:ListTier"),
     ("tier/*", "admin:SetTier"),
+    ("kms/v1/status", "kms:Status"),
+    ("kms/v1/key/create", "kms:CreateKey"),
+    ("kms/v1/key/list", "kms:ListKeys"),
+    ("kms/v1/key/status", "kms:KeyStatus"),
+    ("kms/key/create", "admin:KMSCreateKey"),
     ("kms*", "admin:KMSKeyStatus"),
+    ("v1/kms/import", "admin:KMSRestore"),
     ("add-user", "admin:CreateUser"),
     ("list-users", "admin:ListUsers"),
     ("user-info", "admin:GetUser"),
@@ -141,6 +147,12 @@ const PATHS: &[(&str, &str)] = &[
     ("set/recover", "admin:Decommission"),
     ("level", "admin:ServerInfo"),
     ("level/raise", "admin:ServerUpdate"),
+    ("kms", "admin:KMSKeyStatus"),
+    ("kms/create", "admin:KMSCreateKey"),
+    ("kms/rotate", "admin:KMSKeyRotate"),
+    ("kms/rewrap", "admin:KMSKeyRotate"),
+    ("kms/rewrap-objects", "admin:KMSKeyRotate"),
+    ("kms/export", "admin:KMSBackup"),
     ("perf/drive", "admin:OBDInfo"),
     ("perf/net", "admin:OBDInfo"),
     ("perf/object", "admin:OBDInfo"),
@@ -171,10 +183,10 @@ pub(crate) async fn check_path(request: &AdminRequest<'_>, path: &str) -> AdminR
     request.permissions.check(action).await
 }
 
-/// The call that a path names: `/minio/admin/v3/NAME`. Those of the key management are one.
+/// The call that a path names: `/minio/admin/v3/NAME`. Those of the KMS API start with `kms`.
 fn name_of(path: &str) -> &str {
     match path.starts_with("/minio/kms/") {
-        true => "kms",
+        true => &path["/minio/".len()..],
         false => path.splitn(5, '/').nth(4).unwrap_or_default().trim_end_matches('/'),
     }
 }

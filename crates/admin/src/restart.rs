@@ -13,7 +13,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use futures::{StreamExt as _, future::join_all};
+use futures::future::join_all;
 use holdfast_types::{
     node_url::authority_of,
     view::{NodeQuestion, ProcessOrder, ProcessView},
@@ -131,9 +131,5 @@ impl Nodes {
 
 /// The process that a node tells of.
 async fn process(said: NodeReport) -> (String, Result<ProcessView, String>) {
-    let view = async {
-        let document = said.report?.next().await.ok_or("the node did not respond")??;
-        serde_json::from_slice(&document).map_err(|error| error.to_string())
-    };
-    (said.node, view.await)
+    said.first().await
 }

@@ -19,8 +19,8 @@ use crate::{
 /// The paths of adminctl and the console that take no body. `_admin` is not a valid bucket name.
 const ROUTES: &str = "/_admin/";
 
-/// Their paths that concern users, and take a body.
-const USER_ROUTES: &str = "/minio/admin/holdfast/v1/";
+/// Their paths that take a body.
+const BODY_ROUTES: &str = "/minio/admin/holdfast/v1/";
 
 /// Makes `gateway` serve the admin APIs.
 ///
@@ -51,8 +51,11 @@ impl Administration for AdminService {
             return routes::answer(&self.admin, request, path).await;
         }
         permissions::check_call(request).await?;
-        if let Some(path) = request.path.strip_prefix(USER_ROUTES) {
+        if let Some(path) = request.path.strip_prefix(BODY_ROUTES) {
             let bytes = incoming::read(&mut body, path).await?;
+            if routes::kms::serves(path) {
+                return routes::kms::answer(&self.admin, request, path, &bytes).await;
+            }
             return routes::users::answer(&self.admin, request, path, bytes).await;
         }
         let call = minio::call_of(request.path)?;

@@ -8,6 +8,7 @@ mod capacity;
 mod condition;
 mod counters;
 mod filter;
+mod kms;
 mod level;
 mod outage;
 mod process;
@@ -25,6 +26,7 @@ pub use self::{
     condition::{AbandonedUploads, LogView, NodeConditionView},
     counters::{CountersView, OperationCounters, PeerCounters},
     filter::{RequestFilter, is_status},
+    kms::{KmsKeyView, KmsView, NodeKmsView, RewrapView, RootKeyProbe},
     level::LevelView,
     process::{ProcessOrder, ProcessView},
     question::NodeQuestion,

@@ -23,6 +23,7 @@ mod region;
 mod secrets;
 pub mod settings_files;
 mod shared_settings;
+pub mod vault;
 mod web_url;
 
 use std::{

@@ -56,7 +56,7 @@ pub fn settings(config: &Config) -> BTreeMap<String, String> {
         ("HOLDFAST_SCALE", (*scale != 1).then(|| scale.to_string())),
     ];
     let all = all.into_iter().chain(openid::redacted(openid.as_ref()));
-    let all = all.chain(config.console.redacted());
+    let all = all.chain(config.console.redacted()).chain(config.kms.redacted());
     all.filter_map(|(name, value)| Some((name.to_owned(), value?))).collect()
 }
 
@@ -67,7 +67,7 @@ pub fn secrets(config: &Config, root: &RootKeys) -> Vec<String> {
     let secrets =
         config.secret.iter().chain(&config.old_secret).chain(token).map(|secret| secret.0.clone());
     let secrets = secrets.chain(config.console.client_secret.iter().map(|it| it.0.clone()));
-    let secrets = secrets.chain(config.kms.key.iter().map(|key| key.secret.0.clone()));
+    let secrets = secrets.chain(config.kms.secrets());
     secrets.chain([root.password.clone()]).collect()
 }
 

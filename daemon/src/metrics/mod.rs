@@ -214,11 +214,16 @@ impl Metrics {
 
     async fn own(&self, load: &ListenerLoad) -> Vec<MetricFamily> {
         let sources = &self.sources;
-        let (measured, view, uploads) =
-            tokio::join!(sources.measure(), self.admin.health.view(), upkeep::of_uploads(sources));
+        let (measured, view, uploads, keys) = tokio::join!(
+            sources.measure(),
+            self.admin.health.view(),
+            upkeep::of_uploads(sources),
+            upkeep::of_keys(sources)
+        );
         let mut all = cluster::families(sources, load, view.as_deref(), &measured.seats);
         all.extend(upkeep::of_capacity(view.as_deref()));
         all.extend(uploads);
+        all.extend(keys);
         all.push(upkeep::of_certificates(sources));
         all.extend(requests::families(sources, load));
         all.extend(read_cache::families(sources.engine.read_cache()));

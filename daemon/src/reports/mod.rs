@@ -8,6 +8,7 @@
 //! | `Requests`, `Remembered` | [`requests`] |
 //! | `Process`, `Order` | [`process`] |
 //! | `Healing`, `HealNow` | [`health`] |
+//! | `Keys`, `ProbeRootKey` | [`keys`] |
 //! | `Condition`, `Log`, `LogFeed`, `Machine` | [`parts`] |
 //! | `DriveSpeed`, `LinkSpeed`, `ObjectSpeed` | [`speed`] |
 //! | `Time`, `Payload` | [`speed::links`], for other nodes |
@@ -19,7 +20,7 @@ pub mod process;
 pub mod speed;
 
 use futures::StreamExt as _;
-use holdfast_admin::reports::{ReportStream, cluster::ReportSource, health, requests};
+use holdfast_admin::reports::{ReportStream, cluster::ReportSource, health, keys, requests};
 use holdfast_types::view::NodeQuestion;
 use tokio_util::sync::CancellationToken;
 
@@ -64,6 +65,8 @@ impl ReportSource for LocalReports {
             NodeQuestion::Order(order) => self.process.order(node, *order),
             NodeQuestion::Healing => health::healing(&sources.engine),
             NodeQuestion::HealNow => health::heal(sources.engine.clone()),
+            NodeQuestion::Keys => keys::report(sources.engine.keys.clone(), node),
+            NodeQuestion::ProbeRootKey(probe) => keys::probe(&sources.engine.keys, probe.clone()),
             NodeQuestion::Log => parts.log(node),
             NodeQuestion::LogFeed => self.until_end(parts.log_feed(node)),
             NodeQuestion::Settings => parts.settings_report(),

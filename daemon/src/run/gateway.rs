@@ -43,6 +43,8 @@ impl Process {
         let old = self.config.old_secret.as_ref().map(|secret| secret.0.as_bytes().to_vec());
         config.secrets = ClusterSecrets { current: self.lasting_secret.clone(), old };
         config.trusted_proxies = self.config.trusted_proxies.clone();
+        config.encryption.default = self.config.kms.mode;
+        config.encryption.waits_for_level = self.config.kms.is_minio_mode;
         config.allows_public = self.config.allows_public;
         if let Some(openid) = &self.config.openid {
             config.web_identity = Some(OpenId::open(openid.clone(), self.clock.clone()));
@@ -104,7 +106,7 @@ impl Process {
         others: &[Arc<RemoteNode>],
     ) -> Arc<LocalReports> {
         let mut config = self.gateway_config();
-        engine.keys.configure(crate::kms::key_settings(&self.config));
+        engine.keys.configure(self.root_keys.clone());
         engine.keys.keep_fresh();
         config.encryption.keys = Some(engine.keys.clone());
         let has_drives = drives.is_some();
@@ -156,6 +158,7 @@ impl Process {
         }
         let gateway = service(store, config);
         let admin = holdfast_admin::install(&gateway, admin);
+        crate::kms::leave_old_secret(&self.config, engine.keys.clone(), admin.clone());
         gateway.users().keep_fresh();
         let reader = (!self.config.metrics_are_public).then(|| self.root.user.clone());
         let names_buckets = self.config.bucket_metrics_are_public;

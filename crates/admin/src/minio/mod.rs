@@ -13,6 +13,7 @@
 //! | `logs` | the logs of all nodes |
 //! | `service` | restarts and stops all nodes |
 //! | `buckets` | the settings of buckets as an archive |
+//! | `kms` | encryption keys |
 //! | `settings` | the settings that there are |
 //! | `identity` | users, groups, policies and access keys |
 //!
@@ -23,6 +24,7 @@ mod buckets;
 mod cluster;
 mod heal;
 mod identity;
+mod kms;
 mod logs;
 mod refusals;
 mod service;
@@ -76,6 +78,7 @@ impl MinioApi {
             ("POST", "heal", target) => {
                 heal::call(admin, &self.heals, request, target, body).await?
             }
+            (_, "kms", call) => kms::answer(admin, request, call).await?,
             ("GET", "trace", "") => return trace::follow(admin, request).await,
             ("GET", "log", "") => return logs::follow(admin, request).await,
             ("POST", "service", "") => return service::order(admin, request).await,
@@ -150,7 +153,7 @@ impl Admin {
 /// The call that a path names, without its version.
 pub(crate) fn call_of(path: &str) -> AdminResult<&str> {
     if path.starts_with("/minio/kms/") {
-        return Ok("kms");
+        return Ok(&path["/minio/".len()..]);
     }
     let call = path.strip_prefix("/minio/admin/").and_then(|rest| rest.split_once('/'));
     match call {

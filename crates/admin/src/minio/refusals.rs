@@ -53,7 +53,6 @@ const INSTEAD: &[(&str, &str)] = &[
     ("status-job", BATCH),
     ("cancel-job", BATCH),
     ("tier", TIERS),
-    ("kms", "objects are not encrypted on the drives, so there are no keys to manage"),
     ("pools", POOLS),
     ("rebalance", POOLS),
     ("del-config-kv", SETTINGS),

@@ -5,6 +5,7 @@
 //! | [`cluster`] | the reports of all nodes, gathered over the fabric |
 //! | [`documents`] | the JSON documents of a report, without secrets |
 //! | [`health`] | what a node is healing |
+//! | [`keys`] | whether a node can open the key ring |
 //! | [`requests`] | the requests of a node's clients |
 //!
 //! Reports about a node's process, machine and disks are produced by the daemon.
@@ -12,6 +13,7 @@
 pub mod cluster;
 pub mod documents;
 pub mod health;
+pub mod keys;
 pub mod requests;
 
 use std::time::Duration;
@@ -25,6 +27,7 @@ use futures::{
 };
 use holdfast_s3_gateway::admin::AdminBody;
 use holdfast_types::view::NodeQuestion;
+use serde::de::DeserializeOwned;
 
 use crate::response::streamed;
 
@@ -43,6 +46,15 @@ pub struct NodeReport {
 }
 
 impl NodeReport {
+    /// The node's URL, and its first document or why there is none.
+    pub(crate) async fn first<T: DeserializeOwned>(self) -> (String, Result<T, String>) {
+        let view = async {
+            let document = self.report?.next().await.ok_or("the node did not respond")??;
+            serde_json::from_slice(&document).map_err(|error| error.to_string())
+        };
+        (self.node, view.await)
+    }
+
     /// A JSON document a line. When there are no more for a reason, the last line names it.
     fn lines(self) -> BoxStream<'static, Bytes> {
         let node = self.node;

@@ -34,6 +34,7 @@
 //! The views are [`holdfast_types::view`], so that adminctl reads what the daemon writes. `questions` has the paths that
 //! ask every node.
 
+pub(crate) mod kms;
 mod questions;
 pub(crate) mod users;
 
@@ -61,6 +62,7 @@ pub(crate) async fn answer(
     path: &str,
 ) -> AdminResult<Response<AdminBody>> {
     match *request.method {
+        _ if kms::serves(path) => kms::answer(admin, request, path, &[]).await,
         Method::GET => show(admin, request, path).await,
         Method::POST => change(admin, request, path).await,
         _ => Err(not_implemented("this method on an admin API path")),
