@@ -15,7 +15,7 @@ PAGES = {
     "object": {"bucket": "docs", "key": "table.csv"},
     "deleted": {"bucket": "docs"},
     "settings": {"bucket": "docs"},
-    **{name: {} for name in ("overview", "drives", "repair", "trace", "users", "groups", "policies", "keys")},
+    **{name: {} for name in ("overview", "drives", "repair", "trace", "users", "groups", "policies", "keys", "kms")},
 }
 # A button on a page that opens a dialog.
 DIALOGS = {"object": "Share", "settings": "Add policy", "users": "Create user"}
@@ -39,6 +39,21 @@ def anonymous_status(cluster, path):
         return urllib.request.urlopen(cluster.endpoints[1] + path).status
     except urllib.error.HTTPError as error:
         return error.code
+
+
+def test_encryption_keys_are_created_rotated_and_rewrapped(tab, cluster):
+    tab.open("kms")
+    tab.click("Create key")
+    tab.field("Name").fill("payroll")
+    tab.submit("Create")
+    row = tab.scope().get_by_role("row").filter(has_text="payroll")
+    expect(row).to_contain_text("Never")
+    row.get_by_role("button", name="Rotate").click()
+    tab.submit("Rotate")
+    expect(row.get_by_role("cell").nth(2)).to_have_text("2")
+    tab.click("Rewrap key ring")
+    tab.submit("Rewrap")
+    expect(tab.page.get_by_text("is wrapped by root key secret:")).to_be_visible()
 
 
 def test_users_groups_policies_and_keys(tab, tabs, cluster):

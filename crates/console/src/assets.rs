@@ -50,6 +50,7 @@ const FILES: &[(&str, &str)] = embed![
     "pages/drives.js",
     "pages/groups.js",
     "pages/keys.js",
+    "pages/kms.js",
     "pages/object.js",
     "pages/objects.js",
     "pages/overview.js",

@@ -96,7 +96,7 @@
  * @typedef {{register: string, bucket: string, key: string, good: number, need: number,
  *   why: string}} QuarantineRow
  * @typedef {{node: string, release?: string, heal?: HealView, failed_requests?: number,
- *   certificate_warnings?: string[],
+ *   certificate_warnings?: string[], key_warnings?: string[],
  *   abandoned_uploads?: {uploads: number, largest_bucket: string} | null,
  *   quarantine?: {entries: QuarantineRow[]}, error: string}} NodeCondition
  * @typedef {{node: string, path: string, state: string, bytes_per_second: number,
