@@ -207,6 +207,28 @@ def test_a_node_without_a_secret_warns_until_it_has_minios_key(node):
     assert [node.get("old"), node.get("new")] == [200, 200]
 
 
+def test_each_command_needs_its_permission(node, folder):
+    node.start_with_object(HOLDFAST_KMS_KEY=FIRST)
+    node.adminctl("kms", "export", folder / "ring")
+    policy = folder / "policy.json"
+    statement = {"Effect": "Allow", "Action": "admin:KMSKeyStatus"}
+    policy.write_text(json.dumps({"Version": "2012-10-17", "Statement": [statement]}))
+    (folder / "password").write_text("password-of-ann")
+    node.adminctl("policy", "set", "watch", policy)
+    node.adminctl("user", "add", "ann", "--password-file", folder / "password", "--policy", "watch")
+    as_ann = ["--user", "ann", "--password", "password-of-ann", "kms"]
+    assert "main (default)" in node.adminctl(*as_ann, "status").stdout
+    for command, action in [
+        (["create", "other"], "CreateKey"),
+        (["rotate", "main"], "KeyRotate"),
+        (["rewrap"], "KeyRotate"),
+        (["rewrap", "safe"], "KeyRotate"),
+        (["export", folder / "stolen"], "Backup"),
+        (["import", folder / "ring"], "Restore"),
+    ]:
+        assert f"do not allow admin:KMS{action}" in node.refused(*as_ann, *command)
+
+
 def test_kes_settings_stop_the_start(node):
     node.launch(MINIO_KMS_KES_ENDPOINT="https://127.0.0.1:1")
     assert node.daemon.ended() != 0

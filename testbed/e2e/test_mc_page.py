@@ -25,9 +25,6 @@ admin replicate add store other                                   | mc mirror
 admin replicate status store                                      | mc mirror
 admin replicate remove store --all --force                        | mc mirror
 event add store/docs arn:minio:sqs::_:webhook                     | list the bucket periodically
-admin kms key create store key                                    | not encrypted
-admin kms key list store                                          | not encrypted
-admin kms key status store                                        | not encrypted
 quota set store/docs --size 1g                                    | quotas are not supported
 admin update store -y                                             | install the new package
 admin rebalance start store                                       | adding and removing pools is not supported
@@ -98,6 +95,9 @@ admin prometheus metrics store                                    | minio_cluste
 admin decommission status store                                   | Active
 admin config get store region                                     | region name=us-east-1
 admin config export store                                         | region name=us-east-1
+admin kms key create store payroll                                |
+admin kms key list store                                          | payroll
+admin kms key status store payroll                                | Decryption ✔
 admin user list store                                             |
 admin group list store                                            |
 admin policy list store                                           | readwrite

@@ -60,7 +60,7 @@ export default async function render(page) {
     const rotate = () => confirm(`Rotate ${name}`, "Rotate", effect, () => ({ name }));
     return [
       [mono(name), name === view.default_key && muted(" (default)")],
-      error ? badge("bad", "Unavailable") : badge("ok", "Available"),
+      error ? badge("bad", "Unavailable") : badge("good", "Available"),
       String(versions),
       date(created_at),
       versions > 1 ? date(rotated_at) : "Never",
@@ -72,7 +72,7 @@ export default async function render(page) {
   const nodeRow = ({ node, root_keys, warnings, error }) => [
     node,
     mono(root_keys[0] ?? ""),
-    error || warnings.length ? badge("warn", "Needs attention") : badge("ok", "OK"),
+    error || warnings.length ? badge("warn", "Needs attention") : badge("good", "OK"),
   ];
 
   const keys = table(
