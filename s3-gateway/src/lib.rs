@@ -6,19 +6,23 @@
 //!
 //! ```text
 //! service: request id, admission
-//!   --> request::authentication --> request::address --> request::validation --> request::original_headers
+//!   --> request::authentication --> request::address --> request::validation --> headers
 //!   --> s3s: routing, XML --> request::allow_list --> ops --> store
 //!   --> response: request ids, bodies of errors
 //! ```
+//!
+//! A module imports only from modules below it in `GATEWAY_LAYERS` of the `tidy` test.
 //!
 //! | module | holds |
 //! |---|---|
 //! | [`config`] | [`GatewayConfig`], credentials, bounds |
 //! | `service` | [`GatewayService`], the hyper and tower service |
 //! | `request` | what a request asks for, verified and checked |
+//! | `context`, `query`, `headers` | what is known of a request, for every layer |
 //! | `admission` | who is let in, and when |
 //! | [`identity`] | who sends requests, and what they may do |
 //! | `body` | bodies of requests: framing, hashes, timeouts |
+//! | `idle_timeout` | the end of bodies whose clients send nothing |
 //! | `xml` | XML that s3s alone would not verify, or would write slowly |
 //! | `sse` | the headers and defaults of server-side encryption |
 //! | [`sts`] | temporary keys |
@@ -42,17 +46,21 @@ mod admission;
 mod body;
 mod cached_count;
 pub mod config;
+mod context;
 mod convert;
 pub mod cors;
 mod dates;
 mod error;
 mod extra_checksums;
+mod headers;
 pub mod identity;
+mod idle_timeout;
 mod inventory;
 pub mod lifecycle;
 mod ops;
 pub mod post_form;
 mod proxies;
+mod query;
 mod request;
 mod response;
 mod service;
@@ -64,10 +72,10 @@ mod xml;
 
 pub use body::lingering_close::BodyInProgress;
 pub use config::{GatewayConfig, OwnerName};
+pub use context::is_bucket_name;
 pub use identity::credentials::{ClusterSecrets, CredentialSource, RootCredentials};
 pub use inventory::bucket_names;
 pub use ops::bucket::is_new_bucket_name;
 pub use proxies::TrustedProxies;
-pub use request::address::is_bucket_name;
 pub use response::GatewayBody;
 pub use service::{GatewayService, service};

@@ -26,7 +26,7 @@ use self::{bucket_documents::BucketDocuments, error::AdminResult};
 use crate::{
     body::{memory_budget::HeldBytes, request_body::RequestBody},
     ops::Operations,
-    request::query,
+    query,
 };
 
 /// Serves the admin APIs.

@@ -2,12 +2,12 @@
 
 use holdfast_engine::{StoreError, error::DeleteMarker};
 use http::{HeaderMap, HeaderValue, StatusCode, header};
-use s3s::{S3Error, S3ErrorCode};
+use s3s::{S3Error, S3ErrorCode, StdError};
 
 pub(crate) mod messages;
 pub(crate) mod refusal_log;
 
-use crate::dates;
+use crate::{dates, idle_timeout::IdleTimeout};
 
 /// Elements of an error's XML beside its code and message. Clients see those of errors that are raised before s3s.
 #[derive(Debug, thiserror::Error)]
@@ -199,6 +199,19 @@ fn insert(headers: &mut HeaderMap, name: header::HeaderName, value: &str) {
     if let Ok(value) = HeaderValue::from_str(value) {
         headers.insert(name, value);
     }
+}
+
+/// The error for a body that is not accepted.
+pub(crate) fn rejected(code: &'static str, message: &str) -> StoreError {
+    StoreError::BodyRejected { code, message: message.to_owned() }
+}
+
+/// The refusal that follows from the end of a connection, or from silence on it.
+pub(crate) fn cut_off(error: &StdError) -> StoreError {
+    if error.is::<IdleTimeout>() {
+        return rejected("RequestTimeout", "");
+    }
+    rejected("IncompleteBody", "")
 }
 
 #[cfg(test)]

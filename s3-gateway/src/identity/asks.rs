@@ -5,12 +5,10 @@ use holdfast_types::VersionId;
 use http::{HeaderMap, header};
 
 use crate::{
+    context::Resource,
+    headers::minio_extensions,
     identity::rules::Acl,
-    request::{
-        context::Resource,
-        minio_extensions,
-        query::{Pair, value},
-    },
+    query::{Pair, value},
 };
 
 /// One action on one bucket or object.
@@ -163,7 +161,7 @@ fn versioned(action: &'static str, has_version: bool) -> &'static str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::request::query::pairs;
+    use crate::query::pairs;
 
     /// Goal: a request asks for all that it does. Method: requests whose headers and parameters do more than their
     /// operation says.

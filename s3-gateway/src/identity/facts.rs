@@ -18,8 +18,9 @@ use http::{HeaderMap, Uri, request::Parts};
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
 use crate::{
+    headers::original_headers,
     identity::{Caller, asks::AskedAction},
-    request::{original_headers, query},
+    query,
 };
 
 /// A request as policies see it. Each value is computed when a policy asks for it.

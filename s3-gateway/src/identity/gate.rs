@@ -11,12 +11,13 @@ use crate::{
         RequestActivity, Requester,
         judgement::{JudgementTexts, Weight, Witness},
     },
+    context::Resource,
     error::{denied, invalid, s3_error},
     identity::{
         Authority, Caller, asks::AskedAction, authority::Authorizer, facts::RequestFacts,
         verdict::Why,
     },
-    request::{context::Resource, query::Pair},
+    query::Pair,
 };
 
 impl Authorizer {

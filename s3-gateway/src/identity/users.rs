@@ -22,9 +22,11 @@ use parking_lot::RwLock;
 use tokio::sync::OnceCell;
 
 use crate::{
-    body::rejected,
-    identity::Caller,
-    identity::credentials::{ClusterSecrets, CredentialSource, RootCredentials},
+    error::rejected,
+    identity::{
+        Caller,
+        credentials::{ClusterSecrets, CredentialSource, RootCredentials},
+    },
 };
 
 /// The name of the document.

@@ -13,8 +13,10 @@ use s3s::{S3Request, S3Response, S3Result, dto::*};
 
 use crate::{
     config::REGION_DEFAULT,
+    context::is_bucket_name,
     dates::timestamp,
     error::{bucket_name, coded, denied, invalid, not_implemented, s3_error},
+    headers::minio_extensions,
     identity::{
         Authority,
         asks::AskedAction,
@@ -22,7 +24,6 @@ use crate::{
         rules::{BucketRules, names},
     },
     ops::{Gateway, delete, grants::NamedAcl, object_lock, public_access, tagging},
-    request::{address::is_bucket_name, minio_extensions},
     xml::bucket_tags::NewBucketTags,
 };
 

@@ -14,9 +14,9 @@ use crate::{
     convert::{checksum_type, etag, set_checksum, version, version_header},
     dates::timestamp,
     error::{denied, invalid, not_implemented, s3_error},
+    headers::{conditions, original_headers::OriginalHeaders},
     identity::asks::AskedAction,
     ops::{Gateway, acl, encryption::Encrypting, object_lock, object_metadata, tagging},
-    request::{conditions, original_headers::OriginalHeaders},
     sse::OF_SOURCE,
 };
 

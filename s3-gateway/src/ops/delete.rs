@@ -9,9 +9,9 @@ use s3s::{S3Error, S3Request, S3Response, S3Result, dto::*};
 use crate::{
     convert::version,
     error::{invalid, messages, not_implemented, s3_error},
+    headers::{conditions, minio_extensions, original_headers::OriginalHeaders},
     identity::{Authority, asks::AskedAction},
     ops::{Gateway, object_lock, terms::DecidedTerms},
-    request::{conditions, minio_extensions, original_headers::OriginalHeaders},
 };
 
 pub(crate) async fn one(

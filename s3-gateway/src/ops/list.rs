@@ -15,9 +15,9 @@ use crate::{
     activity::judgement::Witness,
     convert::{KeyText, version},
     error::{invalid, s3_error},
+    headers::minio_extensions,
     identity::{Authority, asks},
     ops::Gateway,
-    request::minio_extensions,
     xml::list_xml::ListXml,
 };
 

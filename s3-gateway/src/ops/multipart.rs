@@ -15,12 +15,14 @@ use s3s::{S3Request, S3Response, S3Result, dto::*};
 
 use crate::{
     body::integrity_headers,
+    context::RequestInfo,
     convert::{
         KeyText, any_checksum, checksum_type, etag, part_number, set_checksum, upload_id,
         version_header,
     },
     dates::timestamp,
     error::{invalid, s3_error},
+    headers::{conditions, original_headers::OriginalHeaders},
     identity::authority::authorship,
     ops::{
         Gateway,
@@ -29,7 +31,6 @@ use crate::{
         object_metadata::{ACL, TAGGING},
         put::attributes,
     },
-    request::{conditions, context::RequestInfo, original_headers::OriginalHeaders},
 };
 
 pub(crate) async fn create(

@@ -10,7 +10,7 @@ use s3s::{S3Result, dto::Metadata};
 
 use crate::{
     error::invalid,
-    request::original_headers::{KEPT, OriginalHeaders},
+    headers::original_headers::{KEPT, OriginalHeaders},
 };
 
 /// The request headers that give an object its ACL and its tags.

@@ -17,6 +17,7 @@ use crate::{
     convert::{etag, part_number, set_checksum, upload_id},
     dates::timestamp,
     error::{invalid, s3_error},
+    headers::{conditions, original_headers::OriginalHeaders},
     ops::{
         Gateway,
         copy::{source, source_error},
@@ -24,7 +25,6 @@ use crate::{
         multipart::{people, shown_type},
         put::check_length,
     },
-    request::{conditions, original_headers::OriginalHeaders},
 };
 
 pub(crate) async fn upload(

@@ -14,8 +14,8 @@ use crate::{
     },
     convert::{checksum_type, etag, set_checksum, version_header},
     error::{coded, s3_error},
+    headers::{conditions, original_headers::OriginalHeaders},
     ops::{Gateway, acl, encryption::Encrypting, object_lock, object_metadata, tagging},
-    request::{conditions, original_headers::OriginalHeaders},
 };
 
 pub(crate) async fn put(

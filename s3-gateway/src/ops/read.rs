@@ -19,11 +19,11 @@ use crate::{
     convert::{self, checksum_type, etag, set_checksum, version},
     dates::timestamp,
     error::{invalid, s3_error},
-    ops::{Gateway, encryption::Encrypting, object_lock, object_metadata},
-    request::{
+    headers::{
         conditions::{self, Validator},
         original_headers::{AskedExpires, OriginalHeaders},
     },
+    ops::{Gateway, encryption::Encrypting, object_lock, object_metadata},
 };
 
 /// The read that GET and HEAD ask for. Their inputs have fields of the same names.

@@ -14,7 +14,7 @@ use crate::{
     error::{invalid, s3_error},
     identity::rules::names,
     ops::{Gateway, object_metadata::TAGGING},
-    request::query,
+    query,
 };
 
 /// S3: "You can associate up to 10 tags with an object."

@@ -14,15 +14,12 @@ use s3s::{
 
 use crate::{
     activity,
+    context::{RequestInfo, Resource, is_bucket_name},
     error::{self, denied},
     identity::{Authority, Caller, asks, authority::Authorizer, facts::RequestFacts, rules::names},
     ops,
-    request::{
-        address::is_bucket_name,
-        allow_list,
-        context::{RequestInfo, Resource},
-        query::pairs,
-    },
+    query::pairs,
+    request::allow_list,
     xml::bucket_tags::NewBucketTags,
 };
 

@@ -22,11 +22,9 @@ use s3s::{S3Result, access::S3AccessContext};
 
 use crate::{
     error::{header_not_implemented, invalid, not_implemented},
-    request::{
-        minio_extensions,
-        query::{Pair, pairs},
-        unserved,
-    },
+    headers::minio_extensions,
+    query::{Pair, pairs},
+    request::unserved,
 };
 
 /// The names that an operation takes.

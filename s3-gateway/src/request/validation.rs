@@ -11,13 +11,13 @@ use s3s::{S3Error, S3Result};
 
 use crate::{
     body::integrity_headers,
+    context::Resource,
     error::{coded, denied, header_not_implemented, invalid},
+    query::{Pair, pairs, value},
     request::{
         address::{Address, AddressingStyle},
         allow_list::is_of_a_store,
         authentication::{VerifiedRequest, not_signed, version_2, version_2_refused},
-        context::Resource,
-        query::{Pair, pairs, value},
     },
 };
 

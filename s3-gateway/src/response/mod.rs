@@ -18,9 +18,9 @@ use tracing::Span;
 use crate::{
     activity::RequestEnd,
     admission::AdmissionPermit,
+    context::RequestInfo,
     error::{ErrorElements, messages},
     extra_checksums,
-    request::context::RequestInfo,
     xml::{document::RawXml, list_xml::ListXml},
 };
 

@@ -10,13 +10,11 @@ use crate::{
     activity,
     admin::{AdminRequest, AdminRequestBody, Administration, Permissions},
     body::request_body::RequestBody,
+    context::{RequestInfo, Resource},
     error::not_implemented,
     identity::Authority,
-    request::{
-        authentication::VerifiedRequest,
-        context::{RequestInfo, Resource},
-        query::Pair,
-    },
+    query::Pair,
+    request::authentication::VerifiedRequest,
 };
 
 impl GatewayService {

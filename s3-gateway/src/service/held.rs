@@ -12,9 +12,11 @@ use crate::{
         memory_budget::{HeldBytes, STRANGERS},
         request_body::RequestBody,
     },
+    context::Resource,
     error::s3_error,
     identity::Caller,
-    request::{context::Resource, query, validation::may_create_bucket},
+    query,
+    request::validation::may_create_bucket,
     xml::{bucket_tags::NewBucketTags, document::RawXml, request_xml},
 };
 

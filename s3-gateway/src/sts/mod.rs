@@ -37,7 +37,8 @@ use crate::{
         ANONYMOUS, RequestActivity, Requester,
         judgement::{JudgementTexts, Weight},
     },
-    body::{idle_timeout::IDLE_MAX, request_body::RequestBody},
+    body::request_body::RequestBody,
+    context::RequestInfo,
     error::{denied, detail_of, invalid, not_implemented, s3_error},
     identity::{
         Caller, Users,
@@ -45,10 +46,8 @@ use crate::{
         denial::denial,
         facts::{Lifetime, RequestFacts},
     },
-    request::{
-        context::RequestInfo,
-        query::{self, Pair},
-    },
+    idle_timeout::IDLE_MAX,
+    query::{self, Pair},
 };
 
 /// The parameter that says how long the credentials are to be valid.

@@ -3,7 +3,6 @@
 mod acls;
 mod activity;
 mod addresses;
-mod admin;
 mod allow_list;
 mod bodies;
 mod callers;
@@ -16,19 +15,15 @@ mod fuzz;
 mod held_bodies;
 mod idle_timeout;
 mod lifecycle;
-mod minio_admin;
-mod minio_buckets;
 mod minio_extensions;
-mod minio_service;
-mod minio_users;
 mod object_lock;
 mod original_headers;
 mod policies;
 mod responses;
 mod sessions;
 mod signatures;
+#[allow(dead_code, reason = "the tests of the admin crate use the rest")]
 mod support;
 mod tagging;
 mod uploads;
-mod users;
 mod versioning;

@@ -7,6 +7,7 @@
 mod documents;
 mod files;
 mod imports;
+mod layers;
 mod names;
 mod new_lines;
 mod shape;

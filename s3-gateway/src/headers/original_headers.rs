@@ -16,7 +16,7 @@ use s3s::{
     dto::{Range, Timestamp, TimestampFormat},
 };
 
-use crate::{error::invalid, request::query::Pair};
+use crate::{error::invalid, query::Pair};
 
 const COPY_SOURCE: &str = "x-amz-copy-source";
 

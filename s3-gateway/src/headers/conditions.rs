@@ -12,7 +12,7 @@ use holdfast_engine::{
 use http::HeaderValue;
 use s3s::S3Result;
 
-use crate::{error::invalid, request::original_headers::OriginalHeaders};
+use crate::{error::invalid, headers::original_headers::OriginalHeaders};
 
 const MICROS: u64 = 1_000_000;
 

@@ -6,7 +6,7 @@ use s3s::S3Result;
 
 use crate::{
     error::not_implemented,
-    request::query::{self, Pair, value},
+    query::{self, Pair, value},
 };
 
 /// Removes a bucket with its objects, or an object with all below it.

@@ -8,7 +8,7 @@ use std::sync::{
 use holdfast_sigv4::text;
 use http::{HeaderMap, HeaderValue, Method, Uri, Version, header, request::Parts};
 
-use crate::{activity::RequestActivity, request::query};
+use crate::{activity::RequestActivity, query};
 
 /// The first piece of administrative paths, where a bucket would stand.
 pub(crate) const ADMIN_BUCKET: &str = "_admin";
@@ -162,4 +162,11 @@ impl RequestInfo {
     pub(crate) fn is_left_waiting(&self) -> bool {
         self.waits && (self.has_no_body || !self.is_body_asked_for.load(Ordering::Relaxed))
     }
+}
+
+/// S3 user guide, "Bucket naming rules". s3s allows labels that begin or end with a hyphen.
+#[must_use]
+pub fn is_bucket_name(name: &str) -> bool {
+    let is_label = |label: &str| !label.starts_with('-') && !label.ends_with('-');
+    s3s::path::check_bucket_name(name) && name.split('.').all(is_label)
 }
