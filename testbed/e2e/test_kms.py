@@ -54,6 +54,12 @@ class Node:
     def adminctl(self, *args, check=True):
         return run(BIN / "adminctl", "--endpoint", self.url, *args, env=os.environ | ENV, check=check)
 
+    def send(self, method, path, keys=KEYS):
+        request = AWSRequest(method, self.url + path)
+        S3SigV4Auth(Credentials(*keys), "s3", "us-east-1").add_auth(request)
+        signed = urllib.request.Request(request.url, b"", dict(request.headers), method=method)
+        return urllib.request.urlopen(signed).read()
+
     def refused(self, *args):
         done = self.adminctl(*args, check=False)
         assert done.returncode == 1, done.stdout
@@ -112,8 +118,10 @@ def node(nodes):
 
 
 @pytest.fixture
-def vault(folder):
-    server = Vault(find_vault() or pytest.skip("vault is not installed"), folder)
+def vault(folder, request):
+    server = Vault(
+        find_vault() or pytest.skip("vault is not installed"), folder, getattr(request, "param", "") == "tls"
+    )
     try:
         server.prepare()
         server.call("transit/keys/default")
@@ -211,7 +219,7 @@ def test_each_command_needs_its_permission(node, folder):
     node.start_with_object(HOLDFAST_KMS_KEY=FIRST)
     node.adminctl("kms", "export", folder / "ring")
     policy = folder / "policy.json"
-    statement = {"Effect": "Allow", "Action": "admin:KMSKeyStatus"}
+    statement = {"Effect": "Allow", "Action": ["admin:KMSKeyStatus", "kms:ListKeys"]}
     policy.write_text(json.dumps({"Version": "2012-10-17", "Statement": [statement]}))
     (folder / "password").write_text("password-of-ann")
     node.adminctl("policy", "set", "watch", policy)
@@ -227,6 +235,10 @@ def test_each_command_needs_its_permission(node, folder):
         (["import", folder / "ring"], "Restore"),
     ]:
         assert f"do not allow admin:KMS{action}" in node.refused(*as_ann, *command)
+    ann = ("ann", "password-of-ann")
+    assert [key["name"] for key in json.loads(node.send("GET", "/minio/kms/v1/key/list", ann))] == ["main"]
+    with pytest.raises(urllib.error.HTTPError, match="403"):
+        node.send("POST", "/minio/kms/v1/key/create?key-id=other", ann)
 
 
 def test_kes_settings_stop_the_start(node):
@@ -285,10 +297,7 @@ def test_every_object_is_readable_after_kill_9_during_rotations(node):
 
     def post(path):
         # The number keeps a request from being taken for the replay of an earlier one.
-        url = f"{node.url}/_admin/v1/kms/{path}n={next(numbers)}"
-        request = AWSRequest("POST", url)
-        S3SigV4Auth(Credentials(*KEYS), "s3", "us-east-1").add_auth(request)
-        urllib.request.urlopen(urllib.request.Request(url, b"", dict(request.headers))).read()
+        node.send("POST", f"/_admin/v1/kms/{path}n={next(numbers)}")
 
     def put():
         key = f"key-{next(numbers)}"
@@ -331,10 +340,13 @@ def test_every_object_is_readable_after_kill_9_during_rotations(node):
     assert len(written) > 3
 
 
+@pytest.mark.parametrize("vault", ["tls"], indirect=True)
 def test_the_ring_moves_to_vault_and_back_and_no_key_is_shown(node, vault, folder):
     local = {"HOLDFAST_KMS_KEY": FIRST, "HOLDFAST_LOG": "debug"}
     settings = vault.approle_settings()
     node.start_with_object(**local)
+    node.start(**local, **settings | {"HOLDFAST_KMS_VAULT_CA": ""})
+    assert "cannot reach Vault" in node.refused("kms", "rewrap")
     node.start(**local, **settings)
     assert "transit/datakey/wrapped/main" in node.refused("kms", "rewrap")
     vault.call("transit/keys/main")

@@ -3,6 +3,7 @@
 import json
 import os
 import shutil
+import ssl
 import subprocess
 import urllib.request
 from pathlib import Path
@@ -21,11 +22,13 @@ def find_vault() -> str | None:
 class Vault:
     """Vault with the Transit engine, and the policy and AppRole of docs/encryption.md."""
 
-    def __init__(self, program: str, folder: Path) -> None:
+    def __init__(self, program: str, folder: Path, tls: bool) -> None:
         address = f"127.0.0.1:{free_port()}"
-        self.url = f"http://{address}"
+        self.url = f"{'https' if tls else 'http'}://{address}"
+        self.ca = folder / "vault-ca.pem" if tls else None
         self.log = folder / "vault.log"
         flags = ["-dev", "-dev-no-store-token", f"-dev-root-token-id={ROOT_TOKEN}", f"-dev-listen-address={address}"]
+        flags += ["-dev-tls", f"-dev-tls-cert-dir={folder}"] if tls else []
         with self.log.open("w") as log:
             self.process = subprocess.Popen([program, "server", *flags], stdout=log, stderr=log, env={"HOME": folder})
 
@@ -43,7 +46,8 @@ class Vault:
     def call(self, path: str, method: str = "POST", **fields: Any) -> Any:
         body = json.dumps(fields).encode() if method == "POST" else None
         request = urllib.request.Request(f"{self.url}/v1/{path}", body, {"X-Vault-Token": ROOT_TOKEN}, method=method)
-        with urllib.request.urlopen(request, timeout=60) as response:
+        context = ssl.create_default_context(cafile=self.ca) if self.ca else None
+        with urllib.request.urlopen(request, timeout=60, context=context) as response:
             return json.loads(response.read() or "null")
 
     def allow(self, *keys: str) -> None:
@@ -58,6 +62,7 @@ class Vault:
         role = "auth/approle/role/holdfast"
         return {
             "HOLDFAST_KMS_VAULT_URL": self.url,
+            "HOLDFAST_KMS_VAULT_CA": str(self.ca or ""),
             "HOLDFAST_KMS_VAULT_ROLE_ID": self.call(f"{role}/role-id", "GET")["data"]["role_id"],
             "HOLDFAST_KMS_VAULT_SECRET_ID": self.call(f"{role}/secret-id")["data"]["secret_id"],
         }

@@ -15,6 +15,7 @@ use holdfast_placement::endpoint::authority_of;
 use holdfast_s3_gateway::{
     ClusterSecrets, GatewayConfig, GatewayService, RootCredentials,
     activity::Activity,
+    config::EncryptionConfig,
     lifecycle::{self, AbandonedCounter, Turns},
     service,
 };
@@ -43,8 +44,6 @@ impl Process {
         let old = self.config.old_secret.as_ref().map(|secret| secret.0.as_bytes().to_vec());
         config.secrets = ClusterSecrets { current: self.lasting_secret.clone(), old };
         config.trusted_proxies = self.config.trusted_proxies.clone();
-        config.encryption.default = self.config.kms.mode;
-        config.encryption.waits_for_level = self.config.kms.is_minio_mode;
         config.allows_public = self.config.allows_public;
         if let Some(openid) = &self.config.openid {
             config.web_identity = Some(OpenId::open(openid.clone(), self.clock.clone()));
@@ -62,6 +61,17 @@ impl Process {
         config.hosts =
             urls.iter().filter_map(|url| host_and_port(url).ok()).map(|at| at.0).collect();
         config
+    }
+
+    /// Gives the key ring its root keys, and returns the gateway's settings for encryption.
+    fn start_encryption(&self, engine: &Engine) -> EncryptionConfig {
+        engine.keys.configure(self.root_keys.clone());
+        engine.keys.keep_fresh();
+        EncryptionConfig {
+            keys: Some(engine.keys.clone()),
+            default: self.config.kms.mode,
+            waits_for_level: self.config.kms.is_minio_mode,
+        }
     }
 
     /// Starts this node's part of the lifecycle walks.
@@ -106,9 +116,7 @@ impl Process {
         others: &[Arc<RemoteNode>],
     ) -> Arc<LocalReports> {
         let mut config = self.gateway_config();
-        engine.keys.configure(self.root_keys.clone());
-        engine.keys.keep_fresh();
-        config.encryption.keys = Some(engine.keys.clone());
+        config.encryption = self.start_encryption(engine);
         let has_drives = drives.is_some();
         let bounds = sizes.current();
         config.requests_max = bounds.requests;
