@@ -5,6 +5,7 @@
 //!
 //! | module | holds |
 //! |---|---|
+//! | `buckets` | the usage and quotas of buckets |
 //! | `client` | one signed request |
 //! | `level` | the cluster level |
 //! | `kms` | the keys for encryption at rest |
@@ -28,6 +29,7 @@
 //! | `volumes` | volumes on the command line |
 //! | `wipe` | removes a cluster's files from this machine |
 
+mod buckets;
 mod client;
 mod kms;
 mod level;
@@ -150,6 +152,9 @@ enum AdminCommand {
     /// shards are kept.
     #[command(subcommand)]
     Quarantine(QuarantineCommand),
+    /// Show how much each bucket contains, and set quotas.
+    #[command(subcommand)]
+    Bucket(buckets::BucketCommand),
     /// Show where an object is stored.
     #[command(subcommand)]
     Object(ObjectCommand),
@@ -458,6 +463,7 @@ async fn answer(client: &Client, subject: AdminCommand, json: bool) -> Result<St
             | DriveCommand::Online { .. }
             | DriveCommand::Replace { .. }),
         ) => members::drive(client, &command, json).await,
+        AdminCommand::Bucket(command) => buckets::run(client, &command, json).await,
         AdminCommand::Level(command) => level::run(client, &command, json).await,
         AdminCommand::Pool(PoolCommand::List) => pools::list(client, json).await,
         AdminCommand::Set(command) => members::set(client, command, json).await,

@@ -35,7 +35,7 @@
 //! | `error` | S3's error codes and messages, and the log of refusals |
 //! | [`activity`] | every request counted, and told to listeners |
 //! | [`admin`] | the hand-over of verified admin requests |
-//! | [`usage`] | how many objects each bucket has, of what size |
+//! | [`usage`] | the last known usage of all buckets |
 //! | `cached_count` | counts over the whole store, run on demand and cached |
 //! | `proxies` | whose requests they are that come through proxies |
 //! | `convert`, `dates`, `extra_checksums` | values between s3s and the store |

@@ -150,7 +150,7 @@ pub fn service(store: Arc<dyn ObjectStore>, config: GatewayConfig) -> GatewaySer
 }
 
 impl GatewayService {
-    /// Counts the objects in the buckets.
+    /// The usage of the buckets.
     #[must_use]
     pub fn usage(&self) -> &Arc<UsageCounter> {
         &self.inner.usage

@@ -139,6 +139,23 @@ def test_default_encryption_is_set_and_survives_a_change_of_metadata(tab, cluste
     assert (head["ContentType"], head["SSEKMSKeyId"]) == ("text/x-changed", "default")
 
 
+def test_bucket_quota(tab, cluster):
+    s3 = cluster.s3(1)
+    s3.create_bucket(Bucket="capped")
+    s3.put_object(Bucket="capped", Key="a", Body=bytes(1 << 20))
+    tab.open("settings", bucket="capped")
+    tab.click("Set quota")
+    tab.field("Size").fill("2")
+    tab.field("Unit").select_option("MiB")
+    tab.submit("Save")
+    tab.sees("50% used")
+    assert cluster.ask("bucket", "usage", "capped")[0]["quota_bytes"] == 2 << 20
+    tab.click("Remove quota")
+    tab.submit("Remove")
+    tab.sees("Set quota")
+    assert cluster.ask("bucket", "usage", "capped")[0]["quota_bytes"] is None
+
+
 def test_bucket_settings(tab, cluster):
     s3 = cluster.s3(2)
     at = {"Bucket": "site"}

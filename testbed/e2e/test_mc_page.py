@@ -25,7 +25,6 @@ admin replicate add store other                                   | mc mirror
 admin replicate status store                                      | mc mirror
 admin replicate remove store --all --force                        | mc mirror
 event add store/docs arn:minio:sqs::_:webhook                     | list the bucket periodically
-quota set store/docs --size 1g                                    | quotas are not supported
 admin update store -y                                             | install the new package
 admin rebalance start store                                       | adding and removing pools is not supported
 admin rebalance status store                                      | no rebalance is running
@@ -86,6 +85,9 @@ mb --with-lock store/vault                                        | Bucket creat
 put a store/vault/a                                               | -> `store/vault/a
 retention set GOVERNANCE 1d store/vault/a                         | successfully set
 legalhold set store/vault/a                                       | successfully set
+quota set store/docs --size 1GiB                                  | 1.0 GiB
+quota info store/docs                                             | 1.0 GiB
+quota clear store/docs                                            | cleared
 ping --count 1 store                                              | status=ok
 ready store                                                       | is ready
 admin info store                                                  | Drives: 4/4 OK

@@ -20,6 +20,7 @@
 //! | `level` | [`LevelControl`]: the cluster level |
 //! | `users` | users, groups, policies and access keys |
 //! | `kms` | the key ring for encryption at rest |
+//! | `quota` | the usage and quotas of buckets |
 //! | `restart` | restarting and stopping all nodes |
 //! | [`reports`] | what each node reports about itself |
 //! | [`health`] | the cached health of the cluster, for load balancers |
@@ -35,6 +36,7 @@ mod level;
 mod minio;
 mod operations;
 mod permissions;
+mod quota;
 mod replay_guard;
 pub mod reports;
 mod response;

@@ -81,7 +81,7 @@ impl AdminConfig {
 pub struct Admin {
     /// The health of the cluster, cached for callers that poll.
     pub health: ClusterHealth,
-    /// Counts the objects in the buckets.
+    /// The usage of the buckets.
     pub usage: Arc<UsageCounter>,
     pub(crate) store: Arc<dyn ObjectStore>,
     view: Option<Arc<dyn AdminView>>,

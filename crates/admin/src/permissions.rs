@@ -128,6 +128,8 @@ const PATHS: &[(&str, &str)] = &[
     ("nodes/requests", "admin:ServerTrace"),
     ("requests", "admin:ServerTrace"),
     ("object", "admin:InspectData"),
+    ("usage", "admin:DataUsageInfo"),
+    ("quota", "admin:SetBucketQuota"),
     ("heal", "admin:Heal"),
     ("heal/start", "admin:Heal"),
     ("heal/pause", "admin:Heal"),

@@ -37,6 +37,7 @@ const FILES: &[(&str, &str)] = embed![
     "parquet.js",
     "policy.js",
     "preview.js",
+    "quota.js",
     "router.js",
     "s3.js",
     "tags.js",

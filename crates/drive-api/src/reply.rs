@@ -3,7 +3,8 @@
 use bytes::Bytes;
 use holdfast_register::{HolderMask, KeyView, ShardStatus};
 use holdfast_types::{
-    Ballot, DriveId, DriveIo, DriveState, OperationId, RegisterKey, ShardIndex, VersionId,
+    Ballot, BucketUsage, DriveId, DriveIo, DriveState, OperationId, RegisterKey, ShardIndex,
+    VersionId,
 };
 
 use crate::{DriveError, DriveRequest, Gap, MemberReply, ScrubStatus};
@@ -128,6 +129,8 @@ pub enum DriveReply {
     Pending(Vec<PendingItem>),
     /// Facts.
     Facts(DriveFacts),
+    /// The usage of each bucket asked for. `None` while the drive is counting or being rebuilt.
+    Usage(Option<Vec<BucketUsage>>),
     /// How the scrub stands.
     Scrub(Box<ScrubStatus>),
     /// How drives come and go.

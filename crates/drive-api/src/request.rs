@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use holdfast_register::{Extent, HolderMask, Recheck};
 use holdfast_types::{
-    Ballot, BucketStamp, Entry, HybridTime, Keyspace, OperationId, RegisterKey, ScrubOrder,
-    SetEpoch, SetIndex, ShardIndex, VersionId,
+    Ballot, BucketId, BucketStamp, Entry, HybridTime, Keyspace, OperationId, RegisterKey,
+    ScrubOrder, SetEpoch, SetIndex, ShardIndex, VersionId,
 };
 
 use crate::MemberRequest;
@@ -271,6 +271,8 @@ pub enum DriveRequest {
     Pin(Pin),
     /// -> [`crate::DriveReply::Facts`]
     Facts,
+    /// -> [`crate::DriveReply::Usage`] of these buckets. An older drive replies with its facts.
+    Usage(Vec<BucketId>),
     /// -> [`crate::DriveReply::Accepted`] with what is known of the shard now, durably; [`DriveReply::Done`]
     /// when nothing here names the operation any more.
     Verify(Verify),
@@ -312,6 +314,7 @@ impl DriveRequest {
             Self::InstallBucket(_) => "install bucket",
             Self::Pin(_) => "pin",
             Self::Facts => "facts",
+            Self::Usage(_) => "usage",
             Self::Verify(_) => "verify",
             Self::Scrub(_) => "scrub",
             Self::Member(_) => "member",

@@ -6,7 +6,7 @@ use std::{ops::Range, pin::Pin};
 use bytes::Bytes;
 use futures::Stream;
 use holdfast_crypt::{Envelope, Key};
-use holdfast_types::{OperationId, Retention, VersionId};
+use holdfast_types::{BucketUsage, OperationId, Retention, VersionId};
 
 use crate::{
     attributes::{Acl, Tags},
@@ -91,6 +91,17 @@ pub struct BucketInfo {
     pub created_micros: u64,
     /// The location constraint it was created with; empty for the default region.
     pub location: String,
+}
+
+/// How much a bucket contains, and how much it may.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct BucketReport {
+    /// What it contains.
+    pub usage: BucketUsage,
+    /// Its quota in bytes.
+    pub quota: Option<u64>,
+    /// Whether versioning is enabled or suspended.
+    pub is_versioned: bool,
 }
 
 /// A page of buckets.

@@ -93,6 +93,20 @@ pub enum StoreError {
         reason: String,
     },
 
+    /// MinIO: XMinioAdminBucketQuotaExceeded.
+    #[error(
+        "bucket quota exceeded: {used} of {quota} bytes are used, and the request adds {bytes}; \
+         delete objects or old versions, or raise the quota"
+    )]
+    QuotaExceeded {
+        /// The bucket's quota.
+        quota: u64,
+        /// Bytes that are stored or being written.
+        used: u64,
+        /// Bytes of the request.
+        bytes: u64,
+    },
+
     // ---- conditions ---------------------------------------------------------------------------
     /// S3: PreconditionFailed, naming the header.
     #[error("condition {condition} failed")]
@@ -259,6 +273,7 @@ impl StoreError {
             | Self::NoSuchKmsKey { .. }
             | Self::KeyTooLong
             | Self::EntityTooLarge
+            | Self::QuotaExceeded { .. }
             | Self::PartTooSmall { .. }
             | Self::InvalidPart { .. }
             | Self::InvalidPartOrder

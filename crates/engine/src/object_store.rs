@@ -12,10 +12,10 @@ use holdfast_types::{ClusterLevel, OperationId, VersionId};
 
 use crate::{
     api::{
-        BoxBody, BucketInfo, BucketPage, CompleteUpload, Copied, CopyObject, CreateUpload,
-        DeleteKey, Deleted, Document, GetObject, IsDue, IsVersionDue, ListObjects, ListUploads,
-        ListVersions, ObjectInfo, ObjectPage, ObjectRead, PartInfo, PartPage, PutObject, PutPart,
-        Revision, UploadInfo, UploadPage, VersionPage,
+        BoxBody, BucketInfo, BucketPage, BucketReport, CompleteUpload, Copied, CopyObject,
+        CreateUpload, DeleteKey, Deleted, Document, GetObject, IsDue, IsVersionDue, ListObjects,
+        ListUploads, ListVersions, ObjectInfo, ObjectPage, ObjectRead, PartInfo, PartPage,
+        PutObject, PutPart, Revision, UploadInfo, UploadPage, VersionPage,
     },
     error::StoreError,
     settings::{BucketSettings, Edit, Terms},
@@ -91,6 +91,10 @@ pub trait ObjectStore: Send + Sync + 'static {
         after: &str,
         limit: usize,
     ) -> Result<BucketPage, StoreError>;
+
+    /// The usage and quota of all buckets, by name, including every acknowledged write. Fails while
+    /// no drive of some set has finished counting.
+    async fn usage(&self) -> Result<BTreeMap<String, BucketReport>, StoreError>;
 
     /// S3: PutObject.
     async fn put_object(&self, put: PutObject, body: BoxBody) -> Result<ObjectInfo, StoreError>;

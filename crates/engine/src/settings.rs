@@ -16,8 +16,11 @@ pub const VERSIONING: &str = "versioning";
 /// The name of the setting that holds a bucket's [`BucketLock`](crate::bucket_lock::BucketLock).
 pub const OBJECT_LOCK: &str = "object-lock";
 
-/// The settings that determine what a write stores, and where.
-const WRITE_SETTINGS: [&str; 2] = [VERSIONING, OBJECT_LOCK];
+/// The name of the setting that holds a bucket's quota: a decimal number of bytes.
+pub const QUOTA: &str = "quota";
+
+/// The settings that determine whether a write is stored, how, and where.
+const WRITE_SETTINGS: [&str; 3] = [VERSIONING, OBJECT_LOCK, QUOTA];
 
 /// Whether a bucket keeps versions. A bucket never becomes `Unversioned` again.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -78,6 +81,12 @@ impl BucketSettings {
     /// Whether a write that was decided under these settings is the same under `other`.
     pub(crate) fn writes_like(&self, other: &Self) -> bool {
         WRITE_SETTINGS.iter().all(|name| self.get(name) == other.get(name))
+    }
+
+    /// The most bytes that the bucket's versions may have together.
+    #[must_use]
+    pub fn quota(&self) -> Option<u64> {
+        self.get(QUOTA)?.parse().ok()
     }
 
     /// The bytes that they take.

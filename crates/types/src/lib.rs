@@ -11,6 +11,7 @@
 //! | [`ballot`] | hybrid logical time, [`Ballot`] and the clock that draws ballots |
 //! | [`key`] | keyspaces, register keys and their order-preserving encoding |
 //! | [`version`] | [`VersionId`], which names a version of an object and ranks it |
+//! | [`usage`] | [`BucketUsage`], how much a bucket contains |
 //! | [`entry`] | [`Entry`], what a register holds, and its record format |
 //! | [`lock`] | the retention and legal hold of a version, and their record |
 //! | [`geometry`] | how a body is cut into shards and blocks |
@@ -45,6 +46,7 @@ pub mod node_url;
 pub mod quorum;
 pub mod sabotage;
 pub mod seam;
+pub mod usage;
 pub mod version;
 pub mod view;
 
@@ -61,4 +63,5 @@ pub use key::{Keyspace, RegisterKey};
 pub use level::{ClusterLevel, SharedLevel};
 pub use lock::{ObjectLock, Retention, RetentionMode};
 pub use quorum::Quorum;
+pub use usage::BucketUsage;
 pub use version::VersionId;

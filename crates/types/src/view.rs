@@ -17,6 +17,7 @@ mod requests;
 mod sizes;
 mod speed;
 mod times;
+mod usage;
 mod users;
 
 use serde::{Deserialize, Serialize};
@@ -34,6 +35,7 @@ pub use self::{
     sizes::{DriveSizesView, SizesView},
     speed::{DriveSpeedView, ObjectSpeedView, RequestSpeed, TestBounds},
     times::RequestTimes,
+    usage::BucketUsageView,
     users::{
         AccessKeyView, DecisionQuestion, DecisionView, GroupView, ImportedView, MadeKeyView,
         NewAccessKey, PolicyHolder, PolicyView, SecretText, UserOrder, UserView,

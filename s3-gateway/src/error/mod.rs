@@ -39,6 +39,7 @@ pub(crate) fn code_of(error: &StoreError) -> (&'static str, StatusCode) {
         StoreError::KeyUnavailable { .. } => ("ServiceUnavailable", S::SERVICE_UNAVAILABLE),
         StoreError::KeyTooLong => ("KeyTooLongError", S::BAD_REQUEST),
         StoreError::EntityTooLarge => ("EntityTooLarge", S::BAD_REQUEST),
+        StoreError::QuotaExceeded { .. } => ("XMinioAdminBucketQuotaExceeded", S::BAD_REQUEST),
         StoreError::PartTooSmall { .. } => ("EntityTooSmall", S::BAD_REQUEST),
         StoreError::InvalidPart { .. } => ("InvalidPart", S::BAD_REQUEST),
         StoreError::InvalidPartOrder => ("InvalidPartOrder", S::BAD_REQUEST),

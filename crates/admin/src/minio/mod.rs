@@ -8,6 +8,7 @@
 //! |---|---|
 //! | `cluster` | nodes, drives, sets and pools |
 //! | `usage` | how much is in each bucket |
+//! | `quota` | the quota of a bucket |
 //! | `heal` | what is being healed; heals now |
 //! | `trace` | requests of all nodes as they end |
 //! | `logs` | the logs of all nodes |
@@ -26,6 +27,7 @@ mod heal;
 mod identity;
 mod kms;
 mod logs;
+mod quota;
 mod refusals;
 mod service;
 mod settings;
@@ -83,12 +85,14 @@ impl MinioApi {
             ("GET", "log", "") => return logs::follow(admin, request).await,
             ("POST", "service", "") => return service::order(admin, request).await,
             ("GET", "get-bucket-quota", "") => {
-                admin.look_for(request.value("bucket")).await?;
-                json!({ "quota": 0, "size": 0, "rate": 0, "requests": 0 })
+                quota::document(admin.store.settings(request.value("bucket")).await?.quota())
             }
             ("PUT", "set-bucket-quota", "") => {
                 admin.look_for(request.value("bucket")).await?;
-                return refusals::quota(body);
+                let bytes = quota::parse(body)?;
+                admin.replay_guard.admit_request(request, None).await?;
+                admin.set_quota(request.value("bucket"), bytes).await?;
+                return Ok(Response::new(AdminBody::empty()));
             }
             ("GET", "list-remote-targets", "") => {
                 admin.look_for(request.value("bucket")).await?;

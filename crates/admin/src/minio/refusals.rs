@@ -1,11 +1,7 @@
 //! Calls that are not carried out, each with one sentence on what there is instead. `mc` prints it.
 
-use holdfast_s3_gateway::admin::{
-    AdminBody,
-    error::{AdminError, AdminResult, coded, invalid},
-};
-use http::{Method, Response, StatusCode};
-use serde_json::Value;
+use holdfast_s3_gateway::admin::error::{AdminError, coded};
+use http::{Method, StatusCode};
 
 const LDAP: &str =
     "LDAP is not supported; create users with mc admin user add, or use an OpenID provider";
@@ -66,7 +62,6 @@ const INSTEAD: &[(&str, &str)] = &[
 const SETTINGS_OF_BUCKETS: &[(&str, Option<&str>, &str)] = &[
     ("notification.xml", Some("notification"), "event notifications are not supported; mc find \
                                                 --newer-than lists new objects"),
-    ("quota.json", Some("quota"), "bucket quotas are not supported"),
     ("replication.xml", None, REPLICATION),
     ("bucket-targets.json", None, REPLICATION),
 ];
@@ -96,16 +91,4 @@ pub(super) fn of(method: &Method, call: &str) -> AdminError {
 /// `mc` takes this code for "nothing to show".
 pub(super) fn no_rebalance() -> AdminError {
     coded("XMinioAdminRebalanceNotStarted", StatusCode::NOT_FOUND, "no rebalance is running")
-}
-
-/// `set-bucket-quota`: without a quota is what every bucket is.
-pub(super) fn quota(body: &[u8]) -> AdminResult<Response<AdminBody>> {
-    let asked: Value = serde_json::from_slice(body).map_err(|error| {
-        invalid("XMinioAdminConfigBadJSON", format!("invalid request body: {error}"))
-    })?;
-    let bounds = ["quota", "size", "rate", "requests"];
-    if bounds.iter().any(|name| asked[name].as_u64().is_some_and(|bound| bound > 0)) {
-        return Err(refused("bucket quotas are not supported"));
-    }
-    Ok(Response::new(AdminBody::empty()))
 }

@@ -1,5 +1,6 @@
 //! What is in the buckets, in MinIO's words.
 
+use holdfast_engine::api::BucketReport;
 use holdfast_s3_gateway::{admin::error::AdminResult, usage::Usage};
 use serde_json::{Value, json};
 
@@ -10,15 +11,18 @@ use crate::operations::Admin;
 pub(super) fn add_totals(info: &mut Value, usage: Option<&Usage>) {
     let Some(usage) = usage else {
         for name in ["buckets", "objects", "usage"] {
-            info[name] = json!({ "error": "the first usage scan is in progress" });
+            info[name] = json!({ "error": "the drives are still counting, or are offline" });
         }
         return;
     };
     let total = usage.total();
     info["buckets"] = json!({ "count": usage.buckets.len() });
     info["objects"] = json!({ "count": total.objects });
-    info["versions"] = json!({ "count": 0 });
-    info["deletemarkers"] = json!({ "count": 0 });
+    // As in MinIO, objects of unversioned buckets are not counted as versions here.
+    let versioned = usage.buckets.values().filter(|bucket| bucket.is_versioned);
+    info["versions"] =
+        json!({ "count": versioned.map(|bucket| bucket.usage.versions).sum::<u64>() });
+    info["deletemarkers"] = json!({ "count": total.delete_markers });
     info["usage"] = json!({ "size": total.bytes });
 }
 
@@ -32,12 +36,12 @@ pub(super) async fn answer(admin: &Admin) -> AdminResult<Value> {
         "usedCapacity": sum.used_bytes,
     });
     let Some(usage) = usage else { return Ok(answer) };
-    let buckets = usage.buckets.iter().map(|(name, usage)| {
+    let buckets = usage.buckets.iter().map(|(name, BucketReport { usage, .. })| {
         let shown = json!({
             "size": usage.bytes,
             "objectsCount": usage.objects,
-            "versionsCount": usage.objects,
-            "deleteMarkersCount": 0,
+            "versionsCount": usage.versions,
+            "deleteMarkersCount": usage.delete_markers,
         });
         (name.clone(), shown)
     });

@@ -6,6 +6,7 @@
 //! | `/_admin/v1/cluster` | [`ClusterView`] |
 //! | `/_admin/v1/drives` | its `drives` alone |
 //! | `/_admin/v1/object?bucket=&key=` | [`ObjectView`] |
+//! | `/_admin/v1/usage?bucket=` | a [`BucketUsageView`](holdfast_types::view::BucketUsageView) for each bucket, or for one |
 //! | `/_admin/v1/heal` | [`HealView`] of the node asked |
 //! | `/_admin/v1/scrub` | [`ScrubView`] of the drives of all nodes |
 //! | `/_admin/v1/quarantine` | [`QuarantineView`] of the node asked |
@@ -26,6 +27,7 @@
 //! | `/_admin/v1/drive/offline?drive=`, `/online`, `/replace` | a drive of the node asked |
 //! | `/_admin/v1/quarantine/restore?register=` | tries at once to restore what the node asked has on record |
 //! | `/_admin/v1/level/raise?to=` | raises the cluster level |
+//! | `/_admin/v1/quota?bucket=&bytes=` | sets a bucket's quota; 0 removes it |
 //! | `/_admin/v1/set/recover?dead=ID,ID&set=` | gives up drives that are gone for good |
 //!
 //! These requests have no bodies. Those about users do: adminctl sends them to `/minio/admin/holdfast/v1/...`
@@ -44,6 +46,7 @@ use holdfast_s3_gateway::admin::{
 };
 use holdfast_types::{
     ClusterLevel, DriveId, ScrubOrder, SetIndex,
+    amount::show_bytes,
     view::{NodeQuestion, RequestFilter, TicketView},
 };
 use http::{HeaderValue, Method, Response};
@@ -91,6 +94,7 @@ async fn show(
             json(&TicketView { ticket })
         }
         "drives" => json(&view.cluster().await.drives),
+        "usage" => json(&admin.bucket_usage(request.parameter("bucket")).await?),
         "object" => {
             let bucket = request.required("bucket")?;
             json(&view.locate(bucket, request.required("key")?.as_bytes()).await?)
@@ -118,6 +122,16 @@ async fn change(
         admin.level()?.raise(level).await?;
         return Ok(response::text(format!("the cluster is at level {}", admin.store.level())));
     }
+    if path == "quota" {
+        let bucket = request.required("bucket")?;
+        let bytes = number(request, "bytes")?;
+        admit().await?;
+        admin.set_quota(bucket, bytes).await?;
+        return Ok(response::text(match bytes {
+            0 => format!("{bucket} has no quota"),
+            _ => format!("the quota of {bucket} is {}", show_bytes(bytes)),
+        }));
+    }
     let action = action(request, path)?;
     admit().await?;
     Ok(response::text(view.act(action).await?))
@@ -142,11 +156,7 @@ async fn trace(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<Respons
 /// What a POST asks for.
 fn action(request: &AdminRequest<'_>, path: &str) -> AdminResult<AdminAction> {
     let drive = || drive_id(request.required("drive")?);
-    let number = |name: &str| {
-        let text = request.required(name)?;
-        let wrong = |_| invalid("InvalidArgument", format!("{name} is not a number: {text}"));
-        text.parse::<u64>().map_err(wrong)
-    };
+    let number = |name| number(request, name);
     Ok(match path {
         "heal/start" => AdminAction::HealStart,
         "heal/pause" => AdminAction::HealPause(true),
@@ -170,6 +180,11 @@ fn action(request: &AdminRequest<'_>, path: &str) -> AdminResult<AdminAction> {
         }
         _ => return Err(not_implemented("this admin API path")),
     })
+}
+
+fn number(request: &AdminRequest<'_>, name: &str) -> AdminResult<u64> {
+    let text = request.required(name)?;
+    text.parse().map_err(|_| invalid("InvalidArgument", format!("{name} is not a number: {text}")))
 }
 
 fn drive_id(text: &str) -> AdminResult<DriveId> {

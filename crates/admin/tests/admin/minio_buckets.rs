@@ -119,7 +119,7 @@ async fn what_is_not_kept_is_named() {
     assert_eq!(error("bkt", "policy"), "");
     assert_eq!(error("bkt", "versioning"), "");
     assert_eq!(get(&harness, "/bkt?versioning").await.ok().tag("Status"), "Enabled");
-    assert!(error("bkt", "quota").contains("quotas are not supported"));
+    assert_eq!(error("bkt", "quota"), "");
     assert!(error("bkt", "tagging").contains("TagValue"), "& stands in no tag");
     assert_ne!(error("other", "policy"), "", "it is for another bucket");
     let others = reported["bkt"]["error"].as_str().unwrap_or_default();

@@ -14,7 +14,6 @@ use holdfast_admin::{
 use holdfast_engine::StoreError;
 use holdfast_types::{
     DriveState,
-    seam::ManualClock,
     view::{
         ClusterView, DriveView, LogView, NodeQuestion, NodeView, ObjectView, PoolView, ProcessView,
         SetView, ShardState, ShardView,
@@ -249,26 +248,39 @@ async fn logs_are_told_line_by_line() {
     assert_eq!((unknown.status, &json(&unknown)["Code"]), (400, &"InvalidArgument".into()));
 }
 
-/// Goal: scrapes do not have the objects listed each time. Method: an object that comes after the first count, before that is
-/// old and then.
+/// Goal: scrapes show each write at once. Method: the usage after each of two objects.
 #[tokio::test]
-async fn objects_are_counted_now_and_then() {
-    let clock = ManualClock::at(crate::support::now() * 1_000_000);
-    let harness = Harness::with(|config| config.clock = Arc::new(clock.clone()));
+async fn usage_is_current() {
+    let harness = Harness::new();
     put(&harness, "/bkt", b"").await.ok();
-    put(&harness, "/bkt/a", b"1234").await.ok();
-    let usage = harness.service.usage();
-    let objects = async || usage.follow().await.expect("counted").0.total().objects;
-    assert_eq!(objects().await, 1);
-    put(&harness, "/bkt/b", b"567").await.ok();
-    for _ in 0..100 {
-        assert_eq!(objects().await, 1);
-        tokio::task::yield_now().await;
+    for (path, objects) in [("/bkt/a", 1), ("/bkt/b", 2)] {
+        put(&harness, path, b"1234").await.ok();
+        let total = harness.service.usage().look().await.expect("known").total();
+        assert_eq!((total.objects, total.bytes), (objects, 4 * objects));
     }
-    clock.advance_micros(300_000_000);
-    while objects().await != 2 {
-        tokio::task::yield_now().await;
+}
+
+/// Goal: a quota is set and shown as MinIO's clients expect, and enforced with MinIO's error.
+#[tokio::test]
+async fn quota_is_set_shown_and_enforced() {
+    let harness = Harness::new();
+    put(&harness, "/bkt", b"").await.ok();
+    let set = |body| admin("PUT", "v3/set-bucket-quota?bucket=bkt").body(body);
+    let get =
+        async || json(admin("GET", "v3/get-bucket-quota?bucket=bkt").send(&harness).await.ok());
+    set(r#"{"quota":0,"size":5,"quotatype":"hard"}"#).send(&harness).await.ok();
+    for (bad, status) in
+        [(r#"{"size":-1}"#, 400), (r#"{"size":1,"quotatype":"fifo"}"#, 400), (r#"{"rate":1}"#, 501)]
+    {
+        assert_eq!(set(bad).send(&harness).await.status, status, "{bad}");
     }
+    let shown = get().await;
+    assert_eq!((&shown["quota"], &shown["size"]), (&5.into(), &5.into()));
+    put(&harness, "/bkt/a", b"12345").await.ok();
+    put(&harness, "/bkt/b", b"6").await.refused(400, "XMinioAdminBucketQuotaExceeded");
+    set(r#"{"quota":0}"#).send(&harness).await.ok();
+    assert_eq!(get().await["size"], 0);
+    put(&harness, "/bkt/b", b"6").await.ok();
 }
 
 /// Goal: every refusal is JSON, and its message alone says what to do. Method: calls that are not there, a wrong key, a
@@ -293,9 +305,6 @@ async fn refusals_are_one_sentence() {
         assert_eq!((answer.status, &error["Code"]), (status, &code.into()), "{path}: {error}");
         assert!(error["Message"].as_str().unwrap().contains(reported), "{path}: {error}");
     }
-    let quota = |size| admin("PUT", "v3/set-bucket-quota?bucket=bkt").body(size);
-    quota(r#"{"quota":0}"#).send(&harness).await.ok();
-    assert_eq!(quota(r#"{"quota":0,"size":5}"#).send(&harness).await.status, 501);
     let trace = json(admin("GET", "v3/trace?s3=false&storage=true").send(&harness).await.ok());
     assert!(trace["error"].as_str().unwrap().contains("OpenTelemetry"), "{trace}");
     let mut forged = admin("GET", "v3/info");

@@ -22,6 +22,7 @@ import { encryptionSection } from "../encryption.js";
 import { LIFECYCLE } from "../lifecycle.js";
 import { bucketLockSection } from "../object-lock.js";
 import { describePolicy, policyEditor, policyOf, principalsOf, statementsOf } from "../policy.js";
+import { quotaSection } from "../quota.js";
 import { address, go, showPage } from "../router.js";
 import { getConfiguration, sendXml } from "../s3.js";
 import { tagSection } from "../tags.js";
@@ -67,6 +68,7 @@ export default async function render({ main, params }) {
       bucketLockSection(bucket, allowed.PutBucketObjectLockConfiguration),
     allowed.GetEncryptionConfiguration &&
       encryptionSection(bucket, allowed.PutEncryptionConfiguration),
+    quotaSection(bucket),
     allowed.GetLifecycleConfiguration &&
       ruleSection(path, LIFECYCLE, allowed.PutLifecycleConfiguration),
     allowed.GetBucketCORS && ruleSection(path, CORS, allowed.PutBucketCORS),

@@ -108,6 +108,7 @@ impl Drive {
             runs: Vec::new(),
             rot: crate::lsm::rot::RotRanges::default(),
             scrub: crate::value::scrub_book::Book::default(),
+            usage: None,
         };
         manifests.store(&first).map_err(|e| manifest_fault(&**disk, e))?;
         disk.sync_dir("")?;
@@ -167,6 +168,10 @@ fn recover(
     let sizes = (options.volumes, options.open_files_max);
     let volumes = VolumeSet::open(disk.clone(), sizes, syncs.clone())?;
     rot_met::disown(&mut table, &volumes).map_err(|e| runs_fault(&*disk, &e))?;
+    if table.layers.is_rotten() {
+        // Replay has taken corrupt registers for empty ones.
+        table.bucket_usage.reset();
+    }
     table.layers.set_base(saved.base());
     // Blocks and segments are as the manifest has them: they are to be counted again.
     (table.tallied, table.is_named_right) = (None, false);

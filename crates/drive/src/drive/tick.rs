@@ -71,6 +71,7 @@ impl Drive {
         self.parts.log_segments.recycle(&mut self.parts.core);
         self.erase();
         self.survey_tombstones();
+        self.count_usage();
         let Parts { core, lsm, .. } = &mut self.parts;
         core.log.append_idle(core.clock.monotonic_micros());
         core.note_begun();
@@ -203,6 +204,15 @@ impl Drive {
         self.work(move |parts| {
             let _under_way = &token;
             parts.tombstone_survey.step(&mut parts.core.table.layers)
+        });
+    }
+
+    /// Counts some pages of objects while the usage of buckets is unknown.
+    fn count_usage(&mut self) {
+        let Some(token) = self.parts.usage_count.begin(&self.parts.core) else { return };
+        self.work(move |parts| {
+            let _under_way = &token;
+            parts.usage_count.step(&mut parts.core.table)
         });
     }
 

@@ -14,4 +14,5 @@ pub(crate) mod scrub;
 pub(crate) mod setback;
 pub(crate) mod space;
 pub(crate) mod tombstone_survey;
+pub(crate) mod usage_count;
 pub(crate) mod verification;

@@ -18,6 +18,7 @@ mod rig;
 mod size;
 mod space;
 mod tombstones;
+mod usage;
 mod versions;
 mod waiting;
 

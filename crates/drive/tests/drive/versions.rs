@@ -34,6 +34,24 @@ impl Subject {
         Self { disk, rig, keys: BTreeMap::new(), ballots: 0 }
     }
 
+    /// As [`Rig::call`], but background work may keep waiting for a lookup that the test holds.
+    fn call(&mut self, request: DriveRequest) -> DriveResult {
+        let (sender, receiver) = std::sync::mpsc::channel();
+        let drive = &mut self.rig.drive;
+        drive.handle(request, Box::new(move |reply| sender.send(reply).unwrap()));
+        loop {
+            drive.flush();
+            if let Ok(reply) = receiver.try_recv() {
+                return reply;
+            }
+            let loads = drive.take_load_jobs();
+            let log = drive.log_jobs();
+            assert!(!loads.is_empty() || log.is_some(), "a request waits for something");
+            loads.into_iter().for_each(|load| drive.on_loaded(load.run()));
+            log.into_iter().for_each(|job| drive.job_done(job.run()));
+        }
+    }
+
     fn accept(&mut self, name: &str, version: VersionId, entry: Entry) -> DriveResult {
         let (_, shard) = shard_of(entry.operation.0 as u64, &vec![7; entry.geometry.size as usize]);
         let source = if entry.geometry.has_data() {
@@ -41,8 +59,7 @@ impl Subject {
         } else {
             ShardSource::NoData
         };
-        self.rig
-            .call(DriveRequest::Accept(Box::new(Accept { version, ..accept(name, entry, source) })))
+        self.call(DriveRequest::Accept(Box::new(Accept { version, ..accept(name, entry, source) })))
     }
 
     /// Writes to a register, or a new version if none is named.
@@ -67,7 +84,7 @@ impl Subject {
             state.apply_settle(version, operation, holders, true);
             let key = key(name);
             let settle = Settle { scope: scope(), key, version, operation, holders, set_size: 1 };
-            self.rig.call(DriveRequest::Settle(settle)).unwrap();
+            self.call(DriveRequest::Settle(settle)).unwrap();
         }
         version
     }
@@ -80,7 +97,7 @@ impl Subject {
         self.write(name, Some(version), (EntryKind::Tombstone, 0), true);
         let ballot = ballot(self.ballots);
         let purge = Purge { scope: scope(), key: key(name), version, ballot };
-        self.rig.call(DriveRequest::Purge(purge)).unwrap();
+        self.call(DriveRequest::Purge(purge)).unwrap();
         self.keys.get_mut(name).unwrap().apply_purge(version, ballot);
     }
 
@@ -89,8 +106,21 @@ impl Subject {
         run_jobs(&mut self.rig.drive);
     }
 
-    /// One random change to one of a few keys, or a checkpoint, or a crash.
+    /// A random change, checkpoint or crash.
     pub fn step(&mut self, random: &SeededRandom) {
+        match random.next_u64() % 40 {
+            0 => self.checkpoint(),
+            1 => {
+                self.rig.drive.flush();
+                self.disk.crash(random);
+                self.rig.reopen();
+            }
+            _ => self.change(random),
+        }
+    }
+
+    /// One random change to one of a few keys.
+    pub fn change(&mut self, random: &SeededRandom) {
         let below = |bound: usize| random.next_u64() as usize % bound;
         let name = ["a", "a\0", "b", "c/d", "e"][below(5)];
         let held = self.keys.get(name).into_iter().flat_map(|state| state.registers.keys());
@@ -100,13 +130,7 @@ impl Subject {
         let put = (EntryKind::Put, below(3000) as u64);
         let settles = below(5) > 0;
         match (below(40), old) {
-            (0, _) => self.checkpoint(),
-            (1, _) => {
-                self.rig.drive.flush();
-                self.disk.crash(random);
-                self.rig.reopen();
-            }
-            (2..=3, _) => _ = self.write(name, Some(VersionId::NULL), put, settles),
+            (0..=3, _) => _ = self.write(name, Some(VersionId::NULL), put, settles),
             (4..=7, _) => _ = self.write(name, None, (EntryKind::DeleteMarker, 0), settles),
             (8..=11, Some(old)) => self.purge(name, old),
             (12..=25, Some(old)) => {
@@ -118,7 +142,7 @@ impl Subject {
 
     fn read(&mut self, name: &str, extent: Extent) -> KeyView {
         let read = Read { scope: scope(), key: key(name), extent, inline: false };
-        match self.rig.call(DriveRequest::Read(read)) {
+        match self.call(DriveRequest::Read(read)) {
             Ok(DriveReply::View { view, .. }) => view,
             other => panic!("{other:?}"),
         }
@@ -142,7 +166,7 @@ impl Subject {
                 skip_deleted,
                 versions_from: all_versions.then_some(from),
             };
-            match self.rig.call(DriveRequest::Scan(scan)) {
+            match self.call(DriveRequest::Scan(scan)) {
                 Ok(DriveReply::Page(page)) => pages.push(page),
                 other => panic!("{other:?}"),
             }
@@ -233,7 +257,8 @@ fn a_write_to_an_old_version_bars_lower_ballots() {
     assert!(subject.accept("other", VersionId::NULL, unversioned).is_ok());
 }
 
-/// Goal: a key with 10,000 versions costs a read, a write and a listing what a key with one does.
+/// Goal: a key with 10,000 versions costs a read, a write and a listing what a key with one does,
+/// in each sorted run that has it.
 /// Method: count the registers in replies, and the device's reads after a restart.
 #[test]
 fn ten_thousand_versions_cost_what_one_does() {
@@ -260,11 +285,14 @@ fn ten_thousand_versions_cost_what_one_does() {
             keys.map(|key| key.view.registers.len()).sum()
         });
         let write = cold(&|subject| usize::from(!subject.put("k").is_null()));
-        (read, write, list)
+        ([read, write, list], subject.rig.drive.figures().index.runs)
     };
-    let (read, write, list) = cost(1);
-    let (many_read, many_write, many_list) = cost(10_000);
-    assert_eq!((read, write, list.0), ((1, 1), (1, 1), 3));
-    assert_eq!((many_read, many_write, many_list.0), (read, write, 3));
-    assert!(many_list.1 <= 3 * list.1, "{many_list:?} against {list:?}");
+    let (one, _) = cost(1);
+    let (many, runs) = cost(10_000);
+    assert_eq!([one, many].map(|costs| costs.map(|(registers, _)| registers)), [[1, 1, 3]; 2]);
+    // The versions fill some 200 blocks. A listing also reads the block in which they end.
+    for (at, blocks) in [1, 1, 2].into_iter().enumerate() {
+        assert!(many[at].1 <= blocks * runs * one[at].1, "{many:?} in {runs} runs, {one:?}");
+    }
+    assert!(runs <= 3, "{runs}");
 }

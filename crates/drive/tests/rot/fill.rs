@@ -194,6 +194,10 @@ fn a_range_is_opened_filled_and_leaves_the_record() {
             assert_eq!((rig.ranges(), rig.unfilled()), (Vec::new(), 0));
             assert_eq!(rig.drive.facts().reason, "");
             check(&mut rig, (&silent, &border), &brought, &back, true);
+            // The audit compares the usage with a recount only if it is known (INV-USAGE-1).
+            run_jobs(&mut rig.drive);
+            let usage = rig.only(DriveRequest::Usage(vec![scope().bucket.id]));
+            assert!(matches!(usage, Some(Ok(DriveReply::Usage(Some(_))))), "{usage:?}");
             rig.drive.audit().unwrap();
             rig.drive.audit_blocks().unwrap();
             rig.reopen();

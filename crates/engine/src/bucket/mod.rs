@@ -10,8 +10,10 @@
 
 mod cleanup;
 pub(crate) mod life;
+mod quota;
 pub(crate) mod record;
 mod registry;
 mod remembered;
+mod usage;
 
 pub(crate) use self::{registry::Buckets, remembered::LiveBucket};

@@ -25,6 +25,7 @@ use crate::{
 
 use super::{
     life::RegistryWrites,
+    quota::Meters,
     record::{BucketRecord, damaged},
     remembered::{LiveBucket, RememberedBuckets},
 };
@@ -36,13 +37,20 @@ pub(crate) struct Buckets {
     pub(super) remembered: Arc<RememberedBuckets>,
     /// Who changes a bucket's settings, one after the other.
     pub(super) configuring: Arc<KeyLocks>,
+    pub(super) meters: Arc<Meters>,
     /// What the request goes by; upkeep goes by none.
     terms: Option<Arc<dyn Terms>>,
 }
 
 impl Buckets {
     pub(crate) fn new(sets: Arc<Sets>) -> Self {
-        Self { sets, remembered: Arc::default(), configuring: Arc::default(), terms: None }
+        Self {
+            sets,
+            remembered: Arc::default(),
+            configuring: Arc::default(),
+            meters: Arc::default(),
+            terms: None,
+        }
     }
 
     /// The same for a request that goes by these terms.

@@ -298,6 +298,7 @@ impl Uploads {
         let now = self.sets.now_micros();
         made.meta.modified_micros = now;
         made.meta.lock = lock_of_new_version(&live.settings.texts, made.meta.lock, now)?;
+        let _reserved = self.buckets.reserve_quota(&complete.bucket, &live, made.meta.size).await?;
         let to = live.destination();
         let mut client = self.buckets.writer_of(&complete.bucket, &live);
         if to.is_ranked() {
@@ -343,6 +344,7 @@ const fn wrote_nothing(error: &StoreError) -> bool {
             | StoreError::InvalidRequest { .. }
             | StoreError::BodyRejected { .. }
             | StoreError::EntityTooLarge
+            | StoreError::QuotaExceeded { .. }
             | StoreError::KeyUnavailable { .. }
             | StoreError::PreconditionFailed { .. }
             | StoreError::NoSuchKey { .. }

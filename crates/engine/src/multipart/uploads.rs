@@ -129,6 +129,8 @@ impl Uploads {
         check_kind(state.record(), put.checksum)?;
         let register = at.part(put.number);
         let set = self.sets.of(&register);
+        let live = self.buckets.live(&put.bucket).await?;
+        self.buckets.check_quota(&put.bucket, &live, put.length.unwrap_or(0)).await?;
         let object_key =
             encrypted::key_of(&self.keys, &at, state.record(), put.customer_key.as_ref()).await?;
         let part = put.number.into();
@@ -141,6 +143,9 @@ impl Uploads {
         };
         let (received, encryption) =
             encryption::receive(target, object_key.as_deref(), body, put.length).await?;
+        if put.length.is_none() {
+            self.buckets.check_quota(&put.bucket, &live, received.size).await?;
+        }
         self.buckets.look_again(&put.bucket).await?;
         let BodyDigest { etag, checksum } = received.digest;
         let part = PartMeta { number: part, size: received.size, etag, checksum };

@@ -42,6 +42,7 @@ impl Objects {
         let operation = self.sets.draw_operation();
         let key = RegisterKey::object(stamp.id, put.key.clone());
         let set = self.sets.of(&key);
+        self.buckets.check_quota(&put.bucket, &bucket, put.length.unwrap_or(0)).await?;
         let sse = put.encryption.as_ref();
         let object_key = ObjectKey::create(&self.keys, sse, (stamp.id, &put.key)).await?;
         let bodies = &set.bodies;
@@ -60,6 +61,7 @@ impl Objects {
             ..put.attributes.into()
         };
         let conditions = &put.conditions;
+        let name = &put.bucket;
         // Everything that depends on the bucket's settings is decided anew for each stamp.
         let write = |current: LiveBucket| {
             let mut meta = meta.clone();
@@ -76,6 +78,7 @@ impl Objects {
                 meta.lock = lock_of_new_version(texts, meta.lock, meta.modified_micros)?;
                 let draft = Draft::record(operation, meta.to_bytes()).with_data(data);
                 let draft = draft.of_client(client);
+                let _reserved = self.buckets.reserve_quota(name, &current, size).await?;
                 let to = current.destination();
                 if conditions.is_empty() {
                     let version = set.write(current.stamp, key, to, draft).await?;

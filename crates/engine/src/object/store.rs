@@ -9,10 +9,10 @@ use holdfast_types::{ClusterLevel, OperationId, VersionId};
 
 use crate::{
     api::{
-        BoxBody, BucketInfo, BucketPage, CompleteUpload, Copied, CopyObject, CreateUpload,
-        DeleteKey, Deleted, Document, GetObject, IsDue, IsVersionDue, ListObjects, ListUploads,
-        ListVersions, ObjectInfo, ObjectPage, ObjectRead, PartInfo, PartPage, PutObject, PutPart,
-        Revision, UploadInfo, UploadPage, VersionPage,
+        BoxBody, BucketInfo, BucketPage, BucketReport, CompleteUpload, Copied, CopyObject,
+        CreateUpload, DeleteKey, Deleted, Document, GetObject, IsDue, IsVersionDue, ListObjects,
+        ListUploads, ListVersions, ObjectInfo, ObjectPage, ObjectRead, PartInfo, PartPage,
+        PutObject, PutPart, Revision, UploadInfo, UploadPage, VersionPage,
     },
     body::admission::Admission,
     bucket::Buckets,
@@ -152,6 +152,10 @@ impl ObjectStore for Store {
     ) -> Result<BucketPage, StoreError> {
         let _under_way = self.admission.operation();
         self.buckets.list(prefix, after, limit).await
+    }
+
+    async fn usage(&self) -> Result<BTreeMap<String, BucketReport>, StoreError> {
+        self.buckets.usage().await
     }
 
     async fn put_object(&self, put: PutObject, body: BoxBody) -> Result<ObjectInfo, StoreError> {

@@ -20,7 +20,9 @@ mod multipart;
 mod overwritten_uploads;
 mod sets;
 mod settings;
+mod usage;
 mod version_faults;
+mod version_lists;
 mod versions;
 
 use std::sync::Arc;

@@ -232,6 +232,11 @@ impl MemoryDrive {
                 Ok(DriveReply::Done)
             }
             DriveRequest::Facts => Ok(DriveReply::Facts(self.facts())),
+            DriveRequest::Usage(_) if self.is_old_release => Ok(DriveReply::Facts(self.facts())),
+            DriveRequest::Usage(buckets) => {
+                let each = buckets.into_iter().map(|bucket| Lists(self).usage(bucket));
+                Ok(DriveReply::Usage(self.counts.then(|| each.collect())))
+            }
             DriveRequest::Scrub(order) => Ok(DriveReply::Scrub(Box::new(self.scrub(now, order)))),
             DriveRequest::Verify(verify) => self.verify(now, &verify),
             DriveRequest::Member(request) => self.member(now, request),

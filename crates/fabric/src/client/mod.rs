@@ -367,6 +367,7 @@ fn weight(request: &DriveRequest) -> usize {
         DriveRequest::Purge(p) => 2 * p.key.name.len(),
         DriveRequest::Verify(v) => 2 * v.key.name.len(),
         DriveRequest::Scan(s) => s.start.len() + s.end.as_ref().map_or(0, Bytes::len),
+        DriveRequest::Usage(buckets) => 16 * buckets.len(),
         DriveRequest::Pin(p) => 18 * p.operations.len(),
         DriveRequest::ListPending(l) => l.after.as_ref().map_or(0, Bytes::len),
         DriveRequest::Member(asked) => match asked {

@@ -10,7 +10,8 @@ use holdfast_register::{
     state::{Held, RegisterState, Registers, Remembered},
 };
 use holdfast_types::{
-    DriveId, DriveIo, DriveState, HybridTime, OperationId, ShardIndex, error::limit_message,
+    BucketUsage, DriveId, DriveIo, DriveState, HybridTime, OperationId, ShardIndex,
+    error::limit_message,
 };
 
 use super::{
@@ -55,6 +56,10 @@ fn reply(reply: &DriveReply) -> v1::DriveReply {
             Reply::Pending(v1::PendingItems { items: items.iter().map(pending).collect() })
         }
         DriveReply::Facts(known) => Reply::Facts(Box::new(facts(known))),
+        DriveReply::Usage(usage) => Reply::Usage(v1::Usage {
+            known: usage.is_some(),
+            counters: usage.iter().flatten().flat_map(|usage| usage.to_counters()).collect(),
+        }),
         DriveReply::Done => Reply::Done(true),
         DriveReply::Scrub(status) => Reply::Scrub(Box::new(super::scrub::status(status))),
         DriveReply::Member(of_member) => Reply::Member(Box::new(super::member::reply(of_member))),
@@ -75,6 +80,13 @@ fn read_reply(message: v1::DriveReply) -> Result<DriveReply, WireError> {
             DriveReply::Pending(list.items.iter().map(read_pending).collect::<Result<_, _>>()?)
         }
         Reply::Facts(known) => DriveReply::Facts(read_facts(*known)?),
+        Reply::Usage(usage) => {
+            let (each, []) = usage.counters.as_chunks() else {
+                return Err(WireError::Malformed("usage"));
+            };
+            let each = each.iter().copied().map(BucketUsage::from_counters);
+            DriveReply::Usage(usage.known.then(|| each.collect()))
+        }
         Reply::Done(_) => DriveReply::Done,
         Reply::Scrub(status) => DriveReply::Scrub(Box::new(super::scrub::read_status(&status)?)),
         Reply::Member(of_member) => DriveReply::Member(super::member::read_reply(*of_member)?),

@@ -11,7 +11,7 @@ use holdfast_drive_api::{
 use holdfast_proto::{WireError, v1, value};
 use holdfast_register::{Extent, HolderMask, Recheck};
 use holdfast_types::{
-    DriveId, Entry, HybridTime, Keyspace, RegisterKey, ShardIndex, VersionId, limits,
+    BucketId, DriveId, Entry, HybridTime, Keyspace, RegisterKey, ShardIndex, VersionId, limits,
 };
 
 use super::{
@@ -32,6 +32,12 @@ pub fn call(deadline: Duration, batch: &[(DriveId, DriveRequest)]) -> v1::CallRe
     let requests = batch.iter().map(|(drive, command)| v1::DriveRequest {
         drive: value::id(drive.to_bytes()),
         request: Some(request(command, &mut tables)),
+        usage_of: match command {
+            DriveRequest::Usage(buckets) => {
+                Some(buckets.iter().flat_map(|id| id.to_bytes()).collect())
+            }
+            _ => None,
+        },
     });
     let requests = requests.collect();
     let Tables { keys, entries, .. } = tables;
@@ -51,7 +57,10 @@ pub fn read_call(message: v1::CallRequest) -> Result<CallParts, WireError> {
     let one = |request: v1::DriveRequest| {
         let drive = DriveId::from_bytes(value::read_id(&request.drive, "drive")?);
         let command = request.request.ok_or(WireError::Missing("request"))?;
-        Ok((drive, read.request(command)?))
+        match (read.request(command)?, request.usage_of) {
+            (DriveRequest::Facts, Some(buckets)) => Ok((drive, read_usage_request(&buckets)?)),
+            (command, _) => Ok((drive, command)),
+        }
     };
     let batch = read_all(message.requests, one)?;
     Ok((Duration::from_micros(message.deadline_micros), batch))
@@ -175,7 +184,7 @@ fn request<'a>(command: &'a DriveRequest, to: &mut Tables<'a>) -> v1::drive_requ
             ttl_micros: pin.ttl_micros,
             discards_uploads: pin.discards_uploads,
         }),
-        DriveRequest::Facts => Kind::Facts(true),
+        DriveRequest::Facts | DriveRequest::Usage(_) => Kind::Facts(true),
         DriveRequest::Verify(verify) => Kind::Verify(v1::Verify {
             scope: Some(scope(&verify.scope)),
             register: Some(register(&verify.key, verify.version, to)),
@@ -417,6 +426,14 @@ fn read_scan(message: v1::Scan) -> Result<Scan, WireError> {
         skip_deleted: message.skip_deleted,
         versions_from: message.versions_from.map(|from| value::read_version(&from)).transpose()?,
     })
+}
+
+fn read_usage_request(ids: &[u8]) -> Result<DriveRequest, WireError> {
+    let (ids, []) = ids.as_chunks() else { return Err(WireError::Malformed("bucket IDs")) };
+    if ids.len() > limits::BATCH_REQUESTS_MAX {
+        return Err(WireError::TooLong("bucket IDs"));
+    }
+    Ok(DriveRequest::Usage(ids.iter().copied().map(BucketId::from_bytes).collect()))
 }
 
 fn read_pin(message: &v1::Pin) -> Result<Pin, WireError> {

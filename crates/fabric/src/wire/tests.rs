@@ -128,6 +128,7 @@ fn requests() -> Vec<DriveRequest> {
             shard: ShardIndex(15),
         }),
     ];
+    all.push(DriveRequest::Usage(vec![holdfast_types::BucketId(1), holdfast_types::BucketId(2)]));
     all.extend(scrub_orders());
     all.extend(repair_requests(&key));
     for yes in [false, true] {
@@ -345,6 +346,13 @@ fn results() -> Vec<DriveResult> {
     let mut all = vec![
         Ok(DriveReply::View { view: view(), inline: vec![shard] }),
         Ok(DriveReply::View { view: KeyView::default(), inline: Vec::new() }),
+        Ok(DriveReply::Usage(None)),
+        Ok(DriveReply::Usage(Some(vec![
+            holdfast_types::BucketUsage::from_counters(
+                std::array::from_fn(|at| at as u64)
+            );
+            2
+        ]))),
         Ok(DriveReply::Page(ScanPage {
             keys: vec![scanned],
             gaps: gaps(),

@@ -21,7 +21,7 @@ use http::Response;
 use serde_json::{Map, Value, json};
 
 use self::folders::FilesByName;
-use super::refusals;
+use super::{quota, refusals};
 use crate::{archive, operations::Admin, response};
 
 /// Buckets that are looked at or changed at a time.
@@ -122,6 +122,9 @@ impl Way<'_> {
             let text = self.request.bucket_documents().read(bucket, kept).await?;
             files.extend(text.map(|text| (path(kept.file), text)));
         }
+        if settings.quota().is_some() {
+            files.push((path(quota::FILE), quota::document(settings.quota()).to_string()));
+        }
         if let Some(dialect) = self.request.permissions.bucket_policy_dialect(&settings) {
             files.push((path(DIALECT_FILE), json!({ "dialect": dialect }).to_string()));
         }
@@ -148,13 +151,26 @@ impl Way<'_> {
             let outcome = documents.write(bucket, kept, text, dialect).await;
             report.note(kept.field, kept.file, outcome.map_err(|error| error.message().to_owned()));
         }
-        for (file, text) in files {
+        if let Some(text) = files.get(quota::FILE).filter(|text| says_something(text)) {
+            let outcome = self.set_quota(bucket, text).await;
+            report.note(
+                Some("quota"),
+                quota::FILE,
+                outcome.map_err(|error| error.message().to_owned()),
+            );
+        }
+        for (file, text) in files.iter().filter(|(file, _)| *file != quota::FILE) {
             if !KEPT.iter().any(|kept| kept.file == file) && says_something(text) {
                 let (field, instead) = refusals::setting(file);
                 report.note(field, file, Err(instead.to_owned()));
             }
         }
         report.finish()
+    }
+
+    async fn set_quota(&self, bucket: &str, text: &[u8]) -> AdminResult<()> {
+        self.request.permissions.check("admin:SetBucketQuota").await?;
+        self.admin.set_quota(bucket, quota::parse(text)?).await
     }
 }
 

@@ -11,7 +11,11 @@ use holdfast_s3_gateway::admin::{
 use serde_json::json;
 
 use super::{ResponseForm, policy_of};
-use crate::{minio::rfc_3339, operations::Admin, users::UserAdmin};
+use crate::{
+    minio::{quota, rfc_3339},
+    operations::Admin,
+    users::UserAdmin,
+};
 
 /// Buckets of one answer.
 const BUCKETS_MAX: usize = 10_000;
@@ -34,8 +38,8 @@ pub(super) async fn info(admin: &Admin, request: &AdminRequest<'_>) -> AdminResu
             continue;
         }
         let known = usage.as_ref().and_then(|usage| usage.buckets.get(&bucket.name));
-        let usage = known.copied().unwrap_or_default();
-        buckets.push(json!({
+        let usage = known.map(|known| known.usage).unwrap_or_default();
+        let mut shown = json!({
             "name": bucket.name,
             "created": rfc_3339(bucket.created_micros),
             "size": usage.bytes,
@@ -47,7 +51,11 @@ pub(super) async fn info(admin: &Admin, request: &AdminRequest<'_>) -> AdminResu
                 "locking": settings.get(OBJECT_LOCK).is_some(),
                 "replication": false,
             },
-        }));
+        });
+        if settings.quota().is_some() {
+            shown["details"]["quota"] = quota::document(settings.quota());
+        }
+        buckets.push(shown);
     }
     let own = UserAdmin::parent_named(request, &directory, "")?;
     let limit = permissions.restricting_policy(&directory);

@@ -2,8 +2,10 @@
 //! request is decided and when the log is replayed (INV-DRIVE-REPLAY).
 
 mod apply;
+mod bucket_usage;
 pub mod census;
 mod first_pending;
+pub(crate) mod latest;
 mod naming;
 mod new_repairs;
 pub mod tally;
@@ -32,7 +34,8 @@ use crate::{
 };
 
 use self::{
-    census::CensusWalk, first_pending::FirstPending, new_repairs::NewRepairs, usage::PlaceUsage,
+    bucket_usage::UsageCounts, census::CensusWalk, first_pending::FirstPending,
+    new_repairs::NewRepairs, usage::PlaceUsage,
 };
 
 /// A bucket's stamp and the batch that records it.
@@ -104,6 +107,8 @@ pub struct Table {
     pub buckets: HashMap<BucketId, KnownBucket>,
     /// What live places take.
     pub usage: PlaceUsage,
+    /// How much each bucket contains.
+    pub(crate) bucket_usage: UsageCounts,
     /// Who names what is being counted,
     pub census: Option<CensusWalk>,
     /// and was.
@@ -133,6 +138,7 @@ impl Table {
             highest: Ballot::ZERO,
             buckets: HashMap::new(),
             usage: PlaceUsage::default(),
+            bucket_usage: UsageCounts::default(),
             census: None,
             is_named_right: false,
             tallied: None,
@@ -148,7 +154,9 @@ impl Table {
     #[must_use]
     pub fn restore(checkpoint: &Checkpoint, base: Arc<dyn Base>) -> Self {
         let buckets = checkpoint.buckets.iter();
+        let nothing = checkpoint.runs.is_empty().then_some(&[][..]);
         let mut table = Self {
+            bucket_usage: UsageCounts::restore(checkpoint.usage.as_deref().or(nothing)),
             facts: checkpoint.facts,
             membership: checkpoint.membership.clone(),
             highest: checkpoint.runs.iter().map(|run| run.highest).max().unwrap_or_default(),
@@ -217,7 +225,10 @@ impl Table {
     ///
     /// # Errors
     /// [`BaseError::Waits`] with what has to be brought up; when the base cannot say.
-    pub(crate) fn ready_for(&self, record: &Record) -> Result<(), BaseError> {
+    pub(crate) fn ready_for(&mut self, record: &Record) -> Result<(), BaseError> {
+        if let Record::Accept { register, .. } = record {
+            self.bucket_usage.prepare(&self.layers, register)?;
+        }
         // What is named by the entries that go, as `RegisterRecord`'s transitions say, found without a copy.
         let gone = |register: &Bytes, goes: &dyn Fn(&RegisterRecord) -> Range<usize>| {
             let (record, _) = self.register(register)?;

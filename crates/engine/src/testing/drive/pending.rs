@@ -4,7 +4,8 @@ use bytes::Bytes;
 use holdfast_drive_api::{Gap, ListPending, PendingItem, PendingKind, Scan, ScanPage, ScannedKey};
 use holdfast_register::{Extent, Held, HolderMask, RegisterState, ShardStatus, entries_mut};
 use holdfast_types::{
-    Ballot, BucketPhase, BucketStamp, EntryKind, HybridTime, OperationId, RegisterKey, VersionId,
+    Ballot, BucketId, BucketPhase, BucketStamp, BucketUsage, EntryKind, HybridTime, Keyspace,
+    OperationId, RegisterKey, VersionId,
 };
 
 use super::MemoryDrive;
@@ -72,6 +73,22 @@ impl Lists<'_> {
         }
         page.more = keys.peek().is_some() || page.next.is_some();
         page
+    }
+
+    pub(super) fn usage(&self, bucket: BucketId) -> BucketUsage {
+        let mut usage = BucketUsage::default();
+        let is_object = |key: &RegisterKey| key.space == Keyspace::Object && key.bucket == bucket;
+        for (_, state) in self.0.keys.iter().filter(|(key, _)| is_object(key)) {
+            let heads = state.registers.iter().filter_map(|(id, held)| Some((id, held.head()?)));
+            let live = heads.filter(|(_, head)| head.entry.kind != EntryKind::Tombstone);
+            let mut versions: Vec<_> = live
+                .map(|(id, head)| (id.rank(head.entry.order), BucketUsage::of_version(&head.entry)))
+                .collect();
+            versions.sort_unstable();
+            usage.objects += versions.first().map_or(0, |(_, latest)| latest.versions);
+            versions.into_iter().for_each(|(_, version)| usage += version);
+        }
+        usage
     }
 
     pub(super) fn items(&self, now: HybridTime, list: &ListPending) -> Vec<PendingItem> {
