@@ -69,7 +69,8 @@ pub(crate) fn check(
 
 /// Whether the body is an object's or a part's. Others are XML, and read before the operation begins.
 pub(crate) fn brings_object(method: &Method, resource: &Resource, query: &[Pair<'_>]) -> bool {
-    let is_of_object = |(name, _): &Pair<'_>| name == "acl" || name == "tagging";
+    let subresources = ["acl", "legal-hold", "retention", "tagging"];
+    let is_of_object = |(name, _): &Pair<'_>| subresources.contains(&name.as_ref());
     *method == Method::PUT && resource.key().is_some() && !query.iter().any(is_of_object)
 }
 

@@ -71,7 +71,7 @@ async fn nothing_but_the_header_changes() {
         assert_eq!(is_named, size != 100, "{size} bytes: what is small is written anew");
     }
     assert_eq!(shards(&nodes), 4, "no bytes are left over");
-    assert_eq!(tag(&engine, "none", "x").await, Err(StoreError::NoSuchKey { delete_marker: None }));
+    assert_eq!(tag(&engine, "none", "x").await, Err(StoreError::NoSuchVersion));
 }
 
 /// Goal: the parts of an annotated object outlast the registers that they were uploaded to, and go with the object. Method: an
