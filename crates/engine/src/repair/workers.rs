@@ -22,7 +22,7 @@ use bytes::Bytes;
 use futures::stream::{self, StreamExt};
 use holdfast_drive_api::{DriveReply, DriveRequest, ListPending, PendingItem, PendingKind};
 use holdfast_types::{
-    BucketPhase, NodeIndex, RegisterKey, SetIndex, VersionId,
+    BucketPhase, NodeIndex, OperationId, RegisterKey, SetIndex, VersionId,
     sabotage::{Bug, planted},
 };
 use parking_lot::Mutex;
@@ -161,7 +161,8 @@ struct SetPass<'a> {
     /// Whether it also takes the work of other nodes.
     sweep: bool,
     stamps: &'a Stamps,
-    seen: HashSet<(RegisterKey, VersionId)>,
+    /// The operation counts: a returned drive's stale record must not hide the current one.
+    seen: HashSet<(RegisterKey, VersionId, OperationId)>,
     /// The most repair records that wait on one drive for other drives to come back.
     waiting: u64,
     sum: &'a mut WorkerPass,
@@ -413,7 +414,7 @@ impl SetPass<'_> {
         items.retain(|item| {
             let is_due =
                 sweep || is_of_slot(job, set, item, slot) || is_of_node(job, set, item, node);
-            is_due && self.seen.insert((item.key.clone(), item.version))
+            is_due && self.seen.insert((item.key.clone(), item.version, item.operation))
         });
         let at_once =
             if job == WorkerKind::Heal { workers.throttle.width() } else { SMALL_AT_ONCE };
