@@ -25,7 +25,14 @@ from tink.proto import aes_gcm_hkdf_streaming_pb2, common_pb2, tink_pb2
 ROOT_KEY = hashlib.sha256(b"root key").digest()
 CUSTOMER_KEY = hashlib.sha256(b"customer key").digest()
 SETTINGS = {"HOLDFAST_KMS_KEY": "main:" + base64.b64encode(ROOT_KEY).decode()}
-SSE_C = {"SSECustomerAlgorithm": "AES256", "SSECustomerKey": CUSTOMER_KEY}
+
+
+def customer(key):
+    encoded, md5 = (base64.b64encode(value).decode() for value in (key, hashlib.md5(key).digest()))
+    return {"SSECustomerAlgorithm": "AES256", "SSECustomerKey": encoded, "SSECustomerKeyMD5": md5}
+
+
+SSE_C = customer(CUSTOMER_KEY)
 MODES = {
     "plain": {},
     "s3": {"ServerSideEncryption": "AES256"},
@@ -64,7 +71,7 @@ def copying(mode):
 
 def mode_of(response):
     if "SSECustomerAlgorithm" in response:
-        assert response["SSECustomerKeyMD5"] == base64.b64encode(hashlib.md5(CUSTOMER_KEY).digest()).decode()
+        assert response["SSECustomerKeyMD5"] == SSE_C["SSECustomerKeyMD5"]
         return "customer"
     shown = {name: response[name] for name in ("ServerSideEncryption", "SSEKMSKeyId") if name in response}
     return next(mode for mode, headers in MODES.items() if headers == shown)
@@ -134,7 +141,8 @@ def test_bad_headers_are_refused_and_store_nothing(s3, bucket):
     at = {"Bucket": bucket, "Key": "k"}
     for headers, code in [
         (SSE_C | MODES["s3"], "InvalidArgument"),
-        (SSE_C | {"SSECustomerKey": "c2hvcnQ=", "SSECustomerKeyMD5": "c2hvcnQ="}, "InvalidArgument"),
+        (customer(b"short"), "InvalidArgument"),
+        (SSE_C | {"SSECustomerKeyMD5": "c2hvcnQ="}, "InvalidArgument"),
         (SSE_C | {"SSECustomerAlgorithm": "AES192"}, "InvalidEncryptionAlgorithmError"),
         ({"SSECustomerAlgorithm": "AES256"}, "InvalidArgument"),
         ({"ServerSideEncryption": "aws:kms:dsse"}, "InvalidArgument"),
@@ -148,7 +156,7 @@ def test_bad_headers_are_refused_and_store_nothing(s3, bucket):
     assert s3.list_objects_v2(Bucket=bucket)["KeyCount"] == 0
     s3.put_object(**at, Body=b"x", **SSE_C)
     assert refusal(s3.get_object, **at) == (400, "InvalidRequest")
-    assert refusal(s3.get_object, **at, **SSE_C | {"SSECustomerKey": bytes(32)}) == (400, "InvalidArgument")
+    assert refusal(s3.get_object, **at, **customer(bytes(32))) == (400, "InvalidArgument")
     assert refusal(s3.copy_object, Bucket=bucket, Key="copy", CopySource=at) == (400, "InvalidRequest")
 
 
