@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
 use holdfast_crypt::segments::stored_len;
 use holdfast_types::{
-    Entry, NodeIndex, RegisterKey,
+    DriveId, Entry, NodeIndex, RegisterKey, SetIndex,
     limits::{METADATA_BYTES_MAX, PART_BYTES_MAX, PARTS_MAX},
 };
 
@@ -327,7 +327,7 @@ async fn a_customer_key_must_be_sent_exactly_when_the_object_has_one() {
 
 /// INV-CRYPT-5.
 #[tokio::test(start_paused = true)]
-async fn healing_lists_and_deletes_need_no_key() {
+async fn healing_rebuilds_lists_and_deletes_need_no_key() {
     let (engine, nodes) = with_keys().await;
     down(&nodes[2], true);
     let bodies =
@@ -349,7 +349,14 @@ async fn healing_lists_and_deletes_need_no_key() {
         tokio::time::sleep(Duration::from_secs(30)).await;
         assert_eq!(engine.workers.work_off(NodeIndex(0)).await.error, "");
     }
-    // Only the healed drive and one other are left.
+    let lost = nodes[3].drives()[0];
+    let blank = DriveId(0xf5e5);
+    nodes[3].wipe(lost, blank);
+    engine.membership.replace_drive(SetIndex(0), lost, blank).await.unwrap();
+    engine.membership.take_in(SetIndex(0), blank).await.unwrap();
+    engine.rebuilds.rebuild_drive(SetIndex(0), blank).await.unwrap();
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    // Only the healed drive and the rebuilt one are left.
     down(&nodes[0], true);
     down(&nodes[1], true);
     use_roots(&engine, &[1]);
