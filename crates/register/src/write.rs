@@ -19,7 +19,7 @@
 //!                      `- otherwise ---------------------------------> Ballot, as above
 //! ```
 
-use holdfast_types::{Ballot, Entry, EntryKind, OperationId, VersionId};
+use holdfast_types::{Ballot, Entry, EntryKind, OperationId, VersionId, WriterId};
 
 use crate::{
     adopting::{Adopting, AdoptionProgress, TooFew, seal, shortage},
@@ -476,7 +476,12 @@ impl Blind {
         let head = match judge_without(Basis::Prepare, quorum, &round.answers, self.version, &mine)
         {
             Judgement::Found(head) => head,
-            Judgement::Absent | Judgement::Unknown { .. } => seal(self.version, self.seal, ballot),
+            Judgement::Absent | Judgement::Unknown { .. } => {
+                // Without the mark of an unconditional write: a seal overwrites nothing (INV-REG-9).
+                let mut tombstone = seal(self.version, self.seal, ballot);
+                tombstone.entry.order.writer = WriterId::NIL;
+                tombstone
+            }
         };
         if let Some(TooFew { need, have }) = shortage(&head) {
             if round.waiting.is_empty() {
