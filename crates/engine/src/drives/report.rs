@@ -79,7 +79,8 @@ impl SetDrives {
     pub(crate) async fn flush_reports(&self) {
         if self.reporter.applied.load(Acquire) != self.reporter.sent.load(Relaxed) {
             let (done, flushed) = oneshot::channel();
-            self.report(SetReport::Flush(done));
+            // Not counted as pending, or the flushes of busy writers would keep causing each other.
+            self.reporter.actor.do_send(SetReport::Flush(done));
             let _ = flushed.await;
         }
     }

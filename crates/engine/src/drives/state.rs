@@ -57,7 +57,7 @@ impl SetState {
                 self.publish_roll(drives, roll);
             }
             SetReport::Places(places) => self.locate(drives, &places),
-            SetReport::Flush(done) => drop(done),
+            SetReport::Flush(_done) => return,
         }
         drives.reporter.count_applied();
     }

@@ -51,6 +51,15 @@ async fn only_changes_of_health_reach_the_actor() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn writers_that_wait_for_a_report_add_no_reports() {
+    let world = World::new(4, 4);
+    let drives = &world.engine.sets().first().drives;
+    drives.take_for_stuck([3].into_iter(), "a test says so");
+    assert!(join_all((0..20).map(|_| drives.writable())).await.iter().all(Result::is_ok));
+    assert_eq!((drives.health.down_count(), drives.reports_sent()), (1, 1));
+}
+
+#[tokio::test(start_paused = true)]
 async fn settles_of_many_writes_share_one_message_for_each_node() {
     let world = World::new(4, 4);
     put_keys(&world, 50).await;
