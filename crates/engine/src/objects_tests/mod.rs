@@ -16,6 +16,7 @@ mod key_ring;
 mod level;
 mod list;
 mod lock;
+mod long_link;
 mod multipart;
 mod overwritten_uploads;
 mod sets;
