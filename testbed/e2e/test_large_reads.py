@@ -79,6 +79,14 @@ def test_processes_with_different_memory_read_from_each_other(start, nodes, gate
             assert get(s3, "model", Range="bytes=1000001-9000000") == BODY[1000001:9000001]
 
 
+def test_large_tls_buffers_carry_uploads_and_downloads():
+    with shared(2, 1, tls=True, env={"HOLDFAST_MEMORY": "16GiB"}) as cluster:
+        writer, reader = cluster.s3(1, attempts=1), cluster.s3(2, attempts=1)
+        writer.create_bucket(Bucket="large")
+        writer.put_object(Bucket="large", Key="model", Body=BODY)
+        assert get(reader, "model") == get(writer, "model") == BODY
+
+
 def test_bench_reports_threads_and_a_tcp_copy():
     with shared(1, 2) as cluster:
         report = cluster.bench("put", "--size", "2MiB", "--objects", 8, "--concurrency", 2)
