@@ -70,7 +70,7 @@ def refused_raise(cluster, *flags):
 
 
 class Load:
-    """A client with the usual retries, which writes new objects through the nodes in turn and reads older ones."""
+    """A client with the usual retries, which writes and tags objects at one node and checks them at another."""
 
     def __init__(self, cluster):
         self.clients = [cluster.s3(node + 1, attempts=3) for node in range(len(cluster.endpoints))]
@@ -89,7 +89,12 @@ class Load:
                     writer.put_object(Bucket="data", Key=key, Body=body, Tagging="from=load")
                     self.objects[key] = body
                     key = random.choice(list(self.objects))
+                    tags = [{"Key": "round", "Value": str(len(self.objects))}]
+                    writer.put_object_tagging(Bucket="data", Key=key, Tagging={"TagSet": tags})
                     assert reader.get_object(Bucket="data", Key=key)["Body"].read() == self.objects[key], key
+                    assert reader.get_object_tagging(Bucket="data", Key=key)["TagSet"] == tags, key
+                    listed = reader.list_objects_v2(Bucket="data", Prefix=key)["Contents"][0]
+                    assert (listed["Key"], listed["Size"]) == (key, len(self.objects[key]))
                 except Exception as error:
                     self.failures.append(repr(error))
 
