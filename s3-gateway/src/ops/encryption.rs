@@ -96,6 +96,13 @@ impl<'a> Encrypting<'a> {
     /// when the default changes meanwhile (INV-BUCKET-5).
     pub(crate) async fn new_object(self, bucket: &str) -> S3Result<Option<Sse>> {
         let Gateway { store, authority, names, .. } = self.0;
+        if names.encryption.waits_for_level {
+            // The cached level is too low just after a start, which must not turn encryption off.
+            match store.require_level(ClusterLevel::VERSIONS, "encryption").await {
+                Ok(()) | Err(StoreError::LevelTooLow { .. }) => {}
+                Err(error) => return Err(s3_error(error)),
+            }
+        }
         let headers = self.headers();
         let decide = |settings: &BucketSettings| {
             headers.for_new_object(BucketDefault::of(settings)?, &names.encryption, store.level())

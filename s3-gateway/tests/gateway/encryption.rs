@@ -1,9 +1,10 @@
 //! Encryption when it cannot work: below cluster level 2, or without a root key.
 
+use holdfast_engine::{Knobs, ObjectStore as _, testing::Cluster};
 use holdfast_s3_gateway::{GatewayConfig, config::DefaultEncryption};
-use holdfast_types::ClusterLevel;
+use holdfast_types::{ClusterLevel, seam::ManualClock};
 
-use crate::support::{Call, Harness};
+use crate::support::{Call, Harness, now};
 
 const RULE: &str = "<ServerSideEncryptionConfiguration><Rule><ApplyServerSideEncryptionByDefault>\
                     <SSEAlgorithm>AES256</SSEAlgorithm></ApplyServerSideEncryptionByDefault></Rule>\
@@ -53,6 +54,23 @@ async fn a_cluster_default_that_cannot_be_met_stores_nothing_unless_it_waits_for
         let is_stored = Call::new("HEAD", "/bkt/k").send(&harness).await.status == 200;
         assert_eq!(is_stored, status == 200);
     }
+}
+
+/// INV-CRYPT-4. The second engine starts without knowing the level, and has no root key.
+#[tokio::test]
+async fn a_node_that_has_not_read_the_level_yet_stores_no_plaintext() {
+    let cluster = Cluster { level: ClusterLevel::FIRST, ..Cluster::new(4, 1) };
+    let engine = |seed| cluster.engine(None, seed, Knobs { background: false, ..Knobs::default() });
+    let first = engine(1);
+    first.store_level(ClusterLevel::VERSIONS).await.unwrap();
+    first.store.create_bucket("bkt", "").await.unwrap();
+    let change = |config: &mut GatewayConfig| {
+        config.encryption.default = DefaultEncryption::Kms;
+        config.encryption.waits_for_level = true;
+    };
+    let clock = ManualClock::at(now() * 1_000_000);
+    let harness = Harness::over(engine(2).store.clone(), clock, change, |_| {});
+    assert_eq!(Call::new("PUT", "/bkt/k").body("x").send(&harness).await.status, 503);
 }
 
 #[tokio::test]

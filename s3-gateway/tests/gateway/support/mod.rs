@@ -84,7 +84,7 @@ impl Harness {
         Self::over(store, clock, change, change_admin)
     }
 
-    fn over(
+    pub fn over(
         store: Arc<dyn ObjectStore>,
         manual: ManualClock,
         change: impl FnOnce(&mut GatewayConfig),
