@@ -10,7 +10,7 @@ use crate::{
 };
 
 #[derive(Subcommand)]
-pub(crate) enum BucketCommand {
+pub(crate) enum BucketSubcommand {
     /// Show the objects, versions, delete markers, size and quota of each bucket.
     Usage {
         /// Show only this bucket.
@@ -49,18 +49,18 @@ fn parse_quota(text: &str) -> Result<u64, String> {
 
 pub(crate) async fn run(
     client: &Client,
-    command: &BucketCommand,
+    command: &BucketSubcommand,
     json: bool,
 ) -> Result<String, ClientError> {
     let (bucket, size) = match command {
-        BucketCommand::Usage { bucket } => {
+        BucketSubcommand::Usage { bucket } => {
             let query: Vec<_> = bucket.iter().map(|bucket| ("bucket", bucket.as_str())).collect();
             let answer = client.get("/_admin/v1/usage", &query).await?;
             let buckets: Vec<BucketUsageView> = serde_json::from_slice(&answer)?;
             return print(json, &buckets, || usage_table(&buckets));
         }
-        BucketCommand::Quota(QuotaCommand::Set { bucket, size }) => (bucket, *size),
-        BucketCommand::Quota(QuotaCommand::Clear { bucket }) => (bucket, 0),
+        BucketSubcommand::Quota(QuotaCommand::Set { bucket, size }) => (bucket, *size),
+        BucketSubcommand::Quota(QuotaCommand::Clear { bucket }) => (bucket, 0),
     };
     client.post("/_admin/v1/quota", &[("bucket", bucket), ("bytes", &size.to_string())]).await
 }

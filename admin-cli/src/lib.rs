@@ -154,7 +154,7 @@ enum AdminCommand {
     Quarantine(QuarantineCommand),
     /// Show how much each bucket contains, and set quotas.
     #[command(subcommand)]
-    Bucket(buckets::BucketCommand),
+    Bucket(buckets::BucketSubcommand),
     /// Show where an object is stored.
     #[command(subcommand)]
     Object(ObjectCommand),

@@ -91,6 +91,32 @@ def test_mc_sets_and_exports_quotas(cluster, tmp_path):
 
 
 @pytest.mark.long
+def test_rebuilt_drive_lists_and_counts_many_versions(folder):
+    """The newest versions are deleted, so that the latest one lies behind the front that a listing gets."""
+    cluster = Cluster(folder, 2, 1)
+    try:
+        s3 = cluster.s3(1)
+        at = {"Bucket": "deep"}
+        s3.create_bucket(**at)
+        s3.put_bucket_versioning(**at, VersioningConfiguration={"Status": "Enabled"})
+        ids = [s3.put_object(**at, Key="k", Body=b"12")["VersionId"] for _ in range(100)][::-1]
+        s3.delete_objects(**at, Delete={"Objects": [{"Key": "k", "VersionId": it} for it in ids[:30]]})
+        before = {drive["drive"] for drive in cluster.ask("drive", "list")}
+        cluster.fault("wipe-drive", 2, 1)
+        until("the drive should be replaced", lambda: {it["drive"] for it in cluster.ask("drive", "list")} != before)
+        cluster.wait_healthy()
+        cluster.fault("kill-node", 1)
+        s3 = cluster.s3(2)
+        pages = s3.get_paginator("list_object_versions").paginate(**at, PaginationConfig={"PageSize": 9})
+        listed = [(it["VersionId"], it["IsLatest"]) for page in pages for it in page["Versions"]]
+        assert listed == [(it, it == ids[30]) for it in ids[30:]]
+        assert s3.list_objects_v2(**at)["KeyCount"] == 1
+        assert usage(cluster, "deep", node=2) == (1, 70, 0, 140)
+    finally:
+        cluster.down()
+
+
+@pytest.mark.long
 def test_objects_of_the_previous_release_are_counted(folder):
     if "HOLDFAST_RELEASED_BIN" not in os.environ:
         pytest.skip("set HOLDFAST_RELEASED_BIN to a directory with holdfastd of the previous release")

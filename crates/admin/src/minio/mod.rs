@@ -91,7 +91,7 @@ impl MinioApi {
                 admin.look_for(request.value("bucket")).await?;
                 let bytes = quota::parse(body)?;
                 admin.replay_guard.admit_request(request, None).await?;
-                admin.set_quota(request.value("bucket"), bytes).await?;
+                crate::quota::set_quota(admin, request.value("bucket"), bytes).await?;
                 return Ok(Response::new(AdminBody::empty()));
             }
             ("GET", "list-remote-targets", "") => {

@@ -12,7 +12,7 @@ pub(super) const FILE: &str = "quota.json";
 /// Older clients send the limit as `quota`, and newer ones as `size`.
 #[derive(Deserialize, Default)]
 #[serde(default)]
-struct Document {
+struct QuotaDocument {
     quota: u64,
     size: u64,
     rate: u64,
@@ -32,7 +32,7 @@ pub(super) fn document(quota: Option<u64>) -> Value {
 
 /// The quota in a document; 0 for none.
 pub(super) fn parse(text: &[u8]) -> AdminResult<u64> {
-    let document: Document = serde_json::from_slice(text).map_err(|error| {
+    let document: QuotaDocument = serde_json::from_slice(text).map_err(|error| {
         invalid("XMinioAdminConfigBadJSON", format!("invalid quota document: {error}"))
     })?;
     if document.rate > 0 || document.requests > 0 {

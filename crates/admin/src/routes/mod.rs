@@ -6,7 +6,7 @@
 //! | `/_admin/v1/cluster` | [`ClusterView`] |
 //! | `/_admin/v1/drives` | its `drives` alone |
 //! | `/_admin/v1/object?bucket=&key=` | [`ObjectView`] |
-//! | `/_admin/v1/usage?bucket=` | a [`BucketUsageView`](holdfast_types::view::BucketUsageView) for each bucket, or for one |
+//! | `/_admin/v1/usage?bucket=` | a `BucketUsageView` for each bucket, or for one |
 //! | `/_admin/v1/heal` | [`HealView`] of the node asked |
 //! | `/_admin/v1/scrub` | [`ScrubView`] of the drives of all nodes |
 //! | `/_admin/v1/quarantine` | [`QuarantineView`] of the node asked |
@@ -54,7 +54,7 @@ use http::{HeaderValue, Method, Response};
 use crate::{
     cluster::AdminAction,
     operations::Admin,
-    reports,
+    quota, reports,
     response::{self, json},
 };
 
@@ -94,7 +94,7 @@ async fn show(
             json(&TicketView { ticket })
         }
         "drives" => json(&view.cluster().await.drives),
-        "usage" => json(&admin.bucket_usage(request.parameter("bucket")).await?),
+        "usage" => json(&quota::bucket_usage(admin, request.parameter("bucket")).await?),
         "object" => {
             let bucket = request.required("bucket")?;
             json(&view.locate(bucket, request.required("key")?.as_bytes()).await?)
@@ -126,7 +126,7 @@ async fn change(
         let bucket = request.required("bucket")?;
         let bytes = number(request, "bytes")?;
         admit().await?;
-        admin.set_quota(bucket, bytes).await?;
+        quota::set_quota(admin, bucket, bytes).await?;
         return Ok(response::text(match bytes {
             0 => format!("{bucket} has no quota"),
             _ => format!("the quota of {bucket} is {}", show_bytes(bytes)),

@@ -32,7 +32,7 @@ use crate::{
     requests::parked::Parked,
     state::{
         account,
-        bounds::Bounds,
+        bounds::BallotBounds,
         core::{Core, DeviceRoom},
         pins::Pins,
         promises::Promises,
@@ -194,7 +194,7 @@ fn recover(
     Ok(Core {
         uploads: port(&identity, open_count, &volumes, &commits, &clock),
         promises: memory(&table.facts, open_count, now).remembering(options.accepts_max),
-        bounds: Bounds::new(table.highest),
+        bounds: BallotBounds::new(table.highest),
         room: DeviceRoom { device: disk.space()?, no_segment: None, is_compacting: false },
         disk,
         log_files,

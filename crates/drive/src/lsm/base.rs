@@ -28,7 +28,7 @@ pub enum Depth {
 
 /// Consecutive registers of one key.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub struct KeySpan {
+pub struct VersionSpan {
     /// The encoded key.
     pub key: Bytes,
     /// The first version.
@@ -60,7 +60,7 @@ pub enum Missing {
     /// The values of single keys.
     Keys(Vec<Bytes>),
     /// Registers of one key.
-    Key(KeySpan),
+    Key(VersionSpan),
     /// A page of a range.
     Page {
         /// First key, inclusive.
@@ -116,7 +116,7 @@ pub trait Base: Send + Sync {
     ///
     /// # Errors
     /// When they cannot be known.
-    fn key(&self, span: &KeySpan) -> Result<BasePage, BaseError>;
+    fn key(&self, span: &VersionSpan) -> Result<BasePage, BaseError>;
 
     /// As [`Self::get`], from memory alone: `None` when it would have to wait for the device.
     ///
@@ -128,7 +128,7 @@ pub trait Base: Send + Sync {
     ///
     /// # Errors
     /// As [`Self::key`].
-    fn try_key(&self, span: &KeySpan) -> Result<Option<BasePage>, BaseError>;
+    fn try_key(&self, span: &VersionSpan) -> Result<Option<BasePage>, BaseError>;
 
     /// Whether it holds nothing at all.
     fn is_empty(&self) -> bool;
@@ -168,7 +168,7 @@ impl RunsBase {
         Self { runs, index: Some(index) }
     }
 
-    fn read_key(&self, span: &KeySpan, mode: ReadMode) -> Result<BasePage, RunError> {
+    fn read_key(&self, span: &VersionSpan, mode: ReadMode) -> Result<BasePage, RunError> {
         let mut page = BasePage::default();
         let mut versions = 0;
         self.runs.set().read_key(&span.key, span.from, mode, |item| {
@@ -235,7 +235,7 @@ impl Base for RunsBase {
         Ok(page)
     }
 
-    fn key(&self, span: &KeySpan) -> Result<BasePage, BaseError> {
+    fn key(&self, span: &VersionSpan) -> Result<BasePage, BaseError> {
         Ok(self.read_key(span, ReadMode::Waits)?)
     }
 
@@ -245,7 +245,7 @@ impl Base for RunsBase {
         })
     }
 
-    fn try_key(&self, span: &KeySpan) -> Result<Option<BasePage>, BaseError> {
+    fn try_key(&self, span: &VersionSpan) -> Result<Option<BasePage>, BaseError> {
         in_memory(self.read_key(span, ReadMode::InMemory), |page| page)
     }
 

@@ -27,7 +27,7 @@ impl FrontEnds {
     }
 
     /// As [`Self::is_last`], for a stored value. Only versions other than `null` are decoded.
-    pub fn is_last_stored(&mut self, register: &[u8], stored: &[u8]) -> bool {
+    pub(crate) fn is_last_stored(&mut self, register: &[u8], stored: &[u8]) -> bool {
         let ends = || RegisterRecord::decode(stored).is_ok_and(|r| ends_front(register, &r.state));
         self.count(register).is_some_and(|is_full| is_full || ends())
     }

@@ -10,13 +10,13 @@ use std::collections::HashMap;
 
 use bytes::Bytes;
 
-use crate::lsm::base::{Base, BaseError, BasePage, Depth, KeySpan, Missing};
+use crate::lsm::base::{Base, BaseError, BasePage, Depth, Missing, VersionSpan};
 
 /// The base's answers that one decision asked for.
 #[derive(Default, Debug)]
 pub(crate) struct Prefetched {
     keys: HashMap<Bytes, Option<Bytes>>,
-    spans: HashMap<KeySpan, BasePage>,
+    spans: HashMap<VersionSpan, BasePage>,
     pages: HashMap<(Bytes, Option<Bytes>, Depth), BasePage>,
 }
 
@@ -64,7 +64,7 @@ impl Prefetched {
 
     /// Registers of a key, if they were asked for.
     #[must_use]
-    pub fn span(&self, span: &KeySpan) -> Option<&BasePage> {
+    pub fn span(&self, span: &VersionSpan) -> Option<&BasePage> {
         self.spans.get(span)
     }
 
@@ -117,7 +117,7 @@ mod tests {
             unreachable!("answers come from memory")
         }
 
-        fn key(&self, _: &KeySpan) -> Result<BasePage, BaseError> {
+        fn key(&self, _: &VersionSpan) -> Result<BasePage, BaseError> {
             unreachable!("answers come from memory")
         }
 
@@ -126,7 +126,7 @@ mod tests {
             Ok((!self.1.load(Ordering::Relaxed)).then_some(None))
         }
 
-        fn try_key(&self, _: &KeySpan) -> Result<Option<BasePage>, BaseError> {
+        fn try_key(&self, _: &VersionSpan) -> Result<Option<BasePage>, BaseError> {
             self.0.fetch_add(1, Ordering::Relaxed);
             Ok(Some(BasePage::default()))
         }

@@ -1,4 +1,4 @@
-//! [`Bounds`]: the highest ballot that a key may hold in its older versions.
+//! [`BallotBounds`]: the highest ballot that a key may hold in its older versions.
 //!
 //! A drive refuses ballots below the highest one that it accepted for a key (INV-REG-2), but reads
 //! only the key's newest versions. A version's first write has a lower ballot than those. Later
@@ -15,7 +15,7 @@ use xxhash_rust::xxh3::xxh3_64;
 const KEYS_MAX: usize = 50_000;
 
 /// Ballots of the writes to existing versions.
-pub(crate) struct Bounds {
+pub(crate) struct BallotBounds {
     /// Covers all that is in neither generation, also what was written before this open.
     floor: Ballot,
     /// By the hash of the encoded key. A collision only raises a bound.
@@ -25,7 +25,7 @@ pub(crate) struct Bounds {
     basis: u64,
 }
 
-impl Bounds {
+impl BallotBounds {
     /// The bounds of a drive that has accepted nothing above `highest`.
     pub fn new(highest: Ballot) -> Self {
         Self { floor: highest, newer: HashMap::new(), older: HashMap::new(), basis: 0 }
@@ -72,7 +72,7 @@ mod tests {
     fn forgotten_keys_are_covered_by_the_floor() {
         let ballot = |n: usize| Ballot { time: HybridTime(n as u64), ..Ballot::ZERO };
         let count = 3 * KEYS_MAX;
-        let mut bounds = Bounds::new(Ballot::ZERO);
+        let mut bounds = BallotBounds::new(Ballot::ZERO);
         (1..=count).for_each(|n| bounds.note(&n.to_be_bytes(), VersionId(1), ballot(n), 1));
         let bound = |n: usize| {
             let mut state = KeyState::default();

@@ -36,7 +36,7 @@ use crate::{
 };
 
 use super::{
-    bounds::Bounds,
+    bounds::BallotBounds,
     decision::{BasisBatch, DriveDecision, Rejection},
     pins::Pins,
     promises::Promises,
@@ -85,7 +85,7 @@ pub(crate) struct Core {
     pub table: Table,
     pub saved: Saved,
     pub promises: Promises,
-    pub bounds: Bounds,
+    pub bounds: BallotBounds,
     /// Installs below the purge floor that are in progress, by encoded register.
     pub rechecks: Rechecks<Bytes>,
     pub pins: Pins,

@@ -65,7 +65,7 @@ fn usage_is_exact_at_once_after_changes_and_crashes() {
 }
 
 /// Goal: a drive whose manifest has no counts, as at the first cluster level, counts its objects
-/// while they change. Method: keys that span pages, and changes after each page that the walk reads.
+/// while they change. Method: keys that span pages, and changes after each page of the walk.
 #[test]
 fn usage_is_counted_beside_changes_when_the_manifest_has_none() {
     let random = SeededRandom::new(1);

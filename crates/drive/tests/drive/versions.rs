@@ -223,7 +223,7 @@ impl Subject {
 }
 
 /// Goal: replies are what a drive with all registers in memory would send, wherever the registers
-/// are stored. Method: seeded writes, deletes, purges, checkpoints and crashes against such a model.
+/// are stored. Method: seeded writes, deletes, purges, checkpoints and crashes against a model.
 #[test]
 fn replies_match_a_model_with_all_versions() {
     for seed in 0..12 {

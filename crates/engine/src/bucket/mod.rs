@@ -16,4 +16,9 @@ mod registry;
 mod remembered;
 mod usage;
 
-pub(crate) use self::{registry::Buckets, remembered::LiveBucket};
+pub(crate) use self::{
+    quota::{check_quota, reserve_quota},
+    registry::Buckets,
+    remembered::LiveBucket,
+    usage::usage_of_all,
+};

@@ -24,10 +24,10 @@ const METERS_MAX: usize = 4096;
 
 /// What this node knows of the buckets that have a quota.
 #[derive(Default)]
-pub(super) struct Meters(Mutex<HashMap<BucketId, Arc<Meter>>>);
+pub(super) struct QuotaMeters(Mutex<HashMap<BucketId, Arc<QuotaMeter>>>);
 
 #[derive(Default)]
-struct Meter {
+struct QuotaMeter {
     /// Locked while it is renewed, so that all waiting writers share one query.
     sum: tokio::sync::Mutex<Sum>,
     /// How many renewals have begun.
@@ -47,7 +47,7 @@ struct Sum {
 
 /// A share of a quota, held until the write has ended.
 pub(crate) struct Reservation {
-    meter: Arc<Meter>,
+    meter: Arc<QuotaMeter>,
     bytes: u64,
 }
 
@@ -58,60 +58,58 @@ impl Drop for Reservation {
     }
 }
 
-impl Buckets {
-    /// Fails unless `bytes` more fit into the quota of the bucket `name`, which is known as `live`.
-    pub(crate) async fn check_quota(
-        &self,
-        name: &str,
-        live: &LiveBucket,
-        bytes: u64,
-    ) -> Result<(), StoreError> {
-        if live.settings.quota().is_some() {
-            Box::pin(self.admit(name, live, (bytes, 0))).await?;
-        }
-        Ok(())
+/// Fails unless `bytes` more fit into the quota of the bucket `name`, which is known as `live`.
+pub(crate) async fn check_quota(
+    buckets: &Buckets,
+    name: &str,
+    live: &LiveBucket,
+    bytes: u64,
+) -> Result<(), StoreError> {
+    if live.settings.quota().is_some() {
+        Box::pin(admit(buckets, name, live, (bytes, 0))).await?;
     }
+    Ok(())
+}
 
-    /// As [`Self::check_quota`], and reserves them. `None` if the bucket has no quota.
-    pub(crate) async fn reserve_quota(
-        &self,
-        name: &str,
-        live: &LiveBucket,
-        bytes: u64,
-    ) -> Result<Option<Reservation>, StoreError> {
-        match live.settings.quota() {
-            Some(_) => Box::pin(self.admit(name, live, (bytes, bytes))).await,
-            None => Ok(None),
-        }
-    }
-
-    async fn admit(
-        &self,
-        name: &str,
-        live: &LiveBucket,
-        amounts: (u64, u64),
-    ) -> Result<Option<Reservation>, StoreError> {
-        let mut live = live.clone();
-        while let Some(quota) = live.settings.quota() {
-            let bucket = live.stamp.id;
-            let refusal =
-                match self.meters.of(bucket).admit(&self.sets, bucket, quota, amounts).await {
-                    Ok(reservation) => return Ok(Some(reservation)),
-                    Err(refusal) => refusal,
-                };
-            // A refused write reaches no drive that could report a raised quota.
-            let newest = self.newest(name).await?;
-            if newest.stamp == live.stamp {
-                return Err(refusal);
-            }
-            live = newest;
-        }
-        Ok(None)
+/// As [`check_quota`], and reserves them. `None` if the bucket has no quota.
+pub(crate) async fn reserve_quota(
+    buckets: &Buckets,
+    name: &str,
+    live: &LiveBucket,
+    bytes: u64,
+) -> Result<Option<Reservation>, StoreError> {
+    match live.settings.quota() {
+        Some(_) => Box::pin(admit(buckets, name, live, (bytes, bytes))).await,
+        None => Ok(None),
     }
 }
 
-impl Meters {
-    fn of(&self, bucket: BucketId) -> Arc<Meter> {
+async fn admit(
+    buckets: &Buckets,
+    name: &str,
+    live: &LiveBucket,
+    amounts: (u64, u64),
+) -> Result<Option<Reservation>, StoreError> {
+    let mut live = live.clone();
+    while let Some(quota) = live.settings.quota() {
+        let bucket = live.stamp.id;
+        let refusal =
+            match buckets.meters.of(bucket).admit(&buckets.sets, bucket, quota, amounts).await {
+                Ok(reservation) => return Ok(Some(reservation)),
+                Err(refusal) => refusal,
+            };
+        // A refused write reaches no drive that could report a raised quota.
+        let newest = buckets.newest(name).await?;
+        if newest.stamp == live.stamp {
+            return Err(refusal);
+        }
+        live = newest;
+    }
+    Ok(None)
+}
+
+impl QuotaMeters {
+    fn of(&self, bucket: BucketId) -> Arc<QuotaMeter> {
         let mut meters = self.0.lock();
         if meters.len() >= METERS_MAX {
             meters.retain(|_, meter| Arc::strong_count(meter) > 1);
@@ -120,7 +118,7 @@ impl Meters {
     }
 }
 
-impl Meter {
+impl QuotaMeter {
     async fn admit(
         self: Arc<Self>,
         sets: &Sets,

@@ -25,7 +25,7 @@ use crate::{
 
 use super::{
     life::RegistryWrites,
-    quota::Meters,
+    quota::QuotaMeters,
     record::{BucketRecord, damaged},
     remembered::{LiveBucket, RememberedBuckets},
 };
@@ -37,7 +37,7 @@ pub(crate) struct Buckets {
     pub(super) remembered: Arc<RememberedBuckets>,
     /// Who changes a bucket's settings, one after the other.
     pub(super) configuring: Arc<KeyLocks>,
-    pub(super) meters: Arc<Meters>,
+    pub(super) meters: Arc<QuotaMeters>,
     /// What the request goes by; upkeep goes by none.
     terms: Option<Arc<dyn Terms>>,
 }

@@ -20,36 +20,36 @@ use super::{
     record::{BucketRecord, damaged},
 };
 
-impl Buckets {
-    /// The usage of all buckets, by name.
-    pub(crate) async fn usage(&self) -> Result<BTreeMap<String, BucketReport>, StoreError> {
-        let mut all = BTreeMap::new();
-        let mut start = Some(Bytes::new());
-        while let Some(from) = start {
-            let registry = self.sets.first();
-            let limit = limits::PAGE_KEYS_MAX;
-            let page =
-                registry.scan(BucketStamp::REGISTRY, Keyspace::Bucket, from, None, limit).await?;
-            let mut ids = Vec::new();
-            let mut settings = Vec::new();
-            for (key, candidate) in page.entries {
-                let name = String::from_utf8_lossy(&key.name).into_owned();
-                let record = BucketRecord::of(Some(&candidate)).map_err(|e| damaged(&name, e))?;
-                if let Some(record) = record.filter(BucketRecord::is_visible) {
-                    ids.push(record.stamp().id);
-                    settings.push((name, record.settings()));
-                }
+/// The usage of all buckets, by name.
+pub(crate) async fn usage_of_all(
+    buckets: &Buckets,
+) -> Result<BTreeMap<String, BucketReport>, StoreError> {
+    let mut all = BTreeMap::new();
+    let mut start = Some(Bytes::new());
+    while let Some(from) = start {
+        let registry = buckets.sets.first();
+        let limit = limits::PAGE_KEYS_MAX;
+        let page =
+            registry.scan(BucketStamp::REGISTRY, Keyspace::Bucket, from, None, limit).await?;
+        let mut ids = Vec::new();
+        let mut settings = Vec::new();
+        for (key, candidate) in page.entries {
+            let name = String::from_utf8_lossy(&key.name).into_owned();
+            let record = BucketRecord::of(Some(&candidate)).map_err(|e| damaged(&name, e))?;
+            if let Some(record) = record.filter(BucketRecord::is_visible) {
+                ids.push(record.stamp().id);
+                settings.push((name, record.settings()));
             }
-            for ((name, settings), usage) in
-                settings.into_iter().zip(usage_of(&self.sets, &ids).await?)
-            {
-                let is_versioned = settings.versioning() != Versioning::Unversioned;
-                all.insert(name, BucketReport { usage, quota: settings.quota(), is_versioned });
-            }
-            start = page.next;
         }
-        Ok(all)
+        for ((name, settings), usage) in
+            settings.into_iter().zip(usage_of(&buckets.sets, &ids).await?)
+        {
+            let is_versioned = settings.versioning() != Versioning::Unversioned;
+            all.insert(name, BucketReport { usage, quota: settings.quota(), is_versioned });
+        }
+        start = page.next;
     }
+    Ok(all)
 }
 
 /// The usage of each of `buckets`.

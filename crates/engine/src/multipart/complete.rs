@@ -14,6 +14,7 @@ use holdfast_types::{OperationId, VersionId, limits};
 
 use crate::{
     api::{CompleteUpload, ObjectInfo},
+    bucket::reserve_quota,
     bucket_lock::lock_of_new_version,
     conditions::check_write,
     drives::placement::FrozenUpload,
@@ -298,7 +299,8 @@ impl Uploads {
         let now = self.sets.now_micros();
         made.meta.modified_micros = now;
         made.meta.lock = lock_of_new_version(&live.settings.texts, made.meta.lock, now)?;
-        let _reserved = self.buckets.reserve_quota(&complete.bucket, &live, made.meta.size).await?;
+        let _reserved =
+            reserve_quota(&self.buckets, &complete.bucket, &live, made.meta.size).await?;
         let to = live.destination();
         let mut client = self.buckets.writer_of(&complete.bucket, &live);
         if to.is_ranked() {

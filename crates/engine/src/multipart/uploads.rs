@@ -8,6 +8,7 @@ use holdfast_types::{BucketStamp, OperationId, VersionId, limits};
 
 use crate::{
     api::{BodyDigest, BoxBody, CreateUpload, PartInfo, PartPage, PutPart, UploadInfo},
+    bucket::check_quota,
     checksum::Algorithm,
     encryption::{self, BodyTarget, ObjectKey},
     error::{StoreError, damaged},
@@ -130,7 +131,7 @@ impl Uploads {
         let register = at.part(put.number);
         let set = self.sets.of(&register);
         let live = self.buckets.live(&put.bucket).await?;
-        self.buckets.check_quota(&put.bucket, &live, put.length.unwrap_or(0)).await?;
+        check_quota(&self.buckets, &put.bucket, &live, put.length.unwrap_or(0)).await?;
         let object_key =
             encrypted::key_of(&self.keys, &at, state.record(), put.customer_key.as_ref()).await?;
         let part = put.number.into();
@@ -144,7 +145,7 @@ impl Uploads {
         let (received, encryption) =
             encryption::receive(target, object_key.as_deref(), body, put.length).await?;
         if put.length.is_none() {
-            self.buckets.check_quota(&put.bucket, &live, received.size).await?;
+            check_quota(&self.buckets, &put.bucket, &live, received.size).await?;
         }
         self.buckets.look_again(&put.bucket).await?;
         let BodyDigest { etag, checksum } = received.digest;

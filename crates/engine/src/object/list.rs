@@ -36,7 +36,7 @@ pub(super) struct Lists {
 }
 
 /// What one set lists for a [`ScanFetch`].
-struct Fetched<T> {
+struct FetchedNames<T> {
     items: Vec<(Bytes, T)>,
     next: Option<Bytes>,
 }
@@ -127,7 +127,7 @@ impl Lists {
         fetch: impl Fn(Set, BucketStamp, ScanFetch) -> F + Send + Sync,
     ) -> Result<MergedPage<T>, StoreError>
     where
-        F: Future<Output = Result<Fetched<T>, StoreError>> + Send,
+        F: Future<Output = Result<FetchedNames<T>, StoreError>> + Send,
     {
         let sets = self.sets.all();
         let mut listed_id = self.buckets.scope(bucket).await?.id;
@@ -174,14 +174,14 @@ async fn fetch_keys<T>(
     space: Keyspace,
     fetch: ScanFetch,
     look: &(impl Fn(&RegisterKey, &Candidate) -> Result<Option<T>, StoreError> + Sync),
-) -> Result<Fetched<T>, StoreError> {
+) -> Result<FetchedNames<T>, StoreError> {
     let page = set.scan(stamp, space, fetch.start, fetch.end, fetch.limit).await?;
     let mut items = Vec::with_capacity(page.entries.len());
     for (key, candidate) in page.entries {
         let found = look(&key, &candidate)?;
         items.extend(found.map(|found| (key.name, found)));
     }
-    Ok(Fetched { items, next: page.next })
+    Ok(FetchedNames { items, next: page.next })
 }
 
 /// Scans the versions of one set.
@@ -190,7 +190,7 @@ async fn fetch_versions(
     stamp: BucketStamp,
     fetch: ScanFetch,
     with_attributes: bool,
-) -> Result<Fetched<MarkedVersion>, StoreError> {
+) -> Result<FetchedNames<MarkedVersion>, StoreError> {
     let position = |name: &Bytes| split_name(name).expect("all positions are names of versions");
     let end = fetch.end.as_ref().map(|end| position(end).name);
     let page = set.scan_versions(stamp, position(&fetch.start), end, fetch.limit).await?;
@@ -204,11 +204,11 @@ async fn fetch_versions(
         let version = ListedVersion { object, is_latest, is_delete_marker };
         items.push((version_name(&key.name, rank), (version, marker)));
     }
-    Ok(Fetched { items, next: page.next.map(|next| version_name(&next.name, next.version)) })
+    Ok(FetchedNames { items, next: page.next.map(|next| version_name(&next.name, next.version)) })
 }
 
 /// Whether a page is an answer to its request: it comes from drives, which may be wrong.
-fn check_page<T>(fetch: &ScanFetch, page: &Fetched<T>) -> Result<(), StoreError> {
+fn check_page<T>(fetch: &ScanFetch, page: &FetchedNames<T>) -> Result<(), StoreError> {
     let names = || page.items.iter().map(|(name, _)| name);
     let in_order = names().zip(names().skip(1)).all(|(one, next)| one < next);
     let begins = names().next().is_none_or(|first| *first >= fetch.start);

@@ -7,7 +7,7 @@ use holdfast_types::RegisterKey;
 use crate::{
     api::{BoxBody, ObjectInfo, PutObject},
     body::data::Received,
-    bucket::LiveBucket,
+    bucket::{LiveBucket, check_quota, reserve_quota},
     bucket_lock::lock_of_new_version,
     conditions::check_write,
     encryption::{self, BodyTarget, ObjectKey, WHOLE_OBJECT},
@@ -42,7 +42,7 @@ impl Objects {
         let operation = self.sets.draw_operation();
         let key = RegisterKey::object(stamp.id, put.key.clone());
         let set = self.sets.of(&key);
-        self.buckets.check_quota(&put.bucket, &bucket, put.length.unwrap_or(0)).await?;
+        check_quota(&self.buckets, &put.bucket, &bucket, put.length.unwrap_or(0)).await?;
         let sse = put.encryption.as_ref();
         let object_key = ObjectKey::create(&self.keys, sse, (stamp.id, &put.key)).await?;
         let bodies = &set.bodies;
@@ -70,15 +70,14 @@ impl Objects {
             let key = key.clone();
             async move {
                 if current.stamp.id != stamp.id {
-                    let message =
-                        "the bucket was deleted and recreated during the request".to_owned();
-                    return Err(StoreError::Overloaded { message });
+                    let message = "the bucket was deleted and recreated during the request";
+                    return Err(StoreError::Overloaded { message: message.to_owned() });
                 }
                 let texts = &current.settings.texts;
                 meta.lock = lock_of_new_version(texts, meta.lock, meta.modified_micros)?;
                 let draft = Draft::record(operation, meta.to_bytes()).with_data(data);
                 let draft = draft.of_client(client);
-                let _reserved = self.buckets.reserve_quota(name, &current, size).await?;
+                let _reserved = reserve_quota(&self.buckets, name, &current, size).await?;
                 let to = current.destination();
                 if conditions.is_empty() {
                     let version = set.write(current.stamp, key, to, draft).await?;

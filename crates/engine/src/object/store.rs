@@ -15,7 +15,7 @@ use crate::{
         PutObject, PutPart, Revision, UploadInfo, UploadPage, VersionPage,
     },
     body::admission::Admission,
-    bucket::Buckets,
+    bucket::{Buckets, usage_of_all},
     error::StoreError,
     multipart::Uploads,
     object_store::ObjectStore,
@@ -155,7 +155,7 @@ impl ObjectStore for Store {
     }
 
     async fn usage(&self) -> Result<BTreeMap<String, BucketReport>, StoreError> {
-        self.buckets.usage().await
+        usage_of_all(&self.buckets).await
     }
 
     async fn put_object(&self, put: PutObject, body: BoxBody) -> Result<ObjectInfo, StoreError> {

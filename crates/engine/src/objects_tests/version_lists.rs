@@ -152,7 +152,7 @@ async fn check(engine: &Engine, naive: &Naive, random: &SeededRandom) {
     }
 }
 
-/// Goal: chained pages of both listings are the naive list, and the usage is its sum. Method: seeded
+/// Goal: chained pages of both listings are the naive list, and usage is its sum. Method: seeded
 /// writes to two sets while versioning is enabled and suspended; a node misses some and returns.
 #[tokio::test(start_paused = true)]
 async fn chained_pages_equal_a_naive_list() {

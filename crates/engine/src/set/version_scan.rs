@@ -53,7 +53,12 @@ impl Set {
     ///
     /// # Errors
     /// [`StoreError::BelowQuorum`] when fewer than R drives that count answer.
-    #[tracing::instrument(name = "set.scan", target = "holdfast_trace", skip_all, fields(set = %self.index()))]
+    #[tracing::instrument(
+        name = "set.scan",
+        target = "holdfast_trace",
+        skip_all,
+        fields(set = %self.index())
+    )]
     pub(crate) async fn scan_versions(
         &self,
         scope: BucketStamp,

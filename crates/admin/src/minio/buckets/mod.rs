@@ -170,7 +170,7 @@ impl Way<'_> {
 
     async fn set_quota(&self, bucket: &str, text: &[u8]) -> AdminResult<()> {
         self.request.permissions.check("admin:SetBucketQuota").await?;
-        self.admin.set_quota(bucket, quota::parse(text)?).await
+        crate::quota::set_quota(self.admin, bucket, quota::parse(text)?).await
     }
 }
 

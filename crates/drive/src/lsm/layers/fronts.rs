@@ -17,7 +17,7 @@ use crate::{
 };
 
 use super::{
-    BaseError, BasePage, Depth, Found, KeySpan, Layers, MemtableEntry, Missing, Page, decode,
+    BaseError, BasePage, Depth, Found, Layers, MemtableEntry, Missing, Page, VersionSpan, decode,
     prefix_end, successor,
 };
 
@@ -34,13 +34,13 @@ pub(crate) struct KeyVersions {
 }
 
 /// A register as the newest layer has it.
-struct Merged<'a> {
+struct MergedRegister<'a> {
     register: &'a Bytes,
     found: Found,
     is_in_memtable: bool,
 }
 
-impl Merged<'_> {
+impl MergedRegister<'_> {
     fn state(&self) -> Option<&RegisterState> {
         match self.found.value.as_deref() {
             Some(Value::Register(record)) => Some(&record.state),
@@ -64,7 +64,7 @@ impl Layers {
         if !self.rot.is_empty() {
             self.check_shown(key, prefix_end(key).as_deref())?;
         }
-        let mut span = KeySpan { key: key.clone(), from, versions: 1 };
+        let mut span = VersionSpan { key: key.clone(), from, versions: 1 };
         let mut read = KeyVersions::default();
         'spans: loop {
             let below = self.base_key(&span)?;
@@ -96,7 +96,7 @@ impl Layers {
         Ok(read)
     }
 
-    fn base_key(&self, span: &KeySpan) -> Result<BasePage, BaseError> {
+    fn base_key(&self, span: &VersionSpan) -> Result<BasePage, BaseError> {
         if self.replaying {
             return self.met_in(self.base.key(span));
         }
@@ -170,7 +170,7 @@ impl Page {
     /// Breaks at the end, or with the register for which no entry of a memtable is left.
     fn add_until_cut<'a>(
         &mut self,
-        merged: impl Iterator<Item = Result<Merged<'a>, BaseError>>,
+        merged: impl Iterator<Item = Result<MergedRegister<'a>, BaseError>>,
         base_cuts: &[Bytes],
         entries_left: &mut usize,
     ) -> Result<ControlFlow<Option<Bytes>, Vec<u8>>, BaseError> {
@@ -178,7 +178,7 @@ impl Page {
         for merged in merged {
             let merged = merged?;
             let is_last = merged.state().is_some_and(|state| ends.is_last(merged.register, state));
-            let Merged { register, found, is_in_memtable } = merged;
+            let MergedRegister { register, found, is_in_memtable } = merged;
             let Some(left) = entries_left.checked_sub(usize::from(is_in_memtable)) else {
                 return Ok(ControlFlow::Break(Some(register.clone())));
             };
@@ -198,7 +198,7 @@ impl Page {
 fn merge<'a>(
     above: impl Iterator<Item = (&'a Bytes, &'a MemtableEntry)>,
     below: &'a [(Bytes, Bytes)],
-) -> impl Iterator<Item = Result<Merged<'a>, BaseError>> {
+) -> impl Iterator<Item = Result<MergedRegister<'a>, BaseError>> {
     let both = above.merge_join_by(below, |(register, _), (other, _)| (*register).cmp(other));
     both.map(|held| {
         let is_in_memtable = held.has_left();
@@ -210,6 +210,6 @@ fn merge<'a>(
                 (register, entry.found())
             }
         };
-        Ok(Merged { register, found, is_in_memtable })
+        Ok(MergedRegister { register, found, is_in_memtable })
     })
 }

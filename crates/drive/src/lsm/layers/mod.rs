@@ -17,7 +17,7 @@ use itertools::{EitherOrBoth, Itertools};
 use parking_lot::Mutex;
 
 pub use self::memtable::{Memtable, MemtableEntry};
-pub use crate::lsm::base::{Base, BaseError, BasePage, Depth, KeySpan, Missing};
+pub use crate::lsm::base::{Base, BaseError, BasePage, Depth, Missing, VersionSpan};
 
 pub use crate::lsm::key_range::prefix_end;
 use crate::{

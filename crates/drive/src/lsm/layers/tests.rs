@@ -26,7 +26,7 @@ impl Base for Below {
         Ok(BasePage { items, more, cuts: Vec::new() })
     }
 
-    fn key(&self, span: &KeySpan) -> Result<BasePage, BaseError> {
+    fn key(&self, span: &VersionSpan) -> Result<BasePage, BaseError> {
         self.scan(&span.key, prefix_end(&span.key).as_deref(), usize::MAX)
     }
 
@@ -34,7 +34,7 @@ impl Base for Below {
         self.get(key).map(Some)
     }
 
-    fn try_key(&self, span: &KeySpan) -> Result<Option<BasePage>, BaseError> {
+    fn try_key(&self, span: &VersionSpan) -> Result<Option<BasePage>, BaseError> {
         self.key(span).map(Some)
     }
 

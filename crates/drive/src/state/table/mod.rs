@@ -179,7 +179,7 @@ impl Table {
 
     /// The registers of the encoded `key` that a decision about `extent` needs. For a single
     /// register, these are also `null` and the newest version, which have the highest ballots
-    /// unless [`crate::state::bounds::Bounds`] knows a higher one.
+    /// unless [`crate::state::bounds::BallotBounds`] knows a higher one.
     ///
     /// # Errors
     /// When the base cannot say.

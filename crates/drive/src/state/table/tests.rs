@@ -8,7 +8,7 @@ use holdfast_types::{Entry, EntryKind, Geometry, RegisterKey, ShardIndex, Writer
 use super::*;
 use crate::{
     log::record::NewShard,
-    lsm::base::{BasePage, KeySpan},
+    lsm::base::{BasePage, VersionSpan},
     value::{Note, Place},
 };
 
@@ -48,7 +48,7 @@ impl Base for Counting {
         unreachable!("nobody scans")
     }
 
-    fn key(&self, span: &KeySpan) -> Result<BasePage, BaseError> {
+    fn key(&self, span: &VersionSpan) -> Result<BasePage, BaseError> {
         self.asked.fetch_add(1, Ordering::Relaxed);
         let held = self.register.0.starts_with(&span.key).then(|| self.register.clone());
         Ok(BasePage { items: held.into_iter().collect(), ..BasePage::default() })
@@ -58,7 +58,7 @@ impl Base for Counting {
         self.get(key).map(Some)
     }
 
-    fn try_key(&self, span: &KeySpan) -> Result<Option<BasePage>, BaseError> {
+    fn try_key(&self, span: &VersionSpan) -> Result<Option<BasePage>, BaseError> {
         self.key(span).map(Some)
     }
 
