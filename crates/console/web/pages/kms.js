@@ -96,17 +96,20 @@ export default async function render(page) {
     page.main,
     heading("Encryption keys", allowed.create && button("Create key", create, "plus", "primary")),
     view.keys.length
-      ? keys
+      ? section("Key ring", null, keys)
       : emptyState("key", "No keys yet", `The key ${view.default_key} is created on first use.`),
     section(
       "Root key",
-      allowed.rotate && view.root_key && button("Rewrap key ring", rewrap),
+      allowed.rotate && view.root_key && textButton("Rewrap key ring", rewrap),
       facts([
         view.root_key && ["In use", mono(view.root_key)],
         unused && ["Not needed by the key ring", mono(unused)],
         ...problems,
       ]),
-      table([["Node", "grow"], ["Preferred root key", "wide"], ["State"]], view.nodes.map(nodeRow)),
+      table(
+        [["Node", "grow"], ["Preferred root key", "name wide"], ["State"]],
+        view.nodes.map(nodeRow),
+      ),
     ),
   );
 }
