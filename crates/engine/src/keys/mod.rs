@@ -18,7 +18,7 @@ pub use holdfast_crypt::{
 };
 
 pub use self::{
-    ring::{DEFAULT_KEY, KeyRing, KeySettings},
+    ring::{KeyRing, KeySettings},
     root::{LocalRootKey, RootKey, RootKeyError},
     status::{KeyStatus, RingStatus},
 };

@@ -25,7 +25,7 @@ use super::root::{RootKey, RootKeyError};
 pub(super) const DOCUMENT: &str = "key-ring";
 
 /// The name of the key for SSE-S3 unless the operator names another.
-pub const DEFAULT_KEY: &str = "default";
+pub(super) const DEFAULT_KEY: &str = "default";
 
 /// A write rereads a ring that is older than this, so a rotation reaches all nodes in this time.
 const RING_FRESH: Duration = Duration::from_secs(5);

@@ -68,7 +68,7 @@ async fn put(engine: &Engine, key: &str, bytes: &Bytes, sse: &Option<Sse>) -> Ob
         bucket: "b".to_owned(),
         key: key.to_owned().into(),
         // Forms do not announce a length.
-        length: Some(bytes.len() as u64).filter(|length| length % 2 == 0),
+        length: Some(bytes.len() as u64).filter(|length| length.is_multiple_of(2)),
         encryption: sse.clone(),
         ..PutObject::default()
     };
