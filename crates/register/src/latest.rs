@@ -33,6 +33,16 @@ pub fn judge_latest_without(
             judgement => judgement,
         };
     }
+    judge_among_versions(basis, quorum, answers, ignored)
+}
+
+/// As [`judge_latest_without`], for a key that may have versions even if no reply shows one.
+pub(crate) fn judge_among_versions(
+    basis: Basis,
+    quorum: Quorum,
+    answers: &[Answer],
+    ignored: &[OperationId],
+) -> Judgement {
     let walk = Walk::new(basis, quorum, answers, ignored, None);
     if views(answers).all(|view| knows(view, walk.newest)) {
         return walk.latest(answers);

@@ -94,7 +94,7 @@ async fn put(engine: &Engine, key: &str, bytes: &Bytes) -> Result<ObjectInfo, St
 
 async fn open(engine: &Engine, key: &str, wanted: Wanted) -> Result<ObjectRead, StoreError> {
     let get = GetObject { key: key.to_owned().into(), wanted, ..GetObject::default() };
-    engine.store.objects.get_under(bucket_stamp(), &get).await
+    engine.store.objects.get_under(bucket_stamp().into(), &get).await
 }
 
 async fn get(engine: &Engine, key: &str, wanted: Wanted) -> Result<Bytes, StoreError> {

@@ -140,9 +140,9 @@ impl Copies {
 
     /// The source of a copy: one operation's bytes, pinned, under the copy-source conditions.
     async fn read_source(&self, source: &GetObject) -> Result<ObjectRead, StoreError> {
-        let read = |stamp| self.objects.get_under(stamp, source);
+        let read = |bucket| self.objects.get_under(bucket, source);
         let buckets = &self.objects.buckets;
-        let read = buckets.with_bucket(&source.bucket, read).await.map_err(as_copy_source)?;
+        let read = buckets.with_live(&source.bucket, read).await.map_err(as_copy_source)?;
         buckets.check_source(source, &read.info.meta).await?;
         Ok(read)
     }

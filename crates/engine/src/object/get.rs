@@ -4,11 +4,12 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use futures::{StreamExt, stream};
-use holdfast_types::{BucketStamp, EntryKind, RegisterKey, VersionId};
+use holdfast_types::{EntryKind, RegisterKey, VersionId};
 
 use crate::{
     api::{ByteStream, GetObject, ObjectInfo, ObjectRead},
     body::{inline::InlineBody, rides_inline},
+    bucket::LiveBucket,
     conditions::check_read,
     drives::question::Question,
     encryption,
@@ -32,31 +33,33 @@ enum BodyOrHead {
 impl Objects {
     /// S3: HeadObject.
     pub(super) async fn head(&self, get: &GetObject) -> Result<ObjectRead, StoreError> {
-        let head = |stamp| self.read_under(stamp, get, BodyOrHead::Head);
-        self.buckets.with_bucket(&get.bucket, head).await
+        let head = |bucket| self.read_under(bucket, get, BodyOrHead::Head);
+        self.buckets.with_live(&get.bucket, head).await
     }
 
     /// S3: GetObject. The first bytes are there, verified, when this answers.
     pub(super) async fn get(&self, get: &GetObject) -> Result<ObjectRead, StoreError> {
-        self.buckets.with_bucket(&get.bucket, |stamp| self.get_under(stamp, get)).await
+        self.buckets.with_live(&get.bucket, |bucket| self.get_under(bucket, get)).await
     }
 
-    /// As [`Self::get`], under a stamp.
+    /// As [`Self::get`], in a bucket that was looked up.
     pub(crate) async fn get_under(
         &self,
-        stamp: BucketStamp,
+        bucket: LiveBucket,
         get: &GetObject,
     ) -> Result<ObjectRead, StoreError> {
-        self.read_under(stamp, get, BodyOrHead::Bytes).await
+        self.read_under(bucket, get, BodyOrHead::Bytes).await
     }
 
     async fn read_under(
         &self,
-        stamp: BucketStamp,
+        bucket: LiveBucket,
         get: &GetObject,
         want: BodyOrHead,
     ) -> Result<ObjectRead, StoreError> {
         check_key(&get.key)?;
+        let stamp = bucket.stamp;
+        let has_versions = bucket.destination().is_ranked();
         let key = RegisterKey::object(stamp.id, get.key.clone());
         let set = self.sets.of(&key);
         let route = set.drives.route(&key)?;
@@ -64,7 +67,7 @@ impl Objects {
         let question = Question { scope: stamp, route, version: get.version, inline };
         let mut failed = None;
         for _ in 0..LOOKS_MAX {
-            let found = set.look(&question).await?;
+            let found = set.look_among(&question, has_versions).await?;
             let found = live(found, get.version)?;
             let operation = found.candidate.entry.operation;
             if let Some((_, error)) = failed.take_if(|(before, _)| *before == operation) {

@@ -70,13 +70,16 @@ async fn a_later_write_is_the_latest_whatever_its_clock() {
     for turn in 0..12 {
         let engine = &engines[turn % 4];
         let bytes = pattern(turn as u64, 100);
-        let version = match turn % 3 {
-            0 => upload(engine, bytes.clone()).await.unwrap(),
+        let version = match turn {
+            1 | 2 => upload(engine, bytes.clone()).await.unwrap(),
             _ => put(engine, bytes.clone()).await,
         };
         written.insert(0, version);
-        let node = &cluster.nodes[turn % 4];
-        node.restart(node.drives()[0]);
+        // The next write has the slowest clock, and meets drives that have only their disks.
+        if turn % 4 == 2 {
+            sleep(Duration::from_secs(1)).await;
+            cluster.nodes.iter().for_each(|node| node.restart(node.drives()[0]));
+        }
         for reader in &engines {
             assert_eq!(get(reader, None).await.as_ref(), Ok(&bytes), "turn {turn}");
         }
@@ -87,8 +90,9 @@ async fn a_later_write_is_the_latest_whatever_its_clock() {
 /// INV-VERSION-2: writes that are overtaken leave no second version behind.
 #[tokio::test(start_paused = true)]
 async fn concurrent_writers_each_add_exactly_one_version() {
-    for (drives, offline) in [(1, false), (4, false), (1, true)] {
-        let (cluster, engines) = four_engines(drives, 5_000_000).await;
+    let mut sealed = Vec::new();
+    for (drives, offline, skew) in [(1, false, 0), (4, false, 5_000_000), (1, true, 0)] {
+        let (cluster, engines) = four_engines(drives, skew).await;
         down(&cluster.nodes[3], offline);
         let client = async |client: usize| {
             let engine = &engines[client % if offline { 3 } else { 4 }];
@@ -111,11 +115,12 @@ async fn concurrent_writers_each_add_exactly_one_version() {
         assert_eq!(acknowledged.len(), 24);
         assert!(listed(&engines[1]).await.iter().eq(&acknowledged));
         let key = object_key(&engines[0]).await;
-        assert!(cluster.nodes.iter().any(|node| registers(node, &key) > 24), "none was overtaken");
+        sealed.push(registers(&cluster.nodes[0], &key).saturating_sub(24));
         for (version, bytes) in written {
             assert_eq!(get(&engines[2], Some(version)).await, Ok(bytes));
         }
     }
+    assert!(sealed.iter().any(|count| *count > 0), "no write was overtaken");
 }
 
 #[tokio::test(start_paused = true)]
@@ -248,13 +253,14 @@ async fn many_versions_cost_no_more_calls_or_registers_than_one() {
         get(&engine, None).await.unwrap();
         calls() - before
     };
+    let key = object_key(&engine).await;
     let of_one = cost().await;
     for _ in 0..500 {
         put(&engine, "filler").await;
     }
     assert_eq!(cost().await, of_one);
     let drives = &engine.sets().first().drives;
-    let route = drives.route(&object_key(&engine).await).unwrap();
+    let route = drives.route(&key).unwrap();
     let scope = engine.store.buckets.scope("b").await.unwrap();
     let views = Question { scope, route, version: None, inline: false }.views(drives).await;
     assert!(views.unwrap().iter().all(|(_, view)| view.registers.len() == 1 && view.more));

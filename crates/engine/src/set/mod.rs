@@ -143,14 +143,23 @@ impl Set {
     }
 
     /// As [`Self::read`], with the inline shards the drives sent.
+    pub(crate) async fn look(&self, question: &Question) -> Result<Option<FoundValue>, StoreError> {
+        self.look_among(question, false).await
+    }
+
+    /// As [`Self::look`], for a caller that knows whether the bucket has versions.
     #[tracing::instrument(
         name = "set.read",
         target = "holdfast_trace",
         skip_all,
         fields(set = %self.index(), key = ?question.route.key)
     )]
-    pub(crate) async fn look(&self, question: &Question) -> Result<Option<FoundValue>, StoreError> {
-        KeyLookup { set: self, question }.run().await
+    pub(crate) async fn look_among(
+        &self,
+        question: &Question,
+        has_versions: bool,
+    ) -> Result<Option<FoundValue>, StoreError> {
+        KeyLookup { set: self, question, has_versions }.run().await
     }
 
     /// Brings an open register to a conclusion and answers its value.

@@ -54,6 +54,7 @@ enum Manner {
 pub(super) struct KeyLookup<'a> {
     pub(super) set: &'a Set,
     pub(super) question: &'a Question,
+    pub(super) has_versions: bool,
 }
 
 impl KeyLookup<'_> {
@@ -121,6 +122,7 @@ impl KeyLookup<'_> {
         let up = order.iter().fold(HolderMask::default(), |mask, shard| mask.with(*shard));
         let seen = Drives { quorum: drives.quorum, up };
         let machine = QuorumRead::new(seen, self.question.target(), &order);
+        let machine = machine.among_versions(self.has_versions);
         let coordinator = QuorumCoordinator::new(self.set, *scope, route, machine);
         let mut coordinator = coordinator.reading(*inline, timeout);
         let first = coordinator.machine.start();
