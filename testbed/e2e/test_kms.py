@@ -412,6 +412,8 @@ def test_outages_of_vault_give_503_and_a_denied_key_403(node, vault, folder):
     vault.unseal()
     until("the key should be back", lambda: node.get("old") == 200)
 
+    vault.process.send_signal(signal.SIGSTOP)
+    until("a Vault that hangs should time out", lambda: node.get("old") == 503)
     vault.stop()
     until("the cached key should expire", lambda: node.get("old") == 503)
     assert status_of(lambda: node.s3.put_object(Bucket="safe", Key="new", Body=BODY)) == 503
