@@ -33,6 +33,8 @@ pub(crate) struct WrittenRule {
     /// MinIO's `DelMarkerExpiration`.
     pub(super) deleted: Option<DeletedExpiration>,
     pub(super) uploads: Option<AbortIncompleteMultipartUpload>,
+    /// Read only so that a bad date gets S3's error. A rule that has any is rejected.
+    pub(super) transitions: Vec<Transition>,
 }
 
 /// The `Expiration` of a rule.
@@ -109,6 +111,7 @@ impl<'xml> DeserializeContent<'xml> for WrittenRule {
             b"NoncurrentVersionExpiration" => once(&mut rule.noncurrent, input.content()),
             b"Prefix" => once(&mut rule.prefix, input.content()),
             b"Status" => once(&mut rule.status, input.content()),
+            b"Transition" => input.content().map(|action| rule.transitions.push(action)),
             _ => Err(DeError::UnexpectedTagName),
         })?;
         Ok(rule)
@@ -124,7 +127,8 @@ impl SerializeContent for WrittenRule {
         optional(output, "ID", self.id.as_ref())?;
         optional(output, "NoncurrentVersionExpiration", self.noncurrent.as_ref())?;
         optional(output, "Prefix", self.prefix.as_ref())?;
-        optional(output, "Status", self.status.as_ref())
+        optional(output, "Status", self.status.as_ref())?;
+        output.flattened_list("Transition", &self.transitions)
     }
 }
 

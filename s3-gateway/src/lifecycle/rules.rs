@@ -1,13 +1,11 @@
 //! S3's checks of new lifecycle rules.
-//!
-//! Transitions to another storage class never get here: `crate::xml::schema` rejects them.
 
 use std::collections::BTreeSet;
 
 use s3s::{S3Result, dto::*};
 
 use super::configuration::{WrittenExpiration, WrittenRule};
-use crate::error::invalid;
+use crate::error::{invalid, not_implemented};
 
 /// S3: "up to 1,000 rules".
 const RULES_MAX: usize = 1000;
@@ -62,6 +60,11 @@ fn check_rule(rule: &WrittenRule) -> S3Result<()> {
         // A rule for the whole bucket must say so.
         _ => return malformed("a rule must have either a Filter, which may be empty, or a Prefix"),
     };
+    if !rule.transitions.is_empty() {
+        let mut dates = rule.transitions.iter().filter_map(|action| action.date.as_ref());
+        dates.try_for_each(check_date)?;
+        return Err(not_implemented("transition to another storage class"));
+    }
     let WrittenRule { expiration, noncurrent, deleted, uploads, .. } = rule;
     if expiration.is_none() && noncurrent.is_none() && deleted.is_none() && uploads.is_none() {
         let message = "At least one action needs to be specified in a rule";
@@ -118,17 +121,18 @@ fn check_expiration(expiration: &WrittenExpiration) -> S3Result<()> {
     }
     match (date, days, markers) {
         (None, Some(days), None) => positive(*days, "Days", "Expiration"),
-        (Some(date), None, None) => {
-            let seconds = time::OffsetDateTime::from(date.clone()).unix_timestamp();
-            if seconds % DAY_SECONDS != 0 {
-                return Err(invalid("InvalidArgument", "'Date' must be at midnight GMT"));
-            }
-            Ok(())
-        }
+        (Some(date), None, None) => check_date(date),
         (None, None, Some(_)) => Ok(()),
         _ => malformed(
             "an Expiration must have exactly one of Days, Date and ExpiredObjectDeleteMarker",
         ),
+    }
+}
+
+fn check_date(date: &Timestamp) -> S3Result<()> {
+    match time::OffsetDateTime::from(date.clone()).unix_timestamp() % DAY_SECONDS {
+        0 => Ok(()),
+        _ => Err(invalid("InvalidArgument", "'Date' must be at midnight GMT")),
     }
 }
 
@@ -196,6 +200,11 @@ mod tests {
             (days, "<Days>1</Days><Date>2030-01-01T00:00:00Z</Date>", "MalformedXML"),
             ("<Expiration><Days>1</Days></Expiration>", "", "InvalidRequest"),
             ("<ID>a</ID>", &format!("<ID>{long}</ID>"), "InvalidArgument"),
+            (
+                "<Expiration><Days>1</Days></Expiration>",
+                "<Transition><Date>2030-01-01T10:00:00Z</Date></Transition>",
+                "InvalidArgument",
+            ),
             (days, "<Days>1</Days><Months>1</Months>", "NotImplemented"),
             (
                 "<Expiration><Days>1</Days></Expiration>",
