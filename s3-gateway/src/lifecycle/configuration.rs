@@ -6,7 +6,7 @@ use std::io::Write;
 use s3s::{
     dto::{
         AbortIncompleteMultipartUpload, LifecycleRuleFilter, NoncurrentVersionExpiration,
-        Timestamp, TimestampFormat,
+        Timestamp, TimestampFormat, Transition,
     },
     xml::{
         DeError, DeResult, Deserialize, DeserializeContent, Deserializer, SerResult, Serialize,
