@@ -1,7 +1,7 @@
 //! What a drive is asked: plain values, which travel unchanged to an actor of this process or, as messages, to another node.
 
 use bytes::Bytes;
-use holdfast_register::{Extent, HolderMask, Recheck};
+use holdfast_register::{HolderMask, KeyExtent, Recheck};
 use holdfast_types::{
     Ballot, BucketId, BucketStamp, Entry, HybridTime, Keyspace, OperationId, RegisterKey,
     ScrubOrder, SetEpoch, SetIndex, ShardIndex, VersionId,
@@ -108,7 +108,7 @@ pub struct Prepare {
     /// The key.
     pub key: RegisterKey,
     /// Which of its registers the reply shows. The promise is for all of them.
-    pub extent: Extent,
+    pub extent: KeyExtent,
     /// The ballot to promise.
     pub ballot: Ballot,
     /// Since when the memory is asked for: the first ballot of the asker's operation.
@@ -125,7 +125,7 @@ pub struct Read {
     /// The key.
     pub key: RegisterKey,
     /// Which of its registers.
-    pub extent: Extent,
+    pub extent: KeyExtent,
     /// Also send inline shards.
     pub inline: bool,
 }

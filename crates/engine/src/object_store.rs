@@ -81,7 +81,7 @@ pub trait ObjectStore: Send + Sync + 'static {
         bytes: Bytes,
     ) -> Result<bool, StoreError>;
 
-    /// S3: DeleteBucket. Any object, version or delete marker in it: [`StoreError::BucketNotEmpty`].
+    /// S3: DeleteBucket. Any version or delete marker in it: [`StoreError::BucketNotEmpty`].
     async fn delete_bucket(&self, name: &str) -> Result<(), StoreError>;
 
     /// S3: ListBuckets, names that begin with `prefix` and lie behind `after`.

@@ -10,7 +10,7 @@ use holdfast_types::{Ballot, Entry, HybridTime, OperationId, Quorum, VersionId};
 
 use crate::{
     decide::Refusal,
-    front::Extent,
+    front::KeyExtent,
     judge::Candidate,
     state::{HolderMask, KeyView, ShardStatus},
 };
@@ -107,7 +107,7 @@ pub enum Command {
         /// Where the drive's shard comes from.
         source: Source,
     },
-    /// Promise a ballot; the answer has the machine's [`Machine::extent`], and what is remembered since then.
+    /// Promise a ballot; the reply has the [`Machine::extent`], and what is remembered since then.
     Prepare {
         /// The ballot.
         ballot: Ballot,
@@ -235,7 +235,7 @@ pub trait Machine {
     fn on_grace(&mut self) -> Step<Self::Outcome>;
 
     /// The registers that its present Read or Prepare asks for.
-    fn extent(&self) -> Extent;
+    fn extent(&self) -> KeyExtent;
 
     /// What may be settled now, holders of late replies included. `None` when nothing was chosen or
     /// fewer than `A_v` drives are known to hold it.

@@ -13,8 +13,8 @@
 //!            |                          with traces left: seal the register first
 //!            `--- higher ballot
 //! With traces left, Prepare first asks whether one of the own operations took effect, or heads the
-//! key and can be adopted: then it is Written. If none did and it was to take a rank among versions,
-//! its register is sealed and it ends as Overtaken.
+//! key and can be adopted: then it is Written. If none did and it was to take a rank among
+//! versions, its register is sealed and it ends as Overtaken.
 //! again: as with traces left; an earlier shape that heads the key is replaced in its place
 //! ```
 //!

@@ -17,7 +17,7 @@ use crate::state::{KeyState, KeyView, RegisterState, Registers};
 
 /// The registers that a Read or a Prepare asks for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Hash)]
-pub enum Extent {
+pub enum KeyExtent {
     /// The front.
     #[default]
     Front,
@@ -27,7 +27,7 @@ pub enum Extent {
     Only(VersionId),
 }
 
-impl Extent {
+impl KeyExtent {
     /// The front, extended through `version` unless that is `null`.
     pub(crate) const fn through(version: VersionId) -> Self {
         if version.is_null() { Self::Front } else { Self::Through(version) }
@@ -49,11 +49,17 @@ impl Extent {
 impl KeyState {
     /// The reply of a drive that has all registers of the key in this state.
     #[must_use]
-    pub fn answer(&self, extent: Extent, floor: Ballot, counts: bool, remembers: bool) -> KeyView {
+    pub fn answer(
+        &self,
+        extent: KeyExtent,
+        floor: Ballot,
+        counts: bool,
+        remembers: bool,
+    ) -> KeyView {
         let mut registers = Registers::new();
         let mut held = self.registers.iter();
         for (version, register) in held.by_ref() {
-            if !matches!(extent, Extent::Only(only) if only != *version) {
+            if !matches!(extent, KeyExtent::Only(only) if only != *version) {
                 registers.insert(*version, register.clone());
             }
             if extent.ends_at(*version, register) {
@@ -62,7 +68,7 @@ impl KeyState {
         }
         KeyView {
             registers,
-            more: !matches!(extent, Extent::Only(_)) && held.next().is_some(),
+            more: !matches!(extent, KeyExtent::Only(_)) && held.next().is_some(),
             highest: self.highest(),
             promise: self.promise.max(floor),
             memory: self.memory.clone(),

@@ -142,9 +142,10 @@ pub(crate) fn judge_without(
     Judgement::Absent
 }
 
-/// [`crate::judge_latest`] where it is plain to see: all drives that answered, by shard index, that show anything
-/// show the same one entry of a key without versions, under one ballot, and it is settled. `None` where more
-/// has to be looked at. Nearly every key of a list is such, and this costs a tenth.
+/// [`crate::judge_latest`] where it is plain to see: all drives that answered, by shard index,
+/// that show anything show the same one entry of a key without versions, under one ballot, and it
+/// is settled. `None` where more has to be looked at. Nearly every key of a list is such, and this
+/// costs a tenth.
 #[must_use]
 pub fn judge_plain(quorum: Quorum, views: &[(u8, KeyView)]) -> Option<Judgement> {
     let mut found: Option<Candidate> = None;

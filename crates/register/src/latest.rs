@@ -168,7 +168,7 @@ impl Walk {
     }
 
     /// The version through which to ask again, if a reply ended before what the walk needs.
-    pub fn deeper(&self, answers: &[Answer]) -> Option<VersionId> {
+    pub(crate) fn deeper(&self, answers: &[Answer]) -> Option<VersionId> {
         if views(answers).all(|view| view.covers(self.reach)) {
             return None;
         }

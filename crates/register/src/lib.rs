@@ -7,7 +7,7 @@
 //! | module | holds |
 //! |---|---|
 //! | [`state`] | [`KeyState`], what one drive holds for one key, and how records change it |
-//! | [`front`] | [`Extent`], how much of a key with many versions a reply contains |
+//! | [`front`] | [`KeyExtent`], how much of a key with many versions a reply contains |
 //! | [`decide`] | whether a drive accepts, promises, settles, installs or purges |
 //! | [`judge`](mod@judge) | what a coordinator concludes from the drives' answers |
 //! | `latest` | [`judge_latest`], which of a key's versions is the latest |
@@ -108,7 +108,7 @@ pub use decide::{
     decide_prepare, decide_purge, decide_settle,
 };
 pub use finish::{OperationEffect, effect};
-pub use front::Extent;
+pub use front::KeyExtent;
 pub use judge::{Answer, Basis, Candidate, Judgement, Verdict, judge, judge_plain};
 pub use latest::{judge_latest, judge_latest_without};
 pub use overwrite::mark_unconditional;

@@ -12,7 +12,7 @@ use holdfast_types::{Ballot, VersionId};
 
 use crate::{
     command::{Command, Drives, Failure, Machine, Reply, Round, Settlement, Step},
-    front::Extent,
+    front::KeyExtent,
     judge::{Answer, Basis, Candidate, Judgement, Verdict, judge},
     latest::{judge_among_versions, judge_latest},
     round::ViewRound,
@@ -31,10 +31,10 @@ pub enum Target {
 impl Target {
     /// What drives are asked for first.
     #[must_use]
-    pub const fn extent(self) -> Extent {
+    pub const fn extent(self) -> KeyExtent {
         match self {
-            Self::Latest => Extent::Front,
-            Self::Version(version) => Extent::Only(version),
+            Self::Latest => KeyExtent::Front,
+            Self::Version(version) => KeyExtent::Only(version),
         }
     }
 }
@@ -164,7 +164,7 @@ impl Machine for QuorumRead {
         self.conclude()
     }
 
-    fn extent(&self) -> Extent {
+    fn extent(&self) -> KeyExtent {
         self.target.extent()
     }
 

@@ -16,7 +16,7 @@ use holdfast_types::{Ballot, OperationId, VersionId};
 use crate::{
     adopting::{Adopting, AdoptionProgress, TooFew, seal, shortage},
     command::{ATTEMPTS_MAX, Drives, Failure, Machine, Reply, Round, Settlement, Step},
-    front::Extent,
+    front::KeyExtent,
     judge::{Answer, Basis, Candidate, Judgement, Verdict, judge},
     latest::{Walk, judge_latest},
     read::Target,
@@ -46,7 +46,7 @@ pub struct Resolve {
     drives: Drives,
     target: Target,
     reach: Reach,
-    extent: Extent,
+    extent: KeyExtent,
     attempt: u32,
     round: Round,
     phase: ResolvePhase,
@@ -123,7 +123,7 @@ impl Resolve {
                 }
                 match self.deeper(&round) {
                     Some(through) => {
-                        self.extent = Extent::through(through);
+                        self.extent = KeyExtent::through(through);
                         self.ask_ballot(ballot)
                     }
                     None => self.adopt(round, ballot, head),
@@ -294,7 +294,7 @@ impl Machine for Resolve {
         self.advance(true)
     }
 
-    fn extent(&self) -> Extent {
+    fn extent(&self) -> KeyExtent {
         self.extent
     }
 

@@ -326,7 +326,7 @@ impl KeyState {
 /// One drive's answer about one key.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Hash)]
 pub struct KeyView {
-    /// The registers held, as far as the request's [`crate::Extent`] goes.
+    /// The registers held, as far as the request's [`crate::KeyExtent`] goes.
     pub registers: Registers,
     /// Whether versions may follow the last of `registers`. False in a reply about one register.
     pub more: bool,

@@ -28,7 +28,7 @@ use crate::{
         Step,
     },
     finish::{OperationEffect, effect, is_unchosen},
-    front::Extent,
+    front::KeyExtent,
     judge::{Basis, Candidate, Judgement, Verdict, judge, judge_without},
     latest::{judge_latest, outranked},
     overwrite::{OverwriteCheck, mark_unconditional},
@@ -477,7 +477,7 @@ impl Blind {
         {
             Judgement::Found(head) => head,
             Judgement::Absent | Judgement::Unknown { .. } => {
-                // Without the mark of an unconditional write: a seal overwrites nothing (INV-REG-9).
+                // Not marked as unconditional, because a seal overwrites nothing (INV-REG-9).
                 let mut tombstone = seal(self.version, self.seal, ballot);
                 tombstone.entry.order.writer = WriterId::NIL;
                 tombstone
@@ -600,8 +600,8 @@ impl Machine for Blind {
         self.advance(true)
     }
 
-    fn extent(&self) -> Extent {
-        Extent::through(self.version)
+    fn extent(&self) -> KeyExtent {
+        KeyExtent::through(self.version)
     }
 
     fn settlement(&self) -> Option<Settlement> {

@@ -1,7 +1,7 @@
 //! Version IDs. An ID is the inverted order of its version, so newer versions sort first.
 //!
 //! ```text
-//! UUID version 8:  time 48 | 0x8 | time 12 | 0b10 | time 4 | writer 58      time and writer inverted
+//! UUID version 8:  !time 48 | 0x8 | !time 12 | 0b10 | !time 4 | !writer 58
 //! ```
 //!
 //! The layout's generation is not part of an ID.

@@ -13,7 +13,7 @@ use holdfast_drive_api::{
     Scope, Settle, ShardRead, ShardSource, UploadHandle, UploadTarget, Verify, node::Node,
 };
 use holdfast_erasure::{Salt, encode_body};
-use holdfast_register::{Extent, HolderMask, Refusal, ShardStatus};
+use holdfast_register::{HolderMask, KeyExtent, Refusal, ShardStatus};
 use holdfast_types::{
     Ballot, DriveId, Entry, EntryKind, ErrorClass, Geometry, HybridTime, Keyspace, OperationId,
     RegisterKey, ShardIndex, VersionId, WriterId,
@@ -142,7 +142,7 @@ impl Rig {
 
     fn read(&self, sample: &SampleVersion) -> DriveRequest {
         let (scope, key) = (self.scope, sample.key.clone());
-        DriveRequest::Read(Read { scope, key, extent: Extent::Front, inline: true })
+        DriveRequest::Read(Read { scope, key, extent: KeyExtent::Front, inline: true })
     }
 
     async fn one(&self, drive: DriveId, request: DriveRequest) -> DriveResult {
@@ -245,7 +245,7 @@ impl Rig {
         assert_eq!(self.one(drive, accept(&old)).await, refused, "the winner is named");
         let promised = Ballot { time: HybridTime(new.entry.ballot.time.0 + 8), ..new.entry.ballot };
         let prepare = Prepare {
-            extent: Extent::Front,
+            extent: KeyExtent::Front,
             scope: self.scope,
             key: new.key.clone(),
             ballot: promised,

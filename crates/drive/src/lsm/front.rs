@@ -1,7 +1,7 @@
 //! Where the front of a key ends. The front is the register `null` and the versions from the newest
 //! down to the first one that is settled and live. Listings read no further.
 
-use holdfast_register::{Extent, RegisterState};
+use holdfast_register::{KeyExtent, RegisterState};
 use holdfast_types::VersionId;
 
 use crate::value::RegisterRecord;
@@ -47,7 +47,7 @@ impl FrontEnds {
 }
 
 fn ends_front(register: &[u8], state: &RegisterState) -> bool {
-    Extent::Front.ends_at(version_of(register), state)
+    KeyExtent::Front.ends_at(version_of(register), state)
 }
 
 /// A register's key without its version.

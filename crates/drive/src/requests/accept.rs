@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use holdfast_drive_api::{Accept, DriveReply, Guard, Install, Purge, Scope, Settle, ShardSource};
 use holdfast_register::{
-    AcceptVerdict, Extent, Held, HolderMask, KeyState, Refusal, Remembered, SettleVerdict,
+    AcceptVerdict, Held, HolderMask, KeyExtent, KeyState, Refusal, Remembered, SettleVerdict,
     ShardStatus, decide_accept, decide_install, decide_purge, decide_settle,
 };
 use holdfast_types::{BucketPhase, Entry, Quorum, RegisterKey, ShardIndex, VersionId, limits};
@@ -33,7 +33,7 @@ impl Decide for Accept {
             check_guard(core, guard, basis)?;
         }
         let key = Bytes::from(self.key.encode());
-        let mut found = core.table.key(&key, Extent::Only(version))?;
+        let mut found = core.table.key(&key, KeyExtent::Only(version))?;
         basis.add(found.basis);
         core.promises.complete_at(&key, entry.ballot, &mut found.state);
         basis.add(core.bounds.apply(&key, &mut found.state));
@@ -81,7 +81,7 @@ impl Decide for Install {
         let (version, entry) = (self.version, &self.entry);
         check_entry(&self.key, entry, self.shard)?;
         let key = Bytes::from(self.key.encode());
-        let found = core.table.key(&key, Extent::Only(version))?;
+        let found = core.table.key(&key, KeyExtent::Only(version))?;
         basis.add(found.basis);
         let register = found.state.registers.get(&version);
         let incoming = IncomingShard::of(core, entry, self.shard, &self.source)?;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_drive_api::{DriveReply, InlineShard, Prepare, Read, ShardRead};
-use holdfast_register::{Extent, KeyView, decide::remembers_since, decide_prepare};
+use holdfast_register::{KeyExtent, KeyView, decide::remembers_since, decide_prepare};
 use holdfast_types::{ErrorClass, Geometry, OperationId, ShardIndex};
 
 use crate::{
@@ -123,11 +123,11 @@ impl Decide<ViewReply> for Read {
 }
 
 /// The reply about `extent`, from the registers that were read for it.
-fn view_of(core: &Core, key: &[u8], found: KeyFound, extent: Extent) -> KeyView {
+fn view_of(core: &Core, key: &[u8], found: KeyFound, extent: KeyExtent) -> KeyView {
     let mut view = found.state.into_view(core.promises.floor, core.counts_for(key), false);
     match extent {
-        Extent::Only(only) => view.registers.retain(|version, _| *version == only),
-        Extent::Front | Extent::Through(_) => view.more = found.more,
+        KeyExtent::Only(only) => view.registers.retain(|version, _| *version == only),
+        KeyExtent::Front | KeyExtent::Through(_) => view.more = found.more,
     }
     view
 }

@@ -16,7 +16,7 @@ fn read(name: &str) -> DriveRequest {
     DriveRequest::Read(Read {
         scope: scope(),
         key: key(name),
-        extent: holdfast_register::Extent::Front,
+        extent: holdfast_register::KeyExtent::Front,
         inline: false,
     })
 }

@@ -39,7 +39,7 @@ use holdfast_drive_api::{
     DriveError, DriveReply, DriveRequest, DriveResult, ListPending, PendingKind, Pin, Prepare,
     Read, Scan, ShardSource,
 };
-use holdfast_register::{Extent, Refusal, ShardStatus};
+use holdfast_register::{KeyExtent, Refusal, ShardStatus};
 use holdfast_types::{
     ClusterId, Entry, EntryKind, Geometry, HybridTime, Keyspace, OperationId, VersionId,
     seam::{ManualClock, SeededRandom},
@@ -173,7 +173,7 @@ fn no_answer_leaves_before_its_batch_is_durable() {
         Box::new(move |r: DriveResult| answers.lock().unwrap().push((name, r.is_ok())))
     };
     rig.drive.handle(DriveRequest::Accept(Box::new(inline_put("a", 1, b"body"))), slot("accept"));
-    let read = Read { scope: scope(), key: key("a"), extent: Extent::Front, inline: false };
+    let read = Read { scope: scope(), key: key("a"), extent: KeyExtent::Front, inline: false };
     rig.drive.handle(DriveRequest::Read(read), slot("read"));
     rig.drive.handle(DriveRequest::Accept(Box::new(inline_put("a", 0, b"older"))), slot("refused"));
     assert!(answers.lock().unwrap().is_empty());
@@ -274,7 +274,7 @@ fn a_promise_survives_a_restart() {
     let (_, mut rig) = Rig::sim();
     let prepare = |n| {
         DriveRequest::Prepare(Box::new(Prepare {
-            extent: Extent::Front,
+            extent: KeyExtent::Front,
             scope: scope(),
             key: key("k"),
             ballot: ballot(n),
@@ -302,7 +302,8 @@ fn a_new_drive_has_forgotten_nothing() {
     let remembers = |rig: &mut Rig, n| {
         let since = ballot(n).time;
         let (scope, key, ballot) = (scope(), key("k"), ballot(n + 9_000_000));
-        let prepare = Prepare { extent: Extent::Front, scope, key, ballot, since, inline: false };
+        let prepare =
+            Prepare { extent: KeyExtent::Front, scope, key, ballot, since, inline: false };
         let reported = rig.call(DriveRequest::Prepare(Box::new(prepare)));
         let Ok(DriveReply::View { view, .. }) = reported else { panic!("{reported:?}") };
         view.remembers

@@ -21,7 +21,7 @@ use holdfast_drive_api::{
     Accept, DriveError, DriveReply, DriveRequest, Prepare, Read, Scope, ShardSource, node::Node,
 };
 use holdfast_erasure::{Salt, encode_body};
-use holdfast_register::Extent;
+use holdfast_register::KeyExtent;
 use holdfast_types::{
     Ballot, BucketEpoch, BucketId, BucketPhase, BucketStamp, ClusterId, DriveId, DriveState, Entry,
     EntryKind, ErrorClass, Geometry, HybridTime, OperationId, RegisterKey, SetEpoch, SetIndex,
@@ -224,7 +224,7 @@ async fn holds(node: &dyn Node, write: &Write) -> bool {
         let (scope, key) = (scope(), write.key.clone());
         (
             DriveId(drive),
-            DriveRequest::Read(Read { scope, key, extent: Extent::Front, inline: true }),
+            DriveRequest::Read(Read { scope, key, extent: KeyExtent::Front, inline: true }),
         )
     };
     let answers = node.call(TIMEOUT, (1..=4).map(read).collect()).await;
@@ -418,7 +418,7 @@ async fn drives_that_cannot_serve_are_faulty_and_the_others_serve() {
     }
     let down = [3, 4, 60, 7].map(DriveId);
     let prepare = Prepare {
-        extent: Extent::Front,
+        extent: KeyExtent::Front,
         scope: scope(),
         key: RegisterKey::object(BucketId(5), "k"),
         ballot: write(1).entry.ballot,

@@ -8,7 +8,7 @@ use holdfast_drive_api::{
     Accept, DriveError, DriveReply, DriveRequest, DriveResult, Purge, Read, Scan, ScanPage, Settle,
     ShardSource,
 };
-use holdfast_register::{Extent, Held, HolderMask, KeyState, KeyView, Registers, ShardStatus};
+use holdfast_register::{Held, HolderMask, KeyExtent, KeyState, KeyView, Registers, ShardStatus};
 use holdfast_types::{
     Ballot, Entry, EntryKind, Geometry, Keyspace, OperationId, VersionId,
     seam::{Random, SeededRandom},
@@ -140,7 +140,7 @@ impl Subject {
         }
     }
 
-    fn read(&mut self, name: &str, extent: Extent) -> KeyView {
+    fn read(&mut self, name: &str, extent: KeyExtent) -> KeyView {
         let read = Read { scope: scope(), key: key(name), extent, inline: false };
         match self.call(DriveRequest::Read(read)) {
             Ok(DriveReply::View { view, .. }) => view,
@@ -179,7 +179,7 @@ impl Subject {
             let at = random.next_u64() as usize % state.registers.len().max(1);
             let some =
                 state.registers.get_indexed(at).map_or(VersionId(9), |(version, _)| *version);
-            for extent in [Extent::Front, Extent::Through(some), Extent::Only(some)] {
+            for extent in [KeyExtent::Front, KeyExtent::Through(some), KeyExtent::Only(some)] {
                 let expected = state.answer(extent, Ballot::ZERO, true, false);
                 let view = self.read(&name, extent);
                 assert_eq!(view.registers, expected.registers, "{name:?} {extent:?}");
@@ -279,7 +279,7 @@ fn ten_thousand_versions_cost_what_one_does() {
             let before = subject.disk.reads();
             (request(&mut subject), subject.disk.reads() - before)
         };
-        let read = cold(&|subject| subject.read("k", Extent::Front).registers.len());
+        let read = cold(&|subject| subject.read("k", KeyExtent::Front).registers.len());
         let list = cold(&|subject| {
             let keys = subject.scan(false, 1000, true).into_iter().flat_map(|page| page.keys);
             keys.map(|key| key.view.registers.len()).sum()

@@ -14,7 +14,7 @@ use holdfast_drive::{
     value::{PLACE_SPACE, REPAIR_SPACE},
 };
 use holdfast_drive_api::{DriveReply, DriveRequest, ListPending, PendingKind};
-use holdfast_register::{Extent, HolderMask, ShardStatus};
+use holdfast_register::{HolderMask, KeyExtent, ShardStatus};
 use holdfast_types::{Entry, EntryKind, Geometry, OperationId, codec::Reader};
 
 use super::{Object, Rig, SHARD, made_of, object, patient};
@@ -353,7 +353,7 @@ fn a_deleted_bucket_is_erased_once_its_places_are_known() {
         rig.only(DriveRequest::Read(super::Read {
             scope,
             key,
-            extent: Extent::Front,
+            extent: KeyExtent::Front,
             inline: true,
         }));
     }
@@ -393,7 +393,7 @@ fn crash_at_any_step_of_a_count(jobs_first: bool) {
             rig.only(DriveRequest::Read(super::Read {
                 scope: super::scope(),
                 key: object.key.clone(),
-                extent: Extent::Front,
+                extent: KeyExtent::Front,
                 inline: true,
             }));
         }

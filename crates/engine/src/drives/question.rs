@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use holdfast_drive_api::{DriveError, DriveReply, DriveRequest, Read};
 use holdfast_register::{
-    Answer, Basis, Extent, Judgement, KeyView, Refusal, Target, judge, judge_latest,
+    Answer, Basis, Judgement, KeyExtent, KeyView, Refusal, Target, judge, judge_latest,
 };
 use holdfast_types::{BucketStamp, VersionId};
 
@@ -29,7 +29,7 @@ impl Question {
         DriveRequest::Read(Read {
             scope: drives.scope(self.scope),
             key: self.route.key.clone(),
-            extent: self.version.map_or(Extent::Front, Extent::Only),
+            extent: self.version.map_or(KeyExtent::Front, KeyExtent::Only),
             inline: self.inline,
         })
     }

@@ -198,7 +198,9 @@ async fn every_version_is_healed_and_rebuilt_and_tombstones_are_purged() {
     work_off(&engine).await;
     assert!(nodes.iter().all(|node| registers(node, &key) == kept.len() + 1));
 
-    let (set, old, fresh) = (SetIndex(0), nodes[1].drives()[0], DriveId(0xf5e5));
+    let set = SetIndex(0);
+    let old = nodes[1].drives()[0];
+    let fresh = DriveId(0xf5e5);
     nodes[1].wipe(old, fresh);
     engine.membership.replace_drive(set, old, fresh).await.unwrap();
     engine.membership.take_in(set, fresh).await.unwrap();

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use futures::{StreamExt, stream};
 use holdfast_drive_api::{DriveReply, DriveRequest, Gap, Read, Scan, ScanPage, ScannedKey};
 use holdfast_register::{
-    Answer, Basis, Candidate, Extent, Judgement, KeyView, Verdict, judge_latest, judge_plain,
+    Answer, Basis, Candidate, Judgement, KeyExtent, KeyView, Verdict, judge_latest, judge_plain,
 };
 use holdfast_types::{BucketStamp, EntryKind, Keyspace, Quorum, RegisterKey, VersionId};
 
@@ -167,7 +167,7 @@ impl Scanning<'_> {
     async fn read_one(&self, slot: usize, name: Bytes) -> Option<ScannedKey> {
         let ScanRange { scope, space, versions_from, .. } = self.range;
         // Only tombstones of `null` are skipped.
-        let extent = versions_from.map_or(Extent::Front, |_| Extent::Only(VersionId::NULL));
+        let extent = versions_from.map_or(KeyExtent::Front, |_| KeyExtent::Only(VersionId::NULL));
         let drives = &self.set.drives;
         let key = RegisterKey { space, bucket: scope.id, name: name.clone() };
         let read = Read { scope: drives.scope(scope), key, extent, inline: false };
@@ -272,7 +272,7 @@ fn judge_front(quorum: Quorum, answers: &[Answer]) -> Judgement {
     let ends_early = |answer: &Answer| {
         let Answer::View(view) = answer else { return false };
         let last = view.registers.last();
-        view.more && !last.is_some_and(|(version, held)| Extent::Front.ends_at(*version, held))
+        view.more && !last.is_some_and(|(version, held)| KeyExtent::Front.ends_at(*version, held))
     };
     if answers.iter().any(ends_early) {
         return Judgement::Unknown { have: 0, need: quorum.read() };

@@ -9,7 +9,7 @@ use holdfast_drive_api::{
     Scan, Settle, ShardRead, UploadTarget, Verify,
 };
 use holdfast_proto::{WireError, v1, value};
-use holdfast_register::{Extent, HolderMask, Recheck};
+use holdfast_register::{HolderMask, KeyExtent, Recheck};
 use holdfast_types::{
     BucketId, DriveId, Entry, HybridTime, Keyspace, RegisterKey, ShardIndex, VersionId, limits,
 };
@@ -226,19 +226,19 @@ fn register<'a>(key: &'a RegisterKey, version: VersionId, to: &mut Tables<'a>) -
     v1::Register { key: to.key(key), version: value::version(version) }
 }
 
-fn only(extent: Extent) -> Option<Bytes> {
-    if let Extent::Only(version) = extent { Some(value::version(version)) } else { None }
+fn only(extent: KeyExtent) -> Option<Bytes> {
+    if let KeyExtent::Only(version) = extent { Some(value::version(version)) } else { None }
 }
 
-fn through(extent: Extent) -> Option<Bytes> {
-    if let Extent::Through(version) = extent { Some(value::version(version)) } else { None }
+fn through(extent: KeyExtent) -> Option<Bytes> {
+    if let KeyExtent::Through(version) = extent { Some(value::version(version)) } else { None }
 }
 
-fn read_extent(only: Option<Bytes>, through: Option<Bytes>) -> Result<Extent, WireError> {
+fn read_extent(only: Option<Bytes>, through: Option<Bytes>) -> Result<KeyExtent, WireError> {
     match (only, through) {
-        (None, None) => Ok(Extent::Front),
-        (Some(only), None) => value::read_version(&only).map(Extent::Only),
-        (None, Some(through)) => value::read_version(&through).map(Extent::Through),
+        (None, None) => Ok(KeyExtent::Front),
+        (Some(only), None) => value::read_version(&only).map(KeyExtent::Only),
+        (None, Some(through)) => value::read_version(&through).map(KeyExtent::Through),
         (Some(_), Some(_)) => Err(WireError::Malformed("extent")),
     }
 }

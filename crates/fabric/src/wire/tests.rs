@@ -10,7 +10,7 @@ use holdfast_drive_api::{
 };
 use holdfast_proto::v1;
 use holdfast_register::{
-    Extent, Held, HolderMask, KeyView, Recheck, Refusal, RegisterState, Registers, Remembered,
+    Held, HolderMask, KeyExtent, KeyView, Recheck, Refusal, RegisterState, Registers, Remembered,
     ShardStatus,
 };
 use holdfast_types::{
@@ -134,14 +134,14 @@ fn requests() -> Vec<DriveRequest> {
     for yes in [false, true] {
         let (ballot, since) = (ballot(1), HybridTime(u64::MAX));
         all.push(DriveRequest::Prepare(Box::new(Prepare {
-            extent: if yes { Extent::Through(version) } else { Extent::Only(version) },
+            extent: if yes { KeyExtent::Through(version) } else { KeyExtent::Only(version) },
             scope,
             key: key.clone(),
             ballot,
             since,
             inline: yes,
         })));
-        for extent in [Extent::Front, Extent::Through(version), Extent::Only(version)] {
+        for extent in [KeyExtent::Front, KeyExtent::Through(version), KeyExtent::Only(version)] {
             all.push(DriveRequest::Read(Read { scope, key: key.clone(), extent, inline: yes }));
         }
         let (start, end) = (Bytes::from_static(b"a"), yes.then(Bytes::new));

@@ -6,7 +6,7 @@ use super::{Conditional, ConditionalPhase, DecideOutcome, Decided, Subject, Then
 use crate::{
     adopting::{Adopting, AdoptionProgress, TooFew},
     command::{Failure, Machine, Reply, Round, Settlement, Step},
-    front::Extent,
+    front::KeyExtent,
     round::{AcceptRound, Tail, ViewRound, prepare},
 };
 
@@ -50,10 +50,12 @@ impl Machine for Conditional {
         self.advance(true)
     }
 
-    fn extent(&self) -> Extent {
+    fn extent(&self) -> KeyExtent {
         match self.subject {
-            Subject::Register => Extent::Only(self.version),
-            Subject::Latest | Subject::Versions => Extent::through(self.through.max(self.version)),
+            Subject::Register => KeyExtent::Only(self.version),
+            Subject::Latest | Subject::Versions => {
+                KeyExtent::through(self.through.max(self.version))
+            }
         }
     }
 

@@ -257,10 +257,10 @@ fn a_version_that_stands_alone_is_judged_on_one_view() {
 
 /// Goal: what a drive did not hold when it answered early proves nothing beside what others adopted since.
 ///
-/// The story, `testbed model --replay 31079140` as it was: a read asked a drive that held nothing yet. Version 1
-/// was then acknowledged by three of four drives, that one among them; after it version 2, of lower order, was
-/// adopted. Two late answers knew of both ballots, but one of those drives had missed version 1: with the
-/// early answer that made two drives without it, so it counted as never chosen.
+/// The model checker found this: a read asked a drive that held nothing yet. Version 1 was then
+/// acknowledged by three of four drives, that one among them; after it version 2, of lower order,
+/// was adopted. Two late answers knew of both ballots, but one of those drives had missed version
+/// 1: with the early answer that made two drives without it, so it counted as never chosen.
 ///
 /// Method: those three answers, and then the early drive asked late.
 #[test]

@@ -20,7 +20,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use holdfast_register::{Extent, KeyState, RegisterState, ShardStatus};
+use holdfast_register::{KeyExtent, KeyState, RegisterState, ShardStatus};
 use holdfast_types::{Ballot, BucketId, BucketStamp, OperationId, VersionId};
 
 use crate::{
@@ -183,15 +183,15 @@ impl Table {
     ///
     /// # Errors
     /// When the base cannot say.
-    pub(crate) fn key(&self, key: &Bytes, extent: Extent) -> Result<KeyFound, BaseError> {
+    pub(crate) fn key(&self, key: &Bytes, extent: KeyExtent) -> Result<KeyFound, BaseError> {
         let read = self.layers.versions(key, VersionId::NULL, |version, register| {
-            matches!(extent, Extent::Only(_)) || extent.ends_at(version, register)
+            matches!(extent, KeyExtent::Only(_)) || extent.ends_at(version, register)
         })?;
         let mut found = KeyFound { more: read.next.is_some(), ..KeyFound::default() };
         for (register, held) in &read.registers {
             found.add(version_of(register), held);
         }
-        if let Extent::Only(version) = extent
+        if let KeyExtent::Only(version) = extent
             && read.next.is_some_and(|next| version >= next)
         {
             found.add(version, &self.layers.get(&register_of(key, version))?);

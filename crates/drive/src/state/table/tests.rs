@@ -93,7 +93,7 @@ fn a_delete_looks_up_each_key_once() {
     table.usage.segments.count(1, 25, true, 0);
     (table.facts.shards, table.facts.used_bytes) = (1, 25);
 
-    table.key(&key("k").encode().into(), Extent::Only(VersionId::NULL)).unwrap();
+    table.key(&key("k").encode().into(), KeyExtent::Only(VersionId::NULL)).unwrap();
     let tombstone = Entry { kind: EntryKind::Tombstone, ..entry(2, Geometry::EMPTY) };
     let (held, shard) = (held(tombstone, ShardStatus::NoData), NewShard::None);
     let accept = Record::Accept { register: register.clone(), held, note, shard };

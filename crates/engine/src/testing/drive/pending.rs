@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use holdfast_drive_api::{Gap, ListPending, PendingItem, PendingKind, Scan, ScanPage, ScannedKey};
-use holdfast_register::{Extent, Held, HolderMask, RegisterState, ShardStatus, entries_mut};
+use holdfast_register::{Held, HolderMask, KeyExtent, RegisterState, ShardStatus, entries_mut};
 use holdfast_types::{
     Ballot, BucketId, BucketPhase, BucketStamp, BucketUsage, EntryKind, HybridTime, Keyspace,
     OperationId, RegisterKey, VersionId,
@@ -49,7 +49,8 @@ impl Lists<'_> {
                 }
                 continue;
             }
-            let extent = versions_from.map_or(Extent::Front, |_| Extent::Through(VersionId::LAST));
+            let extent =
+                versions_from.map_or(KeyExtent::Front, |_| KeyExtent::Through(VersionId::LAST));
             let mut view = state.answer(extent, self.0.floor, self.0.counts, true);
             view.registers.retain(|version, _| *version >= first);
             if view.registers.is_empty() {
