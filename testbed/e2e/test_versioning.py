@@ -83,6 +83,14 @@ def test_both_nodes_agree_on_concurrent_versions(cluster, bucket):
     nodes[0].delete_bucket(Bucket=bucket)
 
 
+def test_a_conditional_delete_fails_on_a_delete_marker(s3, bucket):
+    write(s3, bucket, "k", b"v")
+    marker = s3.delete_object(Bucket=bucket, Key="k", IfMatch="*")["VersionId"]
+    with pytest.raises(s3.exceptions.ClientError, match="PreconditionFailed"):
+        s3.delete_object(Bucket=bucket, Key="k", IfMatch="*")
+    assert ids(s3, bucket, "DeleteMarkers") == [marker]
+
+
 def test_a_form_upload_returns_its_version(s3, bucket):
     form = s3.generate_presigned_post(bucket, "k")
     response = urllib3.request("POST", form["url"], fields=form["fields"] | {"file": ("k", b"sent")})
@@ -125,7 +133,7 @@ def test_mc_lists_copies_undoes_and_removes_versions(mc, s3, tmp_path):
     mc("version", "suspend", "store/history")
     mc("rm", "--versions", "--force", "store/history/k")
     assert ids(s3, "history") == []
-    mc("rm", "--force", "store/history/k", check=False)
+    s3.delete_object(Bucket="history", Key="k")
     mc("rb", "--force", "store/history")
 
 

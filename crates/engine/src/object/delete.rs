@@ -188,6 +188,11 @@ impl Objects {
             set.write(live.stamp, key, to, draft).await?
         } else {
             let decide = |latest: Option<&Candidate>| {
+                // S3 fails the condition here, whereas a conditional PUT gets NoSuchKey.
+                let is_marker = latest.is_some_and(|it| it.entry.kind == EntryKind::DeleteMarker);
+                if is_marker && delete.conditions.if_match.is_some() {
+                    return Err(StoreError::PreconditionFailed { condition: "If-Match" });
+                }
                 check_write(&delete.conditions, ObjectMeta::of(latest)?.as_ref())?;
                 Ok(DraftDecision::Write(draft.clone(), ()))
             };
