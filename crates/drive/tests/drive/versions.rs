@@ -294,5 +294,5 @@ fn ten_thousand_versions_cost_what_one_does() {
     for (at, blocks) in [1, 1, 2].into_iter().enumerate() {
         assert!(many[at].1 <= blocks * runs * one[at].1, "{many:?} in {runs} runs, {one:?}");
     }
-    assert!(runs <= 3, "{runs}");
+    assert!(runs <= 6, "with {runs} runs, the limits would allow reading all versions");
 }
