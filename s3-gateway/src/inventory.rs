@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use holdfast_engine::{
     ObjectStore, StoreError,
-    api::{ListObjects, ListUploads, ListVersions, ListedObject, UploadInfo, VersionPage},
+    api::{ListObjects, ListUploads, ListVersions, UploadInfo, VersionPage},
 };
 use holdfast_types::{limits::PAGE_KEYS_MAX, seam::Clock};
 
@@ -22,41 +22,6 @@ pub async fn bucket_names(store: &dyn ObjectStore) -> Result<Vec<String>, StoreE
             Some(next) => after = next,
             None => return Ok(names),
         }
-    }
-}
-
-/// The objects of a bucket, page by page. Clients have the drives for as long as each page takes.
-pub(crate) struct ObjectPages<'a> {
-    store: &'a dyn ObjectStore,
-    clock: &'a dyn Clock,
-    /// What is asked next; `None` behind the last page.
-    list: Option<ListObjects>,
-    /// When the last page was asked for.
-    began: Option<u64>,
-}
-
-impl<'a> ObjectPages<'a> {
-    pub(crate) fn new(store: &'a dyn ObjectStore, clock: &'a dyn Clock, list: ListObjects) -> Self {
-        Self { store, clock, list: Some(ListObjects { limit: PAGE_KEYS_MAX, ..list }), began: None }
-    }
-
-    /// The next page; `None` behind the last.
-    ///
-    /// # Errors
-    /// When the store does not answer.
-    pub(crate) async fn next(&mut self) -> Result<Option<Vec<ListedObject>>, StoreError> {
-        let Some(list) = &mut self.list else { return Ok(None) };
-        if let Some(began) = self.began {
-            let took = self.clock.monotonic_micros().saturating_sub(began);
-            tokio::time::sleep(Duration::from_micros(took)).await;
-        }
-        self.began = Some(self.clock.monotonic_micros());
-        let page = self.store.list_objects(list.clone()).await?;
-        match page.next {
-            Some(next) => list.after = next,
-            None => self.list = None,
-        }
-        Ok(Some(page.objects))
     }
 }
 

@@ -111,7 +111,7 @@ impl MinioApi {
                 let text = settings::secret_answer(admin, request, call).await?;
                 return admin.seal(request, text).await;
             }
-            _ => return Err(refusals::of(&request.method, call)),
+            _ => return Err(refusals::of(request.method, call)),
         };
         Ok(response::json(&answer))
     }

@@ -88,7 +88,7 @@ pub(super) async fn secret_answer(
         }
         // Nothing was ever changed, and LDAP is not asked.
         "list-config-history-kv" | "idp-config/ldap" => Ok("[]".to_owned()),
-        _ => Err(refusals::of(&request.method, call)),
+        _ => Err(refusals::of(request.method, call)),
     }
 }
 

@@ -232,7 +232,10 @@ fn replies_match_a_model_with_all_versions() {
         for _ in 0..40 {
             (0..15).for_each(|_| subject.step(&random));
             subject.check_reads(&random);
-            subject.check_scans(1 + random.next_u64() as u32 % 40, random.next_u64() % 2 == 0);
+            subject.check_scans(
+                1 + random.next_u64() as u32 % 40,
+                random.next_u64().is_multiple_of(2),
+            );
         }
     }
 }

@@ -142,7 +142,7 @@ impl QuotaMeter {
                 }
                 // Writes continue against the last sum while the drives are counting.
                 Err(error) => {
-                    tracing::debug!(%bucket, %error, "cannot renew the usage for a quota")
+                    tracing::debug!(%bucket, %error, "cannot renew the usage for a quota");
                 }
             }
             sum.expires = sets.seams.clock.monotonic_micros() + SUM_AGE_MICROS_MAX;

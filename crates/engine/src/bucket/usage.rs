@@ -100,7 +100,7 @@ async fn counts_of_set(
         for (_, result) in results {
             match result {
                 Ok(DriveReply::Usage(Some(usage))) if usage.len() == buckets.len() => {
-                    counts.push(usage)
+                    counts.push(usage);
                 }
                 // Drives of an older release reply with their facts.
                 Ok(_) => "its drives are still counting".clone_into(&mut cause),
