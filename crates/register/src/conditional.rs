@@ -405,6 +405,14 @@ impl Conditional {
         ballot: Ballot,
         current: Option<Candidate>,
     ) -> Step<DecideOutcome> {
+        // A version is deleted because of its successors, so they must survive the loss of a drive
+        // as acknowledged writes do.
+        if self.subject == Subject::Versions {
+            let heads = self.walk(&round, &self.operations()).heads;
+            if let Some(weak) = heads.into_iter().find(|head| !head.is_firm(self.drives.quorum)) {
+                return self.adopt(round, ballot, weak, Then::Resolved);
+            }
+        }
         self.phase = ConditionalPhase::Deciding { round, ballot, current: current.clone() };
         Step::Evaluate(current)
     }

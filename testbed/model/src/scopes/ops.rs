@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use holdfast_register::{
     Blind, Candidate, Command, Conditional, DecidedAnswers, Decision, Drives, Failure, HolderMask,
-    Machine, QuorumRead, Refusal, Reply, Resolve, Round, Seen, Source, Step, Subject, Target,
-    WRITE_ATTEMPTS_MAX, bucket::FollowedBucket, resolve::Reach,
+    KeyExtent, Machine, QuorumRead, Refusal, Reply, Resolve, Round, Seen, Source, Step, Subject,
+    Target, WRITE_ATTEMPTS_MAX, bucket::FollowedBucket, resolve::Reach,
 };
 use holdfast_types::{
     Ballot, BucketStamp, Entry, EntryKind, Geometry, OperationId, PartRef, VersionId,
@@ -183,9 +183,14 @@ impl<M: Machine> Talk<'_, M> {
             let request = match command {
                 Command::Prepare { ballot, since } => {
                     self.prepared = true;
-                    Request::Prepare { ballot, since, ahead_of_clock: false }
+                    Request::Prepare {
+                        ballot,
+                        since,
+                        extent: KeyExtent::Front,
+                        ahead_of_clock: false,
+                    }
                 }
-                Command::Read => Request::Read,
+                Command::Read => Request::Read(KeyExtent::Front),
                 Command::Accept { version, entry, source } => {
                     let have = self.of.shared.borrow().holders(entry.operation);
                     if source == Source::Restore && have < entry.data_shards() {
