@@ -71,6 +71,8 @@ fn seeds_that_broke_a_property_do_so_no_more() {
         (Part::Ahead, 1_137),
         // An early reply and one with a late adoption of `null` hid the version above it.
         (Part::Versions, 345),
+        // A version expired because of a successor that the loss of one drive then removed.
+        (Part::Versions, 50_877),
         // A part was chosen, by a drive that had missed the freeze, after it was judged.
         (Part::Uploads, 1_055_164),
     ];
