@@ -294,7 +294,7 @@ fn combined(algorithm: Algorithm, parts: &[PartSum]) -> Vec<u8> {
 /// S3's entity tag of an object completed from parts: the MD5 of the parts' MD5s, and their number.
 /// `None` when a part's tag is no MD5 in hex.
 #[must_use]
-pub(crate) fn multipart_etag<'e>(etags: impl Iterator<Item = &'e str>) -> Option<String> {
+pub fn multipart_etag<'e>(etags: impl Iterator<Item = &'e str>) -> Option<String> {
     let mut md5 = Md5::new();
     let mut count = 0_usize;
     let mut sum = [0; 16];
