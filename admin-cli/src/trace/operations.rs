@@ -9,7 +9,7 @@ use clap::{
 use holdfast_types::view::{RequestFilter, RequestView};
 
 /// Those of S3 and STS, and what other requests are counted as.
-const OPERATIONS: [&str; 89] = [
+const OPERATIONS: [&str; 82] = [
     "AbortMultipartUpload",
     "Admin",
     "AssumeRole",
@@ -59,9 +59,7 @@ const OPERATIONS: [&str; 89] = [
     "GetObject",
     "GetObjectAcl",
     "GetObjectAttributes",
-    "GetObjectLegalHold",
     "GetObjectLockConfiguration",
-    "GetObjectRetention",
     "GetObjectTagging",
     "GetPublicAccessBlock",
     "HeadBucket",
@@ -80,7 +78,6 @@ const OPERATIONS: [&str; 89] = [
     "Preflight",
     "PutBucketAcl",
     "PutBucketCors",
-    "PutBucketEncryption",
     "PutBucketLifecycleConfiguration",
     "PutBucketLogging",
     "PutBucketNotificationConfiguration",
@@ -88,12 +85,8 @@ const OPERATIONS: [&str; 89] = [
     "PutBucketPolicy",
     "PutBucketRequestPayment",
     "PutBucketTagging",
-    "PutBucketVersioning",
     "PutObject",
     "PutObjectAcl",
-    "PutObjectLegalHold",
-    "PutObjectLockConfiguration",
-    "PutObjectRetention",
     "PutObjectTagging",
     "PutPublicAccessBlock",
     "Rejected",

@@ -157,6 +157,5 @@ fn checkpoint(sequence: u64, volumes: &RecordedBlocks) -> Checkpoint {
         runs: Vec::new(),
         rot: holdfast_drive::lsm::rot::RotRanges::default(),
         scrub: holdfast_drive::value::scrub_book::Book::default(),
-        usage: None,
     }
 }

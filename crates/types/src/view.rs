@@ -8,8 +8,6 @@ mod capacity;
 mod condition;
 mod counters;
 mod filter;
-mod kms;
-mod level;
 mod outage;
 mod process;
 mod question;
@@ -17,7 +15,6 @@ mod requests;
 mod sizes;
 mod speed;
 mod times;
-mod usage;
 mod users;
 
 use serde::{Deserialize, Serialize};
@@ -27,24 +24,18 @@ pub use self::{
     condition::{AbandonedUploads, LogView, NodeConditionView},
     counters::{CountersView, OperationCounters, PeerCounters},
     filter::{RequestFilter, is_status},
-    kms::{KmsKeyView, KmsView, NodeKmsView, RewrapView, RootKeyProbe},
-    level::LevelView,
     process::{ProcessOrder, ProcessView},
     question::NodeQuestion,
     requests::{DecidedPart, FeedNotice, RefusalSummary, RequestView},
     sizes::{DriveSizesView, SizesView},
     speed::{DriveSpeedView, ObjectSpeedView, RequestSpeed, TestBounds},
     times::RequestTimes,
-    usage::BucketUsageView,
     users::{
         AccessKeyView, DecisionQuestion, DecisionView, GroupView, ImportedView, MadeKeyView,
         NewAccessKey, PolicyHolder, PolicyView, SecretText, UserOrder, UserView,
     },
 };
-use crate::{
-    drive::{DriveIo, DriveState},
-    level::ClusterLevel,
-};
+use crate::drive::{DriveIo, DriveState};
 
 /// The cluster, as one node knows it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,8 +45,6 @@ pub struct ClusterView {
     pub cluster: String,
     /// Version of the layout document.
     pub layout_generation: u32,
-    /// The cluster level; 1 from releases that have none.
-    pub level: ClusterLevel,
     /// Nodes in layout order.
     pub nodes: Vec<NodeView>,
     /// Pools in layout order.

@@ -103,8 +103,9 @@ pub(crate) struct Reconciler {
 impl Reconciler {
     /// Runs until it is dropped.
     pub async fn run(mut self) {
-        let places = self.incarnations.places(&self.engine.membership.current_layout());
-        self.engine.membership.locate_drives(places).await;
+        self.engine
+            .membership
+            .locate_drives(&self.incarnations.places(&self.engine.membership.current_layout()));
         self.engine.membership.hear().await;
         self.engine.quarantine.load(self.blocking(quarantine_file::load).await);
         let mut learnt = false;
@@ -128,7 +129,7 @@ impl Reconciler {
                 self.compare_opens(&layout).await;
             }
             // These include the incarnations that peers told meanwhile.
-            self.engine.membership.locate_drives(self.incarnations.places(&layout)).await;
+            self.engine.membership.locate_drives(&self.incarnations.places(&layout));
             self.remember_locations(&layout);
             self.advise(&layout);
             self.look(&layout).await;

@@ -2,16 +2,17 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use holdfast_admin::reports::ReportStream;
-use holdfast_admin::reports::documents::one;
 use holdfast_drive_api::node::Node as _;
-use holdfast_s3_gateway::activity::counters::{RequestCounters, SECONDS_MAX};
+use holdfast_s3_gateway::{
+    activity::counters::{RequestCounters, SECONDS_MAX},
+    admin::reports::ReportStream,
+};
 use holdfast_types::{
     seam::Clock,
     view::{CountersView, OperationCounters, PeerCounters},
 };
 
-use crate::metrics::MetricSources;
+use crate::{metrics::MetricSources, reports::documents::one};
 
 /// All of them now. The monotonic clock begins with the process.
 pub fn report(node: &str, clock: &dyn Clock, figures: &MetricSources) -> ReportStream {

@@ -15,7 +15,6 @@
 pub mod connections;
 pub(crate) mod console;
 mod console_redirect;
-mod gathered_body;
 pub mod health;
 pub mod idle_timeout;
 pub mod listener;

@@ -1,7 +1,9 @@
 //! The access control lists of buckets and objects.
 
+use std::collections::HashMap;
+
 use bytes::Bytes;
-use holdfast_engine::api::{self, Revision};
+use holdfast_engine::api;
 use http::HeaderMap;
 use s3s::{S3Request, S3Response, S3Result, dto::*};
 
@@ -12,7 +14,7 @@ use crate::{
     ops::{
         Gateway,
         grants::{self, NamedAcl},
-        object_metadata::ACL,
+        object_metadata::{self, ACL},
     },
 };
 
@@ -37,7 +39,7 @@ pub(crate) async fn of_object(
     let meta = gateway.store.head_object(get).await.map_err(s3_error)?.info.meta;
     let rules = gateway.known_rules(&input.bucket).await?;
     let owner = gateway.owner_called(&rules.owner);
-    let grants = Some(grants::of(counting(&rules, meta.acl), &owner));
+    let grants = Some(grants::of(counting(&rules, object_metadata::acl(&meta)), &owner));
     Ok(S3Response::new(GetObjectAclOutput { grants, owner: Some(owner), request_charged: None }))
 }
 
@@ -66,9 +68,9 @@ pub(crate) async fn put_on_object(
     let input = request.input;
     let policy = input.access_control_policy;
     let (gateway, named) = asked_for(gateway, &input.bucket, &request.headers, policy).await?;
-    let revision = Revision::Acl(named.acl);
+    let edit = |headers: &mut HashMap<String, String>| keep(named.acl, headers);
     let (version, key) = (version(input.version_id.as_deref())?, Bytes::from(input.key));
-    gateway.store.revise(&input.bucket, &key, version, revision).await.map_err(s3_error)?;
+    gateway.store.annotate(&input.bucket, &key, version, &edit).await.map_err(s3_error)?;
     Ok(S3Response::new(PutObjectAclOutput::default()))
 }
 
@@ -108,4 +110,12 @@ pub(crate) async fn of_new(gateway: &Gateway, bucket: &str, headers: &HeaderMap)
     let owner = gateway.owner_of(bucket).await?.id.unwrap_or_default();
     let named = NamedAcl::of_headers(headers, &owner).map_err(s3_error)?;
     Ok(named.map_or(Acl::Private, |named| named.acl))
+}
+
+/// Keeps a list among an object's headers. Private ones need no place.
+pub(crate) fn keep(acl: Acl, headers: &mut HashMap<String, String>) {
+    match acl.is_public() {
+        true => headers.insert(ACL.to_owned(), acl.name().to_owned()),
+        false => headers.remove(ACL),
+    };
 }

@@ -6,7 +6,7 @@ use http::HeaderMap;
 use s3s::dto::{AccessControlPolicy, Grant, Grantee, Owner, Permission, Type};
 
 use crate::{
-    error::rejected,
+    body::rejected,
     identity::rules::{Acl, BucketRules, PublicAccessBlock},
 };
 

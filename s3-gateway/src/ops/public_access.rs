@@ -5,7 +5,8 @@ use holdfast_engine::StoreError;
 use s3s::{S3Request, S3Response, S3Result, dto::*};
 
 use crate::{
-    error::{invalid, rejected, s3_error},
+    body::rejected,
+    error::{invalid, s3_error},
     identity::rules::{Acl, BucketRules, PublicAccessBlock, names},
     ops::Gateway,
 };

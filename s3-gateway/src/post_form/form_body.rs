@@ -20,7 +20,8 @@ use memchr::memmem::Finder;
 use s3s::S3Result;
 
 use crate::{
-    error::{cut_off, rejected, s3_error},
+    body::{cut_off, rejected},
+    error::s3_error,
     post_form::{
         FIELDS_BYTES_MAX, MALFORMED,
         splitter::{FormEvent, Splitter},

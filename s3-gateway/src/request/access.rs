@@ -14,12 +14,15 @@ use s3s::{
 
 use crate::{
     activity,
-    context::{RequestInfo, Resource, is_bucket_name},
     error::{self, denied},
     identity::{Authority, Caller, asks, authority::Authorizer, facts::RequestFacts, rules::names},
     ops,
-    query::pairs,
-    request::allow_list,
+    request::{
+        address::is_bucket_name,
+        allow_list,
+        context::{ADMIN_BUCKET, RequestInfo, Resource},
+        query::pairs,
+    },
     xml::bucket_tags::NewBucketTags,
 };
 
@@ -87,12 +90,12 @@ impl S3Auth for NoSecrets {
     }
 }
 
-/// S3's rules for bucket names.
+/// S3's rules for bucket names, and the one reserved name: [`crate::admin::PREFIX`].
 pub(crate) struct BucketNames;
 
 impl NameValidation for BucketNames {
     fn validate_bucket_name(&self, name: &str) -> bool {
-        is_bucket_name(name)
+        name == ADMIN_BUCKET || is_bucket_name(name)
     }
 }
 

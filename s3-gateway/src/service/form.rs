@@ -8,12 +8,16 @@ use s3s::S3Result;
 use super::GatewayService;
 use crate::{
     admission::{AdmissionPermit, read_in},
-    body::request_body::{Payload, RequestBody},
-    context::{RequestInfo, Resource, Signature},
+    body::request_body::RequestBody,
     error::{coded, invalid, s3_error},
     identity::{Caller, facts::SignatureFacts},
     post_form::{HELD_BYTES, PostForm, PostedObject},
-    request::{address::Address, authentication::VerifiedRequest, validation},
+    request::{
+        address::Address,
+        authentication::{Payload, VerifiedRequest},
+        context::{RequestInfo, Resource, Signature},
+        validation,
+    },
 };
 
 /// Headers of the request that brings a form, which mean what they mean in a PUT. They are not signed: none gives a right.

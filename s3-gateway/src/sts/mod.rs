@@ -37,8 +37,7 @@ use crate::{
         ANONYMOUS, RequestActivity, Requester,
         judgement::{JudgementTexts, Weight},
     },
-    body::request_body::RequestBody,
-    context::RequestInfo,
+    body::{idle_timeout::IDLE_MAX, request_body::RequestBody},
     error::{denied, detail_of, invalid, not_implemented, s3_error},
     identity::{
         Caller, Users,
@@ -46,8 +45,10 @@ use crate::{
         denial::denial,
         facts::{Lifetime, RequestFacts},
     },
-    idle_timeout::IDLE_MAX,
-    query::{self, Pair},
+    request::{
+        context::RequestInfo,
+        query::{self, Pair},
+    },
 };
 
 /// The parameter that says how long the credentials are to be valid.
@@ -196,7 +197,6 @@ impl TokenService {
             action: format!("sts:{action}"),
             resource: AskedAction::new("", "*", "").resource(),
             why: why.to_owned(),
-            ..JudgementTexts::default()
         };
         let witness = activity.witness();
         match &done {
@@ -281,7 +281,6 @@ impl TokenService {
             action: action.to_owned(),
             resource: AskedAction::new(action, "*", "").resource(),
             why: why.to_string(),
-            ..JudgementTexts::default()
         });
         Err(denied("AccessDenied", None, &[("Detail", &format!("{action}: {why}"))]))
     }

@@ -25,7 +25,6 @@ pub enum Plan {
     Put,
     Delete,
     DeleteVersion,
-    Expire,
     Create,
     Replace,
     Get,

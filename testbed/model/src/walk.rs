@@ -7,7 +7,6 @@ use super::{
     finale::Finale,
     purged, replaced,
     rng::Rng,
-    versions,
     world::World,
 };
 
@@ -37,9 +36,6 @@ pub fn run(part: Part, seed: u64, bug: Option<Bug>, traced: bool) -> Report {
     if part == Part::Purged {
         purged::prepare(&mut config, &mut rng);
     }
-    if part == Part::Versions {
-        versions::prepare(&mut config, &mut rng);
-    }
     let mut world = World::new(config, bug, rng);
     world.trace = traced.then(Vec::new);
     if part == Part::Replaced {
@@ -47,9 +43,6 @@ pub fn run(part: Part, seed: u64, bug: Option<Bug>, traced: bool) -> Report {
     }
     if part == Part::Purged {
         purged::begin(&mut world);
-    }
-    if part == Part::Versions {
-        versions::begin(&mut world);
     }
     let mut events = 0;
     let mut choices = Vec::new();
@@ -84,8 +77,6 @@ pub(crate) fn config_of(part: Part, seed: u64) -> u64 {
     match part {
         Part::Rot => config::COUNT + seed % config::ROTTEN,
         Part::Replaced => config::REPLACED + seed % 3,
-        // The versioned half of each kind of faults.
-        Part::Versions => seed / 3 % 6 * 6 + 3 + seed % 3,
         Part::Ahead => config::COUNT + config::ROTTEN + seed % config::AHEAD,
         _ => seed % config::COUNT,
     }

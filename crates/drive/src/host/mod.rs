@@ -5,5 +5,4 @@ pub mod actor;
 pub mod conformance;
 pub mod gather;
 pub(crate) mod local;
-mod recent_reads;
 pub mod supervisor;

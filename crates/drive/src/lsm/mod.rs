@@ -9,7 +9,6 @@
 
 pub mod base;
 pub mod checkpoint;
-pub(crate) mod front;
 pub mod key_range;
 pub(crate) mod layers;
 pub mod manifest;

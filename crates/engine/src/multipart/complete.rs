@@ -14,8 +14,6 @@ use holdfast_types::{OperationId, VersionId, limits};
 
 use crate::{
     api::{CompleteUpload, ObjectInfo},
-    bucket::reserve_quota,
-    bucket_lock::lock_of_new_version,
     conditions::check_write,
     drives::placement::FrozenUpload,
     error::{StoreError, damaged},
@@ -28,9 +26,7 @@ use crate::{
 
 use super::{
     Uploads,
-    destination::RecordingClient,
-    encrypted,
-    judge::{FrozenPart, check_request, request_digest},
+    judge::{Assembled, FrozenPart, assemble, check_request, request_digest},
     parts::{UploadAt, UploadParts},
     record::{UploadPhase, UploadState, guard},
 };
@@ -61,14 +57,14 @@ impl UploadWrites<'_> {
 }
 
 /// Whether a step brings to its end what was decided before: it goes on in whatever bucket there is now.
-const fn is_upkeep(command: &UploadCommand<ObjectInfo>) -> bool {
+const fn is_upkeep(command: &UploadCommand<ObjectMeta>) -> bool {
     use UploadTransition::{Finish, Reopen};
     let changes = matches!(command, UploadCommand::Change(Finish { .. } | Reopen { .. }));
     changes || matches!(command, UploadCommand::Seal(_))
 }
 
 /// A change ended as one of another kind does.
-pub(super) fn unexpected(outcome: &UploadOutcome<ObjectInfo, StoreError>) -> StoreError {
+pub(super) fn unexpected(outcome: &UploadOutcome<ObjectMeta, StoreError>) -> StoreError {
     StoreError::Internal { message: format!("change an upload: it ended as {outcome:?}") }
 }
 
@@ -84,7 +80,8 @@ impl Uploads {
             let at = UploadAt::new(stamp, &complete.key, complete.upload);
             self.complete_under(at, &complete, operation, request.clone())
         };
-        self.buckets.with_bucket(&complete.bucket, work).await
+        let meta = self.buckets.with_bucket(&complete.bucket, work).await?;
+        Ok(ObjectInfo { version: VersionId::NULL, meta })
     }
 
     pub(crate) async fn complete_under(
@@ -93,13 +90,10 @@ impl Uploads {
         complete: &CompleteUpload,
         operation: OperationId,
         request: Bytes,
-    ) -> Result<ObjectInfo, StoreError> {
+    ) -> Result<ObjectMeta, StoreError> {
         let change = UploadChange::complete(operation, request);
         match self.change(&at, change, UploadWrites::Object(complete, operation)).await? {
-            UploadOutcome::Completed(mut info) => {
-                encrypted::reveal_answer(&self.keys, &at, complete, &mut info.meta).await?;
-                Ok(info)
-            }
+            UploadOutcome::Completed(meta) => Ok(meta),
             outcome => Err(unexpected(&outcome)),
         }
     }
@@ -108,9 +102,9 @@ impl Uploads {
     pub(super) async fn change(
         &self,
         at: &UploadAt,
-        mut change: UploadChange<ObjectInfo, StoreError>,
+        mut change: UploadChange<ObjectMeta, StoreError>,
         content: UploadWrites<'_>,
-    ) -> Result<UploadOutcome<ObjectInfo, StoreError>, StoreError> {
+    ) -> Result<UploadOutcome<ObjectMeta, StoreError>, StoreError> {
         let mut at = at.clone();
         let outcome = loop {
             let command = change.command();
@@ -139,9 +133,9 @@ impl Uploads {
     async fn carry_out(
         &self,
         at: &UploadAt,
-        command: UploadCommand<ObjectInfo>,
+        command: UploadCommand<ObjectMeta>,
         content: &UploadWrites<'_>,
-    ) -> Result<UploadReply<ObjectInfo, StoreError>, StoreError> {
+    ) -> Result<UploadReply<ObjectMeta, StoreError>, StoreError> {
         match (command, content) {
             (UploadCommand::Read, _) => {
                 let state = self.state(at).await?;
@@ -154,8 +148,13 @@ impl Uploads {
                 let client = bucket.map(|bucket| self.buckets.client_of(bucket));
                 self.change_status(at, transition, client).await
             }
-            (UploadCommand::Seal(completion), _) => {
-                self.seal_object(at, completion).await.map(UploadReply::Sealed)
+            (UploadCommand::Seal(operation), _) => {
+                let object = at.object();
+                let current =
+                    self.sets.of(&object).seal(at.stamp, &object, VersionId::NULL).await?;
+                let written = written_by(current, operation);
+                let meta = ObjectMeta::of(written.as_ref())?;
+                Ok(UploadReply::Sealed(meta.map(without_parts)))
             }
             (UploadCommand::Wait, _) => {
                 tokio::time::sleep(OUTCOME_POLL).await;
@@ -181,28 +180,13 @@ impl Uploads {
         }
     }
 
-    /// Seals the register that a completion writes to. Returns the object if it was written.
-    async fn seal_object(
-        &self,
-        at: &UploadAt,
-        completion: OperationId,
-    ) -> Result<Option<ObjectInfo>, StoreError> {
-        let recorded = self.state(at).await?.and_then(|state| state.destination(completion));
-        let (version, operation) = recorded.unwrap_or((VersionId::NULL, completion));
-        let object = at.object();
-        let current = self.sets.of(&object).seal(at.stamp, &object, version).await?;
-        // Any object in a version's own register is this one, even if its metadata has changed.
-        let written = if version.is_null() { written_by(current, operation) } else { current };
-        Ok(ObjectMeta::of(written.as_ref())?.map(|meta| without_parts(version, meta)))
-    }
-
     /// Writes to an upload's register what a transition allows.
     pub(crate) async fn change_status(
         &self,
         at: &UploadAt,
-        transition: UploadTransition<ObjectInfo>,
+        transition: UploadTransition<ObjectMeta>,
         client: Option<Arc<dyn Reconsider>>,
-    ) -> Result<UploadReply<ObjectInfo, StoreError>, StoreError> {
+    ) -> Result<UploadReply<ObjectMeta, StoreError>, StoreError> {
         let register = at.register();
         let set = self.sets.of(&register);
         let now = self.sets.now_micros();
@@ -248,11 +232,11 @@ impl Uploads {
         complete: &CompleteUpload,
         operation: OperationId,
         until_micros: u64,
-    ) -> UploadReply<ObjectInfo, StoreError> {
+    ) -> UploadReply<ObjectMeta, StoreError> {
         let left = Duration::from_micros(until_micros.saturating_sub(self.sets.now_micros()));
         let writing = self.write_completed(at, complete, operation);
         match tokio::time::timeout(left, writing).await {
-            Ok(Ok(info)) => UploadReply::ObjectWritten(info),
+            Ok(Ok(made)) => UploadReply::ObjectWritten(without_parts(made.meta)),
             Ok(Err(error @ StoreError::BucketChanged { .. })) => UploadReply::Outdated(error),
             Ok(Err(error)) if wrote_nothing(&error) => UploadReply::Rejected(error),
             Ok(Err(StoreError::UploadNotOpen)) => UploadReply::NotOpen,
@@ -269,12 +253,8 @@ impl Uploads {
         at: &UploadAt,
         complete: &CompleteUpload,
         operation: OperationId,
-    ) -> Result<ObjectInfo, StoreError> {
+    ) -> Result<Assembled, StoreError> {
         check_request(&complete.parts)?;
-        let live = self.buckets.live(&complete.bucket).await?;
-        if live.stamp != at.stamp {
-            return Err(StoreError::BucketChanged { current: live.stamp });
-        }
         let set = self.sets.of(&at.register());
         assert_eq!(
             self.sets.of(&at.object()).index(),
@@ -294,44 +274,34 @@ impl Uploads {
                 (part.number, FrozenPart { record: part.record, operation, geometry })
             })
             .collect();
-        let mut made =
-            encrypted::assemble(&self.keys, at, upload.record(), parts, complete).await?;
-        let now = self.sets.now_micros();
-        made.meta.modified_micros = now;
-        made.meta.lock = lock_of_new_version(&live.settings.texts, made.meta.lock, now)?;
-        let _reserved =
-            reserve_quota(&self.buckets, &complete.bucket, &live, made.meta.size).await?;
-        let to = live.destination();
-        let mut client = self.buckets.writer_of(&complete.bucket, &live);
-        if to.is_ranked() {
-            let set = set.clone();
-            let at = at.clone();
-            client = Arc::new(RecordingClient { client, set, at, completion: operation });
-        }
+        let mut made = assemble(upload.record(), &parts, &complete.parts, &complete.announced)?;
+        made.meta.modified_micros = self.sets.now_micros();
         let draft = Draft::record(operation, made.meta.to_bytes())
-            .with_parts(made.parts)
+            .with_parts(made.parts.clone())
             .with_guard(frozen.guard)
-            .of_client(client);
+            .of_client(self.buckets.client_of(&complete.bucket));
+        let object = at.object();
         if complete.conditions.is_empty() {
-            let version = set.write(at.stamp, at.object(), to, draft).await?;
-            return Ok(without_parts(version, made.meta));
+            set.write(at.stamp, object, VersionId::NULL, draft).await?;
+            return Ok(made);
         }
-        let decide = |latest: Option<&Candidate>| {
-            if let Some(own) = latest.filter(|found| found.entry.operation == operation) {
-                return Ok(DraftDecision::Keep(Some(own.version)));
+        let decide = |current: Option<&Candidate>| {
+            if current.is_some_and(|found| found.entry.operation == operation) {
+                return Ok(DraftDecision::Keep(()));
             }
-            check_write(&complete.conditions, ObjectMeta::of(latest)?.as_ref())?;
-            Ok(DraftDecision::Write(draft.clone(), None))
+            let meta = ObjectMeta::of(current)?;
+            check_write(&complete.conditions, meta.as_ref())?;
+            Ok(DraftDecision::Write(draft.clone(), ()))
         };
-        let (found, written) = set.update_latest(at.stamp, at.object(), to, decide).await?;
-        Ok(without_parts(found.unwrap_or(written), made.meta))
+        set.update(at.stamp, object.clone(), VersionId::NULL, decide).await?;
+        Ok(made)
     }
 }
 
 /// The response to a completion, which the upload's register keeps for a day. It does not list the
 /// parts, which could make that register too large.
-fn without_parts(version: VersionId, meta: ObjectMeta) -> ObjectInfo {
-    ObjectInfo { version, meta: meta.without_parts() }
+fn without_parts(meta: ObjectMeta) -> ObjectMeta {
+    ObjectMeta { parts: Vec::new(), ..meta }
 }
 
 /// Whether an error says that the object was not written, and never will be by this operation: what the
@@ -346,8 +316,6 @@ const fn wrote_nothing(error: &StoreError) -> bool {
             | StoreError::InvalidRequest { .. }
             | StoreError::BodyRejected { .. }
             | StoreError::EntityTooLarge
-            | StoreError::QuotaExceeded { .. }
-            | StoreError::KeyUnavailable { .. }
             | StoreError::PreconditionFailed { .. }
             | StoreError::NoSuchKey { .. }
     )

@@ -20,13 +20,12 @@ async fn what_was_written_anew_stays() {
     put_object(&one, "k", pattern(1, 100), None).await.unwrap();
     put_object(&two, "k", pattern(2, 200), None).await.unwrap();
     let old = |meta: &ObjectMeta| meta.size == 100;
-    assert_eq!(one.store.expire_object("b", &key, &old).await, Ok(None));
+    assert_eq!(one.store.expire_object("b", &key, &old).await, Ok(false));
     assert!(read_whole(&one, "k").await == pattern(2, 200));
-    let expired = one.store.expire_object("b", &key, &|meta| meta.size == 200).await;
-    assert_eq!(expired, Ok(Some(crate::api::Deleted::default())));
+    assert_eq!(one.store.expire_object("b", &key, &|meta| meta.size == 200).await, Ok(true));
     for engine in [&one, &two] {
         let gone = engine.store.expire_object("b", &key, &|_| panic!("nothing is there")).await;
-        assert_eq!(gone, Ok(None));
+        assert_eq!(gone, Ok(false));
     }
 }
 

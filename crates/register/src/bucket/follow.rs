@@ -74,8 +74,7 @@ impl<E> FollowedBucket<E> {
             Failure::Unavailable { .. } | Failure::Refused(_) | Failure::Contended { .. } => {
                 self.newest
             }
-            // A request that starts again would reuse the operation of an overtaken write.
-            Failure::Unknown { .. } | Failure::Short { .. } | Failure::Overtaken => None,
+            Failure::Unknown { .. } | Failure::Short { .. } => None,
         }
     }
 }

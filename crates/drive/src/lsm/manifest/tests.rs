@@ -50,7 +50,6 @@ pub(super) fn checkpoint(sequence: u64, random: &SeededRandom) -> Checkpoint {
         highest: ballot(n),
     };
     Checkpoint {
-        usage: None,
         drive: DRIVE,
         sequence,
         log: LogPosition {

@@ -4,9 +4,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_drive_api::RotRange;
-use holdfast_types::VersionId;
 
-use crate::lsm::{front::register_of, key_range::prefix_end, rot::RotRanges};
+use crate::lsm::{key_range::prefix_end, rot::RotRanges};
 
 use super::{
     ReadMode, Run, RunContent, RunCursor, RunError, RunItem, RunMeta,
@@ -130,36 +129,33 @@ impl RunSet {
         Ok(None)
     }
 
-    /// Passes the registers of the key that encodes as `prefix` to `take`, from version `from` on,
-    /// until it returns false. Filters spare the runs that hold none.
+    /// Everything held under the key with encoded prefix `prefix` (`RegisterKey::encode`): all its
+    /// versions. Filters spare the runs that hold none.
     ///
     /// # Errors
     /// As [`Self::get`].
-    pub(crate) fn read_key(
-        &self,
-        prefix: &[u8],
-        from: VersionId,
-        mode: ReadMode,
-        mut take: impl FnMut(RunItem) -> bool,
-    ) -> Result<(), RunError> {
+    pub(crate) fn get_key(&self, prefix: &[u8], mode: ReadMode) -> Result<Vec<RunItem>, RunError> {
+        let mut found = Vec::new();
         let probe = Probe::of(prefix);
         let holders: Vec<_> = self.runs.iter().filter(|run| run.may_hold(probe)).cloned().collect();
         if holders.is_empty() {
-            return Ok(());
+            return Ok(found);
         }
-        let first = (from != VersionId::NULL).then(|| register_of(prefix, from));
-        let start = first.as_deref().unwrap_or(prefix);
         let end = prefix_end(prefix);
         if let ([holder], true) = (&holders[..], self.rot.is_empty()) {
             // Most keys lie in one run, and nothing has to be merged.
-            let mut items = RunCursor::new(holder.clone(), start, end.as_deref(), true, mode);
-            while items.next_item()?.is_some_and(|item| !is_live(&item) || take(item)) {}
-            return Ok(());
+            let mut items = RunCursor::new(holder.clone(), prefix, end.as_deref(), true, mode);
+            while let Some(item) = items.next_item()? {
+                found.extend(is_live(&item).then_some(item));
+            }
+            return Ok(found);
         }
-        let items = MergeIter::new(holders, start, end.as_deref(), Merge::Read, mode);
+        let items = MergeIter::new(holders, prefix, end.as_deref(), Merge::Read, mode);
         let mut items = items.around(self.rot.clone());
-        while items.next_item()?.is_some_and(&mut take) {}
-        Ok(())
+        while let Some(item) = items.next_item()? {
+            found.push(item);
+        }
+        Ok(found)
     }
 
     /// What is held from `start` (inclusive) to `end` (exclusive), in key order.
