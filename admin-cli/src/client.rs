@@ -58,6 +58,10 @@ pub(crate) enum ClientError {
     Forgotten(String),
     #[error("{0}")]
     Wrong(String),
+    #[error("cannot raise the cluster level:\n{0}")]
+    LevelBlocked(String),
+    #[error("nothing was changed, because the command was not confirmed")]
+    NotConfirmed,
     #[error("cannot write {path}: {detail}")]
     NotWritten { path: String, detail: String },
     #[error("cannot write the output: {0}")]
@@ -109,6 +113,9 @@ impl ClientError {
                 "XMinioMalformedIAMPolicy" => {
                     "fix the policy document; `adminctl policy show readwrite` prints an example"
                 }
+                "KMS.NotFoundException" | "KMS.AlreadyExistsException" => {
+                    "run `adminctl kms status` to see all keys"
+                }
                 "RequestTimeTooSkewed" => "synchronize this machine's clock with NTP",
                 "NoSuchBucket" | "NoSuchKey" | "NoSuchVersion" => {
                     "check the bucket name and the object key"
@@ -127,6 +134,8 @@ impl ClientError {
                 "run `adminctl status request` without an ID to list the recorded requests, or \
                  `adminctl status problems` to list current problems"
             }
+            Self::LevelBlocked(_) => "nothing was changed; fix that and run the command again",
+            Self::NotConfirmed => "pass --yes to confirm",
             Self::Wrong(_) => "see --help for the expected arguments",
             Self::NotWritten { .. } => "choose another file with --out FILE",
             Self::Output(_) => "redirect the output to a file system with free space",

@@ -5,7 +5,10 @@
 //!
 //! | module | holds |
 //! |---|---|
+//! | `buckets` | the usage and quotas of buckets |
 //! | `client` | one signed request |
+//! | `level` | the cluster level |
+//! | `kms` | the keys for encryption at rest |
 //! | `members` | drives, sets and healing: which nodes are asked |
 //! | `metrics` | figures for Prometheus, and its token |
 //! | `nodes` | whether all nodes of the cluster are fit, and the network between them |
@@ -26,7 +29,10 @@
 //! | `volumes` | volumes on the command line |
 //! | `wipe` | removes a cluster's files from this machine |
 
+mod buckets;
 mod client;
+mod kms;
+mod level;
 mod members;
 mod metrics;
 mod nodes;
@@ -123,6 +129,9 @@ enum AdminCommand {
     /// Show cluster information and limits, or wipe a cluster.
     #[command(subcommand)]
     Cluster(ClusterCommand),
+    /// Show the cluster level, or raise it after an upgrade to enable new features.
+    #[command(subcommand)]
+    Level(level::LevelCommand),
     /// List, prepare and replace drives, or take them offline.
     #[command(subcommand)]
     Drive(DriveCommand),
@@ -143,6 +152,9 @@ enum AdminCommand {
     /// shards are kept.
     #[command(subcommand)]
     Quarantine(QuarantineCommand),
+    /// Show how much each bucket contains, and set quotas.
+    #[command(subcommand)]
+    Bucket(buckets::BucketSubcommand),
     /// Show where an object is stored.
     #[command(subcommand)]
     Object(ObjectCommand),
@@ -158,6 +170,9 @@ enum AdminCommand {
     /// Manage access keys (service accounts) for applications.
     #[command(subcommand, name = "accesskey")]
     AccessKey(users::AccessKeyCommand),
+    /// Manage the keys for encryption at rest.
+    #[command(subcommand)]
+    Kms(kms::KmsCommand),
     /// Show Prometheus metrics, or create a token for scraping them.
     #[command(subcommand)]
     Metrics(MetricsCommand),
@@ -416,6 +431,7 @@ async fn run(arguments: Arguments) -> Result<(String, ExitCode), ClientError> {
     let json = arguments.json;
     let (text, is_good) = match arguments.subject {
         AdminCommand::Status(asked) => status::run(&client, &asked, json).await?,
+        AdminCommand::Kms(command) => kms::run(&client, &command, json).await?,
         AdminCommand::Perf(test) => perf::run(client, &test, json).await?,
         AdminCommand::Trace(asked) => match trace::run(&client, &asked, json).await? {},
         AdminCommand::Preflight(asked) => {
@@ -435,6 +451,7 @@ async fn answer(client: &Client, subject: AdminCommand, json: bool) -> Result<St
         }
         AdminCommand::Top(what) => top::run(client, &what, json).await,
         AdminCommand::Status(_)
+        | AdminCommand::Kms(_)
         | AdminCommand::Perf(_)
         | AdminCommand::Preflight(_)
         | AdminCommand::Trace(_) => {
@@ -446,6 +463,8 @@ async fn answer(client: &Client, subject: AdminCommand, json: bool) -> Result<St
             | DriveCommand::Online { .. }
             | DriveCommand::Replace { .. }),
         ) => members::drive(client, &command, json).await,
+        AdminCommand::Bucket(command) => buckets::run(client, &command, json).await,
+        AdminCommand::Level(command) => level::run(client, &command, json).await,
         AdminCommand::Pool(PoolCommand::List) => pools::list(client, json).await,
         AdminCommand::Set(command) => members::set(client, command, json).await,
         AdminCommand::Scrub(command) => scrub::scrub(client, &command, json).await,

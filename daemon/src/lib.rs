@@ -14,6 +14,7 @@
 //! | [`config`] | command line and environment as one checked value |
 //! | [`cluster`] | the layout, the other nodes, and which of them this process is |
 //! | [`drives`] | the folders of this node's drives, and how they are opened |
+//! | `kms` | the root keys for encryption at rest |
 //! | [`metrics`] | figures for Prometheus |
 //! | [`reconciler`] | drives that come and go while the node runs |
 //! | [`reports`] | what every node tells operators about itself |
@@ -31,6 +32,7 @@ pub mod config;
 pub mod drives;
 pub mod failure;
 pub mod faults;
+mod kms;
 pub mod metrics;
 pub mod observe;
 pub mod openid;

@@ -16,20 +16,20 @@ use std::{
 };
 
 use futures::future::BoxFuture;
+use holdfast_admin::KnownOrders;
 use holdfast_drive::host::supervisor::NodeHandle;
 use holdfast_drive_api::{
     node::Node,
     traced::{Side, Traced},
 };
-use holdfast_engine::{Engine, EngineConfig};
+use holdfast_engine::{Engine, EngineConfig, keys::KeySettings};
 use holdfast_fabric::{
     FabricService, Host, HostConfig, LocalNodeInfo, RemoteNode, wire::auth::CallKey,
 };
 use holdfast_placement::{Layout, PoolSpec};
-use holdfast_s3_gateway::admin::KnownOrders;
 use holdfast_tls::Certs;
 use holdfast_types::{
-    ClusterId, NodeIndex,
+    ClusterId, ClusterLevel, NodeIndex, SharedLevel,
     seam::{Clock, Random},
 };
 use tokio::{net::TcpListener, sync::watch, task::JoinHandle};
@@ -42,7 +42,9 @@ use crate::{
         bootstrap::check_volumes,
         layout_discovery::{LocalStartup, StartupNode, fetch_layout, find_layout, my_index},
         layout_document::LayoutDocument,
+        level::{LevelKeeper, LevelNodes},
         local_node::{Addresses, find_me, host_and_port, my_paths},
+        node_level::NodeLevel,
         peers::{ClusterNodes, Links, Peers},
     },
     config::{Config, DEFAULT_DATA, Role, RootKeys, generated_secrets, own_addresses::is_own},
@@ -63,7 +65,7 @@ use crate::{
         clock_and_random::{SystemClock, SystemRandom},
         ending::{EndOrders, Ending, StartCheck},
         open_files,
-        resources::NodeSizes,
+        resources::{NodeSizes, transfer_sizes},
         sizing::Sizes,
     },
 };
@@ -86,6 +88,8 @@ struct Process {
     key: CallKey,
     /// The cluster secret, if it is the same after a restart.
     lasting_secret: Option<Vec<u8>>,
+    /// The root keys for encryption at rest.
+    root_keys: KeySettings,
     certs: Option<Arc<Certs>>,
     /// The file with generated credentials, if there is one, and whether the secret is to be shown.
     generated: Option<(PathBuf, bool)>,
@@ -99,6 +103,8 @@ struct Process {
     /// What operators order.
     end_orders: EndOrders,
     console: ConsoleListener,
+    /// The cluster level that drives are marked with, and below which peers are refused.
+    level_mark: SharedLevel,
 }
 
 /// The parts that run until the end.
@@ -109,6 +115,7 @@ struct Running {
     drives: Option<NodeHandle>,
     members: Arc<ClusterNodes>,
     engine: Arc<Engine>,
+    level: Arc<LevelKeeper>,
     reconciler: Option<JoinHandle<()>>,
     /// Folders of drives that may ask for buckets.
     asking: Vec<String>,
@@ -144,7 +151,10 @@ pub async fn run(
     // A node that waits for its peers can be told to end, too.
     let serve = async {
         match process.become_ready(&running).await {
-            Ok(()) => process.watch_readiness(&running).await,
+            Ok(()) => tokio::select! {
+                failure = process.watch_readiness(&running) => failure,
+                failure = running.level.follow() => failure,
+            },
             Err(failure) => failure,
         }
     };
@@ -188,6 +198,7 @@ impl Process {
         };
         Ok(Self {
             certs: config.certs_dir.as_deref().map(Certs::open).transpose()?,
+            root_keys: crate::kms::key_settings(&config)?,
             key: CallKey::of_secret(secret.0.as_bytes()),
             lasting_secret: (config.secret.is_some() || defaults)
                 .then(|| secret.0.as_bytes().to_vec()),
@@ -196,6 +207,7 @@ impl Process {
             ending: CancellationToken::new(),
             end_orders: EndOrders::new(check),
             console: ConsoleListener::default(),
+            level_mark: SharedLevel::default(),
             clock,
             random: Arc::new(SystemRandom),
             root,
@@ -222,48 +234,39 @@ impl Process {
         allow_root_disk: bool,
     ) -> Result<Running, FatalError> {
         let urls = self.config.node_urls();
-        let me = self.find_me(&urls).await?;
-        let url = urls.get(me).cloned().unwrap_or_else(|| self.single_url());
-        self.check_certs(urls.get(me).filter(|_| urls.len() > 1))?;
+        let (me, url) = self.identify(&urls).await?;
         let cluster = ClusterId::draw(self.random.as_ref());
         let fresh = Layout::plan(cluster, pools, &url, self.random.as_ref())?;
         let listener = listener::bind(self.config.listen).await?;
-        let mut folders = self.prepare_folders(my_paths(pools, &url), allow_root_disk).await?;
-        let incarnations = Incarnations::load(folders.paths());
-        let sizes = NodeSizes::new(&self.config, &url, folders.paths()).await;
-        folders.limit_segment_bytes(&sizes.current());
-        let startup = Arc::new(LocalStartup {
-            url: url.clone(),
-            folders: Arc::new(folders),
-            incarnations: incarnations.clone(),
-            sizes: sizes.clone(),
-            orders: self.orders.clone(),
-            reports: OnceLock::new(),
-        });
+        let folders = self.prepare_folders(my_paths(pools, &url), allow_root_disk).await?;
+        let startup = self.startup(&url, folders).await;
+        let incarnations = startup.incarnations.clone();
+        let sizes = startup.sizes.clone();
         let here = watch::Sender::new(self.here(&url));
         let host = self.host(here.subscribe(), &startup, &sizes.current());
         let router = RequestRouter::new(Some(FabricService::new(host.clone())));
         let (listener, stop_listener) = self.listen(listener, &router);
         let mut peers = self.peers(&url, here.subscribe());
         let nodes = startup_nodes(&urls, me, &startup, &mut peers);
-        if urls.len() > 1 {
-            tracing::info!("waiting for the other nodes to report the cluster's layout");
-        }
-        let document = find_layout(me, &nodes, &fresh, self.clock.as_ref()).await?;
+        let others = peers.others(&urls, me);
+        let levels = LevelNodes::new(Some((host.clone(), url.clone())), &others);
+        let document = find_layout(me, &nodes, &levels, &fresh, self.clock.as_ref()).await?;
         check_volumes(&fresh, &document.layout)?;
         let my_index = my_index(&document.layout, &url)?;
         here.send_modify(|here| belong(here, &document));
-        let others = peers.others(&urls, me);
+        levels.learn_mark(&startup.level, startup.folders.paths(), document.layout.cluster).await;
         let drives = self.opening(my_index, &others, &sizes).open(&startup, &document).await?;
         let local: Arc<dyn Node> = Traced::new(drives.node(), Side::Local);
         host.serve(local.clone());
         let local = Some((my_index, local));
         let members = Arc::new(ClusterNodes::new(&document.layout, local, &mut peers));
         let engine = self.engine(&document, &members, Some(my_index), &sizes.current());
+        let level = self.level_keeper(&engine, levels);
         let (desired_states, seats) = (Arc::default(), Some(drives.clone()));
         let admin =
             NodeAdmin::new(&engine, my_index, &drives, &desired_states, &incarnations, &others);
-        startup.report_by(self.open_s3(&router, &engine, Arc::new(admin), seats, &sizes, &others));
+        let admin = Arc::new(admin);
+        startup.report_by(self.open_s3(&router, &engine, admin, &level, seats, &sizes, &others));
         let reconciler = Reconciler {
             folders: startup.folders.clone(),
             drives: drives.clone(),
@@ -274,16 +277,43 @@ impl Process {
             desired_states,
             incarnations,
             peers: others,
-            is_ready: Box::new({
-                let (members, engine) = (members.clone(), engine.clone());
-                move || members.missing(&engine.membership.nodes_of_sets()).is_none()
-            }),
+            is_ready: Box::new(takes_writes(members.clone(), engine.clone())),
             end_orders: self.end_orders.clone(),
             history: History::default(),
         };
         let asking = startup.folders.asking();
         let (reconciler, drives) = (Some(tokio::spawn(reconciler.run())), Some(drives));
-        Ok(Running { router, listener, stop_listener, drives, members, engine, reconciler, asking })
+        Ok(Running {
+            router,
+            listener,
+            stop_listener,
+            drives,
+            members,
+            engine,
+            level,
+            reconciler,
+            asking,
+        })
+    }
+
+    /// This node's drives as its peers see them before there is a layout.
+    async fn startup(&self, url: &str, mut folders: Folders) -> Arc<LocalStartup> {
+        let incarnations = Incarnations::load(folders.paths());
+        let sizes = NodeSizes::new(&self.config, url, folders.paths()).await;
+        folders.limit_segment_bytes(&sizes.current());
+        Arc::new(LocalStartup {
+            url: url.to_owned(),
+            folders: Arc::new(folders),
+            incarnations,
+            sizes,
+            level: NodeLevel { level: self.level_mark.clone(), drives: OnceLock::new() },
+            orders: self.orders.clone(),
+            reports: OnceLock::new(),
+        })
+    }
+
+    fn level_keeper(&self, engine: &Arc<Engine>, nodes: LevelNodes) -> Arc<LevelKeeper> {
+        Arc::new(LevelKeeper { engine: engine.clone(), nodes, mark: self.level_mark.clone() })
     }
 
     /// Claims the folders of this node's drives.
@@ -301,7 +331,8 @@ impl Process {
     /// What peers learn of this process before it knows its cluster.
     fn here(&self, name: &str) -> LocalNodeInfo {
         let settings = self.config.shared_settings(&self.root);
-        LocalNodeInfo { name: name.to_owned(), settings, ..LocalNodeInfo::default() }
+        let level = self.level_mark.clone();
+        LocalNodeInfo { name: name.to_owned(), level, settings, ..LocalNodeInfo::default() }
     }
 
     /// The URL of a node that has no others.
@@ -326,10 +357,28 @@ impl Process {
         let engine = self.engine(&document, &members, None, &sizes.current());
         let all = document.layout.nodes.iter();
         let nodes: Vec<_> = all.map(|node| peers.reach(&node.url)).collect();
-        self.open_s3(&router, &engine, engine.clone(), None, &sizes, &nodes);
+        let level = self.level_keeper(&engine, LevelNodes::new(None, &nodes));
+        self.open_s3(&router, &engine, engine.clone(), &level, None, &sizes, &nodes);
         let reconciler = Some(tokio::spawn(incarnations::follow(engine.clone(), nodes)));
         let (drives, asking) = (None, Vec::new());
-        Ok(Running { router, listener, stop_listener, drives, members, engine, reconciler, asking })
+        Ok(Running {
+            router,
+            listener,
+            stop_listener,
+            drives,
+            members,
+            engine,
+            level,
+            reconciler,
+            asking,
+        })
+    }
+
+    /// This node's index in `urls` and its URL, which its certificate must name.
+    async fn identify(&self, urls: &[String]) -> Result<(usize, String), FatalError> {
+        let me = self.find_me(urls).await?;
+        self.check_certs(urls.get(me).filter(|_| urls.len() > 1))?;
+        Ok((me, urls.get(me).cloned().unwrap_or_else(|| self.single_url())))
     }
 
     /// The index of this node in `urls`; 0 when there are none.
@@ -357,6 +406,7 @@ impl Process {
             random: self.random.clone(),
             scheme: self.config.scheme(),
             dialer: self.faults.dialer(name, self.certs.clone()),
+            read_chunk_bytes: transfer_sizes(&self.config).chunk_bytes,
         })
     }
 
@@ -382,6 +432,7 @@ impl Process {
             router.clone(),
             acceptor,
             open_files::take_all(),
+            transfer_sizes(&self.config),
             stop.subscribe(),
         );
         (tokio::spawn(serving), stop)
@@ -422,6 +473,7 @@ impl Process {
             clock: self.clock.clone(),
             random: self.random.clone(),
             knobs: sizes.knobs(),
+            level: ClusterLevel::FIRST,
         })
     }
 
@@ -454,6 +506,11 @@ impl Process {
     }
 }
 
+/// A check of whether the nodes that writes need are connected.
+fn takes_writes(members: Arc<ClusterNodes>, engine: Arc<Engine>) -> impl Fn() -> bool {
+    move || members.missing(&engine.membership.nodes_of_sets()).is_none()
+}
+
 fn belong(here: &mut LocalNodeInfo, document: &LayoutDocument) {
     here.cluster = Some(document.layout.cluster);
     here.layout_generation = document.layout.generation;
@@ -468,6 +525,9 @@ fn startup_nodes(
 ) -> Vec<StartupNode> {
     if urls.is_empty() {
         return vec![StartupNode::Me(startup.clone())];
+    }
+    if urls.len() > 1 {
+        tracing::info!("waiting for the other nodes to report the cluster's layout");
     }
     let node = |(n, url): (usize, &String)| match n == me {
         true => StartupNode::Me(startup.clone()),

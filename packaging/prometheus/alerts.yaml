@@ -145,6 +145,22 @@ groups:
           summary: 'Certificate {{ $labels.path }} on {{ $labels.instance }} has less than 2 days left'
           description: Clients and other nodes cannot connect once it has expired. Replace the file.
 
+      - alert: HoldfastEncryptionKeyUnavailable
+        expr: holdfast_kms_keys_unavailable > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: '{{ $labels.instance }} cannot unwrap {{ $value }} encryption keys'
+          description: Requests that need them fail once the cached keys expire. Run `adminctl kms status`.
+
+      - alert: HoldfastKeyRingNeedsRewrap
+        expr: max by (job) (holdfast_kms_rewrap_pending) > 0
+        for: 20m
+        labels: { severity: warning }
+        annotations:
+          summary: The key ring still depends on an old root key
+          description: Run `adminctl kms rewrap` before you remove that key from the settings.
+
       - alert: HoldfastServerErrors
         expr: >-
           sum by (job) (rate(holdfast_s3_requests_total{outcome="server_error"}[5m]))

@@ -22,8 +22,17 @@ pub mod v1 {
 /// The oldest protocol version this build speaks.
 pub const PROTOCOL_MIN: u32 = 3;
 
-/// The newest protocol version this build speaks.
-pub const PROTOCOL_MAX: u32 = 3;
+/// The newest protocol version this build speaks. Version 4 comes with cluster level 2.
+pub const PROTOCOL_MAX: u32 = 4;
+
+/// The oldest protocol version that a cluster at `level` allows (INV-LEVEL-2).
+#[must_use]
+pub const fn protocol_min(level: holdfast_types::ClusterLevel) -> u32 {
+    match level.0 {
+        ..=1 => PROTOCOL_MIN,
+        _ => 4,
+    }
+}
 
 /// A message that does not say what its contract says.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

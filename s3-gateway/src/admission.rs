@@ -23,12 +23,11 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use crate::{
     activity::timers::RequestTimers,
     body::{
-        cut_off,
-        idle_timeout::IDLE_MAX,
         memory_budget::{HeldBytes, MemoryBudget, STRANGERS},
         waiting_room::{RoomPermit, WaitingRoom},
     },
-    error,
+    error::{self, cut_off},
+    idle_timeout::IDLE_MAX,
     post_form::HELD_BYTES,
 };
 

@@ -2,14 +2,11 @@
 
 use std::{sync::Arc, time::Duration};
 
-use holdfast_types::{
-    seam::{Clock, Random},
-    view::SizesView,
-};
+use holdfast_engine::keys::KeyRing;
+use holdfast_types::seam::{Clock, Random};
 
 use crate::{
     activity::Activity,
-    admin::{AdminView, KnownOrders, OrderWitness, SizesSource, reports::NodeReports},
     identity::credentials::{ClusterSecrets, RootCredentials},
     proxies::TrustedProxies,
     sts::WebIdentity,
@@ -47,6 +44,30 @@ impl Default for OwnerName {
     }
 }
 
+/// How objects are encrypted when neither their request nor their bucket says.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum DefaultEncryption {
+    /// Not at all.
+    #[default]
+    Off,
+    /// With SSE-S3.
+    S3,
+    /// With SSE-KMS and the default key.
+    Kms,
+}
+
+/// The cluster's settings for encryption at rest.
+#[derive(Clone, Default)]
+pub struct EncryptionConfig {
+    /// The store's key ring, against which a bucket's default key is checked.
+    pub keys: Option<Arc<KeyRing>>,
+    /// The cluster's default.
+    pub default: DefaultEncryption,
+    /// Whether the default is ignored while the cluster level is too low, instead of failing every
+    /// write. That suits a setting which the previous release ignored.
+    pub waits_for_level: bool,
+}
+
 /// Everything a gateway needs beside the store.
 #[derive(Clone)]
 pub struct GatewayConfig {
@@ -57,6 +78,8 @@ pub struct GatewayConfig {
     pub root: RootCredentials,
     /// What seals users' secrets.
     pub secrets: ClusterSecrets,
+    /// Encryption at rest.
+    pub encryption: EncryptionConfig,
     /// Whether buckets and objects can be public at all.
     pub allows_public: bool,
     /// Origins whose scripts may use buckets that have no CORS rules. `*` stands for any text.
@@ -75,8 +98,6 @@ pub struct GatewayConfig {
     pub requests_max: usize,
     /// The most connections that clients may be busy on. Strangers get a share of them.
     pub connections_max: usize,
-    /// What the node takes on at a time and how large it makes things, for operators.
-    pub sizes: SizesSource,
     /// The most bytes held of requests before anything can be done with them: XML, waiting uploads. Requests beyond
     /// it get `503 SlowDown`.
     pub held_bytes_max: usize,
@@ -87,18 +108,8 @@ pub struct GatewayConfig {
     pub domains: Vec<String>,
     /// Names of the cluster's nodes: hosts that hold no bucket.
     pub hosts: Vec<String>,
-    /// Answers `/_admin/v1/...`; without it those paths answer NotImplemented.
-    pub admin: Option<Arc<dyn AdminView>>,
-    /// Hosts and ports of the cluster's other nodes. This node refuses orders that are signed for them.
-    pub other_nodes: Vec<String>,
-    /// Orders that were carried out without a ticket. The node's peers add theirs.
-    pub known_orders: Arc<KnownOrders>,
-    /// The other nodes, which are told of such orders first.
-    pub order_witnesses: Vec<Arc<dyn OrderWitness>>,
     /// What clients do is counted and told here.
     pub activity: Arc<Activity>,
-    /// Answers questions about nodes; without it there are no such reports.
-    pub reports: Option<Arc<dyn NodeReports>>,
     /// The day of lifecycle rules. Tests have shorter ones.
     pub lifecycle_day: Duration,
 }
@@ -110,27 +121,22 @@ impl GatewayConfig {
         Self {
             region: REGION_DEFAULT.to_owned(),
             secrets: ClusterSecrets::default(),
+            encryption: EncryptionConfig::default(),
             allows_public: true,
             cors_origins: Vec::new(),
             trusted_proxies: TrustedProxies::default(),
             web_identity: None,
             root,
             owner: OwnerName::default(),
-            known_orders: KnownOrders::new(clock.clone()),
-            order_witnesses: Vec::new(),
             activity: Activity::new(clock.clone(), String::new()),
-            reports: None,
             clock,
             random,
             requests_max: REQUESTS_MAX_DEFAULT,
             connections_max: CONNECTIONS_MAX_DEFAULT,
-            sizes: Arc::new(SizesView::default),
             held_bytes_max: HELD_BYTES_MAX_DEFAULT,
             tls: false,
             domains: Vec::new(),
             hosts: Vec::new(),
-            admin: None,
-            other_nodes: Vec::new(),
             lifecycle_day: DAY,
         }
     }

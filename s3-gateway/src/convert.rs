@@ -23,9 +23,9 @@ pub(crate) fn version(id: Option<&str>) -> S3Result<Option<VersionId>> {
     Ok(Some(version))
 }
 
-/// The value of `x-amz-version-id`. In an unversioned bucket there is none unless a version was asked for.
-pub(crate) fn version_header(version: VersionId, asked: bool) -> Option<String> {
-    (asked || version != VersionId::NULL).then(|| version.to_string())
+/// The value of `x-amz-version-id` for a new object. S3 omits it unless versioning is enabled.
+pub(crate) fn version_header(version: VersionId) -> Option<String> {
+    (version != VersionId::NULL).then(|| version.to_string())
 }
 
 /// An id that was never given out names no upload.

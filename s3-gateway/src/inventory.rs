@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use holdfast_engine::{
     ObjectStore, StoreError,
-    api::{ListObjects, ListUploads, ListedObject, UploadInfo},
+    api::{ListObjects, ListUploads, ListVersions, UploadInfo, VersionPage},
 };
 use holdfast_types::{limits::PAGE_KEYS_MAX, seam::Clock};
 
@@ -13,7 +13,7 @@ use holdfast_types::{limits::PAGE_KEYS_MAX, seam::Clock};
 ///
 /// # Errors
 /// When the store does not answer.
-pub(crate) async fn bucket_names(store: &dyn ObjectStore) -> Result<Vec<String>, StoreError> {
+pub async fn bucket_names(store: &dyn ObjectStore) -> Result<Vec<String>, StoreError> {
     let (mut names, mut after) = (Vec::new(), String::new());
     loop {
         let page = store.list_buckets("", &after, PAGE_KEYS_MAX).await?;
@@ -25,38 +25,44 @@ pub(crate) async fn bucket_names(store: &dyn ObjectStore) -> Result<Vec<String>,
     }
 }
 
-/// The objects of a bucket, page by page. Clients have the drives for as long as each page takes.
-pub(crate) struct ObjectPages<'a> {
+/// The versions of a bucket, page by page. Clients have the drives for as long as each page takes.
+pub(crate) struct VersionPages<'a> {
     store: &'a dyn ObjectStore,
     clock: &'a dyn Clock,
-    /// What is asked next; `None` behind the last page.
-    list: Option<ListObjects>,
-    /// When the last page was asked for.
+    /// The next request; `None` after the last page.
+    request: Option<ListVersions>,
+    /// When the last page was requested.
     began: Option<u64>,
 }
 
-impl<'a> ObjectPages<'a> {
+impl<'a> VersionPages<'a> {
     pub(crate) fn new(store: &'a dyn ObjectStore, clock: &'a dyn Clock, list: ListObjects) -> Self {
-        Self { store, clock, list: Some(ListObjects { limit: PAGE_KEYS_MAX, ..list }), began: None }
+        let list = ListObjects { limit: PAGE_KEYS_MAX, ..list };
+        Self {
+            store,
+            clock,
+            request: Some(ListVersions { list, after_version: None }),
+            began: None,
+        }
     }
 
-    /// The next page; `None` behind the last.
+    /// The next page; `None` after the last.
     ///
     /// # Errors
-    /// When the store does not answer.
-    pub(crate) async fn next(&mut self) -> Result<Option<Vec<ListedObject>>, StoreError> {
-        let Some(list) = &mut self.list else { return Ok(None) };
+    /// When the store does not respond.
+    pub(crate) async fn next(&mut self) -> Result<Option<VersionPage>, StoreError> {
+        let Some(request) = &mut self.request else { return Ok(None) };
         if let Some(began) = self.began {
             let took = self.clock.monotonic_micros().saturating_sub(began);
             tokio::time::sleep(Duration::from_micros(took)).await;
         }
         self.began = Some(self.clock.monotonic_micros());
-        let page = self.store.list_objects(list.clone()).await?;
-        match page.next {
-            Some(next) => list.after = next,
-            None => self.list = None,
+        let page = self.store.list_versions(request.clone()).await?;
+        match page.next.clone() {
+            Some(next) => (request.list.after, request.after_version) = next,
+            None => self.request = None,
         }
-        Ok(Some(page.objects))
+        Ok(Some(page))
     }
 }
 

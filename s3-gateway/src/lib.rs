@@ -6,20 +6,25 @@
 //!
 //! ```text
 //! service: request id, admission
-//!   --> request::authentication --> request::address --> request::validation --> request::original_headers
+//!   --> request::authentication --> request::address --> request::validation --> headers
 //!   --> s3s: routing, XML --> request::allow_list --> ops --> store
 //!   --> response: request ids, bodies of errors
 //! ```
+//!
+//! A module imports only from modules below it in `GATEWAY_LAYERS` of the `tidy` test.
 //!
 //! | module | holds |
 //! |---|---|
 //! | [`config`] | [`GatewayConfig`], credentials, bounds |
 //! | `service` | [`GatewayService`], the hyper and tower service |
 //! | `request` | what a request asks for, verified and checked |
+//! | `context`, `query`, `headers` | what is known of a request, for every layer |
 //! | `admission` | who is let in, and when |
 //! | [`identity`] | who sends requests, and what they may do |
 //! | `body` | bodies of requests: framing, hashes, timeouts |
+//! | `idle_timeout` | the end of bodies whose clients send nothing |
 //! | `xml` | XML that s3s alone would not verify, or would write slowly |
+//! | `sse` | the headers and defaults of server-side encryption |
 //! | [`sts`] | temporary keys |
 //! | `ops` | the operations, one module a family |
 //! | `response` | responses on their way out |
@@ -29,14 +34,11 @@
 //! | [`post_form`] | uploads by HTML forms, which become PUTs |
 //! | `error` | S3's error codes and messages, and the log of refusals |
 //! | [`activity`] | every request counted, and told to listeners |
-//! | [`admin`] | `/_admin/v1/...`: the cluster as adminctl shows it |
-//! | `minio_admin` | `/minio/admin/v3/...`: the cluster as MinIO's clients ask for it |
-//! | [`usage`] | how many objects each bucket has, of what size |
+//! | [`admin`] | the hand-over of verified admin requests |
+//! | [`usage`] | the last known usage of all buckets |
 //! | `cached_count` | counts over the whole store, run on demand and cached |
 //! | `proxies` | whose requests they are that come through proxies |
-//! | [`health`] | the health of the whole cluster, for clients made for MinIO |
 //! | `convert`, `dates`, `extra_checksums` | values between s3s and the store |
-//! | `testing` | an in-memory store, behind the feature `testing` |
 
 pub mod activity;
 pub mod admin;
@@ -44,32 +46,35 @@ mod admission;
 mod body;
 mod cached_count;
 pub mod config;
+mod context;
 mod convert;
 pub mod cors;
 mod dates;
 mod error;
 mod extra_checksums;
-pub mod health;
+mod headers;
 pub mod identity;
+mod idle_timeout;
 mod inventory;
 pub mod lifecycle;
-mod minio_admin;
 mod ops;
 pub mod post_form;
 mod proxies;
+mod query;
 mod request;
 mod response;
 mod service;
 mod settings_cache;
+mod sse;
 pub mod sts;
-#[cfg(feature = "testing")]
-pub mod testing;
 pub mod usage;
 mod xml;
 
 pub use body::lingering_close::BodyInProgress;
 pub use config::{GatewayConfig, OwnerName};
+pub use context::is_bucket_name;
 pub use identity::credentials::{ClusterSecrets, CredentialSource, RootCredentials};
+pub use inventory::bucket_names;
 pub use ops::bucket::is_new_bucket_name;
 pub use proxies::TrustedProxies;
 pub use response::GatewayBody;

@@ -5,15 +5,16 @@ mod cross_origin;
 mod form;
 mod held;
 
-use std::{convert::Infallible, net::IpAddr, sync::Arc};
+use std::{
+    convert::Infallible,
+    net::IpAddr,
+    sync::{Arc, OnceLock},
+};
 
 use futures::future::BoxFuture;
 use holdfast_engine::{ObjectStore, StoreError};
 use holdfast_sigv4::text;
-use holdfast_types::{
-    seam::{Clock, Random},
-    view::ClusterView,
-};
+use holdfast_types::seam::{Clock, Random};
 use http::{Method, Request, Response, Uri, request::Parts};
 use s3s::{
     S3Result,
@@ -30,36 +31,34 @@ use crate::{
         Activity, ClientAddress, RequestEnd, counted_body::CountedBody, judgement::Witness,
         timers::WaitTimer,
     },
-    admin::{self, replay_guard::ReplayGuard},
+    admin::Administration,
     admission::{AdmissionPermit, RequestAdmission, Stranger, has_body, has_no_length, read_in},
     body::{
-        idle_timeout::IdleTimeoutBody,
         lingering_close::{self, LingeringBody},
         request_body::RequestBody,
     },
     config::GatewayConfig,
+    context::{self, RequestInfo, Resource, host_of},
     cors::CorsRules,
     error::{self, refusal_log::RefusalLog},
-    health::{ClusterHealth, HealthQuestion},
+    headers::original_headers,
     identity::{Caller, Users, authority::Authorizer, facts::RequestFacts, rules::RuleCache},
-    minio_admin::{AdminRequest, MinioAdmin},
+    idle_timeout::IdleTimeoutBody,
     ops::Operations,
     post_form,
     proxies::TrustedProxies,
+    query::{self, Pair},
     request::{
         access::{AccessCheck, BucketNames, NoSecrets},
         address::{Address, HostNames},
         authentication::{self, VerifiedRequest},
         caller,
-        context::{self, RequestInfo, Resource, host_of},
         host_resolver::HostResolver,
-        original_headers,
-        query::{self, Pair},
         validation,
     },
     response::{self, GatewayBody, early_response},
     sts::{self, TokenService},
-    usage::Usage,
+    usage::UsageCounter,
     xml::request_xml,
 };
 
@@ -71,9 +70,10 @@ pub struct GatewayService {
 
 struct GatewayParts {
     s3: S3Service,
-    admin: admin::AdminRoute,
-    minio: MinioAdmin,
-    health: ClusterHealth,
+    admin: OnceLock<Arc<dyn Administration>>,
+    /// The S3 operations, for admin requests that export and import bucket settings.
+    operations: Operations,
+    usage: Arc<UsageCounter>,
     hosts: HostResolver,
     admission: RequestAdmission,
     lingering: Arc<Semaphore>,
@@ -112,15 +112,12 @@ pub fn service(store: Arc<dyn ObjectStore>, config: GatewayConfig) -> GatewaySer
         owner: config.owner.id.clone(),
         region: config.region.as_str().into(),
     });
+    let operations = Operations::new(store.clone(), &config);
     let mut builder = S3ServiceBuilder::new(Operations::new(store.clone(), &config));
     builder.set_config(Arc::new(StaticConfigProvider::new(Arc::new(bounds))));
     builder.set_validation(BucketNames);
     builder.set_auth(NoSecrets);
     builder.set_access(AccessCheck { authorizer: authorizer.clone() });
-    let replay_guard = Arc::new(replay_guard(&config));
-    let minio = MinioAdmin::new(store, &config, replay_guard.clone(), authorizer.clone());
-    let health =
-        ClusterHealth::new(config.admin.clone(), &(config.sizes)().node, config.clock.clone());
     let tokens = TokenService {
         users: authorizer.users.clone(),
         clock: config.clock.clone(),
@@ -132,15 +129,10 @@ pub fn service(store: Arc<dyn ObjectStore>, config: GatewayConfig) -> GatewaySer
         default_cors: CorsRules::for_origins(config.cors_origins.clone()),
         proxies: config.trusted_proxies,
         is_tls: config.tls,
-        health,
-        minio,
         s3: builder.build(),
-        admin: admin::AdminRoute {
-            view: config.admin,
-            sizes: config.sizes,
-            replay_guard,
-            reports: config.reports,
-        },
+        admin: OnceLock::new(),
+        operations,
+        usage: Arc::new(UsageCounter::new(store, config.clock.clone())),
         hosts,
         admission: RequestAdmission::new(
             config.requests_max,
@@ -157,32 +149,11 @@ pub fn service(store: Arc<dyn ObjectStore>, config: GatewayConfig) -> GatewaySer
     GatewayService { inner: Arc::new(inner) }
 }
 
-fn replay_guard(config: &GatewayConfig) -> ReplayGuard {
-    let (nodes, orders) = (config.other_nodes.clone(), config.known_orders.clone());
-    let (clock, random) = (config.clock.clone(), config.random.clone());
-    ReplayGuard::new(clock, random, nodes, orders, config.order_witnesses.clone())
-}
-
 impl GatewayService {
-    /// How the cluster is, as status and headers.
-    pub async fn health(&self, question: HealthQuestion) -> Response<()> {
-        self.inner.health.answer(question).await
-    }
-
-    /// This node's URL, as views of the cluster name it.
+    /// The usage of the buckets.
     #[must_use]
-    pub fn node(&self) -> &str {
-        &self.inner.health.node
-    }
-
-    /// The cluster as it was a moment ago, for whoever asks often; `None` when nothing new is known of it.
-    pub async fn cluster(&self) -> Option<Arc<ClusterView>> {
-        self.inner.health.view().await
-    }
-
-    /// What is in the buckets, for whoever asks often, and how many microseconds ago it was counted.
-    pub async fn usage(&self) -> Option<(Arc<Usage>, u64)> {
-        self.inner.minio.usage.follow().await
+    pub fn usage(&self) -> &Arc<UsageCounter> {
+        &self.inner.usage
     }
 
     /// The access key of who sends a request that is none of S3's, by its signature or a token, when he may read metrics.
@@ -297,7 +268,7 @@ impl GatewayService {
         // The status is signed here because collectors get unsigned numbers as text.
         span.record("http.response.status_code", i64::from(answer.status().as_u16()));
         let answer = response::finish(request_info, answer);
-        completion.answer(answer.status());
+        completion.answer(&answer);
         answer.map(|body| GatewayBody::new(body, place).traced(span).counted(completion))
     }
 
@@ -405,18 +376,12 @@ impl GatewayService {
         let holder = inner.holder(&identity.caller);
         let turn = inner.admission.turn(&parts, &activity.timers, holder).await?;
         parts.extensions.insert(Arc::clone(request_info));
-        parts.extensions.insert(identity.signature);
-        parts.extensions.insert(identity.caller.clone());
-        let incoming = RequestBody::new(body, identity.payload);
-        let answer = match &address.resource {
-            Resource::MinioApi(path) => {
-                self.attach_facts(&mut parts)?;
-                let signer = &identity.access_key;
-                let request = AdminRequest { path, parts: &parts, query: &query, signer };
-                let call = self.call_minio(request, &identity.caller, incoming, request_info);
-                Box::pin(call).await
-            }
-            _ => self.answer(parts, query, address, incoming).await,
+        let answer = if address.resource.is_admin() {
+            let target = (&address.resource, &query[..]);
+            Box::pin(self.administer((parts, body), target, identity, request_info)).await
+        } else {
+            parts.extensions.insert(identity.caller.clone());
+            self.answer(parts, query, address, RequestBody::new(body, identity.payload)).await
         };
         let answer = answer.unwrap_or_else(response::of_error);
         Ok(inner.admission.leave(answer, turn, stranger))
@@ -471,9 +436,6 @@ impl GatewayService {
         parts.uri = written(&resource, &query)?;
         original_headers::replace_misread(&mut parts)?;
         self.attach_facts(&mut parts)?;
-        if resource.is_admin() {
-            return Box::pin(self.administer(parts)).await;
-        }
         let makes_bucket = parts.method == Method::PUT && resource.key().is_none();
         let mut held = None;
         let brings_object = validation::brings_object(&parts.method, &resource, &query);

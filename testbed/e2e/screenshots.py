@@ -25,7 +25,7 @@ PAGES: dict[str, dict[str, str]] = {
     "objects": {"bucket": "models", "prefix": "encoder-v3/"},
     "object": {"bucket": "models", "key": "encoder-v3/model.safetensors"},
     "settings": {"bucket": "models"},
-    **{name: {} for name in ("overview", "drives", "repair", "trace", "users", "groups", "policies", "keys")},
+    **{name: {} for name in ("overview", "drives", "repair", "trace", "users", "groups", "policies", "keys", "kms")},
 }
 DIALOGS = {"object": "Share", "settings": "Edit policy", "users": "inference", "keys": "Create access key"}
 

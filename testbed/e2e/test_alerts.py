@@ -89,6 +89,8 @@ def test_the_dashboard_counts_only_holdfast_nodes(check):
     [
         ("tls_certificate_expiry_timestamp_seconds", "HoldfastCertificateExpiresSoon", 15 * 86400, 13 * 86400),
         ("tls_certificate_expiry_timestamp_seconds", "HoldfastCertificateExpiresNow", 3 * 86400, 86400),
+        ("kms_keys_unavailable", "HoldfastEncryptionKeyUnavailable", 0, 1),
+        ("kms_rewrap_pending", "HoldfastKeyRingNeedsRewrap", 0, 1),
         ("drive_free_inodes", "HoldfastDriveLowOnInodes", 5000, 0),
         ("cluster_usable_free_bytes", "HoldfastClusterAlmostFull", 20, 10),
         ("abandoned_upload_bytes", "HoldfastAbandonedUploads", 1, 6),

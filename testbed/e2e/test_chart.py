@@ -161,6 +161,12 @@ def test_env_values_reach_the_container_as_typed(helm):
     assert rendered == {name: expected for name, (_, expected) in cases.items()}
 
 
+def test_encryption_settings_reach_the_container(helm):
+    [container] = render_pod(helm, {"encryption": {"mode": "kms", "existingSecret": "keys"}})["containers"]
+    assert {"name": "HOLDFAST_ENCRYPTION", "value": "kms"} in container["env"]
+    assert container["envFrom"][-1] == {"secretRef": {"name": "keys"}}
+
+
 def test_openshift_can_assign_the_ids(helm):
     ids = dict.fromkeys(["runAsUser", "runAsGroup", "fsGroup"])
     assert render_pod(helm, {})["securityContext"].keys() >= ids.keys()

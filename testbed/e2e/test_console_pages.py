@@ -13,8 +13,9 @@ PAGES = {
     "buckets": {},
     "objects": {"bucket": "docs"},
     "object": {"bucket": "docs", "key": "table.csv"},
+    "deleted": {"bucket": "docs"},
     "settings": {"bucket": "docs"},
-    **{name: {} for name in ("overview", "drives", "repair", "trace", "users", "groups", "policies", "keys")},
+    **{name: {} for name in ("overview", "drives", "repair", "trace", "users", "groups", "policies", "keys", "kms")},
 }
 # A button on a page that opens a dialog.
 DIALOGS = {"object": "Share", "settings": "Add policy", "users": "Create user"}
@@ -38,6 +39,21 @@ def anonymous_status(cluster, path):
         return urllib.request.urlopen(cluster.endpoints[1] + path).status
     except urllib.error.HTTPError as error:
         return error.code
+
+
+def test_encryption_keys_are_created_rotated_and_rewrapped(tab, cluster):
+    tab.open("kms")
+    tab.click("Create key")
+    tab.field("Name").fill("payroll")
+    tab.submit("Create")
+    row = tab.scope().get_by_role("row").filter(has_text="payroll")
+    expect(row).to_contain_text("Never")
+    row.get_by_role("button", name="Rotate").click()
+    tab.submit("Rotate")
+    expect(row.get_by_role("cell").nth(2)).to_have_text("2")
+    tab.click("Rewrap key ring")
+    tab.submit("Rewrap")
+    expect(tab.page.get_by_text("is wrapped by root key secret:")).to_be_visible()
 
 
 def test_users_groups_policies_and_keys(tab, tabs, cluster):
@@ -94,6 +110,50 @@ def test_users_groups_policies_and_keys(tab, tabs, cluster):
     tab.field("readonly").check()
     tab.submit("Save")
     assert [user["policies"] for user in cluster.ask("user", "list") if user["user"] == "ann"] == [["readonly"]]
+
+
+def test_default_encryption_is_set_and_survives_a_change_of_metadata(tab, cluster):
+    s3 = cluster.s3(1)
+    s3.create_bucket(Bucket="vault")
+    tab.open("settings", bucket="vault")
+    tab.click("Change encryption")
+    tab.field("Mode").select_option("SSE-KMS")
+    tab.field("KMS key").fill("missing")
+    tab.click("Save")
+    expect(tab.scope().get_by_role("alert")).to_contain_text("missing does not exist")
+    tab.field("KMS key").fill("")
+    tab.submit("Save")
+    tab.sees("encrypted with the default key")
+    assert s3.put_object(Bucket="vault", Key="k", Body=b"x")["SSEKMSKeyId"] == "default"
+    tab.click("Change encryption")
+    tab.field("Mode").select_option("Off")
+    tab.submit("Save")
+    assert "ServerSideEncryption" not in s3.put_object(Bucket="vault", Key="plain")
+
+    tab.open("object", bucket="vault", key="k")
+    tab.sees("SSE-KMS with default")
+    tab.click("Edit metadata")
+    tab.field("Content type").fill("text/x-changed")
+    tab.submit("Save")
+    head = s3.head_object(Bucket="vault", Key="k")
+    assert (head["ContentType"], head["SSEKMSKeyId"]) == ("text/x-changed", "default")
+
+
+def test_bucket_quota(tab, cluster):
+    s3 = cluster.s3(1)
+    s3.create_bucket(Bucket="capped")
+    s3.put_object(Bucket="capped", Key="a", Body=bytes(1 << 20))
+    tab.open("settings", bucket="capped")
+    tab.click("Set quota")
+    tab.field("Size").fill("2")
+    tab.field("Unit").select_option("MiB")
+    tab.submit("Save")
+    tab.sees("50% used")
+    assert cluster.ask("bucket", "usage", "capped")[0]["quota_bytes"] == 2 << 20
+    tab.click("Remove quota")
+    tab.submit("Remove")
+    tab.sees("Set quota")
+    assert cluster.ask("bucket", "usage", "capped")[0]["quota_bytes"] is None
 
 
 def test_bucket_settings(tab, cluster):

@@ -12,9 +12,6 @@ PAGE = ROOT / "docs/minio-client.md"
 REFUSED = """
 watch store/docs                                                  | not supported
 sql store/docs/a                                                  | query it on the client
-version enable store/docs                                         | each object has one version
-version suspend store/docs                                        | each object has one version
-undo store/docs/a                                                 | versioned
 ilm tier add minio store COLD --endpoint http://127.0.0.1:1 --access-key a --secret-key b --bucket c | tiering is not
 ilm tier update store COLD --access-key a --secret-key b          | tiering is not supported
 ilm tier check store COLD                                         | tiering is not supported
@@ -28,15 +25,6 @@ admin replicate add store other                                   | mc mirror
 admin replicate status store                                      | mc mirror
 admin replicate remove store --all --force                        | mc mirror
 event add store/docs arn:minio:sqs::_:webhook                     | list the bucket periodically
-encrypt set sse-s3 store/docs                                     | not encrypted
-admin kms key create store key                                    | not encrypted
-admin kms key list store                                          | not encrypted
-admin kms key status store                                        | not encrypted
-retention set GOVERNANCE 1d store/docs/a                          | not support locking
-retention clear store/docs/a                                      | not support locking
-legalhold set store/docs/a                                        | lock needs to be enabled
-legalhold clear store/docs/a                                      | locking needs to be enabled
-quota set store/docs --size 1g                                    | quotas are not supported
 admin update store -y                                             | install the new package
 admin rebalance start store                                       | adding and removing pools is not supported
 admin rebalance status store                                      | no rebalance is running
@@ -83,11 +71,23 @@ share download store/docs/a                                       | X-Amz-Signat
 share upload store/docs/new                                       | -F key=new
 share list upload                                                 | -F key=new
 mb store/third                                                    | Bucket created
+version enable store/third                                        | versioning is enabled
+version info store/third                                          | versioning is enabled
+cp a store/third/                                                 | -> `store/third/a
+undo store/third/a                                                | is reverted
+version suspend store/third                                       | versioning is suspended
 rb --force store/more                                             | Removed `store/more
 anonymous set download store/docs                                 | is set to `download
 tag set store/docs a=b                                            | Tags set
 cors get store/docs                                               | CORS configuration
 ilm rule add --expire-days 3 store/docs                           | rule added
+mb --with-lock store/vault                                        | Bucket created
+put a store/vault/a                                               | -> `store/vault/a
+retention set GOVERNANCE 1d store/vault/a                         | successfully set
+legalhold set store/vault/a                                       | successfully set
+quota set store/docs --size 1GiB                                  | 1.0 GiB
+quota info store/docs                                             | 1.0 GiB
+quota clear store/docs                                            | cleared
 ping --count 1 store                                              | status=ok
 ready store                                                       | is ready
 admin info store                                                  | Drives: 4/4 OK
@@ -97,6 +97,9 @@ admin prometheus metrics store                                    | minio_cluste
 admin decommission status store                                   | Active
 admin config get store region                                     | region name=us-east-1
 admin config export store                                         | region name=us-east-1
+admin kms key create store payroll                                |
+admin kms key list store                                          | payroll
+admin kms key status store payroll                                | Decryption ✔
 admin user list store                                             |
 admin group list store                                            |
 admin policy list store                                           | readwrite

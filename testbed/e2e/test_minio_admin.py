@@ -353,7 +353,7 @@ def test_mc_saves_settings_of_buckets(cluster, mc, tmp_path):
     with zipfile.ZipFile(archive, "a") as more:
         more.writestr("kept/quota.json", '{"quota": 5, "quotatype": "hard"}')
     reported = json.loads(mc("--json", "admin", "cluster", "bucket", "import", "store", archive))["kept"]
-    assert "Object Lock" in reported["olock"]["error"] and "quotas" in reported["quota"]["error"], reported
+    assert "ObjectLockEnabled" in reported["olock"]["error"] and reported["quota"] == {"isSet": True}, reported
     mc("rb", "store/kept")
 
 

@@ -130,6 +130,8 @@ pub fn plan(args: &Args) -> Result<Cluster> {
     }
     fs::create_dir_all(dir.join(FAULTS_FOLDER)).context("create the folder of faults")?;
     let mut env = vec![("HOLDFAST_MEMORY".to_owned(), memory_of_each(args.nodes).to_string())];
+    // Tests and benchmarks must read what the drives hold, unless they ask for the cache.
+    env.push(("HOLDFAST_READ_CACHE".to_owned(), "off".to_owned()));
     env.extend(args.scale.iter().map(|scale| ("HOLDFAST_SCALE".to_owned(), scale.clone())));
     env.extend(args.env.iter().cloned());
     Ok(with_env(cluster, &dir, &env))

@@ -1,10 +1,11 @@
-//! `adminctl status`: four questions, one line of answer each.
+//! `adminctl status`: capacity, problems, whether a node may stop and the level, one line each.
 
 mod problems;
 mod request;
 
 use clap::Subcommand;
 use holdfast_types::{
+    ClusterLevel,
     amount::show_bytes,
     node_url::is_named,
     view::{self, ClusterView, NodeConditionView, SizesView},
@@ -14,6 +15,7 @@ use serde::Serialize;
 
 use crate::{
     client::{Client, ClientError, documents},
+    level,
     tables::print,
 };
 
@@ -97,14 +99,22 @@ pub(crate) async fn run(
             let (stop, conditions) = asked?;
             let capacity = capacity(&cluster);
             let problems = problems::find(&cluster, &conditions);
-            let all =
-                serde_json::json!({ "capacity": capacity, "problems": problems, "stop": stop });
-            print(json, &all, || overview(&capacity, &problems, &stop)).map(|text| (text, true))
+            let level = cluster.level;
+            let all = serde_json::json!({
+                "capacity": capacity, "problems": problems, "stop": stop, "level": level,
+            });
+            print(json, &all, || overview(&capacity, &problems, &stop, level))
+                .map(|text| (text, true))
         }
     }
 }
 
-fn overview(capacity: &CapacityReport, problems: &[Problem], stop: &StopCheck) -> String {
+fn overview(
+    capacity: &CapacityReport,
+    problems: &[Problem],
+    stop: &StopCheck,
+    level: ClusterLevel,
+) -> String {
     let worst = match problems {
         [] => "none".to_owned(),
         [only] => only.what.clone(),
@@ -113,7 +123,12 @@ fn overview(capacity: &CapacityReport, problems: &[Problem], stop: &StopCheck) -
             format!("{count}, `adminctl status problems` lists them; the worst: {}", worst.what)
         }
     };
-    format!("capacity  {}\nproblems  {worst}\nstop      {}", capacity.text(), stop.text())
+    format!(
+        "capacity  {}\nproblems  {worst}\nstop      {}\nlevel     {}",
+        capacity.text(),
+        stop.text(),
+        level::summary(level)
+    )
 }
 
 /// How each node fares.
@@ -242,8 +257,9 @@ mod tests {
         cluster.sets[0].write_failures_left = Some(0);
         let stopped_sets = cluster.stopped_sets(false, Some("http://n2:9000"));
         let stop = StopCheck { node: "n2".to_owned(), may_stop: false, stopped_sets };
-        let text = overview(&full, &[], &stop);
-        assert_eq!(text.lines().count(), 3);
+        let text = overview(&full, &[], &stop, ClusterLevel::FIRST);
+        assert_eq!(text.lines().count(), 4);
+        assert!(text.ends_with("then run `adminctl level raise`"), "{text}");
         assert!(text.contains("n2 must not stop now: writes to set 0 would stop"), "{text}");
     }
 }

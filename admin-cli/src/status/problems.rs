@@ -43,7 +43,7 @@ pub(super) fn text(problems: &[Problem]) -> String {
 pub(super) fn find(cluster: &ClusterView, nodes: &[NodeConditionView]) -> Vec<Problem> {
     let mut found = stopped(cluster);
     found.extend(nodes.iter().filter_map(beyond_repair));
-    found.extend(nodes.iter().flat_map(certificates));
+    found.extend(nodes.iter().flat_map(keys_and_certificates));
     found.extend(drives(cluster));
     found.extend(weak(cluster));
     let answers = |node: &&NodeConditionView| !is_away(cluster, &node.node);
@@ -78,8 +78,8 @@ fn beyond_repair(node: &NodeConditionView) -> Option<Problem> {
     (count > 0).then(|| problem(what, "`adminctl quarantine list` lists them"))
 }
 
-fn certificates(node: &NodeConditionView) -> impl Iterator<Item = Problem> {
-    let warnings = node.certificate_warnings.iter();
+fn keys_and_certificates(node: &NodeConditionView) -> impl Iterator<Item = Problem> {
+    let warnings = node.key_warnings.iter().chain(&node.certificate_warnings);
     warnings.map(|warning| problem(format!("{}: {warning}", node.node), ""))
 }
 

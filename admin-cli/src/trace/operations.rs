@@ -9,7 +9,7 @@ use clap::{
 use holdfast_types::view::{RequestFilter, RequestView};
 
 /// Those of S3 and STS, and what other requests are counted as.
-const OPERATIONS: [&str; 82] = [
+const OPERATIONS: [&str; 89] = [
     "AbortMultipartUpload",
     "Admin",
     "AssumeRole",
@@ -59,7 +59,9 @@ const OPERATIONS: [&str; 82] = [
     "GetObject",
     "GetObjectAcl",
     "GetObjectAttributes",
+    "GetObjectLegalHold",
     "GetObjectLockConfiguration",
+    "GetObjectRetention",
     "GetObjectTagging",
     "GetPublicAccessBlock",
     "HeadBucket",
@@ -78,6 +80,7 @@ const OPERATIONS: [&str; 82] = [
     "Preflight",
     "PutBucketAcl",
     "PutBucketCors",
+    "PutBucketEncryption",
     "PutBucketLifecycleConfiguration",
     "PutBucketLogging",
     "PutBucketNotificationConfiguration",
@@ -85,8 +88,12 @@ const OPERATIONS: [&str; 82] = [
     "PutBucketPolicy",
     "PutBucketRequestPayment",
     "PutBucketTagging",
+    "PutBucketVersioning",
     "PutObject",
     "PutObjectAcl",
+    "PutObjectLegalHold",
+    "PutObjectLockConfiguration",
+    "PutObjectRetention",
     "PutObjectTagging",
     "PutPublicAccessBlock",
     "Rejected",

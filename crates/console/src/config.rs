@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use holdfast_admin::reports::NodeReports;
 use holdfast_engine::ObjectStore;
-use holdfast_s3_gateway::{GatewayService, TrustedProxies, admin::reports::NodeReports};
+use holdfast_s3_gateway::{GatewayService, TrustedProxies};
 use holdfast_types::seam::{Clock, Random};
 use http::{Request, StatusCode};
 

@@ -7,7 +7,8 @@ use std::{
 };
 
 use futures::{StreamExt as _, future::join_all};
-use holdfast_s3_gateway::{activity::ADMIN, admin::reports::NodeReport};
+use holdfast_admin::reports::NodeReport;
+use holdfast_s3_gateway::activity::ADMIN;
 use holdfast_types::view::{CountersView, NodeQuestion};
 use parking_lot::Mutex;
 use serde::Serialize;

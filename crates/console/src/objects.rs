@@ -14,7 +14,7 @@ use crate::{
 /// The longest life of a presigned URL in S3: 7 days.
 const SHARE_SECONDS_MAX: u64 = 604_800;
 
-/// Responds to `api/object?bucket=&key=` with the object's bytes.
+/// Responds to `api/object?bucket=&key=&versionId=` with the object's bytes.
 ///
 /// The response is always an attachment, and never has a type that a browser runs as a script or a
 /// style sheet. `<img>`, `<audio>` and `<video>` display an attachment anyway and find its format
@@ -23,7 +23,8 @@ pub(crate) async fn download(client: &UserClient, browser: &Parts) -> ConsoleRes
     let parameters = FormValues::parse(browser.uri.query().unwrap_or_default());
     let key = parameters.require("key")?;
     let path = object_path(parameters.require("bucket")?, key)?;
-    let mut request = StoreRequest::new(Method::GET, &path, &[]);
+    let version = parameters.get("versionId").map(|id| ("versionId", id));
+    let mut request = StoreRequest::new(Method::GET, &path, version.as_slice());
     if let Some(range) = browser.headers.get(header::RANGE) {
         request.headers.insert(header::RANGE, range.clone());
         // A resumed download fails if the object changed, and does not join two versions.

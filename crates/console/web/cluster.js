@@ -131,6 +131,9 @@ export function findProblems(cluster, nodes) {
         "Run adminctl status request to list them",
       );
   }
+  for (const { node, key_warnings: warnings } of nodes)
+    for (const warning of warnings ?? [])
+      add("warn", `Encryption keys on ${host(node)} need attention`, warning);
   for (const { node, certificate_warnings: warnings, abandoned_uploads: abandoned } of nodes) {
     for (const warning of warnings ?? [])
       add("warn", `A certificate on ${host(node)} needs attention`, warning);

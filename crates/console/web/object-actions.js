@@ -5,10 +5,17 @@ import { copyable, errorBox, notify, openDialog } from "./dialogs.js";
 import { field, fill, h, input, mono, muted, select, visible } from "./dom.js";
 import { bytes, date, plural } from "./format.js";
 import { address } from "./router.js";
-import { deleteKeys, walk } from "./s3.js";
+import { deleteObjects, walk } from "./s3.js";
+import { versioningOf } from "./versioning.js";
 
 /** Deleting more objects than this takes a typed confirmation. */
 const UNCONFIRMED_MAX = 100;
+
+/** @type {Record<string, string>} */
+const DELETION = {
+  Enabled: " will be deleted. The bucket keeps the versions, so you can restore them.",
+  Suspended: " will be deleted. Only versions written while versioning was enabled are kept.",
+};
 
 /** @param {string} bucket @param {string} key @param {Query} [more] */
 export const objectUrl = (bucket, key, more) =>
@@ -30,13 +37,18 @@ export function breadcrumbs(bucket, path) {
   });
 }
 
+/** @param {string} bucket @param {string} key @param {string} [versionId] */
+export function downloadObject(bucket, key, versionId) {
+  h("a", { href: objectUrl(bucket, key, { versionId }), download: true }).click();
+}
+
 /**
  * Downloads one object as it is, or several as a zip file.
  * @param {string} bucket @param {string} prefix @param {Entry[]} entries
  */
 export function download(bucket, prefix, entries) {
   if (entries.length === 1 && entries[0].size !== undefined) {
-    h("a", { href: objectUrl(bucket, entries[0].key), download: true }).click();
+    downloadObject(bucket, entries[0].key);
     return;
   }
   const names = entries.map((entry) => [
@@ -101,6 +113,7 @@ export function confirmDelete(bucket, entries, onDeleted) {
   let deleted = 0;
   async function countObjects() {
     let size = 0;
+    const versioning = await versioningOf(bucket);
     for await (const batch of batches()) {
       count += batch.length;
       for (const entry of batch) size += entry.size ?? 0;
@@ -109,7 +122,7 @@ export function confirmDelete(bucket, entries, onDeleted) {
     fill(
       status,
       h("strong", {}, `${plural(count, "object")} (${bytes(size)})`),
-      " will be deleted permanently.",
+      DELETION[versioning] ?? " will be deleted permanently.",
     );
     if (count > UNCONFIRMED_MAX)
       fill(guard, field("Type delete to confirm", input({ required: true, pattern: "delete" })));
@@ -117,10 +130,7 @@ export function confirmDelete(bucket, entries, onDeleted) {
   }
   async function submit() {
     for await (const batch of batches()) {
-      await deleteKeys(
-        bucket,
-        batch.map((entry) => entry.key),
-      );
+      await deleteObjects(bucket, batch);
       deleted += batch.length;
       fill(status, `Deleted ${plural(deleted, "object")} of ${count}`);
     }

@@ -25,17 +25,20 @@ const MEDIA = /** @type {const} */ ([
 const noPreview = (reason) => emptyState("file", "No preview", reason);
 
 /**
- * @param {{bucket: string, key: string, size: number, type: string, signal: AbortSignal}} object
+ * @param {{bucket: string, key: string, versionId?: string, size: number, type: string,
+ *   signal: AbortSignal}} object
  * @returns {Promise<Content>}
  */
-export async function preview({ bucket, key, size, type, signal }) {
+export async function preview({ bucket, key, versionId, size, type, signal }) {
   if (!size) return noPreview("The object is empty.");
   const name = key.toLowerCase();
   /** @type {RangeReader} */
   async function read(start, length) {
     const headers = { range: `bytes=${start}-${start + length - 1}` };
     return new Uint8Array(
-      await (await request("GET", `/${bucket}/${key}`, { headers, signal })).arrayBuffer(),
+      await (
+        await request("GET", `/${bucket}/${key}`, { query: { versionId }, headers, signal })
+      ).arrayBuffer(),
     );
   }
   const [tag] = MEDIA.find(([, pattern]) => pattern.test(type) || pattern.test(name)) ?? [];
@@ -43,6 +46,7 @@ export async function preview({ bucket, key, size, type, signal }) {
     return noPreview("The image is too large. Download it to view it.");
   if (tag) {
     const src = objectUrl(bucket, key, {
+      versionId,
       svg: name.endsWith(".svg") || type.includes("svg") ? 1 : undefined,
     });
     const frame = h("div", { class: "media" });

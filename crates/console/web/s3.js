@@ -4,6 +4,9 @@ import { ApiError, hasCode, request, requestXml } from "./api.js";
 import { crc32c } from "./crc32c.js";
 import { all, element, text, toXml } from "./xml.js";
 
+/** S3 copies an object in one request up to this size. */
+export const COPY_BYTES_MAX = 5 * 2 ** 30;
+
 /**
  * One page of a listing, directories first.
  * @param {string} bucket @param {Query} query @param {AbortSignal} [signal]
@@ -40,38 +43,108 @@ export async function* walk(bucket, prefix, signal) {
 }
 
 /**
+ * The versions below a prefix, a page at a time: by key, and the newest of a key first.
+ * @param {string} bucket @param {string} prefix @param {AbortSignal} signal
+ * @param {number} [pageRows]
+ */
+export async function* walkVersions(bucket, prefix, signal, pageRows) {
+  /** @type {Query} */
+  const query = { versions: "", prefix, "max-keys": pageRows };
+  do {
+    const xml = await requestXml("GET", `/${bucket}`, { query, signal });
+    /** @type {Version[]} */
+    const versions = xml.children
+      .filter(({ name }) => name === "Version" || name === "DeleteMarker")
+      .map((item) => ({
+        key: text(item, "Key"),
+        id: text(item, "VersionId"),
+        isLatest: text(item, "IsLatest") === "true",
+        isMarker: item.name === "DeleteMarker",
+        size: Number(text(item, "Size")),
+        modified: text(item, "LastModified"),
+      }));
+    query["key-marker"] = text(xml, "NextKeyMarker");
+    query["version-id-marker"] = text(xml, "NextVersionIdMarker");
+    yield { versions, isLast: !query["key-marker"] };
+  } while (query["key-marker"]);
+}
+
+/**
  * Sends a document, with the checksum that S3 requires for it.
  * @param {string} method @param {string} path @param {string} subresource @param {XmlNode} document
+ * @param {string} [versionId]
  */
-export async function sendXml(method, path, subresource, document) {
+export async function sendXml(method, path, subresource, document, versionId) {
   const body = new Blob([toXml(document)]);
   const headers = { "x-amz-checksum-crc32c": await crc32c(body) };
-  return requestXml(method, path, { query: { [subresource]: "" }, headers, body });
+  return requestXml(method, path, { query: { [subresource]: "", versionId }, headers, body });
 }
 
 /**
  * Reads a configuration such as `cors`; an empty one if it is not set.
- * @param {string} path @param {string} subresource
+ * @param {string} path @param {string} subresource @param {string} [versionId]
  */
-export function getConfiguration(path, subresource) {
-  return requestXml("GET", path, { query: { [subresource]: "" } }).catch((error) => {
+export function getConfiguration(path, subresource, versionId) {
+  return requestXml("GET", path, { query: { [subresource]: "", versionId } }).catch((error) => {
     if (hasCode(error, /^NoSuch(TagSet|.*Configuration)$/)) return element("");
     throw error;
   });
 }
 
 /**
- * Deletes up to 1,000 objects.
- * @param {string} bucket @param {string[]} keys
+ * Deletes up to 1,000 objects, or those versions of them that have an `id`.
+ * @param {string} bucket @param {{key: string, id?: string}[]} targets
  */
-export async function deleteKeys(bucket, keys) {
+export async function deleteObjects(bucket, targets) {
   // XML cannot carry these characters.
   const isPlain = (/** @type {string} */ key) => !/[\p{Cc}\ufffe\uffff]/u.test(key);
-  for (const key of keys.filter((key) => !isPlain(key)))
-    await request("DELETE", `/${bucket}/${key}`);
-  const objects = keys.filter(isPlain).map((key) => element("Object", [element("Key", key)]));
+  for (const { key, id } of targets.filter(({ key }) => !isPlain(key)))
+    await request("DELETE", `/${bucket}/${key}`, { query: { versionId: id } });
+  const objects = targets
+    .filter(({ key }) => isPlain(key))
+    .map(({ key, id = "" }) =>
+      element("Object", [element("Key", key), id && element("VersionId", id)]),
+    );
   if (!objects.length) return;
   const document = element("Delete", [element("Quiet", "true"), ...objects]);
   const [failure] = all(await sendXml("POST", `/${bucket}`, "delete", document), "Error");
   if (failure) throw new ApiError(400, toXml(failure));
+}
+
+/**
+ * Copies an object, or one of its versions, onto its own key. The copy keeps a public ACL and
+ * the encryption.
+ * @param {string} path @param {Record<string, string>} headers @param {string} [versionId]
+ */
+export async function copyInPlace(path, headers, versionId) {
+  const acl = await cannedAcl(path, versionId);
+  const stored = await request("HEAD", path, { query: { versionId } });
+  const encryption = [...stored.headers].filter(([name]) =>
+    name.startsWith("x-amz-server-side-encryption"),
+  );
+  const source = encodeURIComponent(path).replaceAll("%2F", "/");
+  const copy = {
+    "x-amz-copy-source": versionId ? `${source}?versionId=${versionId}` : source,
+    ...(acl && { "x-amz-acl": acl }),
+    ...Object.fromEntries(encryption),
+  };
+  await requestXml("PUT", path, { headers: { ...headers, ...copy } });
+}
+
+/**
+ * The ACL that a copy must repeat, or it would make a public object private.
+ * @param {string} path @param {string} [versionId]
+ */
+async function cannedAcl(path, versionId) {
+  const acl = await requestXml("GET", path, { query: { acl: "", versionId } }).catch(
+    () => undefined,
+  );
+  const grants = acl
+    ? all(acl, "AccessControlList/Grant").map(
+        (it) => `${text(it, "Grantee/URI")} ${text(it, "Permission")}`,
+      )
+    : [];
+  const has = (/** @type {string} */ end) => grants.some((grant) => grant.endsWith(end));
+  if (has("AllUsers READ")) return has("AllUsers WRITE") ? "public-read-write" : "public-read";
+  return has("AuthenticatedUsers READ") ? "authenticated-read" : "";
 }

@@ -12,9 +12,9 @@ export const pairList = (pairs) =>
     ? facts(pairs.map(([name, value]) => [visible(name), visible(value)]))
     : h("p", {}, muted("None"));
 
-/** @param {string} path @param {boolean} mayEdit */
-export async function tagSection(path, mayEdit) {
-  const stored = all(await getConfiguration(path, "tagging"), "TagSet/Tag");
+/** @param {string} path @param {boolean} mayEdit @param {string} [versionId] */
+export async function tagSection(path, mayEdit, versionId) {
+  const stored = all(await getConfiguration(path, "tagging", versionId), "TagSet/Tag");
   /** @type {Pair[]} */
   const tags = stored.map((tag) => [text(tag, "Key"), text(tag, "Value")]);
   function edit() {
@@ -23,7 +23,13 @@ export async function tagSection(path, mayEdit) {
       const changed = editor
         .read()
         .map(([key, value]) => element("Tag", [element("Key", key), element("Value", value)]));
-      await sendXml("PUT", path, "tagging", element("Tagging", [element("TagSet", changed)]));
+      await sendXml(
+        "PUT",
+        path,
+        "tagging",
+        element("Tagging", [element("TagSet", changed)]),
+        versionId,
+      );
       showPage();
     }
     openDialog("Edit tags", editor.content, { label: "Save", submit });

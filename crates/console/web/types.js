@@ -44,6 +44,27 @@
  */
 
 /**
+ * @typedef {object} RuleKind A configuration that is a list of rules.
+ * @property {string} title
+ * @property {string} subresource
+ * @property {string} root The name of the document's element.
+ * @property {string} rule The name of a rule's element.
+ * @property {import("./dom.js").Column[]} columns
+ * @property {(rule: XmlNode) => Content[]} describe
+ * @property {(rule: XmlNode) => {content: Content, read: () => XmlNode[]}} form
+ */
+
+/**
+ * @typedef {object} Version A version of an object, or a delete marker.
+ * @property {string} key
+ * @property {string} id
+ * @property {boolean} isLatest
+ * @property {boolean} isMarker
+ * @property {number} size
+ * @property {string} modified
+ */
+
+/**
  * @typedef {object} Upload A file in the upload queue.
  * @property {File} file
  * @property {string} bucket
@@ -75,7 +96,7 @@
  * @typedef {{register: string, bucket: string, key: string, good: number, need: number,
  *   why: string}} QuarantineRow
  * @typedef {{node: string, release?: string, heal?: HealView, failed_requests?: number,
- *   certificate_warnings?: string[],
+ *   certificate_warnings?: string[], key_warnings?: string[],
  *   abandoned_uploads?: {uploads: number, largest_bucket: string} | null,
  *   quarantine?: {entries: QuarantineRow[]}, error: string}} NodeCondition
  * @typedef {{node: string, path: string, state: string, bytes_per_second: number,

@@ -39,7 +39,7 @@ impl DriveError {
                 Refusal::Crowded => ErrorClass::Overloaded,
                 Refusal::UploadLost => ErrorClass::Unavailable,
                 Refusal::BallotReused => ErrorClass::Internal,
-                Refusal::NotPurgeable => ErrorClass::Invalid,
+                Refusal::NotPurgeable | Refusal::Locked => ErrorClass::Invalid,
                 Refusal::Stale { .. }
                 | Refusal::Promised { .. }
                 | Refusal::TooFarAhead { .. }

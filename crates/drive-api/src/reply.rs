@@ -3,7 +3,8 @@
 use bytes::Bytes;
 use holdfast_register::{HolderMask, KeyView, ShardStatus};
 use holdfast_types::{
-    Ballot, DriveId, DriveIo, DriveState, OperationId, RegisterKey, ShardIndex, VersionId,
+    Ballot, BucketUsage, DriveId, DriveIo, DriveState, OperationId, RegisterKey, ShardIndex,
+    VersionId,
 };
 
 use crate::{DriveError, DriveRequest, Gap, MemberReply, ScrubStatus};
@@ -44,6 +45,8 @@ pub struct ScanPage {
     pub skipped: Vec<Gap>,
     /// Set when the page ends early: it covers the names below this one, even if it has no keys.
     pub next: Option<Bytes>,
+    /// The page also covers the versions below this one of the key `next`.
+    pub next_version: VersionId,
 }
 
 /// One piece of work.
@@ -126,6 +129,8 @@ pub enum DriveReply {
     Pending(Vec<PendingItem>),
     /// Facts.
     Facts(DriveFacts),
+    /// The usage of each bucket asked for. `None` while the drive is counting or being rebuilt.
+    Usage(Option<Vec<BucketUsage>>),
     /// How the scrub stands.
     Scrub(Box<ScrubStatus>),
     /// How drives come and go.

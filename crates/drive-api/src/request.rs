@@ -1,10 +1,10 @@
 //! What a drive is asked: plain values, which travel unchanged to an actor of this process or, as messages, to another node.
 
 use bytes::Bytes;
-use holdfast_register::{HolderMask, Recheck};
+use holdfast_register::{HolderMask, KeyExtent, Recheck};
 use holdfast_types::{
-    Ballot, BucketStamp, Entry, HybridTime, Keyspace, OperationId, RegisterKey, ScrubOrder,
-    SetEpoch, SetIndex, ShardIndex, VersionId,
+    Ballot, BucketId, BucketStamp, Entry, HybridTime, Keyspace, OperationId, RegisterKey,
+    ScrubOrder, SetEpoch, SetIndex, ShardIndex, VersionId,
 };
 
 use crate::MemberRequest;
@@ -107,6 +107,8 @@ pub struct Prepare {
     pub scope: Scope,
     /// The key.
     pub key: RegisterKey,
+    /// Which of its registers the reply shows. The promise is for all of them.
+    pub extent: KeyExtent,
     /// The ballot to promise.
     pub ballot: Ballot,
     /// Since when the memory is asked for: the first ballot of the asker's operation.
@@ -122,8 +124,8 @@ pub struct Read {
     pub scope: Scope,
     /// The key.
     pub key: RegisterKey,
-    /// Only this register; all when `None`.
-    pub version: Option<VersionId>,
+    /// Which of its registers.
+    pub extent: KeyExtent,
     /// Also send inline shards.
     pub inline: bool,
 }
@@ -177,6 +179,10 @@ pub struct Scan {
     /// Allows the drive to leave out settled tombstones, and to end the page early; see
     /// [`crate::ScanPage::skipped`] and [`crate::ScanPage::next`]. Older drives ignore it.
     pub skip_deleted: bool,
+    /// Asks for all versions of each key instead of its front, and for those of the key `start`
+    /// from this one on. `limit` then counts versions, and the page may end within a key; see
+    /// [`crate::ScanPage::next_version`]. Older drives have no versions, and ignore it.
+    pub versions_from: Option<VersionId>,
 }
 
 /// A reader could not read a shard that the drive says it holds. The drive takes nobody's word: it
@@ -248,7 +254,7 @@ pub enum DriveRequest {
     /// -> [`crate::DriveReply::Accepted`]
     Install(Box<Install>),
     /// -> [`crate::DriveReply::View`]
-    Prepare(Prepare),
+    Prepare(Box<Prepare>),
     /// -> [`crate::DriveReply::View`]
     Read(Read),
     /// -> [`crate::DriveReply::Done`]
@@ -265,6 +271,8 @@ pub enum DriveRequest {
     Pin(Pin),
     /// -> [`crate::DriveReply::Facts`]
     Facts,
+    /// -> [`crate::DriveReply::Usage`] of these buckets. An older drive replies with its facts.
+    Usage(Vec<BucketId>),
     /// -> [`crate::DriveReply::Accepted`] with what is known of the shard now, durably; [`DriveReply::Done`]
     /// when nothing here names the operation any more.
     Verify(Verify),
@@ -306,6 +314,7 @@ impl DriveRequest {
             Self::InstallBucket(_) => "install bucket",
             Self::Pin(_) => "pin",
             Self::Facts => "facts",
+            Self::Usage(_) => "usage",
             Self::Verify(_) => "verify",
             Self::Scrub(_) => "scrub",
             Self::Member(_) => "member",

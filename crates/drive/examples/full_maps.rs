@@ -157,5 +157,6 @@ fn checkpoint(sequence: u64, volumes: &RecordedBlocks) -> Checkpoint {
         runs: Vec::new(),
         rot: holdfast_drive::lsm::rot::RotRanges::default(),
         scrub: holdfast_drive::value::scrub_book::Book::default(),
+        usage: None,
     }
 }

@@ -248,12 +248,17 @@ fn identities() {
         disk
     };
     let right = SimDisk::new(1 << 20);
-    Identity { drive, cluster, set, formatted_at: NOTE.at }.store(&right).expect("stored");
+    Identity { drive, cluster, set, formatted_at: NOTE.at }
+        .store(&right, holdfast_types::ClusterLevel::NEWEST)
+        .expect("stored");
     let right = crate::device::read_file(&right, IDENTITY_FILE, 1 << 10).expect("there");
     torment("identities", ROUNDS / 10, &[unsealed(right)], |body| {
         let disk = on(&sealed(body));
         let Ok(identity) = Identity::load(&disk) else { return false };
-        identity.expect("there is a file").store(&disk).expect("stored");
+        identity
+            .expect("there is a file")
+            .store(&disk, holdfast_types::ClusterLevel::NEWEST)
+            .expect("stored");
         assert_eq!(Identity::load(&disk), Ok(identity));
         true
     });

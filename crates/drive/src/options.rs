@@ -1,6 +1,6 @@
 //! [`DriveOptions`]: sizes and bounds of a drive.
 
-use holdfast_types::ClusterId;
+use holdfast_types::{ClusterId, ClusterLevel, SharedLevel};
 
 use crate::{
     device::open_files::OPEN_FILES_MAX, index::keeper::IndexBackend, lsm::runs::RunSizes,
@@ -12,6 +12,8 @@ use crate::{
 pub struct DriveOptions {
     /// The cluster that opens it; a drive of another one is refused. `None` opens any.
     pub cluster: Option<ClusterId>,
+    /// The cluster level that the drive is to be marked with. It may rise while the drive is open.
+    pub level: SharedLevel,
     /// How often others know it was opened: an opening not behind those is of an older drive, its memory is lost (INV-MEMBER-3).
     pub opened_before: u64,
     /// Bytes of a log segment.
@@ -58,6 +60,7 @@ impl Default for DriveOptions {
     fn default() -> Self {
         Self {
             cluster: None,
+            level: SharedLevel::new(ClusterLevel::NEWEST),
             opened_before: 0,
             segment_bytes: 16 << 20,
             segments_first: 2,

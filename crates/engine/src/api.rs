@@ -1,19 +1,21 @@
 //! What the gateway asks of an [`ObjectStore`](crate::ObjectStore), and is told. Keys are opaque bytes; times are
 //! microseconds since the Unix epoch; entity tags are without quotes.
 
-use std::{collections::HashMap, ops::Range, pin::Pin};
+use std::{ops::Range, pin::Pin};
 
 use bytes::Bytes;
 use futures::Stream;
-use holdfast_types::{OperationId, VersionId};
+use holdfast_crypt::{Envelope, Key};
+use holdfast_types::{BucketUsage, OperationId, Retention, VersionId};
 
 use crate::{
+    attributes::{Acl, Tags},
     checksum::Algorithm,
     error::StoreError,
     meta::{ListedMeta, ObjectMeta, PartMeta},
 };
 
-pub use crate::checksum::BodyDigest;
+pub use crate::{attributes::ObjectAttributes, checksum::BodyDigest};
 
 /// A body on its way in. The implementer verifies what the client announced (Content-MD5, checksums,
 /// trailers, length, chunk signatures) and ends the stream with an error when it does not match.
@@ -91,6 +93,17 @@ pub struct BucketInfo {
     pub location: String,
 }
 
+/// How much a bucket contains, and how much it may.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct BucketReport {
+    /// What it contains.
+    pub usage: BucketUsage,
+    /// Its quota in bytes.
+    pub quota: Option<u64>,
+    /// Whether versioning is enabled or suspended.
+    pub is_versioned: bool,
+}
+
 /// A page of buckets.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct BucketPage {
@@ -111,19 +124,29 @@ pub enum Document {
     Changed(OperationId, Bytes),
 }
 
-/// Headers and metadata a client gives an object.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct ObjectAttributes {
-    /// See [`ObjectMeta::headers`].
-    pub headers: HashMap<String, String>,
-    /// See [`ObjectMeta::user`].
-    pub user: HashMap<String, String>,
+/// Server-side encryption: what wraps the key of a new object.
+#[derive(Debug, Clone)]
+pub enum Sse {
+    /// SSE-S3: the default key.
+    S3,
+    /// SSE-KMS.
+    Kms {
+        /// `NAME` or `arn:aws:kms:NAME`; `None` for the default key.
+        key_id: Option<String>,
+        /// The encryption context as the client sent it, or empty.
+        context: String,
+    },
+    /// SSE-C: the client's key.
+    Customer(Key),
 }
 
-impl From<ObjectMeta> for ObjectAttributes {
-    fn from(meta: ObjectMeta) -> Self {
-        Self { headers: meta.headers, user: meta.user }
-    }
+/// What a client's read of an encrypted object brings and needs.
+#[derive(Debug, Clone, Default)]
+pub struct KeyAccess {
+    /// The key of an object with SSE-C.
+    pub customer_key: Option<Key>,
+    /// Whether HEAD is to decrypt the checksums. GET always does.
+    pub wants_checksums: bool,
 }
 
 /// PutObject.
@@ -139,6 +162,8 @@ pub struct PutObject {
     pub conditions: Conditions,
     /// Bytes of the body, when the client announced them.
     pub length: Option<u64>,
+    /// How the object is encrypted.
+    pub encryption: Option<Sse>,
 }
 
 /// What part of an object a GET wants.
@@ -173,6 +198,8 @@ pub struct GetObject {
     pub conditions: Conditions,
     /// What part.
     pub wanted: Wanted,
+    /// Without it, HEAD returns the record of an encrypted object as stored and checks no key.
+    pub key_access: Option<KeyAccess>,
 }
 
 /// A GET's answer.
@@ -194,6 +221,8 @@ pub struct DeleteKey {
     pub version: Option<VersionId>,
     /// `If-Match` on the current version.
     pub conditions: Conditions,
+    /// Whether the caller asked to bypass governance mode, and is allowed to.
+    pub bypass_governance: bool,
 }
 
 /// What a delete did. Deleting what is not there succeeds.
@@ -214,32 +243,84 @@ pub struct CopyObject {
     pub bucket: String,
     /// The target key.
     pub key: Bytes,
-    /// `Some` replaces headers and metadata (`x-amz-metadata-directive: REPLACE`).
-    pub replace: Option<ObjectAttributes>,
-    /// Headers that go their own way, whatever becomes of the others.
-    pub apart: Vec<(&'static str, HeaderOfCopy)>,
+    /// What the request gives the target. The redirect, ACL, owner and lock are never copied.
+    pub attributes: ObjectAttributes,
+    /// Whether the headers and user metadata of `attributes` replace those of the source
+    /// (`x-amz-metadata-directive: REPLACE`).
+    pub replace_metadata: bool,
+    /// Which tags the target gets.
+    pub tags: TagsOfCopy,
     /// Conditions on the target.
     pub conditions: Conditions,
     /// The additional checksum algorithm to compute, when the client asked for one.
     pub checksum_algorithm: Option<String>,
+    /// How the target is encrypted.
+    pub encryption: Option<Sse>,
 }
 
-/// What becomes of a header that a copy treats by itself.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum HeaderOfCopy {
-    /// The target has the source's.
+/// Which tags the target of a copy gets.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum TagsOfCopy {
+    /// Those of the source.
+    #[default]
     Copied,
-    /// The target has this one, or none.
-    Given(Option<String>),
-    /// The client may not copy it: the source must not have it.
+    /// Those of the request.
+    Replaced,
+    /// The client may not copy tags, so the copy fails if the source has any.
     Denied,
 }
 
-/// A change of an object's headers.
-pub type HeaderEdit<'a> = dyn Fn(&mut HashMap<String, String>) + Send + Sync + 'a;
+/// A change of one version's metadata.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Revision {
+    /// Replaces all tags.
+    Tags(Tags),
+    /// Replaces the ACL.
+    Acl(Acl),
+    /// Replaces or removes the retention.
+    Retention {
+        /// The new retention.
+        retention: Option<Retention>,
+        /// Whether the caller asked to bypass governance mode, and is allowed to.
+        bypass_governance: bool,
+    },
+    /// Turns the legal hold on or off.
+    LegalHold(bool),
+    /// Replaces the envelope of an encrypted object, if it is still `old`.
+    Envelope {
+        /// The envelope that was unwrapped.
+        old: Envelope,
+        /// The same object key under another version of the ring key.
+        new: Envelope,
+    },
+}
 
 /// Whether an object is old enough to go.
 pub type IsDue<'a> = dyn Fn(&ObjectMeta) -> bool + Send + Sync + 'a;
+
+/// A version or delete marker, as lifecycle rules see it.
+#[derive(Debug, Clone, PartialEq)]
+pub struct KeyVersion {
+    /// Its ID.
+    pub version: VersionId,
+    /// Whether it is a delete marker, whose `meta` has only a time.
+    pub is_delete_marker: bool,
+    /// Its record.
+    pub meta: ObjectMeta,
+}
+
+/// Whether the version at an index is due for deletion. The versions are those of its key, from the
+/// newest down to this one, and then the next older one if there is any.
+pub type IsVersionDue<'a> = dyn Fn(&[KeyVersion], usize) -> bool + Send + Sync + 'a;
+
+/// The result of a copy.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Copied<T> {
+    /// The object or part that was written.
+    pub target: T,
+    /// The version that was read.
+    pub source_version: VersionId,
+}
 
 /// What LIST is asked for.
 #[derive(Debug, Clone, Default)]
@@ -282,6 +363,38 @@ pub struct ObjectPage {
     pub next: Option<Bytes>,
 }
 
+/// ListObjectVersions.
+#[derive(Debug, Clone, Default)]
+pub struct ListVersions {
+    /// Bucket, prefix, delimiter and limit. `after` is the key marker.
+    pub list: ListObjects,
+    /// Also the versions of the key `list.after` that are older than this one, which need not
+    /// exist any more.
+    pub after_version: Option<VersionId>,
+}
+
+/// One version or delete marker of a list.
+#[derive(Debug, Clone, PartialEq)]
+pub struct ListedVersion {
+    /// Key, version ID and metadata. A delete marker has only a time.
+    pub object: ListedObject,
+    /// Whether it is the current version of its key.
+    pub is_latest: bool,
+    /// Whether it is a delete marker.
+    pub is_delete_marker: bool,
+}
+
+/// A page of versions. A truncated page is never empty.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct VersionPage {
+    /// By key, and newest first within a key.
+    pub versions: Vec<ListedVersion>,
+    /// Rolled-up prefixes in byte order.
+    pub prefixes: Vec<Bytes>,
+    /// The next page's key marker and version marker, when more follow.
+    pub next: Option<(Bytes, Option<VersionId>)>,
+}
+
 /// CreateMultipartUpload.
 #[derive(Debug, Clone, Default)]
 pub struct CreateUpload {
@@ -295,6 +408,8 @@ pub struct CreateUpload {
     pub checksum_algorithm: Option<String>,
     /// Whether its checksum is composite (`COMPOSITE`) rather than `FULL_OBJECT`.
     pub checksum_composite: bool,
+    /// How the object is encrypted.
+    pub encryption: Option<Sse>,
 }
 
 /// An upload.
@@ -312,6 +427,8 @@ pub struct UploadInfo {
     pub checksum_composite: bool,
     /// Headers and metadata.
     pub attributes: ObjectAttributes,
+    /// The wrapped key, if the upload is encrypted.
+    pub envelope: Option<Envelope>,
 }
 
 /// UploadPart.
@@ -329,6 +446,8 @@ pub struct PutPart {
     pub length: Option<u64>,
     /// The checksum that comes with the body; the upload's, when it has one.
     pub checksum: Option<Algorithm>,
+    /// The key of an upload with SSE-C.
+    pub customer_key: Option<Key>,
 }
 
 /// A part as ListParts shows it.
@@ -338,6 +457,8 @@ pub struct PartInfo {
     pub part: PartMeta,
     /// When it was sent.
     pub modified_micros: u64,
+    /// That of its upload, in the response to the request that sent the part.
+    pub envelope: Option<Envelope>,
 }
 
 /// A page of parts.
@@ -426,4 +547,6 @@ pub struct CompleteUpload {
     pub conditions: Conditions,
     /// What the client thinks it makes.
     pub announced: AnnouncedObject,
+    /// The key of an upload with SSE-C.
+    pub customer_key: Option<Key>,
 }

@@ -11,14 +11,14 @@ const SECOND_MICROS: u64 = 1_000_000;
 ///
 /// # Errors
 /// [`StoreError::NoSuchKey`] when `If-Match` meets no object, [`StoreError::PreconditionFailed`].
-pub fn check_write(
+pub(crate) fn check_write(
     conditions: &Conditions,
     current: Option<&ObjectMeta>,
 ) -> Result<(), StoreError> {
     let etag = current.map(|meta| meta.etag.as_str());
     if let Some(wanted) = &conditions.if_match {
         if current.is_none() {
-            return Err(StoreError::NoSuchKey { delete_marker: false });
+            return Err(StoreError::NoSuchKey { delete_marker: None });
         }
         if !wanted.matches(etag) {
             return Err(failed("If-Match"));
@@ -98,7 +98,7 @@ mod tests {
     #[test]
     fn the_table_of_conditional_writes() {
         let object = object();
-        let gone = Err(StoreError::NoSuchKey { delete_marker: false });
+        let gone = Err(StoreError::NoSuchKey { delete_marker: None });
         let rows = [
             (Some(EtagCondition::Any), None, Ok(()), gone.clone()),
             (tags(&["e", "f"]), None, Ok(()), gone.clone()),

@@ -5,13 +5,15 @@ use std::sync::Arc;
 use holdfast_drive_api::node::Node;
 use holdfast_placement::Layout;
 use holdfast_types::{
-    NodeIndex,
+    ClusterLevel, NodeIndex, SharedLevel,
     seam::{Clock, Random},
 };
 
 use crate::{
-    body::admission::Admission,
+    body::{admission::Admission, cache::ReadCacheStats},
     bucket::Buckets,
+    error::StoreError,
+    keys::KeyRing,
     knobs::Knobs,
     multipart::Uploads,
     object::{Objects, store::Store},
@@ -38,12 +40,16 @@ pub struct EngineConfig {
     pub random: Arc<dyn Random>,
     /// What can be tuned.
     pub knobs: Knobs,
+    /// A level that the cluster is known to have reached.
+    pub level: ClusterLevel,
 }
 
 /// Objects across drives, by component.
 pub struct Engine {
     /// What clients ask for.
     pub store: Arc<Store>,
+    /// The keys of encrypted objects. It has no root key until it is configured.
+    pub keys: Arc<KeyRing>,
     /// Who is in the sets, and how that changes.
     pub membership: Arc<Membership>,
     /// What the drives list as work: finishing writes, healing, purging.
@@ -59,22 +65,33 @@ pub struct Engine {
 }
 
 impl Engine {
+    /// The metrics of the read cache, which all sets share.
+    #[must_use]
+    pub fn read_cache(&self) -> ReadCacheStats {
+        self.membership.sets.first().bodies.cache.stats()
+    }
+
     /// Builds the components and, when the knobs say so, starts the background. Must be called
     /// within a tokio runtime.
     #[must_use]
     pub fn new(config: EngineConfig) -> Arc<Self> {
-        let EngineConfig { layout, nodes, local, clock, random, knobs } = config;
+        let EngineConfig { layout, nodes, local, clock, random, knobs, level } = config;
         assert_eq!(nodes.len(), layout.nodes.len(), "there is a way to each node of the layout");
         assert!(local.is_none_or(|node| node.get() < nodes.len()), "this node is one of them");
         knobs.check();
         let knobs = Arc::new(knobs);
+        let keys = Arc::new(KeyRing::new(clock.clone()));
         let admission = Arc::new(Admission::new(&knobs));
-        let seams = Seams { nodes: nodes.into(), local, clock, random, knobs: knobs.clone() };
+        let level = SharedLevel::new(level);
+        let seams =
+            Seams { nodes: nodes.into(), local, clock, random, knobs: knobs.clone(), level };
         let sets = Arc::new(Sets::new(seams, layout, &admission));
         let membership = Arc::new(Membership::new(sets.clone()));
         let buckets = Arc::new(Buckets::new(sets.clone()));
-        let uploads = Arc::new(Uploads { sets: sets.clone(), buckets: buckets.clone() });
-        let objects = Arc::new(Objects { sets: sets.clone(), buckets: buckets.clone() });
+        let uploads =
+            Arc::new(Uploads { sets: sets.clone(), buckets: buckets.clone(), keys: keys.clone() });
+        let objects =
+            Arc::new(Objects { sets: sets.clone(), buckets: buckets.clone(), keys: keys.clone() });
         let throttle = Arc::new(Throttle::new(&sets, admission.clone()));
         let quarantine = Arc::new(Quarantine::new(sets.clone(), buckets.clone()));
         let rebuilds = Arc::new(Rebuilds::new(
@@ -93,7 +110,31 @@ impl Engine {
         let scrubs = Scrubs::new(sets.clone());
         let overview = Overview::new(sets, buckets.clone(), workers.clone(), rebuilds.clone());
         let store = Arc::new(Store::new(admission, buckets, objects, uploads));
-        Arc::new(Self { store, membership, workers, rebuilds, quarantine, scrubs, overview })
+        keys.attach(store.clone());
+        Arc::new(Self { store, keys, membership, workers, rebuilds, quarantine, scrubs, overview })
+    }
+
+    /// The highest cluster level that was read or stored.
+    #[must_use]
+    pub fn level(&self) -> ClusterLevel {
+        self.membership.sets.level()
+    }
+
+    /// Reads the stored cluster level.
+    ///
+    /// # Errors
+    /// When the first set has no read quorum.
+    pub async fn read_level(&self) -> Result<ClusterLevel, StoreError> {
+        self.membership.sets.read_level().await
+    }
+
+    /// Stores a cluster level, which enables its features. Every node must have marked its drives
+    /// with that level first (INV-LEVEL-1).
+    ///
+    /// # Errors
+    /// When the first set has no write quorum.
+    pub async fn store_level(&self, level: ClusterLevel) -> Result<(), StoreError> {
+        self.membership.sets.store_level(level).await
     }
 }
 

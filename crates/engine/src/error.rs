@@ -1,6 +1,17 @@
 //! Errors of the store, grouped by what a client can do. The gateway gives each its S3 code.
 
-use holdfast_types::{ErrorClass, RegisterKey, SetIndex, codec::CodecError};
+use holdfast_types::{
+    ClusterLevel, ErrorClass, RegisterKey, SetIndex, VersionId, codec::CodecError,
+};
+
+/// A delete marker that a read has met.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct DeleteMarker {
+    /// Its version ID.
+    pub version: VersionId,
+    /// When it was created, in microseconds since the Unix epoch.
+    pub modified_micros: u64,
+}
 
 /// Why the store did not do what it was asked.
 #[derive(Debug, Clone, thiserror::Error, PartialEq, Eq)]
@@ -15,9 +26,8 @@ pub enum StoreError {
     /// S3: NoSuchKey (or NoSuchVersion, when a version was asked for).
     #[error("key does not exist")]
     NoSuchKey {
-        /// Whether the head of the key is a delete marker (S3 then answers
-        /// `x-amz-delete-marker: true`).
-        delete_marker: bool,
+        /// The delete marker that is the key's latest version, if there is one.
+        delete_marker: Option<DeleteMarker>,
     },
     /// S3: NoSuchVersion.
     #[error("version does not exist")]
@@ -37,9 +47,15 @@ pub enum StoreError {
         /// The bucket asked for.
         bucket: String,
     },
+    /// S3: InvalidBucketState: the bucket's other settings do not allow this change.
+    #[error("{message}")]
+    InvalidBucketState {
+        /// Which settings conflict.
+        message: String,
+    },
     /// S3: MethodNotAllowed: the version asked for is a delete marker.
     #[error("the version is a delete marker")]
-    IsDeleteMarker,
+    IsDeleteMarker(DeleteMarker),
 
     /// A drive knows a newer stamp of the bucket, or its phase does not take the request. Never
     /// leaves the engine: the request starts again under the current stamp.
@@ -68,6 +84,27 @@ pub enum StoreError {
     AccessDenied {
         /// By which policy, for operators.
         message: String,
+    },
+
+    /// S3: AccessDenied, because a retention or legal hold protects the version.
+    #[error("the version is protected by object lock: {reason}")]
+    ObjectLocked {
+        /// Which protection applies, and what would lift it.
+        reason: String,
+    },
+
+    /// MinIO: XMinioAdminBucketQuotaExceeded.
+    #[error(
+        "bucket quota exceeded: {used} of {quota} bytes are used, and the request adds {bytes}; \
+         delete objects or old versions, or raise the quota"
+    )]
+    QuotaExceeded {
+        /// The bucket's quota.
+        quota: u64,
+        /// Bytes that are stored or being written.
+        used: u64,
+        /// Bytes of the request.
+        bytes: u64,
     },
 
     // ---- conditions ---------------------------------------------------------------------------
@@ -101,6 +138,12 @@ pub enum StoreError {
     InvalidRequest {
         /// What contradicts what.
         message: String,
+    },
+    /// S3: KMS.NotFoundException.
+    #[error("KMS key {name} does not exist; create it with `adminctl kms create`")]
+    NoSuchKmsKey {
+        /// The key asked for.
+        name: String,
     },
     /// S3: KeyTooLongError.
     #[error("key is longer than 1024 bytes")]
@@ -151,6 +194,12 @@ pub enum StoreError {
         /// Which drives are missing, and why.
         detail: String,
     },
+    /// S3: 503 ServiceUnavailable. The KMS is unreachable, or the root key is wrong.
+    #[error("the encryption key is unavailable: {message}")]
+    KeyUnavailable {
+        /// Which key, and why.
+        message: String,
+    },
     /// S3: 503 SlowDown.
     #[error("too many requests: {message}")]
     Overloaded {
@@ -174,6 +223,19 @@ pub enum StoreError {
     Unsupported {
         /// The feature.
         what: &'static str,
+    },
+    /// S3: NotImplemented, until an operator raises the cluster level.
+    #[error(
+        "{feature} needs cluster level {needed}, but the cluster is at level {current}; upgrade \
+         all nodes, then run `adminctl level raise`"
+    )]
+    LevelTooLow {
+        /// The feature, as the subject of a sentence.
+        feature: &'static str,
+        /// The level that introduced it.
+        needed: ClusterLevel,
+        /// The cluster's level.
+        current: ClusterLevel,
     },
     /// A defect of ours: S3 InternalError.
     #[error("internal error: {message}")]
@@ -199,15 +261,19 @@ impl StoreError {
             | Self::NoSuchUpload => ErrorClass::NotFound,
             Self::BucketExists { .. }
             | Self::BucketNotEmpty { .. }
+            | Self::InvalidBucketState { .. }
             | Self::PreconditionFailed { .. }
             | Self::NotModified { .. }
             | Self::ConditionalConflict => ErrorClass::Conflict,
-            Self::IsDeleteMarker
+            Self::IsDeleteMarker(_)
             | Self::AccessDenied { .. }
+            | Self::ObjectLocked { .. }
             | Self::InvalidArgument { .. }
             | Self::InvalidRequest { .. }
+            | Self::NoSuchKmsKey { .. }
             | Self::KeyTooLong
             | Self::EntityTooLarge
+            | Self::QuotaExceeded { .. }
             | Self::PartTooSmall { .. }
             | Self::InvalidPart { .. }
             | Self::InvalidPartOrder
@@ -216,11 +282,11 @@ impl StoreError {
             Self::BucketChanged { .. } | Self::SetChanged { .. } | Self::UploadNotOpen => {
                 ErrorClass::Outdated
             }
-            Self::BelowQuorum { .. } => ErrorClass::Unavailable,
+            Self::BelowQuorum { .. } | Self::KeyUnavailable { .. } => ErrorClass::Unavailable,
             Self::Overloaded { .. } => ErrorClass::Overloaded,
             Self::Unknown { .. } => ErrorClass::TimedOut,
             Self::Full { .. } => ErrorClass::Full,
-            Self::Unsupported { .. } => ErrorClass::Unsupported,
+            Self::Unsupported { .. } | Self::LevelTooLow { .. } => ErrorClass::Unsupported,
             Self::Internal { .. } => ErrorClass::Internal,
         }
     }

@@ -50,6 +50,13 @@ pub struct Knobs {
     pub client_pause: Duration,
     /// Bytes of bodies and shards in memory over all requests.
     pub body_bytes_max: usize,
+    /// What the window of a shard stream holds beyond two chunks of the usual size.
+    pub extra_window_bytes: u64,
+    /// Stripes from this size on go to the client block by block. A smaller first stripe is read
+    /// whole before the response begins, so that its failure is an error status.
+    pub large_stripe_bytes: u64,
+    /// Bytes of verified stripes that are kept for further GETs; zero turns the cache off.
+    pub read_cache_bytes: u64,
     /// Streamed bodies that may wait for their part of that; more are refused at once.
     pub streams_waiting_max: usize,
     /// Bytes in memory of bodies whose lost shards are made anew.
@@ -122,6 +129,9 @@ impl Default for Knobs {
             pin_lease: Duration::from_secs(30),
             client_pause: Duration::from_secs(1),
             body_bytes_max: 1 << 30,
+            extra_window_bytes: 0,
+            large_stripe_bytes: 4 << 20,
+            read_cache_bytes: 0,
             streams_waiting_max: 512,
             restored_bytes_max: 128 << 20,
             rebuilt_at_once: 16,

@@ -9,29 +9,37 @@
 //! |---|---|
 //! | [`api`], [`meta`], [`checksum`], `conditions`, [`error`] | what the gateway asks and is told; what is stored of an object |
 //! | [`settings`], `object_store` | settings of buckets, and the terms that requests go by; the trait [`ObjectStore`] |
+//! | [`attributes`], [`bucket_lock`] | what clients set on an object; a bucket's object lock |
 //! | [`wait_queue`], `knobs` | a bound, and the line of those that wait for it; what can be tuned |
 //! | `seams`, `task` | time, chance and nodes; where tasks are started |
+//! | [`keys`] | the key ring and its root keys |
 //! | [`waits`] | how long a request waits for drives |
 //! | `drives` | the drives of one set: who they are, how they fare, and the way to them |
 //! | `body` | bodies on their way to the drives of a set, and back |
 //! | `set` | the registers on a set: reading, writing, scanning, membership |
+//! | `encryption` | encrypting and decrypting bodies and checksums |
 //! | `bucket` | the registry, the life of a bucket, clean-up |
 //! | `multipart` | uploads, their completion, clean-up |
 //! | `object` | put, get, copy, delete, list |
 //! | `repair` | healer, rebuild, quarantine, scrub orders |
 //! | `overview` | what operators see |
+//! | `testing` | a cluster of in-memory drives, behind the feature `testing` |
 //!
 //! A PUT goes through `object/store`, `object/put`, `body/receive`, `set/write`, `set/coordinator`, `drives/messages`; a GET
 //! through `object/store`, `object/get`, `set/read`, `set/coordinator`, `body/read_ahead`, `body/stripes`, `body/stored`.
 
 pub mod api;
+pub mod attributes;
 mod body;
 mod bucket;
+pub mod bucket_lock;
 pub mod checksum;
 mod conditions;
 mod drives;
+mod encryption;
 pub mod engine;
 pub mod error;
+pub mod keys;
 mod knobs;
 pub mod meta;
 mod multipart;
@@ -52,9 +60,11 @@ mod engine_tests;
 mod objects_tests;
 #[cfg(test)]
 mod primitives_tests;
-#[cfg(test)]
-mod testing;
+#[cfg(any(test, feature = "testing"))]
+#[cfg_attr(not(test), allow(dead_code, reason = "only this crate's tests inject faults"))]
+pub mod testing;
 
+pub use body::cache::ReadCacheStats;
 pub use drives::members::Places;
 pub use engine::{Engine, EngineConfig};
 pub use error::StoreError;

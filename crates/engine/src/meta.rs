@@ -4,11 +4,18 @@
 use std::collections::HashMap;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
+use bytes::Bytes;
+pub use holdfast_crypt::{Envelope, Mode};
 use holdfast_register::Candidate;
-use holdfast_types::{EntryKind, codec::CodecError, limits::METADATA_BYTES_MAX};
+use holdfast_types::{
+    EntryKind, ObjectLock, codec::CodecError, limits::PLAIN_METADATA_BYTES_MAX, lock,
+};
 use prost::Message;
 
-use crate::error::StoreError;
+use crate::{
+    attributes::{Acl, ObjectAttributes, Tags, stored_headers},
+    error::StoreError,
+};
 
 /// A checksum of S3's additional kinds, as stored and echoed.
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -41,6 +48,23 @@ pub struct PartMeta {
     pub checksum: Option<Checksum>,
 }
 
+/// What decrypts an object or a part (`docs/format/encryption.md`). No request header sets it.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Encryption {
+    /// The object key. A part uses that of its upload.
+    #[prost(message, optional, tag = "1")]
+    pub(crate) envelope: Option<Envelope>,
+    /// The stream header of the body, or of each part in order.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub(crate) headers: Bytes,
+    /// The value of the checksum, encrypted.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub(crate) checksum: Bytes,
+    /// The checksums of the parts, encrypted.
+    #[prost(bytes = "bytes", tag = "4")]
+    pub(crate) part_checksums: Bytes,
+}
+
 /// The header that says where an object redirects to when its bucket is a website.
 pub const REDIRECT: &str = "x-amz-website-redirect-location";
 
@@ -48,32 +72,69 @@ pub const REDIRECT: &str = "x-amz-website-redirect-location";
 pub const INITIATOR: &str = "x-amz-upload-initiator";
 
 /// What is known of an object beside its bytes.
-#[derive(Clone, PartialEq, Eq, Message)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ObjectMeta {
     /// Bytes of the body.
-    #[prost(uint64, tag = "1")]
     pub size: u64,
     /// Entity tag without quotes: MD5 in hex, `MD5-N` for multipart objects.
-    #[prost(string, tag = "2")]
     pub etag: String,
     /// Last-Modified: the writer's clock, microseconds since the Unix epoch. Survives adoption.
-    #[prost(uint64, tag = "3")]
     pub modified_micros: u64,
-    /// Standard headers by lower-case name: `content-type`, `cache-control`, `content-disposition`,
-    /// `content-encoding`, `content-language`, `expires`, [`REDIRECT`],
-    /// `x-amz-storage-class`.
-    #[prost(map = "string, string", tag = "4")]
+    /// See [`ObjectAttributes::headers`].
     pub headers: HashMap<String, String>,
-    /// User metadata by lower-case name without `x-amz-meta-`.
-    #[prost(map = "string, string", tag = "5")]
+    /// See [`ObjectAttributes::user`].
     pub user: HashMap<String, String>,
+    /// The tags.
+    pub tags: Tags,
+    /// The ACL.
+    pub acl: Acl,
+    /// See [`ObjectAttributes::owner`].
+    pub owner: Option<String>,
+    /// The retention and legal hold.
+    pub lock: ObjectLock,
     /// The checksum the object was sent or completed with.
-    #[prost(message, optional, tag = "6")]
     pub checksum: Option<Checksum>,
     /// Parts of a multipart object, by number; empty for a single PUT.
-    #[prost(message, repeated, tag = "7")]
     pub parts: Vec<PartMeta>,
-    // Number 8 belongs to `PackedChecksums`.
+    /// Set if the body is encrypted. Sizes are those of the plaintext then, and checksums have
+    /// values only after a request has unwrapped the key.
+    pub encryption: Option<Box<Encryption>>,
+}
+
+/// The stored form of an [`ObjectMeta`].
+#[derive(Clone, PartialEq, Eq, Message)]
+struct StoredMeta {
+    #[prost(uint64, tag = "1")]
+    size: u64,
+    #[prost(string, tag = "2")]
+    etag: String,
+    #[prost(uint64, tag = "3")]
+    modified_micros: u64,
+    /// See [`ObjectAttributes::stored_headers`].
+    #[prost(map = "string, string", tag = "4")]
+    headers: HashMap<String, String>,
+    #[prost(map = "string, string", tag = "5")]
+    user: HashMap<String, String>,
+    #[prost(message, optional, tag = "6")]
+    checksum: Option<Checksum>,
+    #[prost(message, repeated, tag = "7")]
+    parts: Vec<PartMeta>,
+    #[prost(message, optional, boxed, tag = "20")]
+    encryption: Option<Box<Encryption>>,
+    // Number 8 belongs to `PackedChecksums`, and 19 to the record of an `ObjectLock`.
+}
+
+impl From<ObjectAttributes> for ObjectMeta {
+    fn from(attributes: ObjectAttributes) -> Self {
+        Self::default().with_attributes(attributes)
+    }
+}
+
+impl From<ObjectMeta> for ObjectAttributes {
+    fn from(meta: ObjectMeta) -> Self {
+        let ObjectMeta { headers, user, tags, acl, owner, lock, .. } = meta;
+        Self { headers, user, tags, acl, owner, lock }
+    }
 }
 
 /// The checksums of an object's parts in binary. They follow the [`ObjectMeta`] in its stored form
@@ -138,21 +199,54 @@ impl ObjectMeta {
         live.map(|found| Self::from_bytes(&found.entry.metadata).map_err(damaged)).transpose()
     }
 
+    /// The wrapped key, if the object is encrypted.
+    #[must_use]
+    pub fn envelope(&self) -> Option<&Envelope> {
+        self.encryption.as_ref()?.envelope.as_ref()
+    }
+
+    /// Fails if the object was overwritten since `old` was read: `new` would not decrypt it.
+    pub(crate) fn replace_envelope(
+        &mut self,
+        old: &Envelope,
+        new: &Envelope,
+    ) -> Result<(), StoreError> {
+        let same = self.encryption.as_mut().filter(|it| it.envelope.as_ref() == Some(old));
+        same.ok_or(StoreError::ConditionalConflict)?.envelope = Some(new.clone());
+        Ok(())
+    }
+
+    /// The same record without what grows with the number of parts.
+    pub(crate) fn without_parts(mut self) -> Self {
+        if let Some(encryption) = &mut self.encryption {
+            encryption.headers = Bytes::new();
+            encryption.part_checksums = Bytes::new();
+        }
+        Self { parts: Vec::new(), ..self }
+    }
+
+    /// The same object with other attributes.
+    #[must_use]
+    pub fn with_attributes(self, attributes: ObjectAttributes) -> Self {
+        let ObjectAttributes { headers, user, tags, acl, owner, lock } = attributes;
+        Self { headers, user, tags, acl, owner, lock, ..self }
+    }
+
     /// The stored form.
     #[must_use]
-    pub fn to_bytes(&self) -> bytes::Bytes {
-        let plain = self.encode_to_vec();
-        if plain.len() <= METADATA_BYTES_MAX {
-            return plain.into();
-        }
-        let mut meta = self.clone();
-        let pack = |part: &mut PartMeta| {
-            part.etag.clear();
-            let Checksum { algorithm, value, .. } = part.checksum.take().unwrap_or_default();
-            PackedChecksum { algorithm, value: STANDARD.decode(value).unwrap_or_default() }
+    pub fn to_bytes(&self) -> Bytes {
+        let stored = StoredMeta {
+            size: self.size,
+            etag: self.etag.clone(),
+            modified_micros: self.modified_micros,
+            headers: stored_headers(&self.headers, &self.tags, self.acl, self.owner.as_deref()),
+            user: self.user.clone(),
+            checksum: self.checksum.clone(),
+            parts: self.parts.clone(),
+            encryption: self.encryption.clone(),
         };
-        let packed = PackedChecksums { parts: meta.parts.iter_mut().map(pack).collect() };
-        [meta.encode_to_vec(), packed.encode_to_vec()].concat().into()
+        let bytes = stored.into_bytes();
+        if self.lock.is_empty() { bytes.into() } else { self.lock.prepend_to(&bytes) }
     }
 
     /// Reads the stored form.
@@ -160,9 +254,48 @@ impl ObjectMeta {
     /// # Errors
     /// [`CodecError::Unknown`] when the bytes are no such message.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, CodecError> {
+        let stored = StoredMeta::from_bytes(bytes)?;
+        let lock = ObjectLock::read(bytes).unwrap_or_default();
+        Ok(Self {
+            size: stored.size,
+            etag: stored.etag,
+            modified_micros: stored.modified_micros,
+            checksum: stored.checksum,
+            parts: stored.parts,
+            encryption: stored.encryption,
+            ..ObjectAttributes::from_stored(stored.headers, stored.user, lock).into()
+        })
+    }
+}
+
+impl StoredMeta {
+    fn into_bytes(mut self) -> Vec<u8> {
+        if self.encryption.is_some() {
+            // Checksums would tell something about the plaintext. `Encryption` holds them.
+            self.checksum.iter_mut().for_each(|checksum| checksum.value.clear());
+            for part in &mut self.parts {
+                *part = PartMeta { number: part.number, size: part.size, ..PartMeta::default() };
+            }
+            return self.encode_to_vec();
+        }
+        let plain = self.encode_to_vec();
+        if plain.len() + lock::RECORD_BYTES <= PLAIN_METADATA_BYTES_MAX {
+            return plain;
+        }
+        let pack = |part: &mut PartMeta| {
+            part.etag.clear();
+            let Checksum { algorithm, value, .. } = part.checksum.take().unwrap_or_default();
+            PackedChecksum { algorithm, value: STANDARD.decode(value).unwrap_or_default() }
+        };
+        let packed = PackedChecksums { parts: self.parts.iter_mut().map(pack).collect() };
+        [self.encode_to_vec(), packed.encode_to_vec()].concat()
+    }
+
+    fn from_bytes(bytes: &[u8]) -> Result<Self, CodecError> {
         let damaged = |_| CodecError::Unknown("object metadata");
         let mut meta = Self::decode(bytes).map_err(damaged)?;
-        if meta.parts.first().is_some_and(|part| part.etag.is_empty()) {
+        if meta.encryption.is_none() && meta.parts.first().is_some_and(|part| part.etag.is_empty())
+        {
             let packed = PackedChecksums::decode(bytes).map_err(damaged)?;
             for (part, sum) in meta.parts.iter_mut().zip(packed.parts) {
                 part.checksum = (!sum.algorithm.is_empty()).then(|| Checksum {
@@ -195,12 +328,12 @@ mod tests {
                 PartMeta { number, size, etag: digest.etag, checksum: digest.checksum }
             };
             let meta = ObjectMeta {
-                headers: [("x-amz-tagging".to_owned(), "t".repeat(64 << 10))].into(),
+                tags: [("key".to_owned(), "t".repeat(64 << 10))].into(),
                 parts: (1..=PARTS_MAX as u32).map(part).collect(),
                 ..ObjectMeta::default()
             };
             let stored = meta.to_bytes();
-            assert!(stored.len() <= METADATA_BYTES_MAX, "{algorithm:?}: {}", stored.len());
+            assert!(stored.len() <= PLAIN_METADATA_BYTES_MAX, "{algorithm:?}: {}", stored.len());
             let visible = |meta: &ObjectMeta| -> Vec<_> {
                 meta.parts.iter().map(|p| (p.number, p.size, p.checksum.clone())).collect()
             };

@@ -7,13 +7,15 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use holdfast_types::{OperationId, VersionId};
+use holdfast_crypt::Key;
+use holdfast_types::{ClusterLevel, OperationId, VersionId};
 
 use crate::{
     api::{
-        BoxBody, BucketInfo, BucketPage, CompleteUpload, CopyObject, CreateUpload, DeleteKey,
-        Deleted, Document, GetObject, HeaderEdit, IsDue, ListObjects, ListUploads, ObjectInfo,
-        ObjectPage, ObjectRead, PartInfo, PartPage, PutObject, PutPart, UploadInfo, UploadPage,
+        BoxBody, BucketInfo, BucketPage, BucketReport, CompleteUpload, Copied, CopyObject,
+        CreateUpload, DeleteKey, Deleted, Document, GetObject, IsDue, IsVersionDue, ListObjects,
+        ListUploads, ListVersions, ObjectInfo, ObjectPage, ObjectRead, PartInfo, PartPage,
+        PutObject, PutPart, Revision, UploadInfo, UploadPage, VersionPage,
     },
     error::StoreError,
     settings::{BucketSettings, Edit, Terms},
@@ -24,6 +26,18 @@ use crate::{
 pub trait ObjectStore: Send + Sync + 'static {
     /// The same store for one request, which goes by these terms in every bucket that it comes to.
     fn under(&self, terms: Arc<dyn Terms>) -> Arc<dyn ObjectStore>;
+
+    /// The cluster level as far as this node knows it, which may lag by a few seconds. Use it to
+    /// choose between two formats that both work.
+    fn level(&self) -> ClusterLevel;
+
+    /// Fails with [`StoreError::LevelTooLow`] unless the cluster has reached `level`. Success
+    /// normally costs no I/O.
+    async fn require_level(
+        &self,
+        level: ClusterLevel,
+        feature: &'static str,
+    ) -> Result<(), StoreError>;
 
     /// Creates a bucket without settings.
     async fn create_bucket(&self, name: &str, location: &str) -> Result<BucketInfo, StoreError> {
@@ -67,7 +81,7 @@ pub trait ObjectStore: Send + Sync + 'static {
         bytes: Bytes,
     ) -> Result<bool, StoreError>;
 
-    /// S3: DeleteBucket. Anything but tombstones in it: [`StoreError::BucketNotEmpty`].
+    /// S3: DeleteBucket. Any version or delete marker in it: [`StoreError::BucketNotEmpty`].
     async fn delete_bucket(&self, name: &str) -> Result<(), StoreError>;
 
     /// S3: ListBuckets, names that begin with `prefix` and lie behind `after`.
@@ -77,6 +91,10 @@ pub trait ObjectStore: Send + Sync + 'static {
         after: &str,
         limit: usize,
     ) -> Result<BucketPage, StoreError>;
+
+    /// The usage and quota of all buckets, by name, including every acknowledged write. Fails while
+    /// no drive of some set has finished counting.
+    async fn usage(&self) -> Result<BTreeMap<String, BucketReport>, StoreError>;
 
     /// S3: PutObject.
     async fn put_object(&self, put: PutObject, body: BoxBody) -> Result<ObjectInfo, StoreError>;
@@ -98,29 +116,53 @@ pub trait ObjectStore: Send + Sync + 'static {
         keys: Vec<DeleteKey>,
     ) -> Result<Vec<Result<Deleted, StoreError>>, StoreError>;
 
-    /// Deletes an object if what is at its key by then `is_due`. Answers whether it was.
+    /// Deletes the current object as DeleteObject would, if it `is_due` at the moment of the write.
+    /// A key whose latest version is a delete marker has no current object.
     async fn expire_object(
         &self,
         bucket: &str,
         key: &Bytes,
         is_due: &IsDue<'_>,
-    ) -> Result<bool, StoreError>;
+    ) -> Result<Option<Deleted>, StoreError>;
+
+    /// Permanently deletes a version or delete marker, if it `is_due` at the moment of the write.
+    async fn expire_version(
+        &self,
+        bucket: &str,
+        key: &Bytes,
+        version: VersionId,
+        is_due: &IsVersionDue<'_>,
+    ) -> Result<Option<Deleted>, StoreError>;
 
     /// S3: CopyObject.
-    async fn copy_object(&self, copy: CopyObject) -> Result<ObjectInfo, StoreError>;
+    async fn copy_object(&self, copy: CopyObject) -> Result<Copied<ObjectInfo>, StoreError>;
 
-    /// S3: PutObjectTagging, PutObjectAcl. Changes headers of an object that is there; its bytes, entity tag, checksum and
-    /// time stay. `edit` may be called several times.
-    async fn annotate(
+    /// S3: PutObjectTagging, PutObjectAcl, PutObjectRetention, PutObjectLegalHold. Changes the
+    /// metadata of a version, by default the latest. Its ID, order, bytes, ETag, checksum and
+    /// Last-Modified stay the same.
+    async fn revise(
         &self,
         bucket: &str,
         key: &Bytes,
         version: Option<VersionId>,
-        edit: &HeaderEdit<'_>,
+        revision: Revision,
     ) -> Result<ObjectInfo, StoreError>;
 
-    /// S3: ListObjects, ListObjectsV2, ListObjectVersions of an unversioned bucket.
+    /// Wraps the key of an encrypted object with the current version of its ring key. Returns
+    /// `false` if there was nothing to do, as with SSE-C.
+    async fn rewrap_object(
+        &self,
+        bucket: &str,
+        key: &Bytes,
+        version: Option<VersionId>,
+    ) -> Result<bool, StoreError>;
+
+    /// S3: ListObjects, ListObjectsV2. A key whose latest version is a delete marker is left out.
     async fn list_objects(&self, list: ListObjects) -> Result<ObjectPage, StoreError>;
+
+    /// S3: ListObjectVersions. The version marker of the next page is a position: for the version
+    /// `null` of a key with other versions, it is an ID that no version has.
+    async fn list_versions(&self, list: ListVersions) -> Result<VersionPage, StoreError>;
 
     /// S3: CreateMultipartUpload.
     async fn create_upload(&self, create: CreateUpload) -> Result<UploadInfo, StoreError>;
@@ -137,7 +179,11 @@ pub trait ObjectStore: Send + Sync + 'static {
     async fn put_part(&self, put: PutPart, body: BoxBody) -> Result<PartInfo, StoreError>;
 
     /// S3: UploadPartCopy.
-    async fn copy_part(&self, source: GetObject, put: PutPart) -> Result<PartInfo, StoreError>;
+    async fn copy_part(
+        &self,
+        source: GetObject,
+        put: PutPart,
+    ) -> Result<Copied<PartInfo>, StoreError>;
 
     /// S3: ListParts, numbers above `after`.
     async fn list_parts(
@@ -147,6 +193,7 @@ pub trait ObjectStore: Send + Sync + 'static {
         upload: OperationId,
         after: u16,
         limit: usize,
+        customer_key: Option<Key>,
     ) -> Result<PartPage, StoreError>;
 
     /// S3: ListMultipartUploads.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use holdfast_drive_api::node::Node;
 use holdfast_types::{
-    NodeIndex,
+    NodeIndex, SharedLevel,
     seam::{Clock, Random},
 };
 
@@ -20,4 +20,6 @@ pub(crate) struct Seams {
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) random: Arc<dyn Random>,
     pub(crate) knobs: Arc<Knobs>,
+    /// The highest cluster level that was read or stored.
+    pub(crate) level: SharedLevel,
 }

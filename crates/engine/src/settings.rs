@@ -10,7 +10,53 @@ use crate::{error::StoreError, meta::ObjectMeta};
 /// Bytes of all settings of one bucket. They are read with the bucket's record, and remembered by every node.
 pub const SETTINGS_BYTES_MAX: usize = 256 << 10;
 
-/// What clients have set for a bucket. The store keeps the texts, and knows nothing of what they mean.
+/// The name of the setting that holds a bucket's [`Versioning`].
+pub const VERSIONING: &str = "versioning";
+
+/// The name of the setting that holds a bucket's [`BucketLock`](crate::bucket_lock::BucketLock).
+pub const OBJECT_LOCK: &str = "object-lock";
+
+/// The name of the setting that holds a bucket's quota: a decimal number of bytes.
+pub const QUOTA: &str = "quota";
+
+/// The settings that determine whether a write is stored, how, and where.
+const WRITE_SETTINGS: [&str; 3] = [VERSIONING, OBJECT_LOCK, QUOTA];
+
+/// Whether a bucket keeps versions. A bucket never becomes `Unversioned` again.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Versioning {
+    /// Never enabled: each key has only the version `null`, and there are no delete markers.
+    #[default]
+    Unversioned,
+    /// Each write adds a version, and each delete adds a delete marker.
+    Enabled,
+    /// Writes and deletes replace the version `null`. Other versions stay.
+    Suspended,
+}
+
+impl Versioning {
+    /// The state that these settings contain.
+    #[must_use]
+    pub fn of(texts: &BTreeMap<String, String>) -> Self {
+        match texts.get(VERSIONING).map(String::as_str) {
+            Some("Enabled") => Self::Enabled,
+            Some("Suspended") => Self::Suspended,
+            _ => Self::Unversioned,
+        }
+    }
+
+    /// S3's `Status`, which is also the text of the setting.
+    #[must_use]
+    pub const fn status(self) -> Option<&'static str> {
+        match self {
+            Self::Unversioned => None,
+            Self::Enabled => Some("Enabled"),
+            Self::Suspended => Some("Suspended"),
+        }
+    }
+}
+
+/// What clients have set for a bucket. The store keeps the texts, and interprets only a few.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct BucketSettings {
     /// The change that these are of, or the creation; nil for a bucket that never had any. Equal ids have equal settings.
@@ -24,6 +70,23 @@ impl BucketSettings {
     #[must_use]
     pub fn get(&self, name: &str) -> Option<&str> {
         self.texts.get(name).map(String::as_str)
+    }
+
+    /// Whether the bucket keeps versions.
+    #[must_use]
+    pub fn versioning(&self) -> Versioning {
+        Versioning::of(&self.texts)
+    }
+
+    /// Whether a write that was decided under these settings is the same under `other`.
+    pub(crate) fn writes_like(&self, other: &Self) -> bool {
+        WRITE_SETTINGS.iter().all(|name| self.get(name) == other.get(name))
+    }
+
+    /// The most bytes that the bucket's versions may have together.
+    #[must_use]
+    pub fn quota(&self) -> Option<u64> {
+        self.get(QUOTA)?.parse().ok()
     }
 
     /// The bytes that they take.

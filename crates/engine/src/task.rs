@@ -1,9 +1,14 @@
 //! The one place where the engine starts tasks.
 
-use std::{future::Future, time::Duration};
+use std::{
+    future::{Future, poll_fn},
+    pin::{Pin, pin},
+    task::Poll,
+    time::Duration,
+};
 
 use futures::stream::{FuturesUnordered, StreamExt};
-use tokio::time::Instant;
+use tokio::time::{Instant, Sleep};
 use tracing::Instrument;
 
 /// The time `wait` from now, on the runtime's clock.
@@ -14,6 +19,34 @@ pub(crate) fn after(wait: Duration) -> Instant {
 /// How long until `at`; nothing when it has passed.
 pub(crate) fn until(at: Instant) -> Duration {
     at.saturating_duration_since(after(Duration::ZERO))
+}
+
+/// One timer for a series of timeouts. Adding and removing a timer takes a lock that the whole
+/// runtime shares, but postponing one does not.
+#[derive(Default)]
+pub(crate) struct ReusedTimer(Option<Pin<Box<Sleep>>>);
+
+impl ReusedTimer {
+    /// The output of `future`, or `None` if that takes longer than `wait`.
+    pub(crate) async fn timeout<F: Future>(
+        &mut self,
+        wait: Duration,
+        future: F,
+    ) -> Option<F::Output> {
+        let mut future = pin!(future);
+        let mut deadline = Some(after(wait));
+        poll_fn(|context| {
+            if let Poll::Ready(output) = future.as_mut().poll(context) {
+                return Poll::Ready(Some(output));
+            }
+            let timer = self.0.get_or_insert_with(|| Box::pin(tokio::time::sleep(wait)));
+            if let Some(deadline) = deadline.take() {
+                timer.as_mut().reset(deadline);
+            }
+            timer.as_mut().poll(context).map(|()| None)
+        })
+        .await
+    }
 }
 
 /// Runs `future` on the runtime, its outcome unheeded.
@@ -46,10 +79,19 @@ where
     }
 }
 
-/// Never, when there is no time to wait for.
-pub(crate) async fn sleep_until(at: Option<Instant>) {
-    match at {
-        Some(at) => tokio::time::sleep_until(at).await,
-        None => std::future::pending().await,
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn each_timeout_of_a_reused_timer_has_its_own_deadline() {
+        let mut timer = ReusedTimer::default();
+        for (wait, work) in [(50, 10), (50, 45), (5, 20), (30, 10), (0, 10), (20, 60)] {
+            let begun = after(Duration::ZERO);
+            let working = tokio::time::sleep(Duration::from_millis(work));
+            let done = timer.timeout(Duration::from_millis(wait), working).await;
+            assert_eq!(done.is_some(), work < wait, "{wait} {work}");
+            assert_eq!(begun.elapsed(), Duration::from_millis(wait.min(work)));
+        }
     }
 }

@@ -48,6 +48,11 @@ impl DriveWaits {
     }
 }
 
+/// Makes the waits of `work` count for the current request, whichever task runs it.
+pub(crate) fn for_this_request<F: Future>(work: F) -> impl Future<Output = F::Output> {
+    WAITS.scope(WAITS.try_with(Arc::clone).unwrap_or_default(), work)
+}
+
 /// Counts a wait for the request that this task answers, if it is one. `late` names the drives that were heard last, or
 /// not at all.
 pub(crate) fn waited(micros: u64, late: impl FnOnce() -> Vec<String>) {

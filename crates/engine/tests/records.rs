@@ -11,7 +11,7 @@ use bytes::Bytes;
 use holdfast_engine::{api, checksum, error, meta, settings};
 use holdfast_register::upload::UploadStatus;
 use holdfast_types::{
-    BucketId, OperationId,
+    BucketId, ObjectLock, OperationId,
     mutant::{Mutants, rounds},
 };
 
@@ -68,6 +68,9 @@ fn object() -> ObjectMeta {
         user: [("colour".to_owned(), "blue".to_owned())].into(),
         checksum: part().checksum,
         parts: vec![part(); 2],
+        tags: [("a b".to_owned(), "c".to_owned())].into(),
+        lock: ObjectLock { legal_hold: Some(true), ..ObjectLock::default() },
+        ..ObjectMeta::default()
     }
 }
 
@@ -78,9 +81,23 @@ fn objects_and_parts() {
     // A list reads the same bytes, and writes none.
     let listed = |bytes: &[u8]| ListedMeta::from_bytes(bytes).ok().map(drop);
     torment("listed object", &samples, listed, |_| object().to_bytes());
-    let record = PartRecord { part: part(), modified_micros: 5 };
+    let record = PartRecord { part: part(), modified_micros: 5, encryption: None };
     let read = |bytes: &[u8]| PartRecord::from_bytes(bytes).ok();
     torment("part", &[record.to_bytes()], read, PartRecord::to_bytes);
+}
+
+/// Tags, the ACL and the owner are parsed from the stored headers.
+#[test]
+fn attributes() {
+    let read = |bytes: &[u8]| {
+        let tags = ("x-amz-tagging".to_owned(), String::from_utf8(bytes.to_vec()).ok()?);
+        let lock = ObjectLock::default();
+        Some(api::ObjectAttributes::from_stored([tags].into(), [].into(), lock))
+    };
+    let write = |attributes: &api::ObjectAttributes| {
+        attributes.stored_headers().remove("x-amz-tagging").unwrap_or_default().into()
+    };
+    torment("attributes", &[Bytes::from_static(b"a%20b=%C3%A9&c=")], read, write);
 }
 
 #[test]
@@ -102,7 +119,8 @@ fn uploads() {
     let headers = object().headers;
     let open = UploadState::open(UploadRecord { created_micros: 5, headers, ..Default::default() });
     let (request, deadline_micros) = (Bytes::from_static(b"the parts that were named"), 9);
-    let (operation, answer) = (OperationId(1), object());
+    let operation = OperationId(1);
+    let answer = api::ObjectInfo { version: holdfast_types::VersionId(9), meta: object() };
     let statuses = [
         UploadStatus::Open,
         UploadStatus::Completing { operation, request: request.clone(), deadline_micros },

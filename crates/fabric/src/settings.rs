@@ -21,6 +21,9 @@ pub(crate) const EXCHANGE_FRAME_BYTES: usize = 256 << 10;
 /// A call from this many bytes on is large. Several hundred small ones are as long.
 pub(crate) const LARGE_CALL_BYTES: usize = 256 << 10;
 
+/// A call with this many requests is served in a task of its own, as a scan is.
+pub(crate) const HEAVY_CALL_REQUESTS: usize = 64;
+
 /// The longest frame: the longest call joined one that was nearly full.
 pub(crate) const EXCHANGE_MESSAGE_BYTES_MAX: usize =
     limits::CONTROL_MESSAGE_BYTES_MAX + EXCHANGE_FRAME_BYTES + (4 << 10);
@@ -31,7 +34,9 @@ pub const BULK_CONNECTIONS: usize = 4;
 /// The HTTP/2 window of a stream that a node reads. It bounds the bytes that lie there when nobody takes them. It holds
 /// exactly two chunks with their heads, so that its end cuts none: a chunk that comes in two frames has to be copied
 /// into one piece.
-pub(crate) const READ_WINDOW_BYTES: u32 = 2 * (limits::CHUNK_BYTES as u32 + READ_HEAD_BYTES);
+pub(crate) const fn read_window_bytes(chunk_bytes: u32) -> u32 {
+    2 * (chunk_bytes + READ_HEAD_BYTES)
+}
 
 /// The bytes before a chunk that is read: a frame's header, a tag and a length (`frame::blocks_head`).
 pub(crate) const READ_HEAD_BYTES: u32 = 9;
@@ -40,7 +45,7 @@ pub(crate) const READ_HEAD_BYTES: u32 = 9;
 /// some streams could fill the connection's window, all others would wait for their readers.
 pub const CONNECTION_WINDOW_BYTES: u32 = (1 << 31) - 1;
 
-/// The largest HTTP/2 frame: one chunk. Both ends must set it, because clients advertise 16 KiB otherwise.
+/// The largest HTTP/2 frame that a server receives: one chunk of an upload.
 pub const FRAME_BYTES: u32 = limits::CHUNK_BYTES as u32;
 
 /// Streams a peer may have open on one connection.
@@ -112,6 +117,10 @@ const _: () = assert!(
     STREAMS_PER_CONNECTION_MAX as u64 * limits::UPLOAD_WINDOW_BYTES as u64 * 3 / 2
         < CONNECTION_WINDOW_BYTES as u64,
     "streams that nobody takes from leave room for the others of their connection"
+);
+const _: () = assert!(
+    limits::CHUNK_BYTES_LARGE < MESSAGE_BYTES_MAX,
+    "nodes with different chunk sizes can read from each other"
 );
 const _: () = assert!(
     FIRST_MESSAGES_MAX * HANDSHAKE_BYTES_MAX <= FIRST_MESSAGE_BYTES_MAX,

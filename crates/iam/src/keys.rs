@@ -18,6 +18,7 @@ const HERE: &str = "
 
     s3:authType s3:delimiter s3:ExistingObjectTag/KEY s3:if-match s3:if-none-match s3:max-keys
     s3:object-lock-legal-hold s3:object-lock-mode s3:object-lock-retain-until-date
+    s3:object-lock-remaining-retention-days
     s3:ObjectCreationOperation s3:prefix s3:RequestObjectTag/KEY s3:RequestObjectTagKeys
     s3:ResourceAccount s3:signatureAge s3:signatureversion s3:VersionId s3:x-amz-acl
     s3:x-amz-content-sha256 s3:x-amz-copy-source s3:x-amz-grant-full-control s3:x-amz-grant-read
@@ -49,20 +50,14 @@ const ELSEWHERE: &str = "
     s3:AccessGrantsInstanceArn s3:AccessPointNetworkOrigin s3:AccessPointTag/KEY s3:BucketTag/KEY
     s3:DataAccessPointAccount s3:DataAccessPointArn s3:destinationRegion s3:ExistingJobOperation
     s3:ExistingJobPriority s3:InventoryAccessibleOptionalFields s3:isReplicationPauseRequest
-    s3:JobSuspendedCause s3:LocationConstraint s3:object-lock-remaining-retention-days
+    s3:JobSuspendedCause s3:LocationConstraint
     s3:RequestJobOperation s3:RequestJobPriority s3:TlsVersion
 
     ldap:groups ldap:user ldap:username";
 
 /// Keys among those above that MinIO accepts. `dialect` gives them the values that they have in
 /// MinIO for a user who does not come from LDAP.
-const OF_MINIO: [&str; 5] = [
-    "ldap:groups",
-    "ldap:user",
-    "ldap:username",
-    "s3:locationconstraint",
-    "s3:object-lock-remaining-retention-days",
-];
+const OF_MINIO: [&str; 4] = ["ldap:groups", "ldap:user", "ldap:username", "s3:locationconstraint"];
 
 /// All that are known, in lower case.
 static KNOWN: LazyLock<HashSet<String>> = LazyLock::new(|| {

@@ -74,7 +74,8 @@ impl Adopting {
     /// How far it has come; `grace_over` when the grace time for more holders has passed.
     pub fn progress(&self, grace_over: bool) -> AdoptionProgress {
         let Self { round, need, .. } = self;
-        let (have, idle) = (round.whole.count(), round.waiting.is_empty());
+        let have = round.acknowledging(&self.candidate.entry);
+        let idle = round.waiting.is_empty();
         if have >= *need {
             return if idle || grace_over {
                 AdoptionProgress::Chosen

@@ -47,12 +47,6 @@ impl<T, E> DecidedAnswers<T, E> {
         Decision::Keep
     }
 
-    /// Whether there was a decision to write.
-    #[must_use]
-    pub const fn has_written(&self) -> bool {
-        !self.written.is_empty()
-    }
-
     /// What came of it all.
     ///
     /// # Errors
@@ -95,14 +89,12 @@ mod tests {
     fn the_answer_is_that_of_what_was_written() {
         let decided = || {
             let mut answers = DecidedAnswers::<_, ()>::default();
-            assert!(!answers.has_written());
             assert!(!answers.write(OperationId(1), "first"));
             assert!(!answers.write(OperationId(2), "too early"));
             assert!(answers.write(OperationId(2), "second"), "the same once more");
             answers.reshape(OperationId(3));
             assert!(answers.write(OperationId(3), "second"), "it has that shape now");
             assert_eq!(answers.keep(Ok("kept")), Decision::Keep);
-            assert!(answers.has_written());
             answers
         };
         for (outcome, expected) in [

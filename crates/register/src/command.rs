@@ -10,6 +10,7 @@ use holdfast_types::{Ballot, Entry, HybridTime, OperationId, Quorum, VersionId};
 
 use crate::{
     decide::Refusal,
+    front::KeyExtent,
     judge::Candidate,
     state::{HolderMask, KeyView, ShardStatus},
 };
@@ -29,6 +30,50 @@ impl Drives {
     #[must_use]
     pub const fn all_up(n: u8) -> Self {
         Self { quorum: Quorum::of(n), up: HolderMask::full(n) }
+    }
+}
+
+/// The register that a write goes to.
+///
+/// Where a key has versions, an operation has only one order (INV-VERSION-2). A write that loses
+/// its order after some drive may have accepted it ends as [`Failure::Overtaken`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
+pub enum Destination {
+    /// This register, where the entry needs no new rank among the key's versions: the key has no
+    /// others, or the entry keeps its order, or it is a tombstone.
+    Register(VersionId),
+    /// The version `null`, which becomes the latest of the key's versions.
+    NullVersion,
+    /// A new version, whose ID follows from the ballot (INV-VERSION-1).
+    NewVersion,
+}
+
+impl Destination {
+    /// The register of an entry that is first written under `order`.
+    #[must_use]
+    pub const fn version(self, order: Ballot) -> VersionId {
+        match self {
+            Self::Register(version) => version,
+            Self::NullVersion => VersionId::NULL,
+            Self::NewVersion => VersionId::of(order),
+        }
+    }
+
+    /// Whether the entry takes a rank among the key's versions.
+    #[must_use]
+    pub const fn is_ranked(self) -> bool {
+        !matches!(self, Self::Register(_))
+    }
+
+    /// The register before any ballot is drawn.
+    pub(crate) const fn initial(self) -> VersionId {
+        if let Self::Register(version) = self { version } else { VersionId::NULL }
+    }
+}
+
+impl From<VersionId> for Destination {
+    fn from(version: VersionId) -> Self {
+        Self::Register(version)
     }
 }
 
@@ -62,14 +107,14 @@ pub enum Command {
         /// Where the drive's shard comes from.
         source: Source,
     },
-    /// Promise a ballot; the answer names all registers, and what is remembered since then.
+    /// Promise a ballot; the reply has the [`Machine::extent`], and what is remembered since then.
     Prepare {
         /// The ballot.
         ballot: Ballot,
         /// The time of the asker's first ballot.
         since: HybridTime,
     },
-    /// Read what is held, all registers or the one the machine was made for.
+    /// Read what is held, as far as the machine's [`Machine::extent`] goes.
     Read,
 }
 
@@ -156,6 +201,10 @@ pub enum Failure {
         /// Ballots tried.
         attempts: u32,
     },
+    /// Another write took this one's place among the key's versions. Its traces are sealed, so
+    /// nothing was written. It can be retried, but only under a new operation ID.
+    #[error("a concurrent write to the key took precedence")]
+    Overtaken,
     /// An open version must be resolved first, and too few of its shards can be reached.
     #[error("operation {operation} needs {need} shards, {have} can be reached")]
     Short {
@@ -184,6 +233,9 @@ pub trait Machine {
 
     /// The grace time has passed.
     fn on_grace(&mut self) -> Step<Self::Outcome>;
+
+    /// The registers that its present Read or Prepare asks for.
+    fn extent(&self) -> KeyExtent;
 
     /// What may be settled now, holders of late replies included. `None` when nothing was chosen or
     /// fewer than `A_v` drives are known to hold it.

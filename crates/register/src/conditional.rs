@@ -13,7 +13,8 @@
 //!            |                          with traces left: seal the register first
 //!            `--- higher ballot
 //! With traces left, Prepare first asks whether one of the own operations took effect, or heads the
-//! key and can be adopted: then it is Written.
+//! key and can be adopted: then it is Written. If none did and it was to take a rank among
+//! versions, its register is sealed and it ends as Overtaken.
 //! again: as with traces left; an earlier shape that heads the key is replaced in its place
 //! ```
 //!
@@ -28,12 +29,10 @@ use holdfast_types::{Ballot, Entry, OperationId, VersionId};
 
 use crate::{
     adopting::{Adopting, TooFew, seal, shortage},
-    command::{ATTEMPTS_MAX, Drives, Failure, Round, Step},
-    finish::{OperationEffect, effect},
-    judge::{
-        Basis, Candidate, Judgement, Verdict, judge, judge_latest_without, judge_without,
-        newest_elsewhere,
-    },
+    command::{ATTEMPTS_MAX, Destination, Drives, Failure, Round, Step},
+    finish::{OperationEffect, effect, is_unchosen},
+    judge::{Basis, Candidate, Judgement, Verdict, judge, judge_without},
+    latest::{Walk, judge_latest_without, newest_elsewhere},
     round::{AcceptRound, Tail, ViewRound, write},
     state::HolderMask,
 };
@@ -47,6 +46,9 @@ pub enum Subject {
     Latest,
     /// The register written, whatever the key's other versions are.
     Register,
+    /// The register written, and the versions from the newest down to the one behind it: see
+    /// [`Conditional::versions`].
+    Versions,
 }
 
 /// What the caller decides on the current candidate.
@@ -91,9 +93,15 @@ struct Attempt {
 #[derive(Clone, Debug, Hash)]
 pub struct Conditional {
     drives: Drives,
+    destination: Destination,
+    /// The register of the last Accept.
     version: VersionId,
     subject: Subject,
+    /// Replies must reach this version, because shorter ones allowed no conclusion.
+    through: VersionId,
     seal: OperationId,
+    /// A ballot under which too few drives accepted its entry.
+    failed: Option<Ballot>,
     /// Operations that may have left traces, oldest first; the last one may be on its way.
     attempts: Vec<Attempt>,
     /// The shape it goes on in, once it was begun again.
@@ -106,14 +114,23 @@ pub struct Conditional {
 }
 
 impl Conditional {
-    /// A conditional write to register `version`. `seal` is a fresh operation id for the tombstone
+    /// A conditional write to a register. `seal` is a fresh operation id for the tombstone
     /// that a failed condition may have to leave there.
     #[must_use]
-    pub fn new(drives: Drives, version: VersionId, subject: Subject, seal: OperationId) -> Self {
+    pub fn new(
+        drives: Drives,
+        to: impl Into<Destination>,
+        subject: Subject,
+        seal: OperationId,
+    ) -> Self {
+        let destination = to.into();
         Self {
             drives,
-            version,
+            destination,
+            version: destination.initial(),
             subject,
+            through: VersionId::NULL,
+            failed: None,
             seal,
             attempts: Vec::new(),
             shape: None,
@@ -131,6 +148,24 @@ impl Conditional {
     #[must_use]
     pub fn sealing(self) -> Self {
         Self { dirty: true, ..self }
+    }
+
+    /// The register that it has written to last.
+    #[must_use]
+    pub const fn version(&self) -> VersionId {
+        self.version
+    }
+
+    /// During [`Step::Evaluate`] of [`Subject::Versions`]: the live versions, newest first, down to
+    /// the first one that is older than the register written. All of them are settled.
+    #[must_use]
+    pub fn versions(&self) -> Vec<Candidate> {
+        match &self.phase {
+            ConditionalPhase::Deciding { round, .. } if self.subject == Subject::Versions => {
+                self.walk(round, &self.operations()).heads
+            }
+            _ => Vec::new(),
+        }
     }
 
     /// The caller's decision on the candidate of [`Step::Evaluate`].
@@ -151,18 +186,29 @@ impl Conditional {
     }
 
     fn judge(&self, round: &ViewRound, ignored: &[OperationId]) -> Judgement {
+        let quorum = self.drives.quorum;
+        let answers = &round.answers;
+        let register = || judge_without(Basis::Prepare, quorum, answers, self.version, ignored);
         match self.subject {
-            Subject::Latest => {
-                judge_latest_without(Basis::Prepare, self.drives.quorum, &round.answers, ignored)
+            Subject::Latest => judge_latest_without(Basis::Prepare, quorum, answers, ignored),
+            Subject::Register => register(),
+            Subject::Versions => {
+                self.walk(round, ignored).obstacle(answers).unwrap_or_else(register)
             }
-            Subject::Register => judge_without(
-                Basis::Prepare,
-                self.drives.quorum,
-                &round.answers,
-                self.version,
-                ignored,
-            ),
         }
+    }
+
+    fn walk(&self, round: &ViewRound, ignored: &[OperationId]) -> Walk {
+        let through = (self.subject == Subject::Versions).then_some(self.version);
+        Walk::new(Basis::Prepare, self.drives.quorum, &round.answers, ignored, through)
+    }
+
+    /// The version through which to ask again, if replies end before what the condition is about.
+    fn deeper(&self, round: &ViewRound, ignored: &[OperationId]) -> Option<VersionId> {
+        if self.subject == Subject::Register {
+            return None;
+        }
+        self.walk(round, ignored).deeper(&round.answers)
     }
 
     fn end(&mut self, tail: Tail, outcome: DecideOutcome) -> Step<DecideOutcome> {
@@ -237,6 +283,13 @@ impl Conditional {
             Judgement::Found(head) if head.verdict == Verdict::Open && !idle && !grace_over => {
                 self.wait(round, ballot, Step::Grace)
             }
+            Judgement::Found(head) if head.verdict == Verdict::Open => {
+                let Some(through) = self.deeper(&round, ignored) else {
+                    return self.adopt(round, ballot, head, Then::Resolved);
+                };
+                self.through = through;
+                self.ask_ballot(ballot)
+            }
             Judgement::Found(head) => self.evaluate(round, ballot, Some(head)),
             Judgement::Absent => self.evaluate(round, ballot, None),
             Judgement::Unknown { have, need } => self.fail(need, have),
@@ -253,10 +306,16 @@ impl Conditional {
         let idle = round.waiting.is_empty();
         let mine = self.operations();
         let head = self.judge(&round, &[]);
+        let quorum = self.drives.quorum;
+        let is_unchosen = self.destination == Destination::NewVersion
+            && is_unchosen(quorum, &round.answers, self.version, self.seal, self.failed);
         let mut unknown = false;
         for index in 0..self.attempts.len() {
             let operation = self.attempts[index].entry.operation;
-            let effect = effect(self.drives.quorum, &round.answers, operation);
+            let effect = match is_unchosen {
+                true => OperationEffect::None,
+                false => effect(quorum, &round.answers, operation),
+            };
             let by_us =
                 matches!(&effect, OperationEffect::Took(ballots) if self.is_own(index, ballots));
             let holds = by_us || self.still_holds(&round, index);
@@ -274,6 +333,7 @@ impl Conditional {
         match (unknown, idle) {
             (true, true) => self.fail(self.drives.quorum.read(), round.counting()),
             (true, false) => self.wait(round, ballot, Step::Wait),
+            (false, _) if self.destination.is_ranked() => self.send_seal(round, ballot, None),
             (false, _) => self.after_judging(round, ballot, &mine, grace_over),
         }
     }
@@ -287,9 +347,8 @@ impl Conditional {
     /// key may hold anything of a higher ballot. (Its own register is guarded by judging.)
     fn still_holds(&self, round: &ViewRound, index: usize) -> bool {
         let decided = self.attempts[index].ballots.iter().max().copied();
-        let newest =
-            newest_elsewhere(Basis::Prepare, self.drives.quorum, &round.answers, self.version);
-        self.subject == Subject::Register || decided >= Some(newest)
+        self.subject == Subject::Register
+            || decided >= Some(newest_elsewhere(self.drives.quorum, &round.answers, self.version))
     }
 
     /// An own operation was chosen but does not head the key any more.
@@ -346,8 +405,13 @@ impl Conditional {
         ballot: Ballot,
         current: Option<Candidate>,
     ) -> Step<DecideOutcome> {
-        if let Some(head) = current.clone().filter(|head| head.verdict == Verdict::Open) {
-            return self.adopt(round, ballot, head, Then::Resolved);
+        // A version is deleted because of its successors, so they must survive the loss of a drive
+        // as acknowledged writes do.
+        if self.subject == Subject::Versions {
+            let heads = self.walk(&round, &self.operations()).heads;
+            if let Some(weak) = heads.into_iter().find(|head| !head.is_firm(self.drives.quorum)) {
+                return self.adopt(round, ballot, weak, Then::Resolved);
+            }
         }
         self.phase = ConditionalPhase::Deciding { round, ballot, current: current.clone() };
         Step::Evaluate(current)
@@ -379,6 +443,7 @@ impl Conditional {
         }
         let order = if keeps_order { entry.order } else { ballot };
         let entry = Entry { ballot, order, ..entry };
+        self.version = self.destination.version(order);
         let mut ballots = vec![ballot];
         let same = |a: &Attempt| a.entry.operation == entry.operation;
         if let Some(at) = self.attempts.iter().position(same) {

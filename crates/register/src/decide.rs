@@ -7,7 +7,10 @@ use holdfast_types::{
     sabotage::{Bug, planted},
 };
 
-use crate::state::{Held, HolderMask, KeyState, RegisterState, ShardStatus, UNSETTLED_MAX};
+use crate::{
+    lock::lacks_mark,
+    state::{Held, HolderMask, KeyState, RegisterState, ShardStatus, UNSETTLED_MAX},
+};
 
 /// Drive-wide facts that decisions rest on.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
@@ -99,6 +102,10 @@ pub enum Refusal {
     /// What a Purge names is not a settled tombstone.
     #[error("the register is not a settled tombstone")]
     NotPurgeable,
+    /// The register's settled entry has an object lock, and the new entry lacks the mark of a
+    /// write that evaluated it (INV-LOCK-2).
+    #[error("the version is locked")]
+    Locked,
 }
 
 impl Refusal {
@@ -203,7 +210,7 @@ pub fn decide_accept(
     if entry.ballot == highest {
         return Err(Refusal::BallotReused);
     }
-    if entry.ballot < highest {
+    if entry.ballot < highest || shares_time(state, version, entry) {
         return Err(Refusal::Stale { highest });
     }
     if entry.ballot < promise {
@@ -220,7 +227,19 @@ pub fn decide_accept(
     if register.is_some_and(|r| r.entries.len() > UNSETTLED_MAX) {
         return Err(Refusal::Crowded);
     }
+    if lacks_mark(register, entry) {
+        return Err(Refusal::Locked);
+    }
     Ok(AcceptVerdict::Record)
+}
+
+/// Whether a write would take a rank among versions at the very time of what the drive holds. IDs
+/// contain only part of the writer, so they could rank the two differently than ballots do
+/// (INV-VERSION-1).
+fn shares_time(state: &KeyState, version: VersionId, entry: &Entry) -> bool {
+    let has_versions = !version.is_null() || state.registers.keys().any(|other| !other.is_null());
+    let takes_rank = entry.order == entry.ballot && entry.kind != EntryKind::Tombstone;
+    has_versions && takes_rank && entry.ballot.time <= state.highest().time
 }
 
 /// Whether the drive takes over a *settled* entry at its own ballot: state transfer by the healer,
@@ -253,6 +272,9 @@ pub fn decide_install(
     }
     if register.entries.iter().any(|held| held.entry.ballot == entry.ballot) {
         return Err(Refusal::BallotReused);
+    }
+    if lacks_mark(Some(register), entry) {
+        return Err(Refusal::Locked);
     }
     Ok(AcceptVerdict::Record)
 }

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_types::{Ballot, OperationId, Quorum};
+use holdfast_types::{Ballot, OperationId, Quorum, VersionId};
 
-use crate::judge::Answer;
+use crate::judge::{Answer, Basis, Judgement, judge};
 
 /// What the drives' memory says about one operation.
 #[derive(Clone, PartialEq, Eq, Debug, Hash)]
@@ -48,6 +48,34 @@ pub fn effect(quorum: Quorum, answers: &[Answer], operation: OperationId) -> Ope
         (false, _) => OperationEffect::Took(took),
         (true, true) => OperationEffect::Unknown,
         (true, false) => OperationEffect::None,
+    }
+}
+
+/// Whether the replies to a Prepare show that a new version was never chosen. This needs no memory,
+/// because only a tombstone removes an entry from a version's register.
+///
+/// `seal` is the writer's own tombstone, and `failed` a ballot under which too few drives accepted.
+pub(crate) fn is_unchosen(
+    quorum: Quorum,
+    answers: &[Answer],
+    version: VersionId,
+    seal: OperationId,
+    failed: Option<Ballot>,
+) -> bool {
+    if version.is_null() {
+        return false;
+    }
+    let has_only_failed = |answer: &Answer| {
+        let Answer::View(view) = answer else { return true };
+        let mut entries = view.registers.get(&version).into_iter().flat_map(|r| &r.entries);
+        entries.all(|held| Some(held.entry.ballot) == failed || held.entry.operation == seal)
+    };
+    match judge(Basis::Prepare, quorum, answers, version) {
+        Judgement::Absent => true,
+        Judgement::Found(head) => {
+            head.entry.operation == seal || answers.iter().all(has_only_failed)
+        }
+        Judgement::Unknown { .. } => false,
     }
 }
 

@@ -121,12 +121,12 @@ pub(crate) fn judge_without(
     ignored: &[OperationId],
 ) -> Judgement {
     assert_eq!(answers.len(), usize::from(quorum.n()), "one answer for each drive of the set");
-    let counting = answers.iter().filter(|a| matches!(a, Answer::View(v) if v.counts)).count();
+    let counting = covering(answers, version);
     let mut candidates = collect(answers, version);
     candidates.retain(|tally| !ignored.contains(&tally.candidate.entry.operation));
     candidates.sort_by_key(|c| std::cmp::Reverse(c.candidate.entry.ballot));
-    if counting < usize::from(quorum.read()) {
-        return Judgement::Unknown { have: counting as u8, need: quorum.read() };
+    if counting < quorum.read() {
+        return Judgement::Unknown { have: counting, need: quorum.read() };
     }
     for tally in candidates {
         let needed = quorum.chosen(tally.candidate.entry.data_shards());
@@ -142,63 +142,17 @@ pub(crate) fn judge_without(
     Judgement::Absent
 }
 
-/// Judges every register of a key that any drive holds and finds the latest: the live one of highest
-/// order. An open register of higher order comes first, for it must be
-/// resolved before anything below it may be answered. Of a key with versions only those answers are heard
-/// that show one state of it (see `one_view`); when they are too few the head is called open, too: a
-/// Prepare makes them.
-#[must_use]
-pub fn judge_latest(basis: Basis, quorum: Quorum, answers: &[Answer]) -> Judgement {
-    judge_latest_without(basis, quorum, answers, &[])
-}
-
-/// As [`judge_latest`], blind to the operations of `ignored`.
-#[must_use]
-pub fn judge_latest_without(
-    basis: Basis,
-    quorum: Quorum,
-    answers: &[Answer],
-    ignored: &[OperationId],
-) -> Judgement {
-    let versions = versions_held(answers);
-    if versions.is_empty() {
-        return judge_without(basis, quorum, answers, VersionId::NULL, ignored);
-    }
-    let heads = match heads(basis, quorum, answers, &versions, ignored) {
-        Ok(heads) => heads,
-        Err(unknown) => return unknown,
-    };
-    // A version that stands alone in these answers may have others beside it that they came too early for;
-    // what has no versions has one register.
-    let several = versions.iter().any(|version| *version != VersionId::NULL);
-    let newest = heads.iter().max_by_key(|head| head.entry.ballot);
-    let Some(newest) = newest.filter(|_| several).cloned() else { return latest_of(heads) };
-    let view = one_view(answers, newest.entry.ballot);
-    if view == answers {
-        return latest_of(heads);
-    }
-    match self::heads(basis, quorum, &view, &versions, ignored) {
-        Ok(heads) => latest_of(heads),
-        Err(_) => {
-            let head = match latest_of(heads) {
-                Judgement::Found(head) => head,
-                Judgement::Absent | Judgement::Unknown { .. } => newest,
-            };
-            Judgement::Found(Candidate { verdict: Verdict::Open, ..head })
-        }
-    }
-}
-
-/// [`judge_latest`] where it is plain to see: all drives that answered, by shard index, that show anything
-/// show the same one entry of a key without versions, under one ballot, and it is settled. `None` where more
-/// has to be looked at. Nearly every key of a list is such, and this costs a tenth.
+/// [`crate::judge_latest`] where it is plain to see: all drives that answered, by shard index,
+/// that show anything show the same one entry of a key without versions, under one ballot, and it
+/// is settled. `None` where more has to be looked at. Nearly every key of a list is such, and this
+/// costs a tenth.
 #[must_use]
 pub fn judge_plain(quorum: Quorum, views: &[(u8, KeyView)]) -> Option<Judgement> {
     let mut found: Option<Candidate> = None;
     for (index, view) in views {
         let Some((version, register)) = view.registers.first() else { continue };
         let [held] = &register.entries[..] else { return None };
-        if *version != VersionId::NULL || view.registers.len() > 1 {
+        if *version != VersionId::NULL || view.registers.len() > 1 || view.more {
             return None;
         }
         let candidate = found.get_or_insert_with(|| Candidate::new(*version, held.entry.clone()));
@@ -221,40 +175,10 @@ pub fn judge_plain(quorum: Quorum, views: &[(u8, KeyView)]) -> Option<Judgement>
     Some(if is_gone { Judgement::Absent } else { Judgement::Found(settled) })
 }
 
-/// What heads each register; too few counting answers for that are an error.
-fn heads(
-    basis: Basis,
-    quorum: Quorum,
-    answers: &[Answer],
-    versions: &[VersionId],
-    ignored: &[OperationId],
-) -> Result<Vec<Candidate>, Judgement> {
-    let judged = versions.iter().map(|v| judge_without(basis, quorum, answers, *v, ignored));
-    let found = judged.filter_map(|judgement| match judgement {
-        Judgement::Found(candidate) => Some(Ok(candidate)),
-        Judgement::Absent => None,
-        Judgement::Unknown { .. } => Some(Err(judgement)),
-    });
-    found.collect()
-}
-
-/// The one of highest order that is not settled as gone.
-fn latest_of(heads: Vec<Candidate>) -> Judgement {
-    let gone = |head: &Candidate| {
-        head.verdict == Verdict::Settled && head.entry.kind == EntryKind::Tombstone
-    };
-    let live = heads.into_iter().filter(|head| !gone(head));
-    live.max_by_key(|head| head.entry.order).map_or(Judgement::Absent, Judgement::Found)
-}
-
-/// Of answers that came at different times those that show one state of the key: they know of `ballot` or
-/// bar everything below it. The others say nothing: one drive may show a version that was adopted late, and
-/// another have answered before it accepted one that outranks it.
-fn one_view(answers: &[Answer], ballot: Ballot) -> Vec<Answer> {
-    let knows =
-        |answer: &Answer| matches!(answer, Answer::View(v) if v.highest.max(v.promise) >= ballot);
-    let of = |answer: &Answer| if knows(answer) { answer.clone() } else { Answer::None };
-    answers.iter().map(of).collect()
+/// The drives that count and whose replies reach this position among the key's versions.
+pub(crate) fn covering(answers: &[Answer], version: VersionId) -> u8 {
+    let covers = |a: &&Answer| matches!(a, Answer::View(v) if v.counts && v.covers(version));
+    answers.iter().filter(covers).count() as u8
 }
 
 /// The entries of a register that are [firm](Candidate::is_firm), whatever is above them.
@@ -310,11 +234,12 @@ fn collect(answers: &[Answer], version: VersionId) -> Vec<CandidateTally> {
     tallies.into_values().collect()
 }
 
-/// Drives that may hold the candidate without our knowing: silent ones, and uncounted ones that do
-/// not show it.
+/// Drives that may hold the candidate without our knowing: silent ones, those whose reply ends
+/// before its version (INV-VERSION-3), and uncounted ones that do not show it.
 fn unknown_for(answers: &[Answer], candidate: &Candidate) -> u8 {
     let unknown = answers.iter().enumerate().filter(|(index, answer)| match answer {
         Answer::None => true,
+        Answer::View(view) if !view.covers(candidate.version) => true,
         Answer::View(view) => !view.counts && !candidate.holders.has(*index as u8),
     });
     unknown.count() as u8
@@ -333,44 +258,9 @@ fn is_lost(
 ) -> bool {
     let data = candidate.entry.data_shards();
     basis == Basis::Prepare
-        && answers.iter().all(|answer| matches!(answer, Answer::View(_)))
+        && answers.iter().all(|a| matches!(a, Answer::View(view) if view.covers(candidate.version)))
         && candidate.shards.count() < data
         && candidate.holders.count() + unknown < quorum.acknowledged(data)
-}
-
-/// Whether another register of the key has a version of higher order than `order`, or a tombstone:
-/// what it removed may have been the latest above that order, and read as such.
-#[must_use]
-pub(crate) fn outranked(
-    basis: Basis,
-    quorum: Quorum,
-    answers: &[Answer],
-    version: VersionId,
-    order: Ballot,
-) -> bool {
-    let mut others = versions_held(answers);
-    others.retain(|other| *other != version);
-    others.into_iter().any(|other| match judge(basis, quorum, answers, other) {
-        Judgement::Found(candidate) => candidate.entry.order > order,
-        Judgement::Absent | Judgement::Unknown { .. } => false,
-    })
-}
-
-/// The highest ballot of what other registers of the key may hold, tombstones included: whatever was
-/// decided under a lower ballot may not hold any more.
-#[must_use]
-pub(crate) fn newest_elsewhere(
-    basis: Basis,
-    quorum: Quorum,
-    answers: &[Answer],
-    version: VersionId,
-) -> Ballot {
-    let others = versions_held(answers).into_iter().filter(|other| *other != version);
-    let found = others.filter_map(|other| match judge(basis, quorum, answers, other) {
-        Judgement::Found(candidate) => Some(candidate.entry.ballot),
-        Judgement::Absent | Judgement::Unknown { .. } => None,
-    });
-    found.max().unwrap_or(Ballot::ZERO)
 }
 
 /// The registers of the key that any drive holds, each once.

@@ -7,13 +7,16 @@
 //! | module | holds |
 //! |---|---|
 //! | [`state`] | [`KeyState`], what one drive holds for one key, and how records change it |
+//! | [`front`] | [`KeyExtent`], how much of a key with many versions a reply contains |
 //! | [`decide`] | whether a drive accepts, promises, settles, installs or purges |
 //! | [`judge`](mod@judge) | what a coordinator concludes from the drives' answers |
+//! | `latest` | [`judge_latest`], which of a key's versions is the latest |
 //! | [`finish`] | whether an operation took effect, from the drives' memory |
 //! | [`command`] | what machines and their callers say to each other: [`Machine`], [`Step`] |
 //! | [`write`] | [`Blind`], a write without conditions |
 //! | [`overwrite`] | when such a write succeeds because another one overwrote it |
 //! | [`conditional`] | [`Conditional`], a write that depends on what the key holds |
+//! | [`lock`] | [`lock::may_replace`], what may replace a version under object lock |
 //! | [`answers`] | [`DecidedAnswers`], what its caller is told |
 //! | [`read`] | [`QuorumRead`], an answer from just enough drives |
 //! | [`resolve`] | [`Resolve`], which settles what is open |
@@ -80,7 +83,10 @@ pub mod command;
 pub mod conditional;
 pub mod decide;
 pub mod finish;
+pub mod front;
 pub mod judge;
+mod latest;
+pub mod lock;
 pub mod overwrite;
 pub mod read;
 pub mod rebuild;
@@ -93,7 +99,8 @@ pub mod write;
 
 pub use answers::DecidedAnswers;
 pub use command::{
-    Command, Drives, Failure, Machine, Reply, Round, Settlement, Source, Step, WRITE_ATTEMPTS_MAX,
+    Command, Destination, Drives, Failure, Machine, Reply, Round, Settlement, Source, Step,
+    WRITE_ATTEMPTS_MAX,
 };
 pub use conditional::{Conditional, DecideOutcome, Decided, Decision, Subject};
 pub use decide::{
@@ -101,7 +108,9 @@ pub use decide::{
     decide_prepare, decide_purge, decide_settle,
 };
 pub use finish::{OperationEffect, effect};
-pub use judge::{Answer, Basis, Candidate, Judgement, Verdict, judge, judge_latest, judge_plain};
+pub use front::KeyExtent;
+pub use judge::{Answer, Basis, Candidate, Judgement, Verdict, judge, judge_plain};
+pub use latest::{judge_latest, judge_latest_without};
 pub use overwrite::mark_unconditional;
 pub use read::{QuorumRead, ReadOutcome, Seen, Target};
 pub use recheck::{Recheck, Rechecks};

@@ -12,7 +12,9 @@ use holdfast_types::{Ballot, VersionId};
 
 use crate::{
     command::{Command, Drives, Failure, Machine, Reply, Round, Settlement, Step},
-    judge::{Answer, Basis, Candidate, Judgement, Verdict, judge, judge_latest},
+    front::KeyExtent,
+    judge::{Answer, Basis, Candidate, Judgement, Verdict, judge},
+    latest::{judge_among_versions, judge_latest},
     round::ViewRound,
     state::HolderMask,
 };
@@ -24,6 +26,17 @@ pub enum Target {
     Latest,
     /// This one.
     Version(VersionId),
+}
+
+impl Target {
+    /// What drives are asked for first.
+    #[must_use]
+    pub const fn extent(self) -> KeyExtent {
+        match self {
+            Self::Latest => KeyExtent::Front,
+            Self::Version(version) => KeyExtent::Only(version),
+        }
+    }
 }
 
 /// How a read ends well.
@@ -46,6 +59,7 @@ pub struct QuorumRead {
     /// Drives in the order in which they are asked; those not asked yet.
     order: Vec<u8>,
     round: ViewRound,
+    has_versions: bool,
     over: bool,
 }
 
@@ -56,7 +70,14 @@ impl QuorumRead {
     pub fn new(drives: Drives, target: Target, order: &[u8]) -> Self {
         let order = order.iter().copied().filter(|drive| drives.up.has(*drive)).collect();
         let round = ViewRound::new(drives.quorum, HolderMask::default());
-        Self { drives, target, order, round, over: false }
+        Self { drives, target, order, round, has_versions: false, over: false }
+    }
+
+    /// Tells the read whether its bucket has versions. Replies that show only `null` then need a
+    /// common bound, too: an early one may lack a version that outranks it (INV-VERSION-4).
+    #[must_use]
+    pub fn among_versions(self, has_versions: bool) -> Self {
+        Self { has_versions, ..self }
     }
 
     /// The answers so far, by shard index: for inline shards and for what lies below the candidate.
@@ -95,6 +116,9 @@ impl QuorumRead {
             };
         }
         let judgement = match self.target {
+            Target::Latest if self.has_versions => {
+                judge_among_versions(Basis::Reads, quorum, &self.round.answers, &[])
+            }
             Target::Latest => judge_latest(Basis::Reads, quorum, &self.round.answers),
             Target::Version(version) => judge(Basis::Reads, quorum, &self.round.answers, version),
         };
@@ -138,6 +162,10 @@ impl Machine for QuorumRead {
         }
         self.round.waiting = HolderMask::default();
         self.conclude()
+    }
+
+    fn extent(&self) -> KeyExtent {
+        self.target.extent()
     }
 
     fn settlement(&self) -> Option<Settlement> {

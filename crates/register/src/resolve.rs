@@ -16,7 +16,9 @@ use holdfast_types::{Ballot, OperationId, VersionId};
 use crate::{
     adopting::{Adopting, AdoptionProgress, TooFew, seal, shortage},
     command::{ATTEMPTS_MAX, Drives, Failure, Machine, Reply, Round, Settlement, Step},
-    judge::{Answer, Basis, Candidate, Judgement, Verdict, judge, judge_latest},
+    front::KeyExtent,
+    judge::{Answer, Basis, Candidate, Judgement, Verdict, judge},
+    latest::{Walk, judge_latest},
     read::Target,
     round::{Tail, ViewRound, prepare},
 };
@@ -44,6 +46,7 @@ pub struct Resolve {
     drives: Drives,
     target: Target,
     reach: Reach,
+    extent: KeyExtent,
     attempt: u32,
     round: Round,
     phase: ResolvePhase,
@@ -62,7 +65,9 @@ impl Resolve {
     #[must_use]
     pub fn new(drives: Drives, target: Target, reach: Reach) -> Self {
         debug_assert!(matches!((target, reach), (Target::Version(_), _) | (_, Reach::Open)));
-        Self { drives, target, reach, attempt: 0, round: Round(0), phase: ResolvePhase::Ballot }
+        let extent = target.extent();
+        let phase = ResolvePhase::Ballot;
+        Self { drives, target, reach, extent, attempt: 0, round: Round(0), phase }
     }
 
     fn end(&mut self, tail: Tail, outcome: ResolveOutcome) -> Step<ResolveOutcome> {
@@ -116,7 +121,13 @@ impl Resolve {
                 if may_wait {
                     return self.wait(round, ballot, Step::Grace);
                 }
-                self.adopt(round, ballot, head)
+                match self.deeper(&round) {
+                    Some(through) => {
+                        self.extent = KeyExtent::through(through);
+                        self.ask_ballot(ballot)
+                    }
+                    None => self.adopt(round, ballot, head),
+                }
             }
             // A drive that missed the Settle is told again, and by whom it is held: R answers do not show that.
             Judgement::Found(_) if !idle && matches!(self.reach, Reach::Sweep(_)) => {
@@ -126,6 +137,13 @@ impl Resolve {
             Judgement::Absent => self.absent(round, ballot, may_wait),
             Judgement::Unknown { have, need } => self.fail(Failure::Unavailable { need, have }),
         }
+    }
+
+    /// The version through which to ask again, if replies end before the latest one.
+    fn deeper(&self, round: &ViewRound) -> Option<VersionId> {
+        let Target::Latest = self.target else { return None };
+        let walk = Walk::new(Basis::Prepare, self.drives.quorum, &round.answers, &[], None);
+        walk.deeper(&round.answers)
     }
 
     /// Whether a settled head is to be written again.
@@ -274,6 +292,10 @@ impl Machine for Resolve {
 
     fn on_grace(&mut self) -> Step<ResolveOutcome> {
         self.advance(true)
+    }
+
+    fn extent(&self) -> KeyExtent {
+        self.extent
     }
 
     fn settlement(&self) -> Option<Settlement> {

@@ -58,6 +58,18 @@ impl AcceptRound {
         true
     }
 
+    /// Whether so many drives refused, or were never asked, that this round chooses nothing.
+    pub fn has_failed(&self, quorum: Quorum) -> bool {
+        self.accepted.union(self.silent).union(self.waiting).count() < quorum.write()
+    }
+
+    /// How many of the drives that accepted `entry` count towards its acknowledgement. An entry
+    /// without data of its own adds no bytes, so a drive counts even if it lacks a shard of the
+    /// parts. It is not named as a holder, and is healed.
+    pub(crate) fn acknowledging(&self, entry: &Entry) -> u8 {
+        if entry.data_shards() == 0 { self.accepted.count() } else { self.whole.count() }
+    }
+
     /// How many may yet hold the entry whole.
     pub fn possible(&self) -> u8 {
         self.whole.count() + self.waiting.count()

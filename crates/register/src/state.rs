@@ -314,6 +314,7 @@ impl KeyState {
         KeyView {
             highest: self.highest(),
             registers: self.registers,
+            more: false,
             promise: self.promise.max(floor),
             memory: self.memory,
             remembers,
@@ -325,8 +326,10 @@ impl KeyState {
 /// One drive's answer about one key.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Hash)]
 pub struct KeyView {
-    /// The registers held (all, or the one asked for).
+    /// The registers held, as far as the request's [`crate::KeyExtent`] goes.
     pub registers: Registers,
+    /// Whether versions may follow the last of `registers`. False in a reply about one register.
+    pub more: bool,
     /// The highest ballot accepted for the key, in any register.
     pub highest: Ballot,
     /// The highest ballot promised.

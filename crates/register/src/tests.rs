@@ -20,7 +20,7 @@ use crate::{
         AcceptVerdict, DriveContext, Refusal, SettleVerdict, decide_accept, decide_install,
         decide_prepare, decide_settle, raised_ceiling, remembers_since,
     },
-    judge::{Answer, Basis, Judgement, Verdict, judge, judge_latest, judge_without},
+    judge::{Answer, Basis, Judgement, Verdict, judge, judge_without},
     state::{Held, HolderMask, KeyState, KeyView, RegisterState, Remembered, ShardStatus},
     *,
 };
@@ -239,12 +239,12 @@ fn judging_counts_one_ballot_and_every_unknown() {
 /// versions on three drives; then one drive alone shows a late adoption of the lower one.
 #[test]
 fn the_latest_is_judged_on_one_view() {
-    let full = view_of(&[(1, &[(1, 10)]), (2, &[(2, 20)])]);
+    let full = view_of(&[(2, &[(1, 10)]), (1, &[(2, 20)])]);
     let views = vec![Answer::View(full); 4];
     let Judgement::Found(head) = judge_latest(Basis::Reads, Quorum::of(4), &views) else {
         panic!("absent")
     };
-    assert_eq!((head.version, head.verdict), (VersionId(2), Verdict::Settled));
+    assert_eq!((head.version, head.verdict), (VersionId(1), Verdict::Settled));
     let mut late = view_of(&[(1, &[(1, 30)])]);
     for register in late.registers.iter_mut().map(|(_, register)| register) {
         register.entries[0].settled = true;

@@ -11,6 +11,7 @@
 //!                      |- took effect, overtaken: settle the winner -> Written
 //!                      |- cannot be known ---------------------------> Unknown
 //!                      `- did not take effect -----------------------> Accept again, promised
+//!                           in a bucket with versions: seal ---------> Overtaken
 //! again: as finish, in another shape if need be
 //!                      `- an earlier shape heads the key -----------> Accept again, promised, in its place
 //! with `last_writer_wins`, after a refusal: Read
@@ -18,13 +19,18 @@
 //!                      `- otherwise ---------------------------------> Ballot, as above
 //! ```
 
-use holdfast_types::{Ballot, Entry, EntryKind, OperationId, VersionId};
+use holdfast_types::{Ballot, Entry, EntryKind, OperationId, VersionId, WriterId};
 
 use crate::{
-    adopting::{Adopting, AdoptionProgress, TooFew, shortage},
-    command::{ATTEMPTS_MAX, Command, Drives, Failure, Machine, Reply, Round, Settlement, Step},
-    finish::{OperationEffect, effect},
-    judge::{Basis, Candidate, Judgement, Verdict, judge, judge_latest, outranked},
+    adopting::{Adopting, AdoptionProgress, TooFew, seal, shortage},
+    command::{
+        ATTEMPTS_MAX, Command, Destination, Drives, Failure, Machine, Reply, Round, Settlement,
+        Step,
+    },
+    finish::{OperationEffect, effect, is_unchosen},
+    front::KeyExtent,
+    judge::{Basis, Candidate, Judgement, Verdict, judge, judge_without},
+    latest::{judge_latest, outranked},
     overwrite::{OverwriteCheck, mark_unconditional},
     round::{AcceptRound, Tail, ViewRound, prepare, write},
     state::HolderMask,
@@ -44,6 +50,8 @@ pub type WriteOutcome = Result<Written, Failure>;
 #[derive(Clone, Debug, Hash)]
 pub struct Blind {
     drives: Drives,
+    destination: Destination,
+    /// The register of the last Accept.
     version: VersionId,
     entry: Entry,
     own: HolderMask,
@@ -52,6 +60,10 @@ pub struct Blind {
     earlier: Vec<OperationId>,
     /// Ballots under which this machine itself asked for acceptance.
     own_ballots: Vec<Ballot>,
+    /// One of them under which too few drives accepted.
+    failed: Option<Ballot>,
+    /// The operation of the tombstone that seals an overtaken write.
+    seal: OperationId,
     /// Present when the last writer wins.
     overwrite: Option<OverwriteCheck>,
     attempt: u32,
@@ -80,18 +92,24 @@ enum BlindPhase {
     },
     /// Accept of what heads the register; then the write is done.
     Adopting(Adopting),
+    /// Accept of what the register holds besides the own entry; then the write is overtaken.
+    Sealing(Adopting),
     Over(Tail),
 }
 
 impl Blind {
-    /// A write of `entry` (its ballot and order are filled in) to register `version`, whose shards the
+    /// A write of `entry` (its ballot and order are filled in) to a register, whose shards the
     /// writer has for the drives of `own`: all that are up for small bodies and entries without data,
     /// those with a finished upload for large ones.
     #[must_use]
-    pub fn new(drives: Drives, version: VersionId, entry: Entry, own: HolderMask) -> Self {
+    pub fn new(drives: Drives, to: impl Into<Destination>, entry: Entry, own: HolderMask) -> Self {
+        let destination = to.into();
         Self {
             drives,
-            version,
+            destination,
+            version: destination.initial(),
+            failed: None,
+            seal: OperationId(!entry.operation.0),
             entry,
             own: own.intersection(drives.up),
             earlier: Vec::new(),
@@ -108,7 +126,14 @@ impl Blind {
     /// a version other than `null`, because such versions do not overwrite each other.
     #[must_use]
     pub fn last_writer_wins(self) -> Self {
-        Self { overwrite: (self.version == VersionId::NULL).then(OverwriteCheck::default), ..self }
+        let is_null = self.destination.version(Ballot::ZERO).is_null();
+        Self { overwrite: is_null.then(OverwriteCheck::default), ..self }
+    }
+
+    /// The register that it has written to last.
+    #[must_use]
+    pub const fn version(&self) -> VersionId {
+        self.version
     }
 
     /// The same write once more, after it ended as [`Failure::Unknown`]: with the drives that are up by
@@ -130,7 +155,10 @@ impl Blind {
             // The caller limits the retries. Each one may draw all its ballots.
             attempt: self.attempt.min(1),
             round: self.round,
-            ..Self::new(drives, self.version, entry, own)
+            version: self.version,
+            failed: self.failed,
+            seal: self.seal,
+            ..Self::new(drives, self.destination, entry, own)
         }
     }
 
@@ -213,6 +241,7 @@ impl Blind {
     fn send_own(&mut self, ballot: Ballot, order: Ballot) -> Step<WriteOutcome> {
         self.entry.ballot = ballot;
         self.entry.order = order;
+        self.version = self.destination.version(order);
         self.own_ballots.push(ballot);
         self.note_sent(ballot);
         self.round.0 += 1;
@@ -247,6 +276,9 @@ impl Blind {
             if may_learn && !idle && !grace_over {
                 self.phase = BlindPhase::Writing(round);
                 return Step::Grace;
+            }
+            if round.has_failed(self.drives.quorum) {
+                self.failed = Some(self.entry.ballot);
             }
             return self.after_refusal(round.winner, true);
         }
@@ -309,6 +341,7 @@ impl Blind {
             };
         }
         match effect {
+            OperationEffect::None if self.destination.is_ranked() => self.seal(round, ballot),
             OperationEffect::None => self.send_own(ballot, ballot),
             OperationEffect::Took(_) => self.took(round, ballot, by_us),
             OperationEffect::Unknown if idle => self.fail(Failure::Unknown { need, have }),
@@ -327,6 +360,10 @@ impl Blind {
     /// What this write did, in whatever shape.
     fn effect(&self, round: &ViewRound) -> OperationEffect {
         let quorum = self.drives.quorum;
+        let is_new = self.destination == Destination::NewVersion;
+        if is_new && is_unchosen(quorum, &round.answers, self.version, self.seal, self.failed) {
+            return OperationEffect::None;
+        }
         let shapes = self.earlier.iter().chain([&self.entry.operation]);
         let mut took = Vec::new();
         let mut unknown = false;
@@ -355,13 +392,7 @@ impl Blind {
     /// Tombstones have no place among the versions.
     fn was_outranked(&self, round: &ViewRound, head: &Candidate) -> bool {
         self.entry.kind != EntryKind::Tombstone
-            && outranked(
-                Basis::Prepare,
-                self.drives.quorum,
-                &round.answers,
-                self.version,
-                head.entry.order,
-            )
+            && outranked(self.drives.quorum, &round.answers, self.version, head.entry.order)
     }
 
     /// The operation was chosen: brings whatever heads its register to `A_v` holders.
@@ -437,6 +468,49 @@ impl Blind {
         Step::Send { round: self.round, commands }
     }
 
+    /// The write was not chosen, and cannot keep its rank. What else its register holds, or else a
+    /// tombstone, is accepted under the promise, so that no reader can adopt the write any more.
+    fn seal(&mut self, round: ViewRound, ballot: Ballot) -> Step<WriteOutcome> {
+        let mine = [&self.earlier[..], &[self.entry.operation]].concat();
+        let quorum = self.drives.quorum;
+        let head = match judge_without(Basis::Prepare, quorum, &round.answers, self.version, &mine)
+        {
+            Judgement::Found(head) => head,
+            Judgement::Absent | Judgement::Unknown { .. } => {
+                // Not marked as unconditional, because a seal overwrites nothing (INV-REG-9).
+                let mut tombstone = seal(self.version, self.seal, ballot);
+                tombstone.entry.order.writer = WriterId::NIL;
+                tombstone
+            }
+        };
+        if let Some(TooFew { need, have }) = shortage(&head) {
+            if round.waiting.is_empty() {
+                return self.fail(Failure::Unknown { need, have });
+            }
+            self.phase = BlindPhase::Asking { round, ballot };
+            return Step::Wait;
+        }
+        let (adopting, commands) = Adopting::begin(self.drives, head, ballot, None);
+        self.round.0 += 1;
+        self.phase = BlindPhase::Sealing(adopting);
+        Step::Send { round: self.round, commands }
+    }
+
+    fn after_seal(&mut self, adopting: Adopting, grace_over: bool) -> Step<WriteOutcome> {
+        let step = match adopting.progress(grace_over) {
+            AdoptionProgress::Chosen => {
+                return self.end(adopting.chosen(), Err(Failure::Overtaken));
+            }
+            AdoptionProgress::Wait => Step::Wait,
+            AdoptionProgress::Grace => Step::Grace,
+            AdoptionProgress::Refused(_) | AdoptionProgress::Short(_) => {
+                return self.after_adopt(adopting, grace_over);
+            }
+        };
+        self.phase = BlindPhase::Sealing(adopting);
+        step
+    }
+
     fn after_adopt(&mut self, adopting: Adopting, grace_over: bool) -> Step<WriteOutcome> {
         match adopting.progress(grace_over) {
             AdoptionProgress::Chosen => {
@@ -468,6 +542,7 @@ impl Blind {
             }
             BlindPhase::Asking { round, ballot } => self.after_ask(round, ballot),
             BlindPhase::Adopting(adopting) => self.after_adopt(adopting, grace_over),
+            BlindPhase::Sealing(adopting) => self.after_seal(adopting, grace_over),
             phase @ (BlindPhase::Ballot { .. } | BlindPhase::Over(_)) => {
                 self.phase = phase;
                 Step::Wait
@@ -509,7 +584,9 @@ impl Machine for Blind {
         }
         let noted = match &mut self.phase {
             BlindPhase::Writing(accepts) => accepts.note(drive, &reply),
-            BlindPhase::Adopting(adopting) => adopting.note(drive, &reply),
+            BlindPhase::Adopting(adopting) | BlindPhase::Sealing(adopting) => {
+                adopting.note(drive, &reply)
+            }
             BlindPhase::Over(tail) => tail.note(drive, &reply),
             BlindPhase::Reading { round: views, .. } | BlindPhase::Asking { round: views, .. } => {
                 views.note(drive, reply)
@@ -523,6 +600,10 @@ impl Machine for Blind {
         self.advance(true)
     }
 
+    fn extent(&self) -> KeyExtent {
+        KeyExtent::through(self.version)
+    }
+
     fn settlement(&self) -> Option<Settlement> {
         if let BlindPhase::Over(tail) = &self.phase { tail.settlement() } else { None }
     }
@@ -530,7 +611,7 @@ impl Machine for Blind {
     fn is_waiting(&self) -> bool {
         match &self.phase {
             BlindPhase::Writing(round) => !round.waiting.is_empty(),
-            BlindPhase::Adopting(adopting) => adopting.is_waiting(),
+            BlindPhase::Adopting(adopting) | BlindPhase::Sealing(adopting) => adopting.is_waiting(),
             BlindPhase::Over(tail) => tail.is_waiting(),
             BlindPhase::Reading { round, .. } | BlindPhase::Asking { round, .. } => {
                 !round.waiting.is_empty()

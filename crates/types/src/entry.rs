@@ -71,7 +71,7 @@ pub struct Entry {
     pub kind: EntryKind,
     /// The shape of its own data; empty when it has none or only parts.
     pub geometry: Geometry,
-    /// Opaque to drives; the engine's record of the object.
+    /// The engine's record of the object. Drives read only the [lock record](crate::lock).
     pub metadata: Bytes,
     /// The parts that make up the body, in order, when it was completed from parts.
     pub parts: Vec<PartRef>,
@@ -82,6 +82,12 @@ impl Entry {
     #[must_use]
     pub fn adopted_under(&self, ballot: Ballot) -> Self {
         Self { ballot, ..self.clone() }
+    }
+
+    /// Whether it was written after its version took its order: it is a revision, or was adopted.
+    #[must_use]
+    pub fn is_rewritten(&self) -> bool {
+        self.ballot != self.order
     }
 
     /// Data shards needed to read this entry's own data (0 when it has none): `k_v`.

@@ -15,6 +15,7 @@ use bytes::Bytes;
 use crate::{
     codec::{CodecError, Reader, Writer},
     id::{BucketId, OperationId},
+    version::VersionId,
 };
 
 /// Keyspace and bucket, before the name.
@@ -48,38 +49,6 @@ impl TryFrom<u8> for Keyspace {
             5 => Self::Document,
             _ => return Err(CodecError::Unknown("keyspace")),
         })
-    }
-}
-
-/// A version of an object. Unversioned buckets have one, `null`; others are drawn at random.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
-pub struct VersionId(pub u128);
-
-impl VersionId {
-    /// The version of unversioned buckets, which S3 calls `null`.
-    pub const NULL: Self = Self(0);
-}
-
-impl fmt::Display for VersionId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if *self == Self::NULL { f.write_str("null") } else { write!(f, "{:032x}", self.0) }
-    }
-}
-
-impl fmt::Debug for VersionId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "VersionId({self})")
-    }
-}
-
-impl std::str::FromStr for VersionId {
-    type Err = crate::id::ParseIdError;
-
-    fn from_str(text: &str) -> Result<Self, Self::Err> {
-        if text == "null" {
-            return Ok(Self::NULL);
-        }
-        text.parse::<OperationId>().map(|id| Self(id.0))
     }
 }
 

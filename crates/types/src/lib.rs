@@ -9,8 +9,11 @@
 //! | [`amount`] | amounts of bytes as people write them |
 //! | [`id`] | 128-bit identifiers and small indexes, each its own type |
 //! | [`ballot`] | hybrid logical time, [`Ballot`] and the clock that draws ballots |
-//! | [`key`] | keyspaces, register keys, version ids and their order-preserving encoding |
+//! | [`key`] | keyspaces, register keys and their order-preserving encoding |
+//! | [`version`] | [`VersionId`], which names a version of an object and ranks it |
+//! | [`usage`] | [`BucketUsage`], how much a bucket contains |
 //! | [`entry`] | [`Entry`], what a register holds, and its record format |
+//! | [`lock`] | the retention and legal hold of a version, and their record |
 //! | [`geometry`] | how a body is cut into shards and blocks |
 //! | [`node_url`] | URLs of nodes, and what people call nodes by |
 //! | [`quorum`] | the quorum table of docs/protocol.md, "Quorums" |
@@ -19,6 +22,7 @@
 //! | [`error`] | [`ErrorClass`], what a caller can do about an error |
 //! | [`codec`] | the little byte writer and reader behind all our record formats |
 //! | [`mutant`] | harmful bytes, for tests of whatever reads bytes |
+//! | [`level`] | the cluster level, which selects formats and messages |
 //! | [`limits`] | every limit, with its reason |
 //! | [`sabotage`] | bugs that test builds plant to see them caught |
 //! | [`seam`] | the traits [`seam::Clock`] and [`seam::Random`] |
@@ -34,12 +38,16 @@ pub mod error;
 pub mod geometry;
 pub mod id;
 pub mod key;
+pub mod level;
 pub mod limits;
+pub mod lock;
 pub mod mutant;
 pub mod node_url;
 pub mod quorum;
 pub mod sabotage;
 pub mod seam;
+pub mod usage;
+pub mod version;
 pub mod view;
 
 pub use ballot::{Ballot, BallotClock, Drawn, HybridTime};
@@ -51,5 +59,9 @@ pub use geometry::Geometry;
 pub use id::{
     BucketId, ClusterId, DriveId, NodeIndex, OperationId, PoolIndex, SetIndex, ShardIndex, WriterId,
 };
-pub use key::{Keyspace, RegisterKey, VersionId};
+pub use key::{Keyspace, RegisterKey};
+pub use level::{ClusterLevel, SharedLevel};
+pub use lock::{ObjectLock, Retention, RetentionMode};
 pub use quorum::Quorum;
+pub use usage::BucketUsage;
+pub use version::VersionId;

@@ -18,6 +18,9 @@ pub const OBJECT_BYTES_MAX: u64 = 50 << 40;
 /// Bytes of one part or of a single PUT. S3: 5 GiB.
 pub const PART_BYTES_MAX: u64 = 5 << 30;
 
+/// The same on drives, where an encrypted body has a tag of 16 bytes in every 64 KiB.
+pub const STORED_BODY_BYTES_MAX: u64 = PART_BYTES_MAX + (2 << 20);
+
 /// Bytes of every part but the last. S3: 5 MiB.
 pub const PART_BYTES_MIN: u64 = 5 << 20;
 
@@ -27,8 +30,12 @@ pub const PAGE_KEYS_MAX: usize = 1_000;
 /// User metadata of one object. S3: 2 KB of names and values.
 pub const USER_METADATA_BYTES_MAX: usize = 2 * 1024;
 
-/// An entry's metadata record: keys, headers, checksums of 10,000 parts at most.
-pub const METADATA_BYTES_MAX: usize = 1 << 20;
+/// An entry's metadata record: keys, headers, and the checksums and encryption headers of 10,000
+/// parts. One for each of 16 drives must fit in a control message.
+pub const METADATA_BYTES_MAX: usize = 1280 << 10;
+
+/// The same for an unencrypted object, whose record nodes of cluster level 1 must accept.
+pub const PLAIN_METADATA_BYTES_MAX: usize = 1 << 20;
 
 /// A block on the media, checksum included: small enough that a range read wastes little, large
 /// enough that the checksum and the per-block work vanish beside the copy (docs/drive.md).
@@ -105,6 +112,9 @@ pub const ERROR_MESSAGE_BYTES_MAX: usize = 2 << 10;
 
 /// Bytes of one chunk on a bulk stream: two blocks, which fit one HTTP/2 frame. Each stream holds several, at both ends.
 pub const CHUNK_BYTES: usize = 256 << 10;
+
+/// Bytes of a chunk that is read on nodes with much memory: one large block, or eight small ones.
+pub const CHUNK_BYTES_LARGE: usize = BLOCK_BYTES_LARGE as usize;
 
 /// The HTTP/2 window of a stream that a node receives: what a client or a peer may send before anybody reads it. An upload between
 /// nodes sends its blocks one by one, and has one stream for all drives of a node.

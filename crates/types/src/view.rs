@@ -8,6 +8,8 @@ mod capacity;
 mod condition;
 mod counters;
 mod filter;
+mod kms;
+mod level;
 mod outage;
 mod process;
 mod question;
@@ -15,6 +17,7 @@ mod requests;
 mod sizes;
 mod speed;
 mod times;
+mod usage;
 mod users;
 
 use serde::{Deserialize, Serialize};
@@ -24,18 +27,24 @@ pub use self::{
     condition::{AbandonedUploads, LogView, NodeConditionView},
     counters::{CountersView, OperationCounters, PeerCounters},
     filter::{RequestFilter, is_status},
+    kms::{KmsKeyView, KmsView, NodeKmsView, RewrapView, RootKeyProbe},
+    level::LevelView,
     process::{ProcessOrder, ProcessView},
     question::NodeQuestion,
     requests::{DecidedPart, FeedNotice, RefusalSummary, RequestView},
     sizes::{DriveSizesView, SizesView},
     speed::{DriveSpeedView, ObjectSpeedView, RequestSpeed, TestBounds},
     times::RequestTimes,
+    usage::BucketUsageView,
     users::{
         AccessKeyView, DecisionQuestion, DecisionView, GroupView, ImportedView, MadeKeyView,
         NewAccessKey, PolicyHolder, PolicyView, SecretText, UserOrder, UserView,
     },
 };
-use crate::drive::{DriveIo, DriveState};
+use crate::{
+    drive::{DriveIo, DriveState},
+    level::ClusterLevel,
+};
 
 /// The cluster, as one node knows it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,6 +54,8 @@ pub struct ClusterView {
     pub cluster: String,
     /// Version of the layout document.
     pub layout_generation: u32,
+    /// The cluster level; 1 from releases that have none.
+    pub level: ClusterLevel,
     /// Nodes in layout order.
     pub nodes: Vec<NodeView>,
     /// Pools in layout order.

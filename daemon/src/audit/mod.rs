@@ -26,6 +26,7 @@ use std::{sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use holdfast_admin::reports::documents::document;
 use holdfast_s3_gateway::activity::Activity;
 use holdfast_types::view::RequestView;
 use parking_lot::Mutex;
@@ -39,7 +40,7 @@ use tokio::{
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use crate::{config::audit::AuditSettings, failure::FatalError, reports::documents::document};
+use crate::{config::audit::AuditSettings, failure::FatalError};
 
 use self::{
     file::LogFile,

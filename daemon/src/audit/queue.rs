@@ -4,11 +4,10 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use holdfast_admin::reports::documents::document;
 use holdfast_types::view::FeedNotice;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-
-use crate::reports::documents::document;
 
 /// The most bytes that wait: some twenty thousand requests with usual keys.
 const BYTES_MAX: usize = 16 << 20;

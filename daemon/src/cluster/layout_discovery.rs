@@ -9,19 +9,24 @@ use std::{
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::join_all;
+use holdfast_admin::{
+    KnownOrders,
+    reports::{ReportStream, cluster::ReportSource as _},
+};
 use holdfast_drive_api::{DriveError, node::Node};
 use holdfast_fabric::{RemoteNode, Startup, wire::auth::SKEW_MARK};
 use holdfast_placement::{DriveSlot, Layout, weighted_by_bytes};
 use holdfast_proto::{v1, value};
-use holdfast_s3_gateway::admin::{KnownOrders, reports::ReportStream};
 use holdfast_types::{
-    ClusterId, DriveId, ErrorClass, NodeIndex, error::limit_message, seam::Clock,
+    ClusterId, ClusterLevel, DriveId, ErrorClass, NodeIndex, error::limit_message, seam::Clock,
 };
 
 use crate::{
     cluster::{
         bootstrap::{BEGIN_ANEW, BootstrapStep, NodeSurvey, next_step, proposals, tell_new},
         layout_document::LayoutDocument,
+        level::LevelNodes,
+        node_level::NodeLevel,
     },
     drives::{
         folder_contents::{FolderContents, REMAINS, SurveyedFolder},
@@ -52,6 +57,8 @@ pub(crate) struct LocalStartup {
     pub incarnations: Arc<Incarnations>,
     /// The sizes of its drives.
     pub sizes: Arc<NodeSizes>,
+    /// The cluster level that its drives are marked with.
+    pub level: NodeLevel,
     /// Orders of operators that were carried out.
     pub orders: Arc<KnownOrders>,
     /// What operators want to know of this node, once it serves.
@@ -140,6 +147,14 @@ impl Startup for LocalStartup {
         let document = read_document(document)?;
         let me = self.node_of(&document)?;
         self.blocking(move |folders| folders.commit(&document, me)).await.map_err(conflict)
+    }
+
+    async fn mark_level(&self, request: &v1::LevelRequest) -> Result<(), DriveError> {
+        if self.folders.cluster().is_some_and(|ours| request.cluster != ours.to_bytes()[..]) {
+            return Err(conflict("it belongs to another cluster"));
+        }
+        let level = ClusterLevel(u8::try_from(request.mark).unwrap_or(u8::MAX));
+        self.level.mark(level).await.map_err(conflict)
     }
 
     fn witness(&self, order: &str) -> bool {
@@ -303,6 +318,7 @@ impl StartupNode {
 pub(crate) async fn find_layout(
     me: usize,
     members: &[StartupNode],
+    levels: &LevelNodes,
     fresh: &Layout,
     clock: &dyn Clock,
 ) -> Result<LayoutDocument, FatalError> {
@@ -315,7 +331,7 @@ pub(crate) async fn find_layout(
             BootstrapStep::Refuse(failure) => return Err(failure),
             BootstrapStep::Wait(why) => reports.waiting(&why),
             BootstrapStep::Call(why) => reports.calling(&why),
-            BootstrapStep::Form(document) => match form(members, &nodes, document).await {
+            BootstrapStep::Form(document) => match form(members, levels, &nodes, document).await {
                 Ok(document) => return Ok(document),
                 Err(why) => reports.waiting(&why),
             },
@@ -353,6 +369,7 @@ async fn weigh_pools(
 /// the drives were formatted with.
 async fn form(
     members: &[StartupNode],
+    levels: &LevelNodes,
     nodes: &[NodeSurvey],
     mut document: LayoutDocument,
 ) -> Result<LayoutDocument, String> {
@@ -367,6 +384,10 @@ async fn form(
     }
     let cluster = document.layout.cluster;
     tracing::info!(%cluster, "{}", tell_new(&document.layout));
+    // Before any node can open a drive, so that each stores the level before it reports ready.
+    if let Err(why) = levels.mark(cluster, ClusterLevel::NEWEST).await {
+        tracing::warn!("the new cluster does not start at the newest level: {why}");
+    }
     let done = join_all(members.iter().map(|member| member.commit(&document))).await;
     for why in done.into_iter().filter_map(Result::err) {
         // Each node completes its own drives when it starts. This node must complete its own.

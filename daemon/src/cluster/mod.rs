@@ -6,10 +6,13 @@
 //! | [`bootstrap`] | whether a cluster has to be formatted, and by whom |
 //! | [`layout_discovery`] | from volumes to a layout, with the peers |
 //! | [`layout_document`] | the layout as drives keep it |
+//! | [`level`], [`node_level`] | raising the cluster level; marking this node's drives with it |
 //! | [`peers`] | the other nodes, and whether enough of them are there |
 
 pub mod bootstrap;
 pub mod layout_discovery;
 pub mod layout_document;
+pub mod level;
 pub mod local_node;
+pub mod node_level;
 pub mod peers;

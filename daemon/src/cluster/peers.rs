@@ -3,13 +3,13 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
+use holdfast_admin::OrderWitness;
 use holdfast_drive_api::{
     node::Node,
     traced::{Side, Traced},
 };
 use holdfast_fabric::{Dialer, LocalNodeInfo, RemoteConfig, RemoteNode, wire::auth::CallKey};
 use holdfast_placement::{Layout, Scheme, endpoint::authority_of};
-use holdfast_s3_gateway::admin::OrderWitness;
 use holdfast_types::{
     NodeIndex, Quorum,
     seam::{Clock, Random},
@@ -35,6 +35,8 @@ pub struct Links {
     pub scheme: Scheme,
     /// The network.
     pub dialer: Arc<dyn Dialer>,
+    /// The chunk size of shard streams that this process reads.
+    pub read_chunk_bytes: usize,
 }
 
 /// Makes and keeps one link to each of the other nodes.
@@ -68,6 +70,7 @@ impl Peers {
                 clock: links.clock.clone(),
                 random: links.random.clone(),
                 dialer: links.dialer.clone(),
+                read_chunk_bytes: links.read_chunk_bytes,
             }))
         };
         self.known.entry(url).or_insert_with_key(start).clone()

@@ -16,7 +16,7 @@ use crate::failure::FatalError;
 const PREFIX: &str = "HOLDFAST_";
 
 /// The settings of the daemon and of adminctl, without the prefix.
-const KNOWN: [&str; 37] = [
+const KNOWN: [&str; 51] = [
     "ADDRESS",
     "ARBITERS",
     "AUDIT_FILE",
@@ -30,8 +30,21 @@ const KNOWN: [&str; 37] = [
     "CONSOLE_URL",
     "CORS_ALLOW_ORIGIN",
     "DOMAIN",
+    "ENCRYPTION",
     "ENDPOINT",
     "FAULTS",
+    "KMS_CACHE_TTL",
+    "KMS_DEFAULT_KEY",
+    "KMS_KEY",
+    "KMS_KEY_OLD",
+    "KMS_VAULT_CA",
+    "KMS_VAULT_MOUNT",
+    "KMS_VAULT_NAMESPACE",
+    "KMS_VAULT_ROLE_ID",
+    "KMS_VAULT_SECRET_ID",
+    "KMS_VAULT_TOKEN_FILE",
+    "KMS_VAULT_URL",
+    "KMS_VAULT_URL_OLD",
     "LOG",
     "LOG_FORMAT",
     "MEMORY",
@@ -45,6 +58,7 @@ const KNOWN: [&str; 37] = [
     "OPENID_SCOPES",
     "PUBLIC_ACCESS",
     "PUBLIC_URL",
+    "READ_CACHE",
     "REGION",
     "REQUESTS",
     "ROOT_PASSWORD",
@@ -79,11 +93,14 @@ const ELSEWHERE: [(&str, &str); 15] = [
 const IN_FILE: &str = "_FILE";
 
 /// The settings that may stand in a file.
-const SECRETS: [&str; 6] = [
+const SECRETS: [&str; 9] = [
     "ROOT_USER",
     "ROOT_PASSWORD",
     "CLUSTER_SECRET",
     "CLUSTER_SECRET_OLD",
+    "KMS_KEY",
+    "KMS_KEY_OLD",
+    "KMS_VAULT_SECRET_ID",
     "AUDIT_WEBHOOK_TOKEN",
     "OPENID_CLIENT_SECRET",
 ];
@@ -355,7 +372,10 @@ fn meant(rest: &str) -> Option<&'static str> {
     }
     // PASSWORD for ROOT_PASSWORD, ADDR for ADDRESS, VOLUMES_LIST for VOLUMES.
     let part = |known: &&str| {
-        rest.len() >= 4 && (known.ends_with(&format!("_{rest}")) || known.starts_with(rest))
+        // NAMESPACE or MOUNT alone is unlikely to be about Vault.
+        let ends = known.ends_with(&format!("_{rest}"));
+        let ends = ends && (rest.starts_with("VAULT") || !known.starts_with("KMS_VAULT"));
+        rest.len() >= 4 && (ends || known.starts_with(rest))
             || known.len() >= 5 && rest.starts_with(known)
     };
     KNOWN.into_iter().find(part)

@@ -161,7 +161,7 @@ fn private_keys(certs: &Path) -> Vec<PathBuf> {
 /// Whether a file of settings has a password, and not only the name of another file with one.
 fn has_secrets(text: &str) -> bool {
     let is_secret = |name: &str| {
-        ["PASSWORD", "SECRET", "TOKEN"].iter().any(|word| name.contains(word))
+        ["PASSWORD", "SECRET", "TOKEN", "KMS_KEY"].iter().any(|word| name.contains(word))
             && !name.ends_with("_FILE")
     };
     env_file::of_minio(text).iter().any(|one| is_secret(&one.name) && !one.value.is_empty())

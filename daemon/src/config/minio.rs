@@ -36,7 +36,7 @@ const SECRETS: &str = "/run/secrets";
 const HOME_CERTS: &str = ".minio/certs";
 
 /// Our settings, and those of MinIO that mean the same, the newest name first.
-const SAME: [(&str, &[&str]); 17] = [
+const SAME: [(&str, &[&str]); 18] = [
     ("VOLUMES", &["MINIO_VOLUMES"]),
     ("ADDRESS", &["MINIO_ADDRESS"]),
     ("DOMAIN", &["MINIO_DOMAIN"]),
@@ -54,11 +54,18 @@ const SAME: [(&str, &[&str]); 17] = [
     ("CONSOLE_ADDRESS", &["MINIO_CONSOLE_ADDRESS"]),
     ("CONSOLE_URL", &["MINIO_BROWSER_REDIRECT_URL"]),
     ("PUBLIC_URL", &["MINIO_SERVER_URL"]),
+    ("KMS_KEY", &["MINIO_KMS_SECRET_KEY"]),
 ];
 
-/// The console's settings. They alone do not make a node look for MinIO's certificates and buckets.
-const OF_CONSOLE: [&str; 5] =
-    ["CONSOLE_ADDRESS", "CONSOLE_URL", "PUBLIC_URL", "OPENID_CLIENT_SECRET", "OPENID_SCOPES"];
+/// Settings that alone do not make a node look for MinIO's certificates and buckets.
+const INCIDENTAL: [&str; 6] = [
+    "CONSOLE_ADDRESS",
+    "CONSOLE_URL",
+    "PUBLIC_URL",
+    "OPENID_CLIENT_SECRET",
+    "OPENID_SCOPES",
+    "KMS_KEY",
+];
 
 /// Turns an identity provider off whose settings are there. Any other word than these leaves it off.
 const OPENID_ENABLE: &str = "MINIO_IDENTITY_OPENID_ENABLE";
@@ -116,6 +123,7 @@ impl Translated {
         all.take_keys(&is_open, |path| read(path).is_ok());
         let is_missing =
             |path: &str| read(path).is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
+        all.take_kms_key_file(is_missing);
         all.take_home_certs(&is_open, is_missing);
         all.leave_empty_certs(is_missing);
         all.tell_others();
@@ -210,6 +218,19 @@ impl Translated {
         Ok(())
     }
 
+    /// The file with MinIO's root key. MinIO's image names `kms_master_key`, which need not exist.
+    fn take_kms_key_file(&mut self, is_missing: impl Fn(&str) -> bool) {
+        let theirs = "MINIO_KMS_SECRET_KEY_FILE";
+        let Some(name) = self.get(theirs) else { return };
+        let path = secret_path(name);
+        if self.has("KMS_KEY") || (name == "kms_master_key" && is_missing(&path)) {
+            return;
+        }
+        self.variables.insert("HOLDFAST_KMS_KEY_FILE".to_owned(), path);
+        self.log_lines.push(format!("{theirs} is used as HOLDFAST_KMS_KEY_FILE"));
+        self.sources.push(("KMS_KEY", "MINIO_KMS_SECRET_KEY".to_owned()));
+    }
+
     /// MinIO's own certificates folder, for those who run on MinIO's settings. MinIO makes it without certificates, too.
     fn take_home_certs(
         &mut self,
@@ -239,7 +260,7 @@ impl Translated {
     /// Whether anything of MinIO's was taken.
     #[must_use]
     pub fn is_used(&self) -> bool {
-        self.sources.iter().any(|(ours, _)| !OF_CONSOLE.contains(ours))
+        self.sources.iter().any(|(ours, _)| !INCIDENTAL.contains(ours))
     }
 
     /// One line for all settings with the same meaning.
@@ -249,6 +270,7 @@ impl Translated {
         let is_known = |name: &str| {
             ["MINIO_OPTS", "MINIO_CONFIG_ENV_FILE", OPENID_ENABLE].contains(&name)
                 || ["MINIO_BROWSER", "MINIO_BROWSER_REDIRECT"].contains(&name)
+                || name == "MINIO_KMS_AUTO_ENCRYPTION"
                 || known.contains(&name.strip_suffix("_FILE").unwrap_or(name))
         };
         let has_value =
@@ -345,6 +367,7 @@ mod tests {
             ("MINIO_ACCESS_KEY", "ROOT_USER"),
             ("MINIO_ROOT_PASSWORD", "ROOT_PASSWORD"),
             ("MINIO_SECRET_KEY", "ROOT_PASSWORD"),
+            ("MINIO_KMS_SECRET_KEY", "KMS_KEY"),
             ("MINIO_SITE_REGION", "REGION"),
             ("MINIO_REGION_NAME", "REGION"),
             ("MINIO_REGION", "REGION"),
@@ -385,6 +408,9 @@ mod tests {
         let image = [("MINIO_ROOT_USER_FILE", "access_key"), ("MINIO_ROOT_USER", "admin")];
         assert_eq!(taken(&image, "ROOT_USER").as_deref(), Some("admin"));
         assert_eq!(taken(&image, "ROOT_USER_FILE"), None);
+        let kms_file = |name| taken(&[("MINIO_KMS_SECRET_KEY_FILE", name)], "KMS_KEY_FILE");
+        assert_eq!(kms_file("kms_master_key"), None);
+        assert_eq!(kms_file("missing").as_deref(), Some("/run/secrets/missing"));
         let lost = taken(&image[..1], "ROOT_USER_FILE");
         assert_eq!(
             lost.as_deref(),

@@ -10,6 +10,7 @@ mod cors;
 pub mod domains;
 pub mod environment;
 pub mod generated_secrets;
+pub mod kms;
 pub mod minio;
 mod names;
 mod numbers;
@@ -22,6 +23,7 @@ mod region;
 mod secrets;
 pub mod settings_files;
 mod shared_settings;
+pub mod vault;
 mod web_url;
 
 use std::{
@@ -48,7 +50,11 @@ use self::{
     audit::AuditSettings,
     cli::{Cli, CommonArgs, DaemonCommand, GatewayArgs, ServerArgs},
     console::ConsoleSettings,
-    numbers::{parse_arbiters, parse_memory, parse_requests, parse_scale, parse_uploads_expiry},
+    kms::KmsSettings,
+    numbers::{
+        parse_arbiters, parse_memory, parse_read_cache, parse_requests, parse_scale,
+        parse_uploads_expiry,
+    },
     openid::OpenIdSettings,
     secrets::{cluster_secret, root_keys},
 };
@@ -90,16 +96,20 @@ pub struct Config {
     pub secret: Option<NodeSecret>,
     /// The cluster secret before this one. Users that were sealed with it can be read.
     pub old_secret: Option<NodeSecret>,
+    /// The root keys for encryption at rest.
+    pub kms: KmsSettings,
     /// The certificates folder; `None`: no TLS.
     pub certs_dir: Option<PathBuf>,
     /// Domains below which buckets stand in the host.
     pub domains: Vec<String>,
     /// The region of buckets that were made for none; `None` for the usual one.
     pub region: Option<String>,
-    /// Actor threads; `None` to follow the number of drives.
+    /// Actor threads; `None` to follow the numbers of drives and processors.
     pub arbiters: Option<usize>,
     /// Memory that the process may use; `None` for all that the machine or container has.
     pub memory_bytes: Option<u64>,
+    /// The size of the read cache; `None` to follow the memory.
+    pub read_cache_bytes: Option<u64>,
     /// Requests worked on at a time; `None` to follow the memory.
     pub requests: Option<usize>,
     /// Uploads that receive no part for this long are aborted; `None` to keep them.
@@ -158,6 +168,7 @@ impl Config {
             root: root_keys(env("HOLDFAST_ROOT_USER"), env("HOLDFAST_ROOT_PASSWORD"))?,
             secret: cluster_secret(env, "HOLDFAST_CLUSTER_SECRET")?,
             old_secret: cluster_secret(env, "HOLDFAST_CLUSTER_SECRET_OLD")?,
+            kms: KmsSettings::read(env)?,
             certs_dir: certs_dir
                 .or(env("HOLDFAST_CERTS_DIR").map(PathBuf::from))
                 .map(|dir| Path::new(base).join(dir)),
@@ -168,6 +179,7 @@ impl Config {
             region: env("HOLDFAST_REGION").map(region::parse).transpose()?,
             arbiters: env("HOLDFAST_ARBITERS").map(parse_arbiters).transpose()?,
             memory_bytes: env("HOLDFAST_MEMORY").map(parse_memory).transpose()?,
+            read_cache_bytes: env("HOLDFAST_READ_CACHE").map(parse_read_cache).transpose()?,
             requests: env("HOLDFAST_REQUESTS").map(parse_requests).transpose()?,
             uploads_expiry: env("HOLDFAST_STALE_UPLOADS_EXPIRY")
                 .map_or(Ok(None), parse_uploads_expiry)?,

@@ -49,6 +49,18 @@ pub(super) fn parse_memory(text: &str) -> Result<u64, FatalError> {
     }
 }
 
+pub(super) fn parse_read_cache(text: &str) -> Result<u64, FatalError> {
+    if text.eq_ignore_ascii_case("off") {
+        return Ok(0);
+    }
+    parse_bytes(text).map_err(|why| {
+        FatalError::new(
+            format!("invalid settings: HOLDFAST_READ_CACHE is {text}: {why}"),
+            "use a size such as 4GiB, or off; or unset it to use a sixteenth of the memory",
+        )
+    })
+}
+
 /// Reads the expiry of abandoned uploads; `None` when it is off or zero.
 pub(super) fn parse_uploads_expiry(text: &str) -> Result<Option<Duration>, FatalError> {
     let text = text.trim();
@@ -86,6 +98,12 @@ mod tests {
         }
         assert_eq!((parse_requests("64"), parse_scale("1/1024")), (Ok(64), Ok(1024)));
         assert!(parse_requests("0").is_err() && parse_scale("2/3").is_err());
+    }
+
+    #[test]
+    fn read_cache_is_a_size_or_off() {
+        assert_eq!(["4GiB", "off", "0"].map(parse_read_cache), [Ok(4 << 30), Ok(0), Ok(0)]);
+        assert!(parse_read_cache("on").is_err() && parse_read_cache("-1").is_err());
     }
 
     #[test]

@@ -43,6 +43,7 @@ pub fn settings(config: &Config) -> BTreeMap<String, String> {
         ("HOLDFAST_REGION", region.clone()),
         ("HOLDFAST_ARBITERS", arbiters.map(|count| count.to_string())),
         ("HOLDFAST_MEMORY", memory_bytes.map(|bytes| bytes.to_string())),
+        ("HOLDFAST_READ_CACHE", config.read_cache_bytes.map(|bytes| bytes.to_string())),
         ("HOLDFAST_REQUESTS", requests.map(|count| count.to_string())),
         ("HOLDFAST_AUDIT_FILE", audit.file.as_ref().map(|file| file.display().to_string())),
         ("HOLDFAST_AUDIT_WEBHOOK", audit.webhook.as_ref().map(WebhookSettings::place)),
@@ -55,7 +56,7 @@ pub fn settings(config: &Config) -> BTreeMap<String, String> {
         ("HOLDFAST_SCALE", (*scale != 1).then(|| scale.to_string())),
     ];
     let all = all.into_iter().chain(openid::redacted(openid.as_ref()));
-    let all = all.chain(config.console.redacted());
+    let all = all.chain(config.console.redacted()).chain(config.kms.redacted());
     all.filter_map(|(name, value)| Some((name.to_owned(), value?))).collect()
 }
 
@@ -66,6 +67,7 @@ pub fn secrets(config: &Config, root: &RootKeys) -> Vec<String> {
     let secrets =
         config.secret.iter().chain(&config.old_secret).chain(token).map(|secret| secret.0.clone());
     let secrets = secrets.chain(config.console.client_secret.iter().map(|it| it.0.clone()));
+    let secrets = secrets.chain(config.kms.secrets());
     secrets.chain([root.password.clone()]).collect()
 }
 

@@ -18,6 +18,7 @@ impl Config {
             ("HOLDFAST_ROOT_USER", root.user.clone()),
             ("HOLDFAST_ROOT_PASSWORD", root.password.clone()),
             ("HOLDFAST_DOMAIN", domains.join(",")),
+            ("HOLDFAST_ENCRYPTION", format!("{:?}", self.kms.mode)),
             ("HOLDFAST_PUBLIC_ACCESS", self.allows_public.to_string()),
             ("HOLDFAST_SCALE", self.scale.to_string()),
         ]);

@@ -158,7 +158,9 @@ mod tests {
         let document = LayoutDocument::of(layout.expect("planned"));
         let drive = document.layout.first_set().drives[0].drive;
         let identity = Identity { drive, cluster: ClusterId(7), set: None, formatted_at: 1 };
-        identity.store(&RealDisk::new(&path).expect("a folder")).expect("stored");
+        identity
+            .store(&RealDisk::new(&path).expect("a folder"), holdfast_types::ClusterLevel::FIRST)
+            .expect("stored");
         let [whole, proposed, named] = ["identity", PROPOSED, LAYOUT].map(|name| folder.join(name));
         fs::write(&proposed, &document.bytes).expect("written");
         fs::rename(&whole, &ready).expect("not yet");

@@ -18,7 +18,7 @@ use holdfast_drive::{
     device::{Disk, claim::is_taken, real::RealDisk, replace_file},
 };
 use holdfast_drive_api::Standing;
-use holdfast_types::{ClusterId, DriveId, NodeIndex, SetIndex, seam::Clock};
+use holdfast_types::{ClusterId, DriveId, NodeIndex, SetIndex, SharedLevel, seam::Clock};
 
 use crate::{
     cluster::{bootstrap::may_format, layout_document::LayoutDocument},
@@ -122,7 +122,8 @@ impl Folders {
         // A folder that cannot be claimed is surveyed as unusable.
         let claims = paths.iter().filter_map(|path| RealDisk::new(path).ok()).collect();
         let claims = Mutex::new(claims);
-        let options = DriveOptions::default();
+        // A new drive gets the cluster's level when it is opened.
+        let options = DriveOptions { level: SharedLevel::default(), ..DriveOptions::default() };
         let (changing, past, cluster) = (Mutex::default(), Mutex::default(), OnceLock::new());
         Ok(Self { claims, paths, made, clock, rules, options, changing, past, cluster })
     }
@@ -137,6 +138,11 @@ impl Folders {
     /// From now on this node serves a cluster, and writes nothing to drives of others.
     pub fn belong(&self, cluster: ClusterId) {
         assert_eq!(*self.cluster.get_or_init(|| cluster), cluster, "a node serves one cluster");
+    }
+
+    /// The cluster that this node serves, once it is known.
+    pub(crate) fn cluster(&self) -> Option<ClusterId> {
+        self.cluster.get().copied()
     }
 
     /// Whether it is known which drives are this node's.

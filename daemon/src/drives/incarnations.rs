@@ -360,7 +360,8 @@ pub async fn follow(engine: Arc<Engine>, peers: Vec<Arc<RemoteNode>>) {
     let incarnations = Incarnations::default();
     loop {
         exchange(&incarnations, &peers, &[], TIMEOUT).await;
-        engine.membership.locate_drives(&incarnations.places(&engine.membership.current_layout()));
+        let places = incarnations.places(&engine.membership.current_layout());
+        engine.membership.locate_drives(places).await;
         tokio::time::sleep(FOLLOW_EVERY).await;
     }
 }

@@ -9,7 +9,7 @@ use holdfast_drive::{
 };
 use holdfast_fabric::RemoteNode;
 use holdfast_placement::Layout;
-use holdfast_types::{DriveId, NodeIndex, seam::Clock};
+use holdfast_types::{DriveId, NodeIndex, SharedLevel, seam::Clock};
 
 use crate::{
     cluster::{layout_discovery::LocalStartup, layout_document::LayoutDocument},
@@ -35,6 +35,7 @@ fn open(
     faults: &Arc<Faults>,
     incarnations: &Arc<Incarnations>,
     sizes: &Arc<NodeSizes>,
+    level: &SharedLevel,
 ) -> Result<NodeHandle, FatalError> {
     let seat = |(at, surveyed): (usize, &SurveyedFolder)| Seat {
         path: surveyed.path.clone(),
@@ -42,20 +43,21 @@ fn open(
         expected: expected(layout, me, incarnations, surveyed),
         options: Some(Arc::new({
             let sizes = sizes.clone();
-            move || sizes.opening(at)
+            let level = level.clone();
+            move || DriveOptions { level: level.clone(), ..sizes.opening(at) }
         })),
     };
     let config = NodeConfig {
         name: layout.nodes[me.get()].url.clone(),
         cluster: layout.cluster,
         seats: surveyed.iter().enumerate().map(seat).collect(),
-        options: DriveOptions::default(),
+        options: DriveOptions { level: level.clone(), ..DriveOptions::default() },
         remembered: Arc::new({
             let incarnations = incarnations.clone();
             move |drive| incarnations.of(drive).count
         }),
         limits: sizes.current().limits(),
-        arbiters,
+        arbiters: arbiters.or(Some(sizes.current().arbiters)),
         clock,
     };
     start_supervisor(config).map_err(|error| {
@@ -140,8 +142,10 @@ impl DriveOpener<'_> {
         let surveyed = surveyed.expect("looking at folders does not panic");
         let (layout, incarnations) = (&document.layout, &startup.incarnations);
         let (arbiters, clock, faults) = (self.arbiters, self.clock, self.faults);
+        let level = &startup.level.level;
         let drives =
-            open(layout, me, &surveyed, arbiters, clock, faults, incarnations, self.sizes)?;
+            open(layout, me, &surveyed, arbiters, clock, faults, incarnations, self.sizes, level)?;
+        assert!(startup.level.drives.set(drives.clone()).is_ok(), "a node opens its drives once");
         if !drives.opened(OPEN_TIMEOUT).await {
             tracing::warn!(
                 "some drives are still being opened; they will join when they are ready"

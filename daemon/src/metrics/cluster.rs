@@ -5,7 +5,10 @@ use std::collections::BTreeMap;
 use holdfast_drive::host::supervisor::SeatFigures;
 use holdfast_drive_api::{DriveFacts, node::Node as _};
 use holdfast_placement::endpoint::authority_of;
-use holdfast_types::view::{ClusterView, RebuildView, SetView, WorkerView};
+use holdfast_types::{
+    ClusterLevel,
+    view::{ClusterView, RebuildView, SetView, WorkerView},
+};
 
 use super::{
     ListenerLoad, MetricSources,
@@ -30,6 +33,13 @@ pub fn families(
     let mut all = vec![
         MetricFamily::gauge("holdfast_ready", "1 if the node is ready for requests.")
             .alone(load.is_ready),
+        MetricFamily::gauge("holdfast_cluster_level", "The cluster level, as this node knows it.")
+            .alone(u32::from(sources.engine.level().0)),
+        MetricFamily::gauge(
+            "holdfast_cluster_level_supported",
+            "The highest cluster level that this node's release supports.",
+        )
+        .alone(u32::from(ClusterLevel::NEWEST.0)),
     ];
     all.extend(of_peers(sources));
     all.extend(of_sets(view, &own.collect::<Vec<_>>()));

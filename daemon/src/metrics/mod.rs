@@ -17,12 +17,14 @@ mod drives;
 mod exposition;
 mod minio;
 mod process;
+mod read_cache;
 mod requests;
 mod upkeep;
 
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use holdfast_admin::Admin;
 use holdfast_drive::host::supervisor::{NodeHandle, SeatFigures};
 use holdfast_drive_api::node::Node as _;
 use holdfast_engine::Engine;
@@ -158,7 +160,7 @@ impl MetricsPage {
 /// Answers scrapes.
 pub struct Metrics {
     sources: Arc<MetricSources>,
-    gateway: GatewayService,
+    admin: Arc<Admin>,
     access: MetricsAccess,
     scrapes: Semaphore,
 }
@@ -170,12 +172,13 @@ impl Metrics {
     pub fn new(
         sources: Arc<MetricSources>,
         gateway: &GatewayService,
+        admin: Arc<Admin>,
         reader: Option<String>,
         names_buckets: bool,
     ) -> Self {
         let access = MetricsAccess::new(reader, names_buckets, gateway.clone());
         let scrapes = Semaphore::new(SCRAPES_MAX);
-        Self { sources, gateway: gateway.clone(), access, scrapes }
+        Self { sources, admin, access, scrapes }
     }
 
     /// Answers a request for a page.
@@ -198,8 +201,8 @@ impl Metrics {
                 let measured = self.sources.measure().await;
                 minio::of_node_and_drives(&self.sources, &measured)
             }
-            MetricsPage::MinioBuckets => minio::of_all_buckets(&self.sources, &self.gateway).await,
-            MetricsPage::MinioCluster => minio::of_cluster(&self.sources, &self.gateway).await,
+            MetricsPage::MinioBuckets => minio::of_all_buckets(&self.sources, &self.admin).await,
+            MetricsPage::MinioCluster => minio::of_cluster(&self.sources, &self.admin).await,
             MetricsPage::Unknown => {
                 let why = "MinIO metrics version 3 is not supported. Scrape \
                            /minio/v2/metrics/cluster, or /_metrics on every node.\n";
@@ -211,13 +214,19 @@ impl Metrics {
 
     async fn own(&self, load: &ListenerLoad) -> Vec<MetricFamily> {
         let sources = &self.sources;
-        let (measured, view, uploads) =
-            tokio::join!(sources.measure(), self.gateway.cluster(), upkeep::of_uploads(sources));
+        let (measured, view, uploads, keys) = tokio::join!(
+            sources.measure(),
+            self.admin.health.view(),
+            upkeep::of_uploads(sources),
+            upkeep::of_keys(sources)
+        );
         let mut all = cluster::families(sources, load, view.as_deref(), &measured.seats);
         all.extend(upkeep::of_capacity(view.as_deref()));
         all.extend(uploads);
+        all.extend(keys);
         all.push(upkeep::of_certificates(sources));
         all.extend(requests::families(sources, load));
+        all.extend(read_cache::families(sources.engine.read_cache()));
         all.extend(drives::families(sources, &measured.seats));
         all.extend(process::families(sources, &measured.process));
         all

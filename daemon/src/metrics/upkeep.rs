@@ -1,6 +1,7 @@
-//! What an operator must act on before it stops the cluster: capacity, abandoned uploads and
-//! certificates.
+//! What an operator must act on before it stops the cluster: capacity, abandoned uploads,
+//! certificates and encryption keys.
 
+use holdfast_admin::reports::keys;
 use holdfast_types::view::{AbandonedUploads, Capacity, ClusterView};
 
 use super::{
@@ -57,4 +58,25 @@ pub(super) fn of_certificates(sources: &MetricSources) -> MetricFamily {
         "When the first certificate in the file expires, in seconds since the Unix epoch.",
     )
     .with(expiries.map(|(path, at)| (labels([("path", &path.to_string_lossy())]), at)))
+}
+
+/// Whether this node can open the key ring. There are no samples while the ring cannot be read.
+pub(super) async fn of_keys(sources: &MetricSources) -> [MetricFamily; 2] {
+    let ring = keys::status(&sources.engine.keys).await;
+    let unavailable = ring.as_ref().map(|ring| {
+        (Vec::new(), ring.keys.iter().filter(|key| key.failure.is_some()).count() as u64)
+    });
+    let pending = ring.as_ref().map(|ring| (Vec::new(), u64::from(keys::needs_rewrap(ring))));
+    [
+        MetricFamily::gauge(
+            "holdfast_kms_keys_unavailable",
+            "Encryption keys that this node failed to unwrap at its last attempt.",
+        )
+        .with(unavailable),
+        MetricFamily::gauge(
+            "holdfast_kms_rewrap_pending",
+            "1 while the key ring still depends on an old root key.",
+        )
+        .with(pending),
+    ]
 }

@@ -103,9 +103,8 @@ pub(crate) struct Reconciler {
 impl Reconciler {
     /// Runs until it is dropped.
     pub async fn run(mut self) {
-        self.engine
-            .membership
-            .locate_drives(&self.incarnations.places(&self.engine.membership.current_layout()));
+        let places = self.incarnations.places(&self.engine.membership.current_layout());
+        self.engine.membership.locate_drives(places).await;
         self.engine.membership.hear().await;
         self.engine.quarantine.load(self.blocking(quarantine_file::load).await);
         let mut learnt = false;
@@ -129,7 +128,7 @@ impl Reconciler {
                 self.compare_opens(&layout).await;
             }
             // These include the incarnations that peers told meanwhile.
-            self.engine.membership.locate_drives(&self.incarnations.places(&layout));
+            self.engine.membership.locate_drives(self.incarnations.places(&layout)).await;
             self.remember_locations(&layout);
             self.advise(&layout);
             self.look(&layout).await;

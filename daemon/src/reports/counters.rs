@@ -2,17 +2,16 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
+use holdfast_admin::reports::ReportStream;
+use holdfast_admin::reports::documents::one;
 use holdfast_drive_api::node::Node as _;
-use holdfast_s3_gateway::{
-    activity::counters::{RequestCounters, SECONDS_MAX},
-    admin::reports::ReportStream,
-};
+use holdfast_s3_gateway::activity::counters::{RequestCounters, SECONDS_MAX};
 use holdfast_types::{
     seam::Clock,
     view::{CountersView, OperationCounters, PeerCounters},
 };
 
-use crate::{metrics::MetricSources, reports::documents::one};
+use crate::metrics::MetricSources;
 
 /// All of them now. The monotonic clock begins with the process.
 pub fn report(node: &str, clock: &dyn Clock, figures: &MetricSources) -> ReportStream {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures::{StreamExt as _, stream};
-use holdfast_s3_gateway::admin::reports::ReportStream;
+use holdfast_admin::reports::ReportStream;
 
 use crate::metrics::MetricSources;
 

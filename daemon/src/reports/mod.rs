@@ -1,38 +1,30 @@
-//! What operators want to know of nodes. Every node answers for itself; the one that an operator asks brings the
-//! answers of all together.
+//! What this node reports about itself. [`holdfast_admin::reports`] gathers the reports of all
+//! nodes, and produces those that need nothing from the process or the machine.
 //!
 //! | question | answered by |
 //! |---|---|
 //! | `Counters` | `counters` |
 //! | `Metrics`, `BucketMetrics` | `metrics` |
-//! | `Requests`, `Remembered` | `requests` |
+//! | `Requests`, `Remembered` | [`requests`] |
 //! | `Process`, `Order` | [`process`] |
-//! | `Healing`, `HealNow` | `health` |
+//! | `Healing`, `HealNow` | [`health`] |
+//! | `Keys`, `ProbeRootKey` | [`keys`] |
 //! | `Condition`, `Log`, `LogFeed`, `Machine` | [`parts`] |
 //! | `DriveSpeed`, `LinkSpeed`, `ObjectSpeed` | [`speed`] |
 //! | `Time`, `Payload` | [`speed::links`], for other nodes |
 
 mod counters;
-pub mod documents;
-mod health;
 mod metrics;
 pub mod parts;
 pub mod process;
-mod requests;
 pub mod speed;
 
-use std::sync::Arc;
-
-use async_trait::async_trait;
-use futures::{StreamExt, future::join_all};
-use holdfast_drive_api::node::Node as _;
-use holdfast_fabric::RemoteNode;
-use holdfast_s3_gateway::admin::reports::{NodeReport, NodeReports, ReportStream};
+use futures::StreamExt as _;
+use holdfast_admin::reports::{ReportStream, cluster::ReportSource, health, keys, requests};
 use holdfast_types::view::NodeQuestion;
 use tokio_util::sync::CancellationToken;
 
 use crate::reports::{
-    documents::why,
     parts::NodeParts,
     process::ProcessReports,
     speed::{drives, links, objects},
@@ -50,12 +42,12 @@ pub(crate) struct LocalReports {
     pub process: ProcessReports,
 }
 
-impl LocalReports {
-    /// Answers for this node.
-    ///
-    /// # Errors
-    /// Why it cannot.
-    pub fn answer(&self, question: &NodeQuestion) -> Result<ReportStream, String> {
+impl ReportSource for LocalReports {
+    fn node(&self) -> &str {
+        &self.node
+    }
+
+    fn answer(&self, question: &NodeQuestion) -> Result<ReportStream, String> {
         let (node, parts, sources) = (&*self.node, &self.parts, &self.parts.sources);
         let report = match question {
             NodeQuestion::Requests(filter) => {
@@ -73,6 +65,8 @@ impl LocalReports {
             NodeQuestion::Order(order) => self.process.order(node, *order),
             NodeQuestion::Healing => health::healing(&sources.engine),
             NodeQuestion::HealNow => health::heal(sources.engine.clone()),
+            NodeQuestion::Keys => keys::report(sources.engine.keys.clone(), node),
+            NodeQuestion::ProbeRootKey(probe) => keys::probe(&sources.engine.keys, probe.clone()),
             NodeQuestion::Log => parts.log(node),
             NodeQuestion::LogFeed => self.until_end(parts.log_feed(node)),
             NodeQuestion::Settings => parts.settings_report(),
@@ -83,74 +77,11 @@ impl LocalReports {
         };
         Ok(parts.secrets.hidden_in(report))
     }
+}
 
+impl LocalReports {
     /// A report that goes on until the process ends.
     fn until_end(&self, report: ReportStream) -> ReportStream {
         report.take_until(self.ending.clone().cancelled_owned()).boxed()
     }
-}
-
-/// This node's reports and those of its peers.
-pub(crate) struct ClusterReports {
-    /// This node.
-    pub here: Arc<LocalReports>,
-    /// The other nodes.
-    pub peers: Vec<Arc<RemoteNode>>,
-}
-
-impl ClusterReports {
-    /// What all nodes tell from now on, those as well that come back later.
-    fn follow_all(&self, question: &NodeQuestion, text: &str) -> Vec<NodeReport> {
-        let here = [&self.here]
-            .into_iter()
-            .map(|here| NodeReport { node: here.node.clone(), report: here.answer(question) });
-        let peers = self.peers.iter().map(|peer| {
-            let report = requests::follow_peer(peer.clone(), text.to_owned());
-            NodeReport { node: peer.name().to_owned(), report: Ok(self.here.until_end(report)) }
-        });
-        here.chain(peers).collect()
-    }
-
-    /// What a peer answers.
-    async fn ask_peer(peer: &RemoteNode, text: String) -> NodeReport {
-        let report = peer.report(text).await;
-        let report = report.map(|parts| parts.map(|part| part.map_err(why)));
-        let report = report.map(StreamExt::boxed).map_err(why);
-        NodeReport { node: peer.name().to_owned(), report }
-    }
-}
-
-#[async_trait]
-impl NodeReports for ClusterReports {
-    async fn ask_here(&self, question: &NodeQuestion) -> NodeReport {
-        NodeReport { node: self.here.node.clone(), report: self.here.answer(question) }
-    }
-
-    async fn ask(&self, node: &str, question: &NodeQuestion) -> NodeReport {
-        match self.peers.iter().find(|peer| peer.name() == node) {
-            Some(peer) => Self::ask_peer(peer, text_of(question)).await,
-            None => self.ask_here(question).await,
-        }
-    }
-
-    async fn ask_all(&self, question: &NodeQuestion) -> Vec<NodeReport> {
-        let text = text_of(question);
-        match question {
-            NodeQuestion::Requests(filter) => {
-                let mut followed = self.follow_all(question, &text);
-                followed.retain(|one| filter.takes_node(&one.node));
-                return followed;
-            }
-            NodeQuestion::LogFeed => return self.follow_all(question, &text),
-            _ => {}
-        }
-        let mut reports = vec![self.ask_here(question).await];
-        let asked = self.peers.iter().map(|peer| Self::ask_peer(peer, text.clone()));
-        reports.extend(join_all(asked).await);
-        reports
-    }
-}
-
-fn text_of(question: &NodeQuestion) -> String {
-    serde_json::to_string(question).expect("questions are plain values")
 }

@@ -3,9 +3,13 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures::{StreamExt as _, future::ready, stream};
+use holdfast_admin::reports::documents::{Secrets, document, one};
+use holdfast_admin::{
+    AdminView,
+    reports::{ReportStream, keys},
+};
 use holdfast_drive_api::node::Node as _;
 use holdfast_preflight::{Computer, MachineFacts, NamedNode, NodeFacts, gather::SystemUsers};
-use holdfast_s3_gateway::admin::{AdminView, reports::ReportStream};
 use holdfast_types::{
     node_url::authority_of,
     seam::Clock,
@@ -13,14 +17,7 @@ use holdfast_types::{
 };
 use tokio::time::MissedTickBehavior;
 
-use crate::{
-    metrics::MetricSources,
-    observe::log_tail,
-    reports::{
-        documents::{Secrets, document, one},
-        speed::SpeedTests,
-    },
-};
+use crate::{metrics::MetricSources, observe::log_tail, reports::speed::SpeedTests};
 
 /// The release of this process.
 const RELEASE: &str = env!("CARGO_PKG_VERSION");
@@ -68,7 +65,9 @@ impl NodeParts {
         let sources = self.sources.clone();
         one(async move {
             let abandoned = async { sources.abandoned_counter()?.look().await };
-            let (abandoned_uploads, quarantine) = tokio::join!(abandoned, admin.quarantine());
+            let ring = keys::status(&sources.engine.keys);
+            let (abandoned_uploads, quarantine, ring) =
+                tokio::join!(abandoned, admin.quarantine(), ring);
             Ok(NodeConditionView {
                 node,
                 release: RELEASE.to_owned(),
@@ -81,6 +80,7 @@ impl NodeParts {
                     .iter()
                     .flat_map(|certs| certs.warnings())
                     .collect(),
+                key_warnings: ring.as_ref().map(keys::warnings).unwrap_or_default(),
                 abandoned_uploads,
                 error: String::new(),
             })

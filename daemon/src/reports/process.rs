@@ -5,7 +5,8 @@ use std::sync::{
     atomic::{AtomicBool, Ordering::Relaxed},
 };
 
-use holdfast_s3_gateway::admin::reports::ReportStream;
+use holdfast_admin::reports::ReportStream;
+use holdfast_admin::reports::documents::one;
 use holdfast_types::{
     seam::Clock,
     view::{ProcessOrder, ProcessView},
@@ -14,7 +15,6 @@ use holdfast_types::{
 use crate::{
     failure::FatalError,
     metrics::MetricSources,
-    reports::documents::one,
     system::ending::{EndOrders, Ending},
 };
 

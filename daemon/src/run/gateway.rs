@@ -2,6 +2,10 @@
 
 use std::sync::Arc;
 
+use holdfast_admin::{
+    AdminConfig, AdminView,
+    reports::{cluster::ClusterReports, documents::Secrets},
+};
 use holdfast_console::{ConsoleConfig, LoginProvider};
 use holdfast_drive::host::supervisor::NodeHandle;
 use holdfast_drive_api::node::Node as _;
@@ -11,20 +15,19 @@ use holdfast_placement::endpoint::authority_of;
 use holdfast_s3_gateway::{
     ClusterSecrets, GatewayConfig, GatewayService, RootCredentials,
     activity::Activity,
-    admin::AdminView,
+    config::EncryptionConfig,
     lifecycle::{self, AbandonedCounter, Turns},
     service,
 };
 
 use super::Process;
 use crate::{
-    cluster::{local_node::host_and_port, peers::witnesses},
+    cluster::{level::LevelKeeper, local_node::host_and_port, peers::witnesses},
     config::redacted,
     metrics::{MetricSources, Metrics},
     openid::{OpenId, login::OpenIdClient},
     reports::{
-        ClusterReports, LocalReports,
-        documents::Secrets,
+        LocalReports,
         parts::NodeParts,
         process::ProcessReports,
         speed::{self, SpeedTests},
@@ -60,13 +63,44 @@ impl Process {
         config
     }
 
+    /// Gives the key ring its root keys, and returns the gateway's settings for encryption.
+    fn start_encryption(&self, engine: &Engine) -> EncryptionConfig {
+        engine.keys.configure(self.root_keys.clone());
+        engine.keys.keep_fresh();
+        EncryptionConfig {
+            keys: Some(engine.keys.clone()),
+            default: self.config.kms.mode,
+            waits_for_level: self.config.kms.is_minio_mode,
+        }
+    }
+
     /// Starts this node's part of the lifecycle walks.
-    fn start_lifecycle(&self, store: &Arc<dyn ObjectStore>, config: &GatewayConfig, node: &str) {
-        let turns = Turns::new(authority_of(node), &config.other_nodes);
+    fn start_lifecycle(&self, store: &Arc<dyn ObjectStore>, config: &GatewayConfig, turns: Turns) {
         let day = config.lifecycle_day;
-        lifecycle::keep(store, self.clock.clone(), day, turns);
+        let activity = config.activity.clone();
+        lifecycle::keep(store, self.clock.clone(), activity.clone(), day, turns);
         if let Some(expiry) = self.config.uploads_expiry {
-            lifecycle::expire_uploads(store, self.clock.clone(), day, turns, expiry);
+            lifecycle::expire_uploads(store, self.clock.clone(), activity, day, turns, expiry);
+        }
+    }
+
+    /// Adds this node's drives and its peers to the administration's defaults.
+    fn admin_config(
+        &self,
+        defaults: AdminConfig,
+        here: &LocalReports,
+        reports: &Arc<ClusterReports>,
+    ) -> AdminConfig {
+        let sizes = here.parts.sources.sizes.clone();
+        let peers = reports.peers.iter();
+        AdminConfig {
+            view: Some(here.parts.admin.clone()),
+            reports: Some(reports.clone()),
+            sizes: Arc::new(move || sizes.view()),
+            other_nodes: peers.map(|node| authority_of(node.name()).to_owned()).collect(),
+            known_orders: self.orders.clone(),
+            order_witnesses: witnesses(&reports.peers),
+            ..defaults
         }
     }
 
@@ -76,13 +110,14 @@ impl Process {
         router: &RequestRouter,
         engine: &Arc<Engine>,
         admin: Arc<dyn AdminView>,
+        level: &Arc<LevelKeeper>,
         drives: Option<NodeHandle>,
         sizes: &Arc<NodeSizes>,
         others: &[Arc<RemoteNode>],
     ) -> Arc<LocalReports> {
         let mut config = self.gateway_config();
+        config.encryption = self.start_encryption(engine);
         let has_drives = drives.is_some();
-        config.admin = Some(admin.clone());
         let bounds = sizes.current();
         config.requests_max = bounds.requests;
         config.connections_max = open_files::connections(open_files::raise_open_files());
@@ -119,23 +154,24 @@ impl Process {
         let (clock, orders) = (self.clock.clone(), self.end_orders.clone());
         let process = ProcessReports::new(clock, router.readiness(), orders);
         let here = Arc::new(LocalReports { node, ending: self.ending.clone(), parts, process });
-        let reports = Arc::new(ClusterReports { here: here.clone(), peers: others.to_vec() });
-        config.reports = Some(reports.clone());
-        let sizes = sizes.clone();
-        config.sizes = Arc::new(move || sizes.view());
-        config.other_nodes =
-            others.iter().map(|node| authority_of(node.name()).to_owned()).collect();
-        config.known_orders = self.orders.clone();
-        config.order_witnesses = witnesses(others);
+        let ending = self.ending.clone();
+        let reports =
+            Arc::new(ClusterReports { here: here.clone(), ending, peers: others.to_vec() });
+        let mut admin =
+            self.admin_config(AdminConfig::new(store.clone(), &config), &here, &reports);
+        admin.level = Some(level.clone());
         if has_drives {
-            self.start_lifecycle(&store, &config, &here.node);
+            let turns = Turns::new(authority_of(&here.node), &admin.other_nodes);
+            self.start_lifecycle(&store, &config, turns);
         }
         let gateway = service(store, config);
+        let admin = holdfast_admin::install(&gateway, admin);
+        crate::kms::leave_old_secret(&self.config, engine.keys.clone(), admin.clone());
         gateway.users().keep_fresh();
         let reader = (!self.config.metrics_are_public).then(|| self.root.user.clone());
         let names_buckets = self.config.bucket_metrics_are_public;
-        let metrics = Metrics::new(sources, &gateway, reader, names_buckets);
-        router.install(gateway.clone(), metrics);
+        let metrics = Metrics::new(sources, &gateway, admin.clone(), reader, names_buckets);
+        router.install(gateway.clone(), admin, metrics);
         self.open_console(router, engine, gateway, reports);
         here
     }

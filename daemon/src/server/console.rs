@@ -93,7 +93,9 @@ impl ConsoleListener {
         let acceptor = certs.map(|certs| TlsAcceptor::from(certs.server_config()));
         let connections = open_files::connections(open_files::raise_open_files());
         let connections = connections.div_ceil(CONNECTIONS_SHARE);
-        let serving = listener::serve(socket, router, acceptor, connections, self.stop.subscribe());
+        let sizes = crate::system::sizing::TransferSizes::SMALL;
+        let serving =
+            listener::serve(socket, router, acceptor, connections, sizes, self.stop.subscribe());
         *self.task.lock() = Some(tokio::spawn(serving));
     }
 

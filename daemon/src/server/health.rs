@@ -6,10 +6,10 @@
 //! | `/_health/ready`, `/minio/health/ready` | 200 while the node reaches the drives that writes need |
 //! | `/_health/serving` | 200 while the node should get clients, even if only reads work |
 //! | `/_health/may-stop` | 412 while stopping the node would cause an avoidable outage |
-//! | `/minio/health/cluster`, `/minio/health/cluster/read` | [`holdfast_s3_gateway::health`] |
+//! | `/minio/health/cluster`, `/minio/health/cluster/read` | [`holdfast_admin::health`] |
 
 use bytes::Bytes;
-use holdfast_s3_gateway::{GatewayService, health::HealthQuestion};
+use holdfast_admin::health::{ClusterHealth, HealthQuestion};
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body_util::Full;
 
@@ -72,15 +72,15 @@ impl HealthCheck {
         matches!(self, Self::Live | Self::MinioLive | Self::Serving | Self::MayStop)
     }
 
-    /// The answer. `gateway` is there when S3 is open.
+    /// The answer. `health` is there when S3 is open.
     pub async fn answer(
         self,
         is_ready: bool,
-        gateway: Option<&GatewayService>,
+        health: Option<&ClusterHealth>,
         rollout: &RolloutState,
     ) -> Response<Full<Bytes>> {
         let ready = if is_ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
-        let mut answer = match (self, gateway) {
+        let mut answer = match (self, health) {
             (Self::Live, _) => return plain(StatusCode::OK, "live\n"),
             (Self::Ready, _) if is_ready => return plain(ready, "ready\n"),
             (Self::Ready, _) => {
@@ -88,18 +88,18 @@ impl HealthCheck {
                            see the log\n";
                 return plain(ready, why);
             }
-            (Self::Serving, Some(gateway)) => return serving(gateway, rollout, is_ready).await,
+            (Self::Serving, Some(health)) => return serving(health, rollout, is_ready).await,
             (Self::Serving, None) => return plain(StatusCode::SERVICE_UNAVAILABLE, "starting\n"),
-            (Self::MayStop, Some(gateway)) => return may_stop(gateway).await,
+            (Self::MayStop, Some(health)) => return may_stop(health).await,
             (Self::MayStop, None) => return plain(StatusCode::OK, "may stop\n"),
             (Self::MinioLive, _) => bare(StatusCode::OK),
             (Self::MinioReady, _) => bare(ready),
-            (Self::MinioCluster(question), Some(gateway)) => {
-                gateway.health(question).await.map(|()| Full::default())
+            (Self::MinioCluster(question), Some(health)) => {
+                health.answer(question).await.map(|()| Full::default())
             }
             (Self::MinioCluster(_), None) => bare(StatusCode::SERVICE_UNAVAILABLE),
         };
-        if gateway.is_none() {
+        if health.is_none() {
             let offline = HeaderValue::from_static("offline");
             answer.headers_mut().insert("x-minio-server-status", offline);
         }
@@ -108,12 +108,12 @@ impl HealthCheck {
 }
 
 async fn serving(
-    gateway: &GatewayService,
+    health: &ClusterHealth,
     rollout: &RolloutState,
     is_ready: bool,
 ) -> Response<Full<Bytes>> {
-    let view = gateway.cluster().await;
-    if view.map_or(is_ready, |view| rollout.is_serving(&view, gateway.node(), is_ready)) {
+    let view = health.view().await;
+    if view.map_or(is_ready, |view| rollout.is_serving(&view, &health.node, is_ready)) {
         return plain(StatusCode::OK, "serving\n");
     }
     let why = "the node is starting, is waiting for its drives, or has no read quorum; \
@@ -121,8 +121,8 @@ async fn serving(
     plain(StatusCode::SERVICE_UNAVAILABLE, why)
 }
 
-async fn may_stop(gateway: &GatewayService) -> Response<Full<Bytes>> {
-    let why = match gateway.cluster().await.map(|view| sets_needing(&view, gateway.node())) {
+async fn may_stop(health: &ClusterHealth) -> Response<Full<Bytes>> {
+    let why = match health.view().await.map(|view| sets_needing(&view, &health.node)) {
         Some(sets) if sets.is_empty() => return plain(StatusCode::OK, "may stop\n"),
         Some(sets) => format!("erasure sets {sets:?} would lose quorum without this node\n"),
         None => "the state of the cluster is not known yet; try again\n".to_owned(),

@@ -7,9 +7,10 @@ use std::{
     time::Duration,
 };
 
+use futures::TryFutureExt as _;
 use holdfast_fabric::settings;
 use holdfast_types::limits;
-use hyper::service::service_fn;
+use hyper::{body::Incoming, service::service_fn};
 use hyper_util::{
     rt::{TokioExecutor, TokioIo, TokioTimer},
     server::conn::auto,
@@ -28,10 +29,12 @@ use crate::{
     failure::FatalError,
     server::{
         connections::{ClientConnection, ClientConnections, ConnectionPermit},
+        gathered_body::GatheredBody,
         idle_timeout::MonitoredStream,
         router::RequestRouter,
         tls,
     },
+    system::sizing::TransferSizes,
 };
 
 /// The most headers of a request. S3 takes 8 KiB of them, and this is how many fit, each with one byte of metadata.
@@ -113,11 +116,12 @@ pub async fn serve(
     router: Arc<RequestRouter>,
     acceptor: Option<TlsAcceptor>,
     connections: usize,
+    sizes: TransferSizes,
     mut stop: watch::Receiver<bool>,
 ) {
     let (open, clients) = (TaskTracker::new(), ClientConnections::new(connections));
     let handler =
-        ConnectionHandler { server: Arc::new(server()), router: router.clone(), acceptor };
+        ConnectionHandler { server: Arc::new(server()), router: router.clone(), acceptor, sizes };
     let (mut failed, mut full) = (Reminder::default(), Reminder::default());
     loop {
         let accepted = tokio::select! {
@@ -174,6 +178,7 @@ struct ConnectionHandler {
     server: Arc<auto::Builder<TokioExecutor>>,
     router: Arc<RequestRouter>,
     acceptor: Option<TlsAcceptor>,
+    sizes: TransferSizes,
 }
 
 impl ConnectionHandler {
@@ -190,7 +195,7 @@ impl ConnectionHandler {
             return self.converse(stream, client, stop).await;
         };
         let shaken = tokio::select! {
-            shaken = tls::accept(acceptor, stream) => shaken,
+            shaken = tls::accept(acceptor, stream, self.sizes) => shaken,
             // No request has come yet that would have to be answered.
             _ = stop.wait_for(|stop| *stop) => return,
             () = client.has_to_leave() => return,
@@ -210,7 +215,13 @@ impl ConnectionHandler {
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
         let (router, asking) = (self.router, client.clone());
-        let service = service_fn(move |request| router.clone().answer(request, asking.clone()));
+        let chunk_bytes = self.sizes.chunk_bytes;
+        let service = service_fn(move |request: http::Request<Incoming>| {
+            // HTTP/2 cuts a body into frames of its own.
+            let limit = if request.version() == http::Version::HTTP_2 { 0 } else { chunk_bytes };
+            let answer = router.clone().answer(request, asking.clone());
+            answer.map_ok(move |response| response.map(|body| GatheredBody::new(body, limit)))
+        });
         let stream = TokioIo::new(MonitoredStream::new(stream, client.clone()));
         let mut connection = pin!(self.server.serve_connection(stream, service));
         let ended = tokio::select! {

@@ -15,6 +15,7 @@
 pub mod connections;
 pub(crate) mod console;
 mod console_redirect;
+mod gathered_body;
 pub mod health;
 pub mod idle_timeout;
 pub mod listener;

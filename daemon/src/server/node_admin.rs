@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use holdfast_admin::{AdminAction, AdminView};
 use holdfast_drive::host::supervisor::{NodeHandle, SeatReport};
 use holdfast_drive_api::node::Node as _;
 use holdfast_engine::{Engine, Holdings, StoreError};
 use holdfast_fabric::RemoteNode;
-use holdfast_s3_gateway::admin::{AdminAction, AdminView};
 use holdfast_types::{
     DriveId, NodeIndex, ScrubOrder,
     view::{ClusterView, HealView, ObjectView, QuarantineView, ScrubView},

@@ -12,6 +12,7 @@ use std::{
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use holdfast_admin::Admin;
 use holdfast_console::{Console, ConsoleBody};
 use holdfast_fabric::{
     FabricService,
@@ -94,6 +95,7 @@ impl http_body::Body for HeldBody {
 pub struct RequestRouter {
     fabric: Option<FabricService>,
     gateway: OnceLock<GatewayService>,
+    admin: OnceLock<Arc<Admin>>,
     metrics: OnceLock<Metrics>,
     /// Set on the console's port, where it serves every request.
     console: OnceLock<Console>,
@@ -111,6 +113,7 @@ impl RequestRouter {
         Arc::new(Self {
             fabric,
             gateway: OnceLock::new(),
+            admin: OnceLock::new(),
             metrics: OnceLock::new(),
             console: OnceLock::new(),
             redirect: OnceLock::new(),
@@ -133,7 +136,8 @@ impl RequestRouter {
     }
 
     /// Opens S3 and the metrics. This happens once.
-    pub fn install(&self, gateway: GatewayService, metrics: Metrics) {
+    pub fn install(&self, gateway: GatewayService, admin: Arc<Admin>, metrics: Metrics) {
+        assert!(self.admin.set(admin).is_ok(), "the administration is opened once");
         assert!(self.metrics.set(metrics).is_ok(), "the metrics are opened once");
         assert!(self.gateway.set(gateway).is_ok(), "S3 is opened once");
     }
@@ -247,7 +251,10 @@ impl RequestRouter {
             return answer.map(|body| Either::Right(Either::Right(body)));
         }
         let answer = match (HealthCheck::of(&request), gateway) {
-            (Some(check), _) => Box::pin(check.answer(ready, gateway, &self.rollout)).await,
+            (Some(check), _) => {
+                let health = self.admin.get().map(|admin| &admin.health);
+                Box::pin(check.answer(ready, health, &self.rollout)).await
+            }
             (None, Some(gateway)) => {
                 return gateway.handle(request).await.map(|body| Either::Left(Either::Left(body)));
             }

@@ -9,13 +9,13 @@ use holdfast_fabric::{
 };
 use holdfast_tls::{Certs, TlsError, peer::explain, roots::server_name};
 use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt},
+    io::{AsyncReadExt, AsyncWriteExt, BufReader},
     net::TcpStream,
     signal::unix::{SignalKind, signal},
 };
 use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
 
-use crate::failure::FatalError;
+use crate::{failure::FatalError, system::sizing::TransferSizes};
 
 /// A client has this long for its handshake, so that silent connections do not pile up.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -28,6 +28,10 @@ const LOOK_AGAIN: Duration = Duration::from_secs(10);
 
 /// How often the log warns of a certificate that expires soon.
 const REMIND: Duration = Duration::from_secs(86_400);
+
+/// Bytes that a connection to a peer reads or writes with one system call. By itself, rustls reads
+/// a few KiB and writes 64 KiB. A node has only a few such connections for each peer.
+const PEER_BUFFER_BYTES: usize = 256 << 10;
 
 /// The first byte of a TLS connection: a handshake record (RFC 8446, section 5.1).
 const HANDSHAKE_RECORD: u8 = 0x16;
@@ -50,14 +54,16 @@ impl From<TlsError> for FatalError {
 pub async fn accept(
     acceptor: &TlsAcceptor,
     mut stream: TcpStream,
-) -> io::Result<server::TlsStream<TcpStream>> {
+    sizes: TransferSizes,
+) -> io::Result<server::TlsStream<BufReader<TcpStream>>> {
     let shaken = async {
         let mut first = [0];
         if stream.peek(&mut first).await? > 0 && first[0] != HANDSHAKE_RECORD {
             let _ = tokio::time::timeout(FAREWELL_TIMEOUT, turn_away(&mut stream)).await;
             return Err(io::Error::new(io::ErrorKind::InvalidData, "the client does not use TLS"));
         }
-        acceptor.accept(stream).await
+        let stream = BufReader::with_capacity(sizes.tls_read_bytes, stream);
+        acceptor.accept_with(stream, |tls| tls.set_buffer_limit(Some(sizes.tls_write_bytes))).await
     };
     let late = |_| Err(io::Error::new(io::ErrorKind::TimedOut, "the TLS handshake timed out"));
     tokio::time::timeout(HANDSHAKE_TIMEOUT, shaken).await.unwrap_or_else(late)
@@ -121,13 +127,19 @@ impl Dialer for TlsDialer {
 ///
 /// # Errors
 /// The message has a cure where TLS knows one.
-async fn connect(certs: &Certs, uri: &http::Uri) -> io::Result<client::TlsStream<TcpStream>> {
+async fn connect(
+    certs: &Certs,
+    uri: &http::Uri,
+) -> io::Result<client::TlsStream<BufReader<TcpStream>>> {
     let wrong = |error: TlsError| io::Error::other(format!("{error}: {}", error.cure()));
     let authority = uri.authority().map_or("", |authority| authority.as_str());
     let config = certs.client_config().map_err(wrong)?;
     let name = server_name(authority).map_err(wrong)?;
-    let stream = connect_tcp(uri).await?;
-    let connected = TlsConnector::from(config).connect(name, stream).await;
+    let stream = BufReader::with_capacity(PEER_BUFFER_BYTES, connect_tcp(uri).await?);
+    let connector = TlsConnector::from(config);
+    let connected = connector
+        .connect_with(name, stream, |tls| tls.set_buffer_limit(Some(PEER_BUFFER_BYTES)))
+        .await;
     let authorities = certs.dir().join(holdfast_tls::certs::AUTHORITIES);
     connected.map_err(|error| {
         let url = format!("https://{authority}");

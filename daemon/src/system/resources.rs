@@ -12,7 +12,7 @@ use crate::{
     drives::path_checks::is_on_root,
     system::{
         open_files,
-        sizing::{MachineResources, Sizes},
+        sizing::{MachineResources, Sizes, TransferSizes},
     },
 };
 
@@ -57,6 +57,11 @@ pub fn memory(set: Option<u64>) -> MemoryLimit {
         Some(bytes) => MemoryLimit { bytes, of: "setting" },
         None => found,
     }
+}
+
+/// The transfer sizes, for connections that are made before the drives are measured.
+pub(crate) fn transfer_sizes(config: &Config) -> TransferSizes {
+    TransferSizes::of(memory(None).bytes.min(config.memory_bytes.unwrap_or(u64::MAX)))
 }
 
 /// The smallest of what the machine has and what any control group around the process allows.
@@ -161,6 +166,7 @@ impl NodeSizes {
             processors: processors(),
             drives: vec![0; paths.len()],
             requests: config.requests,
+            read_cache_bytes: config.read_cache_bytes,
             scale: config.scale,
         };
         let allow_root_disk = !matches!(config.role, Role::Server { allow_root_disk: false, .. });
@@ -172,12 +178,19 @@ impl NodeSizes {
         };
         sizes.measure().await;
         let now = sizes.current();
+        if config.read_cache_bytes.is_some_and(|bytes| bytes > now.read_cache_bytes) {
+            tracing::warn!(
+                "HOLDFAST_READ_CACHE is more than a quarter of the node's memory; using {}",
+                show_bytes(now.read_cache_bytes)
+            );
+        }
         tracing::info!(
             memory = show_bytes(memory.bytes),
             of = memory.of,
             processors = now.machine.processors,
             requests = now.requests,
             bodies = show_bytes(now.body_bytes),
+            read_cache = show_bytes(now.read_cache_bytes),
             all_bounds = show_bytes(now.bounded_bytes()),
             "node limits"
         );
@@ -310,6 +323,7 @@ mod tests {
             processors: 2,
             drives: vec![0],
             requests: None,
+            read_cache_bytes: None,
             // Drives of tests are small: with this scale the caches of two capacities differ.
             scale: 1024,
         };

@@ -12,6 +12,7 @@
 //! | 2 | shards on their way into the logs |
 //! | 1 | shards on their way into the volumes |
 //! | 1 | shards on their way to drives that are late |
+//! | 4 | the read cache, from 2 GiB of memory on; an operator may give it up to 16 |
 //! | 4 | what other nodes bring with their calls |
 //! | 2 | what is held of requests before anything can be done with it |
 //!
@@ -25,7 +26,7 @@ use holdfast_drive::{
 use holdfast_engine::Knobs;
 use holdfast_fabric::PeerLimits;
 use holdfast_types::{
-    limits::{BATCH_REQUESTS_MAX, CONTROL_MESSAGE_BYTES_MAX},
+    limits::{BATCH_REQUESTS_MAX, CHUNK_BYTES, CHUNK_BYTES_LARGE, CONTROL_MESSAGE_BYTES_MAX},
     view::{DriveSizesView, SizesView},
 };
 
@@ -35,7 +36,7 @@ const GIB: u64 = 1 << 30;
 
 /// The parts of 64 that all bounds take together, on machines of 1 GiB and more.
 #[cfg(test)]
-pub(crate) const BOUNDED_PARTS: u64 = 50;
+pub(crate) const BOUNDED_PARTS: u64 = 51;
 
 /// The factor from the weight of records in the memtable to its memory. It includes the second memtable while the first
 /// is written.
@@ -60,6 +61,8 @@ pub struct MachineResources {
     pub drives: Vec<u64>,
     /// Requests at a time, when an operator sets them.
     pub requests: Option<usize>,
+    /// The size of the read cache, when an operator sets it.
+    pub read_cache_bytes: Option<u64>,
     /// What the sizes of drives are divided by; 1 but for tests.
     pub scale: u32,
 }
@@ -73,6 +76,8 @@ pub struct Sizes {
     pub requests: usize,
     /// Bytes of bodies in memory.
     pub body_bytes: u64,
+    /// Bytes of verified stripes that are kept for further GETs.
+    pub read_cache_bytes: u64,
     /// Bytes of bodies whose shards are restored.
     pub restored_bytes: u64,
     /// Bytes on their way into the logs of all drives.
@@ -91,8 +96,39 @@ pub struct Sizes {
     pub rebuilt_at_once: usize,
     /// Threads for the bytes of each drive.
     pub io_threads: usize,
+    /// Threads for the actors of all drives.
+    pub arbiters: usize,
     /// The drives, in the machine's order.
     pub drives: Vec<DriveSizes>,
+}
+
+/// The units in which bodies cross connections. Larger ones save system calls, copies and wake-ups,
+/// but every stream and every client that pauses holds some of them.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct TransferSizes {
+    /// One read of a shard, one frame between nodes, and one write to a client.
+    pub chunk_bytes: usize,
+    /// The buffer below an accepted TLS connection, from which rustls reads a few KiB at a time.
+    pub tls_read_bytes: usize,
+    /// What an accepted TLS connection encrypts before it writes to its socket.
+    pub tls_write_bytes: usize,
+}
+
+impl TransferSizes {
+    /// No buffers beyond those that rustls has by default: reads bypass a buffer of one byte, which
+    /// is the smallest that tokio allows.
+    pub(crate) const SMALL: Self =
+        Self { chunk_bytes: CHUNK_BYTES, tls_read_bytes: 1, tls_write_bytes: 64 << 10 };
+
+    const LARGE: Self = Self {
+        chunk_bytes: CHUNK_BYTES_LARGE,
+        tls_read_bytes: 64 << 10,
+        tls_write_bytes: 256 << 10,
+    };
+
+    pub(crate) const fn of(memory_bytes: u64) -> Self {
+        if memory_bytes >= 16 * GIB { Self::LARGE } else { Self::SMALL }
+    }
 }
 
 /// The sizes of a drive.
@@ -132,7 +168,10 @@ impl Sizes {
         let scale = u64::from(machine.scale.max(1));
         let drive = |capacity: &u64| DriveSizes::of(*capacity, part, scale);
         let usual = (machine.memory_bytes / MIB).clamp(1_024, 16_384) as usize;
+        // A smaller cache would hold too little to pay for its copies.
+        let read_cache = if machine.memory_bytes >= 2 * GIB { parts(4) } else { 0 };
         Self {
+            read_cache_bytes: machine.read_cache_bytes.unwrap_or(read_cache).min(parts(16)),
             requests: machine.requests.unwrap_or(usual),
             body_bytes: parts(16).clamp(64 * MIB, 128 * GIB),
             restored_bytes: parts(2).clamp(16 * MIB, 16 * GIB),
@@ -150,6 +189,8 @@ impl Sizes {
             rebuilt_at_once: (8 * machine.processors).clamp(16, 512),
             // A few requests of half a megabyte keep a device busy; a fast one needs some more.
             io_threads: (machine.processors / count).clamp(4, 16),
+            // More threads than half of the processors cost more in wake-ups than they bring.
+            arbiters: (machine.processors / 2).clamp(count.div_ceil(4), count),
             drives: machine.drives.iter().map(drive).collect(),
             machine,
         }
@@ -160,9 +201,13 @@ impl Sizes {
     pub fn bounded_bytes(&self) -> u64 {
         let drives = self.drives.iter().map(DriveSizes::memory_bytes).sum::<u64>();
         // A quarter more for the bodies of clients that pause, and an eighth for bodies that may have to be sent again.
-        let bodies = self.body_bytes / 8 * 11;
+        let bodies = self.body_bytes / 8 * 11 + self.read_cache_bytes;
         let shards = self.log_bytes + self.stream_bytes + self.straggler_bytes;
         bodies + self.restored_bytes + shards + drives + self.peer_bytes + self.held_bytes / 8 * 9
+    }
+
+    const fn chunk_bytes(&self) -> usize {
+        TransferSizes::of(self.machine.memory_bytes).chunk_bytes
     }
 
     /// The bounds of the engine.
@@ -170,6 +215,9 @@ impl Sizes {
     pub fn knobs(&self) -> Knobs {
         Knobs {
             body_bytes_max: count(self.body_bytes),
+            read_cache_bytes: self.read_cache_bytes,
+            // A stream's window is two chunks.
+            extra_window_bytes: 2 * (self.chunk_bytes() - CHUNK_BYTES) as u64,
             // The other places are for requests that need little memory.
             streams_waiting_max: self.requests / 2,
             restored_bytes_max: count(self.restored_bytes),
@@ -198,6 +246,7 @@ impl Sizes {
             operations: all_drives.max(2 * BATCH_REQUESTS_MAX),
             inline_bytes: count(self.log_bytes),
             bulk_bytes: count(self.stream_bytes),
+            read_chunk_bytes: self.chunk_bytes(),
             io_threads: self.io_threads,
             ..NodeLimits::default()
         }
@@ -320,8 +369,15 @@ mod tests {
 
     fn sizes(memory_bytes: u64, processors: usize, drives: &[u64]) -> Sizes {
         let drives = drives.to_vec();
-        let (memory_of, requests, scale) = ("machine", None, 1);
-        Sizes::of(MachineResources { memory_bytes, memory_of, processors, drives, requests, scale })
+        Sizes::of(MachineResources {
+            memory_bytes,
+            memory_of: "machine",
+            processors,
+            drives,
+            requests: None,
+            read_cache_bytes: None,
+            scale: 1,
+        })
     }
 
     fn machines() -> [Sizes; 6] {
@@ -370,6 +426,25 @@ mod tests {
         assert!(node.rebuilt_at_once == 512 && node.io_threads == 16);
         let files = node.drives[0].capacity_bytes / node.drives[0].volumes.max;
         assert!(files < 1_000, "{files} volumes");
+    }
+
+    #[test]
+    fn the_read_cache_follows_the_memory_and_takes_at_most_a_quarter() {
+        let mebibytes = machines().map(|sizes| sizes.read_cache_bytes / MIB);
+        assert_eq!(mebibytes[..5], [0, 0, 512, 1024, 32_768]);
+        for (set, expected) in [(0, 0), (GIB, GIB), (100 * GIB, 2 * GIB)] {
+            let machine = sizes(8 * GIB, 8, &[TB]).machine;
+            let sizes = Sizes::of(MachineResources { read_cache_bytes: Some(set), ..machine });
+            assert_eq!(sizes.knobs().read_cache_bytes, expected);
+            assert!(sizes.bounded_bytes() < 8 * GIB);
+        }
+    }
+
+    #[test]
+    fn each_drive_has_its_own_arbiter_given_two_processors_for_it() {
+        let arbiters = |processors, drives| sizes(GIB, processors, &vec![TB; drives]).arbiters;
+        assert_eq!([arbiters(128, 8), arbiters(16, 8), arbiters(8, 8)], [8, 8, 4]);
+        assert_eq!([arbiters(2, 4), arbiters(2, 16), arbiters(1, 0)], [1, 4, 1]);
     }
 
     /// Goal: a scaled drive has as many of everything as the large one it stands for. Method: 15 GB at 1/1024 beside 15

@@ -26,6 +26,14 @@ existingSecret: ""
 # must cover *.RELEASE-nodes.NAMESPACE.svc.cluster.local and the name that clients use.
 tlsSecret: ""
 
+# Encryption at rest. See docs/encryption.md.
+encryption:
+  # The mode of new objects in buckets without a default: "off", s3 or kms. Empty means off.
+  mode: ""
+  # The name of a Secret with HOLDFAST_KMS_KEY, or with the HOLDFAST_KMS_VAULT_* settings. If this
+  # is empty, the root key is derived from the cluster secret. Back up whichever Secret holds it.
+  existingSecret: ""
+
 # The Service for S3 clients.
 service:
   type: ClusterIP

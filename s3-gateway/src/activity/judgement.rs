@@ -14,6 +14,8 @@ pub(crate) struct JudgementTexts {
     pub(crate) action: String,
     /// To what.
     pub(crate) resource: String,
+    /// The version that was named; empty if none was.
+    pub(crate) version_id: String,
     /// What decided it.
     pub(crate) why: String,
 }
@@ -37,8 +39,9 @@ pub(super) struct Judgements(Mutex<JudgementLog>);
 struct JudgementLog {
     /// The first of each weight.
     first: [Option<Box<JudgementTexts>>; 3],
-    /// Whether each thing, by its action and resource, was refused by the last decision about it. A bulk delete has up to a thousand.
-    parts: BTreeMap<(String, String), bool>,
+    /// Whether each thing, by its action, resource and version, was refused by the last decision
+    /// about it. A bulk delete has up to a thousand.
+    parts: BTreeMap<(String, String, String), bool>,
 }
 
 impl Judgements {
@@ -54,10 +57,11 @@ impl Judgements {
     pub(super) fn parts(&self) -> Vec<DecidedPart> {
         let heard = self.0.lock();
         let several = heard.parts.iter().filter(|_| heard.parts.len() > 1);
-        let reported = several.map(|((action, resource), is_refused)| DecidedPart {
+        let reported = several.map(|((action, resource, version_id), is_refused)| DecidedPart {
             decision: if *is_refused { "refused" } else { "allowed" }.to_owned(),
             action: action.clone(),
             resource: resource.clone(),
+            version_id: version_id.clone(),
         });
         reported.collect()
     }
@@ -91,12 +95,12 @@ impl Witness {
     /// Hears a decision.
     pub(crate) fn hear(&self, weight: Weight, judgement: impl FnOnce() -> JudgementTexts) {
         if let Some(activity) = &self.activity {
-            let JudgementTexts { action, resource, why } = judgement();
+            let JudgementTexts { action, resource, version_id, why } = judgement();
             let resource = self.about.as_deref().map_or(resource, str::to_owned);
             let mut heard = activity.judgements.0.lock();
-            let part = (action.clone(), beginning(&shown::path(&resource)));
+            let part = (action.clone(), beginning(&shown::path(&resource)), beginning(&version_id));
             heard.parts.insert(part, matches!(weight, Weight::Refusal));
-            let named = || Box::new(JudgementTexts { action, resource, why });
+            let named = || Box::new(JudgementTexts { action, resource, version_id, why });
             heard.first[weight as usize].get_or_insert_with(named);
         }
     }

@@ -25,7 +25,7 @@ use std::{
 };
 
 use holdfast_types::{seam::Clock, view::RequestView};
-use http::{Method, header, request::Parts};
+use http::{HeaderValue, Method, Response, header, request::Parts};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::broadcast;
 
@@ -95,6 +95,16 @@ impl Activity {
         self.listeners.subscribe()
     }
 
+    /// Tells listeners of something that this node did without a request.
+    pub(crate) fn report(&self, record: impl FnOnce() -> RequestView) {
+        if self.listeners.receiver_count() > 0 {
+            let began_at = self.clock.wall_micros();
+            let view = RequestView { node: self.node.clone(), began_at, ..record() };
+            // Nobody may listen any more.
+            let _ = self.listeners.send(Arc::new(view));
+        }
+    }
+
     /// The counters of every operation that was asked for since the start, by its name.
     #[must_use]
     pub fn operations(&self) -> Vec<(&'static str, Arc<RequestCounters>)> {
@@ -156,7 +166,7 @@ impl RequestHead {
     /// What nobody but a listener wants to know is left out unless `is_heard`.
     fn of(parts: &Parts, request_id: &str, is_heard: bool) -> Self {
         let agent = parts.headers.get(header::USER_AGENT).filter(|_| is_heard);
-        let agent = agent.map(http::HeaderValue::as_bytes);
+        let agent = agent.map(HeaderValue::as_bytes);
         let query = parts.uri.query().filter(|_| is_heard);
         Self {
             request_id: request_id.to_owned(),
@@ -296,6 +306,8 @@ impl RequestActivity {
 pub(crate) struct RequestEnd {
     activity: Arc<RequestActivity>,
     status: u16,
+    /// The response's `x-amz-version-id`.
+    version_id: Option<HeaderValue>,
     first_byte_micros: Option<u64>,
     sent_bytes: u64,
     is_complete: bool,
@@ -309,6 +321,7 @@ impl RequestEnd {
         Self {
             activity,
             status: CLIENT_LEFT,
+            version_id: None,
             first_byte_micros: None,
             sent_bytes: 0,
             is_complete: false,
@@ -324,9 +337,10 @@ impl RequestEnd {
     }
 
     /// The response's head is there.
-    pub(crate) fn answer(&mut self, status: http::StatusCode) {
+    pub(crate) fn answer<B>(&mut self, response: &Response<B>) {
         let RequestActivity { all, began, .. } = &*self.activity;
-        self.status = status.as_u16();
+        self.status = response.status().as_u16();
+        self.version_id = response.headers().get("x-amz-version-id").cloned();
         self.first_byte_micros = Some(all.clock.monotonic_micros().saturating_sub(*began));
     }
 
@@ -342,6 +356,7 @@ impl RequestEnd {
         let head = &activity.head;
         let (identity, user) = activity.sender();
         let (decision, judgement) = activity.decision(self.status);
+        let version_id = self.version_id.as_ref().and_then(|id| id.to_str().ok());
         RequestView {
             node: activity.all.node.clone(),
             request_id: head.request_id.clone(),
@@ -352,6 +367,7 @@ impl RequestEnd {
             query: head.query.clone(),
             bucket,
             key,
+            version_id: version_id.map_or_else(|| beginning(&judgement.version_id), str::to_owned),
             status: self.status,
             error: activity.error.get().cloned().unwrap_or_default(),
             received_bytes: activity.received_bytes.load(Relaxed),

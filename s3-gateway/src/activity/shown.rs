@@ -45,7 +45,7 @@ const OF_SIGNERS: [&str; 11] = [
 ];
 
 /// Parameters of administration.
-const OF_ADMINISTRATION: [&str; 31] = [
+const OF_ADMINISTRATION: [&str; 34] = [
     "accessKey",
     "all",
     "bucket",
@@ -62,11 +62,13 @@ const OF_ADMINISTRATION: [&str; 31] = [
     "id",
     "isGroup",
     "key",
+    "key-id",
     "limit",
     "listType",
     "millis",
     "name",
     "node",
+    "pattern",
     "policyName",
     "register",
     "root",
@@ -77,6 +79,7 @@ const OF_ADMINISTRATION: [&str; 31] = [
     "user",
     "userOrGroup",
     "users",
+    "version-marker",
 ];
 
 /// What begins a query, as it is and where somebody has escaped it, once or twice.

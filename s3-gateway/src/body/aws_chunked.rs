@@ -30,7 +30,7 @@ use holdfast_hashes::{Sha256, Sha256Function, digests, streams_at_once};
 use holdfast_sigv4::Chain;
 use tokio::time::Sleep;
 
-use crate::body::{cut_off, rejected};
+use crate::error::{cut_off, rejected};
 
 /// A chunk's first line: size, signature, CRLF.
 const LINE_BYTES_MAX: usize = 1024;

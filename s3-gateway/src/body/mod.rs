@@ -7,7 +7,6 @@
 //! | module | holds |
 //! |---|---|
 //! | `lingering_close` | the rest of a body whose request is answered already |
-//! | `idle_timeout` | the end of bodies whose clients send nothing |
 //! | `request_body`, `aws_chunked` | the data out of its framing, verified against the signature |
 //! | `integrity_headers` | the length, Content-MD5 and checksum that a client announces |
 //! | `upload_body` | the data, compared with what was announced |
@@ -18,27 +17,9 @@
 pub(crate) mod aws_chunked;
 pub(crate) mod body_hasher;
 mod hash_pool;
-pub(crate) mod idle_timeout;
 pub(crate) mod integrity_headers;
 pub(crate) mod lingering_close;
 pub(crate) mod memory_budget;
 pub(crate) mod request_body;
 pub(crate) mod upload_body;
 pub(crate) mod waiting_room;
-
-use holdfast_engine::StoreError;
-use s3s::StdError;
-
-use self::idle_timeout::IdleTimeout;
-
-pub(crate) fn rejected(code: &'static str, message: &str) -> StoreError {
-    StoreError::BodyRejected { code, message: message.to_owned() }
-}
-
-/// The refusal that follows from the end of a connection, or from silence on it.
-pub(crate) fn cut_off(error: &StdError) -> StoreError {
-    if error.is::<IdleTimeout>() {
-        return rejected("RequestTimeout", "");
-    }
-    rejected("IncompleteBody", "")
-}

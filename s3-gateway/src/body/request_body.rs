@@ -18,14 +18,26 @@ use bytes::Bytes;
 use futures::Stream;
 use holdfast_engine::StoreError;
 use holdfast_hashes::Sha256;
+use holdfast_sigv4::Chain;
 use parking_lot::Mutex;
 use s3s::S3Request;
 
 use crate::{
-    body::{aws_chunked::AwsChunkedBody, cut_off, rejected},
+    body::aws_chunked::AwsChunkedBody,
+    error::{cut_off, rejected},
     post_form::PostedFile,
-    request::authentication::Payload,
 };
+
+/// The form of a body, by `x-amz-content-sha256`.
+#[derive(Debug, Clone)]
+pub(crate) enum Payload {
+    /// As it is.
+    Plain,
+    /// With this SHA-256.
+    Hashed([u8; 32]),
+    /// In chunks, which are signed if there is a chain, and followed by trailers if so announced.
+    Chunked { chain: Option<Chain>, trailers: bool },
+}
 
 /// A request's body.
 pub(crate) struct RequestBody(BodyFraming);

@@ -13,11 +13,13 @@ use holdfast_engine::{
     meta::Checksum,
 };
 
-use crate::body::{
-    body_hasher::BodyHasher,
-    integrity_headers::{ChecksumSource, IntegrityHeaders, header_name},
-    rejected,
-    request_body::RequestBody,
+use crate::{
+    body::{
+        body_hasher::BodyHasher,
+        integrity_headers::{ChecksumSource, IntegrityHeaders, header_name},
+        request_body::RequestBody,
+    },
+    error::rejected,
 };
 
 /// The engine's view of a request body. INV-GATE-1: the stream ends without an error only when

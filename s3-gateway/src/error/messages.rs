@@ -42,6 +42,8 @@ const OF_CODES: &[(&str, &str)] = &[
     ("NoSuchConfiguration", "The specified configuration does not exist."),
     ("NoSuchKey", "The specified key does not exist."),
     ("NoSuchLifecycleConfiguration", "The lifecycle configuration does not exist"),
+    ("NoSuchObjectLockConfiguration",
+        "The specified object does not have a ObjectLock configuration"),
     ("NoSuchPublicAccessBlockConfiguration", "The public access block configuration was not found"),
     ("NoSuchTagSet", "The TagSet does not exist"),
     ("NoSuchUpload", "The specified upload does not exist. The upload ID may be invalid, or the upload may have been aborted or completed."),

@@ -1,13 +1,13 @@
 //! The table from the store's errors to S3's codes. Their messages are in [`messages`].
 
-use holdfast_engine::StoreError;
+use holdfast_engine::{StoreError, error::DeleteMarker};
 use http::{HeaderMap, HeaderValue, StatusCode, header};
-use s3s::{S3Error, S3ErrorCode};
+use s3s::{S3Error, S3ErrorCode, StdError};
 
 pub(crate) mod messages;
 pub(crate) mod refusal_log;
 
-use crate::dates;
+use crate::{dates, idle_timeout::IdleTimeout};
 
 /// Elements of an error's XML beside its code and message. Clients see those of errors that are raised before s3s.
 #[derive(Debug, thiserror::Error)]
@@ -24,16 +24,22 @@ pub(crate) fn code_of(error: &StoreError) -> (&'static str, StatusCode) {
         StoreError::NoSuchVersion => ("NoSuchVersion", S::NOT_FOUND),
         StoreError::NoSuchUpload => ("NoSuchUpload", S::NOT_FOUND),
         StoreError::BucketExists { .. } => ("BucketAlreadyOwnedByYou", S::CONFLICT),
+        StoreError::InvalidBucketState { .. } => ("InvalidBucketState", S::CONFLICT),
         StoreError::BucketNotEmpty { .. } => ("BucketNotEmpty", S::CONFLICT),
-        StoreError::AccessDenied { .. } => ("AccessDenied", S::FORBIDDEN),
-        StoreError::IsDeleteMarker => ("MethodNotAllowed", S::METHOD_NOT_ALLOWED),
+        StoreError::AccessDenied { .. } | StoreError::ObjectLocked { .. } => {
+            ("AccessDenied", S::FORBIDDEN)
+        }
+        StoreError::IsDeleteMarker(_) => ("MethodNotAllowed", S::METHOD_NOT_ALLOWED),
         StoreError::PreconditionFailed { .. } => ("PreconditionFailed", S::PRECONDITION_FAILED),
         StoreError::NotModified { .. } => ("NotModified", S::NOT_MODIFIED),
         StoreError::ConditionalConflict => ("ConditionalRequestConflict", S::CONFLICT),
         StoreError::InvalidArgument { .. } => ("InvalidArgument", S::BAD_REQUEST),
         StoreError::InvalidRequest { .. } => ("InvalidRequest", S::BAD_REQUEST),
+        StoreError::NoSuchKmsKey { .. } => ("KMS.NotFoundException", S::BAD_REQUEST),
+        StoreError::KeyUnavailable { .. } => ("ServiceUnavailable", S::SERVICE_UNAVAILABLE),
         StoreError::KeyTooLong => ("KeyTooLongError", S::BAD_REQUEST),
         StoreError::EntityTooLarge => ("EntityTooLarge", S::BAD_REQUEST),
+        StoreError::QuotaExceeded { .. } => ("XMinioAdminBucketQuotaExceeded", S::BAD_REQUEST),
         StoreError::PartTooSmall { .. } => ("EntityTooSmall", S::BAD_REQUEST),
         StoreError::InvalidPart { .. } => ("InvalidPart", S::BAD_REQUEST),
         StoreError::InvalidPartOrder => ("InvalidPartOrder", S::BAD_REQUEST),
@@ -47,7 +53,9 @@ pub(crate) fn code_of(error: &StoreError) -> (&'static str, StatusCode) {
         | StoreError::SetChanged { .. }
         | StoreError::UploadNotOpen => ("OperationAborted", S::CONFLICT),
         StoreError::Overloaded { .. } => ("SlowDown", S::SERVICE_UNAVAILABLE),
-        StoreError::Unsupported { .. } => ("NotImplemented", S::NOT_IMPLEMENTED),
+        StoreError::Unsupported { .. } | StoreError::LevelTooLow { .. } => {
+            ("NotImplemented", S::NOT_IMPLEMENTED)
+        }
         StoreError::Internal { .. } => ("InternalError", S::INTERNAL_SERVER_ERROR),
     }
 }
@@ -89,8 +97,11 @@ pub(crate) fn s3_error(error: StoreError) -> S3Error {
     let mut answer = coded(code, status, message_of(&error));
     let mut headers = HeaderMap::new();
     match &error {
-        StoreError::NoSuchKey { delete_marker: true } | StoreError::IsDeleteMarker => {
-            headers.insert("x-amz-delete-marker", HeaderValue::from_static("true"));
+        StoreError::NoSuchKey { delete_marker } => describe_marker(&mut headers, *delete_marker),
+        StoreError::IsDeleteMarker(marker) => {
+            describe_marker(&mut headers, Some(*marker));
+            insert(&mut headers, header::LAST_MODIFIED, &dates::http_date(marker.modified_micros));
+            headers.insert(header::ALLOW, HeaderValue::from_static("DELETE"));
         }
         StoreError::InvalidRange { size } => {
             insert(&mut headers, header::CONTENT_RANGE, &format!("bytes */{size}"));
@@ -110,6 +121,14 @@ pub(crate) fn s3_error(error: StoreError) -> S3Error {
         answer.set_headers(headers);
     }
     answer
+}
+
+fn describe_marker(headers: &mut HeaderMap, marker: Option<DeleteMarker>) {
+    let is_marker = if marker.is_some() { "true" } else { "false" };
+    headers.insert("x-amz-delete-marker", HeaderValue::from_static(is_marker));
+    if let Some(DeleteMarker { version, .. }) = marker {
+        insert(headers, header::HeaderName::from_static("x-amz-version-id"), &version.to_string());
+    }
 }
 
 /// An error with a code that s3s may not know.
@@ -181,6 +200,19 @@ fn insert(headers: &mut HeaderMap, name: header::HeaderName, value: &str) {
     if let Ok(value) = HeaderValue::from_str(value) {
         headers.insert(name, value);
     }
+}
+
+/// The error for a body that is not accepted.
+pub(crate) fn rejected(code: &'static str, message: &str) -> StoreError {
+    StoreError::BodyRejected { code, message: message.to_owned() }
+}
+
+/// The refusal that follows from the end of a connection, or from silence on it.
+pub(crate) fn cut_off(error: &StdError) -> StoreError {
+    if error.is::<IdleTimeout>() {
+        return rejected("RequestTimeout", "");
+    }
+    rejected("IncompleteBody", "")
 }
 
 #[cfg(test)]

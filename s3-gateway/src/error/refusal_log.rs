@@ -8,7 +8,7 @@ use holdfast_types::seam::Clock;
 use http::StatusCode;
 use parking_lot::Mutex;
 
-use crate::{activity::shown, error::code_of, request::context::RequestInfo};
+use crate::{activity::shown, context::RequestInfo, error::code_of};
 
 /// Lines are counted over this time.
 const WINDOW_MICROS: u64 = 10_000_000;

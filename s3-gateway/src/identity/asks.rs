@@ -1,15 +1,14 @@
 //! What each operation asks for, beside the action of its line in [`crate::ops`].
 
 use holdfast_sigv4::text;
+use holdfast_types::VersionId;
 use http::{HeaderMap, header};
 
 use crate::{
+    context::Resource,
+    headers::minio_extensions,
     identity::rules::Acl,
-    request::{
-        context::Resource,
-        minio_extensions,
-        query::{Pair, value},
-    },
+    query::{Pair, value},
 };
 
 /// One action on one bucket or object.
@@ -23,7 +22,7 @@ pub(crate) struct AskedAction {
     pub(crate) prefix: Option<String>,
     /// The entity tag on condition of which a bulk delete takes the key.
     pub(crate) if_match: Option<String>,
-    /// The version that a bulk delete or the source of a copy names.
+    /// The version that the request names, in the spelling that responses use.
     pub(crate) version: Option<String>,
 }
 
@@ -31,6 +30,16 @@ impl AskedAction {
     pub(crate) fn new(action: &'static str, bucket: &str, key: &str) -> Self {
         let (bucket, key) = (bucket.to_owned(), key.to_owned());
         Self { action, bucket, key, prefix: None, if_match: None, version: None }
+    }
+
+    /// An action on a version of an object, or on the current one if `version` is empty.
+    pub(crate) fn on_version(action: &'static str, bucket: &str, key: &str, version: &str) -> Self {
+        // A policy that denies an ID must not be avoidable by spelling it differently.
+        let spelled =
+            || version.parse().map_or_else(|_| version.to_owned(), |id: VersionId| id.to_string());
+        let version = (!version.is_empty()).then(spelled);
+        let action = versioned(action, version.is_some());
+        Self { version, ..Self::new(action, bucket, key) }
     }
 
     /// A list of what begins so, which would tell what a request is about to learn otherwise.
@@ -83,8 +92,8 @@ pub(crate) fn of(
     headers: &HeaderMap,
 ) -> Vec<AskedAction> {
     let (bucket, key) = (resource.bucket().unwrap_or_default(), resource.key().unwrap_or_default());
-    let version = value(query, "versionId").is_some_and(|version| !version.is_empty());
-    let mut asked = vec![AskedAction::new(versioned(action, version), bucket, key)];
+    let version = value(query, "versionId").unwrap_or_default();
+    let mut asked = vec![AskedAction::on_version(action, bucket, key, version)];
     if action == "s3:PutObject" {
         asked.extend(of_new_object(headers, bucket, key));
     }
@@ -94,13 +103,19 @@ pub(crate) fn of(
     if action == "s3:CreateBucket" && headers.contains_key("x-amz-object-ownership") {
         asked.push(AskedAction::new("s3:PutBucketOwnershipControls", bucket, ""));
     }
+    let lock = headers.get("x-amz-bucket-object-lock-enabled");
+    let enables_lock = lock.is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"true"));
+    if action == "s3:CreateBucket" && enables_lock {
+        asked.push(AskedAction::new("s3:PutBucketObjectLockConfiguration", bucket, ""));
+        asked.push(AskedAction::new("s3:PutBucketVersioning", bucket, ""));
+    }
     if action == "s3:DeleteObject" && headers.contains_key(header::IF_MATCH) {
         // The answer tells as much as that to a PUT.
-        asked.push(AskedAction::new(versioned("s3:GetObject", version), bucket, key));
+        asked.push(AskedAction::on_version("s3:GetObject", bucket, key, version));
     }
     if action == "s3:GetObjectAttributes" {
         // They tell of the object as HEAD does (S3 API, GetObjectAttributes, "Permissions").
-        asked.push(AskedAction::new(versioned("s3:GetObject", version), bucket, key));
+        asked.push(AskedAction::on_version("s3:GetObject", bucket, key, version));
     }
     let deletes = matches!(action, "s3:DeleteBucket" | "s3:DeleteObject");
     if deletes && minio_extensions::is_forced(headers) {
@@ -133,14 +148,12 @@ fn gives_list(headers: &HeaderMap) -> bool {
 pub(crate) fn copied(headers: &HeaderMap) -> Option<AskedAction> {
     let text = headers.get("x-amz-copy-source")?.to_str().ok()?;
     let (path, version) = text.split_once("?versionId=").unwrap_or((text, ""));
-    let version = (!version.is_empty()).then(|| version.to_owned());
     let path = String::from_utf8(text::decode_path(path).into_owned()).ok()?;
     let (bucket, key) = path.trim_start_matches('/').split_once('/')?;
-    let action = versioned("s3:GetObject", version.is_some());
-    Some(AskedAction { version, ..AskedAction::new(action, bucket, key) })
+    Some(AskedAction::on_version("s3:GetObject", bucket, key, version))
 }
 
-pub(crate) fn versioned(action: &'static str, has_version: bool) -> &'static str {
+fn versioned(action: &'static str, has_version: bool) -> &'static str {
     let of_version = OF_VERSIONS.iter().find(|(plain, _)| has_version && *plain == action);
     of_version.map_or(action, |(_, versioned)| versioned)
 }
@@ -148,7 +161,7 @@ pub(crate) fn versioned(action: &'static str, has_version: bool) -> &'static str
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::request::query::pairs;
+    use crate::query::pairs;
 
     /// Goal: a request asks for all that it does. Method: requests whose headers and parameters do more than their
     /// operation says.

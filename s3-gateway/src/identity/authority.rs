@@ -9,7 +9,11 @@ mod expected_owner;
 mod found;
 mod last_allowed;
 
-use std::{cell::Cell, fmt, sync::Arc};
+use std::{
+    cell::Cell,
+    fmt,
+    sync::{Arc, OnceLock},
+};
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -44,6 +48,8 @@ pub(crate) struct Authority {
     pub(crate) facts: Arc<RequestFacts>,
     /// Who is told of each decision that counts.
     pub(crate) witness: Witness,
+    /// The bucket's default encryption, if the request chose how to encrypt by it.
+    pub(crate) default_encryption: OnceLock<Option<String>>,
     allowed: LastAllowed,
 }
 
@@ -56,12 +62,9 @@ impl Authority {
         facts: Arc<RequestFacts>,
         witness: Witness,
     ) -> Self {
-        Self { authorizer, caller, asked, facts, witness, allowed: LastAllowed::default() }
-    }
-
-    /// What the same request might do if somebody else had sent it.
-    pub(crate) fn of_another(self, caller: Caller) -> Self {
-        Self { caller, allowed: LastAllowed::default(), ..self }
+        let default_encryption = OnceLock::new();
+        let allowed = LastAllowed::default();
+        Self { authorizer, caller, asked, facts, witness, default_encryption, allowed }
     }
 
     /// Whether the request may do one more thing in a bucket with these settings.
@@ -119,6 +122,7 @@ impl Authority {
         self.witness.hear(weight, || JudgementTexts {
             action: asked.action.to_owned(),
             resource: asked.resource(),
+            version_id: asked.version.clone().unwrap_or_default(),
             why: why.to_string(),
         });
     }
@@ -179,14 +183,14 @@ impl Authority {
         asked: &AskedAction,
         settings: &BucketSettings,
     ) -> Result<(), StoreError> {
-        let (mut verdict, is_absent) = self.explain(asked, settings).await?;
-        if is_absent && asked.reads_object() {
+        let (mut verdict, absence) = self.explain(asked, settings).await?;
+        if let Some(absence) = absence.filter(|_| asked.reads_object()) {
             // That there is no such object is told to those who may list.
             let list = AskedAction::list(&asked.bucket, &asked.key);
             let listing = self.decide(&list, settings, None).await?;
             if listing.is_allowed() {
                 self.tell(&list, true, &listing.why);
-                return Err(StoreError::NoSuchKey { delete_marker: false });
+                return Err(absence);
             }
             // Who is refused anyway hears the same of an object that is there.
             if verdict.is_allowed() {
@@ -196,47 +200,61 @@ impl Authority {
         self.pronounce(asked, &verdict)
     }
 
-    /// What comes of one more thing in a bucket with these settings, and why; whether an object that has a say in it is
-    /// not there.
+    /// The decision about one more action under these settings. If it depends on an object that
+    /// does not exist, also the error for reading that object.
     pub(crate) async fn explain(
         &self,
         asked: &AskedAction,
         settings: &BucketSettings,
-    ) -> Result<(AccessVerdict, bool), StoreError> {
-        let (verdict, is_absent) = self.explain_by_rules(asked, settings).await?;
+    ) -> Result<(AccessVerdict, Option<StoreError>), StoreError> {
+        let (verdict, absence) = self.explain_by_rules(asked, settings).await?;
         if verdict.is_open() && self.is_initiator(asked, settings).await? {
             let why = Why::Text(
                 "the user who started an upload can abort it and list its parts".to_owned(),
             );
-            return Ok((AccessVerdict::new(Effect::Allowed, why), is_absent));
+            return Ok((AccessVerdict::new(Effect::Allowed, why), absence));
         }
-        Ok((verdict, is_absent))
+        Ok((verdict, absence))
     }
 
     async fn explain_by_rules(
         &self,
         asked: &AskedAction,
         settings: &BucketSettings,
-    ) -> Result<(AccessVerdict, bool), StoreError> {
+    ) -> Result<(AccessVerdict, Option<StoreError>), StoreError> {
         let verdict = self.decide(asked, settings, None).await?;
         // An object's own list may let in whom nothing else does.
         let by_list = !verdict.is_allowed() && asked.reads_object() && !self.caller.is_root();
         if asked.key.is_empty() || !(by_list || verdict.wants_tags) {
-            return Ok((verdict, false));
+            return Ok((verdict, None));
         }
         Ok(match self.look(asked).await? {
-            Some(found) => (self.decide(asked, settings, Some(&found)).await?, false),
-            None if asked.reads_object() => (verdict, true),
-            None => (self.decide(asked, settings, Some(&FoundObject::default())).await?, true),
+            Ok(found) => (self.decide(asked, settings, Some(&found)).await?, None),
+            Err(absence) if asked.reads_object() => (verdict, Some(absence)),
+            Err(absence) => {
+                (self.decide(asked, settings, Some(&FoundObject::default())).await?, Some(absence))
+            }
         })
     }
 
-    async fn look(&self, asked: &AskedAction) -> Result<Option<FoundObject>, StoreError> {
-        let (bucket, key) = (asked.bucket.clone(), Bytes::copy_from_slice(asked.key.as_bytes()));
-        let get = GetObject { bucket, key, ..GetObject::default() };
+    /// The version that an action is about. The inner error says why there is none.
+    async fn look(
+        &self,
+        asked: &AskedAction,
+    ) -> Result<Result<FoundObject, StoreError>, StoreError> {
+        let Ok(version) = asked.version.as_deref().map(str::parse).transpose() else {
+            return Ok(Err(StoreError::NoSuchVersion));
+        };
+        let key = Bytes::copy_from_slice(asked.key.as_bytes());
+        let get = GetObject { bucket: asked.bucket.clone(), key, version, ..GetObject::default() };
         match self.authorizer.store.head_object(get).await {
-            Ok(found) => Ok(Some(FoundObject::of(&found.info.meta))),
-            Err(StoreError::NoSuchKey { .. } | StoreError::NoSuchBucket { .. }) => Ok(None),
+            Ok(found) => Ok(Ok(FoundObject::of(&found.info.meta))),
+            Err(
+                absence @ (StoreError::NoSuchKey { .. }
+                | StoreError::NoSuchVersion
+                | StoreError::IsDeleteMarker { .. }
+                | StoreError::NoSuchBucket { .. }),
+            ) => Ok(Err(absence)),
             Err(error) => Err(error),
         }
     }

@@ -8,7 +8,7 @@ use crate::activity::Requester;
 
 /// Who sends a request. What he may do is looked up anew for each decision.
 #[derive(Clone, Debug, Default)]
-pub(crate) enum Caller {
+pub enum Caller {
     /// Nobody signed it.
     #[default]
     Anonymous,
@@ -21,11 +21,15 @@ pub(crate) enum Caller {
 }
 
 impl Caller {
-    pub(crate) const fn is_anonymous(&self) -> bool {
+    /// Whether the request is unsigned.
+    #[must_use]
+    pub const fn is_anonymous(&self) -> bool {
         matches!(self, Self::Anonymous)
     }
 
-    pub(crate) const fn is_root(&self) -> bool {
+    /// Whether root's own keys signed it.
+    #[must_use]
+    pub const fn is_root(&self) -> bool {
         matches!(self, Self::Root)
     }
 

@@ -18,8 +18,9 @@ use http::{HeaderMap, Uri, request::Parts};
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
 use crate::{
+    headers::original_headers,
     identity::{Caller, asks::AskedAction},
-    request::{original_headers, query},
+    query,
 };
 
 /// A request as policies see it. Each value is computed when a policy asks for it.
@@ -29,7 +30,7 @@ pub(crate) struct RequestFacts {
     pub(crate) uri: Uri,
     /// The other end of the connection, or the client behind it ([`crate::proxies`]).
     client: Option<IpAddr>,
-    is_tls: bool,
+    pub(crate) is_tls: bool,
     /// Seconds since 1970.
     now: i64,
     /// The cluster's region. Clients may sign for any.
@@ -150,6 +151,13 @@ impl RequestFacts {
         }
     }
 
+    /// The days from now to the retain-until date that the request sets, rounded up.
+    fn retention_days(&self) -> Option<u64> {
+        let until = self.header("x-amz-object-lock-retain-until-date")?;
+        let until = OffsetDateTime::parse(&until, &Rfc3339).ok()?.unix_timestamp();
+        Some(u64::try_from(until - self.now).unwrap_or(0).div_ceil(86_400))
+    }
+
     fn is_listing(&self) -> bool {
         matches!(
             self.operation(),
@@ -203,6 +211,9 @@ impl RequestFacts {
                 }
                 _ => None,
             },
+            "s3:object-lock-remaining-retention-days" => {
+                self.retention_days().map(|days| days.to_string())
+            }
             "s3:x-amz-content-sha256" if self.signature.omits_payload => {
                 Some(UNSIGNED_PAYLOAD.to_owned())
             }
@@ -437,6 +448,8 @@ mod tests {
         });
         let (mut parts, ()) = request.body(()).expect("a request").into_parts();
         parts.headers = headers.collect();
+        let until = HeaderValue::from_static("2040-01-01T00:00:00Z");
+        parts.headers.insert("x-amz-object-lock-retain-until-date", until);
         let client = Some(IpAddr::from([10, 0, 0, 7]));
         let request = RequestFacts::of(&parts, client, true, 1_900_000_000, "eu-north-1".into());
         let (directory, caller) = alice();

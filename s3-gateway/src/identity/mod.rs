@@ -18,7 +18,7 @@
 //! | [`authority`] | [`Authority`], the decision |
 //! | `verdict` | what comes of it, and why |
 //! | `denial` | what needs no permission, and can be denied |
-//! | `gate` | who comes in at all: strangers, administrators |
+//! | `gate` | which anonymous requests come in at all |
 //! | [`facts`] | what policies may want to know of a request |
 
 pub(crate) mod asks;
@@ -33,5 +33,5 @@ pub mod users;
 pub(crate) mod verdict;
 
 pub(crate) use authority::Authority;
-pub(crate) use caller::Caller;
+pub use caller::Caller;
 pub use users::Users;

@@ -5,6 +5,7 @@ use std::{
     sync::{Arc, LazyLock},
 };
 
+pub(crate) use holdfast_engine::attributes::Acl;
 use holdfast_engine::settings::BucketSettings;
 use holdfast_iam::Policy;
 use serde::{Deserialize, Serialize};
@@ -31,51 +32,6 @@ pub(crate) mod names {
     pub(crate) const OWNER: &str = "owner";
     /// When that user was made, microseconds since 1970: another one may come to have his name.
     pub(crate) const OWNER_SINCE: &str = "owner-since";
-}
-
-/// The canned access control lists that say something here.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) enum Acl {
-    /// Policies alone decide.
-    #[default]
-    Private,
-    /// Everybody may read.
-    PublicRead,
-    /// Everybody may read and write.
-    PublicReadWrite,
-    /// Whoever signs may read.
-    AuthenticatedRead,
-}
-
-impl Acl {
-    /// What a client or a setting calls it; `None` for those that do not exist.
-    pub(crate) fn named(name: &str) -> Option<Self> {
-        Some(match name {
-            ""
-            | "private"
-            | "bucket-owner-read"
-            | "bucket-owner-full-control"
-            | "aws-exec-read"
-            | "log-delivery-write" => Self::Private,
-            "public-read" => Self::PublicRead,
-            "public-read-write" => Self::PublicReadWrite,
-            "authenticated-read" => Self::AuthenticatedRead,
-            _ => return None,
-        })
-    }
-
-    pub(crate) const fn name(self) -> &'static str {
-        match self {
-            Self::Private => "private",
-            Self::PublicRead => "public-read",
-            Self::PublicReadWrite => "public-read-write",
-            Self::AuthenticatedRead => "authenticated-read",
-        }
-    }
-
-    pub(crate) const fn is_public(self) -> bool {
-        !matches!(self, Self::Private)
-    }
 }
 
 /// The four switches of S3's "Block public access".

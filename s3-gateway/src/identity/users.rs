@@ -22,9 +22,11 @@ use parking_lot::RwLock;
 use tokio::sync::OnceCell;
 
 use crate::{
-    body::rejected,
-    identity::Caller,
-    identity::credentials::{ClusterSecrets, CredentialSource, RootCredentials},
+    error::rejected,
+    identity::{
+        Caller,
+        credentials::{ClusterSecrets, CredentialSource, RootCredentials},
+    },
 };
 
 /// The name of the document.
@@ -259,11 +261,6 @@ impl Users {
         };
         let secret = self.find(find).await?;
         Ok(secret.map(|secret| (Caller::Session(Arc::new(session)), secret)))
-    }
-
-    /// The time, seconds since 1970.
-    pub(crate) fn now_seconds(&self) -> i64 {
-        i64::try_from(self.clock.wall_micros() / 1_000_000).unwrap_or(i64::MAX)
     }
 
     /// Root's access key.

@@ -61,7 +61,8 @@ pub(super) async fn idle_bytes(
     let mut bytes = 0;
     let mut after = 0;
     loop {
-        let listed = store.list_parts(bucket, &upload.key, upload.upload, after, PAGE_KEYS_MAX);
+        let listed =
+            store.list_parts(bucket, &upload.key, upload.upload, after, PAGE_KEYS_MAX, None);
         let page = match listed.await {
             Err(StoreError::NoSuchUpload) => return Ok(None),
             other => other?,

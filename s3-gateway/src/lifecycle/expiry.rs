@@ -6,7 +6,7 @@ use holdfast_engine::{api::UploadInfo, meta::ObjectMeta, settings::BucketSetting
 use percent_encoding::utf8_percent_encode;
 use s3s::dto::Timestamp;
 
-use super::schedule::{ObjectFacts, Schedule};
+use super::{rule::VersionFacts, schedule::Schedule};
 use crate::{
     convert::URL,
     dates::{http_date, timestamp},
@@ -39,7 +39,7 @@ impl Expiries {
         let text = settings.get(names::LIFECYCLE)?;
         let read = || Schedule::read(text, self.day).ok();
         let schedule = self.schedules.of(settings, read);
-        let end = (*schedule).as_ref()?.end_of(&ObjectFacts::of(key, meta));
+        let end = (*schedule).as_ref()?.end_of(&VersionFacts::of(key, meta));
         let (moment, rule) = end.filter(|(moment, _)| *moment < DATES_END)?;
         let rule = utf8_percent_encode(rule, URL);
         Some(format!("expiry-date=\"{}\", rule-id=\"{rule}\"", http_date(moment)))

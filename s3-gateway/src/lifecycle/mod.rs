@@ -1,21 +1,32 @@
 //! Lifecycle rules: what a bucket's owner wants deleted by itself once it is old enough.
 //!
-//! The rules are a setting of the bucket, kept as the XML that says them. What follows of them at a moment is a pure function of an
-//! object, which is asked twice: by the walk that looks for what is due, and within the write that deletes it. So nothing goes that
-//! was written anew meanwhile, or that newer rules keep.
+//! The rules are a setting of the bucket, stored as XML. What is due is a pure function of a key's
+//! versions and the time. It is evaluated twice: by the walk that looks for due versions, and
+//! within the write that deletes one. So an object that was overwritten or restored meanwhile
+//! stays, and so does one that newer rules keep.
 //!
 //! | module | holds |
 //! |---|---|
+//! | `configuration` | the rules as XML |
 //! | `rules` | S3's checks of new rules |
+//! | `rule` | one rule's filter and actions |
+//! | `index` | the few rules that matter for an object |
 //! | `schedule` | what is due by them, and when |
+//! | `planner` | the due deletions in a listing of versions |
 //! | `expiry` | what responses say of it |
 //! | `calendar` | whether the time of day can be believed |
 //! | `abandoned` | uploads that receive no more parts |
+//! | `audit` | audit records of deletions |
 //! | `walk` | the walk over all buckets, which the nodes share |
 
 mod abandoned;
+mod audit;
 mod calendar;
+pub(crate) mod configuration;
 mod expiry;
+mod index;
+mod planner;
+mod rule;
 pub(crate) mod rules;
 mod schedule;
 mod walk;

@@ -1,13 +1,11 @@
 //! S3's checks of new lifecycle rules.
-//!
-//! Rules for versions that are no longer current are taken and kept: there are none, as in any bucket without versions. Those that move
-//! objects to another storage class are refused with the XML that names them.
 
 use std::collections::BTreeSet;
 
 use s3s::{S3Result, dto::*};
 
-use crate::error::invalid;
+use super::configuration::{WrittenExpiration, WrittenRule};
+use crate::error::{invalid, not_implemented};
 
 /// S3: "up to 1,000 rules".
 const RULES_MAX: usize = 1000;
@@ -21,7 +19,7 @@ const DAY_SECONDS: i64 = 24 * 60 * 60;
 ///
 /// # Errors
 /// S3's error for the first fault.
-pub(crate) fn check(rules: &mut [LifecycleRule]) -> S3Result<()> {
+pub(crate) fn check(rules: &mut [WrittenRule]) -> S3Result<()> {
     if rules.is_empty() || rules.len() > RULES_MAX {
         return malformed(format!("a lifecycle configuration must have 1 to {RULES_MAX} rules"));
     }
@@ -47,46 +45,45 @@ pub(crate) fn check(rules: &mut [LifecycleRule]) -> S3Result<()> {
     Ok(())
 }
 
-fn id_of(rule: &LifecycleRule) -> Option<&str> {
+fn id_of(rule: &WrittenRule) -> Option<&str> {
     rule.id.as_deref().filter(|id| !id.is_empty())
 }
 
-fn check_rule(rule: &LifecycleRule) -> S3Result<()> {
-    if ![ExpirationStatus::ENABLED, ExpirationStatus::DISABLED].contains(&rule.status.as_str()) {
+fn check_rule(rule: &WrittenRule) -> S3Result<()> {
+    let status = rule.status.as_deref().unwrap_or_default();
+    if ![ExpirationStatus::ENABLED, ExpirationStatus::DISABLED].contains(&status) {
         return malformed("a rule's Status must be Enabled or Disabled");
     }
     let narrowed = match (&rule.filter, &rule.prefix) {
         (Some(filter), None) => check_filter(filter)?,
         (None, Some(_)) => None,
-        // Whoever means the whole bucket says so.
+        // A rule for the whole bucket must say so.
         _ => return malformed("a rule must have either a Filter, which may be empty, or a Prefix"),
     };
-    let (uploads, noncurrent) =
-        (&rule.abort_incomplete_multipart_upload, &rule.noncurrent_version_expiration);
-    if rule.expiration.is_none() && uploads.is_none() && noncurrent.is_none() {
-        return Err(invalid(
-            "InvalidRequest",
-            "At least one action needs to be specified in a rule",
-        ));
+    if !rule.transitions.is_empty() {
+        let mut dates = rule.transitions.iter().filter_map(|action| action.date.as_ref());
+        dates.try_for_each(check_date)?;
+        return Err(not_implemented("transition to another storage class"));
     }
-    if let Some(expiration) = &rule.expiration {
-        check_expiration(expiration)?;
+    let WrittenRule { expiration, noncurrent, deleted, uploads, .. } = rule;
+    if expiration.is_none() && noncurrent.is_none() && deleted.is_none() && uploads.is_none() {
+        let message = "At least one action needs to be specified in a rule";
+        return Err(invalid("InvalidRequest", message));
     }
-    if let Some(uploads) = uploads {
-        // Uploads have neither yet: all of them would go.
-        if let Some(condition) = narrowed {
-            let message =
-                format!("AbortIncompleteMultipartUpload cannot be specified with {condition}");
-            return Err(invalid("InvalidRequest", message));
+    expiration.as_ref().map_or(Ok(()), check_expiration)?;
+    noncurrent.as_ref().map_or(Ok(()), check_noncurrent)?;
+    // Uploads and delete markers have neither tags nor a size.
+    let check_unfiltered = |days: Option<i32>, element: &str, action: &str| match narrowed {
+        Some(condition) => {
+            Err(invalid("InvalidRequest", format!("{action} cannot be specified with {condition}")))
         }
-        let days = uploads.days_after_initiation.unwrap_or_default();
-        positive(days, "DaysAfterInitiation", "AbortIncompleteMultipartUpload")?;
+        None => positive(days.unwrap_or_default(), element, action),
+    };
+    if let Some(uploads) = uploads {
+        let days = uploads.days_after_initiation;
+        check_unfiltered(days, "DaysAfterInitiation", "AbortIncompleteMultipartUpload")?;
     }
-    noncurrent.as_ref().map_or(Ok(()), |versions| {
-        // Without days it is MinIO's way to keep some versions, whatever their age.
-        let days = versions.noncurrent_days.or(versions.newer_noncurrent_versions);
-        positive(days.unwrap_or_default(), "NoncurrentDays", "NoncurrentVersionExpiration")
-    })
+    deleted.as_ref().map_or(Ok(()), |it| check_unfiltered(it.days, "Days", "DelMarkerExpiration"))
 }
 
 /// Answers what it asks for beside a prefix.
@@ -106,28 +103,46 @@ fn check_filter(filter: &LifecycleRuleFilter) -> S3Result<Option<&'static str>> 
         return malformed("an And must contain conditions");
     }
     let and = and.clone().unwrap_or_default();
-    let has_tags = tag.is_some() || and.tags.is_some_and(|tags| !tags.is_empty());
+    let tags = and.tags.unwrap_or_default();
+    if tags.iter().map(|tag| &tag.key).collect::<BTreeSet<_>>().len() < tags.len() {
+        return Err(invalid("InvalidRequest", "Duplicate Tag Keys are not allowed."));
+    }
+    let has_tags = tag.is_some() || !tags.is_empty();
     let sizes = [object_size_greater_than, object_size_less_than];
     let has_sizes = sizes.into_iter().any(Option::is_some)
         || and.object_size_greater_than.or(and.object_size_less_than).is_some();
     Ok(has_tags.then_some("Tags").or(has_sizes.then_some("Object Size")))
 }
 
-fn check_expiration(expiration: &LifecycleExpiration) -> S3Result<()> {
-    let LifecycleExpiration { date, days, expired_object_delete_marker } = expiration;
-    match (date, days, expired_object_delete_marker) {
+fn check_expiration(expiration: &WrittenExpiration) -> S3Result<()> {
+    let WrittenExpiration { date, days, markers, all_versions } = expiration;
+    if all_versions.is_some() && days.is_none() {
+        return Err(invalid("InvalidArgument", "ExpiredObjectAllVersions requires 'Days'"));
+    }
+    match (date, days, markers) {
         (None, Some(days), None) => positive(*days, "Days", "Expiration"),
-        (Some(date), None, None) => {
-            let seconds = time::OffsetDateTime::from(date.clone()).unix_timestamp();
-            if seconds % DAY_SECONDS != 0 {
-                return Err(invalid("InvalidArgument", "'Date' must be at midnight GMT"));
-            }
-            Ok(())
-        }
+        (Some(date), None, None) => check_date(date),
         (None, None, Some(_)) => Ok(()),
         _ => malformed(
             "an Expiration must have exactly one of Days, Date and ExpiredObjectDeleteMarker",
         ),
+    }
+}
+
+fn check_date(date: &Timestamp) -> S3Result<()> {
+    match time::OffsetDateTime::from(date.clone()).unix_timestamp() % DAY_SECONDS {
+        0 => Ok(()),
+        _ => Err(invalid("InvalidArgument", "'Date' must be at midnight GMT")),
+    }
+}
+
+fn check_noncurrent(action: &NoncurrentVersionExpiration) -> S3Result<()> {
+    const NAME: &str = "NoncurrentVersionExpiration";
+    match (action.noncurrent_days, action.newer_noncurrent_versions) {
+        (None, None) => malformed(format!("a {NAME} must have NoncurrentDays")),
+        (Some(days), None | Some(0..)) => positive(days, "NoncurrentDays", NAME),
+        // Without days it is MinIO's way to keep only some versions, whatever their age.
+        (_, Some(kept)) => positive(kept, "NewerNoncurrentVersions", NAME),
     }
 }
 
@@ -146,12 +161,12 @@ fn malformed<T>(message: impl Into<String>) -> S3Result<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::xml::document;
+    use crate::{lifecycle::configuration::LifecycleRules, xml::document};
 
-    fn checked(rules: &str) -> S3Result<Vec<LifecycleRule>> {
+    fn checked(rules: &str) -> S3Result<Vec<WrittenRule>> {
         let xml = format!("<LifecycleConfiguration>{rules}</LifecycleConfiguration>");
-        let mut read: BucketLifecycleConfiguration = document::read(xml.as_bytes())?;
-        check(&mut read.rules).map(|()| read.rules)
+        let LifecycleRules(mut rules) = document::read(xml.as_bytes())?;
+        check(&mut rules).map(|()| rules)
     }
 
     /// Goal: rules that S3 refuses are refused with its code, above all those that would delete more than is meant. Method: one fault
@@ -185,6 +200,11 @@ mod tests {
             (days, "<Days>1</Days><Date>2030-01-01T00:00:00Z</Date>", "MalformedXML"),
             ("<Expiration><Days>1</Days></Expiration>", "", "InvalidRequest"),
             ("<ID>a</ID>", &format!("<ID>{long}</ID>"), "InvalidArgument"),
+            (
+                "<Expiration><Days>1</Days></Expiration>",
+                "<Transition><Date>2030-01-01T10:00:00Z</Date></Transition>",
+                "InvalidArgument",
+            ),
             (days, "<Days>1</Days><Months>1</Months>", "NotImplemented"),
             (
                 "<Expiration><Days>1</Days></Expiration>",
@@ -210,6 +230,46 @@ mod tests {
         }
         assert!(checked(&format!("{good}{good}")).is_err(), "one id twice");
         assert!(checked("").is_err() && checked(&"<Rule/>".repeat(2)).is_err());
+    }
+
+    /// Goal: actions for versions are checked, and a filter that cannot select a delete marker is
+    /// rejected for an action that deletes everything under one. Method: a table.
+    #[test]
+    fn actions_for_versions_are_checked() {
+        let noncurrent = |inner: &str| {
+            format!("<NoncurrentVersionExpiration>{inner}</NoncurrentVersionExpiration>")
+        };
+        let kept = |count| format!("<NewerNoncurrentVersions>{count}</NewerNoncurrentVersions>");
+        let deleted =
+            |days| format!("<DelMarkerExpiration><Days>{days}</Days></DelMarkerExpiration>");
+        let all = |days: &str| {
+            format!(
+                "<Expiration>{days}<ExpiredObjectAllVersions>true</ExpiredObjectAllVersions>\
+                 </Expiration>"
+            )
+        };
+        let days = "<NoncurrentDays>1</NoncurrentDays>";
+        let tag = "<Tag><Key>a</Key><Value>1</Value></Tag>";
+        let twice = format!("<And>{tag}{tag}</And>");
+        for (filter, action, code) in [
+            (tag, noncurrent(days), ""),
+            ("", noncurrent(&kept(2)), ""),
+            ("", noncurrent(""), "MalformedXML"),
+            ("", noncurrent(&kept(0)), "InvalidArgument"),
+            ("", noncurrent(&(kept(-1) + days)), "InvalidArgument"),
+            (&twice, noncurrent(days), "InvalidRequest"),
+            ("", deleted(1), ""),
+            ("", deleted(0), "InvalidArgument"),
+            ("", deleted(1) + &deleted(2), "MalformedXML"),
+            (tag, deleted(1), "InvalidRequest"),
+            (tag, all("<Days>1</Days>"), ""),
+            ("", all(""), "InvalidArgument"),
+        ] {
+            let rule =
+                format!("<Rule><Filter>{filter}</Filter><Status>Enabled</Status>{action}</Rule>");
+            let error = checked(&rule).err().map(|error| error.code().as_str().to_owned());
+            assert_eq!(error.unwrap_or_default(), code, "{rule}");
+        }
     }
 
     /// Goal: every rule can be named. Method: rules without an id beside one that has the first free name.

@@ -1,92 +1,53 @@
 //! What is due by a bucket's lifecycle rules. Pure.
 
-use std::{cell::OnceCell, collections::HashMap, time::Duration};
+use std::time::Duration;
 
-use holdfast_engine::{api::ListedObject, meta::ObjectMeta};
-use s3s::{S3Result, dto::*};
+use s3s::{S3Result, dto::ExpirationStatus};
 
-use crate::{ops::object_metadata, xml::document};
-
-/// When an object goes.
-#[derive(Debug, Clone, Copy)]
-enum Age {
-    Days(u32),
-    /// From a moment on, whatever its age; microseconds since 1970.
-    From(u64),
-}
-
-/// An enabled rule, as far as there is anything that it can delete.
-#[derive(Debug)]
-struct ExpiryRule {
-    id: String,
-    prefix: String,
-    tags: Vec<(String, String)>,
-    /// Only objects above and below these sizes.
-    above: Option<u64>,
-    below: Option<u64>,
-    objects: Option<Age>,
-    /// Days after which an upload that was not completed goes.
-    uploads: Option<u32>,
-}
+use super::{
+    configuration::{LifecycleRules, WrittenRule},
+    index::RuleIndex,
+    rule::{Age, ExpiryRule, VersionFacts},
+};
+use crate::xml::document;
 
 /// The enabled rules of a bucket.
 #[derive(Debug)]
 pub(super) struct Schedule {
     rules: Vec<ExpiryRule>,
+    index: RuleIndex,
     day_micros: u64,
 }
 
-/// What rules ask of an object.
-pub(super) struct ObjectFacts<'a> {
-    key: &'a [u8],
-    size: u64,
-    modified_micros: u64,
-    headers: Option<&'a HashMap<String, String>>,
-    /// Read from the headers when the first rule asks for them: a thousand rules may.
-    tags: OnceCell<Vec<(String, String)>>,
-}
-
-impl<'a> ObjectFacts<'a> {
-    pub(super) fn listed(object: &'a ListedObject) -> Self {
-        let headers = object.attributes.as_ref().map(|attributes| &attributes.headers);
-        Self::new(&object.key, object.meta.size, object.meta.modified_micros, headers)
-    }
-
-    pub(super) fn of(key: &'a [u8], meta: &'a ObjectMeta) -> Self {
-        Self::new(key, meta.size, meta.modified_micros, Some(&meta.headers))
-    }
-
-    const fn new(
-        key: &'a [u8],
-        size: u64,
-        modified_micros: u64,
-        headers: Option<&'a HashMap<String, String>>,
-    ) -> Self {
-        Self { key, size, modified_micros, headers, tags: OnceCell::new() }
-    }
-
-    fn tags(&self) -> &[(String, String)] {
-        self.tags.get_or_init(|| self.headers.map(object_metadata::tags_of).unwrap_or_default())
-    }
+/// The place of a version among those of its key.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct VersionPlace<'a> {
+    pub(super) current: VersionFacts<'a>,
+    /// The number of newer versions, delete markers included; 0 for the current version.
+    pub(super) newer: usize,
+    /// When the next newer version was created.
+    pub(super) successor_micros: u64,
+    pub(super) is_oldest: bool,
 }
 
 impl Schedule {
-    /// Reads the rules as they are kept.
+    /// Reads the rules as they are stored.
     ///
     /// # Errors
-    /// When they say anything that is not known here: a newer release may have written them, and an unknown condition would keep
-    /// what the others delete.
+    /// When they contain an unknown element. A newer release may have written them, and an unknown
+    /// condition might keep what the others delete.
     pub(super) fn read(text: &str, day: Duration) -> S3Result<Self> {
-        let configuration: BucketLifecycleConfiguration = document::read(text.as_bytes())?;
-        let enabled = |rule: &LifecycleRule| rule.status.as_str() == ExpirationStatus::ENABLED;
-        let rules = configuration.rules.into_iter().filter(enabled).map(ExpiryRule::from).collect();
+        let LifecycleRules(rules) = document::read(text.as_bytes())?;
+        let enabled =
+            |rule: &WrittenRule| rule.status.as_deref() == Some(ExpirationStatus::ENABLED);
+        let rules: Vec<_> = rules.into_iter().filter(enabled).map(ExpiryRule::from).collect();
         let day_micros = u64::try_from(day.as_micros()).unwrap_or(u64::MAX).max(1);
-        Ok(Self { rules, day_micros })
+        Ok(Self { index: RuleIndex::new(&rules), rules, day_micros })
     }
 
-    /// The prefixes below which objects may be due. None lies below another.
-    pub(super) fn prefixes_of_objects(&self) -> Vec<&str> {
-        self.prefixes(|rule| rule.objects.is_some())
+    /// The prefixes below which versions may be due. None starts with another.
+    pub(super) fn prefixes_of_objects(&self, is_versioned: bool) -> Vec<&str> {
+        self.prefixes(|rule| rule.acts_on_objects(is_versioned))
     }
 
     /// The same for uploads.
@@ -107,37 +68,106 @@ impl Schedule {
         kept
     }
 
-    /// Whether an object's tags must be known.
+    /// Whether the tags of versions must be known.
     pub(super) fn asks_for_tags(&self) -> bool {
-        self.rules.iter().any(|rule| rule.objects.is_some() && !rule.tags.is_empty())
+        self.rules.iter().any(|rule| !rule.tags.is_empty())
     }
 
-    pub(super) fn is_due(&self, object: &ObjectFacts<'_>, now: u64) -> bool {
-        self.end_of(object).is_some_and(|(moment, _)| now >= moment)
+    /// The first moment at which a current version expires, and the ID of that rule.
+    pub(super) fn end_of(&self, current: &VersionFacts<'_>) -> Option<(u64, &str)> {
+        let mut first: Option<(u64, usize)> = None;
+        self.index.candidates(current, &mut |at| {
+            let end = self.end_by(&self.rules[at], current).map(|moment| (moment, at));
+            first = first.into_iter().chain(end).min();
+        });
+        first.map(|(moment, at)| (moment, self.rules[at].id.as_str()))
     }
 
-    /// The first moment at which an object is due, and the id of the rule that says so.
-    pub(super) fn end_of(&self, object: &ObjectFacts<'_>) -> Option<(u64, &str)> {
-        let moment = |age| match age {
-            Age::Days(days) => self.midnight_after(object.modified_micros, days),
-            Age::From(moment) => moment,
+    /// The rule that expires a current version at `now`, as a DELETE without a version ID would.
+    /// A delete marker never gets another one on top.
+    pub(super) fn expiring_rule(&self, current: &VersionFacts<'_>, now: u64) -> Option<&str> {
+        let end = self.end_of(current).filter(|(moment, _)| !current.is_marker && now >= *moment);
+        end.map(|(_, rule)| rule)
+    }
+
+    /// The rule that deletes all versions of a key with this current version at `now`.
+    pub(super) fn purging_rule(&self, current: &VersionFacts<'_>, now: u64) -> Option<&str> {
+        self.find(|rule| {
+            let end = match current.is_marker {
+                true => rule.deleted.map(|days| self.midnight_after(current.modified_micros, days)),
+                false => self.end_by(rule, current).filter(|_| rule.all_versions),
+            };
+            end.is_some_and(|moment| now >= moment) && rule.selects(current)
+        })
+    }
+
+    /// The rule that deletes a version permanently at `now`.
+    pub(super) fn removing_rule(
+        &self,
+        version: &VersionFacts<'_>,
+        place: &VersionPlace<'_>,
+        now: u64,
+    ) -> Option<&str> {
+        if place.newer == 0 && !place.is_oldest {
+            // An older version would become current.
+            return None;
+        }
+        let is_due = |rule: &ExpiryRule| match place.newer {
+            0 => {
+                let is_old = self.end_by(rule, version).is_some_and(|moment| now >= moment);
+                version.is_marker && (rule.lone_markers || is_old)
+            }
+            newer => rule.noncurrent.is_some_and(|age| {
+                let since = place.successor_micros.max(version.modified_micros);
+                newer > age.kept
+                    && age.days.is_none_or(|days| now >= self.midnight_after(since, days))
+            }),
         };
-        let ends = self.rules.iter().filter(|rule| rule.objects.is_some() && rule.is_for(object));
-        let ends = ends.filter_map(|rule| Some((moment(rule.objects?), rule.id.as_str())));
-        ends.min_by_key(|(moment, _)| *moment)
+        // A marker with nothing under it hides nothing. A filter by tag or size would keep it for
+        // ever, after the same rule has deleted the versions.
+        let selects = |rule: &ExpiryRule| match version.is_marker && place.is_oldest {
+            true => rule.selects_key(version.key),
+            false => rule.selects(version),
+        };
+        let own = self.find(|rule| selects(rule) && is_due(rule));
+        own.or_else(|| self.purging_rule(&place.current, now))
     }
 
-    pub(super) fn is_upload_due(&self, key: &[u8], created_micros: u64, now: u64) -> bool {
-        self.end_of_upload(key, created_micros).is_some_and(|(moment, _)| now >= moment)
+    /// The same for `versions[at]`, given the versions from the newest to the one after it.
+    pub(super) fn removing_rule_among(
+        &self,
+        versions: &[VersionFacts<'_>],
+        at: usize,
+        now: u64,
+    ) -> Option<&str> {
+        let version = versions.get(at)?;
+        let place = VersionPlace {
+            current: versions[0],
+            newer: at,
+            successor_micros: versions[at.saturating_sub(1)].modified_micros,
+            is_oldest: at + 1 == versions.len(),
+        };
+        self.removing_rule(version, &place, now)
     }
 
-    /// The first moment at which an incomplete upload is aborted, and the id of the rule.
+    /// The first moment at which an incomplete upload is aborted, and the ID of that rule.
     pub(super) fn end_of_upload(&self, key: &[u8], created_micros: u64) -> Option<(u64, &str)> {
-        let rules = self.rules.iter().filter(|rule| key.starts_with(rule.prefix.as_bytes()));
-        let ends = rules.filter_map(|rule| {
+        let ends = self.rules.iter().filter(|rule| rule.selects_key(key)).filter_map(|rule| {
             Some((self.midnight_after(created_micros, rule.uploads?), rule.id.as_str()))
         });
         ends.min_by_key(|(moment, _)| *moment)
+    }
+
+    fn find(&self, applies: impl Fn(&ExpiryRule) -> bool) -> Option<&str> {
+        self.rules.iter().find(|rule| applies(rule)).map(|rule| rule.id.as_str())
+    }
+
+    /// When a rule's `Expiration` is due for a version, whatever its filter.
+    fn end_by(&self, rule: &ExpiryRule, version: &VersionFacts<'_>) -> Option<u64> {
+        Some(match rule.current? {
+            Age::Days(days) => self.midnight_after(version.modified_micros, days),
+            Age::From(moment) => moment,
+        })
     }
 
     /// S3 adds the days, and rounds up to the next midnight UTC.
@@ -147,55 +177,10 @@ impl Schedule {
     }
 }
 
-impl ExpiryRule {
-    fn is_for(&self, object: &ObjectFacts<'_>) -> bool {
-        let has_tags = || self.tags.iter().all(|wanted| object.tags().contains(wanted));
-        object.key.starts_with(self.prefix.as_bytes())
-            && self.above.is_none_or(|size| object.size > size)
-            && self.below.is_none_or(|size| object.size < size)
-            && (self.tags.is_empty() || has_tags())
-    }
-}
-
-impl From<LifecycleRule> for ExpiryRule {
-    fn from(rule: LifecycleRule) -> Self {
-        let LifecycleRuleFilter {
-            and,
-            object_size_greater_than,
-            object_size_less_than,
-            prefix,
-            tag,
-        } = rule.filter.unwrap_or_default();
-        let and = and.unwrap_or_default();
-        let tags = and.tags.unwrap_or_default().into_iter().chain(tag);
-        let text = |text: Option<String>| text.unwrap_or_default();
-        // A size below nothing is no bound from below, and keeps everything from above.
-        let size = |bytes: Option<i64>| bytes.map(|bytes| u64::try_from(bytes).unwrap_or_default());
-        let days = |days: i32| u32::try_from(days).unwrap_or(u32::MAX);
-        let uploads = rule.abort_incomplete_multipart_upload;
-        Self {
-            id: text(rule.id),
-            prefix: text(rule.prefix.or(prefix).or(and.prefix)),
-            tags: tags.map(|tag| (text(tag.key), text(tag.value))).collect(),
-            above: size(object_size_greater_than.or(and.object_size_greater_than)),
-            below: size(object_size_less_than.or(and.object_size_less_than)),
-            objects: rule.expiration.and_then(|expiration| {
-                match (expiration.days, expiration.date) {
-                    (Some(after), _) => Some(Age::Days(days(after))),
-                    (None, Some(date)) => {
-                        let moment = time::OffsetDateTime::from(date).unix_timestamp_nanos() / 1000;
-                        Some(Age::From(u64::try_from(moment).unwrap_or_default()))
-                    }
-                    (None, None) => None,
-                }
-            }),
-            uploads: uploads.and_then(|uploads| uploads.days_after_initiation).map(days),
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use holdfast_engine::attributes::Tags;
+
     use super::*;
 
     const HOUR: u64 = 3_600_000_000;
@@ -210,34 +195,43 @@ mod tests {
         format!("<Rule><Filter>{filter}</Filter><Status>Enabled</Status>{action}</Rule>")
     }
 
-    const THREE_DAYS: &str = "<Expiration><Days>3</Days></Expiration>";
-
-    /// Goal: nothing goes before S3 says that it does, and everything then. Method: S3's own example, days to the end of time, a date.
-    #[test]
-    fn days_end_at_midnight() {
-        let at =
-            |key: &'static [u8], modified_micros| ObjectFacts::new(key, 1, modified_micros, None);
-        let rules = schedule(&rule("", THREE_DAYS));
-        // Made at half past ten, kept for three days: gone at the midnight after.
-        let object = at(b"k", 100 * DAY + 10 * HOUR + HOUR / 2);
-        assert!(!rules.is_due(&object, 104 * DAY - 1) && rules.is_due(&object, 104 * DAY));
-        assert_eq!(rules.end_of(&object), Some((104 * DAY, "")));
-        let long = schedule(&rule("", "<Expiration><Days>2147483647</Days></Expiration>"));
-        assert!(!long.is_due(&object, u64::MAX - 1));
-        let dated =
-            schedule(&rule("", "<Expiration><Date>1970-04-11T00:00:00Z</Date></Expiration>"));
-        assert!(!dated.is_due(&object, 100 * DAY - 1) && dated.is_due(&object, 100 * DAY));
-        let off = rule("", THREE_DAYS).replace("Enabled", "Disabled");
-        assert!(!schedule(&off).is_due(&object, 999 * DAY));
+    const fn object(key: &str, modified_micros: u64) -> VersionFacts<'_> {
+        VersionFacts { key: key.as_bytes(), size: 1, modified_micros, tags: None, is_marker: false }
     }
 
-    /// Goal: a rule deletes what its filter names and nothing else. Method: each condition, alone and together, with objects that meet
-    /// it and that just do not.
+    fn is_due(rules: &Schedule, object: &VersionFacts<'_>, now: u64) -> bool {
+        rules.expiring_rule(object, now).is_some()
+    }
+
+    const THREE_DAYS: &str = "<Expiration><Days>3</Days></Expiration>";
+
+    /// Goal: nothing expires before S3 says that it does, and everything then. Method: S3's own
+    /// example, days to the end of time, a date.
+    #[test]
+    fn days_end_at_midnight() {
+        let rules = schedule(&rule("", THREE_DAYS));
+        // Made at half past ten, kept for three days: gone at the midnight after.
+        let object = object("k", 100 * DAY + 10 * HOUR + HOUR / 2);
+        assert!(!is_due(&rules, &object, 104 * DAY - 1) && is_due(&rules, &object, 104 * DAY));
+        assert_eq!(rules.end_of(&object), Some((104 * DAY, "")));
+        let long = schedule(&rule("", "<Expiration><Days>2147483647</Days></Expiration>"));
+        assert!(!is_due(&long, &object, u64::MAX - 1));
+        let dated =
+            schedule(&rule("", "<Expiration><Date>1970-04-11T00:00:00Z</Date></Expiration>"));
+        assert!(!is_due(&dated, &object, 100 * DAY - 1) && is_due(&dated, &object, 100 * DAY));
+        let off = rule("", THREE_DAYS).replace("Enabled", "Disabled");
+        assert!(!is_due(&schedule(&off), &object, 999 * DAY));
+    }
+
+    /// Goal: a rule deletes what its filter names and nothing else. Method: each condition, alone
+    /// and together, with objects that meet it and that just do not.
     #[test]
     fn filters_keep_what_they_do_not_name() {
-        let tagged = HashMap::from([(object_metadata::TAGGING.to_owned(), "a=1&b=2".to_owned())]);
-        let and = "<And><Prefix>t/</Prefix><Tag><Key>a</Key><Value>1</Value></Tag><Tag><Key>b</Key><Value>2</Value></Tag>\
-            <ObjectSizeGreaterThan>10</ObjectSizeGreaterThan><ObjectSizeLessThan>20</ObjectSizeLessThan></And>";
+        let tagged = Tags::from([("a".into(), "1".into()), ("b".into(), "2".into())]);
+        let and = "<And><Prefix>t/</Prefix><Tag><Key>a</Key><Value>1</Value></Tag>\
+            <Tag><Key>b</Key><Value>2</Value></Tag>\
+            <ObjectSizeGreaterThan>10</ObjectSizeGreaterThan>\
+            <ObjectSizeLessThan>20</ObjectSizeLessThan></And>";
         let tag = "<Tag><Key>a</Key><Value>1</Value></Tag>";
         for (filter, key, size, is_tagged, expected) in [
             ("<Prefix>t/</Prefix>", "t/1", 1, false, true),
@@ -257,38 +251,59 @@ mod tests {
             (and, "t/1", 20, true, false),
         ] {
             let rules = schedule(&rule(filter, THREE_DAYS));
-            let headers = is_tagged.then_some(&tagged);
-            let object = ObjectFacts::new(key.as_bytes(), size, 0, headers);
-            assert_eq!(
-                rules.is_due(&object, 9 * DAY),
-                expected,
-                "{filter} {key} {size} {is_tagged}"
-            );
+            let object =
+                VersionFacts { size, tags: is_tagged.then_some(&tagged), ..object(key, 0) };
+            let case = format!("{filter} {key} {size} {is_tagged}");
+            assert_eq!(is_due(&rules, &object, 9 * DAY), expected, "{case}");
+            assert_eq!(rules.rules[0].selects(&object), expected, "{case}");
             assert_eq!(rules.asks_for_tags(), filter.contains("Tag"));
         }
     }
 
-    /// Goal: uploads go by rules for uploads alone, and the parts of the bucket are each looked at once. Method: rules below each
-    /// other, of both kinds.
+    /// Goal: the work for `x-amz-expiration` does not grow with the number of rules. Method: 1,000
+    /// rules that differ in one way; the rules that a lookup visits are counted.
+    #[test]
+    fn a_lookup_visits_few_of_a_thousand_rules() {
+        let filters: [(fn(u32) -> String, u64); 4] = [
+            (|n| format!("<Prefix>{n}/</Prefix>"), 500),
+            (|n| format!("<Tag><Key>a</Key><Value>{n}</Value></Tag>"), 500),
+            (|n| format!("<ObjectSizeLessThan>{n}</ObjectSizeLessThan>"), 701),
+            (|_| String::new(), 1),
+        ];
+        let tags = Tags::from([("a".into(), "500".into())]);
+        let object = VersionFacts { size: 700, tags: Some(&tags), ..object("500/k", 0) };
+        for (filter, days) in filters {
+            let nth = |n| rule(&filter(n), &format!("<Expiration><Days>{n}</Days></Expiration>"));
+            let rules = schedule(&(1..=1000).map(nth).collect::<String>());
+            let mut visited = 0;
+            rules.index.candidates(&object, &mut |_| visited += 1);
+            assert_eq!((visited, rules.end_of(&object)), (1, Some((days * DAY, ""))));
+        }
+    }
+
+    /// Goal: uploads expire by rules for uploads alone, and each part of the bucket is listed once.
+    /// Method: nested prefixes, with rules of all kinds.
     #[test]
     fn uploads_have_rules_of_their_own() {
-        let abort = "<AbortIncompleteMultipartUpload><DaysAfterInitiation>2</DaysAfterInitiation></AbortIncompleteMultipartUpload>";
+        let abort = "<AbortIncompleteMultipartUpload><DaysAfterInitiation>2</DaysAfterInitiation>\
+            </AbortIncompleteMultipartUpload>";
+        let markers = "<Expiration><ExpiredObjectDeleteMarker>true</ExpiredObjectDeleteMarker>\
+            </Expiration>";
         let rules = schedule(
             &[
                 rule("<Prefix>b/c</Prefix>", THREE_DAYS),
                 rule("<Prefix>b</Prefix>", THREE_DAYS),
                 rule("<Prefix>a</Prefix>", THREE_DAYS),
+                rule("<Prefix>m</Prefix>", markers),
                 rule("<Prefix>u/</Prefix>", abort),
             ]
             .concat(),
         );
-        assert_eq!(rules.prefixes_of_objects(), ["a", "b"]);
+        assert_eq!(rules.prefixes_of_objects(false), ["a", "b"]);
+        assert_eq!(rules.prefixes_of_objects(true), ["a", "b", "m"]);
         assert_eq!(rules.prefixes_of_uploads(), ["u/"]);
-        assert!(
-            rules.is_upload_due(b"u/1", 1, 3 * DAY) && !rules.is_upload_due(b"u/1", 1, 3 * DAY - 1)
-        );
-        assert!(!rules.is_upload_due(b"a/1", 1, 99 * DAY));
-        let object = ObjectFacts::new(b"u/1", 1, 0, None);
-        assert!(!rules.is_due(&object, 99 * DAY));
+        assert_eq!(rules.end_of_upload(b"u/1", 1), Some((3 * DAY, "")));
+        assert_eq!(rules.end_of_upload(b"a/1", 1), None);
+        assert!(!is_due(&rules, &object("u/1", 0), 99 * DAY));
     }
 }

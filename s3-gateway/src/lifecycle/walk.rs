@@ -21,20 +21,23 @@ use bytes::Bytes;
 use futures::future::join_all;
 use holdfast_engine::{
     ObjectStore, StoreError,
-    api::{ListObjects, ListedObject, UploadInfo},
+    api::{KeyVersion, ListObjects, UploadInfo},
     meta::ObjectMeta,
-    settings::{BucketSettings, Terms},
+    settings::{BucketSettings, Terms, Versioning},
 };
 use holdfast_types::seam::Clock;
 use tokio::task::JoinHandle;
 
 use super::{
-    abandoned, calendar,
-    schedule::{ObjectFacts, Schedule},
+    abandoned, audit, calendar,
+    planner::{DueDeletion, ExpiryPlanner},
+    rule::VersionFacts,
+    schedule::Schedule,
 };
 use crate::{
+    activity::Activity,
     identity::rules::names,
-    inventory::{self, ObjectPages, UploadPages},
+    inventory::{self, UploadPages, VersionPages},
 };
 
 /// Walks a day. The first after midnight finds nearly everything.
@@ -46,7 +49,7 @@ const LOOK_MAX: Duration = Duration::from_secs(60);
 /// However short the expiry of uploads is, walks are at least this far apart.
 const PERIOD_MIN: Duration = Duration::from_secs(1);
 
-/// Objects that are deleted at a time.
+/// Keys whose versions are deleted at a time.
 const AT_ONCE: usize = 64;
 
 /// So many keys of a bucket that cannot be deleted end the walk over it: then it is not for the keys.
@@ -74,8 +77,14 @@ impl Turns {
 }
 
 /// Deletes what is due by the rules of buckets, as long as the store is there. Must be called within a tokio runtime.
-pub fn keep(store: &Arc<dyn ObjectStore>, clock: Arc<dyn Clock>, day: Duration, turns: Turns) {
-    tokio::spawn(run(Arc::downgrade(store), clock, day, turns, WalkJob::Rules));
+pub fn keep(
+    store: &Arc<dyn ObjectStore>,
+    clock: Arc<dyn Clock>,
+    activity: Arc<Activity>,
+    day: Duration,
+    turns: Turns,
+) {
+    tokio::spawn(run(Arc::downgrade(store), clock, activity, day, turns, WalkJob::Rules));
 }
 
 /// Aborts uploads that have received no part for `expiry`, as long as the store exists. Must be
@@ -83,11 +92,13 @@ pub fn keep(store: &Arc<dyn ObjectStore>, clock: Arc<dyn Clock>, day: Duration, 
 pub fn expire_uploads(
     store: &Arc<dyn ObjectStore>,
     clock: Arc<dyn Clock>,
+    activity: Arc<Activity>,
     day: Duration,
     turns: Turns,
     expiry: Duration,
 ) {
-    tokio::spawn(run(Arc::downgrade(store), clock, day, turns, WalkJob::IdleUploads(expiry)));
+    let job = WalkJob::IdleUploads(expiry);
+    tokio::spawn(run(Arc::downgrade(store), clock, activity, day, turns, job));
 }
 
 /// The work of a walk in each bucket.
@@ -120,6 +131,7 @@ impl WalkJob {
 async fn run(
     store: Weak<dyn ObjectStore>,
     clock: Arc<dyn Clock>,
+    activity: Arc<Activity>,
     day: Duration,
     turns: Turns,
     job: WalkJob,
@@ -156,7 +168,8 @@ async fn run(
             }
         }
         if let Some((walk, now)) = next.take_if(|_| walking.is_none()) {
-            let new = Walking { store, clock: clock.clone(), day, turns, job, walk, now };
+            let activity = activity.clone();
+            let new = Walking { store, clock: clock.clone(), activity, day, turns, job, walk, now };
             walking = Some(tokio::spawn(async move { new.all().await }));
         }
     }
@@ -197,6 +210,7 @@ impl Done {
 struct Walking {
     store: Arc<dyn ObjectStore>,
     clock: Arc<dyn Clock>,
+    activity: Arc<Activity>,
     day: Duration,
     turns: Turns,
     job: WalkJob,
@@ -251,7 +265,8 @@ impl Walking {
             StoreError::Internal { message }
         })?;
         let store = self.store.under(Arc::new(Unchanged(text.to_owned())));
-        for prefix in schedule.prefixes_of_objects() {
+        let is_versioned = settings.versioning() != Versioning::Unversioned;
+        for prefix in schedule.prefixes_of_objects(is_versioned) {
             self.objects(&store, (bucket, prefix), &schedule, done).await?;
         }
         for prefix in schedule.prefixes_of_uploads() {
@@ -273,31 +288,72 @@ impl Walking {
             with_attributes: schedule.asks_for_tags(),
             ..ListObjects::default()
         };
-        let mut pages = ObjectPages::new(&**store, &*self.clock, list);
-        while let Some(objects) = pages.next().await? {
-            let is_due =
-                |found: &&ListedObject| schedule.is_due(&ObjectFacts::listed(found), self.now);
-            let due: Vec<&Bytes> = objects.iter().filter(is_due).map(|found| &found.key).collect();
-            for some in due.chunks(AT_ONCE) {
-                let delete = |key: &&Bytes| {
-                    let (store, key) = (store.clone(), Bytes::clone(key));
-                    async move {
-                        let is_due = |meta: &ObjectMeta| {
-                            schedule.is_due(&ObjectFacts::of(&key, meta), self.now)
-                        };
-                        store.expire_object(bucket, &key, &is_due).await
-                    }
-                };
-                let outcomes = join_all(some.iter().map(delete)).await;
-                for (key, outcome) in some.iter().zip(outcomes) {
-                    match outcome {
-                        Ok(is_gone) => done.objects += usize::from(is_gone),
-                        Err(error) => done.fail(key, error)?,
-                    }
+        let mut pages = VersionPages::new(&**store, &*self.clock, list);
+        let mut planner = ExpiryPlanner::new(schedule, self.now);
+        while let Some(page) = pages.next().await? {
+            let due = planner.plan(page.versions, page.next.is_none());
+            let by_key: Vec<_> = due.chunk_by(|one, other| one.key == other.key).collect();
+            for some in by_key.chunks(AT_ONCE) {
+                let deleting =
+                    some.iter().map(|due| self.delete_all(&**store, bucket, schedule, due));
+                let outcomes = join_all(deleting).await;
+                for (due, (deleted, error)) in some.iter().zip(outcomes) {
+                    done.objects += deleted;
+                    error.map_or(Ok(()), |error| done.fail(&due[0].key, error))?;
                 }
             }
         }
         Ok(())
+    }
+
+    /// Carries out the deletions of one key in order. Returns their number, and the error that
+    /// stopped them.
+    async fn delete_all(
+        &self,
+        store: &dyn ObjectStore,
+        bucket: &str,
+        schedule: &Schedule,
+        deletions: &[DueDeletion<'_>],
+    ) -> (usize, Option<StoreError>) {
+        let mut deleted = 0;
+        for due in deletions {
+            match self.delete(store, bucket, schedule, due).await {
+                Ok(is_gone) => deleted += usize::from(is_gone),
+                Err(StoreError::ObjectLocked { .. }) => {}
+                Err(error) => return (deleted, Some(error)),
+            }
+        }
+        (deleted, None)
+    }
+
+    /// Deletes a version if it is still due under the write. One that was restored since the
+    /// listing is current by then, and stays.
+    async fn delete(
+        &self,
+        store: &dyn ObjectStore,
+        bucket: &str,
+        schedule: &Schedule,
+        DueDeletion { key, version, rule }: &DueDeletion<'_>,
+    ) -> Result<bool, StoreError> {
+        let is_expired = |meta: &ObjectMeta| {
+            schedule.expiring_rule(&VersionFacts::of(key, meta), self.now).is_some()
+        };
+        let is_removable = |versions: &[KeyVersion], at: usize| {
+            let facts = versions.iter().map(|version| VersionFacts {
+                is_marker: version.is_delete_marker,
+                ..VersionFacts::of(key, &version.meta)
+            });
+            schedule.removing_rule_among(&facts.collect::<Vec<_>>(), at, self.now).is_some()
+        };
+        let deleted = match *version {
+            Some(version) => store.expire_version(bucket, key, version, &is_removable).await?,
+            None => store.expire_object(bucket, key, &is_expired).await?,
+        };
+        if let Some(deleted) = &deleted {
+            self.activity
+                .report(|| audit::deletion(bucket, key, version.is_some(), deleted, by_rule(rule)));
+        }
+        Ok(deleted.is_some())
     }
 
     async fn uploads(
@@ -310,8 +366,9 @@ impl Walking {
         let mut pages = UploadPages::new(&**store, bucket, prefix);
         while let Some(uploads) = pages.next().await? {
             for upload in &uploads {
-                if schedule.is_upload_due(&upload.key, upload.created_micros, self.now) {
-                    abort(&**store, bucket, upload, done).await?;
+                let end = schedule.end_of_upload(&upload.key, upload.created_micros);
+                if let Some((_, rule)) = end.filter(|(moment, _)| self.now >= *moment) {
+                    self.abort(&**store, bucket, upload, by_rule(rule), done).await?;
                 }
             }
         }
@@ -329,7 +386,10 @@ impl Walking {
         while let Some(uploads) = pages.next().await? {
             for upload in &uploads {
                 match abandoned::idle_bytes(&*self.store, bucket, upload, since).await {
-                    Ok(Some(_)) => abort(&*self.store, bucket, upload, done).await?,
+                    Ok(Some(_)) => {
+                        let why = self.job.name().to_owned();
+                        self.abort(&*self.store, bucket, upload, why, done).await?;
+                    }
                     Ok(None) => {}
                     Err(error) => done.fail(&upload.key, error)?,
                 }
@@ -337,20 +397,29 @@ impl Walking {
         }
         Ok(())
     }
+
+    async fn abort(
+        &self,
+        store: &dyn ObjectStore,
+        bucket: &str,
+        upload: &UploadInfo,
+        why: String,
+        done: &mut Done,
+    ) -> Result<(), StoreError> {
+        match store.abort_upload(bucket, &upload.key, upload.upload).await {
+            Ok(()) => {
+                done.uploads += 1;
+                self.activity.report(|| audit::abort(bucket, &upload.key, why));
+            }
+            Err(StoreError::NoSuchUpload) => {}
+            Err(error) => done.fail(&upload.key, error)?,
+        }
+        Ok(())
+    }
 }
 
-async fn abort(
-    store: &dyn ObjectStore,
-    bucket: &str,
-    upload: &UploadInfo,
-    done: &mut Done,
-) -> Result<(), StoreError> {
-    match store.abort_upload(bucket, &upload.key, upload.upload).await {
-        Ok(()) => done.uploads += 1,
-        Err(StoreError::NoSuchUpload) => {}
-        Err(error) => done.fail(&upload.key, error)?,
-    }
-    Ok(())
+fn by_rule(id: &str) -> String {
+    format!("lifecycle rule {id:?}")
 }
 
 /// A bucket's rules are still these.
@@ -373,7 +442,47 @@ impl Terms for Unchanged {
 
 #[cfg(test)]
 mod tests {
+    use holdfast_engine::{api::DeleteKey, settings::VERSIONING, testing::memory_store};
+    use holdfast_types::{ClusterLevel, seam::ManualClock};
+
     use super::*;
+
+    /// Goal: a version that became current after the listing stays. Method: two delete markers as
+    /// versions; the older one's deletion is carried out with and without the newer one.
+    #[tokio::test]
+    async fn a_restored_version_is_not_deleted() {
+        let clock: Arc<dyn Clock> = Arc::new(ManualClock::at(1_000_000));
+        let store = memory_store(clock.clone(), ClusterLevel::NEWEST);
+        let versioning = [(VERSIONING.to_owned(), "Enabled".to_owned())];
+        store.create_bucket_with("bkt", "", versioning.into()).await.expect("a bucket");
+        let day = Duration::from_secs(1);
+        let rules = "<LifecycleConfiguration><Rule><Filter/><Status>Enabled</Status>\
+            <NoncurrentVersionExpiration><NoncurrentDays>1</NoncurrentDays>\
+            </NoncurrentVersionExpiration></Rule></LifecycleConfiguration>";
+        let schedule = Schedule::read(rules, day).expect("rules");
+        let walking = Walking {
+            store: store.clone(),
+            activity: Activity::new(clock.clone(), String::new()),
+            clock,
+            day,
+            turns: Turns::new("", &[]),
+            job: WalkJob::Rules,
+            walk: 0,
+            now: 9_000_000,
+        };
+        for (key, is_restored) in [("a", false), ("b", true)] {
+            let delete = async |version| {
+                let key = DeleteKey { key: key.into(), version, ..DeleteKey::default() };
+                store.delete_object("bkt", key).await.expect("a deletion").version
+            };
+            let due = DueDeletion { key: key.into(), version: delete(None).await, rule: "" };
+            let newer = delete(None).await;
+            if is_restored {
+                delete(newer).await;
+            }
+            assert_eq!(walking.delete(&*store, "bkt", &schedule, &due).await, Ok(!is_restored));
+        }
+    }
 
     /// Goal: each walk comes to each bucket, by another node each time. Method: the turns of three nodes.
     #[test]

@@ -1,9 +1,7 @@
 //! The access control lists of buckets and objects.
 
-use std::collections::HashMap;
-
 use bytes::Bytes;
-use holdfast_engine::api;
+use holdfast_engine::api::{self, Revision};
 use http::HeaderMap;
 use s3s::{S3Request, S3Response, S3Result, dto::*};
 
@@ -14,7 +12,7 @@ use crate::{
     ops::{
         Gateway,
         grants::{self, NamedAcl},
-        object_metadata::{self, ACL},
+        object_metadata::ACL,
     },
 };
 
@@ -39,7 +37,7 @@ pub(crate) async fn of_object(
     let meta = gateway.store.head_object(get).await.map_err(s3_error)?.info.meta;
     let rules = gateway.known_rules(&input.bucket).await?;
     let owner = gateway.owner_called(&rules.owner);
-    let grants = Some(grants::of(counting(&rules, object_metadata::acl(&meta)), &owner));
+    let grants = Some(grants::of(counting(&rules, meta.acl), &owner));
     Ok(S3Response::new(GetObjectAclOutput { grants, owner: Some(owner), request_charged: None }))
 }
 
@@ -68,9 +66,9 @@ pub(crate) async fn put_on_object(
     let input = request.input;
     let policy = input.access_control_policy;
     let (gateway, named) = asked_for(gateway, &input.bucket, &request.headers, policy).await?;
-    let edit = |headers: &mut HashMap<String, String>| keep(named.acl, headers);
+    let revision = Revision::Acl(named.acl);
     let (version, key) = (version(input.version_id.as_deref())?, Bytes::from(input.key));
-    gateway.store.annotate(&input.bucket, &key, version, &edit).await.map_err(s3_error)?;
+    gateway.store.revise(&input.bucket, &key, version, revision).await.map_err(s3_error)?;
     Ok(S3Response::new(PutObjectAclOutput::default()))
 }
 
@@ -110,12 +108,4 @@ pub(crate) async fn of_new(gateway: &Gateway, bucket: &str, headers: &HeaderMap)
     let owner = gateway.owner_of(bucket).await?.id.unwrap_or_default();
     let named = NamedAcl::of_headers(headers, &owner).map_err(s3_error)?;
     Ok(named.map_or(Acl::Private, |named| named.acl))
-}
-
-/// Keeps a list among an object's headers. Private ones need no place.
-pub(crate) fn keep(acl: Acl, headers: &mut HashMap<String, String>) {
-    match acl.is_public() {
-        true => headers.insert(ACL.to_owned(), acl.name().to_owned()),
-        false => headers.remove(ACL),
-    };
 }

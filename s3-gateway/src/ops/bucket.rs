@@ -4,23 +4,26 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use futures::future::join_all;
-use holdfast_engine::{StoreError, api::BucketPage};
+use holdfast_engine::{
+    StoreError, api::BucketPage, bucket_lock::BucketLock, settings::OBJECT_LOCK,
+};
 use holdfast_types::limits::PAGE_KEYS_MAX;
 use http::HeaderMap;
 use s3s::{S3Request, S3Response, S3Result, dto::*};
 
 use crate::{
     config::REGION_DEFAULT,
+    context::is_bucket_name,
     dates::timestamp,
     error::{bucket_name, coded, denied, invalid, not_implemented, s3_error},
+    headers::minio_extensions,
     identity::{
         Authority,
         asks::AskedAction,
         denial::denial,
         rules::{BucketRules, names},
     },
-    ops::{Gateway, delete, grants::NamedAcl, public_access, tagging},
-    request::{address::is_bucket_name, minio_extensions},
+    ops::{Gateway, delete, grants::NamedAcl, object_lock, public_access, tagging},
     xml::bucket_tags::NewBucketTags,
 };
 
@@ -77,6 +80,9 @@ pub(crate) async fn create(
     if let Some(NewBucketTags(tags)) = request.extensions.get() {
         let text = tagging::bucket_setting(Tagging { tag_set: tags.clone() })?;
         settings.insert(names::TAGGING.to_owned(), text);
+    }
+    if input.object_lock_enabled_for_bucket == Some(true) {
+        object_lock::bucket::enable(&mut settings, BucketLock::default());
     }
     match gateway.store.create_bucket_with(&input.bucket, &location, settings.clone()).await {
         Ok(_) => {}
@@ -144,6 +150,9 @@ async fn check_own(
     let exists = |detail| coded("BucketAlreadyExists", http::StatusCode::CONFLICT, detail);
     if has.get(names::OWNER) != asked.get(names::OWNER).map(String::as_str) {
         return Err(exists(String::new()));
+    }
+    if asked.contains_key(OBJECT_LOCK) && has.get(OBJECT_LOCK).is_none() {
+        return Err(exists("you already own the bucket, and it has no object lock".to_owned()));
     }
     let lacks = |name: &&str| asked.get(*name).is_some_and(|text| has.get(name) != Some(text));
     match [names::ACL, names::OWNERSHIP, names::TAGGING].into_iter().find(lacks) {

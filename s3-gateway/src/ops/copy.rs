@@ -3,11 +3,10 @@
 use bytes::Bytes;
 use holdfast_engine::{
     StoreError,
-    api::{self, HeaderOfCopy},
+    api::{self, TagsOfCopy},
     meta::REDIRECT,
 };
-use holdfast_types::{VersionId, limits::PART_BYTES_MAX};
-use http::HeaderMap;
+use holdfast_types::limits::PART_BYTES_MAX;
 use s3s::{S3Request, S3Response, S3Result, dto::*};
 
 use crate::{
@@ -15,12 +14,10 @@ use crate::{
     convert::{checksum_type, etag, set_checksum, version, version_header},
     dates::timestamp,
     error::{denied, invalid, not_implemented, s3_error},
-    ops::{
-        Gateway, acl,
-        object_metadata::{self, ACL, TAGGING, WRITER},
-        tagging,
-    },
-    request::{conditions, original_headers::OriginalHeaders},
+    headers::{conditions, original_headers::OriginalHeaders},
+    identity::asks::AskedAction,
+    ops::{Gateway, acl, encryption::Encrypting, object_lock, object_metadata, tagging},
+    sse::OF_SOURCE,
 };
 
 pub(crate) async fn copy(
@@ -34,47 +31,45 @@ pub(crate) async fn copy(
     let input = request.input;
     let mut source = source(gateway, &input.copy_source)?;
     let acl = acl::of_new(gateway, &input.bucket, &request.headers).await?;
-    let acl = acl.is_public().then(|| acl.name().to_owned());
-    let writer = gateway.authority.writer().await.map_err(s3_error)?;
-    let tags = tags(gateway, input.tagging_directive.as_ref(), &request.headers).await?;
-    let replace = match input.metadata_directive.as_ref().map(MetadataDirective::as_str) {
-        None | Some(MetadataDirective::COPY) => None,
-        Some(MetadataDirective::REPLACE) => Some(attributes?),
+    let lock =
+        object_lock::headers::of_new_object(gateway, &input.bucket, &request.headers).await?;
+    let owner = gateway.authority.writer().await.map_err(s3_error)?;
+    let tags = tags(gateway, input.tagging_directive.as_ref()).await?;
+    let replace_metadata = match input.metadata_directive.as_ref().map(MetadataDirective::as_str) {
+        None | Some(MetadataDirective::COPY) => false,
+        Some(MetadataDirective::REPLACE) => true,
         Some(_) => {
             return Err(invalid("InvalidArgument", "Unknown metadata directive."));
         }
     };
-    let itself = source.bucket == input.bucket
-        && source.key == input.key.as_bytes()
-        && source.version.is_none_or(|version| version == VersionId::NULL);
-    // A request that names one of these headers changes the object, even if the value stays the same.
-    let names = [REDIRECT, "x-amz-storage-class", "x-amz-checksum-algorithm"];
-    if itself && replace.is_none() && !names.iter().any(|name| request.headers.contains_key(*name))
-    {
-        return Err(invalid(
-            "InvalidRequest",
-            "This copy request is illegal because it is trying to copy an object to itself without changing the \
-             object's metadata, storage class, website redirect location or encryption attributes.",
-        ));
+    let attributes = if replace_metadata { attributes? } else { Default::default() };
+    let mut attributes = api::ObjectAttributes { acl, owner, lock, ..attributes };
+    attributes.headers.extend(input.website_redirect_location.map(|to| (REDIRECT.to_owned(), to)));
+    if tags == TagsOfCopy::Replaced {
+        attributes.tags = tagging::of_header(&request.headers)?;
+    }
+    let encryption = Encrypting(gateway).new_object(&input.bucket).await?;
+    let source_bucket = source.bucket.clone();
+    let itself = source.bucket == input.bucket && source.key == input.key.as_bytes();
+    if itself && !replace_metadata && encryption.is_none() {
+        check_changes_object(gateway, &source, &request.headers).await?;
     }
     source.conditions = of_source;
+    source.key_access = Some(Encrypting(gateway).source(&input.bucket).await?);
     let checksum = integrity_headers::asked(&request.headers)?;
     let copy = api::CopyObject {
         source,
         bucket: input.bucket,
         key: Bytes::from(input.key),
-        replace,
-        apart: vec![
-            (REDIRECT, HeaderOfCopy::Given(input.website_redirect_location)),
-            // Lists are never copied.
-            (ACL, HeaderOfCopy::Given(acl)),
-            (TAGGING, tags),
-            (WRITER, HeaderOfCopy::Given(writer)),
-        ],
+        attributes,
+        replace_metadata,
+        tags,
         conditions: of_target,
+        encryption,
         checksum_algorithm: checksum.map(|algorithm| algorithm.name().to_owned()),
     };
-    let info = gateway.store.copy_object(copy).await.map_err(source_error)?;
+    let copied = gateway.store.copy_object(copy).await.map_err(source_error)?;
+    let info = copied.target;
     let expiration = gateway.expiration(&info.meta).await;
     let mut result = CopyObjectResult {
         e_tag: Some(etag(&info.meta.etag)),
@@ -82,14 +77,38 @@ pub(crate) async fn copy(
         ..Default::default()
     };
     set_checksum!(result, &info.meta.checksum);
-    result.checksum_type = info.meta.checksum.map(|checksum| checksum_type(checksum.composite));
+    result.checksum_type = info.meta.checksum.as_ref().map(|sum| checksum_type(sum.composite));
     let output = CopyObjectOutput {
         copy_object_result: Some(result),
-        version_id: version_header(info.version, false),
+        copy_source_version_id: gateway.shown_version(&source_bucket, copied.source_version).await,
+        version_id: version_header(info.version),
         expiration,
         ..Default::default()
     };
-    Ok(S3Response::new(output))
+    Ok(Encrypting(gateway).respond(output, info.meta.envelope()))
+}
+
+/// Fails for a copy of an object onto itself that would change nothing.
+async fn check_changes_object(
+    gateway: &Gateway,
+    source: &api::GetObject,
+    headers: &http::HeaderMap,
+) -> S3Result<()> {
+    // A request with one of these headers changes the object, even if the value stays the same.
+    let names = [REDIRECT, "x-amz-storage-class", "x-amz-checksum-algorithm", OF_SOURCE.key];
+    if names.iter().any(|name| headers.contains_key(*name)) {
+        return Ok(());
+    }
+    // Copying a named version onto its key is how S3 restores it.
+    if source.version.is_some() && gateway.has_versions(&source.bucket).await? {
+        return Ok(());
+    }
+    Err(invalid(
+        "InvalidRequest",
+        "This copy request is illegal because it is trying to copy an object to itself without \
+         changing the object's metadata, storage class, website redirect location or encryption \
+         attributes.",
+    ))
 }
 
 /// What `x-amz-copy-source` names: the very object that the request asked to read.
@@ -97,14 +116,16 @@ pub(crate) fn source(gateway: &Gateway, source: &CopySource) -> S3Result<api::Ge
     let CopySource::Bucket { bucket, key, version_id } = source else {
         return Err(not_implemented("copying from access points"));
     };
-    let mut asked = gateway.authority.asked.iter();
-    if !asked.any(|a| a.reads_object() && a.bucket == **bucket && a.key == **key) {
+    let version = version(version_id.as_deref())?;
+    let named = version.map(|version| version.to_string()).unwrap_or_default();
+    let read = AskedAction::on_version("s3:GetObject", bucket, key, &named);
+    if !gateway.authority.asked.contains(&read) {
         return Err(denied("AccessDenied", None, &[]));
     }
     Ok(api::GetObject {
         bucket: bucket.to_string(),
         key: Bytes::copy_from_slice(key.as_bytes()),
-        version: version(version_id.as_deref())?,
+        version,
         ..Default::default()
     })
 }
@@ -115,6 +136,11 @@ pub(crate) fn source_error(error: StoreError) -> s3s::S3Error {
     s3_error(match error {
         StoreError::NotModified { .. } => {
             StoreError::PreconditionFailed { condition: "x-amz-copy-source-if-none-match" }
+        }
+        StoreError::IsDeleteMarker(_) => {
+            let message = "The source of a copy request may not specifically refer to a delete \
+                           marker by version id.";
+            StoreError::InvalidRequest { message: message.to_owned() }
         }
         StoreError::EntityTooLarge => {
             let message = format!(
@@ -129,30 +155,24 @@ pub(crate) fn source_error(error: StoreError) -> s3s::S3Error {
 
 /// What becomes of the source's tags. Who copies them must have the right to read and to set them (S3 API, CopyObject,
 /// "Permissions"): they can be read at the target, and policies go by them.
-async fn tags(
-    gateway: &Gateway,
-    directive: Option<&TaggingDirective>,
-    headers: &HeaderMap,
-) -> S3Result<HeaderOfCopy> {
+async fn tags(gateway: &Gateway, directive: Option<&TaggingDirective>) -> S3Result<TagsOfCopy> {
     match directive.map(TaggingDirective::as_str) {
         None | Some(TaggingDirective::COPY) => {}
-        Some(TaggingDirective::REPLACE) => {
-            return Ok(HeaderOfCopy::Given(tagging::of_header(headers)?));
-        }
+        Some(TaggingDirective::REPLACE) => return Ok(TagsOfCopy::Replaced),
         Some(_) => return Err(invalid("InvalidArgument", "Unknown tagging directive.")),
     }
     let asked = &gateway.authority.asked;
     let read = asked.iter().find(|asked| asked.reads_object());
     let written = asked.iter().find(|asked| asked.action == "s3:PutObject");
     for (of, action) in [(read, "s3:GetObjectTagging"), (written, "s3:PutObjectTagging")] {
-        let Some(of) = of else { return Ok(HeaderOfCopy::Denied) };
+        let Some(of) = of else { return Ok(TagsOfCopy::Denied) };
         // This is decided here alone: no drive is asked for tags, and would know of newer settings.
         gateway.store.newest_settings(&of.bucket).await.map_err(s3_error)?;
         if !gateway.may_also(action, of).await? {
-            return Ok(HeaderOfCopy::Denied);
+            return Ok(TagsOfCopy::Denied);
         }
     }
-    Ok(HeaderOfCopy::Copied)
+    Ok(TagsOfCopy::Copied)
 }
 
 #[cfg(test)]

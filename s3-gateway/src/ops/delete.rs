@@ -1,20 +1,17 @@
 //! DeleteObject and DeleteObjects.
 
 use bytes::Bytes;
-use futures::future::join_all;
+use futures::future::{join_all, try_join_all};
 use holdfast_engine::{StoreError, api, settings::BucketSettings};
 use holdfast_types::limits::PAGE_KEYS_MAX;
 use s3s::{S3Error, S3Request, S3Response, S3Result, dto::*};
 
 use crate::{
-    convert::{version, version_header},
+    convert::version,
     error::{invalid, messages, not_implemented, s3_error},
-    identity::{
-        Authority,
-        asks::{self, AskedAction},
-    },
-    ops::{Gateway, terms::DecidedTerms},
-    request::{conditions, minio_extensions, original_headers::OriginalHeaders},
+    headers::{conditions, minio_extensions, original_headers::OriginalHeaders},
+    identity::{Authority, asks::AskedAction},
+    ops::{Gateway, object_lock, terms::DecidedTerms},
 };
 
 pub(crate) async fn one(
@@ -34,32 +31,62 @@ pub(crate) async fn one(
         let slash = if input.key.ends_with('/') { "" } else { "/" };
         let folder = format!("{}{slash}", input.key);
         below(gateway, &input.bucket, Bytes::from(folder)).await?;
+        if gateway.has_versions(&input.bucket).await? {
+            let key = Bytes::from(input.key);
+            purge(gateway, &input.bucket, key.clone(), |found| *found == key).await?;
+            return Ok(S3Response::with_status(Default::default(), http::StatusCode::NO_CONTENT));
+        }
     }
     let key = Bytes::from(input.key);
     let version = version(input.version_id.as_deref())?;
-    let delete = api::DeleteKey { key, version, conditions };
+    let (gateway, bypass_governance) = object_lock::bypass(gateway, &request.headers).await?;
+    let delete = api::DeleteKey { key, version, conditions, bypass_governance };
     let deleted = gateway.store.delete_object(&input.bucket, delete).await.map_err(s3_error)?;
+    // S3 repeats the ID of a version that was already gone.
+    let version_id = match deleted.version.or(version) {
+        Some(version) => gateway.shown_version(&input.bucket, version).await,
+        None => None,
+    };
     let output = DeleteObjectOutput {
         delete_marker: deleted.delete_marker.then_some(true),
-        version_id: deleted.version.and_then(|version| version_header(version, false)),
+        version_id,
         ..Default::default()
     };
     Ok(S3Response::with_status(output, http::StatusCode::NO_CONTENT))
 }
 
-/// Deletes all objects whose keys begin so, until there is one that the request may not delete. One that comes meanwhile
-/// may stay. When the client leaves, so do the rest; asking again goes on.
+/// Deletes all objects below a prefix, with all their versions, until there is one that the request
+/// may not delete. An object written meanwhile may stay. If the client disconnects, a retry
+/// continues the work.
 pub(crate) async fn below(gateway: &Gateway, bucket: &str, prefix: Bytes) -> S3Result<()> {
-    let (bucket, limit) = (bucket.to_owned(), PAGE_KEYS_MAX);
-    let mut list = api::ListObjects { bucket, prefix, limit, ..Default::default() };
+    object_lock::refuse_forced_delete(gateway, bucket).await?;
+    purge(gateway, bucket, prefix, |_| true).await
+}
+
+/// The same for the keys that are `wanted`, which must be the first ones below the prefix.
+async fn purge(
+    gateway: &Gateway,
+    bucket: &str,
+    prefix: Bytes,
+    wanted: impl Fn(&Bytes) -> bool,
+) -> S3Result<()> {
+    // Without versioning `s3:DeleteObject` is enough, so the version is not named.
+    let is_versioned = gateway.has_versions(bucket).await?;
+    let limit = PAGE_KEYS_MAX;
+    let list = api::ListObjects { bucket: bucket.to_owned(), prefix, limit, ..Default::default() };
+    let mut request = api::ListVersions { list, after_version: None };
     loop {
-        let page = gateway.store.list_objects(list.clone()).await.map_err(s3_error)?;
-        let keys = page.objects.into_iter().map(|object| object.key);
-        let keys = keys.map(|key| api::DeleteKey { key, ..Default::default() }).collect();
-        let deleted = each(gateway, &list.bucket, keys).await.map_err(s3_error)?;
+        let page = gateway.store.list_versions(request.clone()).await.map_err(s3_error)?;
+        let listed = page.versions.into_iter().map(|version| version.object);
+        let keys = listed.filter(|object| wanted(&object.key)).map(|object| api::DeleteKey {
+            key: object.key,
+            version: is_versioned.then_some(object.version),
+            ..Default::default()
+        });
+        let deleted = each(gateway, bucket, keys.collect()).await.map_err(s3_error)?;
         deleted.into_iter().collect::<Result<Vec<_>, _>>().map_err(s3_error)?;
-        match page.next {
-            Some(next) => list.after = next,
+        match page.next.filter(|(key, _)| wanted(key)) {
+            Some(next) => (request.list.after, request.after_version) = next,
             None => return Ok(()),
         }
     }
@@ -70,6 +97,7 @@ pub(crate) async fn many(
     request: S3Request<DeleteObjectsInput>,
 ) -> S3Result<S3Response<DeleteObjectsOutput>> {
     let input = request.input;
+    let bypass_governance = object_lock::asks_to_bypass(&request.headers);
     let quiet = input.delete.quiet.unwrap_or(false);
     let objects = input.delete.objects;
     if objects.is_empty() || objects.len() > PAGE_KEYS_MAX {
@@ -86,7 +114,7 @@ pub(crate) async fn many(
     for object in objects {
         match to_delete(&object) {
             Ok(key) => {
-                keys.push(key);
+                keys.push(api::DeleteKey { bypass_governance, ..key });
                 asked.push(object);
             }
             Err(error) => errors.push(refused(object, &error)),
@@ -117,7 +145,11 @@ async fn each(
     let judged = asked.iter().map(|asked| judge(&gateway.authority, asked, &settings));
     let judged = join_all(judged).await.into_iter().collect::<Result<Vec<_>, _>>()?;
     let allowed = keys.into_iter().zip(asked).zip(&judged).filter(|(_, judged)| judged.is_ok());
-    let (keys, allowed): (Vec<_>, Vec<_>) = allowed.map(|(allowed, _)| allowed).unzip();
+    let (mut keys, mut allowed): (Vec<_>, Vec<_>) = allowed.map(|(allowed, _)| allowed).unzip();
+    let bypasses = keys.iter_mut().zip(&mut allowed);
+    let authorize =
+        |(key, allowed)| object_lock::authorize_bypass(gateway, &settings, key, allowed);
+    try_join_all(bypasses.filter(|(key, _)| key.bypass_governance).map(authorize)).await?;
     let deleted = match keys.is_empty() {
         true => Vec::new(),
         false => {
@@ -136,11 +168,11 @@ fn asked_of(bucket: &str, key: &api::DeleteKey) -> Vec<AskedAction> {
         api::EtagCondition::Any => "*".to_owned(),
         api::EtagCondition::Tags(tags) => format!("\"{}\"", tags.join("\", \"")),
     });
+    let version = key.version.map(|version| version.to_string()).unwrap_or_default();
     let ask = |action| {
-        let action = asks::versioned(action, key.version.is_some());
-        let asked = AskedAction::new(action, bucket, &String::from_utf8_lossy(&key.key));
-        let version = key.version.map(|version| version.to_string());
-        AskedAction { if_match: if_match.clone(), version, ..asked }
+        let name = String::from_utf8_lossy(&key.key);
+        let asked = AskedAction::on_version(action, bucket, &name, &version);
+        AskedAction { if_match: if_match.clone(), ..asked }
     };
     let read = if_match.as_ref().map(|_| ask("s3:GetObject"));
     [ask("s3:DeleteObject")].into_iter().chain(read).collect()
@@ -157,7 +189,12 @@ async fn judge(
     for asked in asked {
         match authority.judge(asked, settings).await {
             Ok(()) => {}
-            Err(error @ (StoreError::AccessDenied { .. } | StoreError::NoSuchKey { .. })) => {
+            Err(
+                error @ (StoreError::AccessDenied { .. }
+                | StoreError::NoSuchKey { .. }
+                | StoreError::NoSuchVersion
+                | StoreError::IsDeleteMarker { .. }),
+            ) => {
                 return Ok(Err(error));
             }
             Err(error) => return Err(error),
@@ -177,10 +214,13 @@ fn to_delete(object: &ObjectIdentifier) -> S3Result<api::DeleteKey> {
         "*" => api::EtagCondition::Any,
         tag => api::EtagCondition::Tags(vec![tag.to_owned()]),
     });
+    // Unlike DeleteObject, which returns InvalidArgument for a malformed ID.
+    let version = version(object.version_id.as_deref());
     Ok(api::DeleteKey {
         key: Bytes::from(object.key.clone()),
-        version: version(object.version_id.as_deref())?,
+        version: version.map_err(|_| s3_error(StoreError::NoSuchVersion))?,
         conditions: api::Conditions { if_match, ..Default::default() },
+        bypass_governance: false,
     })
 }
 

@@ -6,7 +6,7 @@ use http::HeaderMap;
 use s3s::dto::{AccessControlPolicy, Grant, Grantee, Owner, Permission, Type};
 
 use crate::{
-    body::rejected,
+    error::rejected,
     identity::rules::{Acl, BucketRules, PublicAccessBlock},
 };
 

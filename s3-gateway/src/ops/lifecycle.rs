@@ -1,13 +1,14 @@
 //! The rules by which a bucket's old objects go.
 
+use holdfast_types::ClusterLevel;
 use s3s::{S3Request, S3Response, S3Result, dto::*};
 
 use crate::{
-    error::{invalid, not_implemented},
+    error::{invalid, not_implemented, s3_error},
     identity::rules::names,
-    lifecycle::rules,
+    lifecycle::{configuration::LifecycleRules, rules},
     ops::Gateway,
-    xml::document,
+    xml::document::{self, RawXml},
 };
 
 /// What S3 says of objects that are too small to change their storage class. Nothing changes it here, and clients such as Terraform
@@ -26,10 +27,14 @@ pub(crate) async fn put(
     if input.transition_default_minimum_object_size.is_some_and(|size| size.as_str() != SMALLEST) {
         return Err(not_implemented("transition to another storage class"));
     }
-    let configuration = input.lifecycle_configuration;
-    let mut configuration =
-        configuration.ok_or_else(|| invalid("MalformedXML", "there are no rules"))?;
-    rules::check(&mut configuration.rules)?;
+    let xml = request.extensions.get().filter(|RawXml(xml)| !xml.is_empty());
+    let RawXml(xml) = xml.ok_or_else(|| invalid("MalformedXML", "there are no rules"))?;
+    let mut configuration: LifecycleRules = document::read(xml)?;
+    rules::check(&mut configuration.0)?;
+    if configuration.has_minio_extensions() {
+        let feature = "expiration of all versions of an object";
+        gateway.store.require_level(ClusterLevel::VERSIONS, feature).await.map_err(s3_error)?;
+    }
     let text = document::write(&configuration)?;
     gateway.set(&input.bucket, names::LIFECYCLE, Some(text), &|_| Ok(())).await?;
     let transition_default_minimum_object_size = smallest();
@@ -43,9 +48,12 @@ pub(crate) async fn get(
 ) -> S3Result<S3Response<GetBucketLifecycleConfigurationOutput>> {
     let missing = "NoSuchLifecycleConfiguration";
     let text = gateway.setting(&request.input.bucket, names::LIFECYCLE, missing).await?;
-    let configuration: BucketLifecycleConfiguration = document::read(text.as_bytes())?;
-    Ok(S3Response::new(GetBucketLifecycleConfigurationOutput {
-        rules: Some(configuration.rules),
+    // Earlier releases stored the rules without S3's namespace.
+    let xml = document::write(&document::read::<LifecycleRules>(text.as_bytes())?)?;
+    let mut response = S3Response::new(GetBucketLifecycleConfigurationOutput {
+        rules: None,
         transition_default_minimum_object_size: smallest(),
-    }))
+    });
+    response.extensions.insert(RawXml(xml.into()));
+    Ok(response)
 }

@@ -5,23 +5,20 @@ use bytes::Bytes;
 use futures::future::join_all;
 use holdfast_engine::{
     StoreError,
-    api::{self, ObjectPage},
+    api::{self, ListedObject, ObjectPage},
     meta::ObjectMeta,
 };
-use holdfast_types::limits::PAGE_KEYS_MAX;
+use holdfast_types::{VersionId, limits::PAGE_KEYS_MAX};
 use s3s::{S3Request, S3Response, S3Result, dto::*};
 
 use crate::{
     activity::judgement::Witness,
     convert::{KeyText, version},
     error::{invalid, s3_error},
+    headers::minio_extensions,
     identity::{Authority, asks},
-    ops::{
-        Gateway,
-        object_metadata::{ACL, TAGGING, WRITER},
-    },
-    request::minio_extensions,
-    xml::list_xml::{ElementKind, ListXml},
+    ops::Gateway,
+    xml::list_xml::ListXml,
 };
 
 /// What the three operations have in common.
@@ -54,7 +51,7 @@ macro_rules! asked {
 macro_rules! answer {
     ($output:ident { $($field:ident: $value:expr,)* }, $asked:ident, $page:ident, $rows:expr) => {{
         let mut answer = S3Response::new($output {
-            common_prefixes: $asked.prefixes(&$page),
+            common_prefixes: $asked.prefixes(&$page.prefixes),
             delimiter: $asked.shown(&$asked.delimiter),
             is_truncated: Some($page.next.is_some()),
             max_keys: i32::try_from($asked.limit).ok(),
@@ -95,19 +92,23 @@ impl ListParameters {
         })
     }
 
-    async fn page(&self, gateway: &Gateway, after: Bytes) -> S3Result<ObjectPage> {
+    fn request(&self, after: Bytes) -> api::ListObjects {
         let bytes = |text: &Option<String>| Bytes::from(text.clone().unwrap_or_default());
-        let list = api::ListObjects {
+        api::ListObjects {
             bucket: self.bucket.clone(),
             prefix: bytes(&self.prefix),
             delimiter: bytes(&self.delimiter),
             after,
             limit: self.limit,
             with_attributes: self.with_attributes,
-        };
-        let mut page = gateway.store.list_objects(list).await.map_err(s3_error)?;
+        }
+    }
+
+    async fn page(&self, gateway: &Gateway, after: Bytes) -> S3Result<ObjectPage> {
+        let mut page = gateway.store.list_objects(self.request(after)).await.map_err(s3_error)?;
         if self.with_attributes {
-            hide(gateway, &self.bucket, &mut page).await?;
+            let objects = page.objects.iter_mut().map(|object| (object, None));
+            hide(gateway, &self.bucket, objects.collect()).await?;
         }
         Ok(page)
     }
@@ -135,23 +136,25 @@ impl ListParameters {
         page.next.as_ref().map(|next| self.keys.bytes(next))
     }
 
-    fn prefixes(&self, page: &ObjectPage) -> Option<Vec<CommonPrefix>> {
-        let shown = page
-            .prefixes
-            .iter()
-            .map(|prefix| CommonPrefix { prefix: Some(self.keys.bytes(prefix)) });
-        (!page.prefixes.is_empty()).then(|| shown.collect())
+    fn prefixes(&self, prefixes: &[Bytes]) -> Option<Vec<CommonPrefix>> {
+        let shown =
+            prefixes.iter().map(|prefix| CommonPrefix { prefix: Some(self.keys.bytes(prefix)) });
+        (!prefixes.is_empty()).then(|| shown.collect())
     }
 }
 
-/// Takes headers and metadata off those objects that the request may list and not read, and tags and access control lists off
-/// all: they have their own operations.
-async fn hide(gateway: &Gateway, bucket: &str, page: &mut ObjectPage) -> S3Result<()> {
-    let may_read = page.objects.iter().map(|object| {
-        let headers = object.attributes.as_ref().map(|attributes| attributes.headers.clone());
-        let meta = ObjectMeta { headers: headers.unwrap_or_default(), ..ObjectMeta::default() };
+/// Takes headers and metadata off those objects that the request may list and not read. Each
+/// comes with the version ID that a GET would have to name.
+async fn hide(
+    gateway: &Gateway,
+    bucket: &str,
+    objects: Vec<(&mut ListedObject, Option<VersionId>)>,
+) -> S3Result<()> {
+    let may_read = objects.iter().map(|(object, version)| {
+        let meta = ObjectMeta::from(object.attributes.clone().unwrap_or_default());
         let key = String::from_utf8_lossy(&object.key);
-        let asked = vec![asks::AskedAction::new("s3:GetObject", bucket, &key)];
+        let version = version.map(|version| version.to_string()).unwrap_or_default();
+        let asked = vec![asks::AskedAction::on_version("s3:GetObject", bucket, &key, &version)];
         let Authority { authorizer, caller, facts, .. } = &*gateway.authority;
         let (authorizer, caller, facts) = (authorizer.clone(), caller.clone(), facts.clone());
         // Who may not read one sees less, and is not refused.
@@ -159,14 +162,11 @@ async fn hide(gateway: &Gateway, bucket: &str, page: &mut ObjectPage) -> S3Resul
         async move { authority.check_read(&meta).await }
     });
     let may_read = join_all(may_read).await;
-    for (object, may) in page.objects.iter_mut().zip(may_read) {
+    for ((object, _), may) in objects.into_iter().zip(may_read) {
         match may {
             Ok(()) => {}
             Err(StoreError::AccessDenied { .. }) => object.attributes = None,
             Err(error) => return Err(s3_error(error)),
-        }
-        if let Some(attributes) = &mut object.attributes {
-            attributes.headers.retain(|name, _| ![ACL, TAGGING, WRITER].contains(&name.as_str()));
         }
     }
     Ok(())
@@ -192,7 +192,7 @@ pub(crate) async fn version_1(
         },
         asked,
         page,
-        ListXml::new(ElementKind::Objects, &page.objects, asked.keys, Some(&owner))
+        ListXml::of_objects(&page.objects, asked.keys, Some(&owner))
     );
     Ok(output)
 }
@@ -226,12 +226,11 @@ pub(crate) async fn version_2(
         },
         asked,
         page,
-        ListXml::new(ElementKind::Objects, &page.objects, asked.keys, owner.as_ref())
+        ListXml::of_objects(&page.objects, asked.keys, owner.as_ref())
     );
     Ok(output)
 }
 
-/// Every object of an unversioned bucket is its only version, `null`.
 pub(crate) async fn versions(
     gateway: &Gateway,
     request: S3Request<ListObjectVersionsInput>,
@@ -244,27 +243,32 @@ pub(crate) async fn versions(
         let message = "A version-id marker cannot be specified without a key marker.";
         return Err(invalid("InvalidArgument", message));
     }
-    // `null` is the last of a key's versions, so that every other marker continues at the same place.
-    version(version_marker.as_deref())?;
-    let page = asked.page(gateway, Bytes::from(key_marker.clone())).await?;
+    let after_version = version(version_marker.as_deref())?;
+    let list =
+        api::ListVersions { list: asked.request(Bytes::from(key_marker.clone())), after_version };
+    let mut page = gateway.store.list_versions(list).await.map_err(s3_error)?;
+    if asked.with_attributes {
+        let rows = page.versions.iter_mut().filter(|row| !row.is_delete_marker).map(|row| {
+            let named = (!row.is_latest).then_some(row.object.version);
+            (&mut row.object, named)
+        });
+        hide(gateway, &asked.bucket, rows.collect()).await?;
+    }
     let owner = gateway.owner_of(&asked.bucket).await?;
-    let last_is_object = page
-        .next
-        .as_ref()
-        .is_some_and(|next| page.objects.last().is_some_and(|last| last.key == *next));
+    let next_version = page.next.as_ref().and_then(|(_, version)| *version);
     let output = answer!(
         ListObjectVersionsOutput {
             delete_markers: None,
             key_marker: Some(asked.keys.text(&key_marker)),
-            next_key_marker: asked.next(&page),
-            next_version_id_marker: last_is_object.then(|| "null".to_owned()),
+            next_key_marker: page.next.as_ref().map(|(key, _)| asked.keys.bytes(key)),
+            next_version_id_marker: next_version.map(|version| version.to_string()),
             prefix: asked.shown_prefix(),
             version_id_marker: Some(version_marker.unwrap_or_default()),
             versions: None,
         },
         asked,
         page,
-        ListXml::new(ElementKind::Versions, &page.objects, asked.keys, Some(&owner))
+        ListXml::of_versions(&page.versions, asked.keys, &owner)
     );
     Ok(output)
 }

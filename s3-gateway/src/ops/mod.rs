@@ -6,11 +6,13 @@ pub(crate) mod bucket;
 mod copy;
 mod cors;
 mod delete;
+mod encryption;
 mod grants;
 mod lifecycle;
 mod list;
 mod multipart;
 mod object_attributes;
+pub(crate) mod object_lock;
 pub(crate) mod object_metadata;
 mod parts;
 mod policy;
@@ -21,16 +23,17 @@ mod settings;
 mod tagging;
 mod terms;
 mod unconfigured;
+mod versioning;
 
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use holdfast_engine::{ObjectStore, api::UploadInfo, meta::ObjectMeta};
+use holdfast_engine::{ObjectStore, api::UploadInfo, meta::ObjectMeta, settings::Versioning};
 use http::{Extensions, HeaderName, HeaderValue};
 use s3s::{S3, S3Request, S3Response, S3Result, dto::*};
 
 use crate::{
-    config::{GatewayConfig, OwnerName},
+    config::{EncryptionConfig, GatewayConfig, OwnerName},
     error::{denied, s3_error},
     identity::{
         Authority,
@@ -51,10 +54,11 @@ pub(crate) struct Gateway {
     expiries: Arc<Expiries>,
 }
 
-/// How the store is called.
+/// How the store is called, and its defaults.
 pub(crate) struct StoreNames {
     pub(crate) region: String,
     pub(crate) owner: OwnerName,
+    pub(crate) encryption: EncryptionConfig,
 }
 
 impl Gateway {
@@ -75,6 +79,10 @@ impl Gateway {
     pub(crate) async fn expiration(&self, meta: &ObjectMeta) -> Option<Expiration> {
         let of = self.authority.asked.first()?;
         let settings = self.store.known_settings(&of.bucket).await.ok()?;
+        if of.version.is_some() && settings.versioning() != Versioning::Unversioned {
+            // The version may be noncurrent, and the header is about current versions.
+            return None;
+        }
         self.expiries.header(&settings, of.key.as_bytes(), meta)
     }
 
@@ -97,7 +105,8 @@ impl Gateway {
     /// Whether the request may do one thing more to something that it asked for, by what is known of rights now.
     pub(crate) async fn may_also(&self, action: &'static str, to: &AskedAction) -> S3Result<bool> {
         let settings = self.store.known_settings(&to.bucket).await.map_err(s3_error)?;
-        let asked = AskedAction { action, ..to.clone() };
+        let version = to.version.as_deref().unwrap_or_default();
+        let asked = AskedAction::on_version(action, &to.bucket, &to.key, version);
         let verdict = self.authority.glance(&asked, &settings).await.map_err(s3_error)?;
         Ok(verdict.is_allowed())
     }
@@ -105,11 +114,19 @@ impl Gateway {
     /// The same for a request that says in headers what it says in its body, or said when its upload began: policies hear of it,
     /// whichever way it came, and it needs the same rights.
     pub(crate) fn saying(&self, said: &[(&'static str, &str)]) -> Self {
+        self.with_headers(said.iter().map(|&(name, value)| (name, Some(value))))
+    }
+
+    /// As [`Self::saying`]; `None` removes a header.
+    pub(crate) fn with_headers<'a>(
+        &self,
+        said: impl IntoIterator<Item = (&'static str, Option<&'a str>)>,
+    ) -> Self {
         let Authority { authorizer, caller, asked, facts, witness, .. } = &*self.authority;
         let mut headers = facts.headers.clone();
-        for &(name, value) in said {
+        for (name, value) in said {
             headers.remove(name);
-            let value = HeaderValue::from_bytes(value.as_bytes()).ok();
+            let value = value.and_then(|value| HeaderValue::from_bytes(value.as_bytes()).ok());
             headers.extend(value.map(|value| (Some(HeaderName::from_static(name)), value)));
         }
         let mut asked = asked.clone();
@@ -146,7 +163,11 @@ pub(crate) struct Operations {
 
 impl Operations {
     pub(crate) fn new(store: Arc<dyn ObjectStore>, config: &GatewayConfig) -> Self {
-        let names = StoreNames { region: config.region.clone(), owner: config.owner.clone() };
+        let names = StoreNames {
+            region: config.region.clone(),
+            owner: config.owner.clone(),
+            encryption: config.encryption.clone(),
+        };
         let expiries = Expiries::new(config.lifecycle_day);
         Self { store, names: Arc::new(names), expiries: Arc::new(expiries) }
     }
@@ -235,6 +256,12 @@ operations! {
     get_object_tagging: GetObjectTaggingInput => GetObjectTaggingOutput = tagging::of_object, "s3:GetObjectTagging";
     put_object_tagging: PutObjectTaggingInput => PutObjectTaggingOutput = tagging::put_on_object, "s3:PutObjectTagging";
     delete_object_tagging: DeleteObjectTaggingInput => DeleteObjectTaggingOutput = tagging::remove_from_object, "s3:DeleteObjectTagging";
+    get_bucket_encryption: GetBucketEncryptionInput => GetBucketEncryptionOutput
+        = encryption::get, "s3:GetEncryptionConfiguration";
+    put_bucket_encryption: PutBucketEncryptionInput => PutBucketEncryptionOutput
+        = encryption::put, "s3:PutEncryptionConfiguration";
+    delete_bucket_encryption: DeleteBucketEncryptionInput => DeleteBucketEncryptionOutput
+        = encryption::delete, "s3:PutEncryptionConfiguration";
     get_bucket_cors: GetBucketCorsInput => GetBucketCorsOutput = cors::get, "s3:GetBucketCORS";
     put_bucket_cors: PutBucketCorsInput => PutBucketCorsOutput = cors::put, "s3:PutBucketCORS";
     delete_bucket_cors: DeleteBucketCorsInput => DeleteBucketCorsOutput = settings::remove_cors, "s3:PutBucketCORS";
@@ -242,15 +269,32 @@ operations! {
     put_bucket_lifecycle_configuration: PutBucketLifecycleConfigurationInput => PutBucketLifecycleConfigurationOutput = lifecycle::put, "s3:PutLifecycleConfiguration";
     delete_bucket_lifecycle: DeleteBucketLifecycleInput => DeleteBucketLifecycleOutput = settings::remove_lifecycle, "s3:PutLifecycleConfiguration";
 
-    get_bucket_versioning: GetBucketVersioningInput => GetBucketVersioningOutput = unconfigured::versioning, "s3:GetBucketVersioning";
+    get_bucket_versioning: GetBucketVersioningInput => GetBucketVersioningOutput
+        = versioning::get, "s3:GetBucketVersioning";
+    put_bucket_versioning: PutBucketVersioningInput => PutBucketVersioningOutput
+        = versioning::put, "s3:PutBucketVersioning";
+
     get_bucket_logging: GetBucketLoggingInput => GetBucketLoggingOutput = unconfigured::logging, "s3:GetBucketLogging";
     get_bucket_notification_configuration: GetBucketNotificationConfigurationInput => GetBucketNotificationConfigurationOutput = unconfigured::notification, "s3:GetBucketNotification";
     get_bucket_request_payment: GetBucketRequestPaymentInput => GetBucketRequestPaymentOutput = unconfigured::request_payment, "s3:GetBucketRequestPayment";
     get_bucket_accelerate_configuration: GetBucketAccelerateConfigurationInput => GetBucketAccelerateConfigurationOutput = unconfigured::accelerate, "s3:GetAccelerateConfiguration";
-    get_bucket_encryption: GetBucketEncryptionInput => GetBucketEncryptionOutput = unconfigured::encryption, "s3:GetEncryptionConfiguration";
     get_bucket_website: GetBucketWebsiteInput => GetBucketWebsiteOutput = unconfigured::website, "s3:GetBucketWebsite";
     get_bucket_replication: GetBucketReplicationInput => GetBucketReplicationOutput = unconfigured::replication, "s3:GetReplicationConfiguration";
-    get_object_lock_configuration: GetObjectLockConfigurationInput => GetObjectLockConfigurationOutput = unconfigured::object_lock, "s3:GetBucketObjectLockConfiguration";
+
+    get_object_lock_configuration
+        : GetObjectLockConfigurationInput => GetObjectLockConfigurationOutput
+        = object_lock::bucket::get, "s3:GetBucketObjectLockConfiguration";
+    put_object_lock_configuration
+        : PutObjectLockConfigurationInput => PutObjectLockConfigurationOutput
+        = object_lock::bucket::put, "s3:PutBucketObjectLockConfiguration";
+    get_object_retention: GetObjectRetentionInput => GetObjectRetentionOutput
+        = object_lock::version::get_retention, "s3:GetObjectRetention";
+    put_object_retention: PutObjectRetentionInput => PutObjectRetentionOutput
+        = object_lock::version::put_retention, "s3:PutObjectRetention";
+    get_object_legal_hold: GetObjectLegalHoldInput => GetObjectLegalHoldOutput
+        = object_lock::version::get_legal_hold, "s3:GetObjectLegalHold";
+    put_object_legal_hold: PutObjectLegalHoldInput => PutObjectLegalHoldOutput
+        = object_lock::version::put_legal_hold, "s3:PutObjectLegalHold";
 
     put_bucket_logging: PutBucketLoggingInput => PutBucketLoggingOutput
         = unconfigured::no_logging, "s3:PutBucketLogging";
@@ -260,7 +304,6 @@ operations! {
     put_bucket_request_payment: PutBucketRequestPaymentInput => PutBucketRequestPaymentOutput
         = unconfigured::owner_pays, "s3:PutBucketRequestPayment";
 
-    delete_bucket_encryption: DeleteBucketEncryptionInput => DeleteBucketEncryptionOutput = unconfigured::no_encryption, "s3:PutEncryptionConfiguration";
     delete_bucket_website: DeleteBucketWebsiteInput => DeleteBucketWebsiteOutput = unconfigured::no_website, "s3:DeleteBucketWebsite";
     delete_bucket_replication: DeleteBucketReplicationInput => DeleteBucketReplicationOutput = unconfigured::no_replication, "s3:PutReplicationConfiguration";
 

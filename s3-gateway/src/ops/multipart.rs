@@ -6,6 +6,7 @@ use bytes::Bytes;
 use holdfast_engine::{
     StoreError,
     api::{self, UploadInfo},
+    attributes::encode_tags,
     checksum::Algorithm,
     meta::{INITIATOR, REDIRECT},
 };
@@ -14,19 +15,22 @@ use s3s::{S3Request, S3Response, S3Result, dto::*};
 
 use crate::{
     body::integrity_headers,
+    context::RequestInfo,
     convert::{
         KeyText, any_checksum, checksum_type, etag, part_number, set_checksum, upload_id,
         version_header,
     },
     dates::timestamp,
     error::{invalid, s3_error},
+    headers::{conditions, original_headers::OriginalHeaders},
     identity::authority::authorship,
     ops::{
         Gateway,
-        object_metadata::{ACL, TAGGING, WRITER},
+        encryption::Encrypting,
+        object_lock,
+        object_metadata::{ACL, TAGGING},
         put::attributes,
     },
-    request::{conditions, context::RequestInfo, original_headers::OriginalHeaders},
 };
 
 pub(crate) async fn create(
@@ -48,10 +52,11 @@ pub(crate) async fn create(
         attributes,
         checksum_algorithm: algorithm.map(|algorithm| algorithm.name().to_owned()),
         checksum_composite: composite,
+        encryption: Encrypting(gateway).new_object(&input.bucket).await?,
     };
     let upload = gateway.store.create_upload(create).await.map_err(s3_error)?;
     let (abort_date, abort_rule_id) = gateway.abort_rule(&input.bucket, &upload).await.unzip();
-    Ok(S3Response::new(CreateMultipartUploadOutput {
+    let output = CreateMultipartUploadOutput {
         abort_date,
         abort_rule_id,
         bucket: Some(input.bucket),
@@ -60,7 +65,8 @@ pub(crate) async fn create(
         key: Some(input.key),
         upload_id: Some(upload.upload.to_string()),
         ..Default::default()
-    }))
+    };
+    Ok(Encrypting(gateway).respond(output, upload.envelope.as_ref()))
 }
 
 fn composite(algorithm: Option<Algorithm>, kind: Option<&ChecksumType>) -> S3Result<bool> {
@@ -114,6 +120,7 @@ pub(crate) async fn complete(
     let conditions = conditions::of_write(&OriginalHeaders::of(&request))?;
     let input = request.input;
     let upload = upload_id(&input.upload_id)?;
+    let gateway = &Encrypting(gateway).continuing(upload).await?;
     let announced = api::AnnouncedObject {
         checksum: integrity_headers::named(&request.headers)?,
         composite: input.checksum_type.as_ref().map(is_composite).transpose()?,
@@ -128,6 +135,7 @@ pub(crate) async fn complete(
         parts,
         conditions,
         announced,
+        customer_key: Encrypting(gateway).upload(&input.bucket).await?,
     };
     let gateway = as_begun(gateway, &complete).await?;
     let info = gateway.store.complete_upload(complete).await.map_err(s3_error)?;
@@ -138,27 +146,34 @@ pub(crate) async fn complete(
         key: Some(input.key),
         location: request_info
             .map(|asked| format!("{}://{}{}", asked.scheme(), asked.host, asked.path)),
-        version_id: version_header(info.version, false),
+        version_id: version_header(info.version),
         expiration: gateway.expiration(&info.meta).await,
         ..Default::default()
     };
     set_checksum!(output, &info.meta.checksum);
-    output.checksum_type = info.meta.checksum.map(|checksum| checksum_type(checksum.composite));
-    Ok(S3Response::new(output))
+    output.checksum_type = info.meta.checksum.as_ref().map(|sum| checksum_type(sum.composite));
+    Ok(Encrypting(&gateway).respond(output, info.meta.envelope()))
 }
 
 /// The gateway for a request that completes an upload. What the upload's beginning asked for must still be allowed: its object
 /// gets it now.
 async fn as_begun(gateway: &Gateway, complete: &api::CompleteUpload) -> S3Result<Gateway> {
     let upload = gateway.store.upload(&complete.bucket, &complete.key, complete.upload).await;
-    let headers = match upload {
-        Ok(upload) => upload.attributes.headers,
+    let attributes = match upload {
+        Ok(upload) => upload.attributes,
         // Clients complete again when they did not hear that it was done.
         Err(StoreError::NoSuchUpload) => return Ok(gateway.clone()),
         Err(error) => return Err(s3_error(error)),
     };
-    let said = [ACL, TAGGING, REDIRECT].map(|name| Some((name, headers.get(name)?.as_str())));
-    let said: Vec<_> = said.into_iter().flatten().collect();
+    let tags = encode_tags(&attributes.tags);
+    let said = [
+        attributes.acl.is_public().then(|| (ACL, attributes.acl.name())),
+        (!tags.is_empty()).then_some((TAGGING, tags.as_str())),
+        attributes.headers.get(REDIRECT).map(|to| (REDIRECT, to.as_str())),
+    ];
+    let lock = object_lock::headers::describe(attributes.lock);
+    let lock = lock.iter().map(|(name, value)| (*name, value.as_str()));
+    let said: Vec<_> = said.into_iter().flatten().chain(lock).collect();
     Ok(gateway.saying(&said))
 }
 
@@ -274,12 +289,9 @@ pub(crate) fn people(
     upload: &UploadInfo,
     bucket_owner: &Owner,
 ) -> (Owner, Initiator) {
-    let user = |header: &str| {
-        let user = upload.attributes.headers.get(header)?;
-        Some(gateway.owner_called(authorship::name_of(user)))
-    };
-    let owner = user(WRITER).unwrap_or_else(|| bucket_owner.clone());
-    let began = user(INITIATOR);
+    let user = |name: &String| gateway.owner_called(authorship::name_of(name));
+    let owner = upload.attributes.owner.as_ref().map_or_else(|| bucket_owner.clone(), user);
+    let began = upload.attributes.headers.get(INITIATOR).map(user);
     let Owner { id, display_name } = began.unwrap_or_else(|| owner.clone());
     (owner, Initiator { id, display_name })
 }

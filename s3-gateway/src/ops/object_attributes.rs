@@ -6,10 +6,10 @@ use holdfast_types::limits::PAGE_KEYS_MAX;
 use s3s::{S3Request, S3Response, S3Result, dto::*};
 
 use crate::{
-    convert::{checksum_type, etag, set_checksum, version, version_header},
+    convert::{checksum_type, etag, set_checksum, version},
     dates::timestamp,
     error::{invalid, s3_error},
-    ops::Gateway,
+    ops::{Gateway, encryption::Encrypting},
     response::UnquotedEtag,
 };
 
@@ -20,18 +20,25 @@ pub(crate) async fn attributes(
     let input = request.input;
     let asked = version(input.version_id.as_deref())?;
     let names = asked_for(&input.object_attributes)?;
+    let wants = |name: &str| names.iter().any(|asked| asked == name);
+    let wants_checksums =
+        wants(ObjectAttributes::CHECKSUM) || wants(ObjectAttributes::OBJECT_PARTS);
+    let key_access = Some(Encrypting(gateway).read(&input.bucket, wants_checksums).await?);
     let get = api::GetObject {
         bucket: input.bucket,
         key: Bytes::from(input.key),
         version: asked,
+        key_access,
         ..Default::default()
     };
-    let info = gateway.store.head_object(get).await.map_err(s3_error)?.info;
+    let info = match gateway.store.head_object(get).await {
+        Ok(found) => found.info,
+        Err(error) => return Err(s3_error(gateway.authority.absent(error).await)),
+    };
     let meta = &info.meta;
-    let wants = |name: &str| names.iter().any(|asked| asked == name);
     let mut output = GetObjectAttributesOutput {
         last_modified: Some(timestamp(meta.modified_micros)),
-        version_id: version_header(info.version, asked.is_some()),
+        version_id: gateway.read_version(info.version).await,
         ..Default::default()
     };
     output.e_tag = wants(ObjectAttributes::ETAG).then(|| etag(&meta.etag));

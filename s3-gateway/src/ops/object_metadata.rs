@@ -10,19 +10,12 @@ use s3s::{S3Result, dto::Metadata};
 
 use crate::{
     error::invalid,
-    identity::rules::Acl,
-    request::{
-        original_headers::{KEPT, OriginalHeaders},
-        query,
-    },
+    headers::original_headers::{KEPT, OriginalHeaders},
 };
 
-/// The names under which an object keeps its access control list and its tags.
+/// The request headers that give an object its ACL and its tags.
 pub(crate) const ACL: &str = "x-amz-acl";
 pub(crate) const TAGGING: &str = "x-amz-tagging";
-/// Whom the bucket alone let write the object, by his lasting name: he may read it. Earlier releases kept there the mere name of
-/// whoever wrote into another's bucket, which gives nobody a right.
-pub(crate) const WRITER: &str = "x-amz-object-writer";
 
 /// S3's content type of objects sent without one.
 pub(crate) const DEFAULT_CONTENT_TYPE: &str = "binary/octet-stream";
@@ -58,24 +51,7 @@ pub(crate) fn from_request(
         );
         return Err(invalid("MetadataTooLarge", message));
     }
-    Ok(ObjectAttributes { headers: kept, user })
-}
-
-/// The object's own access control list.
-pub(crate) fn acl(meta: &ObjectMeta) -> Acl {
-    meta.headers.get(ACL).and_then(|name| Acl::named(name)).unwrap_or_default()
-}
-
-/// The object's tags, in the order of names.
-pub(crate) fn tags(meta: &ObjectMeta) -> Vec<(String, String)> {
-    tags_of(&meta.headers)
-}
-
-/// The same by the object's headers.
-pub(crate) fn tags_of(headers: &HashMap<String, String>) -> Vec<(String, String)> {
-    let text = headers.get(TAGGING).map(String::as_str).unwrap_or_default();
-    let pairs = query::pairs(text);
-    pairs.into_iter().map(|(name, value)| (name.into_owned(), value.into_owned())).collect()
+    Ok(ObjectAttributes { headers: kept, user, ..ObjectAttributes::default() })
 }
 
 fn own_encodings(value: &str) -> String {

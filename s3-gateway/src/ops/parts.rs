@@ -17,13 +17,14 @@ use crate::{
     convert::{etag, part_number, set_checksum, upload_id},
     dates::timestamp,
     error::{invalid, s3_error},
+    headers::{conditions, original_headers::OriginalHeaders},
     ops::{
         Gateway,
         copy::{source, source_error},
+        encryption::Encrypting,
         multipart::{people, shown_type},
         put::check_length,
     },
-    request::{conditions, original_headers::OriginalHeaders},
 };
 
 pub(crate) async fn upload(
@@ -34,10 +35,13 @@ pub(crate) async fn upload(
     check_length(&announced)?;
     let sent = RequestBody::of(&request);
     let input = request.input;
+    let upload = upload_id(&input.upload_id)?;
+    let gateway = &Encrypting(gateway).continuing(upload).await?;
     let mut put = api::PutPart {
+        customer_key: Encrypting(gateway).upload(&input.bucket).await?,
         bucket: input.bucket,
         key: Bytes::from(input.key),
-        upload: upload_id(&input.upload_id)?,
+        upload,
         number: part_number(input.part_number)?,
         length: announced.length,
         checksum: None,
@@ -52,10 +56,11 @@ pub(crate) async fn upload(
     }
     put.checksum = announced.checksum.as_ref().map(|(algorithm, _)| *algorithm);
     let body = UploadBody::new(sent, announced);
-    let part = gateway.store.put_part(put, Box::pin(body)).await.map_err(s3_error)?.part;
+    let sent = gateway.store.put_part(put, Box::pin(body)).await;
+    let PartInfo { part, envelope, .. } = sent.map_err(s3_error)?;
     let mut output = UploadPartOutput { e_tag: Some(etag(&part.etag)), ..Default::default() };
     set_checksum!(output, &part.checksum);
-    Ok(S3Response::new(output))
+    Ok(Encrypting(gateway).respond(output, envelope.as_ref()))
 }
 
 pub(crate) async fn copy(
@@ -67,22 +72,32 @@ pub(crate) async fn copy(
     let mut source = source(gateway, &input.copy_source)?;
     source.conditions = conditions;
     source.wanted = input.copy_source_range.as_deref().map_or(Ok(Wanted::Whole), copied_range)?;
+    let upload = upload_id(&input.upload_id)?;
+    let gateway = &Encrypting(gateway).continuing(upload).await?;
+    source.key_access = Some(Encrypting(gateway).source(&input.bucket).await?);
     let put = api::PutPart {
+        customer_key: Encrypting(gateway).upload(&input.bucket).await?,
         bucket: input.bucket,
         key: Bytes::from(input.key),
-        upload: upload_id(&input.upload_id)?,
+        upload,
         number: part_number(input.part_number)?,
         ..Default::default()
     };
-    let part = gateway.store.copy_part(source, put).await.map_err(source_error)?;
+    let source_bucket = source.bucket.clone();
+    let copied = gateway.store.copy_part(source, put).await.map_err(source_error)?;
+    let part = copied.target;
     let mut result = CopyPartResult {
         e_tag: Some(etag(&part.part.etag)),
         last_modified: Some(timestamp(part.modified_micros)),
         ..Default::default()
     };
     set_checksum!(result, &part.part.checksum);
-    let output = UploadPartCopyOutput { copy_part_result: Some(result), ..Default::default() };
-    Ok(S3Response::new(output))
+    let output = UploadPartCopyOutput {
+        copy_part_result: Some(result),
+        copy_source_version_id: gateway.shown_version(&source_bucket, copied.source_version).await,
+        ..Default::default()
+    };
+    Ok(Encrypting(gateway).respond(output, part.envelope.as_ref()))
 }
 
 /// S3: `bytes=first-last`, both ends named.
@@ -112,7 +127,9 @@ pub(crate) async fn list(
         .map_err(|_| invalid("InvalidArgument", "part-number-marker is out of range"))?;
     let upload = upload_id(&input.upload_id)?;
     let key = input.key.as_bytes();
-    let page = gateway.store.list_parts(&input.bucket, key, upload, after, limit).await;
+    let customer_key = Encrypting(gateway).upload(&input.bucket).await?;
+    let page =
+        gateway.store.list_parts(&input.bucket, key, upload, after, limit, customer_key).await;
     let page = page.map_err(s3_error)?;
     let (owner, initiator) = people(gateway, &page.upload, &gateway.owner_of(&input.bucket).await?);
     let next = page.parts.last().and_then(|last| i32::try_from(last.part.number).ok());

@@ -5,8 +5,7 @@ use holdfast_engine::StoreError;
 use s3s::{S3Request, S3Response, S3Result, dto::*};
 
 use crate::{
-    body::rejected,
-    error::{invalid, s3_error},
+    error::{invalid, rejected, s3_error},
     identity::rules::{Acl, BucketRules, PublicAccessBlock, names},
     ops::Gateway,
 };

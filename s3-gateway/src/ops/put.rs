@@ -14,12 +14,8 @@ use crate::{
     },
     convert::{checksum_type, etag, set_checksum, version_header},
     error::{coded, s3_error},
-    ops::{
-        Gateway, acl,
-        object_metadata::{self, TAGGING, WRITER},
-        tagging,
-    },
-    request::{conditions, original_headers::OriginalHeaders},
+    headers::{conditions, original_headers::OriginalHeaders},
+    ops::{Gateway, acl, encryption::Encrypting, object_lock, object_metadata, tagging},
 };
 
 pub(crate) async fn put(
@@ -37,24 +33,26 @@ pub(crate) async fn put(
     let (bucket, metadata) = (&request.input.bucket, request.input.metadata.clone());
     let attributes = attributes(gateway, bucket, (&request.headers, &original), metadata).await?;
     let input = request.input;
+    let encryption = Encrypting(gateway).new_object(&input.bucket).await?;
     let put = api::PutObject {
         bucket: input.bucket,
         key: Bytes::from(input.key),
         attributes,
         conditions,
         length: announced.length,
+        encryption,
     };
     let body = UploadBody::new(sent, announced);
     let info = gateway.store.put_object(put, Box::pin(body)).await.map_err(s3_error)?;
     let mut output = PutObjectOutput {
         e_tag: Some(etag(&info.meta.etag)),
-        version_id: version_header(info.version, false),
+        version_id: version_header(info.version),
         expiration: gateway.expiration(&info.meta).await,
         ..Default::default()
     };
     set_checksum!(output, &info.meta.checksum);
-    output.checksum_type = info.meta.checksum.map(|checksum| checksum_type(checksum.composite));
-    Ok(S3Response::new(output))
+    output.checksum_type = info.meta.checksum.as_ref().map(|sum| checksum_type(sum.composite));
+    Ok(Encrypting(gateway).respond(output, info.meta.envelope()))
 }
 
 /// Headers, metadata, tags and access control list that a request gives a new object.
@@ -65,11 +63,10 @@ pub(crate) async fn attributes(
     metadata: Option<Metadata>,
 ) -> S3Result<api::ObjectAttributes> {
     let mut attributes = object_metadata::from_request(original, metadata)?;
-    acl::keep(acl::of_new(gateway, bucket, headers).await?, &mut attributes.headers);
-    let tags = tagging::of_header(headers)?.map(|tags| (TAGGING.to_owned(), tags));
-    attributes.headers.extend(tags);
-    let writer = gateway.authority.writer().await.map_err(s3_error)?;
-    attributes.headers.extend(writer.map(|user| (WRITER.to_owned(), user)));
+    attributes.acl = acl::of_new(gateway, bucket, headers).await?;
+    attributes.tags = tagging::of_header(headers)?;
+    attributes.lock = object_lock::headers::of_new_object(gateway, bucket, headers).await?;
+    attributes.owner = gateway.authority.writer().await.map_err(s3_error)?;
     Ok(attributes)
 }
 

@@ -16,24 +16,25 @@ use http_body::{Frame, SizeHint};
 use s3s::{Body, S3Request, S3Response, S3Result, dto::*};
 
 use crate::{
-    convert::{self, checksum_type, etag, set_checksum, version, version_header},
+    convert::{self, checksum_type, etag, set_checksum, version},
     dates::timestamp,
     error::{invalid, s3_error},
-    ops::{Gateway, object_metadata},
-    request::{
+    headers::{
         conditions::{self, Validator},
         original_headers::{AskedExpires, OriginalHeaders},
     },
+    ops::{Gateway, encryption::Encrypting, object_lock, object_metadata},
 };
 
 /// The read that GET and HEAD ask for. Their inputs have fields of the same names.
 macro_rules! asked {
-    ($input:ident, $conditions:ident) => {
+    ($input:ident, $conditions:ident, $key_access:ident) => {
         api::GetObject {
             bucket: $input.bucket,
             key: Bytes::from($input.key),
             version: version($input.version_id.as_deref())?,
             conditions: $conditions,
+            key_access: Some($key_access),
             wanted: wanted($input.range, $input.part_number)?,
         }
     };
@@ -41,7 +42,7 @@ macro_rules! asked {
 
 /// Fills the fields that GET and HEAD have in common.
 macro_rules! described {
-    ($output:ident, $read:ident, $wanted:ident, $version:ident, $checksum:expr) => {{
+    ($output:ident, $read:ident, $wanted:ident, $checksum:expr) => {{
         let meta = &$read.info.meta;
         $output.accept_ranges = Some("bytes".to_owned());
         $output.content_length = i64::try_from($read.range.end - $read.range.start).ok();
@@ -50,7 +51,6 @@ macro_rules! described {
         $output.last_modified = Some(timestamp(meta.modified_micros));
         $output.metadata = object_metadata::user(meta);
         $output.parts_count = parts_count($wanted, meta);
-        $output.version_id = version_header($read.info.version, $version.is_some());
         $output.website_redirect_location = object_metadata::header(meta, REDIRECT);
         if $checksum {
             let (checksum, kind) = shown_checksum($wanted, meta);
@@ -69,8 +69,8 @@ pub(crate) async fn get(
         (conditions::of_read(&original)?, conditions::if_range(&original));
     let asked_expires = request.extensions.get().cloned();
     let input = request.input;
-    let get = asked!(input, conditions);
-    let asked = get.version;
+    let key_access = Encrypting(gateway).read(&input.bucket, input.checksum_mode.is_some()).await?;
+    let get = asked!(input, conditions, key_access);
     let read = |get| gateway.store.get_object(get);
     let (read, wanted) = read_validated(gateway, get, validator, read).await?;
     let length = read.range.end - read.range.start;
@@ -84,7 +84,8 @@ pub(crate) async fn get(
         content_type: Some(object_metadata::content_type(meta)),
         ..Default::default()
     };
-    described!(output, read, wanted, asked, input.checksum_mode.is_some());
+    output.version_id = gateway.read_version(read.info.version).await;
+    described!(output, read, wanted, input.checksum_mode.is_some());
     output.body =
         Some(Body::http_body_unsync(OutgoingBody { source: read.body, left: length }).into());
     Ok(S3Response::with_headers(output, headers))
@@ -99,8 +100,8 @@ pub(crate) async fn head(
         (conditions::of_read(&original)?, conditions::if_range(&original));
     let asked_expires = request.extensions.get().cloned();
     let input = request.input;
-    let get = asked!(input, conditions);
-    let asked = get.version;
+    let key_access = Encrypting(gateway).read(&input.bucket, input.checksum_mode.is_some()).await?;
+    let get = asked!(input, conditions, key_access);
     let read = |get| gateway.store.head_object(get);
     let (read, wanted) = read_validated(gateway, get, validator, read).await?;
     let meta = &read.info.meta;
@@ -116,7 +117,8 @@ pub(crate) async fn head(
         content_type: Some(kind),
         ..Default::default()
     };
-    described!(output, read, wanted, asked, input.checksum_mode.is_some());
+    output.version_id = gateway.read_version(read.info.version).await;
+    described!(output, read, wanted, input.checksum_mode.is_some());
     Ok(S3Response::with_headers(output, headers))
 }
 
@@ -198,7 +200,11 @@ async fn headers(
     if let Some(Ok(expiration)) = gateway.expiration(meta).await.map(HeaderValue::try_from) {
         headers.insert("x-amz-expiration", expiration);
     }
-    let count = object_metadata::tags(meta).len();
+    Encrypting(gateway).headers().echo(meta.envelope(), &mut headers);
+    if !meta.lock.is_empty() {
+        Box::pin(object_lock::headers::show(gateway, meta.lock, &mut headers)).await?;
+    }
+    let count = meta.tags.len();
     let object = gateway.authority.asked.first().filter(|_| count > 0);
     if let Some(object) = object
         && Box::pin(gateway.may_also("s3:GetObjectTagging", object)).await?

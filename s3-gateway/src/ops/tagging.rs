@@ -1,22 +1,20 @@
 //! Tags of buckets and objects: names and values by which people and policies sort them.
 
-use std::collections::{BTreeMap, HashMap};
-
 use bytes::Bytes;
-use holdfast_engine::api;
-use holdfast_sigv4::{sent::utf8, text};
+use holdfast_engine::{
+    api::{self, Revision},
+    attributes::{Tags, encode_tags},
+};
+use holdfast_sigv4::sent::utf8;
 use http::{HeaderMap, StatusCode};
 use s3s::{S3Request, S3Response, S3Result, dto::*};
 
 use crate::{
-    convert::{version, version_header},
+    convert::version,
     error::{invalid, s3_error},
     identity::rules::names,
-    ops::{
-        Gateway,
-        object_metadata::{self, TAGGING},
-    },
-    request::query,
+    ops::{Gateway, object_metadata::TAGGING},
+    query,
 };
 
 /// S3: "You can associate up to 10 tags with an object."
@@ -28,8 +26,6 @@ const OF_A_BUCKET_MAX: usize = 50;
 /// S3: "A tag key can be up to 128 Unicode characters in length, and tag values can be up to 256."
 const NAME_CHARACTERS_MAX: usize = 128;
 const VALUE_CHARACTERS_MAX: usize = 256;
-
-type Tags = BTreeMap<String, String>;
 
 pub(crate) async fn put_on_bucket(
     gateway: &Gateway,
@@ -61,7 +57,7 @@ pub(crate) async fn put_on_object(
     request: S3Request<PutObjectTaggingInput>,
 ) -> S3Result<S3Response<PutObjectTaggingOutput>> {
     let input = request.input;
-    let tags = kept(checked(pairs(input.tagging), OF_AN_OBJECT_MAX)?);
+    let tags = checked(pairs(input.tagging), OF_AN_OBJECT_MAX)?;
     let object = (&input.bucket[..], input.key);
     let version_id = set(gateway, object, input.version_id.as_deref(), tags).await?;
     Ok(S3Response::new(PutObjectTaggingOutput { version_id }))
@@ -73,7 +69,7 @@ pub(crate) async fn remove_from_object(
 ) -> S3Result<S3Response<DeleteObjectTaggingOutput>> {
     let input = request.input;
     let object = (&input.bucket[..], input.key);
-    let version_id = set(gateway, object, input.version_id.as_deref(), None).await?;
+    let version_id = set(gateway, object, input.version_id.as_deref(), Tags::new()).await?;
     let output = DeleteObjectTaggingOutput { version_id };
     Ok(S3Response::with_status(output, StatusCode::NO_CONTENT))
 }
@@ -83,19 +79,13 @@ async fn set(
     gateway: &Gateway,
     (bucket, key): (&str, String),
     version_id: Option<&str>,
-    tags: Option<String>,
+    tags: Tags,
 ) -> S3Result<Option<String>> {
     // Policies may ask for the tags that a request brings, and know them by the header.
-    let gateway = gateway.saying(&[(TAGGING, tags.as_deref().unwrap_or_default())]);
+    let gateway = gateway.saying(&[(TAGGING, &encode_tags(&tags))]);
     let asked = version(version_id)?;
-    let edit = |headers: &mut HashMap<String, String>| {
-        match &tags {
-            Some(tags) => headers.insert(TAGGING.to_owned(), tags.clone()),
-            None => headers.remove(TAGGING),
-        };
-    };
-    let info = gateway.store.annotate(bucket, &Bytes::from(key), asked, &edit).await;
-    Ok(version_header(info.map_err(s3_error)?.version, asked.is_some()))
+    let info = gateway.store.revise(bucket, &Bytes::from(key), asked, Revision::Tags(tags)).await;
+    Ok(gateway.read_version(info.map_err(s3_error)?.version).await)
 }
 
 pub(crate) async fn of_object(
@@ -106,27 +96,21 @@ pub(crate) async fn of_object(
     let (version, key) = (version(input.version_id.as_deref())?, Bytes::from(input.key));
     let get = api::GetObject { bucket: input.bucket, key, version, ..Default::default() };
     let info = gateway.store.head_object(get).await.map_err(s3_error)?.info;
-    let tag_set = shown(object_metadata::tags(&info.meta));
-    let version_id = version_header(info.version, version.is_some());
+    let tag_set = shown(info.meta.tags);
+    let version_id = gateway.read_version(info.version).await;
     Ok(S3Response::new(GetObjectTaggingOutput { tag_set, version_id }))
 }
 
-/// The tags that `x-amz-tagging` gives a new object, as the object keeps them.
+/// The tags that `x-amz-tagging` gives a new object.
 ///
 /// # Errors
 /// What S3 would refuse.
-pub(crate) fn of_header(headers: &HeaderMap) -> S3Result<Option<String>> {
-    let Some(text) = headers.get(TAGGING) else { return Ok(None) };
+pub(crate) fn of_header(headers: &HeaderMap) -> S3Result<Tags> {
+    let Some(text) = headers.get(TAGGING) else { return Ok(Tags::new()) };
     let text = utf8(text.as_bytes());
     let pairs = query::pairs(&text).into_iter();
     let pairs = pairs.map(|(name, value)| (name.into_owned(), value.into_owned()));
-    Ok(kept(checked(pairs, OF_AN_OBJECT_MAX)?))
-}
-
-/// One form for equal tags, in the order of names.
-fn kept(tags: Tags) -> Option<String> {
-    let tags: Vec<(String, String)> = tags.into_iter().collect();
-    (!tags.is_empty()).then(|| text::query(&tags))
+    checked(pairs, OF_AN_OBJECT_MAX)
 }
 
 fn pairs(tagging: Tagging) -> impl Iterator<Item = (String, String)> {
@@ -174,10 +158,11 @@ fn is_text(text: &str, characters_max: usize) -> bool {
 mod tests {
     use super::*;
 
-    fn read(text: &str) -> Result<Option<String>, String> {
+    fn read(text: &str) -> Result<String, String> {
         let value = http::HeaderValue::from_bytes(text.as_bytes()).expect("a value");
         let headers = HeaderMap::from_iter([(http::HeaderName::from_static(TAGGING), value)]);
-        of_header(&headers).map_err(|error| error.message().unwrap_or_default().to_owned())
+        let tags = of_header(&headers).map(|tags| encode_tags(&tags));
+        tags.map_err(|error| error.message().unwrap_or_default().to_owned())
     }
 
     /// Goal: tags are S3's, no more and no others. Method: each limit, and one beyond it.
@@ -186,8 +171,8 @@ mod tests {
         let many =
             |count: usize| (0..count).map(|at| format!("k{at}=v")).collect::<Vec<_>>().join("&");
         let (name, value) = ("\u{e9}".repeat(128), "\u{e9}".repeat(256));
-        assert_eq!(read("foo=bar&bar&a+b=%2F"), Ok(Some("a%20b=%2F&bar=&foo=bar".to_owned())));
-        assert_eq!(read(""), Ok(None));
+        assert_eq!(read("foo=bar&bar&a+b=%2F"), Ok("a%20b=%2F&bar=&foo=bar".to_owned()));
+        assert_eq!(read(""), Ok(String::new()));
         assert!(read(&many(10)).is_ok() && read(&format!("{name}={value}")).is_ok());
         for (text, message) in [
             (many(11), "there are 11 tags"),

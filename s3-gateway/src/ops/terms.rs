@@ -14,6 +14,7 @@ use holdfast_types::OperationId;
 use crate::{
     identity::{Authority, asks::AskedAction},
     ops::grants::NamedAcl,
+    sse,
 };
 
 /// Actions by which something gets an access control list.
@@ -46,6 +47,7 @@ impl Terms for RequestTerms {
             let message = format!("the request was not authorized for bucket {bucket}");
             return Err(StoreError::AccessDenied { message });
         }
+        self.check_default_encryption(bucket, settings)?;
         self.check_list(bucket, settings)
     }
 
@@ -60,6 +62,22 @@ impl Terms for RequestTerms {
 }
 
 impl RequestTerms {
+    /// Fails when the body was encrypted, or left unencrypted, by a default that has changed since.
+    fn check_default_encryption(
+        &self,
+        bucket: &str,
+        settings: &BucketSettings,
+    ) -> Result<(), StoreError> {
+        let Authority { asked, default_encryption, .. } = &*self.authority;
+        let is_target = asked.first().is_some_and(|asked| asked.bucket == bucket);
+        let used = default_encryption.get().filter(|_| is_target);
+        if used.is_some_and(|used| used.as_deref() != settings.get(sse::SETTING)) {
+            let message = "the bucket's default encryption changed during the request".to_owned();
+            return Err(StoreError::Overloaded { message });
+        }
+        Ok(())
+    }
+
     /// Fails when the bucket does not take the list that headers give it, or an object in it.
     fn check_list(&self, bucket: &str, settings: &BucketSettings) -> Result<(), StoreError> {
         let Authority { authorizer, asked, facts, .. } = &*self.authority;

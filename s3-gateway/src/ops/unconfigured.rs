@@ -29,7 +29,6 @@ macro_rules! empty {
 }
 
 empty! {
-    versioning: GetBucketVersioningInput => GetBucketVersioningOutput;
     logging: GetBucketLoggingInput => GetBucketLoggingOutput;
     notification: GetBucketNotificationConfigurationInput => GetBucketNotificationConfigurationOutput;
     accelerate: GetBucketAccelerateConfigurationInput => GetBucketAccelerateConfigurationOutput;
@@ -37,7 +36,6 @@ empty! {
     no_logging: PutBucketLoggingInput => PutBucketLoggingOutput;
     no_notification:
         PutBucketNotificationConfigurationInput => PutBucketNotificationConfigurationOutput;
-    no_encryption: DeleteBucketEncryptionInput => DeleteBucketEncryptionOutput;
     no_website: DeleteBucketWebsiteInput => DeleteBucketWebsiteOutput;
     no_replication: DeleteBucketReplicationInput => DeleteBucketReplicationOutput;
     no_analytics: DeleteBucketAnalyticsConfigurationInput => DeleteBucketAnalyticsConfigurationOutput;
@@ -62,14 +60,12 @@ macro_rules! missing {
 }
 
 missing! {
-    encryption: GetBucketEncryptionInput => GetBucketEncryptionOutput, "ServerSideEncryptionConfigurationNotFoundError";
     website: GetBucketWebsiteInput => GetBucketWebsiteOutput, "NoSuchWebsiteConfiguration";
     replication: GetBucketReplicationInput => GetBucketReplicationOutput, "ReplicationConfigurationNotFoundError";
     analytics: GetBucketAnalyticsConfigurationInput => GetBucketAnalyticsConfigurationOutput, "NoSuchConfiguration";
     tiering: GetBucketIntelligentTieringConfigurationInput => GetBucketIntelligentTieringConfigurationOutput, "NoSuchConfiguration";
     inventory: GetBucketInventoryConfigurationInput => GetBucketInventoryConfigurationOutput, "NoSuchConfiguration";
     metrics: GetBucketMetricsConfigurationInput => GetBucketMetricsConfigurationOutput, "NoSuchConfiguration";
-    object_lock: GetObjectLockConfigurationInput => GetObjectLockConfigurationOutput, "ObjectLockConfigurationNotFoundError";
 }
 
 /// Features of which a bucket may have several configurations.

@@ -11,7 +11,7 @@ use futures::Stream;
 use holdfast_engine::StoreError;
 
 use crate::{
-    body::rejected,
+    error::rejected,
     post_form::form_body::{End, FormBody},
 };
 

@@ -20,8 +20,7 @@ use memchr::memmem::Finder;
 use s3s::S3Result;
 
 use crate::{
-    body::{cut_off, rejected},
-    error::s3_error,
+    error::{cut_off, rejected, s3_error},
     post_form::{
         FIELDS_BYTES_MAX, MALFORMED,
         splitter::{FormEvent, Splitter},

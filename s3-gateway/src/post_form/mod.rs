@@ -42,8 +42,8 @@ use self::{
     signature::PolicySignature,
 };
 use crate::{
-    body::idle_timeout::IDLE_MAX,
     error::{invalid, with_elements},
+    idle_timeout::IDLE_MAX,
 };
 
 /// Everything before the file's first byte. S3: "The form data and boundaries (excluding the content of the file) cannot exceed 20 KB."

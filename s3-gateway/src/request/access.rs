@@ -14,15 +14,12 @@ use s3s::{
 
 use crate::{
     activity,
+    context::{RequestInfo, Resource, is_bucket_name},
     error::{self, denied},
     identity::{Authority, Caller, asks, authority::Authorizer, facts::RequestFacts, rules::names},
     ops,
-    request::{
-        address::is_bucket_name,
-        allow_list,
-        context::{ADMIN_BUCKET, RequestInfo, Resource},
-        query::pairs,
-    },
+    query::pairs,
+    request::allow_list,
     xml::bucket_tags::NewBucketTags,
 };
 
@@ -90,12 +87,12 @@ impl S3Auth for NoSecrets {
     }
 }
 
-/// S3's rules for bucket names, and the one reserved name: [`crate::admin::PREFIX`].
+/// S3's rules for bucket names.
 pub(crate) struct BucketNames;
 
 impl NameValidation for BucketNames {
     fn validate_bucket_name(&self, name: &str) -> bool {
-        name == ADMIN_BUCKET || is_bucket_name(name)
+        is_bucket_name(name)
     }
 }
 

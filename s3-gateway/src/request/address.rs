@@ -22,8 +22,8 @@ use holdfast_sigv4::text;
 use s3s::S3Result;
 
 use crate::{
+    context::{ADMIN_BUCKET, Resource, is_bucket_name, is_minio_api},
     error::{self, invalid},
-    request::context::{ADMIN_BUCKET, Resource, is_minio_api},
 };
 
 /// A loopback name by definition (RFC 6761, 6.3), so that names below it can only be meant for buckets.
@@ -113,12 +113,6 @@ pub(crate) fn in_path(path: &str) -> Resource {
         None => Resource::Bucket(path.to_owned()),
         Some((bucket, key)) => Resource::of(bucket, key),
     }
-}
-
-/// S3 user guide, "Bucket naming rules". s3s allows labels that begin or end with a hyphen.
-pub(crate) fn is_bucket_name(name: &str) -> bool {
-    let is_label = |label: &str| !label.starts_with('-') && !label.ends_with('-');
-    s3s::path::check_bucket_name(name) && name.split('.').all(is_label)
 }
 
 /// A host's name in lower case, without its port and the dot that may end it.

@@ -22,11 +22,9 @@ use s3s::{S3Result, access::S3AccessContext};
 
 use crate::{
     error::{header_not_implemented, invalid, not_implemented},
-    request::{
-        minio_extensions,
-        query::{Pair, pairs},
-        unserved,
-    },
+    headers::minio_extensions,
+    query::{Pair, pairs},
+    request::unserved,
 };
 
 /// The names that an operation takes.
@@ -42,12 +40,12 @@ struct AllowedNames {
 /// - because it describes how the request travels;
 /// - because it asks for the default: [`crate::request::validation`] refuses values that ask for more
 ///   (`x-amz-storage-class: GLACIER`);
-/// - or because it is about something that does not exist here: a copy's source where there is none; locks, annotations
-///   and devices.
-const HARMLESS: [&str; 24] = [
+/// - or because it is about something that does not exist here: a copy's source where there is
+///   none, annotations and devices.
+const HARMLESS: [&str; 22] = [
     "x-amz-api-version",
     "x-amz-bucket-namespace",
-    "x-amz-bucket-object-lock-enabled",
+    // It only matters to operations that could break a retention, and those read it.
     "x-amz-bypass-governance-retention",
     "x-amz-cf-id",
     "x-amz-checksum-mode",
@@ -60,7 +58,6 @@ const HARMLESS: [&str; 24] = [
     "x-amz-mfa",
     "x-amz-object-annotation-directive",
     "x-amz-object-lock-event-hold",
-    "x-amz-object-lock-legal-hold",
     // Nobody but the owner pays.
     "x-amz-request-payer",
     "x-amz-sdk-checksum-algorithm",
@@ -84,12 +81,22 @@ const OBJECT: &[&str] = &[
     "x-amz-acl",
     "x-amz-grant-*",
     "x-amz-meta-*",
+    "x-amz-object-lock-legal-hold",
+    "x-amz-object-lock-mode",
+    "x-amz-object-lock-retain-until-date",
+    "x-amz-server-side-encryption",
+    "x-amz-server-side-encryption-aws-kms-key-id",
+    "x-amz-server-side-encryption-context",
+    // Parts and completions do need the customer's key.
+    "x-amz-server-side-encryption-customer-algorithm",
+    "x-amz-server-side-encryption-customer-key",
+    "x-amz-server-side-encryption-customer-key-md5",
     "x-amz-tagging",
     "x-amz-website-redirect-location",
 ];
 /// An access control list.
 const ACL: &[&str] = &["x-amz-acl", "x-amz-grant-*"];
-const OWNERSHIP: &[&str] = &["x-amz-object-ownership"];
+const NEW_BUCKET: &[&str] = &["x-amz-bucket-object-lock-enabled", "x-amz-object-ownership"];
 /// What it confirms cannot happen: root can always change a policy.
 const CONFIRMED: &[&str] = &["x-amz-confirm-remove-self-bucket-access"];
 /// The source of a copy.
@@ -99,6 +106,9 @@ const SOURCE: &[&str] = &[
     "x-amz-copy-source-if-modified-since",
     "x-amz-copy-source-if-none-match",
     "x-amz-copy-source-if-unmodified-since",
+    "x-amz-copy-source-server-side-encryption-customer-algorithm",
+    "x-amz-copy-source-server-side-encryption-customer-key",
+    "x-amz-copy-source-server-side-encryption-customer-key-md5",
 ];
 /// Conditions on the object that is replaced.
 const CONDITIONS: &[&str] = &["if-match", "if-none-match"];
@@ -124,6 +134,8 @@ const READ: &[&str] = &[
     "response-expires",
     "versionId",
 ];
+const RETENTION: &[&str] = &["retention", "versionId"];
+const LEGAL_HOLD: &[&str] = &["legal-hold", "versionId"];
 const PART: &[&str] = &["partNumber", "uploadId"];
 /// `allow-unordered` is Ceph's. Listing in order fulfils it.
 const LIST_1: &[&str] =
@@ -162,7 +174,11 @@ const LIST_PARTS: &[&str] = &["encoding-type", "max-parts", "part-number-marker"
 /// The operations of [`crate::ops`]. s3s's names are S3's.
 #[rustfmt::skip]
 const OPERATIONS: &[AllowedNames] = &[
-    AllowedNames { operation: "CreateBucket", query: &[], headers: &[ACL, OWNERSHIP, CHECKSUM, FORCE_CREATE] },
+    AllowedNames {
+        operation: "CreateBucket",
+        query: &[],
+        headers: &[ACL, NEW_BUCKET, CHECKSUM, FORCE_CREATE],
+    },
     AllowedNames { operation: "HeadBucket", query: &[], headers: READS },
     AllowedNames { operation: "ListBuckets", query: LIST_BUCKETS, headers: READS },
     AllowedNames { operation: "DeleteBucket", query: &[], headers: &[FORCE_DELETE] },
@@ -208,6 +224,9 @@ const OPERATIONS: &[AllowedNames] = &[
     AllowedNames { operation: "GetObjectTagging", query: &["tagging", "versionId"], headers: READS },
     AllowedNames { operation: "PutObjectTagging", query: &["tagging", "versionId"], headers: &[CHECKSUM] },
     AllowedNames { operation: "DeleteObjectTagging", query: &["tagging", "versionId"], headers: &[] },
+    AllowedNames { operation: "GetBucketEncryption", query: &["encryption"], headers: READS },
+    AllowedNames { operation: "PutBucketEncryption", query: &["encryption"], headers: &[CHECKSUM] },
+    AllowedNames { operation: "DeleteBucketEncryption", query: &["encryption"], headers: &[] },
     AllowedNames { operation: "GetBucketCors", query: &["cors"], headers: READS },
     AllowedNames { operation: "PutBucketCors", query: &["cors"], headers: &[CHECKSUM] },
     AllowedNames { operation: "DeleteBucketCors", query: &["cors"], headers: &[] },
@@ -216,14 +235,25 @@ const OPERATIONS: &[AllowedNames] = &[
     AllowedNames { operation: "DeleteBucketLifecycle", query: &["lifecycle"], headers: &[] },
 
     AllowedNames { operation: "GetBucketVersioning", query: &["versioning"], headers: READS },
+    AllowedNames { operation: "PutBucketVersioning", query: &["versioning"], headers: &[CHECKSUM] },
+
     AllowedNames { operation: "GetBucketLogging", query: &["logging"], headers: READS },
     AllowedNames { operation: "GetBucketNotificationConfiguration", query: &["notification"], headers: READS },
     AllowedNames { operation: "GetBucketRequestPayment", query: &["requestPayment"], headers: READS },
     AllowedNames { operation: "GetBucketAccelerateConfiguration", query: &["accelerate"], headers: READS },
-    AllowedNames { operation: "GetBucketEncryption", query: &["encryption"], headers: READS },
     AllowedNames { operation: "GetBucketWebsite", query: &["website"], headers: READS },
     AllowedNames { operation: "GetBucketReplication", query: &["replication"], headers: READS },
     AllowedNames { operation: "GetObjectLockConfiguration", query: &["object-lock"], headers: READS },
+    AllowedNames {
+        operation: "PutObjectLockConfiguration",
+        query: &["object-lock"],
+        // S3 no longer needs this token to enable object lock on an existing bucket.
+        headers: &[CHECKSUM, &["x-amz-bucket-object-lock-token"]],
+    },
+    AllowedNames { operation: "GetObjectRetention", query: RETENTION, headers: READS },
+    AllowedNames { operation: "PutObjectRetention", query: RETENTION, headers: &[CHECKSUM] },
+    AllowedNames { operation: "GetObjectLegalHold", query: LEGAL_HOLD, headers: READS },
+    AllowedNames { operation: "PutObjectLegalHold", query: LEGAL_HOLD, headers: &[CHECKSUM] },
 
     AllowedNames { operation: "PutBucketLogging", query: &["logging"], headers: &[CHECKSUM] },
     AllowedNames {
@@ -237,7 +267,6 @@ const OPERATIONS: &[AllowedNames] = &[
         headers: &[CHECKSUM],
     },
 
-    AllowedNames { operation: "DeleteBucketEncryption", query: &["encryption"], headers: &[] },
     AllowedNames { operation: "DeleteBucketWebsite", query: &["website"], headers: &[] },
     AllowedNames { operation: "DeleteBucketReplication", query: &["replication"], headers: &[] },
 
@@ -266,8 +295,7 @@ const HTTP: [&str; 6] = [
 ];
 
 /// Parameters of S3 that none of [`OPERATIONS`] takes. S3 would answer them with a client error.
-const OTHERS_OF_S3: [&str; 6] =
-    ["legal-hold", "restore", "retention", "select", "select-type", "torrent"];
+const OTHERS_OF_S3: [&str; 4] = ["restore", "select", "select-type", "torrent"];
 
 /// Checks a request that s3s has routed.
 pub(crate) fn check(context: &S3AccessContext<'_>) -> S3Result<()> {
@@ -455,7 +483,7 @@ mod tests {
             ("DeleteBucket", &delete, "versioning", "InvalidArgument"),
             ("DeleteObjectTagging", &delete, "tagging", ""),
             ("PutObjectTagging", &put, "tagging", ""),
-            ("PutObjectRetention", &put, "retention", "NotImplemented"),
+            ("RestoreObject", &Method::POST, "restore", "NotImplemented"),
             ("GetObject", &get, "v=2&utm_source=x&prefix=p", ""),
             ("GetObject", &get, "x-id=Another&versionId", ""),
             ("GetObject", &get, "annotation&annotationName=n", "NotImplemented"),

@@ -13,12 +13,11 @@ use http::{HeaderMap, StatusCode, header, request::Parts};
 use s3s::{S3Error, S3Result};
 
 use crate::{
+    body::request_body::Payload,
+    context::{Resource, Signature, asks_for_keys},
     error::{denied, invalid, refusal_log, s3_error, with_elements},
     identity::{Caller, Users, facts::SignatureFacts},
-    request::{
-        context::{Resource, Signature, asks_for_keys},
-        query::{Pair, value},
-    },
+    query::{Pair, value},
 };
 
 /// The most that a client's clock may be off. S3: 15 minutes.
@@ -31,17 +30,6 @@ const CONTENT_HASH: &str = "x-amz-content-sha256";
 
 /// What comes with a temporary key, as a header or in the query.
 const TOKEN: &str = "X-Amz-Security-Token";
-
-/// The form of a body, by `x-amz-content-sha256`.
-#[derive(Debug, Clone)]
-pub(crate) enum Payload {
-    /// As it is.
-    Plain,
-    /// With this SHA-256.
-    Hashed([u8; 32]),
-    /// In chunks, which are signed if there is a chain, and followed by trailers if so announced.
-    Chunked { chain: Option<Chain>, trailers: bool },
-}
 
 /// What a signature covers.
 #[derive(Debug, Default)]

@@ -4,8 +4,10 @@ use holdfast_sigv4::token::{Token, TokenFlaw};
 use http::{header, request::Parts};
 
 use crate::{
+    context::host_of,
     identity::{Caller, Users, facts::SignatureFacts},
-    request::{authentication, context::host_of, query},
+    query,
+    request::authentication,
 };
 
 /// The caller of a request, with the access key and the facts of the signature, at

@@ -5,14 +5,9 @@
 //! | `authentication` | whose signature a request has, in headers or in the URL |
 //! | `caller` | who sends a request that is none of S3's |
 //! | `address`, `host_resolver` | what is a bucket and what an object, in the path and in the host |
-//! | `context` | what is known of a request while it is answered |
-//! | `query` | decoded names and values |
 //! | `validation` | refusals before s3s: unsigned headers, values that are not implemented |
-//! | `original_headers` | headers that s3s reads otherwise than S3 |
-//! | `conditions` | entity tags and dates that a request depends on |
 //! | `allow_list` | the parameters and headers that each operation takes; refusals of all others, once s3s has routed a request |
 //! | `unserved` | operations of S3 that are not served, and what there is instead |
-//! | `minio_extensions` | what MinIO's clients ask of S3 beyond S3 |
 //! | `access` | what s3s asks: permission, bucket names |
 
 pub(crate) mod access;
@@ -20,11 +15,6 @@ pub(crate) mod address;
 mod allow_list;
 pub(crate) mod authentication;
 pub(crate) mod caller;
-pub(crate) mod conditions;
-pub(crate) mod context;
 pub(crate) mod host_resolver;
-pub(crate) mod minio_extensions;
-pub(crate) mod original_headers;
-pub(crate) mod query;
 mod unserved;
 pub(crate) mod validation;

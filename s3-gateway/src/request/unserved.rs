@@ -6,13 +6,8 @@ use crate::error::{coded, not_implemented};
 
 /// Parts of operations' names, each with a clause about it.
 const INSTEAD: &[(&str, &str)] = &[
-    ("Versioning", "each object has one version"),
     ("Notification", "list the bucket periodically to find new objects"),
     ("Replication", "use a client such as mc mirror to copy new objects"),
-    ("Encryption", "objects are not encrypted on the drives"),
-    ("ObjectLock", "Object Lock is not supported"),
-    ("ObjectRetention", "Object Lock is not supported"),
-    ("ObjectLegalHold", "Object Lock is not supported"),
     ("SelectObjectContent", "download the object and query it on the client"),
     ("RestoreObject", "objects are never archived and can always be read"),
 ];
@@ -39,8 +34,9 @@ mod tests {
     fn refusals_say_what_there_is_instead() {
         for (operation, message) in [
             (
-                "PutBucketVersioning",
-                "PutBucketVersioning is not implemented: each object has one version",
+                "RestoreObject",
+                "RestoreObject is not implemented: objects are never archived and can always be \
+                 read",
             ),
             ("WriteGetObjectResponse", "WriteGetObjectResponse is not implemented"),
         ] {

@@ -11,13 +11,13 @@ use s3s::{S3Error, S3Result};
 
 use crate::{
     body::integrity_headers,
+    context::Resource,
     error::{coded, denied, header_not_implemented, invalid},
+    query::{Pair, pairs, value},
     request::{
         address::{Address, AddressingStyle},
         allow_list::is_of_a_store,
         authentication::{VerifiedRequest, not_signed, version_2, version_2_refused},
-        context::Resource,
-        query::{Pair, pairs, value},
     },
 };
 
@@ -69,7 +69,8 @@ pub(crate) fn check(
 
 /// Whether the body is an object's or a part's. Others are XML, and read before the operation begins.
 pub(crate) fn brings_object(method: &Method, resource: &Resource, query: &[Pair<'_>]) -> bool {
-    let is_of_object = |(name, _): &Pair<'_>| name == "acl" || name == "tagging";
+    let subresources = ["acl", "legal-hold", "retention", "tagging"];
+    let is_of_object = |(name, _): &Pair<'_>| subresources.contains(&name.as_ref());
     *method == Method::PUT && resource.key().is_some() && !query.iter().any(is_of_object)
 }
 
@@ -216,19 +217,10 @@ fn refuse_unsupported(headers: &HeaderMap) -> S3Result<()> {
 pub(crate) fn unsupported(name: &str, value: &str) -> Option<S3Error> {
     let is_off = value.eq_ignore_ascii_case("false") || value == "OFF";
     match name {
-        "server-side-encryption-bucket-key-enabled" if is_off => None,
-        _ if name.starts_with("server-side-encryption")
-            || name.starts_with("copy-source-server-side-encryption") =>
-        {
-            Some(header_not_implemented("server-side encryption"))
+        "object-lock-event-hold" if is_off => None,
+        _ if name.starts_with("object-lock-event-hold") => {
+            Some(header_not_implemented("an event hold"))
         }
-        "object-lock-legal-hold" | "object-lock-event-hold" | "bucket-object-lock-enabled"
-            if is_off =>
-        {
-            None
-        }
-        "bucket-object-lock-enabled" => Some(header_not_implemented("object lock")),
-        _ if name.starts_with("object-lock-") => Some(header_not_implemented("object lock")),
         "bucket-namespace" if value != "global" => {
             Some(header_not_implemented("a bucket namespace other than global"))
         }

@@ -18,10 +18,10 @@ use tracing::Span;
 use crate::{
     activity::RequestEnd,
     admission::AdmissionPermit,
+    context::RequestInfo,
     error::{ErrorElements, messages},
-    extra_checksums, minio_admin,
-    request::context::RequestInfo,
-    xml::list_xml::ListXml,
+    extra_checksums,
+    xml::{document::RawXml, list_xml::ListXml},
 };
 
 /// The beginning of every XML document.
@@ -151,6 +151,9 @@ pub(crate) fn finish(
         name_error(request_info, &mut answer);
     } else if let Some(rows) = answer.extensions_mut().remove::<ListXml>() {
         rows.put_into(&mut answer);
+    } else if let Some(RawXml(xml)) = answer.extensions_mut().remove() {
+        answer.headers_mut().remove(header::CONTENT_LENGTH);
+        *answer.body_mut() = xml.into();
     } else {
         let is_plain = answer.extensions_mut().remove::<UnquotedEtag>().is_some();
         rewrite(&mut answer, is_plain);
@@ -298,7 +301,7 @@ fn name_error(request_info: &RequestInfo, answer: &mut Response<s3s::Body>) {
     answer.headers_mut().remove(header::CONTENT_LENGTH);
     if request_info.is_minio_api() {
         let more = more.iter().find(|(name, _)| *name == "Detail").map(|(_, detail)| &detail[..]);
-        minio_admin::write_error(request_info, answer, (code, message, detail.or(more)));
+        write_minio_error(request_info, answer, (code, message, detail.or(more)));
         return;
     }
     let mut written = format!("{DECLARATION}\n<Error><Code>{code}</Code>");
@@ -324,4 +327,26 @@ fn name_error(request_info: &RequestInfo, answer: &mut Response<s3s::Body>) {
     write("HostId", &request_info.request_id);
     written.push_str("</Error>");
     *answer.body_mut() = written.into();
+}
+
+/// Writes an error as MinIO does. Clients show the message alone.
+fn write_minio_error(
+    request_info: &RequestInfo,
+    answer: &mut Response<s3s::Body>,
+    (code, message, detail): (&str, &str, Option<&str>),
+) {
+    let message = match detail {
+        Some(detail) => format!("{}: {detail}", message.trim_end_matches('.')),
+        None => message.to_owned(),
+    };
+    let error = serde_json::json!({
+        "Code": code,
+        "Message": message,
+        "Resource": request_info.path,
+        "RequestId": request_info.request_id,
+        "HostId": request_info.request_id,
+    });
+    *answer.body_mut() = error.to_string().into();
+    let kind = HeaderValue::from_static("application/json");
+    answer.headers_mut().insert(header::CONTENT_TYPE, kind);
 }

@@ -1,65 +1,66 @@
-//! The cluster's own administration.
+//! Hands verified admin requests to the [`Administration`].
 
 use std::sync::Arc;
 
 use http::{Response, request::Parts};
-use s3s::{S3Request, S3Result, route::S3Route as _};
+use s3s::S3Result;
 
 use super::GatewayService;
 use crate::{
     activity,
+    admin::{AdminRequest, AdminRequestBody, Administration, Permissions},
     body::request_body::RequestBody,
-    error::denied,
-    identity::{Caller, facts::RequestFacts},
-    minio_admin::AdminRequest,
-    request::context::RequestInfo,
+    context::{RequestInfo, Resource},
+    error::not_implemented,
+    identity::Authority,
+    query::Pair,
+    request::authentication::VerifiedRequest,
 };
 
 impl GatewayService {
-    /// Answers a request to `/_admin/v1/...`, when whoever sent it may administer the cluster.
-    pub(super) async fn administer(&self, parts: Parts) -> S3Result<Response<s3s::Body>> {
-        let known = parts.extensions.get::<Arc<RequestInfo>>();
-        let known = known.ok_or_else(|| denied("AccessDenied", None, &[]))?;
-        known.activity.name(activity::ADMIN);
-        let facts = facts_of(&parts)?;
-        let witness = known.activity.witness();
-        self.inner.authorizer.check_path(&parts, facts, witness).await?;
-        let request = S3Request {
-            input: s3s::Body::empty(),
-            method: parts.method,
-            uri: parts.uri,
-            headers: parts.headers,
-            extensions: parts.extensions,
-            credentials: None,
-            region: None,
-            service: None,
-            trailing_headers: None,
-        };
-        let answer = self.inner.admin.call(request).await?;
-        let mut response = Response::new(answer.output);
-        *response.status_mut() = answer.status.unwrap_or_default();
-        *response.headers_mut() = answer.headers;
-        *response.extensions_mut() = answer.extensions;
-        Ok(response)
+    /// Starts serving the admin APIs. Until then their paths answer `NotImplemented`.
+    ///
+    /// # Panics
+    /// When it is called twice.
+    pub fn install_administration(&self, administration: Arc<dyn Administration>) {
+        assert!(self.inner.admin.set(administration).is_ok(), "a gateway has one administration");
     }
 
-    /// Answers a call of MinIO's clients, or of adminctl about users, when whoever sent it may make it. Nothing of its body is
-    /// read before.
-    pub(super) async fn call_minio(
+    /// Answers an admin request. Nothing of its body has been read.
+    pub(super) async fn administer(
         &self,
-        request: AdminRequest<'_>,
-        caller: &Caller,
-        incoming: RequestBody,
-        known: &RequestInfo,
+        (parts, body): (Parts, s3s::Body),
+        (resource, query): (&Resource, &[Pair<'_>]),
+        identity: VerifiedRequest,
+        request_info: &RequestInfo,
     ) -> S3Result<Response<s3s::Body>> {
-        let facts = facts_of(request.parts)?;
-        let witness = known.activity.witness();
-        self.inner.authorizer.check_call(caller, request.path, facts, witness).await?;
-        let held = self.inner.account(caller).await;
-        self.inner.minio.answer(request, incoming, held).await
+        let inner = &*self.inner;
+        request_info.activity.name(activity::ADMIN);
+        let admin = inner.admin.get();
+        let admin = admin.ok_or_else(|| not_implemented("the admin API on this node"))?;
+        let path = match resource {
+            Resource::Object { bucket, key } => format!("/{bucket}/{key}"),
+            Resource::MinioApi(path) => path.clone(),
+            Resource::Service | Resource::Bucket(_) => resource.path(),
+        };
+        let held = inner.account(&identity.caller).await;
+        let facts = self.facts(&parts, request_info.activity.client(), request_info.is_tls);
+        let witness = request_info.activity.witness();
+        let authority =
+            Authority::new(inner.authorizer.clone(), identity.caller, Vec::new(), facts, witness);
+        let request = AdminRequest {
+            method: &parts.method,
+            path: &path,
+            query,
+            headers: &parts.headers,
+            host: &request_info.host,
+            signer: &identity.access_key,
+            signature: &identity.signature.0,
+            permissions: Permissions(authority),
+            operations: &inner.operations,
+        };
+        let body = AdminRequestBody { incoming: RequestBody::new(body, identity.payload), held };
+        let response = admin.handle(&request, body).await.map_err(|error| error.0)?;
+        Ok(response.map(|body| body.0))
     }
-}
-
-fn facts_of(parts: &Parts) -> S3Result<Arc<RequestFacts>> {
-    parts.extensions.get().cloned().ok_or_else(|| denied("AccessDenied", None, &[]))
 }

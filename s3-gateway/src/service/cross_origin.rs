@@ -14,10 +14,10 @@ use s3s::S3Result;
 use super::GatewayService;
 use crate::{
     admission::AdmissionPermit,
+    context::{RequestInfo, Resource},
     cors::CorsRules,
     error::s3_error,
     identity::Caller,
-    request::context::{RequestInfo, Resource},
 };
 
 /// The operation of the questions that browsers ask beforehand.

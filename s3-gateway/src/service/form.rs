@@ -8,16 +8,12 @@ use s3s::S3Result;
 use super::GatewayService;
 use crate::{
     admission::{AdmissionPermit, read_in},
-    body::request_body::RequestBody,
+    body::request_body::{Payload, RequestBody},
+    context::{RequestInfo, Resource, Signature},
     error::{coded, invalid, s3_error},
     identity::{Caller, facts::SignatureFacts},
     post_form::{HELD_BYTES, PostForm, PostedObject},
-    request::{
-        address::Address,
-        authentication::{Payload, VerifiedRequest},
-        context::{RequestInfo, Resource, Signature},
-        validation,
-    },
+    request::{address::Address, authentication::VerifiedRequest, validation},
 };
 
 /// Headers of the request that brings a form, which mean what they mean in a PUT. They are not signed: none gives a right.

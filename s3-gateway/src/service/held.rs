@@ -12,10 +12,12 @@ use crate::{
         memory_budget::{HeldBytes, STRANGERS},
         request_body::RequestBody,
     },
+    context::Resource,
     error::s3_error,
     identity::Caller,
-    request::{context::Resource, validation::may_create_bucket},
-    xml::{bucket_tags::NewBucketTags, request_xml},
+    query,
+    request::validation::may_create_bucket,
+    xml::{bucket_tags::NewBucketTags, document::RawXml, request_xml},
 };
 
 impl GatewayParts {
@@ -49,12 +51,16 @@ impl GatewayParts {
         let announced = IntegrityHeaders::from_headers(&of_xml(parts, resource))?;
         let caller = parts.extensions.get::<Caller>().cloned().unwrap_or_default();
         let mut held = self.account(&caller).await;
-        let xml = request_xml::read(incoming, announced, &mut held).await.map_err(s3_error)?;
+        let mut xml = request_xml::read(incoming, announced, &mut held).await.map_err(s3_error)?;
         if resource.key().is_none()
             && may_create_bucket(parts)
             && let Some(tags) = NewBucketTags::read(&xml)?
         {
             parts.extensions.insert(tags);
+        }
+        let query = query::pairs(parts.uri.query().unwrap_or_default());
+        if resource.key().is_none() && query::value(&query, "lifecycle").is_some() {
+            parts.extensions.insert(RawXml(std::mem::take(&mut xml)));
         }
         parts.headers.insert(header::CONTENT_LENGTH, xml.len().into());
         Ok((xml.into(), held))

@@ -37,7 +37,8 @@ use crate::{
         ANONYMOUS, RequestActivity, Requester,
         judgement::{JudgementTexts, Weight},
     },
-    body::{idle_timeout::IDLE_MAX, request_body::RequestBody},
+    body::request_body::RequestBody,
+    context::RequestInfo,
     error::{denied, detail_of, invalid, not_implemented, s3_error},
     identity::{
         Caller, Users,
@@ -45,10 +46,8 @@ use crate::{
         denial::denial,
         facts::{Lifetime, RequestFacts},
     },
-    request::{
-        context::RequestInfo,
-        query::{self, Pair},
-    },
+    idle_timeout::IDLE_MAX,
+    query::{self, Pair},
 };
 
 /// The parameter that says how long the credentials are to be valid.
@@ -197,6 +196,7 @@ impl TokenService {
             action: format!("sts:{action}"),
             resource: AskedAction::new("", "*", "").resource(),
             why: why.to_owned(),
+            ..JudgementTexts::default()
         };
         let witness = activity.witness();
         match &done {
@@ -281,6 +281,7 @@ impl TokenService {
             action: action.to_owned(),
             resource: AskedAction::new(action, "*", "").resource(),
             why: why.to_string(),
+            ..JudgementTexts::default()
         });
         Err(denied("AccessDenied", None, &[("Detail", &format!("{action}: {why}"))]))
     }

@@ -1,5 +1,6 @@
 //! XML outside of requests: settings as they are kept, and the files of archives.
 
+use bytes::Bytes;
 use holdfast_engine::StoreError;
 use s3s::{
     S3Error, S3Result,
@@ -8,6 +9,11 @@ use s3s::{
 
 use super::schema;
 use crate::error::{invalid, s3_error};
+
+/// The body of a request or response that s3s cannot represent. It travels as an extension, and
+/// s3s sees an empty body.
+#[derive(Clone)]
+pub(crate) struct RawXml(pub(crate) Bytes);
 
 /// Writes what an operation takes or answers.
 ///

@@ -5,7 +5,7 @@
 
 use std::{fmt::Write as _, time::Duration};
 
-use holdfast_engine::api::{ListedObject, ObjectAttributes};
+use holdfast_engine::api::{ListedObject, ListedVersion, ObjectAttributes};
 use http::Response;
 use quick_xml::escape::escape;
 use s3s::dto::Owner;
@@ -15,23 +15,13 @@ use crate::convert::{KeyText, checksum_type};
 /// The XML of one object, roughly, without its key.
 const ROW_BYTES: usize = 256;
 
-/// What the elements of a list are called.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum ElementKind {
-    /// `Contents` of ListObjects, both versions.
-    Objects,
-    /// `Version` of ListObjectVersions.
-    Versions,
-}
-
 /// The elements of a list's objects, on their way into the answer.
 #[derive(Clone)]
 pub(crate) struct ListXml(String);
 
 impl ListXml {
     /// Writes `objects`, with their owner if there is one.
-    pub(crate) fn new(
-        form: ElementKind,
+    pub(crate) fn of_objects(
         objects: &[ListedObject],
         keys: KeyText,
         owner: Option<&Owner>,
@@ -40,8 +30,21 @@ impl ListXml {
         let owner = owner.map(owner_element).unwrap_or_default();
         let mut rows = String::with_capacity(names + objects.len() * (ROW_BYTES + owner.len()));
         for object in objects {
+            rows.push_str("<Contents>");
             // Writing to a string does not fail.
-            let _ = write_row(&mut rows, form, object, keys, &owner);
+            let _ = write_object(&mut rows, object, keys, &owner);
+            rows.push_str("</Contents>");
+        }
+        Self(rows)
+    }
+
+    /// Writes versions and delete markers in their order, which clients rely on.
+    pub(crate) fn of_versions(versions: &[ListedVersion], keys: KeyText, owner: &Owner) -> Self {
+        let owner = owner_element(owner);
+        let mut rows = String::with_capacity(versions.len() * (2 * ROW_BYTES + owner.len()));
+        for version in versions {
+            // Writing to a string does not fail.
+            let _ = write_version(&mut rows, version, keys, &owner);
         }
         Self(rows)
     }
@@ -60,44 +63,61 @@ impl ListXml {
     }
 }
 
-fn write_row(
+fn write_version(
     out: &mut String,
-    form: ElementKind,
+    ListedVersion { object, is_latest, is_delete_marker }: &ListedVersion,
+    keys: KeyText,
+    owner: &str,
+) -> std::fmt::Result {
+    let name = if *is_delete_marker { "DeleteMarker" } else { "Version" };
+    out.extend(["<", name, ">"]);
+    match is_delete_marker {
+        true => write_entry(out, object, keys, owner)?,
+        false => write_object(out, object, keys, owner)?,
+    }
+    write!(
+        out,
+        "<IsLatest>{is_latest}</IsLatest><VersionId>{}</VersionId></{name}>",
+        object.version
+    )
+}
+
+fn write_object(
+    out: &mut String,
     object: &ListedObject,
     keys: KeyText,
     owner: &str,
 ) -> std::fmt::Result {
     let meta = &object.meta;
-    let key = keys.shown(&object.key);
-    let name = if form == ElementKind::Objects { "Contents" } else { "Version" };
     // Text is copied without a formatter, which would cost more than the copy.
-    out.extend(["<", name, ">"]);
     if let Some(checksum) = &meta.checksum {
         let kind = checksum_type(checksum.composite);
         let algorithm = escape(&checksum.algorithm[..]);
         out.extend(["<ChecksumAlgorithm>", &algorithm, "</ChecksumAlgorithm>"]);
         out.extend(["<ChecksumType>", kind.as_str(), "</ChecksumType>"]);
     }
-    out.extend([
-        "<ETag>\"",
-        &escape(&meta.etag[..]),
-        "\"</ETag><Key>",
-        &escape(&key[..]),
-        "</Key>",
-    ]);
-    // Whole seconds, as in the headers of an object.
-    let modified = std::time::UNIX_EPOCH + Duration::from_secs(meta.modified_micros / 1_000_000);
-    write!(out, "<LastModified>{}</LastModified>", humantime::format_rfc3339_millis(modified))?;
-    out.push_str(owner);
+    out.extend(["<ETag>\"", &escape(&meta.etag[..]), "\"</ETag>"]);
+    write_entry(out, object, keys, owner)?;
     write!(out, "<Size>{}</Size><StorageClass>STANDARD</StorageClass>", meta.size)?;
     if let Some(attributes) = &object.attributes {
         write_attributes(out, attributes);
     }
-    if form == ElementKind::Versions {
-        write!(out, "<IsLatest>true</IsLatest><VersionId>{}</VersionId>", object.version)?;
-    }
-    out.extend(["</", name, ">"]);
     Ok(())
+}
+
+/// The elements that a delete marker has, too.
+fn write_entry(
+    out: &mut String,
+    object: &ListedObject,
+    keys: KeyText,
+    owner: &str,
+) -> std::fmt::Result {
+    out.extend(["<Key>", &escape(&keys.shown(&object.key)[..]), "</Key>"]);
+    // Whole seconds, as in the headers of an object.
+    let seconds = object.meta.modified_micros / 1_000_000;
+    let modified =
+        humantime::format_rfc3339_millis(std::time::UNIX_EPOCH + Duration::from_secs(seconds));
+    write!(out, "<LastModified>{modified}</LastModified>{owner}")
 }
 
 /// An extension of MinIO: headers and metadata as elements, which its clients search.

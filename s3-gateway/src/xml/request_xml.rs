@@ -6,9 +6,10 @@ use holdfast_engine::StoreError;
 
 use crate::{
     body::{
-        integrity_headers::IntegrityHeaders, memory_budget::HeldBytes, rejected,
-        request_body::RequestBody, upload_body::UploadBody,
+        integrity_headers::IntegrityHeaders, memory_budget::HeldBytes, request_body::RequestBody,
+        upload_body::UploadBody,
     },
+    error::rejected,
     extra_checksums,
     xml::schema,
 };

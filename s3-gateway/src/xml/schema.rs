@@ -10,7 +10,7 @@ struct Schema {
     elements: &'static [&'static [u8]],
 }
 
-const SCHEMAS: [Schema; 12] = [
+const SCHEMAS: &[Schema] = &[
     // Only the empty configurations, which turn these features off, are accepted.
     Schema { root: b"BucketLoggingStatus", elements: &[] },
     Schema { root: b"NotificationConfiguration", elements: &[] },
@@ -49,7 +49,9 @@ const SCHEMAS: [Schema; 12] = [
             b"Date",
             b"Days",
             b"DaysAfterInitiation",
+            b"DelMarkerExpiration",
             b"Expiration",
+            b"ExpiredObjectAllVersions",
             b"ExpiredObjectDeleteMarker",
             // When MinIO's rules changed, which its archives tell.
             b"ExpiryUpdatedAt",
@@ -64,10 +66,18 @@ const SCHEMAS: [Schema; 12] = [
             b"Prefix",
             b"Rule",
             b"Status",
+            b"StorageClass",
             b"Tag",
+            b"Transition",
             b"Value",
         ],
     },
+    Schema {
+        root: b"ObjectLockConfiguration",
+        elements: &[b"Days", b"DefaultRetention", b"Mode", b"ObjectLockEnabled", b"Rule", b"Years"],
+    },
+    Schema { root: b"Retention", elements: &[b"Mode", b"RetainUntilDate"] },
+    Schema { root: b"LegalHold", elements: &[b"Status"] },
     Schema { root: b"OwnershipControls", elements: &[b"ObjectOwnership", b"Rule"] },
     Schema {
         root: b"PublicAccessBlockConfiguration",
@@ -78,6 +88,17 @@ const SCHEMAS: [Schema; 12] = [
             b"RestrictPublicBuckets",
         ],
     },
+    Schema {
+        root: b"ServerSideEncryptionConfiguration",
+        elements: &[
+            b"ApplyServerSideEncryptionByDefault",
+            b"BucketKeyEnabled",
+            b"KMSMasterKeyID",
+            b"Rule",
+            b"SSEAlgorithm",
+        ],
+    },
+    Schema { root: b"VersioningConfiguration", elements: &[b"MfaDelete", b"Status"] },
     Schema { root: b"Tagging", elements: &[b"Key", b"Tag", b"TagSet", b"Value"] },
     Schema {
         root: b"CreateBucketConfiguration",
@@ -133,6 +154,7 @@ const NUMBERS: &[&[u8]] = &[
     b"ObjectSizeLessThan",
     b"PartNumber",
     b"Size",
+    b"Years",
 ];
 
 /// Elements that hold others. s3s passes over their text: `<Filter>tmp/</Filter>` would name everything.
@@ -142,6 +164,8 @@ const HOLDERS: &[&[u8]] = &[
     b"And",
     b"Bucket",
     b"CORSRule",
+    b"DefaultRetention",
+    b"DelMarkerExpiration",
     b"Expiration",
     b"Filter",
     b"Grant",
@@ -269,6 +293,11 @@ fn unknown(schema: &Schema, name: &[u8]) -> StoreError {
         b"NotificationConfiguration" => {
             "event notifications are not implemented; list the bucket periodically to find new \
              objects"
+                .to_owned()
+        }
+        b"VersioningConfiguration" if name.starts_with("Exclude") => {
+            "excluding prefixes or folders from versioning is not implemented; add a lifecycle \
+             rule that expires their noncurrent versions"
                 .to_owned()
         }
         _ => format!("element {name:?} of {root} is not implemented"),

@@ -6,14 +6,17 @@ use std::{net::IpAddr, sync::Arc};
 use crate::support::{ACCESS_KEY, Answer, Call, Harness, Running, SECRET_KEY, get, now, put, sign};
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
+use holdfast_engine::testing::memory_store;
 use holdfast_iam::directory::{Change, Directory, Secret};
 use holdfast_s3_gateway::{
     ClusterSecrets, RootCredentials, TrustedProxies,
     activity::{Activity, ClientAddress},
     identity::Users,
-    testing::MemoryStore,
 };
-use holdfast_types::seam::{ManualClock, SeededRandom};
+use holdfast_types::{
+    ClusterLevel,
+    seam::{ManualClock, SeededRandom},
+};
 use http::Request;
 use http_body_util::{BodyExt as _, Full};
 use tokio::sync::oneshot;
@@ -110,7 +113,7 @@ async fn temporary_keys_sign_chunks() {
 #[tokio::test(start_paused = true)]
 async fn users_outlive_a_new_cluster_secret() {
     let (clock, random) = (ManualClock::at(now() * 1_000_000), Arc::new(SeededRandom::new(1)));
-    let store = Arc::new(MemoryStore::new(Arc::new(clock.clone()), random.clone()));
+    let store = memory_store(Arc::new(clock.clone()), ClusterLevel::NEWEST);
     let started = |current: Option<&str>, old: Option<&str>| {
         clock.advance_micros(1_000_000);
         let [current, old] =

@@ -2,13 +2,18 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use crate::support::{Call, Harness, get, put};
-use bytes::Bytes;
-use holdfast_engine::{
-    ObjectStore,
-    api::{CopyObject, GetObject, ListObjects, ListUploads},
+use crate::{
+    support::{Call, Harness, get, put},
+    versioning::{set_status, versioned, write},
 };
-use holdfast_s3_gateway::lifecycle::{Turns, keep};
+use bytes::Bytes;
+use holdfast_engine::api::{
+    CopyObject, GetObject, ListObjects, ListUploads, ListVersions, ListedVersion,
+};
+use holdfast_s3_gateway::{
+    activity::Activity,
+    lifecycle::{Turns, keep},
+};
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
@@ -72,8 +77,8 @@ async fn what_is_old_goes() {
     }
 
     let (store, clock) = harness.parts();
-    let store: Arc<dyn ObjectStore> = store;
-    keep(&store, Arc::new(clock.clone()), DAY, Turns::new("node1:9000", &[]));
+    let activity = Activity::new(Arc::new(clock.clone()), String::new());
+    keep(&store, Arc::new(clock.clone()), activity, DAY, Turns::new("node1:9000", &[]));
     tokio::time::pause();
     let (bucket, limit) = ("bkt".to_owned(), 100);
     let keys = async || {
@@ -141,4 +146,127 @@ async fn responses_say_when_an_object_goes() {
 
     set(&harness, rules(&late)).await.ok();
     assert_eq!(of(get(&harness, "/bkt/copy").await), "");
+}
+
+fn rule_for(prefix: &str, actions: &str) -> String {
+    format!(
+        "<Rule><ID>{prefix}</ID><Filter><Prefix>{prefix}</Prefix></Filter>\
+         <Status>Enabled</Status>{actions}</Rule>"
+    )
+}
+
+/// Starts the walk, moves the clock by whole days, and returns the keys and rules of the audit
+/// records. The harness's signatures are too old afterwards.
+async fn run_for_days(harness: &Harness, days: u32) -> Vec<(String, String)> {
+    let (store, clock) = harness.parts();
+    let activity = Activity::new(Arc::new(clock.clone()), String::new());
+    let mut records = activity.listen();
+    tokio::time::pause();
+    keep(&store, Arc::new(clock.clone()), activity, DAY, Turns::new("node1:9000", &[]));
+    for day in 0..=days {
+        clock.advance_micros(if day == 0 { 0 } else { DAY.as_micros() as u64 });
+        // The walk looks at the clock every minute.
+        tokio::time::sleep(Duration::from_secs(100)).await;
+    }
+    let records = std::iter::from_fn(|| records.try_recv().ok());
+    records.map(|record| (record.key.clone(), record.why.clone())).collect()
+}
+
+async fn versions_left(harness: &Harness) -> Vec<ListedVersion> {
+    let list = ListObjects { bucket: "bkt".to_owned(), limit: 100, ..ListObjects::default() };
+    let page = harness.parts().0.list_versions(ListVersions { list, after_version: None }).await;
+    page.expect("a list").versions
+}
+
+/// Each key's versions, newest first: `v` for an object and `m` for a delete marker.
+async fn histories(harness: &Harness) -> BTreeMap<String, String> {
+    let mut found: BTreeMap<String, String> = BTreeMap::new();
+    for version in versions_left(harness).await {
+        let key = String::from_utf8_lossy(&version.object.key).into_owned();
+        found.entry(key).or_default().push(if version.is_delete_marker { 'm' } else { 'v' });
+    }
+    found
+}
+
+/// Goal: each action for versions deletes what it should and is audited. Method: one key for each,
+/// with its history before and after three days.
+#[tokio::test]
+async fn versions_expire_by_each_action() {
+    let harness = versioned().await;
+    let noncurrent =
+        |inner: &str| format!("<NoncurrentVersionExpiration>{inner}</NoncurrentVersionExpiration>");
+    let expiration = |inner: &str| format!("<Expiration>{inner}</Expiration>");
+    let old = noncurrent("<NoncurrentDays>1</NoncurrentDays>");
+    let markers = expiration("<ExpiredObjectDeleteMarker>true</ExpiredObjectDeleteMarker>");
+    let all = "<Days>1</Days><ExpiredObjectAllVersions>true</ExpiredObjectAllVersions>";
+    let deleted = "<DelMarkerExpiration><Days>1</Days></DelMarkerExpiration>";
+    let two =
+        "<NoncurrentDays>1</NoncurrentDays><NewerNoncurrentVersions>2</NewerNoncurrentVersions>";
+    let cases = [
+        ("all", expiration(all), "vmv", ""),
+        ("current", expiration("<Days>1</Days>"), "vv", "mvv"),
+        ("deleted", deleted.to_owned(), "mvv", ""),
+        ("gone", old.clone() + &markers, "mvv", ""),
+        ("hiding", markers, "mv", "mv"),
+        ("live", deleted.to_owned(), "vmv", "vmv"),
+        ("old", old, "vvmv", "v"),
+        ("two", noncurrent(two), "vvvvv", "vvv"),
+        ("young", noncurrent("<NoncurrentDays>4</NoncurrentDays>"), "vv", "vv"),
+    ];
+    let xml: String = cases.iter().map(|(key, actions, ..)| rule_for(key, actions)).collect();
+    set(&harness, rules(&xml)).await.ok();
+    let stored = get(&harness, "/bkt?lifecycle").await;
+    assert_eq!(stored.ok().tags("ExpiredObjectAllVersions"), ["true"]);
+    assert_eq!(stored.tags("DelMarkerExpiration"), ["<Days>1</Days>"; 2]);
+    for (key, _, before, _) in &cases {
+        for kind in before.chars().rev() {
+            let method = if kind == 'm' { "DELETE" } else { "PUT" };
+            assert!(Call::new(method, &format!("/bkt/{key}")).send(&harness).await.status < 300);
+        }
+    }
+    let records = run_for_days(&harness, 3).await;
+    let left = histories(&harness).await;
+    for (key, _, before, after) in cases {
+        assert_eq!(left.get(key).map_or("", String::as_str), after, "{key}");
+        let record = (key.to_owned(), format!("lifecycle rule {key:?}"));
+        let count = records.iter().filter(|found| **found == record).count();
+        assert_eq!(count, before.len().abs_diff(after.len()), "{key}: {records:?}");
+    }
+}
+
+/// Goal: in a suspended bucket expiry leaves one `null` marker and the older versions.
+#[tokio::test]
+async fn expiry_replaces_null_while_versioning_is_suspended() {
+    let harness = versioned().await;
+    write(&harness, "/bkt/k", b"kept").await;
+    set_status(&harness, "Suspended").await;
+    write(&harness, "/bkt/k", b"null").await;
+    set(&harness, rules(ALL_AFTER_A_DAY)).await.ok();
+    assert_eq!(run_for_days(&harness, 5).await.len(), 1);
+    assert_eq!(histories(&harness).await["k"], "mv");
+}
+
+/// Goal: no rule deletes a locked version, and it does not become current either. Method: a legal
+/// hold on the middle one of three versions, under both actions that would delete it.
+#[tokio::test]
+async fn locked_versions_are_spared() {
+    let harness = Harness::new();
+    let create = Call::new("PUT", "/bkt").header("x-amz-bucket-object-lock-enabled", "true");
+    create.send(&harness).await.ok();
+    let old = "<NoncurrentVersionExpiration><NoncurrentDays>1</NoncurrentDays>\
+        </NoncurrentVersionExpiration>";
+    let all = "<Expiration><Days>1</Days>\
+        <ExpiredObjectAllVersions>true</ExpiredObjectAllVersions></Expiration>";
+    set(&harness, rules(&(rule_for("old", old) + &rule_for("all", all)))).await.ok();
+    let mut kept = Vec::new();
+    for path in ["/bkt/all", "/bkt/old"] {
+        write(&harness, path, b"oldest").await;
+        let held = Call::new("PUT", path).header("x-amz-object-lock-legal-hold", "ON");
+        let held = held.header("content-md5", "1B2M2Y8AsgTpgAmY7PhCfg==").send(&harness).await;
+        kept.push(write(&harness, path, b"current").await);
+        kept.push(held.ok().header("x-amz-version-id").to_owned());
+    }
+    assert_eq!(run_for_days(&harness, 3).await.len(), 2);
+    let left = versions_left(&harness).await.into_iter().map(|row| row.object.version.to_string());
+    assert_eq!(left.collect::<Vec<_>>(), kept);
 }

@@ -55,8 +55,8 @@ async fn other_questions_are_refused() {
 #[tokio::test]
 async fn what_is_not_configured_can_be_removed() {
     let harness = harness().await;
-    let settings = ["policy", "tagging", "cors", "publicAccessBlock", "lifecycle"];
-    let others = ["encryption", "replication", "website"];
+    let settings = ["policy", "tagging", "cors", "publicAccessBlock", "lifecycle", "encryption"];
+    let others = ["replication", "website"];
     let paths = settings.iter().chain(&others).map(|name| format!("/bkt?{name}"));
     for path in paths.chain(["/bkt/a?tagging".to_owned()]) {
         let removed = Call::new("DELETE", &path).send(&harness).await;
@@ -68,10 +68,11 @@ async fn what_is_not_configured_can_be_removed() {
         let call = Call::new("PUT", &format!("/bkt?{name}")).body("<X/>");
         call.send(&harness).await.refused(501, "NotImplemented");
     }
-    let refused = Call::new("PUT", "/bkt?encryption").body("<X/>").send(&harness).await;
+    let refused = Call::new("PUT", "/bkt?replication").body("<X/>").send(&harness).await;
     assert_eq!(
         refused.tag("Message"),
-        "PutBucketEncryption is not implemented: objects are not encrypted on the drives"
+        "PutBucketReplication is not implemented: use a client such as mc mirror to copy new \
+         objects"
     );
     assert_eq!(get(&harness, "/bkt/a").await.text(), "1234");
 }

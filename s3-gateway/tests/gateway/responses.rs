@@ -265,9 +265,8 @@ async fn what_is_not_there_says_so() {
     let harness = Harness::with_bucket().await;
     put(&harness, "/bkt/k", b"v").await.ok();
     let calls = [
-        ("PUT", "/bkt?versioning"),
+        ("PUT", "/bkt?website"),
         ("PUT", "/bkt?abac"),
-        ("PUT", "/bkt/k?retention"),
         ("POST", "/bkt/k?restore"),
         ("POST", "/bkt/k?select&select-type=2"),
         ("PUT", "/bkt/k?renameObject"),
@@ -278,11 +277,8 @@ async fn what_is_not_there_says_so() {
         let answer = Call::new(method, path).body(body).send(&harness).await;
         assert_eq!(answer.status, 501, "{method} {path}: {}", answer.text());
     }
-    for (name, value) in [
-        ("x-amz-server-side-encryption", "AES256"),
-        ("x-amz-object-lock-mode", "GOVERNANCE"),
-        ("x-amz-write-offset-bytes", "1"),
-    ] {
+    for (name, value) in [("x-amz-object-lock-event-hold", "ON"), ("x-amz-write-offset-bytes", "1")]
+    {
         let call = Call::new("PUT", "/bkt/k").header(name, value);
         call.send(&harness).await.refused(501, "NotImplemented");
     }

@@ -2,13 +2,13 @@
 
 use bytes::Bytes;
 use holdfast_register::{
-    Answer, Blind, Candidate, Conditional, Drives, Held, HolderMask, QuorumRead, Refusal, Reply,
-    Resolve, Subject, Target,
+    Answer, Blind, Candidate, Conditional, Destination, Drives, Held, HolderMask, QuorumRead,
+    Refusal, Reply, Resolve, Subject, Target,
     judge::versions_held,
     rebuild::{self, Indexed},
     resolve::Reach,
 };
-use holdfast_types::{Ballot, Entry, EntryKind, Geometry, OperationId, VersionId};
+use holdfast_types::{Ballot, Entry, EntryKind, Geometry, HybridTime, OperationId, VersionId};
 
 use super::{
     bugs::Bug,
@@ -17,6 +17,7 @@ use super::{
     history::{Ask, Id},
     ids::{SEALS, SHAPES_MAX, operation_of, reshaped},
     task::{AnyMachine, Installed, Task, Work},
+    versions,
     world::World,
 };
 
@@ -28,8 +29,9 @@ impl World {
         let Some(ask) = self.plan(plan) else { return };
         self.clients[client].busy = true;
         let id = self.history.ask(ask);
+        versions::choose_versioning(self, id);
         let drives = self.known_drives();
-        let machine = self.machine_for(id, ask, drives);
+        let machine = self.machine_for(id, ask, drives, 0);
         if self.config.drawn && self.rng.chance(50) {
             self.clients[client].epoch = self.epoch;
         }
@@ -46,7 +48,7 @@ impl World {
             .enumerate()
             .filter(|(_, op)| matches!(op.ask, Ask::Put | Ask::Create | Ask::Replace(_)));
         let writes: Vec<Id> = writes.map(|(id, _)| id).collect();
-        // Version ids are drawn at random: who asks for a version was told of it.
+        // Version ids cannot be guessed: who asks for a version was told of it.
         let result: Vec<Id> =
             writes.iter().copied().filter(|id| self.history.is_known(*id)).collect();
         let some = |world: &mut Self, of: &[Id]| {
@@ -62,7 +64,8 @@ impl World {
             Plan::Delete => Ask::Delete,
             Plan::Create => Ask::Create,
             Plan::Get => Ask::Get,
-            Plan::DeleteVersion => Ask::DeleteVersion(some(self, &writes)?),
+            Plan::DeleteVersion => Ask::DeleteVersion(some(self, &result)?),
+            Plan::Expire => Ask::Expire(some(self, &result)?),
             Plan::Replace => Ask::Replace(some(self, &writes)?),
             Plan::GetVersion => Ask::GetVersion(some(self, &result)?),
         })
@@ -85,21 +88,33 @@ impl World {
         Drives { quorum: self.quorum, up }
     }
 
-    fn machine_for(&mut self, id: Id, ask: Ask, drives: Drives) -> AnyMachine {
+    /// The machine of a client's operation, which has come to its `shape`.
+    pub(crate) fn machine_for(
+        &mut self,
+        id: Id,
+        ask: Ask,
+        drives: Drives,
+        shape: u128,
+    ) -> AnyMachine {
         match ask {
-            Ask::Put | Ask::Delete | Ask::DeleteVersion(_) => {
-                let (version, entry) = self.draft(id, ask, drives);
-                let machine = Blind::new(drives, version, entry, drives.up);
+            Ask::Put | Ask::Delete => {
+                let (to, mut entry) = self.draft(id, ask, drives);
+                entry.operation = (0..shape).fold(entry.operation, |op, _| reshaped(op));
+                let machine = Blind::new(drives, to, entry, drives.up);
                 // A quarter of the writers are of a release that lacks the rule.
                 let is_old = self.config.drawn && (id as u64 + self.swarm.salt).is_multiple_of(4);
                 let has_rule =
                     self.config.last_writer_wins && !is_old && Bug::allows_overwrite_rule(self.bug);
                 AnyMachine::Blind(if has_rule { machine.last_writer_wins() } else { machine })
             }
-            Ask::Create | Ask::Replace(_) => {
-                let version = self.version_of(id);
-                let seal = self.next_seal();
-                AnyMachine::Conditional(Conditional::new(drives, version, Subject::Latest, seal))
+            Ask::Create | Ask::Replace(_) | Ask::DeleteVersion(_) | Ask::Expire(_) => {
+                let subject = match ask {
+                    Ask::DeleteVersion(_) => Subject::Register,
+                    Ask::Expire(_) => Subject::Versions,
+                    _ => Subject::Latest,
+                };
+                let to = self.destination(id, ask);
+                AnyMachine::Conditional(Conditional::new(drives, to, subject, self.next_seal()))
             }
             Ask::Get => AnyMachine::Read(self.reader(Target::Latest, drives)),
             Ask::GetVersion(wanted) => {
@@ -135,8 +150,7 @@ impl World {
             }
             // The planted bug forgets what its condition was decided for as well.
             (AnyMachine::Conditional(_), Some(Bug::ForgetShapes)) => {
-                let seal = self.next_seal();
-                AnyMachine::Conditional(Conditional::new(drives, version, Subject::Latest, seal))
+                self.machine_for(id, self.history.ops[id].ask, drives, 0)
             }
             (AnyMachine::Blind(machine), _) => AnyMachine::Blind(machine.again(drives, entry, up)),
             (AnyMachine::Conditional(machine), _) => {
@@ -158,28 +172,36 @@ impl World {
             let by = self.rng.below(order.len() as u64) as usize;
             order.rotate_left(by);
         }
-        QuorumRead::new(drives, target, &order)
+        QuorumRead::new(drives, target, &order).among_versions(self.config.versioned)
     }
 
     /// The register of a written value.
     pub fn version_of(&self, id: Id) -> VersionId {
-        if self.config.versioned { VersionId(id as u128 + 1) } else { VersionId::NULL }
+        let placed = self.placed.get(&id).and_then(|registers| registers.last());
+        placed.copied().unwrap_or(VersionId::NULL)
+    }
+
+    /// Where an operation writes.
+    fn destination(&self, id: Id, ask: Ask) -> Destination {
+        match ask {
+            Ask::DeleteVersion(gone) | Ask::Expire(gone) => self.version_of(gone).into(),
+            _ if self.config.versioned => versions::destination(self, id),
+            _ => VersionId::NULL.into(),
+        }
     }
 
     /// What an operation writes, and where.
-    pub fn draft(&mut self, id: Id, ask: Ask, drives: Drives) -> (VersionId, Entry) {
+    pub fn draft(&mut self, id: Id, ask: Ask, drives: Drives) -> (Destination, Entry) {
         let n = self.quorum.n();
         let down = n - drives.up.count();
         let tiny = self.config.drawn && self.rng.chance(30);
         let k =
             if tiny { self.quorum.data_shards_tiny(down) } else { self.quorum.data_shards(down) };
-        let removed = match ask {
-            Ask::Delete => Some(VersionId::NULL),
-            Ask::DeleteVersion(gone) => Some(self.version_of(gone)),
-            _ => None,
-        };
-        let kind = if removed.is_some() { EntryKind::Tombstone } else { EntryKind::Put };
-        let geometry = if removed.is_some() { Geometry::EMPTY } else { Geometry::new(k, n, 1) };
+        let removes = matches!(ask, Ask::Delete | Ask::DeleteVersion(_) | Ask::Expire(_));
+        let kind = if removes { EntryKind::Tombstone } else { EntryKind::Put };
+        // A version without a body stands for a delete marker, too.
+        let is_empty = removes || self.config.versioned && versions::is_every(self, id, 5);
+        let geometry = if is_empty { Geometry::EMPTY } else { Geometry::new(k, n, 1) };
         let entry = Entry {
             ballot: Ballot::ZERO,
             order: Ballot::ZERO,
@@ -189,7 +211,7 @@ impl World {
             metadata: Bytes::new(),
             parts: Vec::new(),
         };
-        (removed.unwrap_or_else(|| self.version_of(id)), entry)
+        (self.destination(id, ask), entry)
     }
 
     /// A fresh operation id for a tombstone that seals.
@@ -221,6 +243,7 @@ impl World {
             calls: Vec::new(),
             grace: false,
             over: false,
+            last: HybridTime(0),
             skew,
             saw: None,
             whole: HolderMask::default(),

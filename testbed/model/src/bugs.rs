@@ -17,10 +17,14 @@ pub enum Part {
     Replaced,
     /// The same, begun with a drive that lacks an entry below its purge floor.
     Purged,
+    /// The same, begun with several versions, of which a drive may have missed some.
+    Versions,
     /// Bucket epochs.
     Buckets,
     /// Settings of buckets that change under requests.
     Settings,
+    /// Revisions and object lock.
+    Locks,
     /// Multipart uploads.
     Uploads,
 }
@@ -108,15 +112,37 @@ pub enum Bug {
     GoesOnUndecided,
     /// Of two changes of a bucket's settings that began at one epoch, each takes the other's for its own.
     SettingsByEpoch,
+    /// Drives evaluate a legal hold themselves, by the entry that they have.
+    DrivesJudgeLock,
+    /// A lock is evaluated on an earlier read instead of under the write's promise.
+    LockReadEarly,
+    /// A write is marked only if the version is still locked.
+    MarkOnlyIfLocked,
     /// A write succeeds because a conditional write overwrote it.
     YieldsToConditional,
     /// A write succeeds because of a write that finished before it began.
     YieldsToEarlier,
+    /// A write that lost its rank goes on under its old version ID.
+    KeepsId,
+    /// A write that lost its rank begins anew without sealing its old register.
+    NoVersionSeal,
+    /// The seal of the old register and the new entry are sent at once.
+    SealNotAwaited,
+    /// A version's ID is drawn first, and it is written under whatever ballot is needed later.
+    OldOrder,
+    /// After a restart, a drive's bound covers promises but not the key's other versions.
+    BoundOfPromises,
+    /// A reply that ends early is taken to say that the older versions are absent.
+    EndAsAbsence,
+    /// The latest version is judged from replies without a common bound.
+    NoCommonBound,
+    /// A front that ends at a settled version leaves out `null`.
+    NullLeftOut,
 }
 
 impl Bug {
     /// All of them, with the name on the command line and what it breaks.
-    pub const ALL: [(Self, &'static str, &'static str); 41] = [
+    pub const ALL: [(Self, &'static str, &'static str); 52] = [
         (Self::EarlyAck, "early-ack", "success answered at W - 1 accepts"),
         (Self::ThinAck, "thin-ack", "success answered at A_v - 1 holders"),
         (Self::VolatilePromises, "volatile-promises", "promises are lost in a restart"),
@@ -160,8 +186,19 @@ impl Bug {
         (Self::WriterReorders, "writer-reorders", "a writer that finishes moves its version up"),
         (Self::GoesOnUndecided, "goes-on-undecided", "old decisions hold under new settings"),
         (Self::SettingsByEpoch, "settings-by-epoch", "two changes of settings pass for one"),
+        (Self::DrivesJudgeLock, "drives-judge-lock", "drives evaluate a stale legal hold"),
+        (Self::LockReadEarly, "lock-read-early", "a lock is evaluated before the promise"),
+        (Self::MarkOnlyIfLocked, "mark-only-if-locked", "a released version's delete is unmarked"),
         (Self::YieldsToConditional, "yields-to-conditional", "a conditional write hides a write"),
         (Self::YieldsToEarlier, "yields-to-earlier", "an earlier write hides a write"),
+        (Self::KeepsId, "keeps-id", "an overtaken version is written under its old ID"),
+        (Self::NoVersionSeal, "no-version-seal", "an overtaken version is not sealed"),
+        (Self::SealNotAwaited, "seal-not-awaited", "a version is sealed and rewritten at once"),
+        (Self::OldOrder, "old-order", "an old order is written under a newer ballot"),
+        (Self::BoundOfPromises, "bound-of-promises", "a restart forgets other versions' ballots"),
+        (Self::EndAsAbsence, "end-as-absence", "versions behind a front count as absent"),
+        (Self::NoCommonBound, "no-common-bound", "replies of different times are combined"),
+        (Self::NullLeftOut, "null-left-out", "a front omits the version null"),
     ];
 
     /// Whether the last writer wins (INV-REG-9) in a run with this planted bug. Bugs in other rules
@@ -184,7 +221,9 @@ impl Bug {
             | Self::RebuildingCounts
             | Self::ThinSettle
             | Self::InstallUnread => Some(Faults::Wipe),
-            Self::VolatilePromises | Self::RestartSaysNo => Some(Faults::Restarts),
+            Self::VolatilePromises | Self::RestartSaysNo | Self::BoundOfPromises => {
+                Some(Faults::Restarts)
+            }
             _ => None,
         }
     }
@@ -193,11 +232,10 @@ impl Bug {
     pub const fn seed(self) -> u64 {
         match self {
             Self::VolatilePromises => 15_800,
+            Self::BoundOfPromises => 21_330,
             Self::NoSetEpoch => 37_150,
             Self::NoFloor => 203_190,
-            Self::SettledAcrossBallots => 21_840,
-            Self::WriterReorders => 2_015,
-            Self::NoSeal => 690,
+            Self::SettledAcrossBallots => 33_350,
             Self::RebuildByHeads => 460,
             Self::RebuiltUntold => 9_300,
             Self::NoRollBackSeal => 4_060,
@@ -212,8 +250,20 @@ impl Bug {
             Self::RottenCounts | Self::RottenVouches => Part::Rot,
             Self::RebuildByHeads | Self::RebuiltUntold => Part::Replaced,
             Self::RecheckSurvivesPurge => Part::Purged,
+            Self::NoSeal
+            | Self::KeepsId
+            | Self::NoVersionSeal
+            | Self::SealNotAwaited
+            | Self::OldOrder
+            | Self::BoundOfPromises
+            | Self::EndAsAbsence
+            | Self::NoCommonBound
+            | Self::NullLeftOut
+            | Self::AdoptionReorders
+            | Self::WriterReorders => Part::Versions,
             Self::BucketEpochIgnored | Self::NoSecondList | Self::OpenIsEmpty => Part::Buckets,
             Self::GoesOnUndecided | Self::SettingsByEpoch => Part::Settings,
+            Self::DrivesJudgeLock | Self::LockReadEarly | Self::MarkOnlyIfLocked => Part::Locks,
             Self::PartGuardIgnored
             | Self::NoFreeze
             | Self::NoRollBackSeal

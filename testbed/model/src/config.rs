@@ -25,6 +25,7 @@ pub enum Plan {
     Put,
     Delete,
     DeleteVersion,
+    Expire,
     Create,
     Replace,
     Get,

@@ -3,9 +3,8 @@
 
 use holdfast_register::{
     Basis, Candidate, Command, Decided, Decision, Failure, Judgement, Refusal, Reply, Resolve,
-    Round, Seen, Settlement, Step, Target, Verdict, entries_mut,
-    judge::{judge, judge_latest_without},
-    resolve::Reach,
+    Round, Seen, Settlement, Step, Target, Verdict, entries_mut, judge::judge,
+    judge_latest_without, resolve::Reach,
 };
 use holdfast_types::{
     Ballot, EntryKind, HybridTime, OperationId, WriterId, ballot::AHEAD_OF_CLOCK_MICROS,
@@ -18,6 +17,7 @@ use super::{
     ids::{id_of, is_clients, operation_of, shapes_of, value_of},
     purged,
     task::{AnyMachine, Ended, Installed, Work},
+    versions,
     world::World,
 };
 
@@ -39,6 +39,9 @@ impl World {
                 Step::Send { round, commands } => {
                     if let Some(machine) = self.retry_instead(at, &commands) {
                         self.replace(at, machine);
+                        return;
+                    }
+                    if versions::skips_seal(self, at, &commands) {
                         return;
                     }
                     self.send(at, round, commands);
@@ -68,7 +71,10 @@ impl World {
         };
         task.epoch = task.epoch.max(heard);
         let wall = self.now_micros.saturating_add_signed(task.skew);
-        let time = HybridTime::from_micros(wall).max(above.time.tick());
+        let time = HybridTime::from_micros(wall).max(above.time.max(task.last).tick());
+        if self.config.versioned {
+            task.last = time;
+        }
         task.ahead_of_clock |= time.micros() > wall + AHEAD_OF_CLOCK_MICROS;
         let ballot = Ballot { generation: 1, time, writer: WriterId(u128::from(task.id)) };
         match self.bug {
@@ -78,6 +84,7 @@ impl World {
     }
 
     fn send(&mut self, at: usize, round: Round, commands: Vec<(u8, Command)>) {
+        versions::note_placed(self, at, &commands);
         let (id, generation, epoch) = {
             let task = &mut self.tasks[at];
             task.grace = false;
@@ -115,6 +122,8 @@ impl World {
         let holds = match ask {
             Ask::Create => value.is_none(),
             Ask::Replace(wanted) => value == Some(wanted),
+            Ask::DeleteVersion(_) => value.is_some(),
+            Ask::Expire(_) => versions::is_noncurrent(&self.tasks[at].machine),
             _ => false,
         };
         if !holds {
@@ -168,6 +177,7 @@ impl World {
         if self.bug == Some(Bug::YieldsToEarlier) && !self.config.versioned {
             view.highest = Ballot::ZERO;
         }
+        versions::distort(self.bug, &self.tasks[at].machine, &mut view);
         for held in entries_mut(&mut view.registers) {
             if self.bug == Some(Bug::SettledAcrossBallots) {
                 let highest = self.highest_of(held.entry.operation);
@@ -243,6 +253,12 @@ impl World {
                 }
                 ClientResult::Open
             }
+            Ended::Write(Err(Failure::Overtaken)) | Ended::Decide(Err(Failure::Overtaken)) => {
+                if versions::begin_anew(self, at) {
+                    return;
+                }
+                ClientResult::Void
+            }
             Ended::Write(outcome) => write_outcome(outcome.map(|_| ClientResult::Done)),
             Ended::Decide(Ok(Decided::Kept)) => ClientResult::Kept(self.tasks[at].saw),
             Ended::Decide(outcome) => write_outcome(outcome.map(|_| ClientResult::Done)),
@@ -290,7 +306,7 @@ impl World {
 
     fn note_acknowledged(&mut self, id: Id, operation: OperationId, result: ClientResult) {
         let version = match self.history.ops[id].ask {
-            Ask::DeleteVersion(gone) => self.version_of(gone),
+            Ask::DeleteVersion(gone) | Ask::Expire(gone) => self.version_of(gone),
             Ask::Delete => holdfast_types::VersionId::NULL,
             _ => self.version_of(id),
         };

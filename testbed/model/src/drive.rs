@@ -1,7 +1,7 @@
 //! A drive of the model: the real decisions on the real state, with restarts and wipes.
 
 use holdfast_register::{
-    AcceptVerdict, DriveContext, Held, HolderMask, KeyState, Recheck, Rechecks, Refusal,
+    AcceptVerdict, DriveContext, Held, HolderMask, KeyExtent, KeyState, Recheck, Rechecks, Refusal,
     Remembered, Reply, Round, SettleVerdict, ShardStatus, Source,
     decide::{raised_ceiling, remembers_since},
     decide_accept, decide_install, decide_prepare, decide_purge, decide_settle,
@@ -16,9 +16,9 @@ pub enum Request {
     /// The machines' Accept.
     Accept { version: VersionId, entry: Entry, source: Source, ahead_of_clock: bool },
     /// The machines' Prepare.
-    Prepare { ballot: Ballot, since: HybridTime, ahead_of_clock: bool },
+    Prepare { ballot: Ballot, since: HybridTime, extent: KeyExtent, ahead_of_clock: bool },
     /// The machines' Read.
-    Read,
+    Read(KeyExtent),
     /// A coordinator's Settle.
     Settle { version: VersionId, operation: OperationId, holders: HolderMask },
     /// The healer's Install.
@@ -111,12 +111,12 @@ impl SimDrive {
                 let view = DriveContext { ahead_of_clock, ..self.facts };
                 self.accept(version, entry, source, &view, bug)
             }
-            Request::Prepare { ballot, since, ahead_of_clock } => {
+            Request::Prepare { ballot, since, extent, ahead_of_clock } => {
                 let view = DriveContext { ahead_of_clock, ..self.facts };
-                self.prepare(ballot, since, &view, bug)
+                self.prepare(ballot, since, extent, &view, bug)
             }
-            Request::Read => {
-                Reply::View(self.state.view(self.facts.floor, self.counts(bug), false))
+            Request::Read(extent) => {
+                Reply::View(self.state.answer(extent, self.facts.floor, self.counts(bug), false))
             }
             Request::Settle { version, operation, holders } => {
                 self.settle(quorum, version, operation, holders, bug)
@@ -160,6 +160,9 @@ impl SimDrive {
         if bug == Some(Bug::AcceptBelowHighest) && matches!(verdict, Err(Refusal::Stale { .. })) {
             verdict = Ok(AcceptVerdict::Record);
         }
+        if bug == Some(Bug::BoundOfPromises) {
+            verdict = decide_accept(&self.as_remembered(version), view, version, &entry, shard);
+        }
         match verdict {
             Err(refusal) => return Reply::Refused(refusal),
             Ok(AcceptVerdict::Already) => {
@@ -178,10 +181,20 @@ impl SimDrive {
         Reply::Accepted(shard)
     }
 
+    /// What a drive knows of a key that loads one register, and has the others' ballots in memory
+    /// only (a planted bug decides by it).
+    fn as_remembered(&self, version: VersionId) -> KeyState {
+        let mut state = self.state.clone();
+        state.registers.retain(|other, _| *other == version);
+        state.promise = state.memory.iter().map(|m| m.ballot).fold(state.promise, Ballot::max);
+        state
+    }
+
     fn prepare(
         &mut self,
         ballot: Ballot,
         since: HybridTime,
+        extent: KeyExtent,
         view: &DriveContext,
         bug: Option<Bug>,
     ) -> Reply {
@@ -194,7 +207,7 @@ impl SimDrive {
         }
         let sure = matches!(bug, Some(Bug::NoMemory | Bug::RestartSaysNo));
         let remembers = sure || remembers_since(&self.state, view, since);
-        Reply::View(self.state.view(self.facts.floor, self.counts(bug), remembers))
+        Reply::View(self.state.answer(extent, self.facts.floor, self.counts(bug), remembers))
     }
 
     fn settle(

@@ -1,6 +1,7 @@
 //! The quiet end of a run: everything is repaired and read once more, and the history is judged.
 
-use holdfast_register::{HolderMask, Target};
+use holdfast_register::{Basis, HolderMask, Judgement, Target, Verdict, judge};
+use holdfast_types::EntryKind;
 
 use super::{
     drive::Stage,
@@ -45,6 +46,7 @@ impl Finale<'_> {
         }
         self.rebuild_all();
         self.read_all();
+        check_sealed(self.0);
     }
 
     /// Whether some order of events explains what clients were told.
@@ -84,7 +86,8 @@ impl Finale<'_> {
             asks.extend((0..self.0.history.ops.len()).filter_map(|id: Id| {
                 let written =
                     matches!(self.0.history.ops[id].ask, Ask::Put | Ask::Create | Ask::Replace(_));
-                written.then_some(Ask::GetVersion(id))
+                let is_placed = self.0.placed.contains_key(&id) || self.0.history.is_null(id);
+                (written && is_placed).then_some(Ask::GetVersion(id))
             }));
         }
         for ask in asks {
@@ -128,6 +131,21 @@ impl Finale<'_> {
                 None => return,
             };
             self.0.apply(event);
+        }
+    }
+}
+
+/// INV-VERSION-2: no write has become a version in a register that it gave up.
+fn check_sealed(world: &mut World) {
+    let answers = world.all_answers();
+    for (id, registers) in world.placed.clone() {
+        for version in &registers[..registers.len() - 1] {
+            if let Judgement::Found(head) = judge(Basis::Reads, world.quorum, &answers, *version)
+                && head.verdict == Verdict::Settled
+                && head.entry.kind == EntryKind::Put
+            {
+                world.violate(format!("{id} is a version twice: also as {version}"));
+            }
         }
     }
 }

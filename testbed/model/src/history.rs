@@ -4,7 +4,8 @@
 //! The specification of a key is the stack of its versions, latest on top. In an unversioned bucket
 //! the stack has at most one. An operation whose effect is unknown takes effect at any later time or
 //! never, and its version at any depth: an adoption keeps the order of a write that was given up. In a
-//! versioned bucket it may do so after its condition has ceased to hold.
+//! versioned bucket it may do so after its condition has ceased to hold. A version that is written
+//! while versioning is suspended is `null`, and replaces the previous `null` wherever that is.
 
 use std::collections::HashSet;
 
@@ -20,6 +21,8 @@ pub enum Ask {
     Delete,
     /// Remove one version.
     DeleteVersion(Id),
+    /// Remove one version, unless it is the latest.
+    Expire(Id),
     /// Write if there is nothing.
     Create,
     /// Write if this is current.
@@ -63,6 +66,8 @@ pub(crate) struct Op {
 pub struct History {
     /// In order of invocation.
     pub ops: Vec<Op>,
+    /// The operations that write the version `null` of a versioned bucket, a bit for each.
+    pub nulls: u64,
     clock: u32,
 }
 
@@ -81,6 +86,11 @@ impl History {
         if result != ClientResult::Open {
             self.ops[id].to = self.clock;
         }
+    }
+
+    /// Whether an operation writes the version `null` of a versioned bucket.
+    pub const fn is_null(&self, id: Id) -> bool {
+        self.nulls >> id & 1 == 1
     }
 
     /// Whether a client was told of a version: that it was written, or by reading it.
@@ -124,7 +134,7 @@ impl History {
             let deadline = left.map(|(_, op)| op.to).min().unwrap_or(u32::MAX);
             for (id, op) in self.ops.iter().enumerate() {
                 if usable & !done & (1 << id) != 0 && op.from < deadline {
-                    for next in apply(id, *op, &stack, versioned) {
+                    for next in self.apply(id, &stack, versioned) {
                         work.push((done | (1 << id), next));
                     }
                 }
@@ -132,37 +142,45 @@ impl History {
         }
         false
     }
-}
 
-/// The stacks that an operation may leave, none when it cannot happen now.
-fn apply(id: Id, op: Op, stack: &[Id], versioned: bool) -> Vec<Vec<Id>> {
-    let top = stack.last().copied();
-    let open = op.result == ClientResult::Open;
-    match (op.ask, op.result) {
-        (Ask::Get, ClientResult::Value(value)) => same(value == top, stack),
-        (Ask::GetVersion(version), ClientResult::Value(value)) => {
-            let there = stack.contains(&version);
-            same(value == there.then_some(version), stack)
+    /// The stacks that an operation may leave, none when it cannot happen now.
+    fn apply(&self, id: Id, stack: &[Id], versioned: bool) -> Vec<Vec<Id>> {
+        let op = self.ops[id];
+        let top = stack.last().copied();
+        let open = op.result == ClientResult::Open;
+        let is_named =
+            |name: Id, held: Id| held == name || self.is_null(name) && self.is_null(held);
+        let find = |name: Id| stack.iter().copied().find(|held| is_named(name, *held));
+        let without = |name: Id| -> Vec<Id> {
+            stack.iter().copied().filter(|held| !is_named(name, *held)).collect()
+        };
+        let is_noncurrent = |name: Id| find(name).is_some() && find(name) != top;
+        match (op.ask, op.result) {
+            (Ask::Get, ClientResult::Value(value)) => same(value == top, stack),
+            (Ask::GetVersion(name), ClientResult::Value(value)) => same(value == find(name), stack),
+            (Ask::DeleteVersion(name), ClientResult::Kept(_)) => same(find(name).is_none(), stack),
+            (Ask::Expire(name), ClientResult::Kept(_)) => same(!is_noncurrent(name), stack),
+            (_, ClientResult::Kept(current)) => {
+                let fails = match op.ask {
+                    Ask::Create => top.is_some(),
+                    Ask::Replace(wanted) => top != Some(wanted),
+                    _ => false,
+                };
+                same(current == top && fails, stack)
+            }
+            (Ask::Put, _) => written(id, &without(id), versioned, open),
+            (Ask::Create | Ask::Replace(_), ClientResult::Open) if versioned => {
+                written(id, &without(id), true, true)
+            }
+            (Ask::Create, _) if top.is_none() => written(id, stack, versioned, open),
+            (Ask::Replace(wanted), _) if top == Some(wanted) => {
+                written(id, &without(id), versioned, open)
+            }
+            (Ask::Delete, _) => vec![Vec::new()],
+            (Ask::DeleteVersion(name), _) => vec![without(name)],
+            (Ask::Expire(name), _) if open || is_noncurrent(name) => vec![without(name)],
+            _ => Vec::new(),
         }
-        (_, ClientResult::Kept(current)) => {
-            let fails = match op.ask {
-                Ask::Create => top.is_some(),
-                Ask::Replace(wanted) => top != Some(wanted),
-                _ => false,
-            };
-            same(current == top && fails, stack)
-        }
-        (Ask::Put, _) => written(id, stack, versioned, open),
-        (Ask::Create | Ask::Replace(_), ClientResult::Open) if versioned => {
-            written(id, stack, true, true)
-        }
-        (Ask::Create, _) if top.is_none() => written(id, stack, versioned, open),
-        (Ask::Replace(wanted), _) if top == Some(wanted) => written(id, stack, versioned, open),
-        (Ask::Delete, _) => vec![Vec::new()],
-        (Ask::DeleteVersion(gone), _) => {
-            vec![stack.iter().copied().filter(|version| *version != gone).collect()]
-        }
-        _ => Vec::new(),
     }
 }
 

@@ -14,6 +14,7 @@
 //! | [`scopes`] | what spans keys: bucket epochs, multipart uploads |
 //! | [`walk`], [`replaced`] | random walks and the quiet end of a run; where some of them begin |
 //! | [`purged`] | installs below the purge floor, and walks that begin with one |
+//! | [`versions`] | new versions, `null`, overtaken writes, and walks that begin with versions |
 //! | [`history`] | what clients were told, and whether it is linearizable |
 //! | [`bugs`] | planted bugs |
 
@@ -35,6 +36,7 @@ mod search;
 mod task;
 #[cfg(test)]
 mod tests;
+mod versions;
 mod walk;
 mod world;
 

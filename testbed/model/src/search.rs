@@ -44,20 +44,29 @@ pub struct SearchResult {
 /// The run of a seed.
 pub fn run(part: Part, seed: u64, bug: Option<Bug>, traced: bool) -> Report {
     match part {
-        Part::Register | Part::Rot | Part::Ahead | Part::Replaced | Part::Purged => {
-            walk::run(part, seed, bug, traced)
+        Part::Register
+        | Part::Rot
+        | Part::Ahead
+        | Part::Replaced
+        | Part::Purged
+        | Part::Versions => walk::run(part, seed, bug, traced),
+        Part::Buckets | Part::Settings | Part::Locks | Part::Uploads => {
+            scopes::run(part, seed, bug, traced)
         }
-        Part::Buckets | Part::Settings | Part::Uploads => scopes::run(part, seed, bug, traced),
     }
 }
 
 /// The name of the configuration that a seed's run has.
 fn config_name(part: Part, seed: u64) -> String {
     match part {
-        Part::Register | Part::Rot | Part::Ahead | Part::Replaced | Part::Purged => {
-            config::name(walk::config_of(part, seed))
-        }
+        Part::Register
+        | Part::Rot
+        | Part::Ahead
+        | Part::Replaced
+        | Part::Purged
+        | Part::Versions => config::name(walk::config_of(part, seed)),
         Part::Buckets => format!("n{}-buckets", scopes::drives(seed)),
+        Part::Locks => format!("n{}-locks", scopes::drives(seed)),
         Part::Settings => format!("n{}-settings", scopes::drives(seed)),
         Part::Uploads => format!("n{}-uploads", scopes::drives(seed)),
     }

@@ -1,10 +1,10 @@
 //! A coordinator of the model: one of the real machines and the calls it has out.
 
 use holdfast_register::{
-    Blind, Conditional, DecideOutcome, Decision, Drives, HolderMask, Machine, QuorumRead,
-    ReadOutcome, Reply, Resolve, ResolveOutcome, Round, Settlement, Step, WriteOutcome,
+    Blind, Conditional, DecideOutcome, Decision, Drives, HolderMask, KeyExtent, Machine,
+    QuorumRead, ReadOutcome, Reply, Resolve, ResolveOutcome, Round, Settlement, Step, WriteOutcome,
 };
-use holdfast_types::{Ballot, OperationId, SetEpoch, VersionId};
+use holdfast_types::{Ballot, HybridTime, OperationId, SetEpoch, VersionId};
 
 use super::{
     drive::Message,
@@ -76,6 +76,15 @@ impl AnyMachine {
         }
     }
 
+    pub fn extent(&self) -> KeyExtent {
+        match self {
+            Self::Blind(machine) => machine.extent(),
+            Self::Conditional(machine) => machine.extent(),
+            Self::Resolve(machine) => machine.extent(),
+            Self::Read(machine) => machine.extent(),
+        }
+    }
+
     pub fn settlement(&self) -> Option<Settlement> {
         match self {
             Self::Blind(machine) => machine.settlement(),
@@ -129,6 +138,8 @@ pub struct Task {
     pub grace: bool,
     /// Answered; stragglers may still reply.
     pub over: bool,
+    /// The time of its last ballot, where version IDs depend on it.
+    pub last: HybridTime,
     /// Its clock's deviation.
     pub skew: i64,
     /// What its condition was last decided on.

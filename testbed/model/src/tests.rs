@@ -17,8 +17,10 @@ fn a_short_walk_breaks_nothing() {
         (Part::Ahead, 4_000),
         (Part::Replaced, 6_000),
         (Part::Purged, 6_000),
+        (Part::Versions, 4_000),
         (Part::Buckets, 12_000),
         (Part::Settings, 8_000),
+        (Part::Locks, 5_000),
         (Part::Uploads, 8_000),
     ];
     for (part, walks) in parts {
@@ -65,6 +67,12 @@ fn seeds_that_broke_a_property_do_so_no_more() {
         (Part::Replaced, 20_003_953),
         // What was not acknowledged was installed while a sweeper found it lost.
         (Part::Rot, 3_000_621),
+        // A writer of `null` took its own seal for a write that had overwritten it.
+        (Part::Ahead, 1_137),
+        // An early reply and one with a late adoption of `null` hid the version above it.
+        (Part::Versions, 345),
+        // A version expired because of a successor that the loss of one drive then removed.
+        (Part::Versions, 50_877),
         // A part was chosen, by a drive that had missed the freeze, after it was judged.
         (Part::Uploads, 1_055_164),
     ];
@@ -82,7 +90,7 @@ fn a_seed_replays() {
             (run(Part::Register, seed, None, false), run(Part::Register, seed, None, true));
         assert_eq!((first.events, first.excused), (second.events, second.excused));
         assert!(!second.trace.is_empty());
-        for part in [Part::Buckets, Part::Settings, Part::Uploads] {
+        for part in [Part::Buckets, Part::Settings, Part::Locks, Part::Uploads] {
             let (first, second) = (run(part, seed, None, false), run(part, seed, None, true));
             assert_eq!(first.events, second.events);
             assert!(!second.trace.is_empty());

@@ -7,6 +7,7 @@ use super::{
     finale::Finale,
     purged, replaced,
     rng::Rng,
+    versions,
     world::World,
 };
 
@@ -36,6 +37,9 @@ pub fn run(part: Part, seed: u64, bug: Option<Bug>, traced: bool) -> Report {
     if part == Part::Purged {
         purged::prepare(&mut config, &mut rng);
     }
+    if part == Part::Versions {
+        versions::prepare(&mut config, &mut rng);
+    }
     let mut world = World::new(config, bug, rng);
     world.trace = traced.then(Vec::new);
     if part == Part::Replaced {
@@ -43,6 +47,9 @@ pub fn run(part: Part, seed: u64, bug: Option<Bug>, traced: bool) -> Report {
     }
     if part == Part::Purged {
         purged::begin(&mut world);
+    }
+    if part == Part::Versions {
+        versions::begin(&mut world);
     }
     let mut events = 0;
     let mut choices = Vec::new();
@@ -77,6 +84,8 @@ pub(crate) fn config_of(part: Part, seed: u64) -> u64 {
     match part {
         Part::Rot => config::COUNT + seed % config::ROTTEN,
         Part::Replaced => config::REPLACED + seed % 3,
+        // The versioned half of each kind of faults.
+        Part::Versions => seed / 3 % 6 * 6 + 3 + seed % 3,
         Part::Ahead => config::COUNT + config::ROTTEN + seed % config::AHEAD,
         _ => seed % config::COUNT,
     }

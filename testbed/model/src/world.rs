@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_register::{Answer, Command, HolderMask, Reply, Round, Settlement};
+use holdfast_register::{Answer, Command, HolderMask, KeyExtent, Reply, Round, Settlement};
 use holdfast_types::{Ballot, HybridTime, OperationId, Quorum, SetEpoch, VersionId, WriterId};
 
 use super::{
@@ -71,6 +71,8 @@ pub struct World {
     pub read: BTreeSet<Id>,
     /// What was acknowledged for a register under the highest ballot.
     pub acknowledged: BTreeMap<VersionId, (Ballot, OperationId)>,
+    /// The registers that each write of a new version was sent to, the present one last.
+    pub placed: BTreeMap<Id, Vec<VersionId>>,
     pub swarm: Swarm,
     pub next_task: u32,
     pub violation: Option<String>,
@@ -110,6 +112,7 @@ impl World {
             epoch: SetEpoch(0),
             read: BTreeSet::new(),
             acknowledged: BTreeMap::new(),
+            placed: BTreeMap::new(),
             swarm,
             next_task: 0,
             violation: None,
@@ -417,18 +420,23 @@ impl World {
 
     /// Turns a machine's command into a drive's request.
     pub fn request(&self, task: &Task, command: Command) -> Option<Request> {
+        // A rebuild compares whole indexes.
+        let lists = matches!(task.work, Work::Rebuild { left: None, .. });
+        let extent =
+            if lists { KeyExtent::Through(VersionId::LAST) } else { task.machine.extent() };
         match command {
             Command::Prepare { .. }
                 if self.bug == Some(Bug::AdoptOldBallot)
                     && matches!(task.work, Work::Client { .. })
                     && matches!(task.machine, AnyMachine::Resolve(_)) =>
             {
-                Some(Request::Read)
+                Some(Request::Read(extent))
             }
             Command::Prepare { ballot, since } => {
-                Some(Request::Prepare { ballot, since, ahead_of_clock: task.ahead_of_clock })
+                let ahead_of_clock = task.ahead_of_clock;
+                Some(Request::Prepare { ballot, since, extent, ahead_of_clock })
             }
-            Command::Read => Some(Request::Read),
+            Command::Read => Some(Request::Read(extent)),
             Command::Accept { version, mut entry, source } => {
                 let restored = source == holdfast_register::Source::Restore;
                 let up = self.drives.iter().filter(|d| d.up && d.is_whole(entry.operation));
@@ -487,5 +495,6 @@ fn summary(reply: &Reply) -> String {
         })
     });
     let held: Vec<String> = held.collect();
-    format!("view {held:?} counts {} remembers {}", view.counts, view.remembers)
+    let more = if view.more { " and more" } else { "" };
+    format!("view {held:?}{more} counts {} remembers {}", view.counts, view.remembers)
 }

@@ -20,6 +20,8 @@ pub struct Answer {
     pub message: String,
     /// The ETag header.
     pub etag: Option<String>,
+    /// The x-amz-version-id header.
+    pub version: Option<String>,
     /// The Content-Length header.
     pub length: Option<u64>,
     /// The body.
@@ -81,12 +83,13 @@ impl Client {
         let sent = connection.send_request(request).await;
         let response = sent.map_err(|error| error.to_string())?;
         let status = response.status();
-        let header = |name| {
+        let header = |name: &str| {
             let value = response.headers().get(name)?;
             value.to_str().ok().map(str::to_owned)
         };
-        let etag = header(http::header::ETAG);
-        let length = header(http::header::CONTENT_LENGTH).and_then(|text| text.parse().ok());
+        let etag = header("etag");
+        let version = header("x-amz-version-id");
+        let length = header("content-length").and_then(|text| text.parse().ok());
         let body = response.into_body().collect().await.map_err(|error| error.to_string())?;
         let body = body.to_bytes();
         let (mut code, mut message) = (String::new(), String::new());
@@ -95,6 +98,6 @@ impl Client {
             code = texts(&xml, "Code").into_iter().next().unwrap_or_default();
             message = texts(&xml, "Message").into_iter().next().unwrap_or_default();
         }
-        Ok(Answer { status, code, message, etag, length, body })
+        Ok(Answer { status, code, message, etag, version, length, body })
     }
 }

@@ -160,6 +160,17 @@ impl Client {
         }
     }
 
+    /// S3: PutBucketEncryption with SSE-S3.
+    pub(super) async fn encrypt_bucket(&mut self) -> Result<(), OpError> {
+        let xml = "<ServerSideEncryptionConfiguration><Rule><ApplyServerSideEncryptionByDefault>\
+                   <SSEAlgorithm>AES256</SSEAlgorithm></ApplyServerSideEncryptionByDefault></Rule>\
+                   </ServerSideEncryptionConfiguration>";
+        let digest = base64::engine::general_purpose::STANDARD.encode(Sha256::digest(xml));
+        let headers = [("x-amz-checksum-sha256", digest)];
+        let payload = Payload::Whole(Some(xml.into()));
+        self.whole(Method::PUT, "", &[("encryption", "")], &headers, payload).await.map(drop)
+    }
+
     /// S3: PutObject.
     pub async fn put(&mut self, key: &str, content: Window) -> Result<(), OpError> {
         self.whole(Method::PUT, key, &[], &[], Payload::Object(content)).await.map(drop)

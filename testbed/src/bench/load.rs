@@ -123,6 +123,16 @@ impl Progress {
     }
 }
 
+/// The runtime for generating load, which checks its sockets after every task.
+///
+/// A download whose socket ran empty waits for that check, and a busy worker of tokio makes it only
+/// after 61 tasks by default. Downloads with large receive buffers never run empty, and with TLS
+/// they keep a saturated client busy. The others then got one small buffer in each check, too
+/// slowly for the kernel to grow it, and took the whole run.
+pub(crate) fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
+    tokio::runtime::Builder::new_multi_thread().event_interval(1).enable_all().build()
+}
+
 /// Clients for the workers of a load, connected: what is measured are requests, not handshakes. One that could not
 /// connect tries again with its first request, which then counts as failed.
 pub async fn connected(load: &Load, targets: &[Target]) -> VecDeque<Client> {

@@ -10,6 +10,7 @@
 //! | [`seen`] | what they saw: latencies, bytes, errors by reason |
 //! | [`schedule`] | when the requests of an open loop are due |
 //! | [`servers`], [`timeline`] | CPU, memory and drive bytes of the servers, in all and over time |
+//! | [`threads`], [`tcp_copy`] | usable cores and context switches; the cost of a plain TCP copy |
 //! | [`report`] | table and JSON |
 //! | [`compare`] | two files of reports as ratios |
 //! | [`index`] | one drive by hand: what object entries cost it |
@@ -39,6 +40,7 @@ use self::{
     mix::{Mix, Operation},
     report::Report,
     servers::Servers,
+    threads::ThreadSnapshot,
     timeline::Timeline,
     units::{parse_duration, parse_size, show_size},
 };
@@ -56,12 +58,17 @@ pub mod report;
 mod schedule;
 pub mod seen;
 mod servers;
+mod tcp_copy;
 #[cfg(test)]
 pub mod testing;
 #[cfg(test)]
 mod tests;
+mod threads;
 mod timeline;
 pub mod units;
+
+/// From this object size on, the servers' CPU time is compared with that of a plain TCP copy.
+const TCP_COPY_OBJECT_BYTES_MIN: u64 = 1 << 20;
 
 /// Put load on a cluster, or compare what two loads gave.
 #[derive(clap::Args)]
@@ -148,6 +155,10 @@ pub struct Args {
     /// Bucket to use. It is created if it does not exist.
     #[arg(long, default_value = "testbed")]
     bucket: String,
+    /// Make SSE-S3 the bucket's default first. Existing objects stay as they are, so use a bucket
+    /// of its own.
+    #[arg(long)]
+    encrypt: bool,
     /// Seed for the objects' names and contents.
     #[arg(long, default_value_t = 1)]
     seed: u64,
@@ -161,7 +172,7 @@ pub struct Args {
 
 /// Runs the load and prints the report.
 fn run(args: &Args) -> Result<ExitCode> {
-    let runtime = tokio::runtime::Runtime::new()?;
+    let runtime = load::runtime()?;
     let report = runtime.block_on(measure(args))?;
     if args.json {
         say!("{}", serde_json::to_string_pretty(&report)?);
@@ -176,9 +187,13 @@ async fn measure(args: &Args) -> Result<Report> {
     let cluster = args.dir.as_deref().map(Cluster::load).transpose()?;
     let targets = targets(args, cluster.as_ref())?;
     let mut load = load_of(args);
+    if args.encrypt {
+        prepare::encrypt(&targets).await.context("set the bucket's default encryption")?;
+    }
     let count = prepare::prepare(&load, &targets).await;
     load.objects.count = count.context("prepare the bucket")?;
-    let servers = Arc::new(Servers::new(&pids(args, cluster.as_ref())));
+    let pids = pids(args, cluster.as_ref());
+    let servers = Arc::new(Servers::new(&pids));
     let progress = Arc::new(Progress::default());
     let bar = bar_of(&load, &progress);
     let timeline = Timeline::default();
@@ -186,13 +201,23 @@ async fn measure(args: &Args) -> Result<Report> {
     let follow = (!servers.is_empty())
         .then(|| timeline.follow(Arc::clone(&servers), Arc::clone(&progress), every));
     let clients = load::connected(&load, &targets).await;
+    let threads_before = ThreadSnapshot::take(&pids);
     let (before, begin) = (servers.usage(), Instant::now());
     let seen = load::run(&load, clients, &progress).await;
     let (took, after) = (begin.elapsed(), servers.usage());
+    let threads = ThreadSnapshot::take(&pids).cost_since(&threads_before, seen.objects);
     bar.abort();
     follow.inspect(tokio::task::AbortHandle::abort);
     let cost = (!servers.is_empty()).then(|| servers.cost(before, after));
-    Ok(Report::new(&load, seen, took, cost, timeline.points()))
+    let has_large_bodies = seen.bytes > 0 && args.size >= TCP_COPY_OBJECT_BYTES_MIN;
+    let mut report = Report { threads, ..Report::new(&load, seen, took, cost, timeline.points()) };
+    if has_large_bodies && report.cost.is_some() {
+        // Without it, the report is still complete.
+        if let Ok(baseline) = tokio::task::spawn_blocking(tcp_copy::cpu_seconds_per_gb).await? {
+            report.compare_with_tcp_copy(baseline);
+        }
+    }
+    Ok(report)
 }
 
 fn load_of(args: &Args) -> Load {

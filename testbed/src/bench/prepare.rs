@@ -20,6 +20,16 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// No further attempt begins later than that: each at a server that hangs takes a minute.
 const RETRY_WITHIN: Duration = Duration::from_secs(90);
 
+/// Creates the bucket with SSE-S3 as its default. It is set through every node, so that none
+/// answers its first write with "retry".
+pub(super) async fn encrypt(targets: &[Target]) -> Result<(), OpError> {
+    Client::new(targets[0].clone()).create_bucket().await?;
+    for target in targets {
+        Client::new(target.clone()).encrypt_bucket().await?;
+    }
+    Ok(())
+}
+
 /// Makes the bucket and, for everything but PUT, the objects that are not there yet. Gives how many
 /// objects there are under the prefix, and an error when that fails.
 pub async fn prepare(load: &Load, targets: &[Target]) -> Result<u64, OpError> {

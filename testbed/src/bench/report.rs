@@ -6,7 +6,8 @@ use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    load::Load, mix::Operation, seen::Seen, servers::Cost, timeline::Point, units::show_size,
+    load::Load, mix::Operation, seen::Seen, servers::Cost, threads::ThreadCost, timeline::Point,
+    units::show_size,
 };
 
 /// What a run gave.
@@ -63,6 +64,12 @@ pub struct Report {
     pub read_kib_per_object: Option<f64>,
     /// The servers' peaks of memory together, in MiB.
     pub server_peak_mib_together: Option<f64>,
+    /// Context switches and usable cores, when the servers' pids are known.
+    pub threads: Option<ThreadCost>,
+    /// CPU seconds of a plain TCP copy of one GB, measured after a run with large objects.
+    pub tcp_copy_cpu_seconds_per_gb: Option<f64>,
+    /// The servers' CPU time for a byte, as a multiple of that of the TCP copy.
+    pub server_cpu_per_tcp_copy: Option<f64>,
     /// The run over time, when the servers' pids are known.
     pub timeline: Vec<Point>,
 }
@@ -156,6 +163,9 @@ impl Report {
             written_kib_per_object: kib(|cost| cost.written_mib),
             read_kib_per_object: kib(|cost| cost.read_mib),
             server_peak_mib_together: cost.as_ref().map(|cost| cost.server_peak_mib.iter().sum()),
+            threads: None,
+            tcp_copy_cpu_seconds_per_gb: None,
+            server_cpu_per_tcp_copy: None,
             timeline,
             operation: load.operation,
             size: load.objects.size,
@@ -174,6 +184,14 @@ impl Report {
             error_samples: seen.samples,
             cost,
         }
+    }
+
+    /// Adds the cost of a plain TCP copy, and the servers' cost as a multiple of it.
+    pub(super) fn compare_with_tcp_copy(&mut self, cpu_seconds_per_gb: f64) {
+        let gigabytes = self.mib_per_second * self.seconds * f64::from(1 << 20) / 1e9;
+        let per_gb = self.cost.as_ref().map(|cost| cost.server_cpu_seconds / gigabytes);
+        self.tcp_copy_cpu_seconds_per_gb = Some(cpu_seconds_per_gb);
+        self.server_cpu_per_tcp_copy = per_gb.map(|per_gb| per_gb / cpu_seconds_per_gb);
     }
 
     /// Whether every request succeeded, and there was one.
@@ -223,6 +241,17 @@ impl fmt::Display for Report {
             if cost.servers_gone > 0 {
                 writeln!(f, "  {} servers went away: their CPU is missing", cost.servers_gone)?;
             }
+        }
+        if let Some(threads) = &self.threads {
+            writeln!(f, "  threads     {threads}")?;
+        }
+        if let Some((copy, ratio)) =
+            self.tcp_copy_cpu_seconds_per_gb.zip(self.server_cpu_per_tcp_copy)
+        {
+            writeln!(
+                f,
+                "  TCP copy    {copy:.2} CPU s a GB; the servers took {ratio:.1} times that"
+            )?;
         }
         writeln!(f, "  errors      {}, of them wrong answers {}", self.errors, self.corrupt)?;
         self.error_samples.iter().try_for_each(|sample| writeln!(f, "    {sample}"))

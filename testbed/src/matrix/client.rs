@@ -61,7 +61,7 @@ pub fn run(args: &Args) -> Result<()> {
         format!("strangers could use this machine: share a secret with the coordinator, by {SECRET_VARIABLE} or --secret-file")
     })?;
     let identity = Identity::new(&secret)?;
-    let runtime = tokio::runtime::Runtime::new()?;
+    let runtime = crate::bench::load::runtime()?;
     runtime.block_on(async {
         let listener = TcpListener::bind(&args.listen).await;
         let listener = listener.with_context(|| format!("listen at {}", args.listen))?;

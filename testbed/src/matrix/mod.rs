@@ -101,7 +101,7 @@ pub fn command(args: &Args) -> Result<ExitCode> {
     }
     // Before the clusters start and the load begins: whoever mistyped a name learns it now.
     let earlier = args.with.as_deref().map(Matrix::read).transpose()?;
-    let runtime = tokio::runtime::Runtime::new()?;
+    let runtime = crate::bench::load::runtime()?;
     // From here on a signal ends the matrix in good order: clusters that it started go, too.
     let mut signals = {
         let _within = runtime.enter();

@@ -17,7 +17,7 @@ use holdfast_drive_api::{
     ShardSource, UploadTarget, node::Node,
 };
 use holdfast_erasure::{Salt, encode_body};
-use holdfast_register::{HolderMask, ShardStatus};
+use holdfast_register::{HolderMask, KeyExtent, ShardStatus};
 use holdfast_types::{
     Ballot, BucketEpoch, BucketId, BucketPhase, BucketStamp, ClusterId, DriveId, DriveState, Entry,
     EntryKind, ErrorClass, Geometry, HybridTime, OperationId, RegisterKey, SetEpoch, SetIndex,
@@ -245,7 +245,7 @@ impl Subject {
     /// All that the drive shows of a key, each shard read and compared.
     pub async fn shows(&self, key: u64) -> Result<Vec<Shown>> {
         let (scope, register) = (scope(), register_key(key));
-        let read = Read { scope, key: register, version: None, inline: true };
+        let read = Read { scope, key: register, extent: KeyExtent::Front, inline: true };
         let answer = self.call(DriveRequest::Read(read)).await;
         let DriveReply::View { view, inline } = answer.context("read a key")? else {
             bail!("key {key}: the drive answered something else");

@@ -110,6 +110,14 @@ impl Worker {
         Self { must_be_served: true, ..Self::to(shared, targets, seed, number) }
     }
 
+    /// The same client for another bucket.
+    pub(super) fn of_bucket(self, bucket: &str) -> Self {
+        let client = |target: &Target| {
+            (Client::new(Target { bucket: bucket.to_owned(), ..target.clone() }), Instant::now())
+        };
+        Self { clients: self.shared.targets.iter().map(client).collect(), ..self }
+    }
+
     /// A client of other buckets than the objects'.
     pub fn to(shared: Arc<Shared>, targets: Vec<Target>, seed: u64, number: u64) -> Self {
         let now = Instant::now();

@@ -10,7 +10,7 @@ use holdfast_drive_api::{
     DriveError, DriveReply, DriveRequest, MemberReply, MemberRequest, Read, Scope, node::Node as _,
 };
 use holdfast_fabric::{LocalNodeInfo, RemoteConfig, RemoteNode, TcpDialer, wire::auth::CallKey};
-use holdfast_register::Refusal;
+use holdfast_register::{KeyExtent, Refusal};
 use holdfast_types::{
     BucketStamp, DriveId, RegisterKey, SetEpoch, SetIndex,
     seam::{Clock as _, SeededRandom},
@@ -41,6 +41,7 @@ pub(crate) async fn former_ones_are_refused(cluster: &Cluster, drives: &[Json]) 
             // Nodes refuse a handshake whose nonce they have seen.
             random: Arc::new(SeededRandom::new(clock.wall_micros())),
             dialer: Arc::new(TcpDialer),
+            read_chunk_bytes: holdfast_types::limits::CHUNK_BYTES,
         });
         for drive in drives.iter().filter(|drive| drive["node"] == url.as_str()) {
             let id = drive["drive"].as_str().unwrap_or_default();
@@ -61,7 +62,7 @@ async fn check(node: &RemoteNode, drive: DriveId) -> Result<()> {
     let key = RegisterKey::object(BucketStamp::REGISTRY.id, Bytes::from_static(b"nobody"));
     let (set, set_epoch) = (SetIndex(0), SetEpoch(former));
     let scope = Scope { bucket: BucketStamp::REGISTRY, set, set_epoch, ahead_of_clock: false };
-    let read = Read { scope, key, version: None, inline: false };
+    let read = Read { scope, key, extent: KeyExtent::Front, inline: false };
     match ask(DriveRequest::Read(read)).await {
         Some(Err(DriveError::Refused { refusal: Refusal::SetOutdated { .. }, .. })) => Ok(()),
         other => bail!("set epoch {} is adopted, and under {former} it says {other:?}", epoch.0),

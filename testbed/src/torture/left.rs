@@ -100,6 +100,7 @@ mod tests {
             code: "NoSuchUpload".to_owned(),
             message: "upload does not exist".to_owned(),
             etag: None,
+            version: None,
             length: None,
             body: Bytes::new(),
         };

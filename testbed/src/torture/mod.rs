@@ -11,6 +11,7 @@
 //! | [`client`] | clients of objects |
 //! | [`uploads`], [`left`] | their multipart uploads, completed in the end |
 //! | [`life`] | clients of buckets that come and go |
+//! | [`versions`] | clients of a bucket with versioning and object lock |
 //! | [`book`] | what the clients did and saw |
 //! | [`checker`] | whether one copy of the data could have answered so |
 //! | [`settle`] | the end: full width, the same from every node, the check |
@@ -34,6 +35,7 @@ use self::{
     lasting::Degraded,
     plan::{Episode, Kind, Lasting, Shape},
     small_drives::SmallDrives,
+    versions::{VersionBook, VersionCounts},
 };
 use crate::{
     bench::{client::Client, client::Target, sign::Credentials},
@@ -55,6 +57,7 @@ mod resources;
 pub mod settle;
 mod small_drives;
 mod uploads;
+mod versions;
 mod wiping;
 
 /// The bucket of the objects.
@@ -75,6 +78,9 @@ pub struct Args {
     /// Number of object clients.
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=256))]
     clients: u64,
+    /// Number of clients of a bucket with versioning and object lock. `--lasting full` has none.
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u64).range(0..=64))]
+    version_clients: u64,
     /// Kinds of faults, separated by commas; all by default.
     #[arg(long, value_enum, value_delimiter = ',')]
     faults: Option<Vec<Kind>>,
@@ -123,6 +129,8 @@ pub struct Report {
     pub keys: usize,
     /// Buckets that came and went.
     pub bucket_lives: usize,
+    /// What was done in the bucket with versioning and object lock.
+    pub versions: VersionCounts,
     /// Connections of strangers, who keep nobody from anything.
     pub strangers: u64,
     /// Faults brought about, by kind.
@@ -208,6 +216,8 @@ fn show(args: &Args, report: &Report) -> Result<()> {
         report.faults,
         report.full_width_seconds
     );
+    let VersionCounts { keys, written, deleted, refused } = report.versions;
+    say!("{written} versions of {keys} keys; {deleted} deletes by ID, {refused} refused by locks");
     if let Some(used) = &report.resources {
         say!(
             "{} bytes on the drives for {} bytes of objects, {} without them; idle CPU {} %, peak \
@@ -279,6 +289,9 @@ async fn torture(args: &Args, dir: &Path, drives: Option<Arc<SmallDrives>>) -> R
     let uploads = if args.lasting.is_some() { 10 } else { 0 };
     let shared = Shared::new(args.seed, targets).with_uploads(uploads);
     let shared = Arc::new(Shared { lasting: args.lasting, ..shared });
+    // Versions would never free the space that clients of full drives wait for.
+    let version_clients = if drives.is_some() { 0 } else { args.version_clients };
+    let version_book = VersionBook::create(&shared, version_clients).await?;
     let length = Duration::from_secs_f64(args.minutes * 60.0);
     let episodes = schedule(args, &cluster, length.as_millis() as u64)?;
     let end = Instant::now() + length;
@@ -289,6 +302,7 @@ async fn torture(args: &Args, dir: &Path, drives: Option<Arc<SmallDrives>>) -> R
     let lasting = args.lasting.map(|fault| tokio::spawn(degraded.run(fault, end)));
     let workers: Vec<_> = (0..args.clients)
         .map(|number| tokio::spawn(Worker::new(shared.clone(), args.seed, number).work(end)))
+        .chain([tokio::spawn(version_book.clone().run(args.seed, end))])
         .collect();
     let lives = tokio::spawn(life::live(shared.clone(), args.seed, end));
     let nodes = strangers::nodes(&cluster)?;
@@ -306,9 +320,10 @@ async fn torture(args: &Args, dir: &Path, drives: Option<Arc<SmallDrives>>) -> R
     settle::read_all(&shared, args.seed).await;
     let keys = shared.book.keys().len();
     let events = settle::check_all(&shared);
+    let versions = version_book.check_all(args.seed).await;
     // The checks delete the objects, which explain a violation.
     let resources = match shared.book.violations().is_empty() {
-        true => Some(resources::check(dir, &shared, args.minutes).await?),
+        true => Some(resources::check(dir, &shared, &version_book, args.minutes).await?),
         false => None,
     };
     Ok(Report {
@@ -324,6 +339,7 @@ async fn torture(args: &Args, dir: &Path, drives: Option<Arc<SmallDrives>>) -> R
         events,
         keys,
         bucket_lives,
+        versions,
         strangers: strangers.values().sum(),
         faults,
         lasting: args.lasting,

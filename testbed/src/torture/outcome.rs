@@ -50,7 +50,8 @@ mod tests {
         let of = |body: &'static str| {
             let (etag, length) = (None, None);
             let (code, message, body) = (String::new(), String::new(), Bytes::from(body));
-            let answer = Answer { status: StatusCode::OK, code, message, etag, length, body };
+            let answer =
+                Answer { status: StatusCode::OK, code, message, etag, version: None, length, body };
             as_error(Outcome::Answered { called: 1, returned: 2, answer })
         };
         assert!(matches!(of("<R><ETag>a</ETag></R>"), Outcome::Answered { .. }));

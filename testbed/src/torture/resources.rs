@@ -14,6 +14,7 @@ use http::Method;
 use super::{
     client::{Shared, Worker},
     outcome::Outcome,
+    versions::VersionBook,
 };
 use crate::{
     admin::Admin,
@@ -46,7 +47,7 @@ const LOG_LINE_BYTES_MAX: usize = 8 << 10;
 /// What the cluster used at the end. CPU, memory and log are those of the node with the most.
 #[derive(Clone, Copy, Debug, Default, serde::Serialize)]
 pub struct Resources {
-    /// Bytes of the objects that were left.
+    /// Bytes of the objects and versions that were left.
     pub live_bytes: u64,
     /// Bytes that the drives used for them.
     pub used_bytes: u64,
@@ -60,12 +61,17 @@ pub struct Resources {
     pub log_bytes: u64,
 }
 
-/// Runs the checks, and records what fails as violations. This empties the bucket.
-pub async fn check(dir: &Path, shared: &Arc<Shared>, minutes: f64) -> Result<Resources> {
+/// Runs the checks, and records what fails as violations. This empties the buckets.
+pub async fn check(
+    dir: &Path,
+    shared: &Arc<Shared>,
+    versions: &Arc<VersionBook>,
+    minutes: f64,
+) -> Result<Resources> {
     let cluster = Cluster::load(dir)?;
     let mut seen = Resources::default();
     let outcomes = [
-        check_space(shared, &mut seen).await,
+        check_space(shared, versions, &mut seen).await,
         check_idle_cpu(&cluster, &mut seen).await,
         check_memory(&cluster, &mut seen),
         check_logs(&cluster, minutes, &mut seen),
@@ -78,12 +84,16 @@ pub async fn check(dir: &Path, shared: &Arc<Shared>, minutes: f64) -> Result<Res
 
 /// Objects written while drives were offline have more parity, so their size on the drives is not
 /// known exactly. Deleting all of them shows exactly what belongs to none.
-async fn check_space(shared: &Arc<Shared>, seen: &mut Resources) -> Result<()> {
+async fn check_space(
+    shared: &Arc<Shared>,
+    versions: &Arc<VersionBook>,
+    seen: &mut Resources,
+) -> Result<()> {
     let mut admin = Admin::new(&shared.targets);
     let mut client = Worker::new(shared.clone(), 0, 6_000);
     abort_uploads(&mut client).await?;
     seen.used_bytes = used_bytes(&mut admin).await?;
-    seen.live_bytes = delete_objects(&mut client).await?;
+    seen.live_bytes = delete_objects(&mut client).await? + versions.empty().await?;
     if seen.used_bytes < seen.live_bytes {
         bail!("the drives use {} bytes for objects of {}", seen.used_bytes, seen.live_bytes);
     }

@@ -7,6 +7,7 @@
 mod documents;
 mod files;
 mod imports;
+mod layers;
 mod names;
 mod new_lines;
 mod shape;
@@ -32,6 +33,7 @@ const EDGES: &[(&str, &[&str])] = &[
     ("crates/trace", &[]),
     ("crates/sigv4", &[]),
     ("crates/iam", &["types"]),
+    ("crates/crypt", &[]),
     ("crates/preflight", &[]),
     ("proto", &["types"]),
     ("crates/drive-api", &["types", "register", "trace"]),
@@ -39,13 +41,25 @@ const EDGES: &[(&str, &[&str])] = &[
     ("crates/drive", &["types", "erasure", "register", "trace", "drive-api"]),
     (
         "crates/engine",
-        &["types", "erasure", "placement", "register", "hashes", "trace", "proto", "drive-api"],
+        &[
+            "types",
+            "erasure",
+            "placement",
+            "register",
+            "hashes",
+            "crypt",
+            "trace",
+            "proto",
+            "drive-api",
+        ],
     ),
     ("s3-gateway", &["types", "hashes", "trace", "sigv4", "iam", "engine"]),
-    ("crates/console", &["types", "sigv4", "iam", "engine", "s3-gateway"]),
+    ("crates/admin", &["types", "sigv4", "iam", "drive-api", "fabric", "engine", "s3-gateway"]),
+    ("crates/console", &["types", "sigv4", "iam", "engine", "s3-gateway", "admin"]),
     (
         "daemon",
         &[
+            "admin",
             "console",
             "sigv4",
             "types",

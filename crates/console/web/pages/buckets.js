@@ -89,7 +89,7 @@ export default async function render({ main, signal }) {
   draw();
   fill(main, top, h("div", { class: "toolbar" }, filter), rows);
   if (!allowed.usage) return;
-  // Counting a large store takes time, and the list is useful without it.
+  // Offline drives can delay the usage, and the list is useful without it.
   getJson("/minio/admin/v3/datausageinfo", { signal }).then(
     (info) => {
       usage = info.bucketsUsageInfo ?? {};

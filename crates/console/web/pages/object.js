@@ -1,9 +1,10 @@
-// One object: its preview, properties, metadata and tags.
+// One object: its preview, properties, metadata, tags and versions.
 
-import { may, request, requestXml } from "../api.js";
+import { hasCode, may, request } from "../api.js";
 import { copyable, errorBox, openDialog, pairEditor } from "../dialogs.js";
 import {
   button,
+  emptyState,
   facts,
   field,
   fill,
@@ -16,60 +17,76 @@ import {
   textButton,
   visible,
 } from "../dom.js";
+import { encryptionOf } from "../encryption.js";
 import { bytes, date, number } from "../format.js";
-import { breadcrumbs, confirmDelete, download, share } from "../object-actions.js";
+import { breadcrumbs, confirmDelete, downloadObject, share } from "../object-actions.js";
+import { versionLockSection } from "../object-lock.js";
 import { preview } from "../preview.js";
-import { go, showPage } from "../router.js";
+import { address, go, showPage } from "../router.js";
+import { COPY_BYTES_MAX, copyInPlace } from "../s3.js";
 import { pairList, tagSection } from "../tags.js";
-import { all, text } from "../xml.js";
+import { versionSection } from "../versions.js";
 
 const META = "x-amz-meta-";
-
-/** S3 changes metadata by copying the object onto itself, up to this size. */
-const COPY_BYTES_MAX = 5 * 2 ** 30;
 
 /** @param {Page} page */
 export default async function render({ main, params, signal }) {
   const bucket = params.get("bucket") ?? "";
   const key = params.get("key") ?? "";
   if (!key) throw new Error("The address has no key");
+  const versionId = params.get("version") ?? undefined;
   const resource = `${bucket}/${key}`;
   const path = `/${resource}`;
   const title = breadcrumbs(bucket, key);
   fill(main, heading(title));
-  const [{ headers }, allowed] = await Promise.all([
-    // A failed HEAD has no body, so a GET fetches the reason.
-    request("HEAD", path, { headers: { "x-amz-checksum-mode": "ENABLED" }, signal }).catch(() =>
-      request("GET", path, { signal }),
-    ),
+  const subject = versionId ? "ObjectVersion" : "Object";
+  const [headers, allowed] = await Promise.all([
+    head(path, versionId, signal).catch((error) => {
+      if (hasCode(error, /^NoSuchKey$/)) return /** @type {Error} */ (error);
+      throw error;
+    }),
     may({
       put: ["s3:PutObject", resource],
       remove: ["s3:DeleteObject", resource],
-      getTags: ["s3:GetObjectTagging", resource],
-      putTags: ["s3:PutObjectTagging", resource],
+      getTags: [`s3:Get${subject}Tagging`, resource],
+      putTags: [`s3:Put${subject}Tagging`, resource],
     }),
   ]);
+  if (headers instanceof Error) {
+    const versions = await versionSection(bucket, key, signal);
+    if (!versions) throw headers;
+    const hint = "Restore a version, or delete the delete marker.";
+    fill(main, heading(title), emptyState("trash", "This object is deleted", hint), versions);
+    return;
+  }
+  const storedVersion = headers.get("x-amz-version-id");
   const size = Number(headers.get("content-length"));
   const type = headers.get("x-stored-content-type") ?? "";
   const entries = [{ key, size }];
   const prefix = key.slice(0, key.lastIndexOf("/") + 1);
   const top = heading(
     title,
-    allowed.remove &&
+    versionId &&
+      h("a", { class: "button", href: address("object", { bucket, key }) }, "Current version"),
+    !versionId &&
+      allowed.remove &&
       button(
         "Delete",
         () => confirmDelete(bucket, entries, () => go("objects", { bucket, prefix })),
         "trash",
       ),
-    button("Share", () => share(bucket, key), "link"),
-    button("Download", () => download(bucket, prefix, entries), "download", "primary"),
+    !versionId && button("Share", () => share(bucket, key), "link"),
+    button("Download", () => downloadObject(bucket, key, versionId), "download", "primary"),
   );
   const checksum = [...headers].find(([name]) => /^x-amz-checksum-(?!type)/.test(name));
+  const encryption = encryptionOf(headers);
   const properties = facts([
     ["Size", [bytes(size), size > 1023 && muted(` (${number(size)} bytes)`)]],
     ["Modified", date(headers.get("last-modified") ?? "")],
     ["Type", visible(type)],
     ["ETag", mono(headers.get("etag")?.replace(/^W\/|"/g, "") ?? "")],
+    storedVersion ? ["Version", mono(storedVersion)] : null,
+    encryption ? ["Encryption", encryption] : null,
     checksum ? [checksum[0].slice(15).toUpperCase(), mono(checksum[1])] : null,
   ]);
   /** @type {Pair[]} */
@@ -77,6 +94,7 @@ export default async function render({ main, params, signal }) {
     .filter(([name]) => name.startsWith(META))
     .map(([name, value]) => [name.slice(META.length), decodeHeader(value)]);
   const editMetadata =
+    !versionId &&
     allowed.put &&
     size <= COPY_BYTES_MAX &&
     textButton("Edit metadata", () => changeMetadata(path, headers, metadata));
@@ -85,14 +103,26 @@ export default async function render({ main, params, signal }) {
     {},
     section("Properties", null, properties, copyable("S3 URI", `s3:/${path}`)),
     section("Metadata", editMetadata, pairList(metadata)),
-    allowed.getTags && (await tagSection(path, allowed.putTags)),
+    storedVersion && (await versionLockSection(path, storedVersion)),
+    allowed.getTags && (await tagSection(path, allowed.putTags, versionId)),
   );
   const content = h("div", { class: "preview" });
-  fill(main, top, h("div", { class: "split" }, content, details));
-  await preview({ bucket, key, size, type, signal }).then(
+  const versions = storedVersion && (await versionSection(bucket, key, signal, storedVersion));
+  fill(main, top, h("div", { class: "split" }, content, details), versions);
+  await preview({ bucket, key, versionId, size, type, signal }).then(
     (nodes) => fill(content, nodes),
     (error) => fill(content, errorBox("The preview failed", error)),
   );
+}
+
+/**
+ * An object's headers. A failed HEAD has no body, so a GET fetches the reason.
+ * @param {string} path @param {string | undefined} versionId @param {AbortSignal} signal
+ */
+async function head(path, versionId, signal) {
+  const options = { query: { versionId }, headers: { "x-amz-checksum-mode": "ENABLED" }, signal };
+  const response = await request("HEAD", path, options).catch(() => request("GET", path, options));
+  return response.headers;
 }
 
 /**
@@ -123,13 +153,10 @@ function changeMetadata(path, stored, metadata) {
         throw new Error("A name can have only letters, digits, dots, hyphens and underscores");
       headers[META + name.toLowerCase()] = encodeHeader(value);
     }
-    const acl = await cannedAcl(path);
-    if (acl) headers["x-amz-acl"] = acl;
     headers["x-stored-content-type"] = encodeHeader(type.value);
     headers["x-amz-metadata-directive"] = "REPLACE";
-    headers["x-amz-copy-source"] = encodeURIComponent(path).replaceAll("%2F", "/");
     headers["x-amz-copy-source-if-match"] = stored.get("etag")?.replace(/^W\//, "") ?? "";
-    await requestXml("PUT", path, { headers });
+    await copyInPlace(path, headers);
     showPage();
   }
   const note = h("small", {}, "Saving rewrites the object, which updates its modification time.");
@@ -137,20 +164,4 @@ function changeMetadata(path, stored, metadata) {
     label: "Save",
     submit,
   });
-}
-
-/**
- * The ACL that a copy must repeat, or it would make a public object private.
- * @param {string} path
- */
-async function cannedAcl(path) {
-  const acl = await requestXml("GET", path, { query: { acl: "" } }).catch(() => undefined);
-  const grants = acl
-    ? all(acl, "AccessControlList/Grant").map(
-        (it) => `${text(it, "Grantee/URI")} ${text(it, "Permission")}`,
-      )
-    : [];
-  const has = (/** @type {string} */ end) => grants.some((grant) => grant.endsWith(end));
-  if (has("AllUsers READ")) return has("AllUsers WRITE") ? "public-read-write" : "public-read";
-  return has("AuthenticatedUsers READ") ? "authenticated-read" : "";
 }

@@ -23,6 +23,7 @@ import { breadcrumbs, confirmDelete, download, share } from "../object-actions.j
 import { address, go } from "../router.js";
 import { list, walk } from "../s3.js";
 import { droppedFiles, enqueue } from "../uploads.js";
+import { versioningOf } from "../versioning.js";
 
 const PAGE_ROWS = 200;
 const ROWS_MAX = 1000;
@@ -36,6 +37,7 @@ export default async function render({ main, params, signal }) {
     get: ["s3:GetObject", anyKey],
     put: ["s3:PutObject", anyKey],
     remove: ["s3:DeleteObject", anyKey],
+    versions: ["s3:ListBucketVersions", bucket, prefix],
     settings: ["s3:GetBucketPolicy", bucket],
     lifecycle: ["s3:GetLifecycleConfiguration", bucket],
     removeBucket: ["s3:DeleteBucket", bucket],
@@ -186,7 +188,13 @@ export default async function render({ main, params, signal }) {
   const finder = h("form", { class: "joined", role: "search", onsubmit }, box, submit);
   fill(main, top, h("div", { class: "toolbar" }, finder, selectionBar), results, status);
   addEventListener("uploaded", () => params.has("search") || load(), { signal });
-  permissions.then((allowed) => {
+  Promise.all([permissions, versioningOf(bucket)]).then(([allowed, versioning]) => {
+    if (allowed.versions && versioning) {
+      const href = address("deleted", { bucket, prefix: prefix || undefined });
+      top.lastElementChild?.append(
+        h("a", { class: "button", href }, icon("undo"), "Deleted objects"),
+      );
+    }
     if (allowed.settings || allowed.lifecycle || allowed.removeBucket) {
       const href = address("settings", { bucket });
       top.lastElementChild?.append(h("a", { class: "button", href }, icon("sliders"), "Settings"));

@@ -1,4 +1,4 @@
-// A bucket's settings: public access, policy, lifecycle, CORS and tags.
+// A bucket's settings: public access, policy, versioning, object lock, lifecycle, CORS and tags.
 
 import { hasCode, may, request } from "../api.js";
 import { errorBox, notify, openDialog } from "../dialogs.js";
@@ -18,11 +18,15 @@ import {
   table,
   textButton,
 } from "../dom.js";
-import { date, plural } from "../format.js";
+import { encryptionSection } from "../encryption.js";
+import { LIFECYCLE } from "../lifecycle.js";
+import { bucketLockSection } from "../object-lock.js";
 import { describePolicy, policyEditor, policyOf, principalsOf, statementsOf } from "../policy.js";
+import { quotaSection } from "../quota.js";
 import { address, go, showPage } from "../router.js";
 import { getConfiguration, sendXml } from "../s3.js";
 import { tagSection } from "../tags.js";
+import { versioningSection } from "../versioning.js";
 import { all, element, text } from "../xml.js";
 
 const BLOCKS = [
@@ -33,8 +37,16 @@ const BLOCKS = [
 ];
 
 /** The subjects of the Get and Put actions that the sections need. */
-const SUBJECTS =
-  "BucketPolicy BucketPublicAccessBlock LifecycleConfiguration BucketCORS BucketTagging".split(" ");
+const SUBJECTS = [
+  "BucketPolicy",
+  "BucketPublicAccessBlock",
+  "BucketVersioning",
+  "BucketObjectLockConfiguration",
+  "EncryptionConfiguration",
+  "LifecycleConfiguration",
+  "BucketCORS",
+  "BucketTagging",
+];
 
 /** @param {Page} page */
 export default async function render({ main, params }) {
@@ -51,6 +63,12 @@ export default async function render({ main, params }) {
   const pending = [
     policy !== false && publicAccess(bucket, policy, allowed),
     policy !== false && policySection(bucket, policy, allowed.PutBucketPolicy),
+    allowed.GetBucketVersioning && versioningSection(bucket, allowed.PutBucketVersioning),
+    allowed.GetBucketObjectLockConfiguration &&
+      bucketLockSection(bucket, allowed.PutBucketObjectLockConfiguration),
+    allowed.GetEncryptionConfiguration &&
+      encryptionSection(bucket, allowed.PutEncryptionConfiguration),
+    quotaSection(bucket),
     allowed.GetLifecycleConfiguration &&
       ruleSection(path, LIFECYCLE, allowed.PutLifecycleConfiguration),
     allowed.GetBucketCORS && ruleSection(path, CORS, allowed.PutBucketCORS),
@@ -71,7 +89,7 @@ export default async function render({ main, params }) {
       "p",
       {},
       mono(bucket),
-      " and its settings will be deleted. The bucket must be empty.",
+      " and its settings will be deleted. The bucket must be empty, without old versions or delete markers.",
     );
     openDialog("Delete bucket", warning, { label: "Delete", submit, isDangerous: true });
   }
@@ -266,17 +284,6 @@ function policySection(bucket, policy, mayEdit) {
   );
 }
 
-/**
- * @typedef {object} RuleKind A configuration that is a list of rules.
- * @property {string} title
- * @property {string} subresource
- * @property {string} root The name of the document's element.
- * @property {string} rule The name of a rule's element.
- * @property {import("../dom.js").Column[]} columns
- * @property {(rule: XmlNode) => Content[]} describe
- * @property {(rule: XmlNode) => {content: Content, read: () => XmlNode[]}} form
- */
-
 /** @param {string} path @param {RuleKind} kind @param {boolean} mayEdit */
 async function ruleSection(path, kind, mayEdit) {
   const rules = all(await getConfiguration(path, kind.subresource), kind.rule);
@@ -318,89 +325,6 @@ async function ruleSection(path, kind, mayEdit) {
     list,
   );
 }
-
-/**
- * The children that a form does not show, and therefore keeps.
- * @param {XmlNode} rule @param {string[]} shown
- */
-const except = (rule, shown) => rule.children.filter((child) => !shown.includes(child.name));
-
-/** @param {XmlNode} rule */
-function lifecycleParts(rule) {
-  const [filter = element("Filter")] = [...all(rule, "Filter/And"), ...all(rule, "Filter")];
-  return {
-    prefix: text(rule, "Prefix") || text(filter, "Prefix"),
-    conditions: except(filter, ["Prefix"]),
-    days: text(rule, "Expiration/Days"),
-    uploadDays: text(rule, "AbortIncompleteMultipartUpload/DaysAfterInitiation"),
-    isEnabled: text(rule, "Status") !== "Disabled",
-  };
-}
-
-/** @type {RuleKind} */
-const LIFECYCLE = {
-  title: "Lifecycle",
-  subresource: "lifecycle",
-  root: "LifecycleConfiguration",
-  rule: "Rule",
-  columns: [["State"], ["Rule", "grow"]],
-  describe(rule) {
-    const { prefix, conditions, days, uploadDays, isEnabled } = lifecycleParts(rule);
-    const day = text(rule, "Expiration/Date");
-    const effects = [
-      days && `delete objects after ${plural(Number(days), "day")}`,
-      day && `delete objects from ${date(day)} on`,
-      uploadDays && `abort unfinished uploads after ${plural(Number(uploadDays), "day")}`,
-    ];
-    const scope = [
-      prefix ? mono(`${prefix}*`) : "Whole bucket",
-      conditions.length > 0 && ", filtered by tag or size",
-    ];
-    const words = effects.filter(Boolean).join("; ") || "expire old versions or delete markers";
-    return [
-      isEnabled ? badge("good", "Enabled") : badge("idle", "Disabled"),
-      [...scope, `: ${words}`],
-    ];
-  },
-  form(rule) {
-    const known = lifecycleParts(rule);
-    const prefix = input({ value: known.prefix });
-    const days = input({ type: "number", min: 1, value: known.days });
-    const uploadDays = input({ type: "number", min: 1, value: known.uploadDays });
-    const enabled = input({ type: "checkbox", checked: known.isEnabled });
-    function read() {
-      const conditions = [element("Prefix", prefix.value), ...known.conditions];
-      const otherExpiration = !known.days && all(rule, "Expiration")[0];
-      return [
-        ...except(rule, [
-          "Status",
-          "Prefix",
-          "Filter",
-          "Expiration",
-          "AbortIncompleteMultipartUpload",
-        ]),
-        element("Status", enabled.checked ? "Enabled" : "Disabled"),
-        element("Filter", conditions.length > 1 ? [element("And", conditions)] : conditions),
-        days.value ? element("Expiration", [element("Days", days.value)]) : otherExpiration,
-        uploadDays.value &&
-          element("AbortIncompleteMultipartUpload", [
-            element("DaysAfterInitiation", uploadDays.value),
-          ]),
-      ].filter((node) => !!node);
-    }
-    const content = [
-      field("Prefix", prefix, "Leave it empty for the whole bucket."),
-      field(
-        "Delete objects after (days)",
-        days,
-        "Existing objects of that age are deleted too, permanently.",
-      ),
-      field("Abort unfinished uploads after (days)", uploadDays),
-      choice("Enabled", enabled),
-    ];
-    return { content, read };
-  },
-};
 
 const CORS_FIELDS = [
   ["AllowedOrigin", "Origins", "For example https://app.example.com. Separate values with commas."],

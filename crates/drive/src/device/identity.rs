@@ -1,15 +1,18 @@
 //! Who a drive is: its own UUID and its cluster's, not its mount point (docs/format/identity.md).
 //!
 //! ```text
-//! magic 8 "HFDRIVE\x01" | drive 16 | cluster 16 | set hint u16 (0xffff: none) | formatted at, us u64
-//!   | XXH3-128 of all before, 16
+//! magic 7 "HFDRIVE" | cluster level u8 | drive 16 | cluster 16 | set hint u16 (0xffff: none)
+//!   | formatted at, us u64 | XXH3-128 of all before, 16
 //! ```
 //!
 //! Written last when a drive is formatted: a drive without it was never in use. Its copy speaks where it rots: one bad sector
 //! must not cost a drive its name.
+//!
+//! A build refuses a drive that is marked with a level it does not know, before it writes anything
+//! (INV-LEVEL-1).
 
 use holdfast_types::{
-    ClusterId, DriveId, SetIndex,
+    ClusterId, ClusterLevel, DriveId, SetIndex,
     codec::{CodecError, Reader, Writer},
 };
 use xxhash_rust::xxh3::xxh3_128;
@@ -25,8 +28,8 @@ pub(crate) const IDENTITY_FILE: &str = "identity";
 /// The same once more, in a folder that every drive has.
 pub const IDENTITY_COPY: &str = "manifest/identity";
 
-/// Begins the file; the last byte is the version of the whole drive format.
-const MAGIC: [u8; 8] = *b"HFDRIVE\x01";
+/// Begins the file. The byte after it is the cluster level, which versions the whole drive format.
+const MAGIC: [u8; 7] = *b"HFDRIVE";
 
 /// Bytes of the file: a longer one is not ours.
 const IDENTITY_BYTES: u64 = 8 + 16 + 16 + 2 + 8 + 16;
@@ -45,9 +48,10 @@ pub struct Identity {
 }
 
 impl Identity {
-    fn encode(&self) -> Vec<u8> {
+    fn encode(&self, level: ClusterLevel) -> Vec<u8> {
         let mut out = Writer::with_capacity(IDENTITY_BYTES as usize);
         out.raw(&MAGIC);
+        out.raw(&[level.0]);
         out.id(self.drive.to_bytes());
         out.id(self.cluster.to_bytes());
         out.raw(&self.set.map_or(u16::MAX, |set| set.0).to_be_bytes());
@@ -58,9 +62,11 @@ impl Identity {
         bytes
     }
 
-    fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
+    fn decode(bytes: &[u8]) -> Result<(Self, ClusterLevel), CodecError> {
         let mut input = Reader::new(bytes);
-        if input.array()? != MAGIC {
+        let magic: [u8; 7] = input.array()?;
+        let [level] = input.array()?;
+        if magic != MAGIC || !is_supported(level) {
             return Err(CodecError::Unknown("drive format"));
         }
         let drive = DriveId::from_bytes(input.array()?);
@@ -73,7 +79,7 @@ impl Identity {
             return Err(CodecError::Unknown("identity checksum"));
         }
         let set = (set != u16::MAX).then_some(SetIndex(set));
-        Ok(Self { drive, cluster, set, formatted_at })
+        Ok((Self { drive, cluster, set, formatted_at }, ClusterLevel(level)))
     }
 
     /// The identity of the drive on `disk`, `None` when it is blank.
@@ -81,6 +87,14 @@ impl Identity {
     /// # Errors
     /// When the device fails, or neither the file nor its copy is an identity.
     pub fn load(disk: &dyn Disk) -> Result<Option<Self>, DriveFault> {
+        Ok(Self::load_with_level(disk)?.map(|(identity, _)| identity))
+    }
+
+    /// As [`Self::load`], with the cluster level that the drive is marked with.
+    ///
+    /// # Errors
+    /// As there.
+    pub fn load_with_level(disk: &dyn Disk) -> Result<Option<(Self, ClusterLevel)>, DriveFault> {
         let bytes = match read_file(disk, IDENTITY_FILE, IDENTITY_BYTES) {
             Err(error) if error.is_not_found() => return Ok(None),
             Err(error) if error.means_rot() => Vec::new(),
@@ -95,7 +109,7 @@ impl Identity {
     }
 
     /// What the copy says, if it says anything.
-    fn copy_on(disk: &dyn Disk) -> Option<Self> {
+    fn copy_on(disk: &dyn Disk) -> Option<(Self, ClusterLevel)> {
         let bytes = read_file(disk, IDENTITY_COPY, IDENTITY_BYTES).ok()?;
         Self::decode(&bytes).ok()
     }
@@ -104,21 +118,21 @@ impl Identity {
     ///
     /// # Errors
     /// When the device fails.
-    pub fn store(&self, disk: &dyn Disk) -> Result<(), DriveFault> {
+    pub fn store(&self, disk: &dyn Disk, level: ClusterLevel) -> Result<(), DriveFault> {
         disk.create_dir(folder_of(IDENTITY_COPY))?;
-        replace_file(disk, IDENTITY_COPY, &self.encode())?;
-        Ok(replace_file(disk, IDENTITY_FILE, &self.encode())?)
+        replace_file(disk, IDENTITY_COPY, &self.encode(level))?;
+        Ok(replace_file(disk, IDENTITY_FILE, &self.encode(level))?)
     }
 
-    /// Writes what of file and copy does not say it: what rotted, and the copy of a drive that had none.
+    /// Rewrites the file and the copy if they are corrupt, missing or marked with another level.
     ///
     /// # Errors
     /// When the device fails.
-    pub fn keep(&self, disk: &dyn Disk) -> Result<(), DriveFault> {
+    pub fn keep(&self, disk: &dyn Disk, level: ClusterLevel) -> Result<(), DriveFault> {
         for path in [IDENTITY_COPY, IDENTITY_FILE] {
             let bytes = read_file(disk, path, IDENTITY_BYTES);
-            if !bytes.is_ok_and(|bytes| bytes == self.encode()) {
-                replace_file(disk, path, &self.encode())?;
+            if !bytes.is_ok_and(|bytes| bytes == self.encode(level)) {
+                replace_file(disk, path, &self.encode(level))?;
             }
         }
         Ok(())
@@ -127,8 +141,11 @@ impl Identity {
 
 /// Whether a newer version wrote it: what an older one left beside it is no word on it.
 fn is_of_another_version(bytes: &[u8]) -> bool {
-    let (name, version) = MAGIC.split_at(MAGIC.len() - 1);
-    bytes.strip_prefix(name).is_some_and(|rest| !rest.starts_with(version))
+    bytes.strip_prefix(&MAGIC).is_some_and(|rest| !rest.first().copied().is_some_and(is_supported))
+}
+
+fn is_supported(level: u8) -> bool {
+    (ClusterLevel::FIRST..=ClusterLevel::NEWEST).contains(&ClusterLevel(level))
 }
 
 #[cfg(test)]
@@ -148,21 +165,21 @@ mod tests {
             formatted_at: 9,
         };
         assert_eq!(Identity::load(&disk), Ok(None));
-        identity.store(&disk).unwrap();
+        identity.store(&disk, ClusterLevel::NEWEST).unwrap();
         disk.crash(&holdfast_types::seam::SeededRandom::new(1));
         assert_eq!(Identity::load(&disk), Ok(Some(identity)));
         for at in 0..IDENTITY_BYTES {
             disk.rot(IDENTITY_FILE, at, 0x10);
             let found = Identity::load(&disk);
-            let of_another_version = at == MAGIC.len() as u64 - 1;
+            let of_another_version = at == MAGIC.len() as u64;
             assert_eq!(found.ok(), (!of_another_version).then_some(Some(identity)), "byte {at}");
             disk.rot(IDENTITY_COPY, at, 0x10);
             assert!(Identity::load(&disk).is_err(), "byte {at}");
-            identity.keep(&disk).unwrap();
+            identity.keep(&disk, ClusterLevel::NEWEST).unwrap();
         }
         disk.spoil(IDENTITY_FILE, 0);
         assert_eq!(Identity::load(&disk), Ok(Some(identity)));
-        identity.keep(&disk).unwrap();
+        identity.keep(&disk, ClusterLevel::NEWEST).unwrap();
         disk.spoil(IDENTITY_COPY, 0);
         assert_eq!(Identity::load(&disk), Ok(Some(identity)), "it was written anew");
     }

@@ -1,6 +1,7 @@
 //! What is measured of a drive, for metrics: read from memory, without waiting for the device.
 
 use holdfast_drive_api::{DriveFacts, scrub::ScrubStatus};
+use holdfast_types::ClusterLevel;
 
 use crate::{maintenance::scrub, state::core::Core};
 
@@ -9,6 +10,8 @@ use crate::{maintenance::scrub, state::core::Core};
 pub struct DriveFigures {
     /// What operators see of it.
     pub facts: DriveFacts,
+    /// The cluster level that it is durably marked with.
+    pub level: ClusterLevel,
     /// How its scrub stands.
     pub scrub: ScrubStatus,
     /// Sectors that its device does not give back.
@@ -57,6 +60,7 @@ impl DriveFigures {
         let runs = &core.saved.store.runs;
         Self {
             facts,
+            level: core.level,
             scrub: scrub::status(core),
             bad_sectors: device.bad_sectors as u64,
             errors: device.errors,

@@ -6,7 +6,7 @@ use std::sync::{
 };
 
 use holdfast_drive_api::member::Standing;
-use holdfast_types::{HybridTime, seam::Clock};
+use holdfast_types::{ClusterLevel, HybridTime, seam::Clock};
 
 use crate::{
     device::{Access, Disk, DiskError, DiskErrorKind, identity::Identity, open_files::OpenFiles},
@@ -32,6 +32,7 @@ use crate::{
     requests::parked::Parked,
     state::{
         account,
+        bounds::BallotBounds,
         core::{Core, DeviceRoom},
         pins::Pins,
         promises::Promises,
@@ -107,10 +108,11 @@ impl Drive {
             runs: Vec::new(),
             rot: crate::lsm::rot::RotRanges::default(),
             scrub: crate::value::scrub_book::Book::default(),
+            usage: None,
         };
         manifests.store(&first).map_err(|e| manifest_fault(&**disk, e))?;
         disk.sync_dir("")?;
-        identity.store(&**disk)
+        identity.store(&**disk, options.level.get())
     }
 
     /// Opens a formatted drive: replays its log, and raises its open count durably before anything is
@@ -157,7 +159,7 @@ fn recover(
     options: DriveOptions,
     clock: Arc<dyn Clock>,
 ) -> Result<Core, DriveFault> {
-    let identity = identify(&*disk, &options)?;
+    let (identity, level) = identify(&*disk, &options)?;
     let syncs = Arc::new(AtomicU64::new(0));
     let (mut table, saved) = load(&disk, &identity, &options)?;
     let log_files = LogFiles::new(disk.clone(), options.open_files_max);
@@ -166,6 +168,10 @@ fn recover(
     let sizes = (options.volumes, options.open_files_max);
     let volumes = VolumeSet::open(disk.clone(), sizes, syncs.clone())?;
     rot_met::disown(&mut table, &volumes).map_err(|e| runs_fault(&*disk, &e))?;
+    if table.layers.is_rotten() {
+        // Replay has taken corrupt registers for empty ones.
+        table.bucket_usage.reset();
+    }
     table.layers.set_base(saved.base());
     // Blocks and segments are as the manifest has them: they are to be counted again.
     (table.tallied, table.is_named_right) = (None, false);
@@ -177,7 +183,7 @@ fn recover(
     let volumes = Arc::new(volumes);
     let open_count = table.facts.open_count.max(replayed.generation) + 1;
     check_age(&*disk, open_count, options.opened_before)?;
-    identity.keep(&*disk)?;
+    identity.keep(&*disk, level)?;
     let commits = Arc::new(CommitWaiters::new(identity.drive, replayed.end.batch - 1));
     let (batch_bytes, highest) =
         (options.batch_bytes_max, replayed.there.last().copied().unwrap_or(0));
@@ -188,10 +194,12 @@ fn recover(
     Ok(Core {
         uploads: port(&identity, open_count, &volumes, &commits, &clock),
         promises: memory(&table.facts, open_count, now).remembering(options.accepts_max),
+        bounds: BallotBounds::new(table.highest),
         room: DeviceRoom { device: disk.space()?, no_segment: None, is_compacting: false },
         disk,
         log_files,
         identity,
+        level,
         options,
         clock,
         commits,
@@ -231,15 +239,19 @@ fn check_age(disk: &dyn Disk, open_count: u64, opened_before: u64) -> Result<(),
     Err(DriveFault::Amnesic { path, cause })
 }
 
-/// Reads and checks the identity.
-fn identify(disk: &dyn Disk, options: &DriveOptions) -> Result<Identity, DriveFault> {
+/// Reads and checks the identity. Also returns the level that the drive must be marked with.
+fn identify(
+    disk: &dyn Disk,
+    options: &DriveOptions,
+) -> Result<(Identity, ClusterLevel), DriveFault> {
     let path = || disk.name().to_owned();
-    let identity = Identity::load(disk)?.ok_or_else(|| DriveFault::Blank { path: path() })?;
+    let (identity, marked) =
+        Identity::load_with_level(disk)?.ok_or_else(|| DriveFault::Blank { path: path() })?;
     match options.cluster {
         Some(expected) if expected != identity.cluster => {
             Err(DriveFault::Foreign { path: path(), found: identity.cluster, expected })
         }
-        _ => Ok(identity),
+        _ => Ok((identity, marked.max(options.level.get()))),
     }
 }
 

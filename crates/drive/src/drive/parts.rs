@@ -13,6 +13,7 @@ use crate::{
     maintenance::{
         defragmentation::Defragmentation,
         erasing::Erasing,
+        level_mark::LevelMark,
         log_compaction::LogCompaction,
         log_segments::LogSegments,
         lsm::LsmUpkeep,
@@ -20,6 +21,7 @@ use crate::{
         scrub::Scrub,
         space::SpaceUpkeep,
         tombstone_survey::TombstoneSurvey,
+        usage_count::UsageCount,
         verification::{ComplaintStatus, Suspect, Verification},
     },
     requests::{
@@ -46,6 +48,8 @@ pub(crate) struct Parts {
     pub erasing: Erasing,
     pub tombstone_survey: TombstoneSurvey,
     pub recount: Recount,
+    pub usage_count: UsageCount,
+    pub level_mark: LevelMark,
     pub lsm: LsmUpkeep,
     pub log_segments: LogSegments,
     pub log_compaction: LogCompaction,
@@ -81,6 +85,8 @@ impl Parts {
             tombstone_survey: TombstoneSurvey::default(),
             erasing: Erasing::new(&core.table),
             recount: Recount::default(),
+            usage_count: UsageCount::default(),
+            level_mark: LevelMark::default(),
             lsm: LsmUpkeep::new(&core),
             log_segments: LogSegments::default(),
             log_compaction: LogCompaction::default(),
@@ -108,6 +114,12 @@ impl Parts {
             }
             DriveRequest::Read(read) => return read.decide(core, basis).map(DecisionReply::View),
             DriveRequest::Facts => return Ok(DecisionReply::Now(DriveReply::Facts(self.facts()))),
+            DriveRequest::Usage(buckets) => {
+                let counts = &core.table.bucket_usage;
+                let each = buckets.iter().map(|bucket| counts.of(*bucket));
+                let usage = (core.counts() && counts.is_complete()).then(|| each.collect());
+                return Ok(DecisionReply::Now(DriveReply::Usage(usage)));
+            }
             DriveRequest::Accept(accept) => accept.decide(core, basis),
             DriveRequest::Install(install) => install.decide(core, basis),
             DriveRequest::Settle(settle) => settle.decide(core, basis),

@@ -7,7 +7,7 @@ use crate::{
     maintenance::{
         defragmentation,
         job::Job,
-        log_compaction, log_segments, lsm,
+        level_mark, log_compaction, log_segments, lsm,
         scrub::{self, ScrubNext, owners::OwningRegister},
         space, verification,
     },
@@ -25,6 +25,7 @@ pub struct JobOutcome(ComponentOutcome);
 /// Whose job it was, and what became of it.
 enum ComponentOutcome {
     Space(space::SpaceOutcome),
+    LevelMark(level_mark::MarkOutcome),
     LogSegment(log_segments::SegmentOutcome),
     LogCompaction(log_compaction::CompactionStep),
     Lsm(lsm::LsmOutcome),
@@ -63,11 +64,14 @@ impl Drive {
     }
 
     fn maintain(&mut self, jobs: &mut Vec<BackgroundJob>) {
+        let mark = self.parts.level_mark.job(&self.parts.core);
+        jobs.extend(named(mark, ComponentOutcome::LevelMark));
         self.record_rot();
         self.recount();
         self.parts.log_segments.recycle(&mut self.parts.core);
         self.erase();
         self.survey_tombstones();
+        self.count_usage();
         let Parts { core, lsm, .. } = &mut self.parts;
         core.log.append_idle(core.clock.monotonic_micros());
         core.note_begun();
@@ -117,6 +121,7 @@ impl Drive {
         let core = &mut self.parts.core;
         match outcome.0 {
             ComponentOutcome::Space(outcome) => self.parts.space.done(core, outcome),
+            ComponentOutcome::LevelMark(outcome) => self.parts.level_mark.done(core, outcome),
             ComponentOutcome::LogSegment(outcome) => {
                 self.parts.log_segments.done(core, outcome);
                 self.parked.room_may_be(&mut self.parts);
@@ -133,8 +138,10 @@ impl Drive {
             ComponentOutcome::Defragmentation(step) => {
                 if let Some(next) = self.parts.defragmentation.done(core, step) {
                     self.work(move |parts| {
-                        let Parts { core, defragmentation, verification, .. } = parts;
-                        defragmentation.go_on(core, verification, &next)
+                        let Parts { core, defragmentation, verification, scrub, .. } = parts;
+                        let outcome = defragmentation.go_on(core, verification, &next);
+                        defragmentation.unowned.drain(..).for_each(|lost| scrub.owners.want(lost));
+                        outcome
                     });
                 }
             }
@@ -197,6 +204,15 @@ impl Drive {
         self.work(move |parts| {
             let _under_way = &token;
             parts.tombstone_survey.step(&mut parts.core.table.layers)
+        });
+    }
+
+    /// Counts some pages of objects while the usage of buckets is unknown.
+    fn count_usage(&mut self) {
+        let Some(token) = self.parts.usage_count.begin(&self.parts.core) else { return };
+        self.work(move |parts| {
+            let _under_way = &token;
+            parts.usage_count.step(&mut parts.core.table)
         });
     }
 

@@ -13,7 +13,7 @@ use holdfast_drive_api::{
     Scope, Settle, ShardRead, ShardSource, UploadHandle, UploadTarget, Verify, node::Node,
 };
 use holdfast_erasure::{Salt, encode_body};
-use holdfast_register::{HolderMask, Refusal, ShardStatus};
+use holdfast_register::{HolderMask, KeyExtent, Refusal, ShardStatus};
 use holdfast_types::{
     Ballot, DriveId, Entry, EntryKind, ErrorClass, Geometry, HybridTime, Keyspace, OperationId,
     RegisterKey, ShardIndex, VersionId, WriterId,
@@ -142,7 +142,7 @@ impl Rig {
 
     fn read(&self, sample: &SampleVersion) -> DriveRequest {
         let (scope, key) = (self.scope, sample.key.clone());
-        DriveRequest::Read(Read { scope, key, version: None, inline: true })
+        DriveRequest::Read(Read { scope, key, extent: KeyExtent::Front, inline: true })
     }
 
     async fn one(&self, drive: DriveId, request: DriveRequest) -> DriveResult {
@@ -220,6 +220,7 @@ impl Rig {
                 limit: 1,
                 metadata: true,
                 skip_deleted: false,
+                versions_from: None,
             };
             let page = self.one(drive, DriveRequest::Scan(scan)).await;
             let Ok(DriveReply::Page(page)) = page else { panic!("a scan is a page: {page:?}") };
@@ -244,13 +245,15 @@ impl Rig {
         assert_eq!(self.one(drive, accept(&old)).await, refused, "the winner is named");
         let promised = Ballot { time: HybridTime(new.entry.ballot.time.0 + 8), ..new.entry.ballot };
         let prepare = Prepare {
+            extent: KeyExtent::Front,
             scope: self.scope,
             key: new.key.clone(),
             ballot: promised,
             since: new.entry.ballot.time,
             inline: false,
         };
-        let view = self.one(drive, DriveRequest::Prepare(prepare)).await.expect("promise");
+        let view =
+            self.one(drive, DriveRequest::Prepare(Box::new(prepare))).await.expect("promise");
         assert_eq!(entries_of(&view), [&new.entry], "a promise tells what is held");
         old.entry.ballot.time = HybridTime(promised.time.0 - 1);
         let refusal = Refusal::Promised { promise: promised };

@@ -1,7 +1,13 @@
 //! Gathering the answers of one batch from whichever threads they come, and handing them out: together, or
 //! in parts when drives are late (INV-ACTOR-3).
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
 use futures::{Stream, stream};
 use holdfast_drive_api::{
@@ -20,6 +26,31 @@ use crate::log::commits::Completion;
 /// What admits one request to a node: as an operation, and for the bytes that it brings into the log, if any.
 pub type RequestPermits = [Option<OwnedSemaphorePermit>; 2];
 
+/// One drive's share of the node's requests. Nobody waits for it, so a counter is enough.
+pub(crate) struct DriveShare {
+    free: AtomicUsize,
+}
+
+/// One request of a [`DriveShare`], until this is dropped.
+pub(crate) struct SharePermit(Arc<DriveShare>);
+
+impl DriveShare {
+    pub(crate) fn new(requests: usize) -> Arc<Self> {
+        Arc::new(Self { free: AtomicUsize::new(requests) })
+    }
+
+    pub(crate) fn try_acquire(self: &Arc<Self>) -> Option<SharePermit> {
+        self.free.fetch_update(Relaxed, Relaxed, |free| free.checked_sub(1)).ok()?;
+        Some(SharePermit(self.clone()))
+    }
+}
+
+impl Drop for SharePermit {
+    fn drop(&mut self) {
+        self.0.free.fetch_add(1, Relaxed);
+    }
+}
+
 /// The answers of one batch.
 pub struct Gather {
     state: Mutex<GatherState>,
@@ -28,20 +59,16 @@ pub struct Gather {
 struct GatherState {
     /// Answers that were not handed out.
     results: Vec<Option<DriveResult>>,
-    /// Of each request, given back when it is answered or dropped, all when the caller goes: what a
-    /// hung drive holds on to is bounded by its own share (INV-ACTOR-2).
-    permits: Vec<RequestPermits>,
     left: usize,
     complete: Option<oneshot::Sender<()>>,
 }
 
 impl Gather {
-    /// A gathering of `count` answers, with what admits each, and what is told when all are there.
-    fn new(count: usize, permits: Vec<RequestPermits>) -> (Arc<Self>, oneshot::Receiver<()>) {
+    /// A gathering of `count` answers, and what is notified when all are there.
+    fn new(count: usize) -> (Arc<Self>, oneshot::Receiver<()>) {
         let (complete, receiver) = oneshot::channel();
         let results = (0..count).map(|_| None).collect();
-        let state =
-            Mutex::new(GatherState { results, permits, left: count, complete: Some(complete) });
+        let state = Mutex::new(GatherState { results, left: count, complete: Some(complete) });
         (Arc::new(Self { state }), receiver)
     }
 
@@ -59,13 +86,9 @@ impl Gather {
         part
     }
 
-    /// Nobody waits any more: answers find no places, and what admitted them is given back.
+    /// Nobody waits any more: answers find no places.
     fn close(&self) {
-        let mut state = self.state.lock();
-        state.results.clear();
-        let permits = std::mem::take(&mut state.permits);
-        drop(state);
-        drop(permits);
+        self.state.lock().results.clear();
     }
 
     fn put(&self, index: usize, result: DriveResult) {
@@ -74,10 +97,8 @@ impl Gather {
         let Some(place) = state.results.get_mut(index) else { return };
         assert!(place.replace(result).is_none(), "a request is answered once");
         state.left -= 1;
-        let permits = state.permits.get_mut(index).map(std::mem::take);
         let complete = if state.left == 0 { state.complete.take() } else { None };
         drop(state);
-        drop(permits);
         if let Some(complete) = complete {
             // The caller may have gone.
             let _ = complete.send(());
@@ -91,6 +112,9 @@ pub struct Gathering {
     complete: oneshot::Receiver<()>,
     /// Whose answer belongs in a place; `None` when it was handed out.
     waiting: Vec<Option<DriveId>>,
+    /// Of each request. They are released when its answer is handed out, or when the caller goes,
+    /// so a hung drive holds no more than its own share (INV-ACTOR-2).
+    permits: Vec<RequestPermits>,
     until: Instant,
     /// When to look for answers that need not wait for the others, and how long after that to look again.
     look_at: Instant,
@@ -104,13 +128,14 @@ impl Gathering {
         permits: Vec<RequestPermits>,
         until: Instant,
     ) -> (Self, Arc<Gather>) {
-        let (gather, complete) = Gather::new(drives.len(), permits);
+        let (gather, complete) = Gather::new(drives.len());
         let has_siblings = drives.iter().any(|drive| *drive != drives[0]);
         let look_at =
             if has_siblings { tokio::time::sleep(SIBLINGS_WAIT).deadline() } else { until };
         let waiting = drives.into_iter().map(Some).collect();
         let look_again = SIBLINGS_WAIT;
-        (Self { gather: gather.clone(), complete, waiting, until, look_at, look_again }, gather)
+        let shared = gather.clone();
+        (Self { gather, complete, waiting, permits, until, look_at, look_again }, shared)
     }
 
     /// What a carrier answers.
@@ -138,7 +163,24 @@ impl Gathering {
                 part.extend(late.map(|(place, drive)| (place, Err(unanswered(drive)))));
             }
             if !part.is_empty() {
+                self.release_permits(&part);
                 return Some((part, self));
+            }
+        }
+    }
+
+    /// Releases the permits of all answers at once, because each release locks a semaphore that the
+    /// whole node shares.
+    fn release_permits(&mut self, part: &AnswerPart) {
+        let mut merged = RequestPermits::default();
+        for (place, _) in part {
+            let permits = self.permits.get_mut(*place).map(std::mem::take).unwrap_or_default();
+            for (all, permit) in merged.iter_mut().zip(permits) {
+                match (all, permit) {
+                    (Some(all), Some(permit)) => all.merge(permit),
+                    (all @ None, permit) => *all = permit,
+                    (Some(_), None) => {}
+                }
             }
         }
     }
@@ -156,7 +198,7 @@ pub struct AnswerSlot {
     index: usize,
     drive: DriveId,
     /// Of the drive's share: given back when this is answered or dropped.
-    under_way: Option<OwnedSemaphorePermit>,
+    under_way: Option<SharePermit>,
 }
 
 impl AnswerSlot {
@@ -168,7 +210,7 @@ impl AnswerSlot {
     }
 
     /// As drives take it, under way by `permit` of the drive's share.
-    pub fn completion(mut self, permit: OwnedSemaphorePermit) -> Completion {
+    pub(crate) fn completion(mut self, permit: SharePermit) -> Completion {
         self.under_way = Some(permit);
         Box::new(move |result| self.answer(result))
     }
@@ -246,18 +288,24 @@ mod tests {
     async fn permits_come_back_with_answers_or_with_the_caller() {
         let room = Arc::new(Semaphore::new(3));
         let permits = || (0..2).map(|_| [room.clone().try_acquire_owned().ok(), None]).collect();
-        let share = room.clone().try_acquire_owned().unwrap();
+        let share = DriveShare::new(1);
         let (gathering, gather) = Gathering::new(DRIVES[..2].to_vec(), permits(), within(1_000));
-        gather.reply(1, DRIVES[1]).completion(share)(Ok(DriveReply::Done));
-        assert_eq!(room.available_permits(), 2, "its own and the drive's");
+        let completion = gather.reply(1, DRIVES[1]).completion(share.try_acquire().unwrap());
+        assert!(share.try_acquire().is_none());
+        completion(Ok(DriveReply::Done));
+        assert!(share.try_acquire().is_some(), "the drive's permit comes back with its answer");
         gather.reply(0, DRIVES[0]).answer(Ok(DriveReply::Done));
+        assert_eq!(room.available_permits(), 1, "the node's permits come back together");
         let (part, rest) = gathering.next().await.expect("both");
         assert_eq!(part, [(0, Ok(DriveReply::Done)), (1, Ok(DriveReply::Done))]);
-        assert!(rest.next().await.is_none());
         assert_eq!(room.available_permits(), 3);
+        assert!(rest.next().await.is_none());
         let (gathering, gather) = Gathering::new(DRIVES[..2].to_vec(), permits(), within(1_000));
         let hung = gather.reply(0, DRIVES[0]);
-        drop(gathering);
+        gather.reply(1, DRIVES[1]).answer(Ok(DriveReply::Done));
+        let (_, rest) = gathering.next().await.expect("the one that does not hang");
+        assert_eq!(room.available_permits(), 2, "a hung drive keeps no permit of its sibling");
+        drop(rest);
         assert_eq!(room.available_permits(), 3, "though the drive hangs on to it");
         hung.answer(Ok(DriveReply::Done));
         let (none, _) = Gathering::new(Vec::new(), Vec::new(), within(1_000));

@@ -5,4 +5,5 @@ pub mod actor;
 pub mod conformance;
 pub mod gather;
 pub(crate) mod local;
+mod recent_reads;
 pub mod supervisor;

@@ -3,14 +3,39 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use holdfast_types::{Keyspace, VersionId};
 
 use crate::{
     index::keeper::IndexKeeper,
     lsm::{
+        front::{FrontEnds, behind_key, key_of, version_of},
         rot::RotRanges,
-        runs::{ReadMode, RottenRange, RunError, RunItem, RunStore, set},
+        runs::{ReadMode, RottenRange, RunContent, RunError, RunItem, RunStore, set},
     },
 };
+
+/// Old versions of a key that a scan reads past before it seeks the next key, which costs as much.
+const PASSED_MAX: usize = 16;
+
+/// Which versions of each key a scan reads.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub enum Depth {
+    /// All of them.
+    All,
+    /// Those of its front.
+    Fronts,
+}
+
+/// Consecutive registers of one key.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub struct VersionSpan {
+    /// The encoded key.
+    pub key: Bytes,
+    /// The first version.
+    pub from: VersionId,
+    /// Most versions, not counting `null`.
+    pub versions: usize,
+}
 
 /// Why the base does not answer.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -34,8 +59,8 @@ pub enum BaseError {
 pub enum Missing {
     /// The values of single keys.
     Keys(Vec<Bytes>),
-    /// All registers of the key that encodes so.
-    Prefix(Bytes),
+    /// Registers of one key.
+    Key(VersionSpan),
     /// A page of a range.
     Page {
         /// First key, inclusive.
@@ -44,6 +69,8 @@ pub enum Missing {
         end: Option<Bytes>,
         /// Most records.
         limit: usize,
+        /// Which versions.
+        depth: Depth,
     },
 }
 
@@ -54,6 +81,8 @@ pub struct BasePage {
     pub items: Vec<(Bytes, Bytes)>,
     /// Whether keys of the range may follow.
     pub more: bool,
+    /// The items that end a front, rising: what their key has behind them is left out.
+    pub cuts: Vec<Bytes>,
 }
 
 /// What lies under the memtable.
@@ -70,11 +99,24 @@ pub trait Base: Send + Sync {
     /// When they cannot be known.
     fn scan(&self, start: &[u8], end: Option<&[u8]>, limit: usize) -> Result<BasePage, BaseError>;
 
-    /// All registers of the key that encodes as `prefix`.
+    /// As [`Self::scan`]; the versions behind the front of a key may be left out.
     ///
     /// # Errors
     /// When they cannot be known.
-    fn key(&self, prefix: &[u8]) -> Result<Vec<(Bytes, Bytes)>, BaseError>;
+    fn scan_fronts(
+        &self,
+        start: &[u8],
+        end: Option<&[u8]>,
+        limit: usize,
+    ) -> Result<BasePage, BaseError> {
+        self.scan(start, end, limit)
+    }
+
+    /// Registers of one key. [`BasePage::more`] is set if older versions may follow.
+    ///
+    /// # Errors
+    /// When they cannot be known.
+    fn key(&self, span: &VersionSpan) -> Result<BasePage, BaseError>;
 
     /// As [`Self::get`], from memory alone: `None` when it would have to wait for the device.
     ///
@@ -86,7 +128,7 @@ pub trait Base: Send + Sync {
     ///
     /// # Errors
     /// As [`Self::key`].
-    fn try_key(&self, prefix: &[u8]) -> Result<Option<Vec<(Bytes, Bytes)>>, BaseError>;
+    fn try_key(&self, span: &VersionSpan) -> Result<Option<BasePage>, BaseError>;
 
     /// Whether it holds nothing at all.
     fn is_empty(&self) -> bool;
@@ -125,6 +167,29 @@ impl RunsBase {
     pub const fn indexed(runs: Arc<RunStore>, index: Arc<IndexKeeper>) -> Self {
         Self { runs, index: Some(index) }
     }
+
+    fn read_key(&self, span: &VersionSpan, mode: ReadMode) -> Result<BasePage, RunError> {
+        let mut page = BasePage::default();
+        let mut versions = 0;
+        self.runs.set().read_key(&span.key, span.from, mode, |item| {
+            versions += usize::from(!version_of(&item.key).is_null());
+            page.more = versions >= span.versions;
+            page.items.extend(pair(item));
+            !page.more
+        })?;
+        Ok(page)
+    }
+}
+
+impl BasePage {
+    /// Adds a register. Returns whether it is the last of its key's front.
+    fn add(&mut self, item: RunItem, ends: &mut FrontEnds) -> bool {
+        let RunContent::Value { bytes, .. } = item.content else { return false };
+        let is_last = ends.is_last_stored(&item.key, &bytes);
+        self.cuts.extend(is_last.then(|| item.key.clone()));
+        self.items.push((item.key, bytes));
+        is_last
+    }
 }
 
 impl Base for RunsBase {
@@ -137,15 +202,41 @@ impl Base for RunsBase {
         if let Some(index) = &self.index
             && let Some((items, more)) = index.scan(&set, start, end, limit)?
         {
-            return Ok(BasePage { items, more });
+            return Ok(BasePage { items, more, cuts: Vec::new() });
         }
         let (items, more) = set::page(&mut set.iter(start, end), limit)?;
-        Ok(BasePage { items: items.into_iter().filter_map(pair).collect(), more })
+        Ok(BasePage { items: items.into_iter().filter_map(pair).collect(), more, cuts: Vec::new() })
     }
 
-    fn key(&self, prefix: &[u8]) -> Result<Vec<(Bytes, Bytes)>, BaseError> {
-        let found = self.runs.set().get_key(prefix, ReadMode::Waits)?;
-        Ok(found.into_iter().filter_map(pair).collect())
+    fn scan_fronts(
+        &self,
+        start: &[u8],
+        end: Option<&[u8]>,
+        limit: usize,
+    ) -> Result<BasePage, BaseError> {
+        if start.first() != Some(&(Keyspace::Object as u8)) {
+            return self.scan(start, end, limit);
+        }
+        let set = self.runs.set();
+        let mut items = set.iter(start, end);
+        let mut page = BasePage::default();
+        let mut ends = FrontEnds::default();
+        // Versions read behind the front that ended last.
+        let mut passed: Option<usize> = None;
+        while let Some(item) = items.next_item()? {
+            let is_old = |cut: &Bytes| key_of(cut) == key_of(&item.key);
+            match passed.filter(|_| page.cuts.last().is_some_and(is_old)) {
+                Some(PASSED_MAX..) => items = set.iter(&behind_key(&item.key), end),
+                Some(count) => passed = Some(count + 1),
+                None if page.items.len() == limit => return Ok(BasePage { more: true, ..page }),
+                None => passed = page.add(item, &mut ends).then_some(0),
+            }
+        }
+        Ok(page)
+    }
+
+    fn key(&self, span: &VersionSpan) -> Result<BasePage, BaseError> {
+        Ok(self.read_key(span, ReadMode::Waits)?)
     }
 
     fn try_get(&self, key: &[u8]) -> Result<Option<Option<Bytes>>, BaseError> {
@@ -154,10 +245,8 @@ impl Base for RunsBase {
         })
     }
 
-    fn try_key(&self, prefix: &[u8]) -> Result<Option<Vec<(Bytes, Bytes)>>, BaseError> {
-        in_memory(self.runs.set().get_key(prefix, ReadMode::InMemory), |items| {
-            items.into_iter().filter_map(pair).collect()
-        })
+    fn try_key(&self, span: &VersionSpan) -> Result<Option<BasePage>, BaseError> {
+        in_memory(self.read_key(span, ReadMode::InMemory), |page| page)
     }
 
     fn is_empty(&self) -> bool {

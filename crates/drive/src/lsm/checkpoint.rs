@@ -24,7 +24,7 @@
 use bytes::Bytes;
 use holdfast_drive_api::member::Standing;
 use holdfast_types::{
-    Ballot, BucketStamp, DriveId, SetEpoch,
+    Ballot, BucketId, BucketStamp, BucketUsage, DriveId, SetEpoch,
     codec::{CodecError, Reader, Writer},
 };
 
@@ -113,6 +113,18 @@ pub struct Checkpoint {
     pub rot: RotRanges,
     /// How the scrub stands.
     pub scrub: Book,
+    /// The usage of the buckets that are not empty. `None` if it is unknown, and below the cluster
+    /// level that allows a manifest to contain it.
+    pub usage: Option<Vec<(BucketId, CountedBucket)>>,
+}
+
+/// What a drive has counted of one bucket.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct CountedBucket {
+    /// Its usage.
+    pub usage: BucketUsage,
+    /// Whether it may have versions other than `null`. Counting needs no lookups if not.
+    pub has_versions: bool,
 }
 
 /// Counters that are found out anew.

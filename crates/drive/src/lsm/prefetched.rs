@@ -6,27 +6,18 @@
 //! memtable set aside becomes part of the base (only then does the base's answer for a key change
 //! without the memtable covering the key); what was loaded in an earlier one is dropped.
 
-use std::{collections::HashMap, sync::Arc};
+use std::collections::HashMap;
 
 use bytes::Bytes;
 
-use crate::{
-    lsm::base::{Base, BaseError, BasePage, Missing},
-    value::Value,
-};
-
-/// Raw keys and values.
-pub type RawRecords = Vec<(Bytes, Bytes)>;
-
-/// The registers of one key.
-pub type KeyRegisters = Vec<(Bytes, Arc<Value>)>;
+use crate::lsm::base::{Base, BaseError, BasePage, Depth, Missing, VersionSpan};
 
 /// The base's answers that one decision asked for.
 #[derive(Default, Debug)]
 pub(crate) struct Prefetched {
     keys: HashMap<Bytes, Option<Bytes>>,
-    prefixes: HashMap<Bytes, RawRecords>,
-    pages: HashMap<(Bytes, Option<Bytes>), BasePage>,
+    spans: HashMap<VersionSpan, BasePage>,
+    pages: HashMap<(Bytes, Option<Bytes>, Depth), BasePage>,
 }
 
 impl Prefetched {
@@ -43,13 +34,16 @@ impl Prefetched {
                     prefetched.keys.insert(key, held);
                 }
             }
-            Missing::Prefix(prefix) => {
-                let held = base.key(&prefix)?;
-                prefetched.prefixes.insert(prefix, held);
+            Missing::Key(span) => {
+                let held = base.key(&span)?;
+                prefetched.spans.insert(span, held);
             }
-            Missing::Page { start, end, limit } => {
-                let page = base.scan(&start, end.as_deref(), limit)?;
-                prefetched.pages.insert((start, end), page);
+            Missing::Page { start, end, limit, depth } => {
+                let page = match depth {
+                    Depth::All => base.scan(&start, end.as_deref(), limit)?,
+                    Depth::Fronts => base.scan_fronts(&start, end.as_deref(), limit)?,
+                };
+                prefetched.pages.insert((start, end, depth), page);
             }
         }
         Ok(prefetched)
@@ -58,7 +52,7 @@ impl Prefetched {
     /// Adds what was loaded since.
     pub fn extend(&mut self, other: Self) {
         self.keys.extend(other.keys);
-        self.prefixes.extend(other.prefixes);
+        self.spans.extend(other.spans);
         self.pages.extend(other.pages);
     }
 
@@ -68,10 +62,10 @@ impl Prefetched {
         self.keys.get(key)
     }
 
-    /// The registers of a key, if they were asked for.
+    /// Registers of a key, if they were asked for.
     #[must_use]
-    pub fn prefix(&self, prefix: &[u8]) -> Option<&RawRecords> {
-        self.prefixes.get(prefix)
+    pub fn span(&self, span: &VersionSpan) -> Option<&BasePage> {
+        self.spans.get(span)
     }
 
     /// How many pages were asked for.
@@ -82,21 +76,29 @@ impl Prefetched {
 
     /// A page, if it was asked for.
     #[must_use]
-    pub fn page(&self, start: &[u8], end: Option<&[u8]>) -> Option<&BasePage> {
+    pub fn page(&self, start: &[u8], end: Option<&[u8]>, depth: Depth) -> Option<&BasePage> {
         if self.pages.is_empty() {
             return None;
         }
-        let key = (Bytes::copy_from_slice(start), end.map(Bytes::copy_from_slice));
+        let key = (Bytes::copy_from_slice(start), end.map(Bytes::copy_from_slice), depth);
         self.pages.get(&key)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+    use std::sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicUsize, Ordering},
+    };
+
+    use holdfast_types::VersionId;
 
     use super::*;
-    use crate::{lsm::layers::Layers, value::PlaceRecord};
+    use crate::{
+        lsm::layers::Layers,
+        value::{PlaceRecord, Value},
+    };
 
     fn place() -> Arc<Value> {
         Arc::new(Value::Place(PlaceRecord::default()))
@@ -115,7 +117,7 @@ mod tests {
             unreachable!("answers come from memory")
         }
 
-        fn key(&self, _: &[u8]) -> Result<RawRecords, BaseError> {
+        fn key(&self, _: &VersionSpan) -> Result<BasePage, BaseError> {
             unreachable!("answers come from memory")
         }
 
@@ -124,9 +126,9 @@ mod tests {
             Ok((!self.1.load(Ordering::Relaxed)).then_some(None))
         }
 
-        fn try_key(&self, _: &[u8]) -> Result<Option<RawRecords>, BaseError> {
+        fn try_key(&self, _: &VersionSpan) -> Result<Option<BasePage>, BaseError> {
             self.0.fetch_add(1, Ordering::Relaxed);
-            Ok(Some(Vec::new()))
+            Ok(Some(BasePage::default()))
         }
 
         fn is_empty(&self) -> bool {
@@ -145,9 +147,9 @@ mod tests {
             layers.set_base(base.clone());
             for asked in [2, 4] {
                 let keys = [&b"some key0123456789abcdef"[..], b"place"];
-                assert!(
-                    layers.key(b"some key").unwrap().iter().all(|(_, found)| found.value.is_none())
-                );
+                let key = Bytes::from_static(b"some key");
+                let read = layers.versions(&key, VersionId::NULL, |_, _| false).unwrap();
+                assert!(read.registers.iter().all(|(_, found)| found.value.is_none()));
                 for key in keys {
                     (0..3).for_each(|_| assert!(layers.get(key).unwrap().value.is_none()));
                     layers.put(Bytes::from_static(key), Some((*place()).clone()), 7, true);

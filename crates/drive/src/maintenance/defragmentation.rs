@@ -56,6 +56,9 @@ const BARRED_MICROS: u64 = 3_600_000_000;
 /// Empties one volume after the other.
 #[derive(Default)]
 pub(crate) struct Defragmentation {
+    /// Corrupt shards that no front names, such as those of old versions: the scrub finds their
+    /// owners.
+    pub unowned: Vec<OperationId>,
     victim: Option<Victim>,
     /// Volumes that could not be emptied, and until when they are left alone. Bounded by the volumes.
     barred: HashMap<u32, u64>,
@@ -302,6 +305,7 @@ impl Defragmentation {
             Some(suspect) => verification.look_at(suspect, Box::new(|_| ())),
             None => {
                 let operation = shard.operation;
+                self.unowned.push(operation);
                 tracing::warn!(drive = %core.id(), %operation, "a corrupt shard was not moved");
             }
         }

@@ -247,7 +247,7 @@ impl LogCompaction {
                 (appended.inline, &mut self.emptying)
             {
                 let (operation, bytes, batch) = (*operation, bytes.clone(), appended.batch);
-                emptying.copies.push(Copied { operation, segment, offset, bytes, batch });
+                emptying.copies.push(CopiedShard { operation, segment, offset, bytes, batch });
             }
         }
         Ok(())
@@ -307,7 +307,7 @@ struct Emptying {
     /// A part of that is being moved. If it is not any more, and this still stands, it was given up.
     is_moving: bool,
     /// Copies that were not read back yet.
-    copies: Vec<Copied>,
+    copies: Vec<CopiedShard>,
     /// How often copies did not read back.
     failed: u32,
     /// The next step is not taken before this time on the monotonic clock.
@@ -318,7 +318,7 @@ struct Emptying {
 
 /// A shard that was moved.
 #[derive(Clone)]
-struct Copied {
+struct CopiedShard {
     operation: OperationId,
     segment: u32,
     offset: u64,
@@ -327,7 +327,7 @@ struct Copied {
     batch: u64,
 }
 
-impl Copied {
+impl CopiedShard {
     fn end(&self) -> u64 {
         self.offset + self.bytes.len() as u64
     }
@@ -371,26 +371,26 @@ fn may_live(found: &WindowShard, base: &dyn Base) -> bool {
 }
 
 /// The copies that are not on the medium as they were written. They lie in the order in which they were moved, and side by side.
-fn wrong_of(files: &Arc<OpenFiles>, copies: &[Copied]) -> Result<Vec<WindowShard>, DiskError> {
+fn wrong_of(files: &Arc<OpenFiles>, copies: &[CopiedShard]) -> Result<Vec<WindowShard>, DiskError> {
     let (mut wrong, mut rest) = (Vec::new(), copies);
     while let Some(first) = rest.first() {
-        let is_near = |copy: &&Copied| {
+        let is_near = |copy: &&CopiedShard| {
             copy.segment == first.segment && copy.end() <= first.offset + READ_BYTES
         };
         let count = rest.iter().take_while(is_near).count().max(1);
         let (near, behind) = rest.split_at(count);
-        let end = near.last().map_or(first.end(), Copied::end);
+        let end = near.last().map_or(first.end(), CopiedShard::end);
         let mut bytes = vec![0; (end - first.offset) as usize];
         let file = files.file(&segment_path(first.segment), Access::Direct);
         let read = match file.read_medium(first.offset, &mut bytes) {
             Err(error) if !error.means_rot() => return Err(error),
             read => read.is_ok(),
         };
-        let is_right = |copy: &&Copied| {
+        let is_right = |copy: &&CopiedShard| {
             let from = (copy.offset - first.offset) as usize;
             read && bytes[from..from + copy.bytes.len()] == copy.bytes
         };
-        wrong.extend(near.iter().filter(|copy| !is_right(copy)).map(Copied::lost));
+        wrong.extend(near.iter().filter(|copy| !is_right(copy)).map(CopiedShard::lost));
         rest = behind;
     }
     Ok(wrong)

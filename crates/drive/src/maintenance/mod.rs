@@ -4,6 +4,7 @@
 pub(crate) mod defragmentation;
 pub(crate) mod erasing;
 pub(crate) mod job;
+pub(crate) mod level_mark;
 pub(crate) mod log_compaction;
 pub(crate) mod log_segments;
 pub(crate) mod lsm;
@@ -13,4 +14,5 @@ pub(crate) mod scrub;
 pub(crate) mod setback;
 pub(crate) mod space;
 pub(crate) mod tombstone_survey;
+pub(crate) mod usage_count;
 pub(crate) mod verification;

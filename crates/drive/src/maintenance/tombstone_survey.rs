@@ -5,7 +5,7 @@ use bytes::Bytes;
 
 use crate::{
     lsm::layers::{
-        BaseError, Layers,
+        BaseError, Depth, Layers,
         deleted::{LiveWalk, SCOPE_BYTES, UnreadTombstones, WalkItem},
         prefix_end,
     },
@@ -105,5 +105,5 @@ impl Survey {
 
 /// A walk from `start` to the end of its bucket.
 fn walk_from(start: &Bytes) -> LiveWalk {
-    LiveWalk::new(start.clone(), prefix_end(&start[..SCOPE_BYTES]).map(Bytes::from))
+    LiveWalk::new(Depth::Fronts, start.clone(), prefix_end(&start[..SCOPE_BYTES]).map(Bytes::from))
 }

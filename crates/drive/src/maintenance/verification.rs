@@ -16,7 +16,7 @@ use std::collections::{HashMap, VecDeque};
 
 use bytes::Bytes;
 use holdfast_drive_api::{DriveError, DriveReply, Verify};
-use holdfast_register::{Held, ShardStatus};
+use holdfast_register::{Held, KeyExtent, ShardStatus};
 use holdfast_types::{Entry, ErrorClass, Geometry, OperationId, RegisterKey};
 
 use crate::{
@@ -129,7 +129,7 @@ impl Verification {
     }
 
     /// A shard that was found rotten on the way, to be looked at as if a reader had complained: `None`
-    /// when no entry of these keys names it.
+    /// when no entry in the fronts of these keys names it.
     ///
     /// # Errors
     /// What has to be brought up first.
@@ -140,7 +140,7 @@ impl Verification {
         operation: OperationId,
     ) -> Result<Option<Suspect>, Rejection> {
         for key in keys {
-            let found = core.table.key(key)?;
+            let found = core.table.key(&key.encode().into(), KeyExtent::Front)?;
             for (version, state) in &found.state.registers {
                 let register = Bytes::from(key.encode_register(*version));
                 if shape_of(&state.entries, operation).is_some() {

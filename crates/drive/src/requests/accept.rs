@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use holdfast_drive_api::{Accept, DriveReply, Guard, Install, Purge, Scope, Settle, ShardSource};
 use holdfast_register::{
-    AcceptVerdict, Held, HolderMask, KeyState, Refusal, Remembered, SettleVerdict, ShardStatus,
-    decide_accept, decide_install, decide_purge, decide_settle,
+    AcceptVerdict, Held, HolderMask, KeyExtent, KeyState, Refusal, Remembered, SettleVerdict,
+    ShardStatus, decide_accept, decide_install, decide_purge, decide_settle,
 };
 use holdfast_types::{BucketPhase, Entry, Quorum, RegisterKey, ShardIndex, VersionId, limits};
 
@@ -32,10 +32,11 @@ impl Decide for Accept {
         if let Some(guard) = &self.guard {
             check_guard(core, guard, basis)?;
         }
-        let key = self.key.encode();
-        let mut found = core.table.encoded_key(&key)?;
+        let key = Bytes::from(self.key.encode());
+        let mut found = core.table.key(&key, KeyExtent::Only(version))?;
         basis.add(found.basis);
         core.promises.complete_at(&key, entry.ballot, &mut found.state);
+        basis.add(core.bounds.apply(&key, &mut found.state));
         let register = found.state.registers.get(&version);
         let incoming = IncomingShard::of(core, entry, self.shard, &self.source)?;
         let incoming = incoming.with_parts(core, register, entry)?;
@@ -69,6 +70,7 @@ impl Decide for Accept {
         let status = incoming.store(core, (&self.key, version), (held, note), basis)?;
         let remembered = Remembered { operation: entry.operation, ballot: entry.ballot, at };
         core.promises.accepted(&key, remembered);
+        core.bounds.note(&key, version, entry.ballot, basis.batch());
         Ok(DriveReply::Accepted(status))
     }
 }
@@ -78,7 +80,8 @@ impl Decide for Install {
         core.admit(&self.scope, false, basis)?;
         let (version, entry) = (self.version, &self.entry);
         check_entry(&self.key, entry, self.shard)?;
-        let found = core.table.key(&self.key)?;
+        let key = Bytes::from(self.key.encode());
+        let found = core.table.key(&key, KeyExtent::Only(version))?;
         basis.add(found.basis);
         let register = found.state.registers.get(&version);
         let incoming = IncomingShard::of(core, entry, self.shard, &self.source)?;
@@ -103,6 +106,7 @@ impl Decide for Install {
         };
         let status = incoming.store(core, (&self.key, version), (held, note), basis)?;
         core.rechecks.cancel(&encoded);
+        core.bounds.note(&key, version, entry.ballot, basis.batch());
         Ok(DriveReply::Accepted(status))
     }
 }

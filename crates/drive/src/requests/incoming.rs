@@ -4,7 +4,7 @@ use bytes::Bytes;
 use holdfast_drive_api::{ShardSource, UploadHandle};
 use holdfast_erasure::{Salt, open_block};
 use holdfast_register::{Held, Refusal, RegisterState, ShardStatus};
-use holdfast_types::{DriveId, Entry, RegisterKey, ShardIndex, VersionId, limits};
+use holdfast_types::{ClusterLevel, DriveId, Entry, RegisterKey, ShardIndex, VersionId, limits};
 
 use crate::{
     log::record::{NewShard, Record},
@@ -68,7 +68,9 @@ impl IncomingShard {
         }
     }
 
-    /// An entry that is short for the sake of a part stays so until every part's shard is here.
+    /// An entry that is short for the sake of a part stays so until every part's shard is here. A
+    /// revision is checked on arrival, because no other record says that its bytes are missing
+    /// (INV-REF-2). Coordinators below [`ClusterLevel::VERSIONS`] do not expect that.
     pub fn with_parts(
         self,
         core: &Core,
@@ -76,7 +78,8 @@ impl IncomingShard {
         entry: &Entry,
     ) -> Result<Self, Rejection> {
         let held = register.and_then(|register| register.of_operation(entry.operation));
-        if entry.parts.is_empty() || held.is_none_or(Held::is_whole) {
+        let is_revision = entry.is_rewritten() && core.level >= ClusterLevel::VERSIONS;
+        if entry.parts.is_empty() || held.map_or(!is_revision, Held::is_whole) {
             return Ok(self);
         }
         let parts = entry.parts.iter().filter(|part| part.geometry.has_data());

@@ -1,8 +1,8 @@
-//! Scan: a page of a bucket's keys in order, with what the drive holds of each.
+//! Scan: a page of a bucket's keys in order, each with its front or all its versions.
 
 use bytes::Bytes;
 use holdfast_drive_api::{DriveReply, Gap, Scan, ScanPage, ScannedKey};
-use holdfast_register::{KeyState, entries_mut};
+use holdfast_register::{KeyState, KeyView, RegisterState, entries_mut};
 use holdfast_types::{
     Ballot, ErrorClass, RegisterKey, VersionId,
     codec::{CodecError, Reader},
@@ -10,8 +10,9 @@ use holdfast_types::{
 };
 
 use crate::{
+    lsm::front::{key_of, version_of},
     lsm::layers::{
-        BaseError, Layers,
+        BaseError, Depth, Layers,
         deleted::{LiveWalk, WalkItem},
         prefix_end,
     },
@@ -40,149 +41,193 @@ const PAGES_MAX: usize = 16;
 /// Bytes of the names of skipped ranges at which a page ends.
 const SKIPPED_BYTES_MAX: usize = SCAN_BYTES_MAX / 8;
 
-/// Bytes of a version at the end of a register's key.
-const VERSION_BYTES: usize = 16;
+/// One key of a page.
+struct FoundKey {
+    /// One of its registers.
+    register: Bytes,
+    state: KeyState,
+    /// Whether older versions were left out.
+    more: bool,
+}
 
-/// The keys of a page, each by one of its registers: registers come in order, those of a key
-/// together. One key more than the limit shows that there is more, and that the last is complete.
-#[derive(Default)]
-struct FoundKeys {
-    keys: Vec<(Bytes, KeyState)>,
+/// The keys of a page: registers come in order, those of a key together.
+struct FoundKeys<'a> {
+    scan: &'a Scan,
+    limit: usize,
+    keys: Vec<FoundKey>,
+    /// Keys, or versions in a scan of all versions. One more than the limit shows that there is
+    /// more, and that the last is complete.
+    count: usize,
+    /// Bytes of the versions in a scan of all versions.
+    version_bytes: usize,
     gaps: Vec<Gap>,
     skipped: Vec<Gap>,
     skipped_bytes: usize,
-    /// The name at which the scan stopped early.
-    next: Option<Bytes>,
+    /// The name and version at which the scan stopped early.
+    next: Option<(Bytes, VersionId)>,
 }
 
 impl Decide for Scan {
     fn decide(&self, core: &mut Core, basis: &mut BasisBatch) -> DriveDecision {
         core.admit(&self.scope, false, basis)?;
-        let limit = self.limit.clamp(1, SCAN_KEYS_MAX) as usize;
         let key =
             |name: Bytes| RegisterKey { space: self.space, bucket: self.scope.bucket.id, name };
-        let start = Bytes::from(key(self.start.clone()).encode());
+        let first = key(self.start.clone());
+        let start = Bytes::from(match self.versions_from {
+            Some(version) if !version.is_null() => first.encode_register(version),
+            _ => first.encode(),
+        });
         let end = match &self.end {
             Some(end) => Some(key(end.clone()).encode()),
             // Space and bucket without a name: the prefix of all their keys.
             None => prefix_end(&key(Bytes::new()).encode()[..17]),
         };
         let layers = &mut core.table.layers;
-        let found = if self.skip_deleted && layers.rot().is_empty() {
-            read_live(self, layers, LiveWalk::new(start, end.map(Bytes::from)), limit, basis)?
+        let depth = if self.versions_from.is_some() { Depth::All } else { Depth::Fronts };
+        let mut found = FoundKeys::new(self);
+        if self.skip_deleted && layers.rot().is_empty() {
+            found.read_live(layers, LiveWalk::new(depth, start, end.map(Bytes::from)), basis)?;
         } else {
-            read_all(self, layers, start, end.as_deref(), limit, basis)?
-        };
-        let FoundKeys { keys, gaps, skipped, next, .. } = found;
-        debug_assert!(keys.len() <= limit + 1, "one key more than asked for at most");
-        debug_assert!(keys.is_sorted_by(|a, b| key_of(&a.0) < key_of(&b.0)), "keys rise");
-        let fitting = fitting(&keys, self.metadata).min(limit);
-        let is_cut = keys.len() > fitting;
-        let (floor, counts) = (core.promises.floor, core.counts());
-        let mut shown = Vec::with_capacity(fitting);
-        for (register, state) in keys.into_iter().take(fitting) {
-            shown.push(scanned(&register, state, (floor, counts), self.metadata)?);
+            found.read_all(layers, depth, start, end.as_deref(), basis)?;
         }
-        debug_assert!(!is_cut || !shown.is_empty(), "the next page begins behind a key of this");
-        let next = next.filter(|_| !is_cut);
-        let more = is_cut || next.is_some();
-        Ok(DriveReply::Page(ScanPage { keys: shown, gaps, more, counts, skipped, next }))
+        Ok(DriveReply::Page(found.into_page(core.promises.floor, core.counts())?))
     }
 }
 
-/// Reads every key, tombstones included.
-fn read_all(
-    scan: &Scan,
-    layers: &Layers,
-    mut start: Bytes,
-    end: Option<&[u8]>,
-    limit: usize,
-    basis: &mut BasisBatch,
-) -> Result<FoundKeys, Rejection> {
-    let mut found = FoundKeys::default();
-    loop {
-        let page = layers.scan_counting(&start, end, limit + 1)?;
-        basis.add(page.basis);
-        found.keys.reserve(page.items.len());
-        if let Some(gap) = &page.gap {
-            found.gaps.push(gap_of_names(scan, gap));
-            // Of a key that it cuts some registers are hidden: it is not shown at all.
-            found.keys.retain(|(register, _)| !is_hidden(&found.gaps, register));
-        }
-        for (register, value) in page.items {
-            if !is_hidden(&found.gaps, &register) && !found.add(register, &value, limit) {
-                break;
-            }
-        }
-        match page.next {
-            Some(next) if found.keys.len() <= limit => {
-                debug_assert!(next > start, "a scan goes forward");
-                start = next;
-            }
-            _ => return Ok(found),
+impl<'a> FoundKeys<'a> {
+    fn new(scan: &'a Scan) -> Self {
+        Self {
+            scan,
+            limit: scan.limit.clamp(1, SCAN_KEYS_MAX) as usize,
+            keys: Vec::new(),
+            count: 0,
+            version_bytes: 0,
+            gaps: Vec::new(),
+            skipped: Vec::new(),
+            skipped_bytes: 0,
+            next: None,
         }
     }
-}
 
-/// Reads the keys that are not deleted. Stops early, at a name behind the start, when it has done
-/// one request's share of work.
-fn read_live(
-    scan: &Scan,
-    layers: &mut Layers,
-    mut walk: LiveWalk,
-    limit: usize,
-    basis: &mut BasisBatch,
-) -> Result<FoundKeys, Rejection> {
-    let mut found = FoundKeys::default();
-    let mut is_skipping = false;
-    while let Some(position) = walk.position().filter(|_| found.keys.len() <= limit) {
-        let name = name_in(&position)?;
-        let may_stop = name > scan.start;
-        if may_stop && walk.deleted_read() >= DELETED_READ_MAX {
-            return found.stop_at(name);
-        }
-        // Where many keys are deleted, a page of `limit` records holds few that are not. Pages
-        // also grow with each wait, because the walk starts again after it.
-        let grown = (8 * walk.deleted_read()).max(16 << (2 * layers.pages_prefetched().min(3)));
-        let wanted = (limit + 1 - found.keys.len()).max(grown);
-        let (step, batch) = match walk.step(layers, wanted) {
-            Err(BaseError::Waits(_)) if may_stop && layers.pages_prefetched() >= PAGES_MAX => {
-                return found.stop_at(name);
+    /// Reads every key, tombstones included.
+    fn read_all(
+        &mut self,
+        layers: &Layers,
+        depth: Depth,
+        mut start: Bytes,
+        end: Option<&[u8]>,
+        basis: &mut BasisBatch,
+    ) -> Result<(), Rejection> {
+        loop {
+            let mut page = layers.scan_counting(depth, &start, end, self.limit + 1)?;
+            basis.add(page.basis);
+            self.keys.reserve(page.items.len());
+            if let Some(gap) = &page.gap {
+                self.gaps.push(gap_of_names(self.scan, gap));
+                // Of a key that it cuts some registers are hidden: it is not shown at all.
+                let before = self.keys.len();
+                self.keys.retain(|key| !is_hidden(&self.gaps, &key.register));
+                self.count -= before - self.keys.len();
             }
-            step => step?,
-        };
-        basis.add(batch);
-        for passed in step {
-            match passed {
-                WalkItem::Live(register, value) => {
-                    is_skipping = false;
-                    if !found.add(register, &value, limit) {
-                        break;
-                    }
-                }
-                WalkItem::Deleted { start, end } => {
-                    let first = name_bound(&start)?;
-                    if found.skipped_bytes >= SKIPPED_BYTES_MAX && first > scan.start {
-                        return found.stop_at(first);
-                    }
-                    found.skip(Gap { first, end: Some(name_bound(&end)?) }, is_skipping);
-                    is_skipping = true;
+            for (register, value) in page.take_with_cuts() {
+                if !is_hidden(&self.gaps, &register) && !self.add(register, value.as_deref())? {
+                    break;
                 }
             }
+            match page.next {
+                Some(next) if !self.is_full() => {
+                    debug_assert!(next > start, "a scan goes forward");
+                    start = next;
+                }
+                _ => return Ok(()),
+            }
         }
     }
-    Ok(found)
-}
 
-impl FoundKeys {
-    /// Adds a register to its key. False when it would be of a second key beyond the limit.
-    fn add(&mut self, register: Bytes, value: &Value, limit: usize) -> bool {
-        let known = self.keys.last().is_some_and(|(last, _)| key_of(last) == key_of(&register));
-        if self.keys.len() > limit && !known {
-            return false;
+    /// Reads the keys that are not deleted. Stops early, at a name behind the start, when it has
+    /// done one request's share of work.
+    fn read_live(
+        &mut self,
+        layers: &mut Layers,
+        mut walk: LiveWalk,
+        basis: &mut BasisBatch,
+    ) -> Result<(), Rejection> {
+        let mut is_skipping = false;
+        while let Some(position) = walk.position().filter(|_| !self.is_full()) {
+            let name = name_in(&position)?;
+            let may_stop = name > self.scan.start;
+            if may_stop && walk.deleted_read() >= DELETED_READ_MAX {
+                return self.stop_at(name);
+            }
+            // Where many keys are deleted, a page of `limit` records holds few that are not. Pages
+            // also grow with each wait, because the walk starts again after it.
+            let grown = (8 * walk.deleted_read()).max(16 << (2 * layers.pages_prefetched().min(3)));
+            let wanted = (self.limit + 1 - self.count).max(grown);
+            let (step, batch) = match walk.step(layers, wanted) {
+                Err(BaseError::Waits(_)) if may_stop && layers.pages_prefetched() >= PAGES_MAX => {
+                    return self.stop_at(name);
+                }
+                step => step?,
+            };
+            basis.add(batch);
+            for passed in step {
+                let (register, value) = match passed {
+                    WalkItem::Live(register, value) => (register, Some(value)),
+                    WalkItem::Cut(register) => (register, None),
+                    WalkItem::Deleted { start, end } => {
+                        let first = name_bound(&start)?;
+                        if self.skipped_bytes >= SKIPPED_BYTES_MAX && first > self.scan.start {
+                            return self.stop_at(first);
+                        }
+                        self.skip(Gap { first, end: Some(name_bound(&end)?) }, is_skipping);
+                        is_skipping = true;
+                        continue;
+                    }
+                };
+                is_skipping = false;
+                if !self.add(register, value.as_deref())? {
+                    break;
+                }
+            }
         }
-        add_register(&mut self.keys, known, register, value);
-        true
+        Ok(())
+    }
+
+    const fn is_full(&self) -> bool {
+        self.count > self.limit || self.next.is_some()
+    }
+
+    /// Adds a register to its key; without a value, notes that the key's front ends there. False
+    /// when the page has no room for it.
+    fn add(&mut self, register: Bytes, value: Option<&Value>) -> Result<bool, Rejection> {
+        let is_known =
+            self.keys.last().is_some_and(|last| key_of(&last.register) == key_of(&register));
+        let version = version_of(&register);
+        let state =
+            if let Some(Value::Register(record)) = value { Some(&record.state) } else { None };
+        if self.scan.versions_from.is_some() {
+            if self.count >= self.limit || self.version_bytes > SCAN_BYTES_MAX {
+                self.next = Some((name_in(&register)?, version));
+                return Ok(false);
+            }
+            self.count += 1;
+            self.version_bytes += state.map_or(0, |state| carried(state, self.scan.metadata));
+        } else if !is_known {
+            if self.is_full() {
+                return Ok(false);
+            }
+            self.count += 1;
+        }
+        if !is_known {
+            self.keys.push(FoundKey { register, state: KeyState::default(), more: false });
+        }
+        if let Some(key) = self.keys.last_mut().filter(|key| !key.more) {
+            match state {
+                Some(state) => drop(key.state.registers.insert(version, state.clone())),
+                None => key.more = true,
+            }
+        }
+        Ok(true)
     }
 
     /// Notes that tombstones were left out of a range, as part of the previous one if `extends`.
@@ -199,12 +244,30 @@ impl FoundKeys {
     }
 
     /// Ends the page before `name`, of which only some registers may have been read.
-    fn stop_at(mut self, name: Bytes) -> Result<Self, Rejection> {
-        let last = self.keys.last().map(|(register, _)| name_in(register)).transpose()?;
+    fn stop_at(&mut self, name: Bytes) -> Result<(), Rejection> {
+        let last = self.keys.last().map(|key| name_in(&key.register)).transpose()?;
         if last.as_ref() == Some(&name) {
             self.keys.pop();
         }
-        Ok(Self { next: Some(name), ..self })
+        self.next = Some((name, VersionId::NULL));
+        Ok(())
+    }
+
+    fn into_page(self, floor: Ballot, counts: bool) -> Result<ScanPage, Rejection> {
+        let Self { scan, limit, keys, gaps, skipped, next, .. } = self;
+        debug_assert!(keys.len() <= limit + 1, "one key more than asked for at most");
+        debug_assert!(keys.is_sorted_by(|a, b| key_of(&a.register) < key_of(&b.register)));
+        let fitting = fitting(&keys, scan.metadata).min(limit);
+        let is_cut = keys.len() > fitting;
+        let mut shown = Vec::with_capacity(fitting);
+        for key in keys.into_iter().take(fitting) {
+            shown.push(scanned(key, (floor, counts), scan.metadata)?);
+        }
+        debug_assert!(!is_cut || !shown.is_empty(), "the next page begins behind a key of this");
+        let (next, next_version) = next.filter(|_| !is_cut).unzip();
+        let next_version = next_version.unwrap_or_default();
+        let more = is_cut || next.is_some();
+        Ok(ScanPage { keys: shown, gaps, more, counts, skipped, next, next_version })
     }
 }
 
@@ -225,20 +288,20 @@ fn unreadable(error: CodecError) -> Rejection {
 }
 
 /// How many keys fit a page: one at least.
-fn fitting(keys: &[(Bytes, KeyState)], metadata: bool) -> usize {
+fn fitting(keys: &[FoundKey], metadata: bool) -> usize {
     let mut bytes = 0;
-    let fits = |(register, state): &&(Bytes, KeyState)| {
-        let entries = state.registers.values().flat_map(|register| &register.entries);
-        let carried = entries.map(|held| if metadata { held.entry.metadata.len() } else { 0 });
-        bytes += register.len() + carried.sum::<usize>();
+    let fits = |key: &&FoundKey| {
+        let registers = key.state.registers.values();
+        bytes +=
+            key.register.len() + registers.map(|state| carried(state, metadata)).sum::<usize>();
         bytes <= SCAN_BYTES_MAX
     };
     keys.iter().take_while(fits).count().max(1)
 }
 
-/// A register's key without its version.
-fn key_of(register: &[u8]) -> &[u8] {
-    &register[..register.len().saturating_sub(VERSION_BYTES)]
+/// Bytes of metadata that a page carries for a register.
+fn carried(state: &RegisterState, metadata: bool) -> usize {
+    state.entries.iter().map(|held| if metadata { held.entry.metadata.len() } else { 0 }).sum()
 }
 
 /// Whether the name of a register's key lies in a gap.
@@ -264,34 +327,18 @@ fn gap_of_names(scan: &Scan, gap: &Gap) -> Gap {
     Gap { first, end: end.or_else(|| scan.end.clone()) }
 }
 
-/// Adds a register to the last key when it is one of it (`known`), else as that of another key.
-fn add_register(keys: &mut Vec<(Bytes, KeyState)>, known: bool, register: Bytes, value: &Value) {
-    let Value::Register(record) = value else { return };
-    let version = &register[key_of(&register).len()..];
-    let Ok(version) = <[u8; VERSION_BYTES]>::try_from(version) else { return };
-    let version = VersionId(u128::from_be_bytes(version));
-    if !known {
-        keys.push((register, KeyState::default()));
-    }
-    if let Some((_, key)) = keys.last_mut() {
-        let before = key.registers.insert(version, record.state.clone());
-        debug_assert!(before.is_none(), "layers show a register once");
-    }
-}
-
 /// One key of a page: part lists are never carried, metadata on demand.
 fn scanned(
-    register: &Bytes,
-    mut state: KeyState,
+    FoundKey { register, mut state, more }: FoundKey,
     (floor, counts): (Ballot, bool),
     metadata: bool,
 ) -> Result<ScannedKey, Rejection> {
-    let name = name_in(register)?;
+    let name = name_in(&register)?;
     for held in entries_mut(&mut state.registers) {
         held.entry.parts = Vec::new();
         if !metadata {
             held.entry.metadata = Bytes::new();
         }
     }
-    Ok(ScannedKey { name, view: state.into_view(floor, counts, false) })
+    Ok(ScannedKey { name, view: KeyView { more, ..state.into_view(floor, counts, false) } })
 }

@@ -3,8 +3,9 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use holdfast_drive_api::{DriveReply, InlineShard, Prepare, Read, ShardRead};
-use holdfast_register::{KeyView, decide::remembers_since, decide_prepare};
+use holdfast_register::{KeyExtent, KeyView, decide::remembers_since, decide_prepare};
 use holdfast_types::{ErrorClass, Geometry, OperationId, ShardIndex};
 
 use crate::{
@@ -90,37 +91,45 @@ impl ViewReply {
 impl Decide<ViewReply> for Prepare {
     fn decide(&self, core: &mut Core, basis: &mut BasisBatch) -> DriveDecision<ViewReply> {
         core.admit(&self.scope, true, basis)?;
-        let key = self.key.encode();
-        let mut found = core.table.encoded_key(&key)?;
+        let key = Bytes::from(self.key.encode());
+        let mut found = core.table.key(&key, self.extent)?;
         basis.add(found.basis);
         core.promises.complete(&key, &mut found.state);
+        basis.add(core.bounds.apply(&key, &mut found.state));
         let drive = core.view(&self.scope);
         decide_prepare(&found.state, &drive, self.ballot)?;
-        // Looked up before the promise is given: a promise that waits for a shard is none yet.
-        let shards = InlineShards::of(core, &found, self.inline, basis)?;
-        basis.add(core.raise_ceiling(self.ballot)?);
-        let counts = core.counts_for(&key);
-        core.promises.promise(key, self.ballot);
         found.state.promise = self.ballot;
         let remembers = remembers_since(&found.state, &drive, self.since);
-        Ok(ViewReply { view: found.state.into_view(drive.floor, counts, remembers), shards })
+        let view = KeyView { remembers, ..view_of(core, &key, found, self.extent) };
+        // Looked up before the promise is given: a promise that waits for a shard is none yet.
+        let shards = InlineShards::of(core, &view, self.inline, basis)?;
+        basis.add(core.raise_ceiling(self.ballot)?);
+        core.promises.promise(key, self.ballot);
+        Ok(ViewReply { view, shards })
     }
 }
 
 impl Decide<ViewReply> for Read {
     fn decide(&self, core: &mut Core, basis: &mut BasisBatch) -> DriveDecision<ViewReply> {
         core.admit(&self.scope, false, basis)?;
-        let key = self.key.encode();
-        let mut found = core.table.encoded_key(&key)?;
+        let key = Bytes::from(self.key.encode());
+        let mut found = core.table.key(&key, self.extent)?;
         basis.add(found.basis);
-        let highest = found.state.highest();
-        if let Some(version) = self.version {
-            found.state.registers.retain(|other, _| *other == version);
-        }
-        let shards = InlineShards::of(core, &found, self.inline, basis)?;
-        let view = found.state.into_view(core.promises.floor, core.counts_for(&key), false);
-        Ok(ViewReply { view: KeyView { highest, ..view }, shards })
+        basis.add(core.bounds.apply(&key, &mut found.state));
+        let view = view_of(core, &key, found, self.extent);
+        let shards = InlineShards::of(core, &view, self.inline, basis)?;
+        Ok(ViewReply { view, shards })
     }
+}
+
+/// The reply about `extent`, from the registers that were read for it.
+fn view_of(core: &Core, key: &[u8], found: KeyFound, extent: KeyExtent) -> KeyView {
+    let mut view = found.state.into_view(core.promises.floor, core.counts_for(key), false);
+    match extent {
+        KeyExtent::Only(only) => view.registers.retain(|version, _| *version == only),
+        KeyExtent::Front | KeyExtent::Through(_) => view.more = found.more,
+    }
+    view
 }
 
 /// Opens a shard for reading.
@@ -148,11 +157,11 @@ impl InlineShards {
     /// The inline shards of the entries found, when they are asked for: those in memory, and readers for the others.
     fn of(
         core: &mut Core,
-        found: &KeyFound,
+        view: &KeyView,
         asked: bool,
         basis: &mut BasisBatch,
     ) -> Result<Self, Rejection> {
-        let registers = found.state.registers.values().flat_map(|register| &register.entries);
+        let registers = view.registers.values().flat_map(|register| &register.entries);
         let shapes: Vec<(OperationId, Geometry)> = registers
             .filter(|held| asked && held.entry.geometry.has_data())
             .map(|held| (held.entry.operation, held.entry.geometry))

@@ -2,8 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Bytes;
 use holdfast_drive_api::scrub::ScrubPhase;
-use holdfast_types::OperationId;
+use holdfast_types::{
+    BucketId, BucketPhase, BucketUsage, EntryKind, Keyspace, OperationId, RegisterKey, VersionId,
+};
 
 use crate::{
     device::BLOCK_U64,
@@ -16,6 +19,8 @@ use crate::{
 #[derive(Default)]
 struct AuditCount {
     registers: u64,
+    /// By bucket and key: the rank and usage of each of its versions.
+    versions: BTreeMap<(BucketId, Bytes), Vec<(VersionId, BucketUsage)>>,
     references: BTreeMap<OperationId, u64>,
     pending: BTreeSet<Vec<u8>>,
     places: BTreeMap<OperationId, PlaceRecord>,
@@ -46,6 +51,7 @@ pub(crate) fn records(table: &Table) -> Result<(), String> {
     let shards = count.places.values().filter(|record| !record.place.is_none()).count() as u64;
     same("shards", &facts.shards, &shards)?;
     count.compare_ledger(table)?;
+    count.compare_usage(table)?;
     same("registers", &facts.registers, &count.registers)?;
     same("used bytes", &facts.used_bytes, &count.used_bytes)?;
     let repairs = pending.iter().filter(|key| key[0] == REPAIR_SPACE).count() as u64;
@@ -100,6 +106,21 @@ fn walk(
 }
 
 impl AuditCount {
+    /// INV-USAGE-1, unless the drive is still counting.
+    fn compare_usage(&self, table: &Table) -> Result<(), String> {
+        let Some(kept) = table.bucket_usage.saved() else { return Ok(()) };
+        let mut counted: BTreeMap<BucketId, BucketUsage> = BTreeMap::new();
+        for ((bucket, _), versions) in &self.versions {
+            let usage = counted.entry(*bucket).or_default();
+            versions.iter().for_each(|(_, version)| *usage += *version);
+            usage.objects += versions.iter().min().map_or(0, |(_, latest)| latest.versions);
+        }
+        let phase = |bucket: &BucketId| table.buckets.get(bucket).map(|known| known.stamp.phase);
+        counted.retain(|bucket, _| phase(bucket) != Some(BucketPhase::Deleted));
+        let kept = kept.into_iter().map(|(bucket, kept)| (bucket, kept.usage)).collect();
+        same("usage of buckets", &kept, &counted)
+    }
+
     /// What the scrub owes is what lies ahead of it.
     fn compare_ledger(&self, table: &Table) -> Result<(), String> {
         if table.usage.scrub.phase != ScrubPhase::Shards {
@@ -117,6 +138,12 @@ impl AuditCount {
     fn register(&mut self, key: &[u8], value: &Value) -> Result<(), String> {
         let Value::Register(record) = value else { return Err(format!("{key:?}: no register")) };
         self.registers += 1;
+        let (object, version) = RegisterKey::decode_register(key).map_err(|e| e.to_string())?;
+        let live = record.state.head().filter(|head| head.entry.kind != EntryKind::Tombstone);
+        if let Some(head) = live.filter(|_| object.space == Keyspace::Object) {
+            let counted = (version.rank(head.entry.order), BucketUsage::of_version(&head.entry));
+            self.versions.entry((object.bucket, object.name)).or_default().push(counted);
+        }
         self.pending.extend(record.pending(key));
         for operation in record.state.entries.iter().flat_map(|held| held.entry.data_operations()) {
             *self.references.entry(operation).or_default() += 1;

@@ -12,7 +12,7 @@ use holdfast_drive_api::DriveError;
 use holdfast_erasure::Salt;
 use holdfast_register::Rechecks;
 use holdfast_types::{
-    BucketId, DriveId, ErrorClass, Geometry, HybridTime, OperationId, RegisterKey,
+    BucketId, ClusterLevel, DriveId, ErrorClass, Geometry, HybridTime, OperationId, RegisterKey,
     sabotage::{Bug, planted},
     seam::Clock,
 };
@@ -36,6 +36,7 @@ use crate::{
 };
 
 use super::{
+    bounds::BallotBounds,
     decision::{BasisBatch, DriveDecision, Rejection},
     pins::Pins,
     promises::Promises,
@@ -70,6 +71,8 @@ impl DeviceRoom {
 /// What every decision needs.
 pub(crate) struct Core {
     pub identity: Identity,
+    /// The level that the identity file is marked with. No newer format may be written.
+    pub level: ClusterLevel,
     pub options: DriveOptions,
     pub clock: Arc<dyn Clock>,
     pub disk: Arc<dyn Disk>,
@@ -82,6 +85,7 @@ pub(crate) struct Core {
     pub table: Table,
     pub saved: Saved,
     pub promises: Promises,
+    pub bounds: BallotBounds,
     /// Installs below the purge floor that are in progress, by encoded register.
     pub rechecks: Rechecks<Bytes>,
     pub pins: Pins,

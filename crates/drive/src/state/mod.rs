@@ -3,6 +3,7 @@
 pub(crate) mod account;
 pub(crate) mod admission;
 pub(crate) mod audit;
+pub(crate) mod bounds;
 pub(crate) mod core;
 pub(crate) mod decision;
 pub(crate) mod notice;

@@ -143,13 +143,13 @@ impl Promises {
     }
 
     /// Remembers a promise.
-    pub fn promise(&mut self, key: Vec<u8>, ballot: Ballot) {
+    pub fn promise(&mut self, key: Bytes, ballot: Ballot) {
         debug_assert!(ballot >= self.floor, "nothing is promised below the floor");
         if self.promises.len() >= PROMISES_MAX {
             let highest = self.promises.drain().map(|(_, promise)| promise).max();
             self.floor = self.floor.max(highest.unwrap_or_default());
         }
-        self.promises.insert(key.into(), ballot);
+        self.promises.insert(key, ballot);
     }
 
     /// Remembers an accepted operation. A promise at or below its ballot is kept by the entry.

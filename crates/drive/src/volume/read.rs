@@ -85,15 +85,23 @@ impl HeldPlace {
     }
 
     /// The `len` bytes from `offset` of the shard.
-    fn read_new(&self, medium: Medium, offset: u64, len: usize) -> Result<Vec<u8>, DiskError> {
-        if let (Medium::Cache, Self::Extents { volumes, extents, .. }) = (medium, self)
+    fn read_new(&self, medium: Medium, offset: u64, len: usize) -> Result<Bytes, DiskError> {
+        if let Self::Extents { volumes, extents, .. } = self
             && let Some((extent, at)) = sole_extent(extents, offset, len as u64)
         {
-            return volumes.file(extent.volume)?.read_new(at, len);
+            let file = volumes.file(extent.volume)?;
+            if medium == Medium::Cache {
+                return file.read_new(at, len).map(Bytes::from);
+            }
+            // Whole blocks, so that the device reads straight into the memory that is returned.
+            let skip = (at % BLOCK_U64) as usize;
+            let mut blocks = AlignedBuf::zeroed((skip + len).next_multiple_of(BLOCK));
+            file.read_medium(at - skip as u64, &mut blocks)?;
+            return Ok(Bytes::from_owner(blocks).slice(skip..skip + len));
         }
         let mut bytes = vec![0; len];
         self.read(medium, offset, &mut bytes)?;
-        Ok(bytes)
+        Ok(bytes.into())
     }
 
     /// What each extent says of itself, from the device; none inline. `None` for what is rotten.
@@ -312,7 +320,7 @@ impl ShardReader {
             return Err(DriveError::failed(self.drive, ErrorClass::Damaged, message));
         }
         let read = self.source.read_new(medium, offset, (end - offset) as usize);
-        Ok(read.map_err(|e| unread(self.drive, &e))?.into())
+        read.map_err(|e| unread(self.drive, &e))
     }
 }
 

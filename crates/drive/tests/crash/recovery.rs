@@ -15,7 +15,7 @@ use holdfast_drive_api::{
     DriveReply, DriveRequest, DriveResult, Filled, Issue, MemberReply, MemberRequest, Read,
     RotRange, ShardRead, ShardSource, scrub::ScrubPhase,
 };
-use holdfast_register::ShardStatus;
+use holdfast_register::{KeyExtent, ShardStatus};
 use holdfast_types::{
     DriveState, Geometry, OperationId, RegisterKey, ScrubOrder, SetEpoch, SetIndex,
 };
@@ -133,7 +133,7 @@ impl World {
 
     pub fn call_read(&mut self, key: &RegisterKey) -> Result<holdfast_register::KeyView, String> {
         let scope = self.current_scope();
-        let read = Read { scope, key: key.clone(), version: None, inline: false };
+        let read = Read { scope, key: key.clone(), extent: KeyExtent::Front, inline: false };
         let slot = Arc::new(Mutex::new(None));
         let filled = slot.clone();
         let done = Box::new(move |result| *filled.lock().unwrap() = Some(result));

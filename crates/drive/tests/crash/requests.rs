@@ -6,7 +6,7 @@ use holdfast_drive_api::{
     Settle, ShardSource, UploadTarget,
 };
 use holdfast_erasure::{Salt, encode_body};
-use holdfast_register::{HolderMask, Refusal, ShardStatus};
+use holdfast_register::{HolderMask, KeyExtent, Refusal, ShardStatus};
 use holdfast_types::{
     Ballot, Entry, EntryKind, ErrorClass, Geometry, HybridTime, OperationId, PartRef, RegisterKey,
     ScrubOrder, VersionId, WriterId,
@@ -314,6 +314,7 @@ impl World {
 
     pub fn prepare(&mut self) {
         let prepare = Prepare {
+            extent: KeyExtent::Front,
             scope: self.current_scope(),
             key: self.any_key(),
             ballot: self.fresh_ballot(),
@@ -325,7 +326,7 @@ impl World {
         // A promise changes nothing that a restart keeps per key.
         let answer = last.prepare(&prepare, now).map(|()| None);
         let key = prepare.key.clone();
-        self.ask(DriveRequest::Prepare(prepare), answer, None, Some(key));
+        self.ask(DriveRequest::Prepare(Box::new(prepare)), answer, None, Some(key));
     }
 
     pub fn install(&mut self) {
@@ -358,7 +359,8 @@ impl World {
     pub fn read(&mut self) {
         let key = self.any_key();
         let scope = self.current_scope();
-        let read = Read { scope, key: key.clone(), version: None, inline: self.one_in(2) };
+        let read =
+            Read { scope, key: key.clone(), extent: KeyExtent::Front, inline: self.one_in(2) };
         self.ask(DriveRequest::Read(read), Ok(None), None, Some(key));
     }
 

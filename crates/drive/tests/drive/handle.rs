@@ -13,7 +13,12 @@ use super::*;
 const SOON: Duration = Duration::from_secs(20);
 
 fn read(name: &str) -> DriveRequest {
-    DriveRequest::Read(Read { scope: scope(), key: key(name), version: None, inline: false })
+    DriveRequest::Read(Read {
+        scope: scope(),
+        key: key(name),
+        extent: holdfast_register::KeyExtent::Front,
+        inline: false,
+    })
 }
 
 /// A request whose answer goes to a channel, with the thread that it came from.
@@ -83,6 +88,7 @@ fn what_would_hold_a_caller_up_comes_back() {
         limit: 1,
         metadata: false,
         skip_deleted: false,
+        versions_from: None,
     };
     let scan = vec![heard(DriveRequest::Scan(scan)).0];
     assert!(drive.try_handle(scan, u64::MAX).is_err());

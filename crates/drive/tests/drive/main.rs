@@ -5,6 +5,7 @@ mod erase;
 mod handle;
 mod idle;
 mod index;
+mod level;
 mod manifests;
 mod member;
 mod merges;
@@ -17,6 +18,8 @@ mod rig;
 mod size;
 mod space;
 mod tombstones;
+mod usage;
+mod versions;
 mod waiting;
 
 use std::sync::{Arc, Mutex};
@@ -36,7 +39,7 @@ use holdfast_drive_api::{
     DriveError, DriveReply, DriveRequest, DriveResult, ListPending, PendingKind, Pin, Prepare,
     Read, Scan, ShardSource,
 };
-use holdfast_register::{Refusal, ShardStatus};
+use holdfast_register::{KeyExtent, Refusal, ShardStatus};
 use holdfast_types::{
     ClusterId, Entry, EntryKind, Geometry, HybridTime, Keyspace, OperationId, VersionId,
     seam::{ManualClock, SeededRandom},
@@ -170,7 +173,7 @@ fn no_answer_leaves_before_its_batch_is_durable() {
         Box::new(move |r: DriveResult| answers.lock().unwrap().push((name, r.is_ok())))
     };
     rig.drive.handle(DriveRequest::Accept(Box::new(inline_put("a", 1, b"body"))), slot("accept"));
-    let read = Read { scope: scope(), key: key("a"), version: None, inline: false };
+    let read = Read { scope: scope(), key: key("a"), extent: KeyExtent::Front, inline: false };
     rig.drive.handle(DriveRequest::Read(read), slot("read"));
     rig.drive.handle(DriveRequest::Accept(Box::new(inline_put("a", 0, b"older"))), slot("refused"));
     assert!(answers.lock().unwrap().is_empty());
@@ -270,13 +273,14 @@ fn a_finished_upload_is_readable_until_it_is_discarded() {
 fn a_promise_survives_a_restart() {
     let (_, mut rig) = Rig::sim();
     let prepare = |n| {
-        DriveRequest::Prepare(Prepare {
+        DriveRequest::Prepare(Box::new(Prepare {
+            extent: KeyExtent::Front,
             scope: scope(),
             key: key("k"),
             ballot: ballot(n),
             since: HybridTime(0),
             inline: false,
-        })
+        }))
     };
     rig.call(prepare(100)).unwrap();
     let lower = rig.put("k", 50, b"late");
@@ -298,8 +302,9 @@ fn a_new_drive_has_forgotten_nothing() {
     let remembers = |rig: &mut Rig, n| {
         let since = ballot(n).time;
         let (scope, key, ballot) = (scope(), key("k"), ballot(n + 9_000_000));
-        let prepare = Prepare { scope, key, ballot, since, inline: false };
-        let reported = rig.call(DriveRequest::Prepare(prepare));
+        let prepare =
+            Prepare { extent: KeyExtent::Front, scope, key, ballot, since, inline: false };
+        let reported = rig.call(DriveRequest::Prepare(Box::new(prepare)));
         let Ok(DriveReply::View { view, .. }) = reported else { panic!("{reported:?}") };
         view.remembers
     };
@@ -331,6 +336,7 @@ fn scans_and_pending_items_page_in_order() {
             limit: 2,
             metadata: false,
             skip_deleted: false,
+            versions_from: None,
         };
         let Ok(DriveReply::Page(page)) = rig.call(DriveRequest::Scan(scan)) else { panic!() };
         seen.extend(page.keys.iter().map(|k| String::from_utf8(k.name.to_vec()).unwrap()));
@@ -372,6 +378,7 @@ fn pages_end_by_bytes_as_well() {
         limit: 5,
         metadata,
         skip_deleted: false,
+        versions_from: None,
     };
     for (metadata, keys, more) in [(true, 2, true), (false, 5, false)] {
         let Ok(DriveReply::Page(page)) = rig.call(DriveRequest::Scan(scan(metadata))) else {

@@ -15,7 +15,7 @@ use holdfast_drive_api::{
     MemberReply, MemberRequest, Prepare, Read, RepairPart, Scope, ShardSource, Standing,
 };
 use holdfast_erasure::{Salt, encode_body};
-use holdfast_register::{Refusal, ShardStatus};
+use holdfast_register::{KeyExtent, Refusal, ShardStatus};
 use holdfast_types::{
     Ballot, BucketEpoch, BucketId, BucketPhase, BucketStamp, ClusterId, DriveId, DriveState, Entry,
     EntryKind, Geometry, HybridTime, OperationId, PartRef, RegisterKey, SetEpoch, SetIndex,
@@ -108,7 +108,7 @@ impl Rig {
 
     fn counts(&mut self, epoch: u64, name: &str) -> bool {
         let key = RegisterKey::object(BUCKET.id, name.to_owned());
-        let read = Read { scope: scope(epoch), key, version: None, inline: false };
+        let read = Read { scope: scope(epoch), key, extent: KeyExtent::Front, inline: false };
         match self.call(DriveRequest::Read(read)) {
             Ok(DriveReply::View { view, .. }) => view.counts,
             other => panic!("{other:?}"),
@@ -168,8 +168,9 @@ fn a_floor_covers_promises() {
     let mut rig = Rig::new(Standing::Counting);
     let key = RegisterKey::object(BUCKET.id, "promised");
     let (ballot, since) = (ballot(900), HybridTime(0));
-    let prepare = Prepare { scope: scope(1), key, ballot, since, inline: false };
-    rig.call(DriveRequest::Prepare(prepare)).unwrap();
+    let prepare =
+        Prepare { extent: KeyExtent::Front, scope: scope(1), key, ballot, since, inline: false };
+    rig.call(DriveRequest::Prepare(Box::new(prepare))).unwrap();
     let floor = |rig: &mut Rig, epoch| match rig.member(MemberRequest::Issue(issue(epoch))) {
         Ok(DriveReply::Member(MemberReply::Issued(issued))) => issued.floor,
         other => panic!("{other:?}"),

@@ -21,6 +21,7 @@ use holdfast_drive_api::{
     Accept, DriveError, DriveReply, DriveRequest, Prepare, Read, Scope, ShardSource, node::Node,
 };
 use holdfast_erasure::{Salt, encode_body};
+use holdfast_register::KeyExtent;
 use holdfast_types::{
     Ballot, BucketEpoch, BucketId, BucketPhase, BucketStamp, ClusterId, DriveId, DriveState, Entry,
     EntryKind, ErrorClass, Geometry, HybridTime, OperationId, RegisterKey, SetEpoch, SetIndex,
@@ -106,6 +107,42 @@ async fn start(seats: Vec<Seat>, clock: &ManualClock) -> NodeHandle {
     node
 }
 
+/// A clock that records the arbiters that read it.
+struct ArbiterClock {
+    clock: ManualClock,
+    arbiters: parking_lot::Mutex<std::collections::BTreeSet<String>>,
+}
+
+impl holdfast_types::seam::Clock for ArbiterClock {
+    fn wall_micros(&self) -> u64 {
+        self.clock.wall_micros()
+    }
+
+    fn monotonic_micros(&self) -> u64 {
+        let thread = std::thread::current();
+        let name = thread.name().filter(|name| name.contains("|arbiter:"));
+        self.arbiters.lock().extend(name.map(str::to_owned));
+        self.clock.monotonic_micros()
+    }
+}
+
+/// A request for facts always goes through the drive's actor, which checks its deadline.
+#[tokio::test]
+async fn each_drive_decides_on_its_own_arbiter() {
+    for (arbiters, expected) in [(None, 4), (Some(2), 2)] {
+        let root = tempfile::tempdir().unwrap();
+        let mut config = config(folders(root.path(), 4), &running_clock());
+        let clock = Arc::new(ArbiterClock { clock: running_clock(), arbiters: Default::default() });
+        config.clock = clock.clone();
+        config.arbiters = arbiters;
+        let node = start_supervisor(config).unwrap();
+        assert!(node.opened(TIMEOUT).await);
+        assert!(node.drives(TIMEOUT).await.iter().all(|facts| facts.state.serves()));
+        assert_eq!(clock.arbiters.lock().len(), expected);
+        assert!(node.shutdown(TIMEOUT).await);
+    }
+}
+
 /// The local carrier passes the suite of its trait. On four folders, one Arbiter and two.
 #[tokio::test]
 async fn the_local_node_conforms() {
@@ -185,7 +222,10 @@ async fn put(node: &dyn Node, write: &Write) {
 async fn holds(node: &dyn Node, write: &Write) -> bool {
     let read = |drive| {
         let (scope, key) = (scope(), write.key.clone());
-        (DriveId(drive), DriveRequest::Read(Read { scope, key, version: None, inline: true }))
+        (
+            DriveId(drive),
+            DriveRequest::Read(Read { scope, key, extent: KeyExtent::Front, inline: true }),
+        )
     };
     let answers = node.call(TIMEOUT, (1..=4).map(read).collect()).await;
     let right = |(answer, shard): (&_, &Bytes)| match answer {
@@ -378,14 +418,17 @@ async fn drives_that_cannot_serve_are_faulty_and_the_others_serve() {
     }
     let down = [3, 4, 60, 7].map(DriveId);
     let prepare = Prepare {
+        extent: KeyExtent::Front,
         scope: scope(),
         key: RegisterKey::object(BucketId(5), "k"),
         ballot: write(1).entry.ballot,
         since: HybridTime(0),
         inline: false,
     };
-    let batch: Vec<_> =
-        down.iter().map(|drive| (*drive, DriveRequest::Prepare(prepare.clone()))).collect();
+    let batch: Vec<_> = down
+        .iter()
+        .map(|drive| (*drive, DriveRequest::Prepare(Box::new(prepare.clone()))))
+        .collect();
     for answer in node.node().call(TIMEOUT, batch).await {
         assert_eq!(answer.unwrap_err().class(), ErrorClass::Unavailable);
     }

@@ -22,6 +22,7 @@ use holdfast_drive_api::{
     UploadTarget, node::Node,
 };
 use holdfast_erasure::{Salt, encode_body};
+use holdfast_register::KeyExtent;
 use holdfast_types::{
     Ballot, BucketEpoch, BucketId, BucketPhase, BucketStamp, ClusterId, DriveId, DriveIo,
     DriveState, Entry, EntryKind, ErrorClass, Geometry, HybridTime, OperationId, RegisterKey,
@@ -180,7 +181,7 @@ fn is_done(result: &DriveResult) -> bool {
 }
 
 async fn holds(node: &dyn Node, drive: u128, n: u64) -> bool {
-    let read = Read { scope: scope(), key: key(n), version: None, inline: false };
+    let read = Read { scope: scope(), key: key(n), extent: KeyExtent::Front, inline: false };
     let result = one(node, drive, DriveRequest::Read(read), TIMEOUT).await;
     matches!(result, Ok(DriveReply::View { view, .. }) if !view.registers.is_empty())
 }
@@ -236,7 +237,7 @@ async fn a_hung_look_up_holds_its_own_drive_alone() {
     stage.disks[0].hang();
     let mut late = Vec::new();
     for n in 0..10 {
-        let read = Read { scope: scope(), key: key(n), version: None, inline: false };
+        let read = Read { scope: scope(), key: key(n), extent: KeyExtent::Front, inline: false };
         for request in [DriveRequest::Read(read), accept(100 + n)] {
             let node = Arc::clone(&node);
             late.push(tokio::spawn(async move { one(&*node, 1, request, TIMEOUT).await }));

@@ -13,7 +13,7 @@ use holdfast_drive_api::{
     ShardRead, ShardSource, UploadTarget,
 };
 use holdfast_erasure::{Salt, encode_body};
-use holdfast_register::HolderMask;
+use holdfast_register::{HolderMask, KeyExtent};
 use holdfast_types::{
     Ballot, BucketEpoch, BucketId, BucketPhase, BucketStamp, ClusterId, DriveId, Entry, EntryKind,
     Geometry, HybridTime, OperationId, RegisterKey, SetEpoch, SetIndex, ShardIndex, VersionId,
@@ -132,7 +132,7 @@ impl Rig {
     }
 
     pub fn read(&mut self, name: &str) -> (holdfast_register::KeyView, Vec<Bytes>) {
-        let read = Read { scope: scope(), key: key(name), version: None, inline: true };
+        let read = Read { scope: scope(), key: key(name), extent: KeyExtent::Front, inline: true };
         match self.call(DriveRequest::Read(read)).unwrap() {
             DriveReply::View { view, inline } => {
                 (view, inline.into_iter().map(|shard| shard.bytes).collect())

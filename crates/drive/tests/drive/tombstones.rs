@@ -78,6 +78,7 @@ impl Subject {
             limit,
             metadata: false,
             skip_deleted: true,
+            versions_from: None,
         };
         let (sender, receiver) = std::sync::mpsc::channel();
         let drive = &mut self.rig.drive;

@@ -12,7 +12,7 @@ use holdfast_drive::{
 use holdfast_drive_api::{
     Accept, DriveError, DriveReply, DriveRequest, DriveResult, Read, ShardSource,
 };
-use holdfast_register::Refusal;
+use holdfast_register::{KeyExtent, Refusal};
 use holdfast_types::{
     DriveState, Entry, ErrorClass, Geometry, OperationId, PartRef, VersionId, limits,
     seam::SeededRandom,
@@ -32,7 +32,12 @@ fn names(answers: &Answers) -> Vec<&'static str> {
 }
 
 fn read_of(name: &str) -> DriveRequest {
-    DriveRequest::Read(Read { scope: scope(), key: key(name), version: None, inline: true })
+    DriveRequest::Read(Read {
+        scope: scope(),
+        key: key(name),
+        extent: KeyExtent::Front,
+        inline: true,
+    })
 }
 
 /// A drive whose state lies in a run, on a disk of which nothing is in memory.

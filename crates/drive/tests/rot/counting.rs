@@ -2,6 +2,7 @@
 
 use holdfast_drive::value::PLACE_SPACE;
 use holdfast_drive_api::{MemberReply, RotRange};
+use holdfast_register::KeyExtent;
 
 use super::{places::rot_block, *};
 
@@ -23,7 +24,7 @@ fn a_count_does_not_wait_for_ticks() {
     rig.reopen();
     for n in 1..=500 {
         let (scope, key) = (scope(), object(n, 100).key);
-        rig.only(DriveRequest::Read(Read { scope, key, version: None, inline: true }));
+        rig.only(DriveRequest::Read(Read { scope, key, extent: KeyExtent::Front, inline: true }));
     }
     for ticks in 1.. {
         rig.clock.advance_micros(200_000);

@@ -7,7 +7,7 @@ use holdfast_drive_api::{
     DriveError, DriveReply, DriveRequest, DriveResult, Filled, Gap, Issue, MemberReply,
     MemberRequest, Prepare, Purge, Read, RotRange, RotStanding, ShardSource,
 };
-use holdfast_register::{KeyView, Refusal};
+use holdfast_register::{KeyExtent, KeyView, Refusal};
 use holdfast_types::{Ballot, EntryKind, ErrorClass, Geometry, SetEpoch, SetIndex, VersionId};
 
 use super::{EPOCH, Object, Rig, accept, object, patient, places::indexed, scope};
@@ -74,7 +74,12 @@ impl Rig {
 
     /// What is shown of a key; `None` when the drive is silent.
     fn view(&mut self, object: &Object) -> Option<KeyView> {
-        let read = Read { scope: scope(), key: object.key.clone(), version: None, inline: false };
+        let read = Read {
+            scope: scope(),
+            key: object.key.clone(),
+            extent: KeyExtent::Front,
+            inline: false,
+        };
         match self.call(DriveRequest::Read(read)) {
             Ok(DriveReply::View { view, .. }) => Some(view),
             Err(DriveError::Failed { class: ErrorClass::Damaged, .. }) => None,
@@ -193,6 +198,10 @@ fn a_range_is_opened_filled_and_leaves_the_record() {
             assert_eq!((rig.ranges(), rig.unfilled()), (Vec::new(), 0));
             assert_eq!(rig.drive.facts().reason, "");
             check(&mut rig, (&silent, &border), &brought, &back, true);
+            // The audit compares the usage with a recount only if it is known (INV-USAGE-1).
+            run_jobs(&mut rig.drive);
+            let usage = rig.only(DriveRequest::Usage(vec![scope().bucket.id]));
+            assert!(matches!(usage, Some(Ok(DriveReply::Usage(Some(_))))), "{usage:?}");
             rig.drive.audit().unwrap();
             rig.drive.audit_blocks().unwrap();
             rig.reopen();
@@ -244,8 +253,9 @@ fn shows_nothing(rig: &mut Rig, silent: &[u64]) {
         );
         let (ballot, since) = (late.entry.ballot, holdfast_types::HybridTime(0));
         let (key, inline) = (late.key.clone(), false);
-        let prepare = Prepare { scope: scope(), key, ballot, since, inline };
-        let promised = rig.call(DriveRequest::Prepare(prepare));
+        let prepare =
+            Prepare { extent: KeyExtent::Front, scope: scope(), key, ballot, since, inline };
+        let promised = rig.call(DriveRequest::Prepare(Box::new(prepare)));
         assert!(matches!(promised, Err(DriveError::Refused { .. })), "{n}: {promised:?}");
     }
     let (shown, gaps) = rig.index();
@@ -309,8 +319,9 @@ fn what_came_since_is_kept_and_may_rot_again() {
     }
     let key = object(silent[0], 100).key;
     let ballot = Ballot { time: floor.time.tick().tick(), ..floor };
-    let prepare = Prepare { scope: scope(), key, ballot, since, inline: false };
-    match rig.call(DriveRequest::Prepare(prepare)) {
+    let prepare =
+        Prepare { extent: KeyExtent::Front, scope: scope(), key, ballot, since, inline: false };
+    match rig.call(DriveRequest::Prepare(Box::new(prepare))) {
         Ok(DriveReply::View { view, .. }) => {
             assert!(!view.counts && !view.remembers && holds(&view, &above(silent[0])));
         }
@@ -348,7 +359,12 @@ fn what_came_since_is_kept_and_may_rot_again() {
 fn the_memtable_forgets_what_is_void() {
     let mut rig = Rig::layered(patient());
     for n in 1..=OBJECTS {
-        let read = Read { scope: scope(), key: object(n, 100).key, version: None, inline: false };
+        let read = Read {
+            scope: scope(),
+            key: object(n, 100).key,
+            extent: KeyExtent::Front,
+            inline: false,
+        };
         rig.only(DriveRequest::Read(read));
     }
     drop(rig.drive.tick());

@@ -28,7 +28,7 @@ use holdfast_drive_api::{
     PendingKind, Read, RepairPart, Scope, Settle, ShardRead, ShardSource, UploadTarget, Verify,
 };
 use holdfast_erasure::{Salt, encode_body};
-use holdfast_register::{HolderMask, ShardStatus};
+use holdfast_register::{HolderMask, KeyExtent, ShardStatus};
 use holdfast_types::{
     Ballot, BucketEpoch, BucketId, BucketPhase, BucketStamp, ClusterId, DriveId, Entry, EntryKind,
     ErrorClass, Geometry, HybridTime, OperationId, PartRef, RegisterKey, SetEpoch, SetIndex,
@@ -271,7 +271,7 @@ impl Rig {
     /// The status of the shard, as a coordinator is shown it, and what rides along inline.
     fn shown(&mut self, object: &Object) -> (ShardStatus, usize) {
         let (scope, key) = (scope(), object.key.clone());
-        let read = DriveRequest::Read(Read { scope, key, version: None, inline: true });
+        let read = DriveRequest::Read(Read { scope, key, extent: KeyExtent::Front, inline: true });
         let Ok(DriveReply::View { view, inline }) = self.call(read) else { panic!("no view") };
         let register = &view.registers[&VersionId::NULL];
         (register.of_operation(object.entry.operation).unwrap().shard, inline.len())
@@ -303,7 +303,12 @@ impl Rig {
 
     /// Whether the entry of an object is shown; `None` when the drive fails to say.
     fn held(&mut self, object: &Object) -> Option<bool> {
-        let read = Read { scope: scope(), key: object.key.clone(), version: None, inline: false };
+        let read = Read {
+            scope: scope(),
+            key: object.key.clone(),
+            extent: KeyExtent::Front,
+            inline: false,
+        };
         match self.call(DriveRequest::Read(read)) {
             Ok(DriveReply::View { view, .. }) => {
                 let register = view.registers.get(&VersionId::NULL);

@@ -14,7 +14,7 @@ use holdfast_drive::{
     value::{PLACE_SPACE, REPAIR_SPACE},
 };
 use holdfast_drive_api::{DriveReply, DriveRequest, ListPending, PendingKind};
-use holdfast_register::{HolderMask, ShardStatus};
+use holdfast_register::{HolderMask, KeyExtent, ShardStatus};
 use holdfast_types::{Entry, EntryKind, Geometry, OperationId, codec::Reader};
 
 use super::{Object, Rig, SHARD, made_of, object, patient};
@@ -350,7 +350,12 @@ fn a_deleted_bucket_is_erased_once_its_places_are_known() {
     rig.reopen();
     for object in &objects {
         let (scope, key) = (super::scope(), object.key.clone());
-        rig.only(DriveRequest::Read(super::Read { scope, key, version: None, inline: true }));
+        rig.only(DriveRequest::Read(super::Read {
+            scope,
+            key,
+            extent: KeyExtent::Front,
+            inline: true,
+        }));
     }
     let bucket = super::BucketStamp {
         epoch: super::BucketEpoch(9),
@@ -388,7 +393,7 @@ fn crash_at_any_step_of_a_count(jobs_first: bool) {
             rig.only(DriveRequest::Read(super::Read {
                 scope: super::scope(),
                 key: object.key.clone(),
-                version: None,
+                extent: KeyExtent::Front,
                 inline: true,
             }));
         }

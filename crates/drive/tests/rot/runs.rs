@@ -5,6 +5,7 @@ use holdfast_drive::{device::Disk, drive::run_jobs};
 use holdfast_drive_api::{
     DriveError, DriveReply, DriveRequest, Gap, ListIndex, MemberReply, MemberRequest, Read, Scan,
 };
+use holdfast_register::KeyExtent;
 use holdfast_types::{ErrorClass, Keyspace, RegisterKey, VersionId};
 
 use super::{Object, Rig, object, patient, scope};
@@ -48,6 +49,7 @@ impl Rig {
                 limit,
                 metadata: false,
                 skip_deleted: false,
+                versions_from: None,
             };
             let Ok(DriveReply::Page(page)) = self.call(DriveRequest::Scan(scan)) else { panic!() };
             names.extend(page.keys.into_iter().map(|key| key.name));
@@ -213,7 +215,12 @@ fn a_range_is_replayed() {
     rig.reopen();
     rig.rot_run();
     for object in &objects {
-        let read = Read { scope: scope(), key: object.key.clone(), version: None, inline: false };
+        let read = Read {
+            scope: scope(),
+            key: object.key.clone(),
+            extent: KeyExtent::Front,
+            inline: false,
+        };
         rig.drive.handle(DriveRequest::Read(read), Box::new(|_| ()));
         for job in rig.drive.take_load_jobs() {
             let outcome = job.run();

@@ -2,7 +2,7 @@
 
 use holdfast_drive::{drive::run_jobs, value::PLACE_SPACE};
 use holdfast_drive_api::{DriveRequest, Purge, Read, ShardSource, Verify};
-use holdfast_register::HolderMask;
+use holdfast_register::{HolderMask, KeyExtent};
 use holdfast_types::{
     ScrubOrder, VersionId,
     seam::{Random as _, SeededRandom},
@@ -53,7 +53,7 @@ fn any_request(rig: &Rig, random: &SeededRandom, newest: &mut Vec<Object>) -> Dr
             DriveRequest::Verify(Verify { scope, key, version, operation, shard: SHARD })
         }
         6 => DriveRequest::Purge(Purge { scope, key, version, ballot: known.entry.ballot }),
-        _ => DriveRequest::Read(Read { scope, key, version: None, inline: true }),
+        _ => DriveRequest::Read(Read { scope, key, extent: KeyExtent::Front, inline: true }),
     }
 }
 

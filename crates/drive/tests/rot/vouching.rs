@@ -2,7 +2,7 @@
 
 use holdfast_drive::value::PLACE_SPACE;
 use holdfast_drive_api::Prepare;
-use holdfast_register::KeyView;
+use holdfast_register::{KeyExtent, KeyView};
 
 use super::*;
 
@@ -11,13 +11,14 @@ const LATER_MICROS: u64 = 60_000_000;
 fn prepared(rig: &mut Rig, object: &Object, tick: u64) -> KeyView {
     let time = HybridTime::from_micros(START_MICROS + LATER_MICROS + tick);
     let prepare = Prepare {
+        extent: KeyExtent::Front,
         scope: scope(),
         key: object.key.clone(),
         ballot: Ballot { generation: 1, time, writer: WriterId(2) },
         since: HybridTime::from_micros(START_MICROS + LATER_MICROS),
         inline: false,
     };
-    match rig.call(DriveRequest::Prepare(prepare)) {
+    match rig.call(DriveRequest::Prepare(Box::new(prepare))) {
         Ok(DriveReply::View { view, .. }) => view,
         other => panic!("{other:?}"),
     }

@@ -77,7 +77,7 @@ impl IncomingBody {
             };
             self.total += chunk.len() as u64;
             cutter.push(chunk);
-            if self.total > limits::PART_BYTES_MAX {
+            if self.total > limits::STORED_BODY_BYTES_MAX {
                 return Err(StoreError::EntityTooLarge);
             }
         }

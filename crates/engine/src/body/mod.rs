@@ -7,12 +7,14 @@
 //!      drives --answers to the look--> inline (decoded) --> client
 //! ```
 //!
+//! `cache` keeps stripes that are read repeatedly.
 //! `reupload` restarts an upload that lost a node, with the bytes from its `source`. `lease` frees
 //! uploads that no entry names.
 //! `restore` makes lost shards anew from the others. `admission` bounds the memory of all of it.
 
 pub(crate) mod admission;
 mod buffer;
+pub(crate) mod cache;
 pub(crate) mod data;
 mod incoming;
 pub(crate) mod inline;
@@ -33,13 +35,17 @@ use holdfast_types::{Geometry, limits};
 
 use crate::drives::SetDrives;
 
-use self::admission::{Admission, RestorePurpose};
+use self::{
+    admission::{Admission, RestorePurpose},
+    cache::ReadCache,
+};
 
 /// The way of bodies to and from the drives of one set.
 #[derive(Clone)]
 pub(crate) struct Bodies {
     pub(crate) drives: Arc<SetDrives>,
     pub(crate) admission: Arc<Admission>,
+    pub(crate) cache: Arc<ReadCache>,
     /// For whose sake lost shards are made anew.
     pub(crate) purpose: RestorePurpose,
 }

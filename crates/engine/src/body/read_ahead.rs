@@ -36,6 +36,10 @@ const STRIPES_IN_MEMORY: u64 = 4;
 /// Stripes that lie ready while the next one is read.
 const STRIPES_READY: u64 = 2;
 
+/// The next part is opened when this many stripes of a part are left. The drives have sent those by
+/// then, and streams that were opened earlier could time out.
+const STRIPES_OVERLAP: u64 = 4;
+
 /// A client takes so much in one go: it is in its socket's buffers.
 const SHORT_BYTES: u64 = 1 << 20;
 
@@ -43,8 +47,8 @@ const SHORT_BYTES: u64 = 1 << 20;
 const PIN_AFTER: Duration = Duration::from_millis(250);
 
 impl Bodies {
-    /// The bytes `range` of a candidate's body, its first stripe read already: every later chunk is
-    /// verified, too, and the same entry is read to the end.
+    /// The bytes `range` of a candidate's body, its first stripe read already (of a large stripe,
+    /// its first block). Every chunk is verified, and the same entry is read to the end.
     ///
     /// # Errors
     /// [`StoreError::BelowQuorum`] when fewer than k shards can be read.
@@ -186,8 +190,13 @@ impl BodyReader {
         let widest = run.iter().map(|piece| piece.geometry.stripe_bytes()).max();
         let wanted: u64 = run.iter().map(|piece| piece.range.end - piece.range.start).sum();
         let stripe = wanted.min(widest.unwrap_or_default());
+        let streams = u64::from(run[0].geometry.data_shards);
+        let windows = streams * self.drives().knobs.extra_window_bytes;
+        // The next part has its first stripe in memory, and one more in its streams.
+        let next_part = if run.len() > 1 { 2 * stripe + windows } else { 0 };
+        let bytes = stripe * STRIPES_IN_MEMORY + windows + next_part;
         // Of a short run no more than its bytes, and what they are made of.
-        let bytes = stripe.saturating_mul(STRIPES_IN_MEMORY).min(wanted.saturating_mul(2)) as usize;
+        let bytes = bytes.min(wanted.saturating_mul(2)) as usize;
         let length = if self.range.end - self.range.start <= SHORT_BYTES {
             Length::Short
         } else {
@@ -203,20 +212,55 @@ impl BodyReader {
 
     /// Reads `run` into the buffer until the client has taken it; false when the client does not keep up.
     async fn read(&self, run: Vec<Piece>, buffer: &Buffer) -> Result<bool, StoreError> {
-        let pause = self.drives().knobs.client_pause;
+        let cache = &self.bodies.cache;
+        let mut readers = run
+            .iter()
+            .map(|piece| StripeReader::new(&self.register, cache, &self.candidate, piece));
+        let mut next = readers.next();
         let mut stripe = 0;
-        for piece in run {
-            stripe = piece.geometry.stripe_bytes();
-            let mut body = StripeReader::new(&self.register, &self.candidate, &piece);
-            while let Some(chunks) = body.next_stripe(buffer).await {
-                buffer.put(chunks?);
-                if !buffer.drains_to(STRIPES_READY * stripe, pause).await {
-                    return Ok(false);
+        while let Some(mut reader) = next.take() {
+            stripe = reader.stripe_bytes();
+            if !self.deliver(&mut reader, STRIPES_OVERLAP, buffer).await? {
+                return Ok(false);
+            }
+            next = readers.next();
+            // Other readers may wait for the stripe that is read ahead, so it is polled to its end.
+            let ahead = async {
+                if let Some(next) = &mut next {
+                    next.read_ahead(buffer).await;
                 }
+                Ok(())
+            };
+            let rest = async {
+                match self.deliver(&mut reader, 0, buffer).await {
+                    Ok(true) => Ok(()),
+                    stopped => Err(stopped),
+                }
+            };
+            if let Err(stopped) = futures::try_join!(rest, ahead) {
+                return stopped;
             }
         }
+        let pause = self.drives().knobs.client_pause;
         while buffer.lying() > 0 {
             if !buffer.drains_to(buffer.lying().saturating_sub(stripe), pause).await {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Reads into the buffer until `left` stripes are left; false when the client does not keep up.
+    async fn deliver(
+        &self,
+        reader: &mut StripeReader,
+        left: u64,
+        buffer: &Buffer,
+    ) -> Result<bool, StoreError> {
+        let pause = self.drives().knobs.client_pause;
+        while reader.stripes_left() > left {
+            reader.deliver_stripe(buffer).await?;
+            if !buffer.drains_to(STRIPES_READY * reader.stripe_bytes(), pause).await {
                 return Ok(false);
             }
         }

@@ -46,7 +46,7 @@ impl Bodies {
         length: Option<u64>,
     ) -> Result<Received, StoreError> {
         self.drives.writable().await?;
-        if length.is_some_and(|length| length > limits::PART_BYTES_MAX) {
+        if length.is_some_and(|length| length > limits::STORED_BODY_BYTES_MAX) {
             return Err(StoreError::EntityTooLarge);
         }
         let inline_width = self.width(key, u64::MAX);

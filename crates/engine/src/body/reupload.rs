@@ -77,6 +77,7 @@ impl Uploader<'_> {
             if source.has_ended() && have >= upload.needed() {
                 return Ok(uploaded);
             }
+            bodies.drives.flush_reports().await;
             let error = upload.shortage();
             stalls += u32::from(upload.has_stalled());
             if restarts == RESTARTS_MAX || stalls > STALLS_MAX || !upload.has_lost_drives() {

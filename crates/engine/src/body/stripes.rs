@@ -13,9 +13,12 @@
 
 use std::{
     collections::VecDeque,
-    ops::Range,
+    ops::{Range, RangeInclusive},
     pin::Pin,
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicU8, Ordering::Relaxed},
+    },
     task::{Context, Poll},
     time::Duration,
 };
@@ -35,11 +38,12 @@ use crate::{
         preference,
     },
     error::StoreError,
-    task,
+    task::{self, ReusedTimer},
 };
 
 use super::{
     buffer::Buffer,
+    cache::{CacheLookup, ReadCache, StripeKey},
     stored::{RegisterAt, StoredBody, is_of_block},
 };
 
@@ -119,11 +123,18 @@ struct LateSource {
 /// Reads one body, or one part, stripe by stripe.
 pub(super) struct StripeReader {
     body: Arc<StoredBody>,
+    cache: Arc<ReadCache>,
+    /// The stripe after the last one that the cache supplied, if it supplied any.
+    after_hit: Option<u64>,
     /// Bytes of the body that are wanted.
     wanted: Range<u64>,
     /// The next stripe, and the last one with wanted bytes.
     stripe: u64,
     last: u64,
+    /// The next stripe, if it was read ahead.
+    ahead: Option<Result<Vec<Bytes>, StoreError>>,
+    /// While a stripe is delivered block by block: the data blocks that are in the buffer already.
+    delivered_blocks: Option<u8>,
     /// The k sources of the next stripe.
     ready: Vec<ShardStream>,
     spares: VecDeque<u8>,
@@ -135,11 +146,18 @@ pub(super) struct StripeReader {
     /// How often each shard was late.
     lateness: [u8; 16],
     failures: Vec<(usize, String)>,
+    /// Says when a block is late enough to ask a spare.
+    spare_timer: ReusedTimer,
 }
 
 impl StripeReader {
     /// A reader of one piece of a candidate's body.
-    pub(super) fn new(register: &RegisterAt, candidate: &Candidate, piece: &Piece) -> Self {
+    pub(super) fn new(
+        register: &RegisterAt,
+        cache: &Arc<ReadCache>,
+        candidate: &Candidate,
+        piece: &Piece,
+    ) -> Self {
         let Piece { operation, geometry, range } = piece.clone();
         assert!(!range.is_empty() && range.end <= geometry.size, "a piece lies in its body");
         let k = geometry.data_shards;
@@ -149,35 +167,83 @@ impl StripeReader {
         let ready = chosen.map(ShardStream::of).collect();
         Self {
             body: Arc::new(StoredBody { register: register.clone(), operation, geometry }),
+            cache: cache.clone(),
+            after_hit: None,
             stripe: range.start / geometry.stripe_bytes(),
             last: (range.end - 1) / geometry.stripe_bytes(),
             wanted: range,
+            ahead: None,
+            delivered_blocks: None,
             ready,
             spares,
             resting: Vec::new(),
             late: Vec::new(),
             lateness: [0; 16],
             failures: Vec::new(),
+            spare_timer: ReusedTimer::default(),
         }
     }
 
-    /// The next stripe's wanted bytes; `None` behind the last one. What came before lies in the buffer.
-    pub(super) async fn next_stripe(
-        &mut self,
-        buffer: &Buffer,
-    ) -> Option<Result<Vec<Bytes>, StoreError>> {
-        if self.stripe > self.last {
-            return None;
-        }
+    pub(super) fn stripe_bytes(&self) -> u64 {
+        self.body.geometry.stripe_bytes()
+    }
+
+    /// Stripes that are not in the buffer yet.
+    pub(super) const fn stripes_left(&self) -> u64 {
+        self.last + 1 - self.stripe
+    }
+
+    /// Reads the next stripe and keeps it, while the piece before this one is still delivered.
+    pub(super) async fn read_ahead(&mut self, buffer: &Buffer) {
+        self.ahead = Some(self.read_stripe(self.stripe, buffer).await);
+    }
+
+    /// Puts the next stripe's wanted bytes into the buffer.
+    pub(super) async fn deliver_stripe(&mut self, buffer: &Buffer) -> Result<(), StoreError> {
         let stripe = self.stripe;
+        let is_large = self.stripe_bytes() >= self.body.drives().knobs.large_stripe_bytes;
+        self.delivered_blocks = is_large.then_some(0);
+        let mut chunks = match self.ahead.take() {
+            Some(ahead) => ahead?,
+            None => self.read_stripe(stripe, buffer).await?,
+        };
+        let came: u64 = chunks.iter().map(|chunk| chunk.len() as u64).sum();
+        let wanted = self.wanted_of(stripe);
+        assert_eq!(came, wanted.end - wanted.start, "the next stripe's bytes follow at once");
         self.stripe += 1;
-        let read = self.read_stripe(stripe, buffer).await;
-        if let Ok(chunks) = &read {
-            let came: u64 = chunks.iter().map(|chunk| chunk.len() as u64).sum();
-            let wanted = self.wanted_of(stripe);
-            assert_eq!(came, wanted.end - wanted.start, "the next stripe's bytes follow at once");
+        // There is one chunk for each needed block.
+        buffer.put(chunks.split_off(self.delivered_blocks.take().unwrap_or(0).into()));
+        Ok(())
+    }
+
+    /// Of a large stripe, delivers the verified blocks that are next in order. That waits until
+    /// enough streams are open. They keep their shards, so an overwrite cannot cut the response
+    /// short once it has begun.
+    fn deliver_early(
+        &mut self,
+        stripe: u64,
+        payloads: &[Option<Bytes>],
+        opened: &AtomicU8,
+        buffer: &Buffer,
+    ) {
+        let Some(delivered) = self.delivered_blocks else { return };
+        let needed = self.needed(stripe);
+        if usize::from(opened.load(Relaxed)) < needed.len() {
+            return;
         }
-        Some(read)
+        let first = needed.start + delivered;
+        let ready = payloads[first.into()..needed.end.into()].iter().cloned();
+        let ready: Vec<Bytes> = ready.map_while(|payload| payload).collect();
+        if !ready.is_empty() {
+            self.delivered_blocks = Some(delivered + ready.len() as u8);
+            buffer.put(trim(ready, self.block_start(stripe, first), &self.wanted));
+        }
+    }
+
+    /// Where in the body a data shard's block of a stripe begins.
+    fn block_start(&self, stripe: u64, shard: u8) -> u64 {
+        let payload = u64::from(self.body.geometry.payload_len(stripe));
+        stripe * self.stripe_bytes() + u64::from(shard) * payload
     }
 
     /// The wanted bytes of a stripe, counted from its beginning.
@@ -188,32 +254,63 @@ impl StripeReader {
         self.wanted.start.clamp(start, end) - start..self.wanted.end.clamp(start, end) - start
     }
 
+    /// The wanted bytes of a stripe, from the cache or the drives.
     async fn read_stripe(
         &mut self,
         stripe: u64,
         buffer: &Buffer,
     ) -> Result<Vec<Bytes>, StoreError> {
+        let StoredBody { operation, geometry, .. } = *self.body;
         let needed = self.needed(stripe);
+        let start = self.block_start(stripe, needed.start);
+        let cache = self.cache.clone();
+        let key = StripeKey { operation, geometry, stripe, blocks: needed.clone() };
+        let blocks = match cache.lookup(key).await {
+            CacheLookup::Hit(blocks) => {
+                // Open streams would only bring blocks that are skipped.
+                self.ready.iter_mut().for_each(|source| source.stream = None);
+                self.after_hit = Some(stripe + 1);
+                blocks
+            }
+            CacheLookup::Miss(ticket) => {
+                let blocks = self.fetch_stripe(stripe, needed, buffer).await?;
+                if let Some(ticket) = ticket {
+                    ticket.fulfil(&blocks).await;
+                }
+                blocks
+            }
+        };
+        Ok(trim(blocks, start, &self.wanted))
+    }
+
+    /// The verified payloads of the `needed` data shards of a stripe, restored if necessary.
+    async fn fetch_stripe(
+        &mut self,
+        stripe: u64,
+        needed: Range<u8>,
+        buffer: &Buffer,
+    ) -> Result<Vec<Bytes>, StoreError> {
         self.take_back(stripe);
         let payloads = self.gather(stripe, needed.clone(), buffer).await?;
-        let geometry = self.body.geometry;
-        let start = stripe * geometry.stripe_bytes();
-        let here =
-            |shards: Range<u8>| shards.into_iter().all(|s| payloads[usize::from(s)].is_some());
-        if here(needed.clone()) {
-            let len = u64::from(geometry.payload_len(stripe));
-            let from = start + u64::from(needed.start) * len;
-            let data = needed.filter_map(|shard| payloads[usize::from(shard)].clone());
-            return Ok(trim(data.collect(), from, &self.wanted));
+        let needed = usize::from(needed.start)..usize::from(needed.end);
+        if let Some(data) = payloads[needed.clone()].iter().cloned().collect() {
+            return Ok(data);
         }
+        let geometry = self.body.geometry;
         let damaged = |e| StoreError::Internal { message: format!("decode stripe failed: {e}") };
-        let bytes = if geometry.stripe_len(stripe) > HEAVY_BYTES {
+        let data = if geometry.stripe_len(stripe) > HEAVY_BYTES {
             let decode = move || decode_stripe(&geometry, stripe, &payloads);
             task::heavy(decode).await.map_err(damaged)?
         } else {
             decode_stripe(&geometry, stripe, &payloads).map_err(damaged)?
         };
-        Ok(trim(bytes, start, &self.wanted))
+        Ok(data[needed].to_vec())
+    }
+
+    /// The last block of a stream that is opened for `stripe`. After a cache hit, other readers
+    /// are probably fetching the next stripes, so streams start short and double in length.
+    fn stream_end(&self, stripe: u64) -> u64 {
+        self.after_hit.map_or(self.last, |after_hit| self.last.min(2 * stripe - after_hit))
     }
 
     /// The data shards whose blocks of a stripe have wanted bytes.
@@ -288,6 +385,7 @@ impl StripeReader {
         let mut running: FuturesUnordered<BlockFetch> = FuturesUnordered::new();
         // Sources whose blocks are not wanted, as long as all is well.
         let mut idle = Vec::new();
+        let opened = Arc::new(AtomicU8::new(0));
         let ready = std::mem::take(&mut self.ready);
         let lean = needed.clone().all(|shard| ready.iter().any(|source| source.shard == shard));
         for source in ready {
@@ -295,9 +393,11 @@ impl StripeReader {
                 idle.push(source);
             } else {
                 let last = if lean { self.last_needed(source.shard) } else { self.last };
-                running.push(fetch(self.body.clone(), source, stripe, last.max(stripe)));
+                let last = last.clamp(stripe, self.stream_end(stripe));
+                running.push(fetch(self.body.clone(), source, stripe..=last, opened.clone()));
             }
         }
+        let timeout = self.body.drives().deadline(Wait::Spare(AnswerKind::Block));
         let (mut enough, mut calm) = (if lean { needed.len() } else { k }, CALM);
         loop {
             if self.ready.len() >= enough {
@@ -307,17 +407,17 @@ impl StripeReader {
                 self.put_off(stripe, running);
                 return Ok(payloads);
             }
-            let timeout = self.body.drives().deadline(Wait::Spare(AnswerKind::Block));
-            let well = match tokio::time::timeout(timeout, running.next()).await {
+            self.deliver_early(stripe, &payloads, &opened, buffer);
+            let well = match self.spare_timer.timeout(timeout, running.next()).await.ok_or(()) {
                 Ok(Some(fetched)) => {
                     calm = CALM;
                     self.take(fetched, &mut payloads)
                 }
-                Err(_) if calm > 0 && buffer.lying() > 0 => {
+                Err(()) if calm > 0 && buffer.lying() > 0 => {
                     calm -= 1;
                     true
                 }
-                Err(_) if self.spares.is_empty() && self.late.is_empty() && idle.is_empty() => {
+                Err(()) if self.spares.is_empty() && self.late.is_empty() && idle.is_empty() => {
                     // Nobody is left to ask: wait for those that were asked.
                     let Some(fetched) = running.next().await else { return Err(self.too_few()) };
                     self.take(fetched, &mut payloads)
@@ -325,14 +425,15 @@ impl StripeReader {
                 Ok(None) if self.spares.is_empty() && self.late.is_empty() && idle.is_empty() => {
                     return Err(self.too_few());
                 }
-                Err(_) | Ok(None) => false,
+                Err(()) | Ok(None) => false,
             };
             if !well {
                 enough = k;
                 for source in idle.drain(..) {
-                    running.push(fetch(self.body.clone(), source, stripe, self.last));
+                    let blocks = stripe..=self.stream_end(stripe);
+                    running.push(fetch(self.body.clone(), source, blocks, opened.clone()));
                 }
-                self.call_spare(stripe, &running);
+                self.call_spare(stripe, &running, &opened);
             }
         }
     }
@@ -366,10 +467,16 @@ impl StripeReader {
     }
 
     /// Asks one more: a spare, or else a source that was late before and may not be now.
-    fn call_spare(&mut self, stripe: u64, running: &FuturesUnordered<BlockFetch>) {
+    fn call_spare(
+        &mut self,
+        stripe: u64,
+        running: &FuturesUnordered<BlockFetch>,
+        opened: &Arc<AtomicU8>,
+    ) {
         let late = &mut self.late;
         if let Some(shard) = self.spares.pop_front().or_else(|| Some(late.pop()?.fetch.shard)) {
-            running.push(fetch(self.body.clone(), ShardStream::of(shard), stripe, self.last));
+            let blocks = stripe..=self.stream_end(stripe);
+            running.push(fetch(self.body.clone(), ShardStream::of(shard), blocks, opened.clone()));
         }
     }
 
@@ -386,14 +493,20 @@ const CALM: u8 = 3;
 /// From this size on restoring a stripe takes longer than a task may hold a worker.
 const HEAVY_BYTES: u64 = 256 << 10;
 
-/// The next block of a source, verified: the one of `stripe`.
-fn fetch(body: Arc<StoredBody>, source: ShardStream, stripe: u64, last: u64) -> BlockFetch {
+/// The first of `blocks` from a source, verified. A new stream is opened for all of them, and
+/// `opened` counts the source once its stream is open.
+fn fetch(
+    body: Arc<StoredBody>,
+    source: ShardStream,
+    blocks: RangeInclusive<u64>,
+    opened: Arc<AtomicU8>,
+) -> BlockFetch {
     let shard = source.shard;
     let fetched = async move {
         let clock = &body.drives().clock;
         let begun = clock.monotonic_micros();
         let idle = body.drives().deadline(Wait::Stream);
-        let fetched = tokio::time::timeout(idle, fetch_block(&body, source, stripe, last)).await;
+        let fetched = tokio::time::timeout(idle, fetch_block(&body, source, blocks, &opened)).await;
         let took = clock.monotonic_micros().saturating_sub(begun);
         let fetched = fetched.unwrap_or_else(|_| Err(body.late(shard)));
         (shard, Duration::from_micros(took), fetched)
@@ -404,9 +517,10 @@ fn fetch(body: Arc<StoredBody>, source: ShardStream, stripe: u64, last: u64) -> 
 async fn fetch_block(
     body: &StoredBody,
     mut source: ShardStream,
-    stripe: u64,
-    last: u64,
+    blocks: RangeInclusive<u64>,
+    open_streams: &AtomicU8,
 ) -> Result<(ShardStream, Bytes), DriveError> {
+    let (stripe, last) = blocks.into_inner();
     let mut opened = match source.stream.take() {
         Some(opened) if opened.next == stripe && stripe <= opened.last => opened,
         _ => {
@@ -414,6 +528,7 @@ async fn fetch_block(
             OpenStream { next: stripe, last, blocks }
         }
     };
+    open_streams.fetch_add(1, Relaxed);
     let block = body.next_block(source.shard, stripe, &mut opened.blocks).await?;
     opened.next += 1;
     source.stream = Some(opened);

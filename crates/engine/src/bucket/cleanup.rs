@@ -16,7 +16,7 @@ use std::{
 
 use bytes::Bytes;
 use holdfast_drive_api::{DriveError, DriveReply, DriveRequest, ListPending, PendingKind, Read};
-use holdfast_register::{Refusal, bucket::is_deleted};
+use holdfast_register::{KeyExtent, Refusal, bucket::is_deleted};
 use holdfast_types::{
     BucketEpoch, BucketId, BucketPhase, BucketStamp, Keyspace, NodeIndex, RegisterKey, SetIndex,
 };
@@ -142,7 +142,8 @@ async fn is_reported(drives: &Arc<SetDrives>, bucket: BucketId) -> bool {
     let stamp = BucketStamp { id: bucket, epoch, phase: BucketPhase::Live };
     let request = |slot: usize| {
         let key = RegisterKey::object(bucket, Bytes::new());
-        let read = Read { scope: drives.scope(stamp), key, version: None, inline: false };
+        let read =
+            Read { scope: drives.scope(stamp), key, extent: KeyExtent::Front, inline: false };
         (slot, DriveRequest::Read(read))
     };
     let answers = drives.ask_slots((0..usize::from(drives.n())).map(request).collect()).await;

@@ -13,18 +13,20 @@ use holdfast_register::{
     },
 };
 use holdfast_types::{
-    BucketId, BucketPhase, BucketStamp, EntryKind, Keyspace, RegisterKey, VersionId, limits,
+    BucketId, BucketPhase, BucketStamp, ClusterLevel, EntryKind, Keyspace, RegisterKey, VersionId,
+    limits,
 };
 
 use crate::{
     api::{BucketInfo, BucketPage},
+    bucket_lock,
     error::StoreError,
     set::{
         Set,
         draft::{Draft, DraftDecision},
         scan::prefix_end,
     },
-    settings::{Edit, SETTINGS_BYTES_MAX},
+    settings::{Edit, OBJECT_LOCK, SETTINGS_BYTES_MAX, VERSIONING, Versioning},
 };
 
 use super::{
@@ -61,6 +63,7 @@ impl RegistryWrites<'_> {
         &self,
         met: Option<BucketRecord>,
         replacement: &Replacement,
+        level: ClusterLevel,
     ) -> Result<BucketRecord, StoreError> {
         let is_edit = replacement.from.is_some_and(|from| from.settings != replacement.to.settings);
         let mut record = match self {
@@ -68,7 +71,11 @@ impl RegistryWrites<'_> {
             Self::Kept | Self::Deleted | Self::Edited(_) => met.unwrap_or_default(),
         };
         if let (true, Self::Edited(edit)) = (is_edit, self) {
+            let before = Versioning::of(&record.settings);
+            let had_lock = record.settings.contains_key(OBJECT_LOCK);
             edit(&mut record.settings)?;
+            bucket_lock::check_settings(had_lock, &record.settings)?;
+            check_transition(before, &record.settings, level)?;
             check_size(&record)?;
         }
         Ok(record)
@@ -81,6 +88,29 @@ fn unenforced(error: StoreError) -> StoreError {
     let consequence = "the new bucket settings are stored, but requests may use the previous \
                        ones until you set them again";
     StoreError::BelowQuorum { set, need, have, detail: format!("{consequence}; {detail}") }
+}
+
+/// Fails unless a bucket's versioning may change from `before` to what `settings` say.
+fn check_transition(
+    before: Versioning,
+    settings: &BTreeMap<String, String>,
+    level: ClusterLevel,
+) -> Result<(), StoreError> {
+    let needed = ClusterLevel::VERSIONS;
+    match (before, Versioning::of(settings)) {
+        (Versioning::Unversioned, Versioning::Unversioned)
+            if !settings.contains_key(VERSIONING) =>
+        {
+            Ok(())
+        }
+        (_, Versioning::Unversioned) => Err(StoreError::InvalidArgument {
+            message: "a bucket's versioning can only be set to Enabled or Suspended".to_owned(),
+        }),
+        (Versioning::Unversioned, _) if level < needed => {
+            Err(StoreError::LevelTooLow { feature: VERSIONING, needed, current: level })
+        }
+        _ => Ok(()),
+    }
 }
 
 fn check_size(record: &BucketRecord) -> Result<(), StoreError> {
@@ -105,6 +135,11 @@ impl Buckets {
         let (id, now) = (BucketId::draw(self.sets.seams.random.as_ref()), self.sets.now_micros());
         let fresh = BucketRecord { settings, ..BucketRecord::creating(id, location, now) };
         check_size(&fresh)?;
+        bucket_lock::check_settings(false, &fresh.settings)?;
+        if fresh.settings.contains_key(VERSIONING) {
+            self.sets.require_level(ClusterLevel::VERSIONS, VERSIONING).await?;
+            check_transition(Versioning::Unversioned, &fresh.settings, self.sets.level())?;
+        }
         let contents = RegistryWrites::Fresh(&fresh);
         self.change(name, BucketChange::create(id, now), &contents).await?;
         Ok(fresh.info(name))
@@ -212,7 +247,8 @@ impl Buckets {
             let registered = met.as_ref().map(BucketRecord::registration);
             Ok(match replacement.decide(registered) {
                 Ruling::Write => {
-                    let record = contents.of(met, &replacement)?.with(replacement.to);
+                    let record = contents.of(met, &replacement, self.sets.level())?;
+                    let record = record.with(replacement.to);
                     let draft = Draft { kind, ..Draft::record(operation, record.to_bytes()) };
                     DraftDecision::Write(draft, BucketReply::Replaced)
                 }
@@ -255,6 +291,9 @@ impl Buckets {
         let lock = self.configuring.take(&RegisterKey::bucket(name), TURN_TIMEOUT).await;
         let busy = "too many concurrent changes to the bucket's settings; retry";
         let _turn = lock.ok_or_else(|| StoreError::Overloaded { message: busy.to_owned() })?;
+        if self.sets.level() < ClusterLevel::VERSIONS {
+            self.sets.read_level().await?;
+        }
         let change = BucketChange::configure(self.sets.draw_operation());
         self.change(name, change, &RegistryWrites::Edited(edit)).await.map(|_| ())
     }

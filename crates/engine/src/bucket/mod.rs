@@ -10,8 +10,15 @@
 
 mod cleanup;
 pub(crate) mod life;
+mod quota;
 pub(crate) mod record;
 mod registry;
 mod remembered;
+mod usage;
 
-pub(crate) use registry::Buckets;
+pub(crate) use self::{
+    quota::{check_quota, reserve_quota},
+    registry::Buckets,
+    remembered::LiveBucket,
+    usage::usage_of_all,
+};

@@ -9,7 +9,11 @@ use holdfast_types::{
 };
 use prost::Message;
 
-use crate::{api::BucketInfo, error::StoreError, settings::BucketSettings};
+use crate::{
+    api::BucketInfo,
+    error::StoreError,
+    settings::{BucketSettings, Versioning},
+};
 
 /// The registry's record of a bucket, the metadata of its registry entry. Never reuse a number.
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -43,6 +47,9 @@ pub(crate) struct BucketRecord {
 /// Added to the phase that is stored of a bucket with settings. Releases that know none would drop them when they write the
 /// record anew, and serve the bucket against them: they fail to read it.
 const WITH_SETTINGS: u32 = 16;
+
+/// Added instead for a bucket with versions, where a release without them would replace `null`.
+const WITH_VERSIONS: u32 = 32;
 
 impl BucketRecord {
     /// A bucket about to be.
@@ -101,9 +108,7 @@ impl BucketRecord {
     /// [`CodecError`] when the bytes are no such record.
     pub(crate) fn from_bytes(bytes: &[u8]) -> Result<Self, CodecError> {
         let mut record = Self::decode(bytes).map_err(|_| CodecError::Unknown("bucket record"))?;
-        if !record.settings.is_empty() {
-            record.phase = record.phase.wrapping_sub(WITH_SETTINGS);
-        }
+        record.phase = record.phase.wrapping_sub(record.phase_offset());
         let phase = u8::try_from(record.phase).map_err(|_| CodecError::Unknown("bucket phase"))?;
         BucketPhase::try_from(phase)?;
         if record.id.len() != 16 {
@@ -117,8 +122,16 @@ impl BucketRecord {
         if self.settings.is_empty() {
             return self.encode_to_vec().into();
         }
-        let phase = self.phase + WITH_SETTINGS;
+        let phase = self.phase + self.phase_offset();
         Self { phase, ..self.clone() }.encode_to_vec().into()
+    }
+
+    fn phase_offset(&self) -> u32 {
+        match Versioning::of(&self.settings) {
+            Versioning::Unversioned if self.settings.is_empty() => 0,
+            Versioning::Unversioned => WITH_SETTINGS,
+            Versioning::Enabled | Versioning::Suspended => WITH_VERSIONS,
+        }
     }
 
     /// Where it is in its life.
@@ -189,6 +202,10 @@ mod tests {
             BucketRecord::decode(record.to_bytes()).expect("protobuf").phase
         };
         assert_eq!((phase(&plain), phase(&set)), (1, 17));
+        let settings = BTreeMap::from([("versioning".to_owned(), "Suspended".to_owned())]);
+        let versioned = BucketRecord { settings, ..plain.clone() };
+        assert_eq!(phase(&versioned), 33, "nor does one that knows settings but not versions");
+        assert_eq!(BucketRecord::from_bytes(&versioned.to_bytes()), Ok(versioned));
         assert_eq!(plain.settings().id, OperationId::NIL);
         assert_eq!(
             set.settings().id,

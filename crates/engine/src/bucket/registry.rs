@@ -25,6 +25,7 @@ use crate::{
 
 use super::{
     life::RegistryWrites,
+    quota::QuotaMeters,
     record::{BucketRecord, damaged},
     remembered::{LiveBucket, RememberedBuckets},
 };
@@ -36,13 +37,20 @@ pub(crate) struct Buckets {
     pub(super) remembered: Arc<RememberedBuckets>,
     /// Who changes a bucket's settings, one after the other.
     pub(super) configuring: Arc<KeyLocks>,
+    pub(super) meters: Arc<QuotaMeters>,
     /// What the request goes by; upkeep goes by none.
     terms: Option<Arc<dyn Terms>>,
 }
 
 impl Buckets {
     pub(crate) fn new(sets: Arc<Sets>) -> Self {
-        Self { sets, remembered: Arc::default(), configuring: Arc::default(), terms: None }
+        Self {
+            sets,
+            remembered: Arc::default(),
+            configuring: Arc::default(),
+            meters: Arc::default(),
+            terms: None,
+        }
     }
 
     /// The same for a request that goes by these terms.
@@ -72,22 +80,42 @@ impl Buckets {
 
     /// Who decides anew about writes to a bucket.
     pub(crate) fn client_of(&self, bucket: &str) -> Arc<dyn Reconsider> {
-        Arc::new(BucketClient { buckets: self.clone(), bucket: bucket.to_owned() })
+        Arc::new(BucketClient { buckets: self.clone(), bucket: bucket.to_owned(), decided: None })
+    }
+
+    /// As [`Self::client_of`], for a write whose register or content depends on the settings of
+    /// `decided`. It does not go on under settings that would have it written differently.
+    pub(crate) fn writer_of(&self, bucket: &str, decided: &LiveBucket) -> Arc<dyn Reconsider> {
+        let decided = Some(decided.settings.clone());
+        Arc::new(BucketClient { buckets: self.clone(), bucket: bucket.to_owned(), decided })
     }
 
     /// Runs `work` under the bucket's current stamp; again when a drive knows a newer one.
-    pub(crate) async fn with_bucket<T, F>(
+    pub(crate) fn with_bucket<T, F>(
         &self,
         bucket: &str,
         mut work: impl FnMut(BucketStamp) -> F + Send,
+    ) -> impl Future<Output = Result<T, StoreError>>
+    where
+        F: Future<Output = Result<T, StoreError>> + Send,
+    {
+        self.with_live(bucket, move |live| work(live.stamp))
+    }
+
+    /// As [`Self::with_bucket`], with the settings that belong to the stamp.
+    pub(crate) async fn with_live<T, F>(
+        &self,
+        bucket: &str,
+        mut work: impl FnMut(LiveBucket) -> F + Send,
     ) -> Result<T, StoreError>
     where
         F: Future<Output = Result<T, StoreError>> + Send,
     {
         let mut request = BucketRequest::default();
         loop {
-            let stamp = self.scope(bucket).await?;
-            match work(stamp).await {
+            let live = self.allowed(bucket).await?;
+            let stamp = live.stamp;
+            match work(live).await {
                 Err(StoreError::SetChanged { .. }) if request.begins_again() => {}
                 Err(StoreError::BucketChanged { current }) if request.begins_again() => {
                     tracing::debug!(bucket, ?stamp, ?current, "bucket changed");
@@ -105,15 +133,20 @@ impl Buckets {
 
     /// The stamp under which a request to a bucket goes out, when its terms allow it.
     pub(crate) async fn scope(&self, name: &str) -> Result<BucketStamp, StoreError> {
+        Ok(self.allowed(name).await?.stamp)
+    }
+
+    /// As [`Self::scope`], with the settings that belong to the stamp.
+    pub(crate) async fn allowed(&self, name: &str) -> Result<LiveBucket, StoreError> {
         let known = self.live(name).await?;
-        let Err(refusal) = self.check(name, &known.settings).await else { return Ok(known.stamp) };
+        let Err(refusal) = self.check(name, &known.settings).await else { return Ok(known) };
         // What is refused here comes to no drive that would know better. It may have been allowed a moment ago.
         let newest = Box::pin(self.newest(name)).await?;
         if newest.stamp == known.stamp {
             return Err(refusal);
         }
         self.check(name, &newest.settings).await?;
-        Ok(newest.stamp)
+        Ok(newest)
     }
 
     /// A bucket as the registry has it now.
@@ -237,6 +270,8 @@ async fn install(drives: &Arc<SetDrives>, stamp: BucketStamp, need: u8) -> Resul
 struct BucketClient {
     buckets: Buckets,
     bucket: String,
+    /// The settings that determined what is written, if any did.
+    decided: Option<Arc<BucketSettings>>,
 }
 
 impl fmt::Debug for BucketClient {
@@ -254,11 +289,16 @@ impl Reconsider for BucketClient {
         {
             self.buckets.remembered.forget(name, known.stamp);
         }
-        let stamp = self.buckets.scope(name).await?;
-        if stamp.id == changed.id {
-            return Ok(stamp);
+        let LiveBucket { stamp, settings } = self.buckets.allowed(name).await?;
+        if stamp.id != changed.id {
+            // The bucket that was written to is gone, and what was written with it.
+            return Err(StoreError::NoSuchBucket { bucket: name.clone() });
         }
-        // The bucket that was written to is gone, and what was written with it.
-        Err(StoreError::NoSuchBucket { bucket: name.clone() })
+        // INV-VERSION-5. The write may have taken effect, so only its client may repeat it.
+        if self.decided.as_ref().is_some_and(|decided| !decided.writes_like(&settings)) {
+            let message = "the bucket's settings changed during the write".to_owned();
+            return Err(StoreError::Unknown { message });
+        }
+        Ok(stamp)
     }
 }

@@ -2,10 +2,11 @@
 
 use std::{collections::HashMap, sync::Arc};
 
-use holdfast_types::BucketStamp;
+use holdfast_register::Destination;
+use holdfast_types::{BucketStamp, VersionId};
 use parking_lot::RwLock;
 
-use crate::settings::BucketSettings;
+use crate::settings::{BucketSettings, Versioning};
 
 /// Buckets remembered at most; beyond it all are forgotten, which costs a registry read each.
 const BUCKETS_MAX: usize = 65_536;
@@ -18,6 +19,25 @@ const SETTINGS_BYTES_MAX: usize = 64 << 20;
 pub(crate) struct LiveBucket {
     pub(crate) stamp: BucketStamp,
     pub(crate) settings: Arc<BucketSettings>,
+}
+
+impl LiveBucket {
+    /// Where a PUT, or a DELETE without a version ID, is written.
+    pub(crate) fn destination(&self) -> Destination {
+        match self.settings.versioning() {
+            Versioning::Unversioned => Destination::Register(VersionId::NULL),
+            Versioning::Enabled => Destination::NewVersion,
+            Versioning::Suspended => Destination::NullVersion,
+        }
+    }
+}
+
+/// A bucket without settings, which the registry need not know.
+#[cfg(test)]
+impl From<BucketStamp> for LiveBucket {
+    fn from(stamp: BucketStamp) -> Self {
+        Self { stamp, settings: Arc::default() }
+    }
 }
 
 /// Live buckets by name.

@@ -70,6 +70,11 @@ pub(crate) async fn gathered<T>(work: impl Future<Output = T>) -> T {
     }
 }
 
+/// Whether this task's calls are being gathered.
+pub(crate) fn is_gathering() -> bool {
+    CORK.try_with(|_| ()).is_ok()
+}
+
 /// Asks a node, together with others when there is a cork.
 pub(crate) fn ask(
     node: Arc<dyn Node>,

@@ -1,7 +1,12 @@
 //! How long a drive's answers take, as far back as a window of samples: real quantiles, by which a late
 //! answer is told.
 
-use std::time::Duration;
+use std::{
+    sync::atomic::{AtomicU32, Ordering::Relaxed},
+    time::Duration,
+};
+
+use parking_lot::Mutex;
 
 /// Samples kept: some seconds of a busy drive.
 const WINDOW: usize = 256;
@@ -16,17 +21,43 @@ const REFRESH_EVERY: usize = 16;
 /// Answers later than this share of those before are late: 2 of 100 are asked of a spare as well.
 const LATE_PERCENT: usize = 98;
 
+/// [`Latencies`] that many requests share without waiting for each other.
+#[derive(Default)]
+pub(super) struct SharedLatencies {
+    samples: Mutex<Latencies>,
+    /// The latency that counts as late, in microseconds plus one, or zero while it is unknown.
+    late: AtomicU32,
+}
+
+impl SharedLatencies {
+    /// Records a latency, unless another thread is recording one: quantiles need only a sample.
+    pub(super) fn sample(&self, took: Duration) {
+        let Some(mut samples) = self.samples.try_lock() else { return };
+        let before = samples.late;
+        samples.sample(took);
+        if let Some(late) = samples.late.filter(|late| Some(*late) != before) {
+            self.late.store(late.saturating_add(1), Relaxed);
+        }
+    }
+
+    pub(super) fn late(&self) -> Option<Duration> {
+        let micros = self.late.load(Relaxed).checked_sub(1)?;
+        Some(Duration::from_micros(micros.into()))
+    }
+}
+
 /// The last latencies of one kind of answer.
 #[derive(Default)]
-pub(crate) struct Latencies {
+struct Latencies {
     micros: Vec<u32>,
     next: usize,
     unseen: usize,
+    /// What [`LATE_PERCENT`] of the window's answers did not exceed, once there are enough.
     late: Option<u32>,
 }
 
 impl Latencies {
-    pub(crate) fn sample(&mut self, took: Duration) {
+    fn sample(&mut self, took: Duration) {
         let micros = u32::try_from(took.as_micros()).unwrap_or(u32::MAX);
         if self.micros.len() < WINDOW {
             self.micros.push(micros);
@@ -40,12 +71,6 @@ impl Latencies {
             self.unseen = 0;
             self.late = Some(quantile(&self.micros));
         }
-    }
-
-    /// The latency that [`LATE_PERCENT`] of the window's answers did not exceed; `None` while there are
-    /// too few.
-    pub(crate) fn late(&self) -> Option<Duration> {
-        self.late.map(|micros| Duration::from_micros(micros.into()))
     }
 }
 
@@ -63,7 +88,7 @@ mod tests {
     /// Goal: late is a quantile of what was seen, and follows it. Method: known distributions.
     #[test]
     fn late_is_the_observed_quantile() {
-        let mut latencies = Latencies::default();
+        let latencies = SharedLatencies::default();
         for at in 0..3 {
             latencies.sample(Duration::from_micros(at));
         }

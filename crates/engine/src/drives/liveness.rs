@@ -17,42 +17,32 @@ use std::{sync::Arc, time::Duration};
 use futures::StreamExt as _;
 use holdfast_drive_api::DriveRequest;
 
-use crate::task;
+use super::{SetDrives, health::Wait, report::SetReport};
 
-use super::{SetDrives, health::Wait};
-
-/// Asks the node of the drive in `slot` for a sign of life, unless that is under way; if none comes, its drives are stuck.
-pub(super) fn probe(drives: &Arc<SetDrives>, slot: usize) {
-    let asked = drives.slot(slot).node;
-    let is_there = |slot: &usize| drives.slot(*slot).node == asked && !drives.health.is_down(*slot);
-    let slots: Vec<usize> = (0..usize::from(drives.n())).filter(is_there).collect();
-    let Some(first) = slots.first().copied() else { return };
-    if !drives.health.begin_asking(first) {
-        return;
-    }
-    let drives = Arc::clone(drives);
-    task::detach(async move {
-        let batch = slots.iter().map(|s| (drives.slot(*s).drive, DriveRequest::Facts)).collect();
-        // Whatever comes, errors too, is learnt from by those who sent the node something: here any answer is a sign.
-        let node = drives.node_of(first);
-        let mut answers = node.ask(drives.deadline(Wait::Call), batch);
-        let mut heard = node.heard();
-        let is_gone = loop {
-            if awake(drives.deadline(Wait::Sign), answers.next()).await.is_some() {
-                break false;
-            }
-            let before = std::mem::replace(&mut heard, node.heard());
-            if heard.is_some() && heard == before {
-                break true;
-            }
-        };
-        if is_gone {
-            // A drive may have been replaced by one of another node meanwhile.
-            let silent = slots.into_iter().filter(|slot| drives.slot(*slot).node == asked);
-            drives.take_for_stuck(silent, "its node does not respond");
+/// Asks the node of the drives in `slots` for a sign of life. If none comes, they are stuck.
+pub(super) async fn probe(drives: Arc<SetDrives>, slots: Vec<usize>) {
+    let first = slots[0];
+    let asked = drives.slot(first).node;
+    let batch = slots.iter().map(|slot| (drives.slot(*slot).drive, DriveRequest::Facts)).collect();
+    // Any reply is a sign of life. Errors are reported by the requests that got them.
+    let node = drives.node_of(first);
+    let mut answers = node.ask(drives.deadline(Wait::Call), batch);
+    let mut heard = node.heard();
+    let is_gone = loop {
+        if awake(drives.deadline(Wait::Sign), answers.next()).await.is_some() {
+            break false;
         }
-        drives.health.end_asking(first);
-    });
+        let before = std::mem::replace(&mut heard, node.heard());
+        if heard.is_some() && heard == before {
+            break true;
+        }
+    };
+    if is_gone {
+        // A drive may have been replaced by one of another node meanwhile.
+        let silent = slots.into_iter().filter(|slot| drives.slot(*slot).node == asked);
+        drives.take_for_stuck(silent, "its node does not respond");
+    }
+    drives.report(SetReport::LivenessProbed { slot: first });
 }
 
 /// What comes of `future` within `wait`, of which only moments count in which this process runs: a process that was stopped, or

@@ -14,20 +14,21 @@ use futures::{
     stream::{FuturesUnordered, StreamExt},
 };
 use holdfast_drive_api::{
-    DriveError, DriveRequest, DriveResult, MemberRequest, Scope,
+    DriveError, DriveReply, DriveRequest, DriveResult, MemberReply, MemberRequest, Scope,
     node::{AnswerPart, Answers},
 };
+use holdfast_placement::SetLayout;
 use holdfast_register::Refusal;
 use holdfast_types::{DriveId, ErrorClass, SetEpoch, quorum::DRIVES_MAX};
 
-use crate::task;
+use crate::task::{self, ReusedTimer};
 
 use super::{
     SetDrives,
     cork::{self, CorkLane},
     health::{AnswerKind, Wait},
-    liveness,
     placement::Route,
+    report::SetReport,
 };
 
 /// Requests to shards of one key, to be sent with one message a node.
@@ -86,6 +87,7 @@ type Hearing = BoxFuture<'static, (u32, MessageReplies)>;
 #[derive(Default)]
 pub(crate) struct Calls {
     pending: FuturesUnordered<Hearing>,
+    timer: ReusedTimer,
 }
 
 impl Calls {
@@ -105,7 +107,7 @@ impl Calls {
 
     /// As [`Self::next`], but `None` also when `wait` has passed.
     pub(crate) async fn next_within(&mut self, wait: Duration) -> Option<(u32, ShardResults)> {
-        tokio::time::timeout(wait, self.next()).await.ok().flatten()
+        self.timer.timeout(wait, next_of(&mut self.pending)).await.flatten()
     }
 
     /// All answers there will be.
@@ -204,34 +206,57 @@ impl SetDrives {
         messages.into_iter().map(send).collect()
     }
 
+    /// A drive has adopted `current`: asks all drives for the membership, unless it is known by now.
+    pub(crate) async fn refresh(&self, current: SetEpoch) {
+        if self.members.epoch() >= current {
+            return;
+        }
+        let _alone = self.members.asking.lock().await;
+        if self.members.epoch() >= current {
+            return;
+        }
+        self.hear_members().await;
+        self.learn_epoch(current).await;
+    }
+
+    /// Takes in what the drives have adopted, by their own word; their answers.
+    pub(crate) async fn hear_members(&self) -> Vec<(usize, DriveResult)> {
+        let answers = self.ask_members(MemberRequest::Membership).await;
+        for (_, result) in &answers {
+            if let Ok(DriveReply::Member(MemberReply::Membership { document, .. })) = result
+                && !document.is_empty()
+            {
+                match SetLayout::from_bytes(document) {
+                    Ok(set) => self.learn_membership(&set).await,
+                    Err(error) => {
+                        tracing::error!(set = %self.index, %error, "cannot read the set's \
+                             membership");
+                    }
+                }
+            }
+        }
+        answers
+    }
+
+    /// Asks every drive of the set, each with a call of its own, bypassing what is believed of them.
+    pub(crate) async fn ask_members(&self, request: MemberRequest) -> Vec<(usize, DriveResult)> {
+        let roll = self.members.now();
+        let ask = |slot: usize| {
+            let node = self.nodes[roll.slots[slot].node.get()].clone();
+            let batch = vec![(roll.slots[slot].drive, DriveRequest::Member(request.clone()))];
+            async move {
+                let call = node.call(self.deadline(Wait::Call), batch);
+                let answers = tokio::time::timeout(self.deadline(Wait::Carrier), call).await;
+                let answer = answers.ok().and_then(|mut results| results.pop());
+                (slot, answer.unwrap_or_else(|| self.silence(slot)))
+            }
+        };
+        futures::future::join_all((0..roll.slots.len()).map(ask)).await
+    }
+
     pub(crate) fn silence(&self, slot: usize) -> DriveResult {
         let drive = self.slot(slot).drive;
         Err(DriveError::failed(drive, ErrorClass::TimedOut, "its node did not respond in time"))
-    }
-
-    /// Takes an answer into account for the set's view of its drives.
-    pub(crate) fn learn(&self, slot: usize, result: &DriveResult) {
-        if self.health.observe(slot, result) {
-            tracing::warn!(set = %self.index, drive = %self.place(slot), "drive is down");
-            self.went_down.send_replace(());
-        }
-    }
-
-    /// The drives in `slots` count as down until a probe says that they are back.
-    ///
-    /// A node that finds more drives stuck than the set can miss was most likely stopped itself, or with all of them,
-    /// for a moment: to count them as down would refuse the writes of the next seconds, which they will take.
-    pub(crate) fn take_for_stuck(&self, slots: impl Iterator<Item = usize>, why: &str) {
-        for slot in slots {
-            if self.health.down_count() >= self.quorum.away() {
-                break;
-            }
-            if self.health.mark_stuck(slot) {
-                tracing::warn!(set = %self.index, drive = %self.place(slot), why, "drive is stuck");
-            }
-        }
-        self.health.tell_changed();
-        self.went_down.send_replace(());
     }
 }
 
@@ -271,6 +296,8 @@ struct SentMessage {
     kind: Option<AnswerKind>,
     begun: u64,
     waited: Waited,
+    /// Whether the last answers were news for the set's actor.
+    has_reported: bool,
 }
 
 impl SentMessage {
@@ -287,7 +314,8 @@ impl SentMessage {
         }
         let begun = drives.clock.monotonic_micros();
         let answers = cork::ask(node, lane, drives.deadline(Wait::Call), batch);
-        Self { drives, round, answers, asked, copies, kind, begun, waited: Waited::Fresh }
+        let waited = Waited::Fresh;
+        Self { drives, round, answers, asked, copies, kind, begun, waited, has_reported: false }
     }
 
     /// Waits for the next answers.
@@ -299,6 +327,10 @@ impl SentMessage {
                 Box::pin(self.drives.refresh(newest)).await;
             }
             let (results, again) = self.take(part, Duration::from_micros(took));
+            if std::mem::take(&mut self.has_reported) {
+                // The request chooses its next drives and the width of its body by the view.
+                self.drives.flush_reports().await;
+            }
             let (drives, round) = (self.drives.clone(), self.round);
             let mut more = drives.messages(round, again, |to| to, false);
             if self.asked.iter().any(Option::is_some) {
@@ -322,7 +354,7 @@ impl SentMessage {
             if let Some(kind) = self.kind.filter(|_| result.is_ok()) {
                 self.drives.health.sample(slot, kind, took);
             }
-            self.drives.learn(slot, &result);
+            self.has_reported |= self.drives.learn(slot, &result);
             match outdated(&result).and_then(|_| self.copies.get_mut(place)?.take()) {
                 Some(request) => again.push((asked, self.renewed(request))),
                 None => results.push((tag, result)),
@@ -352,7 +384,7 @@ impl SentMessage {
             self.waited = Waited::Doubtful;
             // A drive whose siblings have answered is slow itself; its node is there.
             if let Some(first) = self.asked[0].as_ref().filter(|_| self.is_unanswered()) {
-                liveness::probe(&drives, first.slot);
+                drives.report(SetReport::Silent { slot: first.slot });
             }
         }
         if self.waited == Waited::Doubtful {

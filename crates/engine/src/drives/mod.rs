@@ -4,7 +4,8 @@
 //! |---|---|
 //! | `members` | who is in the set, and where each drive is |
 //! | `placement` | which drive holds which shard of a key |
-//! | `health`, `latency` | which drives are down or slow, and every deadline that follows |
+//! | `report`, `state` | reports to the set's actor; the state that it owns and publishes |
+//! | `health`, `health_view`, `latency` | which drives are down or slow; all deadlines |
 //! | `watch`, `liveness` | asking drives that are down whether they are back, and silent nodes for a sign of life |
 //! | `messages`, `cork` | one message a node; many operations in one message |
 //! | `question` | what is asked of a key, and what all drives say of it |
@@ -13,6 +14,7 @@
 
 pub(crate) mod cork;
 pub(crate) mod health;
+mod health_view;
 mod latency;
 mod liveness;
 pub(crate) mod members;
@@ -21,8 +23,10 @@ pub(crate) mod placement;
 pub(crate) mod preference;
 pub(crate) mod question;
 pub(crate) mod reasons;
+pub(crate) mod report;
 pub(crate) mod rot_reports;
-mod watch;
+pub(crate) mod state;
+pub(crate) mod watch;
 
 use std::{
     sync::{
@@ -32,6 +36,7 @@ use std::{
     time::Duration,
 };
 
+use actix::Recipient;
 use holdfast_drive_api::{DriveError, Scope, node::Node};
 use holdfast_erasure::Salt;
 use holdfast_placement::{Layout, SetLayout};
@@ -46,12 +51,13 @@ use crate::{error::StoreError, knobs::Knobs, seams::Seams, task};
 
 use self::{
     health::{SetHealth, Wait},
-    members::{Members, MembershipChanges, Slot},
+    members::{Members, Slot},
     placement::{Placement, Route},
+    report::{Reporter, SetReport},
     rot_reports::RotReports,
 };
 
-/// The drives of one set.
+/// The drives of one set, as its actor published them. Requests reach the drives through this.
 pub(crate) struct SetDrives {
     pub(crate) index: SetIndex,
     pub(crate) quorum: Quorum,
@@ -66,23 +72,22 @@ pub(crate) struct SetDrives {
     placement: Placement,
     /// When this process last brought a drive what it lacked, on the monotonic clock; 0: never.
     healed_micros: AtomicU64,
-    /// Wakes the watch; its closing ends it.
-    went_down: tokio::sync::watch::Sender<()>,
+    reporter: Reporter,
 }
 
 impl SetDrives {
-    /// The drives of a set of `layout`, watched from now on. Must be called within a tokio runtime.
+    /// The drives of a set of `layout`, whose changes are reported to `actor`.
     pub(crate) fn new(
         seams: &Seams,
         layout: &Arc<Layout>,
         set: &SetLayout,
-        changes: &MembershipChanges,
+        actor: Recipient<SetReport>,
     ) -> Arc<Self> {
-        let Seams { nodes, local, clock, random, knobs } = seams.clone();
-        let drives = Arc::new(Self {
+        let Seams { nodes, local, clock, random, knobs, .. } = seams.clone();
+        Arc::new(Self {
             index: set.index,
             quorum: Quorum::of(set.drives.len() as u8),
-            members: Members::new(set.clone(), changes.clone()),
+            members: Members::new(set.clone()),
             health: SetHealth::new(set.drives.len(), knobs.clone()),
             nodes,
             local,
@@ -92,10 +97,8 @@ impl SetDrives {
             rot_reports: RotReports::default(),
             placement: Placement::new(layout.clone(), set.index),
             healed_micros: AtomicU64::new(0),
-            went_down: tokio::sync::watch::Sender::new(()),
-        });
-        watch::start(&drives, drives.went_down.subscribe());
-        drives
+            reporter: Reporter::new(actor),
+        })
     }
 
     /// Drives of the set, whatever their health.
@@ -167,8 +170,8 @@ impl SetDrives {
 
     /// Shards whose drives are asked on a route and believed to be up.
     pub(crate) fn up(&self, route: &Route) -> Vec<u8> {
-        let up = |shard: &u8| !self.health.is_down(route.slot_of(*shard));
-        self.asked(route).filter(up).collect()
+        let health = self.health.view();
+        self.asked(route).filter(|shard| !health.is_down(route.slot_of(*shard))).collect()
     }
 
     /// The drives as a machine of `holdfast-register` is to see them.
@@ -205,7 +208,8 @@ impl SetDrives {
     /// Just after a drive went away, the next probes are awaited, too. In a rolling restart the
     /// previous node may be back before this process has noticed.
     pub(crate) async fn writable(&self) -> Result<(), StoreError> {
-        // Nearly always.
+        // A write that starts again has just reported the drives that it lost.
+        self.flush_reports().await;
         if self.is_writable() {
             return Ok(());
         }
@@ -216,7 +220,7 @@ impl SetDrives {
             if self.is_writable() {
                 return Ok(());
             }
-            let may_come_back = self.n() - self.health.away_count() >= self.quorum.write();
+            let may_come_back = self.n() - self.health.view().away_count() >= self.quorum.write();
             let end = if may_come_back { Some(end) } else { self.health.away_confirmed_at() };
             let end = end.unwrap_or_else(|| task::after(Duration::ZERO));
             if tokio::time::timeout_at(end, health_changed).await.is_err() {

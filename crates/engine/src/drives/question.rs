@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use holdfast_drive_api::{DriveError, DriveReply, DriveRequest, Read};
-use holdfast_register::{Answer, Basis, Judgement, KeyView, Refusal, Target, judge, judge_latest};
+use holdfast_register::{
+    Answer, Basis, Judgement, KeyExtent, KeyView, Refusal, Target, judge, judge_latest,
+};
 use holdfast_types::{BucketStamp, VersionId};
 
 use crate::error::StoreError;
@@ -27,7 +29,7 @@ impl Question {
         DriveRequest::Read(Read {
             scope: drives.scope(self.scope),
             key: self.route.key.clone(),
-            version: self.version,
+            extent: self.version.map_or(KeyExtent::Front, KeyExtent::Only),
             inline: self.inline,
         })
     }

@@ -117,7 +117,7 @@ async fn conditions_see_what_is_there() {
     let world = World::new(4, 1);
     let bytes = Bytes::from_static(b"abc");
     let missing = put_if(&world.engine, "k", bytes.clone(), if_match("e")).await;
-    assert_eq!(missing.err(), Some(StoreError::NoSuchKey { delete_marker: false }));
+    assert_eq!(missing.err(), Some(StoreError::NoSuchKey { delete_marker: None }));
     let made = put_if(&world.engine, "k", bytes.clone(), none_match()).await.unwrap();
     let again = put_if(&world.engine, "k", bytes.clone(), none_match()).await;
     assert!(matches!(again, Err(StoreError::PreconditionFailed { .. })));

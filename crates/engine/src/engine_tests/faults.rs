@@ -289,16 +289,22 @@ async fn a_hung_node_holds_bounded_room() {
 /// down when the body begins and up before it ends, with its length announced and not.
 #[tokio::test(start_paused = true)]
 async fn what_is_streamed_is_not_taken_for_inline() {
+    use holdfast_drive_api::{DriveError, DriveReply};
+    use holdfast_types::{DriveId, ErrorClass};
     let bytes = pattern(3, 600 << 10);
     for length in [Some(bytes.len() as u64), None] {
         let world = World::new(4, 4);
         let set = world.engine.sets().of(&super::register("k"));
         let down: Vec<usize> = (0..4).collect();
-        down.iter().for_each(|slot| assert!(set.drives.health.mark_down(*slot)));
+        let away = Err(DriveError::failed(DriveId(1), ErrorClass::Unavailable, "away"));
+        down.iter().for_each(|slot| assert!(set.drives.learn(*slot, &away)));
+        set.drives.flush_reports().await;
+        assert_eq!(set.drives.health.down_count(), 4);
         let (shared, first, rest) =
             (set.drives.clone(), bytes.slice(..530_000), bytes.slice(530_000..));
         let back = async move {
-            down.iter().for_each(|slot| assert!(shared.health.mark_up(*slot)));
+            down.iter().for_each(|slot| assert!(shared.learn(*slot, &Ok(DriveReply::Done))));
+            shared.flush_reports().await;
             Ok(first)
         };
         let body = stream::once(back).chain(stream::once(async { Ok(rest) }));

@@ -259,7 +259,7 @@ async fn the_others_adopt_the_epoch_before_the_drive_accepts() {
                 ahead_of_clock: false,
             },
             key: super::register("k/0/0"),
-            version: None,
+            extent: holdfast_register::KeyExtent::Front,
             inline: false,
         };
         let answer = other.call(Duration::from_secs(1), vec![(*drive, DriveRequest::Read(read))]);

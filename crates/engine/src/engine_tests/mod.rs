@@ -14,7 +14,10 @@ mod objects;
 mod offline;
 mod pausing;
 mod quarantine;
+mod read_cache;
+mod read_pipeline;
 mod reads;
+mod set_actor;
 
 use std::sync::Arc;
 
@@ -62,7 +65,7 @@ impl World {
         let operation = self.engine.sets().draw_operation();
         let client = self.engine.store.buckets.client_of("b");
         let objects = &self.engine.store.objects;
-        objects.delete_under(bucket_stamp(), &delete, operation, &client).await.map(|_| ())
+        objects.delete_under(&bucket_stamp().into(), &delete, operation, &client).await.map(|_| ())
     }
 
     /// The operation a key's current entry was written by.
@@ -91,7 +94,7 @@ async fn put(engine: &Engine, key: &str, bytes: &Bytes) -> Result<ObjectInfo, St
 
 async fn open(engine: &Engine, key: &str, wanted: Wanted) -> Result<ObjectRead, StoreError> {
     let get = GetObject { key: key.to_owned().into(), wanted, ..GetObject::default() };
-    engine.store.objects.get_under(bucket_stamp(), &get).await
+    engine.store.objects.get_under(bucket_stamp().into(), &get).await
 }
 
 async fn get(engine: &Engine, key: &str, wanted: Wanted) -> Result<Bytes, StoreError> {

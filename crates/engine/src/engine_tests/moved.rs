@@ -31,7 +31,7 @@ async fn drives_are_found_where_they_are() {
     };
     let mut places = of(1, &mine);
     places.extend(of(0, &theirs));
-    world.engine.membership.locate_drives(&places);
+    world.engine.membership.locate_drives(places).await;
     tokio::time::sleep(std::time::Duration::from_secs(10)).await;
     world.put("after", &body).await.unwrap();
     world.settle().await;
@@ -48,7 +48,7 @@ async fn drives_are_found_where_they_are() {
     // One goes home, into a folder whose drive is gone.
     other.carry(mine[0], one);
     one.set_down(theirs[0], true);
-    world.engine.membership.locate_drives(&[place(0, &mine[0], 0)].into());
+    world.engine.membership.locate_drives([place(0, &mine[0], 0)].into()).await;
     let view = world.engine.overview.cluster().await;
     assert_eq!(view.sets[0].uneven, "3 at http://node1:9000, 1 at http://node2:9000");
     let of = |id: DriveId| view.drives.iter().find(|drive| drive.drive == id.to_string()).unwrap();

@@ -70,7 +70,7 @@ async fn overwrites_replace_and_deletes_remove() {
         assert!(world.get("k").await.unwrap() == bytes);
     }
     world.delete("k").await.unwrap();
-    let gone = StoreError::NoSuchKey { delete_marker: false };
+    let gone = StoreError::NoSuchKey { delete_marker: None };
     assert_eq!(world.get("k").await, Err(gone));
     world.settle().await;
     // Nothing but the tombstone is left: the bytes of all overwritten bodies were freed.
@@ -110,7 +110,7 @@ async fn a_body_that_fails_leaves_nothing() {
         assert_eq!(outcome, Err(error));
     }
     let missing = open(&world.engine, "k", Wanted::Whole).await.err();
-    assert_eq!(missing, Some(StoreError::NoSuchKey { delete_marker: false }));
+    assert_eq!(missing, Some(StoreError::NoSuchKey { delete_marker: None }));
     assert!(
         world.drives().iter().all(|(node, drive)| node.with_drive(*drive, |d| d.key_count() == 0))
     );

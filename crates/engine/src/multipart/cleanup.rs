@@ -88,6 +88,8 @@ impl UploadParts<'_> {
     pub(crate) async fn clean_up(self) -> Result<bool, StoreError> {
         let Self { set, at } = self;
         let mut sweep = UploadSweep::new(set.drives.n());
+        // A newer version of the key says nothing about the parts of this one (INV-VERSION-6).
+        let mut version = VersionId::NULL;
         let swept = loop {
             let reply = match sweep.command() {
                 SweepCommand::Read => {
@@ -95,11 +97,13 @@ impl UploadParts<'_> {
                     let found = set.read(at.stamp, &register, Some(VersionId::NULL)).await?;
                     let state =
                         UploadState::of(found.as_ref()).map_err(|e| damaged(&register, &e))?;
+                    version = state.as_ref().map_or(version, |state| state.record().version());
                     SweepReply::Phase(state.map(|state| state.status.phase()))
                 }
                 SweepCommand::List => SweepReply::Parts(self.remaining().await?),
                 SweepCommand::AskObject => {
-                    SweepReply::Object(set.judged_by_all(at.stamp, &at.object()).await?)
+                    let object = at.object();
+                    SweepReply::Object(set.version_judged_by_all(at.stamp, &object, version).await?)
                 }
                 SweepCommand::AskParts(named) => {
                     SweepReply::Numbers(self.held_everywhere(named).await)
@@ -154,7 +158,7 @@ impl UploadParts<'_> {
         let draft = Draft::tombstone(OperationId::draw(set.drives.random.as_ref()));
         // The upload is over: its phase allows changes to nobody else.
         let route = set.drives.route(&at.part(number))?.unguarded();
-        set.write_on(at.stamp, &route, VersionId::NULL, draft).await.map(|_| ())
+        set.write_on(at.stamp, &route, VersionId::NULL.into(), draft).await.map(|_| ())
     }
 }
 

@@ -14,6 +14,8 @@ use holdfast_types::{OperationId, VersionId, limits};
 
 use crate::{
     api::{CompleteUpload, ObjectInfo},
+    bucket::reserve_quota,
+    bucket_lock::lock_of_new_version,
     conditions::check_write,
     drives::placement::FrozenUpload,
     error::{StoreError, damaged},
@@ -26,7 +28,9 @@ use crate::{
 
 use super::{
     Uploads,
-    judge::{Assembled, FrozenPart, assemble, check_request, request_digest},
+    destination::RecordingClient,
+    encrypted,
+    judge::{FrozenPart, check_request, request_digest},
     parts::{UploadAt, UploadParts},
     record::{UploadPhase, UploadState, guard},
 };
@@ -57,14 +61,14 @@ impl UploadWrites<'_> {
 }
 
 /// Whether a step brings to its end what was decided before: it goes on in whatever bucket there is now.
-const fn is_upkeep(command: &UploadCommand<ObjectMeta>) -> bool {
+const fn is_upkeep(command: &UploadCommand<ObjectInfo>) -> bool {
     use UploadTransition::{Finish, Reopen};
     let changes = matches!(command, UploadCommand::Change(Finish { .. } | Reopen { .. }));
     changes || matches!(command, UploadCommand::Seal(_))
 }
 
 /// A change ended as one of another kind does.
-pub(super) fn unexpected(outcome: &UploadOutcome<ObjectMeta, StoreError>) -> StoreError {
+pub(super) fn unexpected(outcome: &UploadOutcome<ObjectInfo, StoreError>) -> StoreError {
     StoreError::Internal { message: format!("change an upload: it ended as {outcome:?}") }
 }
 
@@ -80,8 +84,7 @@ impl Uploads {
             let at = UploadAt::new(stamp, &complete.key, complete.upload);
             self.complete_under(at, &complete, operation, request.clone())
         };
-        let meta = self.buckets.with_bucket(&complete.bucket, work).await?;
-        Ok(ObjectInfo { version: VersionId::NULL, meta })
+        self.buckets.with_bucket(&complete.bucket, work).await
     }
 
     pub(crate) async fn complete_under(
@@ -90,10 +93,13 @@ impl Uploads {
         complete: &CompleteUpload,
         operation: OperationId,
         request: Bytes,
-    ) -> Result<ObjectMeta, StoreError> {
+    ) -> Result<ObjectInfo, StoreError> {
         let change = UploadChange::complete(operation, request);
         match self.change(&at, change, UploadWrites::Object(complete, operation)).await? {
-            UploadOutcome::Completed(meta) => Ok(meta),
+            UploadOutcome::Completed(mut info) => {
+                encrypted::reveal_answer(&self.keys, &at, complete, &mut info.meta).await?;
+                Ok(info)
+            }
             outcome => Err(unexpected(&outcome)),
         }
     }
@@ -102,9 +108,9 @@ impl Uploads {
     pub(super) async fn change(
         &self,
         at: &UploadAt,
-        mut change: UploadChange<ObjectMeta, StoreError>,
+        mut change: UploadChange<ObjectInfo, StoreError>,
         content: UploadWrites<'_>,
-    ) -> Result<UploadOutcome<ObjectMeta, StoreError>, StoreError> {
+    ) -> Result<UploadOutcome<ObjectInfo, StoreError>, StoreError> {
         let mut at = at.clone();
         let outcome = loop {
             let command = change.command();
@@ -133,9 +139,9 @@ impl Uploads {
     async fn carry_out(
         &self,
         at: &UploadAt,
-        command: UploadCommand<ObjectMeta>,
+        command: UploadCommand<ObjectInfo>,
         content: &UploadWrites<'_>,
-    ) -> Result<UploadReply<ObjectMeta, StoreError>, StoreError> {
+    ) -> Result<UploadReply<ObjectInfo, StoreError>, StoreError> {
         match (command, content) {
             (UploadCommand::Read, _) => {
                 let state = self.state(at).await?;
@@ -148,13 +154,8 @@ impl Uploads {
                 let client = bucket.map(|bucket| self.buckets.client_of(bucket));
                 self.change_status(at, transition, client).await
             }
-            (UploadCommand::Seal(operation), _) => {
-                let object = at.object();
-                let current =
-                    self.sets.of(&object).seal(at.stamp, &object, VersionId::NULL).await?;
-                let written = written_by(current, operation);
-                let meta = ObjectMeta::of(written.as_ref())?;
-                Ok(UploadReply::Sealed(meta.map(without_parts)))
+            (UploadCommand::Seal(completion), _) => {
+                self.seal_object(at, completion).await.map(UploadReply::Sealed)
             }
             (UploadCommand::Wait, _) => {
                 tokio::time::sleep(OUTCOME_POLL).await;
@@ -180,13 +181,28 @@ impl Uploads {
         }
     }
 
+    /// Seals the register that a completion writes to. Returns the object if it was written.
+    async fn seal_object(
+        &self,
+        at: &UploadAt,
+        completion: OperationId,
+    ) -> Result<Option<ObjectInfo>, StoreError> {
+        let recorded = self.state(at).await?.and_then(|state| state.destination(completion));
+        let (version, operation) = recorded.unwrap_or((VersionId::NULL, completion));
+        let object = at.object();
+        let current = self.sets.of(&object).seal(at.stamp, &object, version).await?;
+        // Any object in a version's own register is this one, even if its metadata has changed.
+        let written = if version.is_null() { written_by(current, operation) } else { current };
+        Ok(ObjectMeta::of(written.as_ref())?.map(|meta| without_parts(version, meta)))
+    }
+
     /// Writes to an upload's register what a transition allows.
     pub(crate) async fn change_status(
         &self,
         at: &UploadAt,
-        transition: UploadTransition<ObjectMeta>,
+        transition: UploadTransition<ObjectInfo>,
         client: Option<Arc<dyn Reconsider>>,
-    ) -> Result<UploadReply<ObjectMeta, StoreError>, StoreError> {
+    ) -> Result<UploadReply<ObjectInfo, StoreError>, StoreError> {
         let register = at.register();
         let set = self.sets.of(&register);
         let now = self.sets.now_micros();
@@ -232,11 +248,11 @@ impl Uploads {
         complete: &CompleteUpload,
         operation: OperationId,
         until_micros: u64,
-    ) -> UploadReply<ObjectMeta, StoreError> {
+    ) -> UploadReply<ObjectInfo, StoreError> {
         let left = Duration::from_micros(until_micros.saturating_sub(self.sets.now_micros()));
         let writing = self.write_completed(at, complete, operation);
         match tokio::time::timeout(left, writing).await {
-            Ok(Ok(made)) => UploadReply::ObjectWritten(without_parts(made.meta)),
+            Ok(Ok(info)) => UploadReply::ObjectWritten(info),
             Ok(Err(error @ StoreError::BucketChanged { .. })) => UploadReply::Outdated(error),
             Ok(Err(error)) if wrote_nothing(&error) => UploadReply::Rejected(error),
             Ok(Err(StoreError::UploadNotOpen)) => UploadReply::NotOpen,
@@ -253,8 +269,12 @@ impl Uploads {
         at: &UploadAt,
         complete: &CompleteUpload,
         operation: OperationId,
-    ) -> Result<Assembled, StoreError> {
+    ) -> Result<ObjectInfo, StoreError> {
         check_request(&complete.parts)?;
+        let live = self.buckets.live(&complete.bucket).await?;
+        if live.stamp != at.stamp {
+            return Err(StoreError::BucketChanged { current: live.stamp });
+        }
         let set = self.sets.of(&at.register());
         assert_eq!(
             self.sets.of(&at.object()).index(),
@@ -274,34 +294,44 @@ impl Uploads {
                 (part.number, FrozenPart { record: part.record, operation, geometry })
             })
             .collect();
-        let mut made = assemble(upload.record(), &parts, &complete.parts, &complete.announced)?;
-        made.meta.modified_micros = self.sets.now_micros();
-        let draft = Draft::record(operation, made.meta.to_bytes())
-            .with_parts(made.parts.clone())
-            .with_guard(frozen.guard)
-            .of_client(self.buckets.client_of(&complete.bucket));
-        let object = at.object();
-        if complete.conditions.is_empty() {
-            set.write(at.stamp, object, VersionId::NULL, draft).await?;
-            return Ok(made);
+        let mut made =
+            encrypted::assemble(&self.keys, at, upload.record(), parts, complete).await?;
+        let now = self.sets.now_micros();
+        made.meta.modified_micros = now;
+        made.meta.lock = lock_of_new_version(&live.settings.texts, made.meta.lock, now)?;
+        let _reserved =
+            reserve_quota(&self.buckets, &complete.bucket, &live, made.meta.size).await?;
+        let to = live.destination();
+        let mut client = self.buckets.writer_of(&complete.bucket, &live);
+        if to.is_ranked() {
+            let set = set.clone();
+            let at = at.clone();
+            client = Arc::new(RecordingClient { client, set, at, completion: operation });
         }
-        let decide = |current: Option<&Candidate>| {
-            if current.is_some_and(|found| found.entry.operation == operation) {
-                return Ok(DraftDecision::Keep(()));
+        let draft = Draft::record(operation, made.meta.to_bytes())
+            .with_parts(made.parts)
+            .with_guard(frozen.guard)
+            .of_client(client);
+        if complete.conditions.is_empty() {
+            let version = set.write(at.stamp, at.object(), to, draft).await?;
+            return Ok(without_parts(version, made.meta));
+        }
+        let decide = |latest: Option<&Candidate>| {
+            if let Some(own) = latest.filter(|found| found.entry.operation == operation) {
+                return Ok(DraftDecision::Keep(Some(own.version)));
             }
-            let meta = ObjectMeta::of(current)?;
-            check_write(&complete.conditions, meta.as_ref())?;
-            Ok(DraftDecision::Write(draft.clone(), ()))
+            check_write(&complete.conditions, ObjectMeta::of(latest)?.as_ref())?;
+            Ok(DraftDecision::Write(draft.clone(), None))
         };
-        set.update(at.stamp, object.clone(), VersionId::NULL, decide).await?;
-        Ok(made)
+        let (found, written) = set.update_latest(at.stamp, at.object(), to, decide).await?;
+        Ok(without_parts(found.unwrap_or(written), made.meta))
     }
 }
 
 /// The response to a completion, which the upload's register keeps for a day. It does not list the
 /// parts, which could make that register too large.
-fn without_parts(meta: ObjectMeta) -> ObjectMeta {
-    ObjectMeta { parts: Vec::new(), ..meta }
+fn without_parts(version: VersionId, meta: ObjectMeta) -> ObjectInfo {
+    ObjectInfo { version, meta: meta.without_parts() }
 }
 
 /// Whether an error says that the object was not written, and never will be by this operation: what the
@@ -316,6 +346,8 @@ const fn wrote_nothing(error: &StoreError) -> bool {
             | StoreError::InvalidRequest { .. }
             | StoreError::BodyRejected { .. }
             | StoreError::EntityTooLarge
+            | StoreError::QuotaExceeded { .. }
+            | StoreError::KeyUnavailable { .. }
             | StoreError::PreconditionFailed { .. }
             | StoreError::NoSuchKey { .. }
     )

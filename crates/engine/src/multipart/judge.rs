@@ -16,7 +16,7 @@ use crate::{
     api::{AnnouncedObject, CompletedPart, NamedChecksum, PartInfo},
     checksum::{Algorithm, PartSum, multipart_etag, of_parts},
     error::StoreError,
-    meta::{Checksum, INITIATOR, ObjectMeta, PartMeta},
+    meta::{Checksum, Encryption, INITIATOR, ObjectMeta, PartMeta},
 };
 
 use super::record::UploadRecord;
@@ -30,12 +30,20 @@ pub(crate) struct PartRecord {
     /// When it was sent, microseconds since the Unix epoch.
     #[prost(uint64, tag = "2")]
     pub(crate) modified_micros: u64,
+    /// Set if the part is encrypted. The stored form then lacks the value of its checksum.
+    #[prost(message, optional, boxed, tag = "20")]
+    pub(crate) encryption: Option<Box<Encryption>>,
 }
 
 impl PartRecord {
     /// The stored form.
     pub(crate) fn to_bytes(&self) -> Bytes {
-        self.encode_to_vec().into()
+        let mut stored = self.clone();
+        if let Some(checksum) = stored.part.checksum.as_mut().filter(|_| self.encryption.is_some())
+        {
+            checksum.value.clear();
+        }
+        stored.encode_to_vec().into()
     }
 
     /// Reads the stored form.
@@ -48,7 +56,7 @@ impl PartRecord {
 
     /// What a client sees of it.
     pub(crate) fn info(&self) -> PartInfo {
-        PartInfo { part: self.part.clone(), modified_micros: self.modified_micros }
+        PartInfo { part: self.part.clone(), modified_micros: self.modified_micros, envelope: None }
     }
 }
 
@@ -140,16 +148,14 @@ pub(crate) fn assemble(
         .ok_or_else(|| StoreError::Internal {
             message: "a part's ETag is not an MD5".to_owned(),
         })?;
-    let mut headers = upload.headers.clone();
-    headers.remove(INITIATOR);
+    let mut attributes = upload.attributes();
+    attributes.headers.remove(INITIATOR);
     let meta = ObjectMeta {
         size,
         etag,
-        modified_micros: 0,
-        headers,
-        user: upload.user.clone(),
         checksum,
         parts: chosen.iter().map(|part| part.record.part.clone()).collect(),
+        ..attributes.into()
     };
     let as_ref = |part: &&FrozenPart| PartRef {
         number: part.record.part.number as u16,
@@ -252,7 +258,7 @@ mod tests {
         let part =
             PartMeta { number: number.into(), size, etag: digest.etag, checksum: digest.checksum };
         FrozenPart {
-            record: PartRecord { part, modified_micros: 3 },
+            record: PartRecord { part, modified_micros: 3, encryption: None },
             operation: OperationId(number.into()),
             geometry: Geometry::new(2, 4, size),
         }

@@ -4,12 +4,16 @@
 //! |---|---|
 //! | `uploads` | creating and aborting uploads, sending and listing parts |
 //! | `complete` | what becomes of an upload: completing it, finishing what others began |
+//! | `destination` | which version a completion writes |
+//! | `encrypted` | the key and the checksums of an encrypted upload |
 //! | `parts` | the registers of one upload on its set |
 //! | `cleanup`, `schedule` | what finished uploads leave behind, and when it is swept |
 //! | `record`, `judge` | what the register of an upload holds; which parts make an object |
 
 mod cleanup;
 mod complete;
+mod destination;
+mod encrypted;
 pub(crate) mod judge;
 mod parts;
 pub(crate) mod record;
@@ -18,7 +22,7 @@ mod uploads;
 
 use std::sync::Arc;
 
-use crate::{bucket::Buckets, set::sets::Sets};
+use crate::{bucket::Buckets, keys::KeyRing, set::sets::Sets};
 
 pub(crate) use self::{
     parts::{UploadAt, UploadParts},
@@ -29,4 +33,5 @@ pub(crate) use self::{
 pub(crate) struct Uploads {
     pub(crate) sets: Arc<Sets>,
     pub(crate) buckets: Arc<Buckets>,
+    pub(crate) keys: Arc<KeyRing>,
 }

@@ -4,17 +4,18 @@
 use std::collections::HashMap;
 
 use bytes::Bytes;
+use holdfast_crypt::Envelope;
 use holdfast_drive_api::Guard;
 pub(crate) use holdfast_register::upload::UploadPhase;
 use holdfast_register::{Candidate, upload::UploadStatus};
 use holdfast_types::{
-    EntryKind, OperationId, RegisterKey,
+    EntryKind, ObjectLock, OperationId, RegisterKey, VersionId,
     codec::{CodecError, Reader, Writer},
 };
 use prost::Message;
 
 use crate::{
-    api::{ObjectAttributes, UploadInfo},
+    api::{ObjectAttributes, ObjectInfo, UploadInfo},
     meta::ObjectMeta,
 };
 
@@ -42,16 +43,52 @@ pub(crate) struct UploadRecord {
     /// Completing and Completed: the SHA-256 of the parts named, so that a repeated call is known.
     #[prost(bytes = "bytes", tag = "7")]
     pub(crate) request: Bytes,
-    /// Completed: what was answered.
-    #[prost(message, optional, tag = "8")]
-    pub(crate) answer: Option<ObjectMeta>,
+    /// Completed: the stored form of the [`ObjectMeta`] that was returned.
+    #[prost(bytes = "bytes", tag = "8")]
+    pub(crate) answer: Bytes,
+    /// The lock record of the object to be; empty if the request set no lock.
+    #[prost(bytes = "bytes", tag = "10")]
+    pub(crate) lock: Bytes,
+    /// In a bucket with versions: the register that the object is or was written to, 16 bytes.
+    #[prost(bytes = "bytes", tag = "11")]
+    pub(crate) version: Bytes,
+    /// Completing, in a bucket with versions: the operation that is sent there, 16 bytes.
+    #[prost(bytes = "bytes", tag = "12")]
+    pub(crate) object_operation: Bytes,
+    /// The wrapped key of an encrypted upload.
+    #[prost(message, optional, tag = "20")]
+    pub(crate) envelope: Option<Envelope>,
+}
+
+impl UploadRecord {
+    /// The register that the object is or was written to.
+    pub(crate) fn version(&self) -> VersionId {
+        VersionId(self.version.as_ref().try_into().map_or(0, u128::from_be_bytes))
+    }
+
+    /// The record of an upload whose object will have these attributes.
+    pub(crate) fn with_attributes(attributes: ObjectAttributes) -> Self {
+        let lock = Some(attributes.lock).filter(|lock| !lock.is_empty());
+        Self {
+            headers: attributes.stored_headers(),
+            user: attributes.user,
+            lock: lock.map(|lock| lock.prepend_to(&[])).unwrap_or_default(),
+            ..Self::default()
+        }
+    }
+
+    /// The attributes of the object to be.
+    pub(crate) fn attributes(&self) -> ObjectAttributes {
+        let lock = ObjectLock::read(&self.lock).unwrap_or_default();
+        ObjectAttributes::from_stored(self.headers.clone(), self.user.clone(), lock)
+    }
 }
 
 /// An upload.
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct UploadState {
     /// Where it is in its life.
-    pub(crate) status: UploadStatus<ObjectMeta>,
+    pub(crate) status: UploadStatus<ObjectInfo>,
     /// As stored, which repeats the status.
     record: UploadRecord,
 }
@@ -88,7 +125,8 @@ impl UploadState {
                 UploadStatus::Completing { operation, request, deadline_micros }
             }
             UploadPhase::Completed => {
-                let answer = record.answer.clone().unwrap_or_default();
+                let meta = ObjectMeta::from_bytes(&record.answer)?;
+                let answer = ObjectInfo { version: record.version(), meta };
                 UploadStatus::Completed { request, answer, deadline_micros }
             }
         };
@@ -104,18 +142,41 @@ impl UploadState {
     }
 
     /// The same upload with another status.
-    pub(crate) fn with(self, status: UploadStatus<ObjectMeta>) -> Self {
+    pub(crate) fn with(self, status: UploadStatus<ObjectInfo>) -> Self {
         let (request, answer, deadline_micros) = match &status {
-            UploadStatus::Open => (Bytes::new(), None, 0),
+            UploadStatus::Open => (Bytes::new(), Bytes::new(), 0),
             UploadStatus::Completing { request, deadline_micros, .. } => {
-                (request.clone(), None, *deadline_micros)
+                (request.clone(), Bytes::new(), *deadline_micros)
             }
             UploadStatus::Completed { request, answer, deadline_micros } => {
-                (request.clone(), Some(answer.clone()), *deadline_micros)
+                (request.clone(), answer.meta.to_bytes(), *deadline_micros)
             }
         };
-        let record = UploadRecord { request, answer, deadline_micros, ..self.record };
+        let version = match &status {
+            UploadStatus::Completed { answer, .. } if !answer.version.is_null() => {
+                Bytes::copy_from_slice(&answer.version.0.to_be_bytes())
+            }
+            _ => Bytes::new(),
+        };
+        let object_operation = Bytes::new();
+        let record = self.record;
+        let record =
+            UploadRecord { request, answer, deadline_micros, version, object_operation, ..record };
         Self { status, record }
+    }
+
+    /// The same upload, whose completion is about to send `operation` to the register `version`.
+    pub(crate) fn with_destination(mut self, version: VersionId, operation: OperationId) -> Self {
+        self.record.version = Bytes::copy_from_slice(&version.0.to_be_bytes());
+        self.record.object_operation = Bytes::copy_from_slice(&operation.to_bytes());
+        self
+    }
+
+    /// The register and operation that `completion` has recorded last, while it is in progress.
+    pub(crate) fn destination(&self, completion: OperationId) -> Option<(VersionId, OperationId)> {
+        let operation = self.record.object_operation.as_ref().try_into().ok()?;
+        let is_running = self.status.phase() == UploadPhase::Completing(completion);
+        is_running.then(|| (self.record.version(), OperationId::from_bytes(operation)))
     }
 
     /// What it was created with.
@@ -137,10 +198,8 @@ impl UploadState {
             created_micros: record.created_micros,
             checksum_algorithm: record.checksum_algorithm.clone(),
             checksum_composite: record.checksum_composite,
-            attributes: ObjectAttributes {
-                headers: record.headers.clone(),
-                user: record.user.clone(),
-            },
+            attributes: record.attributes(),
+            envelope: record.envelope.clone(),
         }
     }
 }
@@ -164,7 +223,8 @@ mod tests {
             ..UploadRecord::default()
         });
         let request = Bytes::from_static(b"parts");
-        let answer = ObjectMeta { size: 7, ..ObjectMeta::default() };
+        let meta = ObjectMeta { size: 7, ..ObjectMeta::default() };
+        let answer = ObjectInfo { version: VersionId(5), meta };
         let statuses = [
             UploadStatus::Completing {
                 operation: OperationId(1),

@@ -2,13 +2,15 @@
 //! [`UploadChange`].
 
 use bytes::Bytes;
+use holdfast_crypt::Key;
 use holdfast_register::upload::{UploadChange, UploadOutcome};
 use holdfast_types::{BucketStamp, OperationId, VersionId, limits};
 
 use crate::{
-    api::{BoxBody, CreateUpload, PartInfo, PartPage, PutPart, UploadInfo},
-    body::data::Received,
+    api::{BodyDigest, BoxBody, CreateUpload, PartInfo, PartPage, PutPart, UploadInfo},
+    bucket::check_quota,
     checksum::Algorithm,
+    encryption::{self, BodyTarget, ObjectKey},
     error::{StoreError, damaged},
     meta::PartMeta,
     set::{draft::Draft, scan::OpenOnes},
@@ -17,6 +19,7 @@ use crate::{
 use super::{
     Uploads,
     complete::{UploadWrites, unexpected},
+    encrypted,
     judge::PartRecord,
     parts::{UploadAt, UploadParts},
     record::{UploadPhase, UploadRecord, UploadState},
@@ -37,22 +40,34 @@ impl Uploads {
             return Err(invalid(format!("{} checksums cannot be {kind}", algorithm.name())));
         }
         let now = self.sets.now_micros();
-        let state = UploadState::open(UploadRecord {
+        let record = UploadRecord {
             created_micros: now,
             checksum_algorithm: create.checksum_algorithm,
             checksum_composite: create.checksum_composite,
-            headers: create.attributes.headers,
-            user: create.attributes.user,
-            ..UploadRecord::default()
-        });
-        let (upload, operation) = (self.draw_upload(now), self.sets.draw_operation());
+            ..UploadRecord::with_attributes(create.attributes)
+        };
+        let upload = self.draw_upload(now);
+        let operation = self.sets.draw_operation();
         let client = self.buckets.client_of(&create.bucket);
-        let draft = Draft::record(operation, state.to_bytes()).of_client(client);
         let key = &create.key;
-        let work = |stamp| {
+        // An envelope is bound to the ID of its bucket.
+        let id = self.buckets.scope(&create.bucket).await?.id;
+        let object_key =
+            ObjectKey::create(&self.keys, create.encryption.as_ref(), (id, key)).await?;
+        let is_encrypted = object_key.is_some();
+        let envelope = object_key.map(|object_key| object_key.envelope);
+        let state = UploadState::open(UploadRecord { envelope, ..record });
+        let draft = Draft::record(operation, state.to_bytes()).of_client(client);
+        let work = |stamp: BucketStamp| {
             let register = UploadAt::new(stamp, key, upload).register();
             let draft = draft.clone();
-            async move { self.sets.of(&register).write(stamp, register, VersionId::NULL, draft).await }
+            async move {
+                if is_encrypted && stamp.id != id {
+                    let message = "the bucket was recreated during the request".to_owned();
+                    return Err(StoreError::Overloaded { message });
+                }
+                self.sets.of(&register).write(stamp, register, VersionId::NULL, draft).await
+            }
         };
         self.buckets.with_bucket(&create.bucket, work).await?;
         Ok(state.info(create.key, upload))
@@ -115,12 +130,27 @@ impl Uploads {
         check_kind(state.record(), put.checksum)?;
         let register = at.part(put.number);
         let set = self.sets.of(&register);
-        let received = set.bodies.receive(at.stamp, &register, operation, body, put.length).await?;
-        if received.size > limits::PART_BYTES_MAX {
-            return Err(StoreError::EntityTooLarge);
+        let live = self.buckets.live(&put.bucket).await?;
+        check_quota(&self.buckets, &put.bucket, &live, put.length.unwrap_or(0)).await?;
+        let object_key =
+            encrypted::key_of(&self.keys, &at, state.record(), put.customer_key.as_ref()).await?;
+        let part = put.number.into();
+        let target = BodyTarget {
+            bodies: &set.bodies,
+            stamp: at.stamp,
+            register: &register,
+            operation,
+            part,
+        };
+        let (received, encryption) =
+            encryption::receive(target, object_key.as_deref(), body, put.length).await?;
+        if put.length.is_none() {
+            check_quota(&self.buckets, &put.bucket, &live, received.size).await?;
         }
         self.buckets.look_again(&put.bucket).await?;
-        let record = self.part_record(&put, &received);
+        let BodyDigest { etag, checksum } = received.digest;
+        let part = PartMeta { number: part, size: received.size, etag, checksum };
+        let record = PartRecord { part, modified_micros: self.sets.now_micros(), encryption };
         let client = self.buckets.client_of(&put.bucket);
         let draft = Draft::record(operation, record.to_bytes()).with_data(received.data);
         let draft = draft.of_client(client);
@@ -137,17 +167,7 @@ impl Uploads {
             }
         };
         self.buckets.with_bucket(&put.bucket, work).await?;
-        Ok(record.info())
-    }
-
-    fn part_record(&self, put: &PutPart, received: &Received) -> PartRecord {
-        let part = PartMeta {
-            number: put.number.into(),
-            size: received.size,
-            etag: received.digest.etag.clone(),
-            checksum: received.digest.checksum.clone(),
-        };
-        PartRecord { part, modified_micros: self.sets.now_micros() }
+        Ok(PartInfo { envelope: object_key.map(|key| key.envelope), ..record.info() })
     }
 
     /// S3: `ListParts`.
@@ -158,6 +178,7 @@ impl Uploads {
         upload: OperationId,
         after: u16,
         limit: usize,
+        customer_key: Option<Key>,
     ) -> Result<PartPage, StoreError> {
         let limit = limit.min(limits::PAGE_KEYS_MAX);
         let work = |stamp| async move {
@@ -169,14 +190,16 @@ impl Uploads {
                 match parts.found(after, limit + 1, &OpenOnes::Resolve).await {
                     // What is open among the parts is its to judge, as long as a completion is under way.
                     Err(StoreError::UploadNotOpen) => self.settled(&at).await?,
-                    found => return Ok((state, found?)),
+                    found => return Ok((at, state, found?)),
                 };
             }
         };
-        let (state, mut found) = self.buckets.with_bucket(bucket, work).await?;
+        let (at, state, mut found) = self.buckets.with_bucket(bucket, work).await?;
         let truncated = limit > 0 && found.len() > limit;
         found.truncate(limit);
-        let parts = found.iter().map(|part| part.record.info()).collect();
+        let parts =
+            encrypted::listed(&self.keys, &at, state.record(), found, customer_key.as_ref())
+                .await?;
         let upload = state.info(Bytes::copy_from_slice(key), upload);
         Ok(PartPage { upload, parts, truncated })
     }

@@ -1,27 +1,33 @@
 //! Copies: what is read is written, verified on the way, as an object or a part of its own. Keys never share
-//! bytes. A copy onto itself changes the metadata alone ([`super::rewrite`]).
+//! bytes. A copy onto itself changes the metadata alone ([`super::rewrite`]), unless the bucket has
+//! versions: each version owns its bytes.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use holdfast_types::VersionId;
 
 use crate::{
     api::{
-        CopyObject, GetObject, HeaderOfCopy, ObjectAttributes, ObjectInfo, ObjectRead, PartInfo,
-        PutObject, PutPart, Wanted,
+        Copied, CopyObject, EtagCondition, GetObject, ObjectAttributes, ObjectInfo, ObjectRead,
+        PartInfo, PutObject, PutPart, TagsOfCopy, Wanted,
     },
+    bucket::LiveBucket,
+    bucket_lock::lock_of_new_version,
     checksum::Algorithm,
     conditions::{as_copy_source, check_copy_source, check_write},
     error::StoreError,
-    meta::ObjectMeta,
+    meta::{ObjectMeta, REDIRECT},
     multipart::{Uploads, check_number},
 };
 
 use super::{
     Objects, check_key,
     digested::{algorithm_of, digested},
-    rewrite::{Revision, Rewriting, Sums},
+    rewrite::{Rewriting, Rewritten, Sums},
 };
+
+/// Ends the attempt to keep the bytes of an encrypted object. No client sees it.
+const NEEDS_NEW_BYTES: StoreError = StoreError::Unsupported { what: "keeping encrypted bytes" };
 
 /// Copies, from objects to objects and parts.
 pub(super) struct Copies {
@@ -31,41 +37,82 @@ pub(super) struct Copies {
 
 impl Copies {
     /// S3: `CopyObject`.
-    pub(super) async fn copy(&self, copy: CopyObject) -> Result<ObjectInfo, StoreError> {
+    pub(super) async fn copy(&self, copy: CopyObject) -> Result<Copied<ObjectInfo>, StoreError> {
         check_key(&copy.key)?;
         let onto_itself = copy.source.bucket == copy.bucket && copy.source.key == copy.key;
-        if onto_itself && copy.source.version.is_none_or(|version| version == VersionId::NULL) {
-            return self.rewrite(&copy).await;
+        if onto_itself
+            && copy.source.version.is_none_or(VersionId::is_null)
+            && copy.encryption.is_none()
+            && let Some(target) = self.rewrite(&copy).await?
+        {
+            return Ok(Copied { target, source_version: VersionId::NULL });
         }
         let algorithm = wanted_algorithm(&copy)?;
         let read = self.read_source(&copy.source).await?;
-        let meta = read.info.meta;
+        let ObjectInfo { version: source_version, meta } = read.info;
         let algorithm = algorithm.or_else(|| algorithm_of(&meta)).or(Some(Algorithm::DEFAULT));
-        let attributes = copy.attributes(&meta)?;
+        let attributes = copy.target_attributes(&meta)?;
+        // A copy that replaces its source must not undo a write that came in between.
+        let is_encrypted = meta.encryption.is_some() || copy.encryption.is_some();
+        let replaces_source = onto_itself && copy.source.version.is_none() && is_encrypted;
+        let mut conditions = copy.conditions;
+        if replaces_source {
+            check_write(&conditions, Some(&meta))?;
+            conditions.if_match = Some(EtagCondition::Tags(vec![meta.etag]));
+        }
         let put = PutObject {
             bucket: copy.bucket,
             key: copy.key,
             attributes,
-            conditions: copy.conditions,
+            conditions,
+            encryption: copy.encryption,
             length: Some(read.range.end - read.range.start),
         };
-        let stamp = self.objects.buckets.scope(&put.bucket).await?;
-        self.objects.put_under(stamp, put, digested(read.body, algorithm)).await
+        let bucket = self.objects.buckets.allowed(&put.bucket).await?;
+        match self.objects.put_under(bucket, put, digested(read.body, algorithm)).await {
+            Err(StoreError::PreconditionFailed { .. }) if replaces_source => {
+                Err(StoreError::ConditionalConflict)
+            }
+            target => Ok(Copied { target: target?, source_version }),
+        }
     }
 
-    /// A copy onto itself: the same bytes under other metadata.
-    async fn rewrite(&self, copy: &CopyObject) -> Result<ObjectInfo, StoreError> {
+    /// A copy onto itself: the same bytes under other metadata. `None` if the bucket has versions,
+    /// or if the object is encrypted, because its copy gets a new key or none.
+    async fn rewrite(&self, copy: &CopyObject) -> Result<Option<ObjectInfo>, StoreError> {
         let kind = wanted_algorithm(copy)?;
         let revise = |old: &ObjectMeta| {
+            if old.encryption.is_some() {
+                return Err(NEEDS_NEW_BYTES);
+            }
             check_copy_source(&copy.source.conditions, old)?;
             check_write(&copy.conditions, Some(old))?;
-            let ObjectAttributes { headers, user } = copy.attributes(old)?;
+            let attributes = copy.target_attributes(old)?;
             let modified_micros = self.objects.sets.now_micros();
-            let meta = ObjectMeta { headers, user, modified_micros, ..old.clone() };
-            Ok(Revision { meta, sums: Sums::Fresh(kind) })
+            // A bucket without versions has no object lock.
+            let lock = lock_of_new_version(&BTreeMap::new(), attributes.lock, modified_micros)?;
+            let attributes = ObjectAttributes { lock, ..attributes };
+            let meta = ObjectMeta { modified_micros, ..old.clone() }.with_attributes(attributes);
+            Ok(Rewritten { meta, sums: Sums::Fresh(kind) })
         };
         let object = (copy.bucket.as_str(), &copy.key);
-        Rewriting { objects: &self.objects, object, revise: &revise }.run().await
+        let rewriting = &Rewriting {
+            objects: &self.objects,
+            object,
+            version: None,
+            bypass_governance: false,
+            revise: &revise,
+        };
+        let work = |live: LiveBucket| async move {
+            match live.destination().is_ranked() {
+                true => Ok(None),
+                false => match rewriting.under(live).await {
+                    Err(error) if error == NEEDS_NEW_BYTES => Ok(None),
+                    outcome => outcome.map(Some),
+                },
+            }
+        };
+        self.objects.buckets.with_live(&copy.bucket, work).await
     }
 
     /// S3: `UploadPartCopy`. The range must lie within the source.
@@ -73,7 +120,7 @@ impl Copies {
         &self,
         source: GetObject,
         put: PutPart,
-    ) -> Result<PartInfo, StoreError> {
+    ) -> Result<Copied<PartInfo>, StoreError> {
         check_number(put.number)?;
         let upload = self.uploads.info(&put.bucket, &put.key, put.upload).await?;
         let of_upload = upload.checksum_algorithm.as_deref();
@@ -87,14 +134,15 @@ impl Copies {
         }
         let length = Some(read.range.end - read.range.start);
         let put = PutPart { length, checksum: algorithm, ..put };
-        self.uploads.put_part(put, digested(read.body, algorithm)).await
+        let target = self.uploads.put_part(put, digested(read.body, algorithm)).await?;
+        Ok(Copied { target, source_version: read.info.version })
     }
 
     /// The source of a copy: one operation's bytes, pinned, under the copy-source conditions.
     async fn read_source(&self, source: &GetObject) -> Result<ObjectRead, StoreError> {
-        let read = |stamp| self.objects.get_under(stamp, source);
+        let read = |bucket| self.objects.get_under(bucket, source);
         let buckets = &self.objects.buckets;
-        let read = buckets.with_bucket(&source.bucket, read).await.map_err(as_copy_source)?;
+        let read = buckets.with_live(&source.bucket, read).await.map_err(as_copy_source)?;
         buckets.check_source(source, &read.info.meta).await?;
         Ok(read)
     }
@@ -111,23 +159,23 @@ impl CopyObject {
     /// What the target gets.
     ///
     /// # Errors
-    /// [`StoreError::AccessDenied`] when the source has a header that the client may not copy.
-    pub fn attributes(&self, source: &ObjectMeta) -> Result<ObjectAttributes, StoreError> {
-        let mut target = self.replace.clone().unwrap_or_else(|| source.clone().into());
-        for (name, header) in &self.apart {
-            let value = match (header, source.headers.get(*name)) {
-                (HeaderOfCopy::Given(value), _) => value.clone(),
-                (HeaderOfCopy::Copied, value) => value.cloned(),
-                (HeaderOfCopy::Denied, None) => None,
-                (HeaderOfCopy::Denied, Some(_)) => {
-                    let message = format!("the source has {name}, which may not be copied");
-                    return Err(StoreError::AccessDenied { message });
-                }
-            };
-            match value {
-                Some(value) => target.headers.insert((*name).to_owned(), value),
-                None => target.headers.remove(*name),
-            };
+    /// [`StoreError::AccessDenied`] when the source has tags that the client may not copy.
+    fn target_attributes(&self, source: &ObjectMeta) -> Result<ObjectAttributes, StoreError> {
+        let mut target = self.attributes.clone();
+        if !self.replace_metadata {
+            let redirect = target.headers.remove_entry(REDIRECT);
+            target.headers.clone_from(&source.headers);
+            target.headers.remove(REDIRECT);
+            target.headers.extend(redirect);
+            target.user.clone_from(&source.user);
+        }
+        match self.tags {
+            TagsOfCopy::Replaced => {}
+            TagsOfCopy::Denied if !source.tags.is_empty() => {
+                let message = "the source has x-amz-tagging, which may not be copied".to_owned();
+                return Err(StoreError::AccessDenied { message });
+            }
+            TagsOfCopy::Copied | TagsOfCopy::Denied => target.tags.clone_from(&source.tags),
         }
         Ok(target)
     }

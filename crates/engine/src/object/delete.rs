@@ -1,15 +1,22 @@
 //! DeleteObject and `DeleteObjects`: one operation a distinct key, one message a node for all of them.
+//!
+//! | versioning | without a version ID | with one |
+//! |---|---|---|
+//! | never enabled | a tombstone | the same for `null`; no other version exists |
+//! | enabled | a delete marker as a new version | a conditional tombstone in that register |
+//! | suspended | a delete marker as the version `null` | the same |
 
 use std::{collections::HashMap, sync::Arc};
 
 use bytes::Bytes;
 use futures::future::join_all;
 use holdfast_register::Candidate;
-use holdfast_types::{BucketStamp, OperationId, RegisterKey, VersionId, limits};
+use holdfast_types::{BucketStamp, EntryKind, OperationId, RegisterKey, VersionId, limits};
 use parking_lot::Mutex;
 
 use crate::{
-    api::{DeleteKey, Deleted, IsDue},
+    api::{DeleteKey, Deleted, IsDue, IsVersionDue},
+    bucket::LiveBucket,
     conditions::check_write,
     drives::cork,
     error::StoreError,
@@ -17,7 +24,7 @@ use crate::{
     set::draft::{Draft, DraftDecision, Reconsider},
 };
 
-use super::{Objects, check_key};
+use super::{Objects, check_key, key_version};
 
 /// One delete on its way: what is deleted, by which operation, and how it ended.
 struct Doing {
@@ -34,32 +41,62 @@ impl Objects {
         delete: &DeleteKey,
     ) -> Result<Deleted, StoreError> {
         let operation = self.sets.draw_operation();
-        let client = self.buckets.client_of(bucket);
-        let work = |stamp| self.delete_under(stamp, delete, operation, &client);
-        self.buckets.with_bucket(bucket, work).await
+        let work = |live: LiveBucket| async move {
+            let client = self.buckets.writer_of(bucket, &live);
+            self.delete_under(&live, delete, operation, &client).await
+        };
+        self.buckets.with_live(bucket, work).await
     }
 
-    /// Deletes an object if what is at its key by then `is_due`. Answers whether it was.
+    /// Deletes the current object if it `is_due` at the moment of the write.
     pub(super) async fn expire(
         &self,
         bucket: &str,
         key: &Bytes,
         is_due: &IsDue<'_>,
-    ) -> Result<bool, StoreError> {
+    ) -> Result<Option<Deleted>, StoreError> {
+        let operation = self.sets.draw_operation();
+        let work = |live: LiveBucket| async move {
+            let key = RegisterKey::object(live.stamp.id, key.clone());
+            let client = self.buckets.writer_of(bucket, &live);
+            let draft = self.deletion(&live, operation).of_client(client);
+            let decide = |latest: Option<&Candidate>| {
+                Ok(match ObjectMeta::of(latest)?.is_some_and(|meta| is_due(&meta)) {
+                    true => DraftDecision::Write(draft.clone(), true),
+                    false => DraftDecision::Keep(false),
+                })
+            };
+            let set = self.sets.of(&key);
+            let (is_deleted, version) =
+                set.update_latest(live.stamp, key, live.destination(), decide).await?;
+            Ok(is_deleted.then(|| marked(&live, version)))
+        };
+        self.buckets.with_live(bucket, work).await
+    }
+
+    /// Permanently deletes a version if it `is_due` at the moment of the write.
+    pub(super) async fn expire_version(
+        &self,
+        bucket: &str,
+        key: &Bytes,
+        version: VersionId,
+        is_due: &IsVersionDue<'_>,
+    ) -> Result<Option<Deleted>, StoreError> {
         let client = self.buckets.client_of(bucket);
         let draft = Draft::tombstone(self.sets.draw_operation()).of_client(client);
+        let decide = |live: &[Candidate]| {
+            let Some(index) = live.iter().position(|found| found.version == version) else {
+                return Ok(DraftDecision::Keep(None));
+            };
+            let versions: Vec<_> = live.iter().map(key_version).collect::<Result<_, _>>()?;
+            Ok(match is_due(&versions, index) {
+                true => DraftDecision::Write(draft.clone(), Some(removed(&live[index]))),
+                false => DraftDecision::Keep(None),
+            })
+        };
         let work = |stamp: BucketStamp| {
-            let (key, draft) = (RegisterKey::object(stamp.id, key.clone()), draft.clone());
-            async move {
-                let decide = |current: Option<&Candidate>| {
-                    let found = ObjectMeta::of(current)?;
-                    Ok(match found.is_some_and(|meta| is_due(&meta)) {
-                        true => DraftDecision::Write(draft.clone(), true),
-                        false => DraftDecision::Keep(false),
-                    })
-                };
-                self.sets.of(&key).update(stamp, key, VersionId::NULL, decide).await
-            }
+            let key = RegisterKey::object(stamp.id, key.clone());
+            self.sets.of(&key).update_among_versions(stamp, key, version, decide)
         };
         self.buckets.with_bucket(bucket, work).await
     }
@@ -91,69 +128,120 @@ impl Objects {
         // Kept over restarts: a delete that succeeded is never done again, for a put that was
         // acknowledged since would be lost by it.
         let doing = Mutex::new(distinct);
-        let client = self.buckets.client_of(bucket);
-        let work = |stamp| self.delete_batch(stamp, &doing, &client);
-        self.buckets.with_bucket(bucket, work).await?;
+        self.buckets.with_live(bucket, |live| self.delete_batch(bucket, live, &doing)).await?;
         let done = doing.into_inner();
         let result = |place: usize| done[place].outcome.clone().expect("every key was done");
         Ok(order.into_iter().map(result).collect())
     }
 
-    /// Deletes what is not done yet, all at once.
+    /// Deletes what is not done yet: all keys at once, and the versions of one key in turn, because
+    /// they would otherwise time out while they wait for the key.
     async fn delete_batch(
         &self,
-        stamp: BucketStamp,
+        bucket: &str,
+        live: LiveBucket,
         doing: &Mutex<Vec<Doing>>,
-        client: &Arc<dyn Reconsider>,
     ) -> Result<(), StoreError> {
-        let open: Vec<(usize, DeleteKey, OperationId)> = {
+        let mut open: Vec<(usize, DeleteKey, OperationId)> = {
             let doing = doing.lock();
             let left = doing.iter().enumerate().filter(|(_, one)| one.outcome.is_none());
             left.map(|(at, one)| (at, one.key.clone(), one.operation)).collect()
         };
-        let deletes = open
-            .iter()
-            .map(|(_, key, operation)| self.delete_under(stamp, key, *operation, client));
-        let outcomes = cork::gathered(join_all(deletes)).await;
-        let mut changed = None;
-        let mut doing = doing.lock();
-        for ((at, _, _), outcome) in open.iter().zip(outcomes) {
-            match outcome {
-                Err(error @ StoreError::BucketChanged { .. }) => changed = Some(error),
-                outcome => doing[*at].outcome = Some(outcome),
-            }
+        open.sort_by(|(_, one, _), (_, other, _)| one.key.cmp(&other.key));
+        let client = &self.buckets.writer_of(bucket, &live);
+        let live = &live;
+        let mut deletes = Vec::with_capacity(open.len());
+        for of_key in open.chunk_by(|(_, one, _), (_, other, _)| one.key == other.key) {
+            deletes.push(async move {
+                for (at, key, operation) in of_key {
+                    match self.delete_under(live, key, *operation, client).await {
+                        Err(changed @ StoreError::BucketChanged { .. }) => return Err(changed),
+                        outcome => doing.lock()[*at].outcome = Some(outcome),
+                    }
+                }
+                Ok(())
+            });
         }
-        changed.map_or(Ok(()), Err)
+        cork::gathered(join_all(deletes)).await.into_iter().collect()
     }
 
-    /// Deletes one key under a stamp. What is not there is deleted, too: its tombstone keeps older
-    /// writes that are still on their way from coming up.
+    /// Deletes one key under a stamp. What is not there is deleted, too: its tombstone or marker
+    /// keeps older writes that are still on their way from coming up.
     pub(crate) async fn delete_under(
         &self,
-        stamp: BucketStamp,
+        live: &LiveBucket,
         delete: &DeleteKey,
         operation: OperationId,
         client: &Arc<dyn Reconsider>,
     ) -> Result<Deleted, StoreError> {
         check_key(&delete.key)?;
-        let deleted = Deleted { version: delete.version, delete_marker: false };
-        if delete.version.is_some_and(|version| version != VersionId::NULL) {
-            // Unversioned buckets have the version `null` alone; no other is there.
-            return Ok(deleted);
+        let key = RegisterKey::object(live.stamp.id, delete.key.clone());
+        let to = live.destination();
+        if let Some(version) = delete.version.filter(|id| to.is_ranked() || !id.is_null()) {
+            let draft = Draft::tombstone(operation).of_client(client.clone());
+            let draft = Draft { bypass_governance: delete.bypass_governance, ..draft };
+            return Box::pin(self.delete_version(live.stamp, key, version, delete, draft)).await;
         }
-        let key = RegisterKey::object(stamp.id, delete.key.clone());
         let set = self.sets.of(&key);
-        let draft = Draft::tombstone(operation).of_client(client.clone());
-        if delete.conditions.is_empty() {
-            set.write(stamp, key, VersionId::NULL, draft).await?;
-            return Ok(deleted);
-        }
-        let decide = |current: Option<&Candidate>| {
-            let meta = ObjectMeta::of(current)?;
-            check_write(&delete.conditions, meta.as_ref())?;
-            Ok(DraftDecision::Write(draft.clone(), deleted.clone()))
+        let draft = self.deletion(live, operation).of_client(client.clone());
+        let version = if delete.conditions.is_empty() {
+            set.write(live.stamp, key, to, draft).await?
+        } else {
+            let decide = |latest: Option<&Candidate>| {
+                // S3 fails the condition here, whereas a conditional PUT gets NoSuchKey.
+                let is_marker = latest.is_some_and(|it| it.entry.kind == EntryKind::DeleteMarker);
+                if is_marker && delete.conditions.if_match.is_some() {
+                    return Err(StoreError::PreconditionFailed { condition: "If-Match" });
+                }
+                check_write(&delete.conditions, ObjectMeta::of(latest)?.as_ref())?;
+                Ok(DraftDecision::Write(draft.clone(), ()))
+            };
+            // Boxed: a thousand deletes are under way for one request, and few have conditions.
+            Box::pin(set.update_latest(live.stamp, key, to, decide)).await?.1
         };
-        // Boxed: a thousand deletes are under way for one request, and few have conditions.
-        Box::pin(set.update(stamp, key, VersionId::NULL, decide)).await
+        let deleted = marked(live, version);
+        Ok(Deleted { version: deleted.version.or(delete.version), ..deleted })
     }
+
+    /// Permanently deletes one version. Nothing is written if it does not exist.
+    async fn delete_version(
+        &self,
+        stamp: BucketStamp,
+        key: RegisterKey,
+        version: VersionId,
+        delete: &DeleteKey,
+        tombstone: Draft,
+    ) -> Result<Deleted, StoreError> {
+        let decide = |current: Option<&Candidate>| {
+            let Some(found) = current.filter(|found| found.entry.kind != EntryKind::Tombstone)
+            else {
+                let absent = Deleted { version: Some(version), delete_marker: false };
+                return Ok(DraftDecision::Keep(absent));
+            };
+            check_write(&delete.conditions, Some(&key_version(found)?.meta))?;
+            Ok(DraftDecision::Write(tombstone.clone(), removed(found)))
+        };
+        self.sets.of(&key).update(stamp, key, version, decide).await
+    }
+
+    /// What a delete without a version ID writes.
+    fn deletion(&self, live: &LiveBucket, operation: OperationId) -> Draft {
+        if !live.destination().is_ranked() {
+            return Draft::tombstone(operation);
+        }
+        let meta = ObjectMeta { modified_micros: self.sets.now_micros(), ..ObjectMeta::default() };
+        Draft { kind: EntryKind::DeleteMarker, ..Draft::record(operation, meta.to_bytes()) }
+    }
+}
+
+/// The result of a delete without a version ID, which was written as `version`.
+fn marked(live: &LiveBucket, version: VersionId) -> Deleted {
+    let delete_marker = live.destination().is_ranked();
+    Deleted { version: delete_marker.then_some(version), delete_marker }
+}
+
+/// The result of deleting this version permanently.
+fn removed(found: &Candidate) -> Deleted {
+    let delete_marker = found.entry.kind == EntryKind::DeleteMarker;
+    Deleted { version: Some(found.version), delete_marker }
 }

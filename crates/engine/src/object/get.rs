@@ -4,19 +4,21 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use futures::{StreamExt, stream};
-use holdfast_types::{BucketStamp, EntryKind, RegisterKey, VersionId};
+use holdfast_types::{EntryKind, RegisterKey, VersionId};
 
 use crate::{
     api::{ByteStream, GetObject, ObjectInfo, ObjectRead},
     body::{inline::InlineBody, rides_inline},
+    bucket::LiveBucket,
     conditions::check_read,
     drives::question::Question,
-    error::StoreError,
+    encryption,
+    error::{DeleteMarker, StoreError},
     meta::ObjectMeta,
     set::read::FoundValue,
 };
 
-use super::{Objects, check_key, range::resolve_range};
+use super::{Objects, check_key, key_version, range::resolve_range};
 
 /// Times a GET looks again, because the entry it found was overwritten before its first byte came.
 const LOOKS_MAX: u32 = 4;
@@ -31,34 +33,33 @@ enum BodyOrHead {
 impl Objects {
     /// S3: HeadObject.
     pub(super) async fn head(&self, get: &GetObject) -> Result<ObjectRead, StoreError> {
-        let head = |stamp| self.read_under(stamp, get, BodyOrHead::Head);
-        self.buckets.with_bucket(&get.bucket, head).await
+        let head = |bucket| self.read_under(bucket, get, BodyOrHead::Head);
+        self.buckets.with_live(&get.bucket, head).await
     }
 
     /// S3: GetObject. The first bytes are there, verified, when this answers.
     pub(super) async fn get(&self, get: &GetObject) -> Result<ObjectRead, StoreError> {
-        self.buckets.with_bucket(&get.bucket, |stamp| self.get_under(stamp, get)).await
+        self.buckets.with_live(&get.bucket, |bucket| self.get_under(bucket, get)).await
     }
 
-    /// As [`Self::get`], under a stamp.
+    /// As [`Self::get`], in a bucket that was looked up.
     pub(crate) async fn get_under(
         &self,
-        stamp: BucketStamp,
+        bucket: LiveBucket,
         get: &GetObject,
     ) -> Result<ObjectRead, StoreError> {
-        self.read_under(stamp, get, BodyOrHead::Bytes).await
+        self.read_under(bucket, get, BodyOrHead::Bytes).await
     }
 
     async fn read_under(
         &self,
-        stamp: BucketStamp,
+        bucket: LiveBucket,
         get: &GetObject,
         want: BodyOrHead,
     ) -> Result<ObjectRead, StoreError> {
         check_key(&get.key)?;
-        if get.version.is_some_and(|version| version != VersionId::NULL) {
-            return Err(StoreError::NoSuchVersion);
-        }
+        let stamp = bucket.stamp;
+        let has_versions = bucket.destination().is_ranked();
         let key = RegisterKey::object(stamp.id, get.key.clone());
         let set = self.sets.of(&key);
         let route = set.drives.route(&key)?;
@@ -66,7 +67,7 @@ impl Objects {
         let question = Question { scope: stamp, route, version: get.version, inline };
         let mut failed = None;
         for _ in 0..LOOKS_MAX {
-            let found = set.look(&question).await?;
+            let found = set.look_among(&question, has_versions).await?;
             let found = live(found, get.version)?;
             let operation = found.candidate.entry.operation;
             if let Some((_, error)) = failed.take_if(|(before, _)| *before == operation) {
@@ -74,13 +75,18 @@ impl Objects {
                 return Err(error);
             }
             let meta = ObjectMeta::of(Some(&found.candidate))?;
-            let meta = meta.expect("what is live has a record");
+            let mut meta = meta.expect("what is live has a record");
+            let wants_body = want == BodyOrHead::Bytes;
+            let object_key = encryption::unlock(&self.keys, stamp.id, get, &mut meta, wants_body);
+            let object_key = object_key.await?;
             check_read(&get.conditions, &meta)?;
             let range = resolve_range(get.wanted, &meta)?;
             let version = found.candidate.version;
-            let body = match want {
-                BodyOrHead::Head => Ok(stream::empty().boxed()),
-                BodyOrHead::Bytes => self.open_found(&question, found, range.clone()).await,
+            let open = |stored| self.open_found(&question, found, stored);
+            let body = match &object_key {
+                _ if !wants_body => Ok(stream::empty().boxed()),
+                None => open(range.clone()).await,
+                Some(key) => Box::pin(encryption::read(key, &meta, range.clone(), open)).await,
             };
             match body {
                 Ok(body) => {
@@ -121,16 +127,25 @@ impl Objects {
 }
 
 /// What can be read of what was found.
-fn live(found: Option<FoundValue>, version: Option<VersionId>) -> Result<FoundValue, StoreError> {
+pub(super) fn live(
+    found: Option<FoundValue>,
+    version: Option<VersionId>,
+) -> Result<FoundValue, StoreError> {
     let absent = || match version {
         Some(_) => StoreError::NoSuchVersion,
-        None => StoreError::NoSuchKey { delete_marker: false },
+        None => StoreError::NoSuchKey { delete_marker: None },
     };
     let found = found.ok_or_else(absent)?;
-    match (found.candidate.entry.kind, version) {
-        (EntryKind::Put, _) => Ok(found),
-        (EntryKind::Tombstone, _) => Err(absent()),
-        (EntryKind::DeleteMarker, None) => Err(StoreError::NoSuchKey { delete_marker: true }),
-        (EntryKind::DeleteMarker, Some(_)) => Err(StoreError::IsDeleteMarker),
+    match found.candidate.entry.kind {
+        EntryKind::Put => Ok(found),
+        EntryKind::Tombstone => Err(absent()),
+        EntryKind::DeleteMarker => {
+            let modified_micros = key_version(&found.candidate)?.meta.modified_micros;
+            let marker = DeleteMarker { version: found.candidate.version, modified_micros };
+            Err(match version {
+                Some(_) => StoreError::IsDeleteMarker(marker),
+                None => StoreError::NoSuchKey { delete_marker: Some(marker) },
+            })
+        }
     }
 }

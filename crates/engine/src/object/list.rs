@@ -6,19 +6,28 @@ use std::sync::Arc;
 use bytes::Bytes;
 use holdfast_register::Candidate;
 use holdfast_types::{
-    BucketId, BucketStamp, EntryKind, Keyspace, OperationId, RegisterKey, limits,
+    BucketStamp, EntryKind, Keyspace, OperationId, RegisterKey, VersionId, limits,
 };
 
 use crate::{
-    api::{ListObjects, ListUploads, ListedObject, ObjectPage, UploadPage},
+    api::{
+        ListObjects, ListUploads, ListVersions, ListedObject, ListedVersion, ObjectPage,
+        UploadPage, VersionPage,
+    },
     bucket::Buckets,
     error::StoreError,
     meta::{ListedMeta, ObjectMeta},
     multipart::record::UploadState,
-    set::{draft::ScanResult, sets::Sets},
+    set::{
+        Set,
+        sets::Sets,
+        version_scan::{ScannedVersion, rank_of},
+    },
 };
 
-use super::list_merge::{MergeStep, MergedPage, Merger, NameMapping, Query, ScanFetch};
+use super::list_merge::{
+    MergeStep, MergedPage, Merger, NameMapping, Query, ScanFetch, split_name, version_name,
+};
 
 /// Lists over all sets.
 pub(super) struct Lists {
@@ -26,24 +35,62 @@ pub(super) struct Lists {
     pub(super) buckets: Arc<Buckets>,
 }
 
+/// What one set lists for a [`ScanFetch`].
+struct FetchedNames<T> {
+    items: Vec<(Bytes, T)>,
+    next: Option<Bytes>,
+}
+
+/// A version, and the version marker of the page that follows it.
+type MarkedVersion = (ListedVersion, VersionId);
+
 impl Lists {
-    /// S3: ListObjects, `ListObjectsV2`, `ListObjectVersions` of an unversioned bucket.
+    /// S3: ListObjects, `ListObjectsV2`.
     pub(super) async fn objects(&self, list: &ListObjects) -> Result<ObjectPage, StoreError> {
-        let query = Query {
-            names: NameMapping::Objects,
-            prefix: list.prefix.clone(),
-            delimiter: list.delimiter.clone(),
-            after: list.after.clone(),
-            after_name: None,
-            limit: list.limit.min(limits::PAGE_KEYS_MAX),
-        };
         let look = |key: &RegisterKey, candidate: &Candidate| {
-            listed_object(key, candidate, list.with_attributes)
+            let is_object = candidate.entry.kind == EntryKind::Put;
+            is_object.then(|| listed_object(key, candidate, list.with_attributes)).transpose()
         };
-        let page = self.merged(&list.bucket, Keyspace::Object, query, look).await?;
+        let fetch = |set, stamp, fetch| fetch_keys(set, stamp, Keyspace::Object, fetch, &look);
+        let page = self.merged(&list.bucket, query_of(list, NameMapping::Objects), fetch).await?;
         let next = page.last.filter(|_| page.truncated);
         let objects = page.items.into_iter().map(|(_, object)| object).collect();
         Ok(ObjectPage { objects, prefixes: page.prefixes, next })
+    }
+
+    /// S3: `ListObjectVersions`.
+    pub(super) async fn versions(&self, asked: &ListVersions) -> Result<VersionPage, StoreError> {
+        let list = &asked.list;
+        let mut query = query_of(list, NameMapping::Versions);
+        if let Some(marker) = asked.after_version.filter(|_| !list.after.is_empty()) {
+            let rank = if marker.is_null() { self.rank_of_null(list).await? } else { marker };
+            query.after_name = Some(version_name(&list.after, rank));
+        }
+        let fetch = |set, stamp, fetch| fetch_versions(set, stamp, fetch, list.with_attributes);
+        let page = self.merged(&list.bucket, query, fetch).await?;
+        let next = page.last.filter(|_| page.truncated).map(|last| match page.items.last() {
+            Some((name, (version, marker))) if *name == last => {
+                (version.object.key.clone(), Some(*marker))
+            }
+            _ => (last, None),
+        });
+        let versions = page.items.into_iter().map(|(_, (version, _))| version).collect();
+        Ok(VersionPage { versions, prefixes: page.prefixes, next })
+    }
+
+    /// The position of the version `null` of the key marker. If it was deleted, its position is
+    /// unknown, and the whole key is listed so that no version is missed.
+    async fn rank_of_null(&self, list: &ListObjects) -> Result<VersionId, StoreError> {
+        if list.after.len() > limits::KEY_BYTES_MAX {
+            return Ok(VersionId::NULL);
+        }
+        let read = |stamp: BucketStamp| async move {
+            let key = RegisterKey::object(stamp.id, list.after.clone());
+            self.sets.of(&key).read(stamp, &key, Some(VersionId::NULL)).await
+        };
+        let null = self.buckets.with_bucket(&list.bucket, read).await?;
+        let live = null.filter(|null| null.entry.kind != EntryKind::Tombstone);
+        Ok(live.as_ref().map_or(VersionId::NULL, rank_of))
     }
 
     /// S3: `ListMultipartUploads`.
@@ -63,65 +110,106 @@ impl Lists {
             let visible = state.filter(UploadState::is_visible);
             Ok(visible.map(|state| state.info(name, upload)))
         };
-        let page = self.merged(&list.bucket, Keyspace::Upload, query, look).await?;
+        let fetch = |set, stamp, fetch| fetch_keys(set, stamp, Keyspace::Upload, fetch, &look);
+        let page = self.merged(&list.bucket, query, fetch).await?;
         let uploads = page.items.into_iter().map(|(_, upload)| upload).collect();
         Ok(UploadPage { uploads, prefixes: page.prefixes, truncated: page.truncated })
     }
 
-    /// One page of a keyspace over all sets. `look` turns what is there into what is listed; what it
-    /// makes nothing of is as if it were not there.
+    /// One page over all sets.
     ///
     /// When the bucket's settings change, the request is authorized again (INV-BUCKET-5) and the
     /// page continues from its last name.
-    async fn merged<T: Send>(
+    async fn merged<T: Send, F>(
         &self,
         bucket: &str,
-        space: Keyspace,
         query: Query,
-        look: impl Fn(&RegisterKey, &Candidate) -> Result<Option<T>, StoreError> + Send,
-    ) -> Result<MergedPage<T>, StoreError> {
+        fetch: impl Fn(Set, BucketStamp, ScanFetch) -> F + Send + Sync,
+    ) -> Result<MergedPage<T>, StoreError>
+    where
+        F: Future<Output = Result<FetchedNames<T>, StoreError>> + Send,
+    {
+        let sets = self.sets.all();
         let mut listed_id = self.buckets.scope(bucket).await?.id;
-        let mut merger = Merger::new(query.clone(), self.sets.all().len());
+        let mut merger = Merger::new(query.clone(), sets.len());
         while let MergeStep::Fetch(fetches) = merger.step() {
-            let scan = |stamp| self.scan(stamp, space, &fetches);
+            let scan = |stamp: BucketStamp| {
+                let one =
+                    |asked: &ScanFetch| fetch(sets[asked.source].clone(), stamp, asked.clone());
+                let pages = futures::future::try_join_all(fetches.iter().map(one));
+                async move { Ok((stamp.id, pages.await?)) }
+            };
             let (id, pages) = self.buckets.with_bucket(bucket, scan).await?;
             if id != listed_id {
                 // The bucket was deleted and created again. A page shows only one of the two.
                 listed_id = id;
-                merger = Merger::new(query.clone(), self.sets.all().len());
+                merger = Merger::new(query.clone(), sets.len());
                 continue;
             }
-            for (fetch, page) in fetches.into_iter().zip(pages) {
-                check_page(&fetch, &page)?;
-                let mut names = Vec::with_capacity(page.entries.len());
-                for (key, candidate) in page.entries {
-                    let found = look(&key, &candidate)?;
-                    names.extend(found.map(|found| (key.name, found)));
-                }
-                merger.feed(fetch.source, names, page.next);
+            for (asked, page) in fetches.into_iter().zip(pages) {
+                check_page(&asked, &page)?;
+                merger.feed(asked.source, page.items, page.next);
             }
         }
         Ok(merger.into_page())
     }
+}
 
-    /// Scans the sets of `fetches`. Returns the id of the scanned bucket with the pages.
-    async fn scan(
-        &self,
-        stamp: BucketStamp,
-        space: Keyspace,
-        fetches: &[ScanFetch],
-    ) -> Result<(BucketId, Vec<ScanResult>), StoreError> {
-        let scans = fetches.iter().map(|fetch| {
-            let (start, end) = (fetch.start.clone(), fetch.end.clone());
-            self.sets.all()[fetch.source].scan(stamp, space, start, end, fetch.limit)
-        });
-        Ok((stamp.id, futures::future::try_join_all(scans).await?))
+fn query_of(list: &ListObjects, names: NameMapping) -> Query {
+    Query {
+        names,
+        prefix: list.prefix.clone(),
+        delimiter: list.delimiter.clone(),
+        after: list.after.clone(),
+        after_name: None,
+        limit: list.limit.min(limits::PAGE_KEYS_MAX),
     }
 }
 
+/// Scans a keyspace of one set. `look` turns the latest version of a key into what is listed, or
+/// leaves the key out.
+async fn fetch_keys<T>(
+    set: Set,
+    stamp: BucketStamp,
+    space: Keyspace,
+    fetch: ScanFetch,
+    look: &(impl Fn(&RegisterKey, &Candidate) -> Result<Option<T>, StoreError> + Sync),
+) -> Result<FetchedNames<T>, StoreError> {
+    let page = set.scan(stamp, space, fetch.start, fetch.end, fetch.limit).await?;
+    let mut items = Vec::with_capacity(page.entries.len());
+    for (key, candidate) in page.entries {
+        let found = look(&key, &candidate)?;
+        items.extend(found.map(|found| (key.name, found)));
+    }
+    Ok(FetchedNames { items, next: page.next })
+}
+
+/// Scans the versions of one set.
+async fn fetch_versions(
+    set: Set,
+    stamp: BucketStamp,
+    fetch: ScanFetch,
+    with_attributes: bool,
+) -> Result<FetchedNames<MarkedVersion>, StoreError> {
+    let position = |name: &Bytes| split_name(name).expect("all positions are names of versions");
+    let end = fetch.end.as_ref().map(|end| position(end).name);
+    let page = set.scan_versions(stamp, position(&fetch.start), end, fetch.limit).await?;
+    let mut items = Vec::with_capacity(page.versions.len());
+    for ScannedVersion { key, candidate, is_latest, is_alone } in page.versions {
+        let object = listed_object(&key, &candidate, with_attributes)?;
+        let is_delete_marker = candidate.entry.kind == EntryKind::DeleteMarker;
+        let rank = rank_of(&candidate);
+        // Unlike `null`, its rank stays a position among the other versions after it is deleted.
+        let marker = if is_alone { candidate.version } else { rank };
+        let version = ListedVersion { object, is_latest, is_delete_marker };
+        items.push((version_name(&key.name, rank), (version, marker)));
+    }
+    Ok(FetchedNames { items, next: page.next.map(|next| version_name(&next.name, next.version)) })
+}
+
 /// Whether a page is an answer to its request: it comes from drives, which may be wrong.
-fn check_page(fetch: &ScanFetch, page: &ScanResult) -> Result<(), StoreError> {
-    let names = || page.entries.iter().map(|(key, _)| &key.name);
+fn check_page<T>(fetch: &ScanFetch, page: &FetchedNames<T>) -> Result<(), StoreError> {
+    let names = || page.items.iter().map(|(name, _)| name);
     let in_order = names().zip(names().skip(1)).all(|(one, next)| one < next);
     let begins = names().next().is_none_or(|first| *first >= fetch.start);
     let last: Option<&Bytes> = names().last();
@@ -138,15 +226,12 @@ fn listed_object(
     key: &RegisterKey,
     candidate: &Candidate,
     with_attributes: bool,
-) -> Result<Option<ListedObject>, StoreError> {
-    if candidate.entry.kind != EntryKind::Put {
-        return Ok(None);
-    }
+) -> Result<ListedObject, StoreError> {
     let stored = &candidate.entry.metadata;
     let meta = ListedMeta::from_bytes(stored).map_err(|e| malformed(key, &e))?;
     let attributes = with_attributes.then(|| ObjectMeta::from_bytes(stored)).transpose();
     let attributes = attributes.map_err(|e| malformed(key, &e))?.map(Into::into);
-    Ok(Some(ListedObject { key: key.name.clone(), version: candidate.version, meta, attributes }))
+    Ok(ListedObject { key: key.name.clone(), version: candidate.version, meta, attributes })
 }
 
 fn malformed(key: &RegisterKey, error: &holdfast_types::codec::CodecError) -> StoreError {

@@ -14,9 +14,9 @@
 use std::{borrow::Cow, collections::VecDeque};
 
 use bytes::Bytes;
-use holdfast_types::{OperationId, RegisterKey, limits};
+use holdfast_types::{BucketId, Keyspace, OperationId, RegisterKey, VersionId, limits};
 
-use crate::set::scan::prefix_end;
+use crate::set::scan::{ScanPosition, prefix_end};
 
 /// Fewest names to ask a set for: below it the call costs more than the names.
 const FETCH_NAMES_MIN: usize = 16;
@@ -31,6 +31,8 @@ pub(super) enum NameMapping {
     Objects,
     /// A name is [`RegisterKey::upload_name`].
     Uploads,
+    /// A name is [`version_name`].
+    Versions,
 }
 
 impl NameMapping {
@@ -44,6 +46,15 @@ impl NameMapping {
                 let name = RegisterKey::upload_name(key, OperationId::NIL);
                 name.slice(..name.len() - 18)
             }
+            Self::Versions => version_name(key, VersionId::NULL),
+        }
+    }
+
+    /// The first position behind `name`.
+    fn behind(self, name: &Bytes) -> Bytes {
+        match split_name(name).filter(|_| self == Self::Versions) {
+            Some(at) => version_name(&at.name, VersionId(at.version.0.saturating_add(1))),
+            None => successor(name),
         }
     }
 
@@ -51,16 +62,23 @@ impl NameMapping {
     fn key(self, name: &Bytes) -> Option<Cow<'_, [u8]>> {
         match self {
             Self::Objects => Some(Cow::Borrowed(name)),
-            Self::Uploads => {
-                let key = RegisterKey {
-                    space: holdfast_types::Keyspace::Upload,
-                    bucket: holdfast_types::BucketId::NIL,
-                    name: name.clone(),
-                };
-                key.upload_parts().ok().map(|(key, _, _)| Cow::Owned(key.to_vec()))
+            Self::Uploads | Self::Versions => {
+                split_name(name).map(|at| Cow::Owned(at.name.to_vec()))
             }
         }
     }
+}
+
+/// A name that sorts by key, and then by the rank of a version. It is encoded like an upload's.
+pub(super) fn version_name(key: &[u8], rank: VersionId) -> Bytes {
+    RegisterKey::upload_name(key, OperationId(rank.0))
+}
+
+/// The inverse of [`version_name`]; `None` when the name is malformed.
+pub(super) fn split_name(name: &Bytes) -> Option<ScanPosition> {
+    let key = RegisterKey { space: Keyspace::Upload, bucket: BucketId::NIL, name: name.clone() };
+    let (name, id, _) = key.upload_parts().ok()?;
+    Some(ScanPosition { name, version: VersionId(id.0) })
 }
 
 /// What `key` is rolled up to: its bytes up to and with the first delimiter behind the prefix.
@@ -101,7 +119,7 @@ impl Query {
         // prefix is emitted only when it is itself behind the marker.
         let behind = match (roll_up(&self.after, &self.prefix, &self.delimiter), &self.after_name) {
             (Some(rolled), _) => self.names.position(&prefix_end(rolled)?),
-            (None, Some(name)) => successor(name),
+            (None, Some(name)) => self.names.behind(name),
             (None, None) => self.names.position(&successor(&self.after)),
         };
         Some(begin.max(behind))

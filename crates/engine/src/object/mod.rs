@@ -3,10 +3,11 @@
 //! | module | holds |
 //! |---|---|
 //! | `store` | the [`ObjectStore`](crate::ObjectStore) of an engine: admission, then one component |
-//! | `put`, `get`, `delete` | objects of unversioned buckets |
+//! | `put`, `get`, `delete` | objects, their versions and delete markers |
 //! | `document` | documents of the cluster, beside all buckets |
 //! | `copy` | copies of objects, and into parts |
 //! | `rewrite` | the same bytes under another record: copies onto themselves, annotations |
+//! | `rewrap` | new envelopes for encrypted objects |
 //! | `digested` | bodies that digest what passes |
 //! | `list`, `list_merge` | LIST over all sets; the pure merge behind it |
 //! | `range` | which bytes a request wants |
@@ -20,22 +21,38 @@ mod list;
 mod list_merge;
 mod put;
 mod range;
+mod rewrap;
 mod rewrite;
 pub mod store;
 
 use std::sync::Arc;
 
-use holdfast_types::limits;
+use holdfast_register::Candidate;
+use holdfast_types::{EntryKind, limits};
 
-use crate::{bucket::Buckets, error::StoreError, set::sets::Sets};
+use crate::{
+    api::KeyVersion, bucket::Buckets, error::StoreError, keys::KeyRing, meta::ObjectMeta,
+    set::sets::Sets,
+};
 
 /// The objects of all buckets.
 pub(crate) struct Objects {
     pub(crate) sets: Arc<Sets>,
     pub(crate) buckets: Arc<Buckets>,
+    pub(crate) keys: Arc<KeyRing>,
 }
 
 /// S3: "The object key name ... up to 1,024 bytes long".
 pub(crate) fn check_key(key: &[u8]) -> Result<(), StoreError> {
     if key.len() > limits::KEY_BYTES_MAX { Err(StoreError::KeyTooLong) } else { Ok(()) }
+}
+
+/// An object version or delete marker with its record.
+fn key_version(live: &Candidate) -> Result<KeyVersion, StoreError> {
+    let meta = ObjectMeta::from_bytes(&live.entry.metadata).map_err(|error| {
+        let message = format!("cannot read the metadata of version {}: {error}", live.version);
+        StoreError::Internal { message }
+    })?;
+    let is_delete_marker = live.entry.kind == EntryKind::DeleteMarker;
+    Ok(KeyVersion { version: live.version, is_delete_marker, meta })
 }

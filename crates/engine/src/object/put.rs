@@ -2,12 +2,15 @@
 //! byte came.
 
 use holdfast_register::Candidate;
-use holdfast_types::{BucketStamp, RegisterKey, VersionId};
+use holdfast_types::RegisterKey;
 
 use crate::{
     api::{BoxBody, ObjectInfo, PutObject},
     body::data::Received,
+    bucket::{LiveBucket, check_quota, reserve_quota},
+    bucket_lock::lock_of_new_version,
     conditions::check_write,
+    encryption::{self, BodyTarget, ObjectKey, WHOLE_OBJECT},
     error::StoreError,
     meta::ObjectMeta,
     set::draft::{Draft, DraftDecision},
@@ -23,21 +26,29 @@ impl Objects {
         body: BoxBody,
     ) -> Result<ObjectInfo, StoreError> {
         check_key(&put.key)?;
-        let stamp = self.buckets.scope(&put.bucket).await?;
-        self.put_under(stamp, put, body).await
+        let bucket = self.buckets.allowed(&put.bucket).await?;
+        self.put_under(bucket, put, body).await
     }
 
-    /// As [`Self::put`], beginning under a stamp.
+    /// As [`Self::put`], beginning in a bucket that was looked up.
     pub(crate) async fn put_under(
         &self,
-        stamp: BucketStamp,
+        bucket: impl Into<LiveBucket>,
         put: PutObject,
         body: BoxBody,
     ) -> Result<ObjectInfo, StoreError> {
+        let bucket: LiveBucket = bucket.into();
+        let stamp = bucket.stamp;
         let operation = self.sets.draw_operation();
         let key = RegisterKey::object(stamp.id, put.key.clone());
         let set = self.sets.of(&key);
-        let received = set.bodies.receive(stamp, &key, operation, body, put.length).await?;
+        check_quota(&self.buckets, &put.bucket, &bucket, put.length.unwrap_or(0)).await?;
+        let sse = put.encryption.as_ref();
+        let object_key = ObjectKey::create(&self.keys, sse, (stamp.id, &put.key)).await?;
+        let bodies = &set.bodies;
+        let target = BodyTarget { bodies, stamp, register: &key, operation, part: WHOLE_OBJECT };
+        let (received, encryption) =
+            encryption::receive(target, object_key.as_deref(), body, put.length).await?;
         let Received { data, size, digest, permit } = received;
         debug_assert!(put.length.is_none_or(|length| length == size), "a body has its length");
         self.buckets.look_again(&put.bucket).await?;
@@ -45,41 +56,49 @@ impl Objects {
             size,
             etag: digest.etag,
             modified_micros: self.sets.now_micros(),
-            headers: put.attributes.headers,
-            user: put.attributes.user,
             checksum: digest.checksum,
-            parts: Vec::new(),
+            encryption,
+            ..put.attributes.into()
         };
-        let client = self.buckets.client_of(&put.bucket);
-        let draft = Draft::record(operation, meta.to_bytes()).with_data(data).of_client(client);
         let conditions = &put.conditions;
-        let write = |current: BucketStamp| {
-            let (key, draft) = (key.clone(), draft.clone());
+        let name = &put.bucket;
+        // Everything that depends on the bucket's settings is decided anew for each stamp.
+        let write = |current: LiveBucket| {
+            let mut meta = meta.clone();
+            let data = data.clone();
+            let client = self.buckets.writer_of(&put.bucket, &current);
+            let key = key.clone();
             async move {
-                if current.id != stamp.id {
-                    let message =
-                        "the bucket was deleted and recreated during the request".to_owned();
-                    return Err(StoreError::Overloaded { message });
+                if current.stamp.id != stamp.id {
+                    let message = "the bucket was deleted and recreated during the request";
+                    return Err(StoreError::Overloaded { message: message.to_owned() });
                 }
+                let texts = &current.settings.texts;
+                meta.lock = lock_of_new_version(texts, meta.lock, meta.modified_micros)?;
+                let draft = Draft::record(operation, meta.to_bytes()).with_data(data);
+                let draft = draft.of_client(client);
+                let _reserved = reserve_quota(&self.buckets, name, &current, size).await?;
+                let to = current.destination();
                 if conditions.is_empty() {
-                    return set.write(current, key, VersionId::NULL, draft).await.map(|_| ());
+                    let version = set.write(current.stamp, key, to, draft).await?;
+                    return Ok(ObjectInfo { version, meta });
                 }
-                let decide = |held: Option<&Candidate>| {
-                    let held = ObjectMeta::of(held)?;
-                    check_write(conditions, held.as_ref())?;
+                let decide = |latest: Option<&Candidate>| {
+                    check_write(conditions, ObjectMeta::of(latest)?.as_ref())?;
                     Ok(DraftDecision::Write(draft.clone(), ()))
                 };
-                set.update(current, key, VersionId::NULL, decide).await
+                let ((), version) = set.update_latest(current.stamp, key, to, decide).await?;
+                Ok(ObjectInfo { version, meta })
             }
         };
         // The stamp is remembered: this costs nothing when it still holds.
-        match write(stamp).await {
+        let written = match write(bucket).await {
             Err(StoreError::BucketChanged { .. }) => {
-                Box::pin(self.buckets.with_bucket(&put.bucket, write)).await?;
+                Box::pin(self.buckets.with_live(&put.bucket, write)).await
             }
-            outcome => outcome?,
-        }
+            outcome => outcome,
+        };
         drop(permit);
-        Ok(ObjectInfo { version: VersionId::NULL, meta })
+        written
     }
 }

@@ -1,15 +1,13 @@
-//! An object written anew over itself: the same bytes under another record, if nobody wrote in between.
+//! Replaces the metadata of a version, on condition that nobody changed it in between.
 //!
-//! ```text
-//! look --> revise the record --> does every drive hold all of the bytes? --yes--> name them --.
-//!  ^                                 `--no--> write them anew -----------------------------+--> written
-//!  `------------------------------- another write came first ------------------------------'
-//! ```
+//! The new entry refers to the stored bytes as its parts, and drives keep bytes as long as any
+//! entry refers to them (INV-REF-1). A drive that lacks them holds the entry as missing, and is
+//! healed (INV-REF-2). The bytes are stored again in three cases:
 //!
-//! Drives count who names bytes (INV-REF-1), so that those of the old entry outlast it, be they its own or its parts'. What a drive
-//! lacks is known to the old entry's repair record or to the register of a part, and the new entry would not say it: then nothing
-//! is named. Where every drive holds all bytes by the object's own entry, neither the sweep of its upload (INV-UPLOAD-4) nor an
-//! upload that is opened again after half a completion can take any away.
+//! - The body is small enough to be stored inside its entry, where a read finds it in one round.
+//! - A copy onto itself needs a new ETag or checksum.
+//! - Some drive lacks bytes and would not notice: the cluster is at its first level, or the write
+//!   is a copy onto itself, which takes a new order.
 
 use std::future::ready;
 
@@ -17,14 +15,16 @@ use bytes::Bytes;
 use futures::stream::{self, StreamExt};
 use holdfast_drive_api::{DriveReply, DriveResult, ShardSource};
 use holdfast_register::{Candidate, HolderMask, Judgement, ShardStatus};
-use holdfast_types::{BucketStamp, EntryKind, PartRef, RegisterKey, VersionId, limits};
+use holdfast_types::{ClusterLevel, Entry, PartRef, RegisterKey, VersionId, limits};
 
 use crate::{
-    api::{HeaderEdit, ObjectInfo},
+    api::{ObjectInfo, Revision},
     body::{
         rides_inline,
         stored::{RegisterAt, StoredBody},
     },
+    bucket::LiveBucket,
+    bucket_lock::BucketLock,
     checksum::Algorithm,
     drives::{cork, question::Question},
     error::StoreError,
@@ -39,30 +39,44 @@ use crate::{
 use super::{
     Objects, check_key,
     digested::{algorithm_of, digested},
+    get::live,
 };
 
 /// Times it starts again because another write came in between.
-const ROUNDS_MAX: u32 = 4;
+const ROUNDS_MAX: u32 = 8;
 
 /// Parts asked after at once.
 const PARTS_AT_ONCE: usize = 64;
 
-/// S3: `PutObjectTagging`, `PutObjectAcl`. Changes headers of an object, and nothing else of it.
-pub(super) async fn annotate(
+/// Changes the metadata of a version, and nothing else of it.
+pub(super) async fn revise(
     objects: &Objects,
     object: (&str, &Bytes),
     version: Option<VersionId>,
-    edit: &HeaderEdit<'_>,
+    revision: &Revision,
 ) -> Result<ObjectInfo, StoreError> {
     let revise = |old: &ObjectMeta| {
-        if version.is_some_and(|version| version != VersionId::NULL) {
-            return Err(StoreError::NoSuchVersion);
-        }
         let mut meta = old.clone();
-        edit(&mut meta.headers);
-        Ok(Revision { meta, sums: Sums::Stay })
+        match revision {
+            Revision::Tags(tags) => meta.tags.clone_from(tags),
+            Revision::Acl(acl) => meta.acl = *acl,
+            Revision::Retention { retention, .. } => meta.lock.retention = *retention,
+            Revision::LegalHold(is_on) => meta.lock.legal_hold = Some(*is_on),
+            Revision::Envelope { old, new } => meta.replace_envelope(old, new)?,
+        }
+        Ok(Rewritten { meta, sums: Sums::Stay })
     };
-    Rewriting { objects, object, revise: &revise }.run().await
+    let bypass_governance = matches!(revision, Revision::Retention { bypass_governance: true, .. });
+    let rewriting = &Rewriting { objects, object, version, bypass_governance, revise: &revise };
+    let (bucket, key) = object;
+    check_key(key)?;
+    let work = |live: LiveBucket| async move {
+        if matches!(revision, Revision::Retention { .. } | Revision::LegalHold(_)) {
+            BucketLock::required(&live.settings.texts)?;
+        }
+        rewriting.under(live).await
+    };
+    objects.buckets.with_live(bucket, work).await
 }
 
 /// One object written anew.
@@ -70,12 +84,16 @@ pub(super) struct Rewriting<'a> {
     pub(super) objects: &'a Objects,
     /// Bucket and key.
     pub(super) object: (&'a str, &'a Bytes),
+    /// The latest version when `None`.
+    pub(super) version: Option<VersionId>,
+    /// See [`Draft::bypass_governance`].
+    pub(super) bypass_governance: bool,
     /// Makes its record of the one that is there. May be called several times.
-    pub(super) revise: &'a (dyn Fn(&ObjectMeta) -> Result<Revision, StoreError> + Send + Sync),
+    pub(super) revise: &'a (dyn Fn(&ObjectMeta) -> Result<Rewritten, StoreError> + Send + Sync),
 }
 
 /// What an object's record becomes.
-pub(super) struct Revision {
+pub(super) struct Rewritten {
     pub(super) meta: ObjectMeta,
     pub(super) sums: Sums,
 }
@@ -83,7 +101,7 @@ pub(super) struct Revision {
 /// What becomes of entity tag, checksum and parts.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Sums {
-    /// They stay, though the bytes may have to be written anew.
+    /// They stay, as do the version's ID and order: the write is a revision.
     Stay,
     /// They are those of a body in one piece, with a checksum of this kind; `None`: of the kind that there was.
     Fresh(Option<Algorithm>),
@@ -102,29 +120,25 @@ impl Sums {
 }
 
 impl Rewriting<'_> {
-    /// Answers the object as it is then.
-    pub(super) async fn run(self) -> Result<ObjectInfo, StoreError> {
-        let (bucket, key) = self.object;
-        check_key(key)?;
-        self.objects.buckets.with_bucket(bucket, |stamp| self.under(stamp)).await
-    }
-
-    async fn under(&self, stamp: BucketStamp) -> Result<ObjectInfo, StoreError> {
+    /// Returns the object with its new metadata.
+    pub(super) async fn under(&self, known: LiveBucket) -> Result<ObjectInfo, StoreError> {
+        let stamp = known.stamp;
         let (bucket, key) = self.object;
         let key = RegisterKey::object(stamp.id, key.clone());
         let set = self.objects.sets.of(&key);
         let route = set.drives.route(&key)?;
-        let question = Question { scope: stamp, route, version: None, inline: true };
-        let client = self.objects.buckets.client_of(bucket);
+        let question = Question { scope: stamp, route, version: self.version, inline: true };
+        let client = self.objects.buckets.writer_of(bucket, &known);
         for _ in 0..ROUNDS_MAX {
-            let found = set.look(&question).await?;
-            let live = found.filter(|found| found.candidate.entry.kind == EntryKind::Put);
-            let found = live.ok_or(StoreError::NoSuchKey { delete_marker: false })?;
+            let found = live(set.look(&question).await?, self.version)?;
+            let version = found.candidate.version;
             let read = found.candidate.entry.operation;
             let old = ObjectMeta::of(Some(&found.candidate))?.expect("what is live has a record");
             let revision = (self.revise)(&old)?;
+            let is_revision = revision.sums == Sums::Stay;
             let (draft, meta) = self.draft(set, &question, found, (&old, revision)).await?;
-            let draft = draft.of_client(client.clone());
+            let bypass_governance = self.bypass_governance;
+            let draft = Draft { is_revision, bypass_governance, ..draft }.of_client(client.clone());
             let decide = |current: Option<&Candidate>| {
                 let holds = |operation| current.is_some_and(|c| c.entry.operation == operation);
                 Ok(if holds(read) {
@@ -133,11 +147,17 @@ impl Rewriting<'_> {
                     DraftDecision::Keep(holds(draft.operation))
                 })
             };
-            if set.update(stamp, key.clone(), VersionId::NULL, decide).await? {
-                return Ok(ObjectInfo { version: VersionId::NULL, meta });
+            if set.update(stamp, key.clone(), version, decide).await? {
+                return Ok(ObjectInfo { version, meta });
             }
         }
         Err(StoreError::ConditionalConflict)
+    }
+
+    /// Whether all drives check the bytes of a revision. A version ID proves it, even if this node
+    /// has not yet seen that the level was raised.
+    fn has_level(&self, version: VersionId) -> bool {
+        !version.is_null() || self.objects.sets.level() >= ClusterLevel::VERSIONS
     }
 
     /// The entry that replaces `found`.
@@ -146,17 +166,22 @@ impl Rewriting<'_> {
         set: &Set,
         question: &Question,
         found: FoundValue,
-        (old, Revision { meta, sums }): (&ObjectMeta, Revision),
+        (old, Rewritten { meta, sums }): (&ObjectMeta, Rewritten),
     ) -> Result<(Draft, ObjectMeta), StoreError> {
         let operation = self.objects.sets.draw_operation();
+        let entry = &found.candidate.entry;
+        let is_inline = entry.parts.is_empty() && rides_inline(&entry.geometry);
+        let drives_notice = sums == Sums::Stay && self.has_level(found.candidate.version);
         if sums.are_of(old)
-            && let Some(parts) = shareable(set, question, &found.candidate).await?
+            && !is_inline
+            && (drives_notice || is_on_every_drive(set, question, &found.candidate).await?)
         {
-            return Ok((Draft::record(operation, meta.to_bytes()).with_parts(parts), meta));
+            let draft = Draft::record(operation, meta.to_bytes()).with_parts(parts_of(entry));
+            return Ok((draft, meta));
         }
-        let size = old.size;
+        let size = entry.body_len();
         let kind = match sums {
-            Sums::Stay if size > limits::PART_BYTES_MAX => return Err(too_large(set)),
+            Sums::Stay if size > limits::STORED_BODY_BYTES_MAX => return Err(too_large(set)),
             Sums::Stay => None,
             Sums::Fresh(kind) => kind.or_else(|| algorithm_of(old)),
         };
@@ -177,26 +202,26 @@ impl Rewriting<'_> {
     }
 }
 
-/// The bytes of an entry as parts of another one, when every drive holds the entry with all of them. Small bodies are not
-/// worth it.
-async fn shareable(
+/// The bytes of an entry, as the parts of another one.
+fn parts_of(entry: &Entry) -> Vec<PartRef> {
+    if !entry.parts.is_empty() {
+        return entry.parts.clone();
+    }
+    vec![PartRef { number: 1, operation: entry.operation, geometry: entry.geometry }]
+}
+
+/// Whether every drive holds the entry with all of its bytes.
+async fn is_on_every_drive(
     set: &Set,
     question: &Question,
     found: &Candidate,
-) -> Result<Option<Vec<PartRef>>, StoreError> {
+) -> Result<bool, StoreError> {
     let entry = &found.entry;
-    if entry.parts.is_empty() && rides_inline(&entry.geometry) {
-        return Ok(None);
-    }
-    let judged = set.judged_by_all(question.scope, &question.route.key).await?;
-    let Judgement::Found(now) = judged else { return Ok(None) };
+    let judged = set.version_judged_by_all(question.scope, &question.route.key, found.version);
+    let Judgement::Found(now) = judged.await? else { return Ok(false) };
     let all = HolderMask::full(set.quorum().n());
     if now.entry.operation != entry.operation || now.shards != all {
-        return Ok(None);
-    }
-    let (operation, geometry) = (entry.operation, entry.geometry);
-    if entry.parts.is_empty() {
-        return Ok(Some(vec![PartRef { number: 1, operation, geometry }]));
+        return Ok(false);
     }
     let register = RegisterAt {
         drives: set.drives.clone(),
@@ -204,7 +229,7 @@ async fn shareable(
         scope: question.scope,
         version: found.version,
     };
-    Ok(are_everywhere(&register, &entry.parts).await.then(|| entry.parts.clone()))
+    Ok(are_everywhere(&register, &entry.parts).await)
 }
 
 /// Whether every drive holds its shard of each part that the object's entry names. The entry does not count them.
@@ -229,7 +254,7 @@ async fn is_everywhere(part: StoredBody) -> bool {
 fn too_large(set: &Set) -> StoreError {
     let (need, down) = (set.drives.n(), set.drives.health.down_count());
     let detail = "the metadata of an object larger than 5 GiB can only be changed while all its \
-                  shards are available";
+                  shards are available, until you run `adminctl level raise`";
     StoreError::BelowQuorum {
         set: set.index(),
         need,

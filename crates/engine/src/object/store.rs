@@ -4,16 +4,18 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use holdfast_types::{OperationId, VersionId};
+use holdfast_crypt::Key;
+use holdfast_types::{ClusterLevel, OperationId, VersionId};
 
 use crate::{
     api::{
-        BoxBody, BucketInfo, BucketPage, CompleteUpload, CopyObject, CreateUpload, DeleteKey,
-        Deleted, Document, GetObject, HeaderEdit, IsDue, ListObjects, ListUploads, ObjectInfo,
-        ObjectPage, ObjectRead, PartInfo, PartPage, PutObject, PutPart, UploadInfo, UploadPage,
+        BoxBody, BucketInfo, BucketPage, BucketReport, CompleteUpload, Copied, CopyObject,
+        CreateUpload, DeleteKey, Deleted, Document, GetObject, IsDue, IsVersionDue, ListObjects,
+        ListUploads, ListVersions, ObjectInfo, ObjectPage, ObjectRead, PartInfo, PartPage,
+        PutObject, PutPart, Revision, UploadInfo, UploadPage, VersionPage,
     },
     body::admission::Admission,
-    bucket::Buckets,
+    bucket::{Buckets, usage_of_all},
     error::StoreError,
     multipart::Uploads,
     object_store::ObjectStore,
@@ -25,7 +27,8 @@ use super::{
     copy::Copies,
     document::{self, DocumentUpgrades},
     list::Lists,
-    rewrite::annotate,
+    rewrap::rewrap,
+    rewrite::revise,
 };
 
 /// Buckets, objects and uploads, as clients ask for them.
@@ -67,10 +70,24 @@ impl ObjectStore for Store {
     fn under(&self, terms: Arc<dyn Terms>) -> Arc<dyn ObjectStore> {
         let buckets = Arc::new(self.buckets.under(terms));
         let sets = self.objects.sets.clone();
-        let objects = Arc::new(Objects { sets: sets.clone(), buckets: buckets.clone() });
-        let uploads = Arc::new(Uploads { sets, buckets: buckets.clone() });
+        let keys = self.objects.keys.clone();
+        let objects =
+            Arc::new(Objects { sets: sets.clone(), buckets: buckets.clone(), keys: keys.clone() });
+        let uploads = Arc::new(Uploads { sets, buckets: buckets.clone(), keys });
         let upgrades = self.document_upgrades.clone();
         Arc::new(Self::sharing(upgrades, self.admission.clone(), buckets, objects, uploads))
+    }
+
+    fn level(&self) -> ClusterLevel {
+        self.objects.sets.level()
+    }
+
+    async fn require_level(
+        &self,
+        level: ClusterLevel,
+        feature: &'static str,
+    ) -> Result<(), StoreError> {
+        self.objects.sets.require_level(level, feature).await
     }
 
     async fn settings(&self, name: &str) -> Result<Arc<BucketSettings>, StoreError> {
@@ -137,6 +154,10 @@ impl ObjectStore for Store {
         self.buckets.list(prefix, after, limit).await
     }
 
+    async fn usage(&self) -> Result<BTreeMap<String, BucketReport>, StoreError> {
+        usage_of_all(&self.buckets).await
+    }
+
     async fn put_object(&self, put: PutObject, body: BoxBody) -> Result<ObjectInfo, StoreError> {
         let _under_way = self.admission.operation();
         self.objects.put(put, body).await
@@ -171,30 +192,56 @@ impl ObjectStore for Store {
         bucket: &str,
         key: &Bytes,
         is_due: &IsDue<'_>,
-    ) -> Result<bool, StoreError> {
+    ) -> Result<Option<Deleted>, StoreError> {
         let _under_way = self.admission.operation();
         self.objects.expire(bucket, key, is_due).await
     }
 
-    async fn copy_object(&self, copy: CopyObject) -> Result<ObjectInfo, StoreError> {
+    async fn expire_version(
+        &self,
+        bucket: &str,
+        key: &Bytes,
+        version: VersionId,
+        is_due: &IsVersionDue<'_>,
+    ) -> Result<Option<Deleted>, StoreError> {
+        let _under_way = self.admission.operation();
+        self.objects.expire_version(bucket, key, version, is_due).await
+    }
+
+    async fn copy_object(&self, copy: CopyObject) -> Result<Copied<ObjectInfo>, StoreError> {
         let _under_way = self.admission.operation();
         self.copies.copy(copy).await
     }
 
-    async fn annotate(
+    async fn revise(
         &self,
         bucket: &str,
         key: &Bytes,
         version: Option<VersionId>,
-        edit: &HeaderEdit<'_>,
+        revision: Revision,
     ) -> Result<ObjectInfo, StoreError> {
         let _under_way = self.admission.operation();
-        annotate(&self.objects, (bucket, key), version, edit).await
+        revise(&self.objects, (bucket, key), version, &revision).await
+    }
+
+    async fn rewrap_object(
+        &self,
+        bucket: &str,
+        key: &Bytes,
+        version: Option<VersionId>,
+    ) -> Result<bool, StoreError> {
+        let _under_way = self.admission.operation();
+        rewrap(&self.objects, (bucket, key), version).await
     }
 
     async fn list_objects(&self, list: ListObjects) -> Result<ObjectPage, StoreError> {
         let _under_way = self.admission.operation();
         self.lists.objects(&list).await
+    }
+
+    async fn list_versions(&self, list: ListVersions) -> Result<VersionPage, StoreError> {
+        let _under_way = self.admission.operation();
+        self.lists.versions(&list).await
     }
 
     async fn create_upload(&self, create: CreateUpload) -> Result<UploadInfo, StoreError> {
@@ -217,7 +264,11 @@ impl ObjectStore for Store {
         self.uploads.put_part(put, body).await
     }
 
-    async fn copy_part(&self, source: GetObject, put: PutPart) -> Result<PartInfo, StoreError> {
+    async fn copy_part(
+        &self,
+        source: GetObject,
+        put: PutPart,
+    ) -> Result<Copied<PartInfo>, StoreError> {
         let _under_way = self.admission.operation();
         self.copies.copy_part(source, put).await
     }
@@ -229,9 +280,10 @@ impl ObjectStore for Store {
         upload: OperationId,
         after: u16,
         limit: usize,
+        customer_key: Option<Key>,
     ) -> Result<PartPage, StoreError> {
         let _under_way = self.admission.operation();
-        self.uploads.list_parts(bucket, key, upload, after, limit).await
+        self.uploads.list_parts(bucket, key, upload, after, limit, customer_key).await
     }
 
     async fn list_uploads(&self, list: ListUploads) -> Result<UploadPage, StoreError> {

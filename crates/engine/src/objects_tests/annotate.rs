@@ -1,27 +1,26 @@
 //! Headers that change while their objects stay what they are.
 
-use std::{collections::HashMap, time::Duration};
+use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_types::{OperationId, RegisterKey, VersionId};
+use holdfast_types::{ClusterLevel, OperationId, RegisterKey, VersionId};
 
 use super::{
     down,
     multipart::{at, completion, create, part},
-    pattern, put_object, read_whole, with_bucket,
+    pattern, put_object, quiet, read_whole, with_bucket,
 };
 use crate::{
     Engine, ObjectMeta, ObjectStore, StoreError,
-    api::{DeleteKey, GetObject, ObjectInfo, Wanted},
-    testing::MemoryNode,
+    api::{DeleteKey, GetObject, ObjectInfo, Revision, Wanted},
+    attributes::Tags,
+    testing::{Cluster, MemoryNode},
 };
 
 async fn tag(engine: &Engine, key: &str, value: &str) -> Result<ObjectInfo, StoreError> {
-    let edit = |headers: &mut HashMap<String, String>| {
-        headers.insert("tag".to_owned(), value.to_owned());
-    };
+    let tags = Revision::Tags([("tag".to_owned(), value.to_owned())].into());
     let key = Bytes::copy_from_slice(key.as_bytes());
-    engine.store.annotate("b", &key, Some(VersionId::NULL), &edit).await
+    engine.store.revise("b", &key, Some(VersionId::NULL), tags).await
 }
 
 async fn head(engine: &Engine, key: &str) -> ObjectMeta {
@@ -62,8 +61,8 @@ async fn nothing_but_the_header_changes() {
         let written = bytes_of(&engine, "k").await;
         for value in ["one", "two", "three"] {
             let after = tag(&engine, "k", value).await.expect("it is there").meta;
-            let headers = HashMap::from([("tag".to_owned(), value.to_owned())]);
-            assert_eq!(after, ObjectMeta { headers, ..before.clone() });
+            let tags = Tags::from([("tag".to_owned(), value.to_owned())]);
+            assert_eq!(after, ObjectMeta { tags, ..before.clone() });
             assert_eq!(head(&engine, "k").await, after);
             settled().await;
             assert!(read_whole(&engine, "k").await == bytes);
@@ -72,10 +71,7 @@ async fn nothing_but_the_header_changes() {
         assert_eq!(is_named, size != 100, "{size} bytes: what is small is written anew");
     }
     assert_eq!(shards(&nodes), 4, "no bytes are left over");
-    assert_eq!(
-        tag(&engine, "none", "x").await,
-        Err(StoreError::NoSuchKey { delete_marker: false })
-    );
+    assert_eq!(tag(&engine, "none", "x").await, Err(StoreError::NoSuchVersion));
 }
 
 /// Goal: the parts of an annotated object outlast the registers that they were uploaded to, and go with the object. Method: an
@@ -115,11 +111,14 @@ async fn parts_go_with_the_last_who_names_them() {
     assert_eq!(shards(&nodes), 0, "nobody else names them");
 }
 
-/// Goal: a drive that lacks bytes is not forgotten: what names them anew would not say so. Method: an object in parts and one in
-/// a piece, written while a node is down and annotated when it is back; then another node is lost.
+/// At the first level a drive would not notice that it lacks a revision's bytes, so they are
+/// copied. Both objects are written while a node is down, and tagged when it is back.
 #[tokio::test(start_paused = true)]
 async fn bytes_that_a_drive_lacks_are_written_anew() {
-    let (engine, nodes) = with_bucket().await;
+    let cluster = Cluster { level: ClusterLevel::FIRST, ..Cluster::new(4, 1) };
+    let engine = cluster.engine(None, 1, quiet());
+    let nodes = cluster.nodes;
+    engine.store.buckets.create("b", "").await.unwrap();
     let whole = pattern(1, 3 << 20);
     let upload = create(&engine, "parts").await;
     down(&nodes[3], true);
@@ -133,7 +132,7 @@ async fn bytes_that_a_drive_lacks_are_written_anew() {
     for key in ["piece", "parts"] {
         let (before, written) = (head(&engine, key).await, bytes_of(&engine, key).await);
         let after = tag(&engine, key, "x").await.unwrap().meta;
-        assert_eq!(ObjectMeta { headers: HashMap::new(), ..after }, before);
+        assert_eq!(ObjectMeta { tags: Tags::new(), ..after }, before);
         assert!(bytes_of(&engine, key).await.iter().all(|now| !written.contains(now)), "{key}");
     }
     settled().await;

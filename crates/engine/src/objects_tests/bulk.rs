@@ -81,8 +81,9 @@ async fn each_key_has_its_own_outcome() {
 async fn a_delete_under_way_is_small() {
     let (engine, _nodes) = with_bucket().await;
     let (objects, buckets) = (&engine.store.objects, &engine.store.buckets);
-    let (stamp, client) = (buckets.scope("b").await.unwrap(), buckets.client_of("b"));
+    let live = buckets.allowed("b").await.unwrap();
+    let client = buckets.client_of("b");
     let key = key("k");
-    let bytes = size_of_val(&objects.delete_under(stamp, &key, OperationId(1), &client));
+    let bytes = size_of_val(&objects.delete_under(&live, &key, OperationId(1), &client));
     assert!(bytes <= 6 * 1024, "{bytes} bytes: box what is rare");
 }

@@ -32,6 +32,10 @@ fn copy(from: &str, to: &str) -> CopyObject {
     }
 }
 
+fn renaming(name: &str, copy: CopyObject) -> CopyObject {
+    CopyObject { attributes: renamed(name).unwrap_or_default(), replace_metadata: true, ..copy }
+}
+
 fn renamed(name: &str) -> Option<ObjectAttributes> {
     let user = [("name".to_owned(), name.to_owned())].into();
     Some(ObjectAttributes { user, ..ObjectAttributes::default() })
@@ -52,13 +56,13 @@ async fn copies_are_objects_of_their_own() {
         put_object(&engine, "from", bytes.clone(), renamed("old")).await.unwrap();
         let request =
             CopyObject { checksum_algorithm: Some("CRC32".to_owned()), ..copy("from", "to") };
-        let copied = engine.store.copy_object(request).await.unwrap();
+        let copied = engine.store.copy_object(request).await.unwrap().target;
         let mut digester = crate::checksum::Digester::new(Some(crate::checksum::Algorithm::Crc32));
         digester.update(&bytes);
         let digest = digester.finish();
         assert_eq!((copied.meta.etag, copied.meta.checksum), (digest.etag, digest.checksum));
         assert_eq!(user_name(&engine, "to").await.as_deref(), Some("old"));
-        let replaced = CopyObject { replace: renamed("new"), ..copy("to", "to2") };
+        let replaced = renaming("new", copy("to", "to2"));
         engine.store.copy_object(replaced).await.unwrap();
         let delete = crate::api::DeleteKey { key: "from".into(), ..Default::default() };
         engine.store.delete_object("b", delete).await.unwrap();
@@ -68,7 +72,7 @@ async fn copies_are_objects_of_their_own() {
         assert_eq!(user_name(&engine, "to2").await.as_deref(), Some("new"));
     }
     let missing = engine.store.copy_object(copy("none", "to")).await;
-    assert_eq!(missing, Err(StoreError::NoSuchKey { delete_marker: false }));
+    assert_eq!(missing, Err(StoreError::NoSuchKey { delete_marker: None }));
 }
 
 /// Goal: whoever writes to a full store is told that there is no space. Method: puts, copies, parts, parts that are copied,
@@ -91,7 +95,7 @@ async fn every_way_to_write_says_that_there_is_no_space() {
         reported.push(put_object(&engine, "new", bytes.clone(), None).await.err());
         reported.push(part(&engine, &upload, 2, bytes).await.err());
         reported.push(store.copy_object(copy(key, "new")).await.err());
-        let renamed = CopyObject { replace: renamed("new"), ..copy(key, key) };
+        let renamed = renaming("new", copy(key, key));
         reported.push(store.copy_object(renamed).await.err());
         let to = PutPart {
             bucket: "b".to_owned(),
@@ -144,8 +148,8 @@ async fn a_copy_onto_itself_changes_the_metadata_alone() {
         let before = put_object(&engine, "k", bytes.clone(), renamed("old")).await.unwrap();
         tokio::time::sleep(std::time::Duration::from_secs(1)).await;
         for name in ["one", "two"] {
-            let request = CopyObject { replace: renamed(name), ..copy("k", "k") };
-            let after = engine.store.copy_object(request).await.unwrap();
+            let request = renaming(name, copy("k", "k"));
+            let after = engine.store.copy_object(request).await.unwrap().target;
             assert_eq!(after.meta.size, before.meta.size);
             assert_eq!(user_name(&engine, "k").await.as_deref(), Some(name));
             tokio::time::sleep(std::time::Duration::from_secs(1)).await;
@@ -164,8 +168,7 @@ async fn a_copy_onto_itself_changes_the_metadata_alone() {
     }
     for round in 0..20_u64 {
         put_object(&engine, "r", pattern(0, 50), None).await.unwrap();
-        let renaming =
-            engine.store.copy_object(CopyObject { replace: renamed("r"), ..copy("r", "r") });
+        let renaming = engine.store.copy_object(renaming("r", copy("r", "r")));
         let putting = async {
             tokio::time::sleep(std::time::Duration::from_micros(round * 100)).await;
             put_object(&engine, "r", pattern(round + 1, 60), None).await
@@ -196,12 +199,11 @@ async fn parts_are_copied_in_ranges() {
         key: "to".into(),
         upload: upload.upload,
         number,
-        length: None,
-        checksum: None,
+        ..PutPart::default()
     };
     let range = |first, last| GetObject { wanted: Wanted::Range { first, last }, ..source("from") };
-    let one = engine.store.copy_part(range(3, Some((5 << 20) + 2)), put(1)).await.unwrap();
-    let two = engine.store.copy_part(source("from"), put(2)).await.unwrap();
+    let one = engine.store.copy_part(range(3, Some((5 << 20) + 2)), put(1)).await.unwrap().target;
+    let two = engine.store.copy_part(source("from"), put(2)).await.unwrap().target;
     assert_eq!((one.part.size, two.part.size), (5 << 20, 6 << 20));
     let beyond = engine.store.copy_part(range(0, Some(6 << 20)), put(3)).await;
     assert_eq!(beyond.map(|_| ()), Err(StoreError::InvalidRange { size: 6 << 20 }));

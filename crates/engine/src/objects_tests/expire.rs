@@ -20,12 +20,13 @@ async fn what_was_written_anew_stays() {
     put_object(&one, "k", pattern(1, 100), None).await.unwrap();
     put_object(&two, "k", pattern(2, 200), None).await.unwrap();
     let old = |meta: &ObjectMeta| meta.size == 100;
-    assert_eq!(one.store.expire_object("b", &key, &old).await, Ok(false));
+    assert_eq!(one.store.expire_object("b", &key, &old).await, Ok(None));
     assert!(read_whole(&one, "k").await == pattern(2, 200));
-    assert_eq!(one.store.expire_object("b", &key, &|meta| meta.size == 200).await, Ok(true));
+    let expired = one.store.expire_object("b", &key, &|meta| meta.size == 200).await;
+    assert_eq!(expired, Ok(Some(crate::api::Deleted::default())));
     for engine in [&one, &two] {
         let gone = engine.store.expire_object("b", &key, &|_| panic!("nothing is there")).await;
-        assert_eq!(gone, Ok(false));
+        assert_eq!(gone, Ok(None));
     }
 }
 

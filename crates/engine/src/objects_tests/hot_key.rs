@@ -29,7 +29,7 @@ async fn four_engines() -> (Cluster, Vec<Arc<Engine>>) {
 }
 
 /// Runs `work` while the nodes' latencies keep changing, so they see writes in different orders.
-async fn with_jitter<T>(cluster: &Cluster, work: impl Future<Output = T>) -> T {
+pub(super) async fn with_jitter<T>(cluster: &Cluster, work: impl Future<Output = T>) -> T {
     let random = SeededRandom::new(7);
     let jitter = async {
         loop {

@@ -7,15 +7,24 @@ mod bulk;
 mod copy;
 mod cut_short;
 mod documents;
+mod encryption;
 mod expire;
 mod frozen_parts;
 mod hangs;
 mod hot_key;
+mod key_ring;
+mod level;
 mod list;
+mod lock;
+mod long_link;
 mod multipart;
 mod overwritten_uploads;
 mod sets;
 mod settings;
+mod usage;
+mod version_faults;
+mod version_lists;
+mod versions;
 
 use std::sync::Arc;
 

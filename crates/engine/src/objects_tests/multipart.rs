@@ -43,7 +43,7 @@ pub(super) async fn part(
         upload: upload.upload,
         number,
         length: Some(bytes.len() as u64),
-        checksum: None,
+        ..PutPart::default()
     };
     let info = engine.store.put_part(put, body(bytes)).await?;
     Ok(CompletedPart { number, etag: info.part.etag, checksum: None })
@@ -76,7 +76,7 @@ async fn parts_make_an_object() {
     for (at, bytes) in bytes.iter().enumerate() {
         named.push(part(&engine, &upload, at as u16 * 3 + 1, bytes.clone()).await.unwrap());
     }
-    let listed = engine.store.list_parts("b", b"big", upload.upload, 1, 1).await.unwrap();
+    let listed = engine.store.list_parts("b", b"big", upload.upload, 1, 1, None).await.unwrap();
     assert_eq!((listed.parts[0].part.number, listed.truncated), (4, true));
     assert!(engine.store.get_object(get("big")).await.is_err(), "nothing is there before");
     let done = engine.store.complete_upload(completion(&upload, named.clone())).await.unwrap();
@@ -97,6 +97,33 @@ async fn parts_make_an_object() {
     assert!(collect(read.body).await == whole[PART - 5..PART + 5]);
     let read = engine.store.get_object(GetObject { wanted: Wanted::Part(7), ..get("big") }).await;
     assert!(collect(read.unwrap().body).await == bytes[2]);
+}
+
+/// A client that stops near the end of a part has made the engine open the next one.
+#[tokio::test(start_paused = true)]
+async fn the_next_part_is_opened_before_a_part_ends() {
+    let (engine, nodes) = with_bucket().await;
+    let upload = create(&engine, "big").await;
+    let bytes = pattern(1, 3 * PART);
+    let mut named = Vec::new();
+    for (number, start) in (1..).zip((0..bytes.len()).step_by(PART)) {
+        let part_bytes = bytes.slice(start..start + PART);
+        named.push(part(&engine, &upload, number, part_bytes).await.unwrap());
+    }
+    engine.store.complete_upload(completion(&upload, named)).await.unwrap();
+    let streams = || nodes.iter().map(|node| node.streams()).sum::<u64>();
+    let mut body = engine.store.get_object(get("big")).await.unwrap().body;
+    let mut got = Vec::new();
+    for (taken, expected) in [(PART / 2, 2), (PART - (1 << 20), 4)] {
+        while got.len() < taken {
+            got.extend_from_slice(&body.next().await.unwrap().unwrap());
+        }
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        assert_eq!(streams(), expected, "after {taken} bytes");
+    }
+    got.extend(collect(body).await);
+    assert!(got == bytes);
+    assert_eq!(streams(), 3 * 2, "no stream was opened twice");
 }
 
 fn get(key: &str) -> GetObject {
@@ -131,7 +158,7 @@ async fn a_failed_completion_leaves_the_upload_open() {
         ..completion(&upload, vec![right.clone()])
     };
     let outcome = engine.store.complete_upload(under(Some(EtagCondition::Any), None)).await;
-    assert_eq!(outcome, Err(StoreError::NoSuchKey { delete_marker: false }));
+    assert_eq!(outcome, Err(StoreError::NoSuchKey { delete_marker: None }));
     part(&engine, &upload, 2, pattern(2, 100)).await.expect("the upload is open again");
     engine
         .store
@@ -257,7 +284,7 @@ async fn finished_uploads_give_their_parts_back() {
     part(&engine, &aborted, 1, pattern(1, 64)).await.unwrap();
     engine.store.abort_upload("b", b"a", aborted.upload).await.unwrap();
     assert_eq!(
-        engine.store.list_parts("b", b"a", aborted.upload, 0, 10).await,
+        engine.store.list_parts("b", b"a", aborted.upload, 0, 10, None).await,
         Err(StoreError::NoSuchUpload)
     );
     tokio::time::sleep(Duration::from_secs(5)).await;
@@ -457,6 +484,7 @@ async fn contradictions_are_refused_and_the_upload_stays_open() {
         number: 1,
         length: Some(7),
         checksum: Some(Algorithm::Crc32),
+        customer_key: None,
     };
     let other = engine.store.put_part(put, body(pattern(1, 7))).await;
     assert!(matches!(other, Err(StoreError::InvalidRequest { .. })), "{other:?}");

@@ -43,6 +43,7 @@ pub(super) fn view(sets: &Sets, answers: DriveResults, shares: &mut DriveShares)
     let mut view = ClusterView {
         cluster: sets.layout.cluster.to_string(),
         layout_generation: sets.layout.generation,
+        level: sets.level(),
         nodes: node_views(sets, &facts),
         pools,
         sets: set_views,

@@ -44,7 +44,7 @@ pub(super) async fn locate(
     let set = sets.of(&key);
     let found = set.read(stamp, &key, None).await?;
     let live = found.filter(|c| c.entry.kind == EntryKind::Put);
-    let candidate = live.ok_or(StoreError::NoSuchKey { delete_marker: false })?;
+    let candidate = live.ok_or(StoreError::NoSuchKey { delete_marker: None })?;
     let (drives, route) = (set.drives.clone(), set.drives.route(&key)?);
     let register = RegisterAt { drives, route, scope: stamp, version: candidate.version };
     let shards = if candidate.entry.parts.is_empty() {

@@ -8,6 +8,8 @@
 //!
 //! Every node lists the same work from its own drives. The node of the first drive that can do it
 //! takes it; the others come in when it is left lying, so two may meet and neither does harm.
+//!
+//! The actor of each set schedules the workers' passes over that set.
 
 use std::{
     collections::{BTreeMap, HashMap, HashSet},
@@ -15,11 +17,12 @@ use std::{
     time::Duration,
 };
 
+use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::{self, StreamExt};
 use holdfast_drive_api::{DriveReply, DriveRequest, ListPending, PendingItem, PendingKind};
 use holdfast_types::{
-    BucketPhase, NodeIndex, RegisterKey, SetIndex, VersionId,
+    BucketPhase, NodeIndex, OperationId, RegisterKey, SetIndex, VersionId,
     sabotage::{Bug, planted},
 };
 use parking_lot::Mutex;
@@ -28,8 +31,11 @@ use serde::Serialize;
 use crate::{
     drives::cork,
     error::StoreError,
-    set::{Set, sets::Sets},
-    task,
+    set::{
+        Set,
+        actor::repairs::{NextPass, RepairJob},
+        sets::Sets,
+    },
 };
 
 use super::{
@@ -49,18 +55,12 @@ const SWEEP_AGE_FACTOR: u32 = 3;
 /// Registers resolved or purged at once: their calls share messages.
 const SMALL_AT_ONCE: usize = 128;
 
-/// The longest wait after a pass in which nothing could be purged.
-const PURGE_WAIT_MAX: Duration = Duration::from_secs(60);
-
-/// Every so many passes a worker takes all work that was left lying, not only its own.
-const SWEEP_EVERY: u64 = 4;
-
 /// Registers that a pass remembers having worked on, so that it skips them at the node's other
 /// drives. Working on one twice does no harm.
 const SEEN_MAX: usize = 65_536;
 
-/// The healer's backlogs, by set and slot.
-type Backlogs = HashMap<(SetIndex, usize), Backlog>;
+/// The healer's backlogs, by slot.
+type Backlogs = HashMap<usize, Backlog>;
 
 /// What a worker is doing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
@@ -89,12 +89,28 @@ pub struct WorkerStatus {
     pub error: String,
 }
 
+impl WorkerStatus {
+    /// Adds the same worker's status in another set.
+    fn add(&mut self, other: &Self) {
+        if other.state == WorkerState::Busy || self.state == WorkerState::Idle {
+            self.state = other.state;
+        }
+        self.done += other.done;
+        self.left += other.left;
+        if !other.error.is_empty() {
+            self.error.clone_from(&other.error);
+        }
+    }
+}
+
 /// The workers of a node.
 pub struct Workers {
     sets: Arc<Sets>,
     quarantine: Arc<Quarantine>,
     throttle: Arc<Throttle>,
-    statuses: Mutex<BTreeMap<&'static str, WorkerStatus>>,
+    statuses: Mutex<BTreeMap<(&'static str, SetIndex), WorkerStatus>>,
+    /// By [`WorkerKind`]. A worker does one set at a time, because the throttle is the node's.
+    turns: [tokio::sync::Mutex<()>; 3],
 }
 
 /// One worker.
@@ -145,7 +161,8 @@ struct SetPass<'a> {
     /// Whether it also takes the work of other nodes.
     sweep: bool,
     stamps: &'a Stamps,
-    seen: HashSet<(RegisterKey, VersionId)>,
+    /// The operation counts: a returned drive's stale record must not hide the current one.
+    seen: HashSet<(RegisterKey, VersionId, OperationId)>,
     /// The most repair records that wait on one drive for other drives to come back.
     waiting: u64,
     sum: &'a mut WorkerPass,
@@ -157,20 +174,35 @@ impl Workers {
         quarantine: Arc<Quarantine>,
         throttle: Arc<Throttle>,
     ) -> Self {
-        Self { sets, quarantine, throttle, statuses: Mutex::default() }
+        Self { sets, quarantine, throttle, statuses: Mutex::default(), turns: Default::default() }
     }
 
     /// What they are doing.
     #[must_use]
     pub fn statuses(&self) -> Vec<WorkerStatus> {
-        self.statuses.lock().values().cloned().collect()
+        let mut all: Vec<WorkerStatus> = Vec::new();
+        for status in self.statuses.lock().values() {
+            match all.last_mut().filter(|sum| sum.name == status.name) {
+                Some(sum) => sum.add(status),
+                None => all.push(status.clone()),
+            }
+        }
+        all
     }
 
     /// Starts them for a node with drives. They end with the engine.
     pub(crate) fn start(self: &Arc<Self>, node: NodeIndex) {
-        let every = self.sets.seams.knobs.pending_every;
-        for job in WorkerKind::ALL {
-            task::detach(work(Arc::downgrade(self), job, node, every));
+        for set in self.sets.all() {
+            for kind in WorkerKind::ALL {
+                set.schedule_repair(Box::new(SetWorker {
+                    workers: Arc::downgrade(self),
+                    kind,
+                    node,
+                    set: set.index(),
+                    done: 0,
+                    backlogs: Backlogs::new(),
+                }));
+            }
         }
     }
 
@@ -185,49 +217,37 @@ impl Workers {
     pub(crate) async fn work_off(&self, node: NodeIndex) -> WorkerPass {
         let mut sum = WorkerPass::default();
         for job in WorkerKind::ALL {
-            let pass = self.pass(job, node, true, &mut Backlogs::new()).await;
-            sum.done += pass.done;
-            sum.left += pass.left;
-            if !pass.error.is_empty() {
-                sum.error = pass.error;
+            for set in self.sets.all() {
+                self.pass(job, set, node, true, &mut Backlogs::new(), &mut sum).await;
             }
         }
         self.quarantine.retry_all().await;
         sum
     }
 
+    /// One pass of a worker over the drives that `node` has in `set`. Adds its result to `sum`.
     async fn pass(
         &self,
         job: WorkerKind,
+        set: &Set,
         node: NodeIndex,
         sweep: bool,
         backlogs: &mut Backlogs,
-    ) -> WorkerPass {
-        let mut sum = WorkerPass::default();
-        let stamps = Stamps::default();
-        for set in self.sets.all() {
-            let set = &set.for_repair();
-            let mut pass = SetPass {
-                workers: self,
-                job,
-                node,
-                set,
-                sweep,
-                stamps: &stamps,
-                seen: HashSet::new(),
-                waiting: 0,
-                sum: &mut sum,
-            };
-            for slot in set.drives.members.now().of_node(node) {
-                if job == WorkerKind::Heal {
-                    pass.heal(slot, backlogs.entry((set.index(), slot)).or_default()).await;
-                } else {
-                    pass.work_off(slot).await;
-                }
+        sum: &mut WorkerPass,
+    ) {
+        let set = &set.for_repair();
+        let stamps = &Stamps::default();
+        let seen = HashSet::new();
+        let mut pass =
+            SetPass { workers: self, job, node, set, sweep, stamps, seen, waiting: 0, sum };
+        for slot in set.drives.members.now().of_node(node) {
+            if job == WorkerKind::Heal {
+                pass.heal(slot, backlogs.entry(slot).or_default()).await;
+            } else {
+                pass.work_off(slot).await;
             }
-            pass.sum.left += pass.waiting;
         }
-        sum
+        pass.sum.left += pass.waiting;
     }
 
     async fn do_one(
@@ -394,7 +414,7 @@ impl SetPass<'_> {
         items.retain(|item| {
             let is_due =
                 sweep || is_of_slot(job, set, item, slot) || is_of_node(job, set, item, node);
-            is_due && self.seen.insert((item.key.clone(), item.version))
+            is_due && self.seen.insert((item.key.clone(), item.version, item.operation))
         });
         let at_once =
             if job == WorkerKind::Heal { workers.throttle.width() } else { SMALL_AT_ONCE };
@@ -447,31 +467,43 @@ fn is_of_slot(job: WorkerKind, set: &Set, item: &PendingItem, slot: usize) -> bo
     route.is_some_and(|route| item.missing.has(route.shard_of(slot)))
 }
 
-async fn work(workers: Weak<Workers>, job: WorkerKind, node: NodeIndex, every: Duration) {
-    let mut passes = 0_u64;
-    let mut done = 0;
-    let mut wait = every;
-    let mut backlogs = Backlogs::new();
-    loop {
-        tokio::time::sleep(wait).await;
-        let Some(workers) = workers.upgrade() else { return };
-        passes += 1;
-        let sweep = passes.is_multiple_of(SWEEP_EVERY);
-        let report = |state, pass: &WorkerPass, done| {
-            let (left, error) = (pass.left, pass.error.clone());
-            let status = WorkerStatus { name: job.name(), state, done, left, error };
-            workers.statuses.lock().insert(job.name(), status);
-        };
-        report(WorkerState::Busy, &WorkerPass::default(), done);
-        let pass = workers.pass(job, node, sweep, &mut backlogs).await;
-        if job == WorkerKind::Heal && sweep {
+/// One worker in one set.
+struct SetWorker {
+    workers: Weak<Workers>,
+    kind: WorkerKind,
+    node: NodeIndex,
+    set: SetIndex,
+    done: u64,
+    backlogs: Backlogs,
+}
+
+impl SetWorker {
+    fn publish(&self, workers: &Workers, state: WorkerState, pass: &WorkerPass) {
+        let name = self.kind.name();
+        let error = pass.error.clone();
+        let status = WorkerStatus { name, state, done: self.done, left: pass.left, error };
+        workers.statuses.lock().insert((name, self.set), status);
+    }
+}
+
+#[async_trait]
+impl RepairJob for SetWorker {
+    async fn pass(&mut self, is_sweep: bool) -> NextPass {
+        let Some(workers) = self.workers.upgrade() else { return NextPass::Never };
+        let _turn = workers.turns[self.kind as usize].lock().await;
+        let set = &workers.sets.all()[self.set.get()];
+        let mut pass = WorkerPass::default();
+        self.publish(&workers, WorkerState::Busy, &pass);
+        workers.pass(self.kind, set, self.node, is_sweep, &mut self.backlogs, &mut pass).await;
+        // The quarantine covers all sets, so one of them retries it.
+        if self.kind == WorkerKind::Heal && is_sweep && self.set.get() == 0 {
             workers.quarantine.retry_all().await;
         }
-        done += pass.done;
-        // What cannot be purged yet costs a question to every drive each time.
-        let in_vain = job == WorkerKind::Purge && pass.done == 0 && pass.left > 0;
-        wait = if in_vain { (wait * 2).min(PURGE_WAIT_MAX) } else { every };
+        self.done += pass.done;
         let state = if pass.left > 0 { WorkerState::Throttled } else { WorkerState::Idle };
-        report(state, &pass, done);
+        self.publish(&workers, state, &pass);
+        // What cannot be purged yet costs a request to every drive each time.
+        let is_futile = self.kind == WorkerKind::Purge && pass.done == 0 && pass.left > 0;
+        if is_futile { NextPass::BackOff } else { NextPass::Usual }
     }
 }

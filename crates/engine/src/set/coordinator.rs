@@ -18,7 +18,9 @@ use holdfast_register::{
     Candidate, Command, HolderMask, Machine, Refusal, Reply, Round, Source, Step,
     bucket::FollowedBucket,
 };
-use holdfast_types::{Ballot, BucketStamp, Drawn, Entry, SetEpoch, ShardIndex, VersionId};
+use holdfast_types::{
+    Ballot, BucketStamp, Drawn, Entry, HybridTime, SetEpoch, ShardIndex, VersionId,
+};
 use tokio::time::Instant;
 
 use crate::{
@@ -30,7 +32,7 @@ use crate::{
     task, waits,
 };
 
-use super::{Set, settler::Chosen, staged::Staged};
+use super::{Set, draft::Reconsider, settler::Chosen, staged::Staged};
 
 /// A wait between ballots doubles up to this many times.
 const BACKOFF_DOUBLINGS_MAX: u32 = 6;
@@ -66,12 +68,13 @@ pub(crate) struct QuorumCoordinator<M: Machine> {
     pub(super) epoch: SetEpoch,
     /// When the present ballot was drawn.
     drawn_at: u64,
+    /// How far ahead of the clock the next ballot is drawn, so that it is still the newest after
+    /// its destination was recorded.
+    lead_micros: u64,
     /// Whether a ballot was led ahead of the clock, now or before: the drives' memory is asked with more care
     /// then.
     ahead_of_clock: bool,
     pub(super) route: Route,
-    /// What a Read is about; all registers when `None`.
-    version: Option<VersionId>,
     wants_inline: bool,
     /// Answers later than this count as silence, when the machine can ask others.
     timeout: Option<Duration>,
@@ -104,9 +107,9 @@ impl<M: Machine> QuorumCoordinator<M> {
             epoch: set.drives.members.epoch(),
             outdated: None,
             drawn_at: 0,
+            lead_micros: 0,
             ahead_of_clock: false,
             route: route.clone(),
-            version: None,
             wants_inline: false,
             timeout: None,
             leaves_stuck: false,
@@ -136,14 +139,9 @@ impl<M: Machine> QuorumCoordinator<M> {
         Self { staged: Some(staged), ..self }
     }
 
-    /// For reads: the register, whether inline shards are wanted, and when an answer is late.
-    pub(crate) fn reading(
-        self,
-        version: Option<VersionId>,
-        inline: bool,
-        timeout: Duration,
-    ) -> Self {
-        Self { version, wants_inline: inline, timeout: Some(timeout), ..self }
+    /// For reads: whether inline shards are wanted, and when an answer is late.
+    pub(crate) fn reading(self, inline: bool, timeout: Duration) -> Self {
+        Self { wants_inline: inline, timeout: Some(timeout), ..self }
     }
 
     /// For writers that can begin again: they wait for drives that are stuck only while the set cannot
@@ -227,7 +225,11 @@ impl<M: Machine> QuorumCoordinator<M> {
         }
         self.epoch = self.drives().members.epoch();
         self.drawn_at = self.drives().clock.monotonic_micros();
-        let Drawn { ballot, ahead_of_clock } = self.set.draw_above(above.time);
+        let lead = match self.lead_micros {
+            0 => HybridTime(0),
+            lead => HybridTime::from_micros(self.drives().clock.wall_micros() + lead),
+        };
+        let Drawn { ballot, ahead_of_clock } = self.set.draw_above(above.time.max(lead));
         self.ahead_of_clock |= ahead_of_clock;
         assert!(ballot > above, "a ballot drawn above another is above it");
         ballot
@@ -242,6 +244,9 @@ impl<M: Machine> QuorumCoordinator<M> {
         self.round = round;
         self.grace_at = None;
         self.follow_bucket().await;
+        if let Some(client) = self.recording_client() {
+            Box::pin(self.record_destination(client, &commands)).await;
+        }
         if self.bucket.refused().is_some() {
             let silent = commands.into_iter().map(|(shard, _)| (round, shard, Reply::Silent));
             self.replies.extend(silent);
@@ -271,6 +276,30 @@ impl<M: Machine> QuorumCoordinator<M> {
         if let Some(client) = client {
             self.bucket.decided(client.reconsider(current).await);
         }
+    }
+
+    fn recording_client(&self) -> Option<Arc<dyn Reconsider>> {
+        let client = self.staged.as_ref()?.draft.client.as_ref()?;
+        (client.records_destination() && self.bucket.refused().is_none()).then(|| client.clone())
+    }
+
+    /// Lets the client record where a first write is about to go. If that fails, nothing is sent.
+    async fn record_destination(
+        &mut self,
+        client: Arc<dyn Reconsider>,
+        commands: &[(u8, Command)],
+    ) {
+        let Some((_, Command::Accept { version, entry, .. })) = commands.first() else { return };
+        let own = self.staged.as_ref().map(|staged| staged.draft.operation);
+        if own != Some(entry.operation) || entry.order != entry.ballot {
+            return;
+        }
+        let began = self.drives().clock.monotonic_micros();
+        if let Err(error) = client.record_destination(*version, entry.operation).await {
+            self.bucket.decided(Err(error));
+        }
+        let took = self.drives().clock.monotonic_micros().saturating_sub(began);
+        self.lead_micros = (2 * took).min(BACKOFF_MICROS_MAX);
     }
 
     /// Restores the shards that commands of a round need, if any do.
@@ -329,11 +358,18 @@ impl<M: Machine> QuorumCoordinator<M> {
             }
             Command::Prepare { ballot, since } => {
                 let inline = self.wants_inline;
-                DriveRequest::Prepare(Prepare { scope, key, ballot, since, inline })
+                DriveRequest::Prepare(Box::new(Prepare {
+                    scope,
+                    key,
+                    extent: self.machine.extent(),
+                    ballot,
+                    since,
+                    inline,
+                }))
             }
             Command::Read => {
-                let (version, inline) = (self.version, self.wants_inline);
-                DriveRequest::Read(Read { scope, key, version, inline })
+                let extent = self.machine.extent();
+                DriveRequest::Read(Read { scope, key, extent, inline: self.wants_inline })
             }
         })
     }
@@ -376,6 +412,9 @@ impl<M: Machine> QuorumCoordinator<M> {
                 heard = self.calls.next_within(task::until(over)) => heard,
                 () = health_changed => continue,
             };
+            if heard.is_none() {
+                drives.flush_reports().await;
+            }
             let waiting = !self.calls.is_empty();
             if heard.is_some() || !waiting || drives.is_writable() {
                 return heard;

@@ -5,8 +5,11 @@ use std::{fmt, sync::Arc};
 use async_trait::async_trait;
 use bytes::Bytes;
 use holdfast_drive_api::Guard;
-use holdfast_register::Candidate;
-use holdfast_types::{BucketStamp, EntryKind, OperationId, PartRef, RegisterKey};
+use holdfast_register::{
+    Candidate,
+    lock::{Successor, may_replace},
+};
+use holdfast_types::{BucketStamp, Entry, EntryKind, OperationId, PartRef, RegisterKey, VersionId};
 
 use crate::{body::data::Data, error::StoreError};
 
@@ -29,6 +32,10 @@ pub(crate) struct Draft {
     /// Who decides anew when the bucket changes while a client's write is under way. Without one it goes on, as
     /// upkeep does.
     pub(crate) client: Option<Arc<dyn Reconsider>>,
+    /// Whether it is the register's current version with other metadata, and so keeps its order.
+    pub(crate) is_revision: bool,
+    /// Whether it may override a retention in governance mode.
+    pub(crate) bypass_governance: bool,
 }
 
 /// Decides anew whether a client's write may go on.
@@ -36,6 +43,16 @@ pub(crate) struct Draft {
 pub(crate) trait Reconsider: fmt::Debug + Send + Sync {
     /// The stamp to go on under, now that drives have named `changed`.
     async fn reconsider(&self, changed: BucketStamp) -> Result<BucketStamp, StoreError>;
+
+    /// Whether [`Self::record_destination`] must precede the write.
+    fn records_destination(&self) -> bool {
+        false
+    }
+
+    /// Stores which operation is about to be sent to which register, for whoever has to seal it.
+    async fn record_destination(&self, _: VersionId, _: OperationId) -> Result<(), StoreError> {
+        Ok(())
+    }
 }
 
 impl Draft {
@@ -49,6 +66,8 @@ impl Draft {
             operation,
             guard: None,
             client: None,
+            is_revision: false,
+            bypass_governance: false,
         }
     }
 
@@ -75,6 +94,20 @@ impl Draft {
     /// The same for a client.
     pub(crate) fn of_client(self, client: Arc<dyn Reconsider>) -> Self {
         Self { client: Some(client), ..self }
+    }
+
+    /// Checks that the object lock of `current` lets this draft replace it, and adds the mark that
+    /// drives then insist on (INV-LOCK-1).
+    pub(super) fn replacing(self, current: &Entry, now_micros: u64) -> Result<Self, StoreError> {
+        let Self { is_revision, bypass_governance, .. } = self;
+        let new = Successor { metadata: &self.metadata, is_revision, bypass_governance };
+        let metadata = may_replace(current, new, now_micros)
+            .map_err(|violation| StoreError::ObjectLocked { reason: violation.to_string() })?;
+        // A delete may be decided twice, before and after its version got a lock. An operation has
+        // one content, so the marked tombstone is another one.
+        let is_other = self.kind == EntryKind::Tombstone && metadata != self.metadata;
+        let operation = OperationId(self.operation.0 ^ u128::from(is_other));
+        Ok(Self { metadata, operation, ..self })
     }
 
     /// The same, made up of parts.

@@ -11,7 +11,8 @@ impl<M: Machine> QuorumCoordinator<M> {
     /// Whether the drives said why beginning again would not help: they are full, or bucket or set
     /// are others.
     pub(crate) const fn is_hopeless(&self) -> bool {
-        self.reasons.full || self.bucket.changed().is_some() || self.outdated.is_some()
+        let is_stopped = self.bucket.changed().is_some() || self.bucket.refused().is_some();
+        self.reasons.full || is_stopped || self.outdated.is_some()
     }
 
     /// As [`Self::explain`]. When a client's write was refused half-way, for its bucket had changed, the key is sealed first:
@@ -71,6 +72,9 @@ impl<M: Machine> QuorumCoordinator<M> {
                 StoreError::Unknown { message: why.to_string() }
             }
             Failure::Refused(Refusal::UploadNotOpen) => StoreError::UploadNotOpen,
+            Failure::Refused(Refusal::Locked) => {
+                StoreError::ObjectLocked { reason: "the drives refused to replace it".to_owned() }
+            }
             Failure::Refused(Refusal::Crowded) => {
                 StoreError::Overloaded { message: "the key has too many open writes".to_owned() }
             }
@@ -79,9 +83,21 @@ impl<M: Machine> QuorumCoordinator<M> {
                 tracing::warn!(%refusal, "write refused by every drive");
                 why
             }
+            Failure::Overtaken => StoreError::Overloaded { message: failure.to_string() },
             Failure::Contended { attempts } => StoreError::Overloaded {
                 message: format!("concurrent writes to the key took precedence {attempts} times"),
             },
         }
+    }
+}
+
+/// The error of a write that was overtaken earlier. Errors on which the engine starts a request
+/// again become a 503, because that would reuse the sealed operation (INV-VERSION-2).
+pub(super) fn after_overtaken(error: StoreError) -> StoreError {
+    match error {
+        StoreError::BucketChanged { .. }
+        | StoreError::SetChanged { .. }
+        | StoreError::BelowQuorum { .. } => StoreError::Overloaded { message: error.to_string() },
+        error => error,
     }
 }

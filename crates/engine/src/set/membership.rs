@@ -109,12 +109,12 @@ impl MembersOf<'_> {
         let next = if decides { self.decide(change).await? } else { proposed };
         debug_assert!(next.epoch >= known, "a set's epoch only rises");
         if decides {
-            drives.learn_membership(&next);
+            drives.learn_membership(&next).await;
         }
         let gathered = self.issue(&next, beside).await?;
         if !decides {
             // Not before all have adopted it: another decider may have been quicker.
-            drives.learn_membership(&next);
+            drives.learn_membership(&next).await;
             // The register follows when it can be written again; until then what the drives have adopted
             // is what is asked.
             let kept = |known: &SetLayout| Ok(known.clone());
@@ -207,6 +207,7 @@ impl Membership {
             for (slot, answer) in &answers {
                 set.learn(*slot, answer);
             }
+            set.flush_reports().await;
             let have = answers.iter().filter(|(_, answer)| answer.is_ok()).count();
             let need = set.quorum.write();
             if have < usize::from(need) {
@@ -386,7 +387,7 @@ impl Membership {
             return Err(drives.below_quorum(need, have, &missing));
         }
         MembersOf(handle).issue(&next, None).await?;
-        drives.learn_membership(&next);
+        drives.learn_membership(&next).await;
         self.publish_layout().await;
         Ok(next)
     }
@@ -452,8 +453,11 @@ impl Membership {
 
     /// Takes in where drives are, by the word of the nodes that have them: requests go there from now on. No set epoch
     /// is needed, for a request to the former place finds no such drive.
-    pub fn locate_drives(&self, places: &Places) {
-        self.sets.all().iter().for_each(|set| set.drives.locate(places));
+    pub async fn locate_drives(&self, places: Places) {
+        let places = Arc::new(places);
+        for set in self.sets.all() {
+            set.drives.locate(&places).await;
+        }
     }
 
     /// The node of each drive, set by set.
@@ -474,7 +478,7 @@ impl Membership {
             let key = SetLayout::register(set.index());
             match set.read(BucketStamp::REGISTRY, &key, Some(VersionId::NULL)).await {
                 Ok(found) => match MembersOf(set).newest(found.as_ref()) {
-                    Ok(newest) => drop(set.drives.learn_membership(&newest)),
+                    Ok(newest) => set.drives.learn_membership(&newest).await,
                     Err(error) => tracing::error!(%error, "cannot load the set's membership"),
                 },
                 Err(error) => {

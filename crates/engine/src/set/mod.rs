@@ -2,21 +2,25 @@
 //!
 //! | module | holds |
 //! |---|---|
+//! | `actor` | the owner of the set's membership, drive health, batches and repair schedule |
 //! | `read`, `resolve` | linearizable reads of a key; finishing what a writer left open |
 //! | `write`, `update`, `seal` | blind writes; conditional writes; keeping older writes from coming up |
-//! | `scan` | ordered pages of a keyspace |
+//! | `scan`, `version_scan` | ordered pages of a keyspace; of all versions of objects |
 //! | `coordinator`, `explain` | the quorum coordinator, which drives the machines of `holdfast-register` for all of these |
 //! | `draft`, `staged` | what a caller wants written; the same shaped and encoded for its drives |
 //! | `settler` | telling drives what was chosen |
 //! | `sets` | all sets of a layout |
+//! | `level` | the stored cluster level |
 //! | `membership` | how the drives of a set change |
 //! | `key_locks` | writers of one key go one after the other |
 
+pub(crate) mod actor;
 pub(crate) mod coordinator;
 pub(crate) mod draft;
 mod explain;
 pub(crate) mod key_locks;
 mod lacking;
+mod level;
 pub mod membership;
 pub(crate) mod read;
 mod resolve;
@@ -26,15 +30,17 @@ pub(crate) mod sets;
 pub(crate) mod settler;
 mod staged;
 mod update;
+pub(crate) mod version_scan;
 mod write;
 
 use std::sync::Arc;
 
+use actix::Addr;
 use bytes::Bytes;
 use holdfast_placement::SetLayout;
-use holdfast_register::{Candidate, Judgement, Reach, Target};
+use holdfast_register::{Candidate, Destination, Judgement, Reach, Subject, Target};
 use holdfast_types::{
-    Ballot, BallotClock, BucketPhase, BucketStamp, Drawn, HybridTime, Keyspace, Quorum,
+    BallotClock, BucketPhase, BucketStamp, Drawn, EntryKind, HybridTime, Keyspace, Quorum,
     RegisterKey, SetIndex, VersionId,
 };
 
@@ -42,24 +48,29 @@ use crate::{
     body::{
         Bodies,
         admission::{Admission, RestorePurpose},
+        cache::ReadCache,
     },
-    drives::{SetDrives, placement::Route, question::Question},
+    drives::{SetDrives, cork, placement::Route, question::Question},
     error::StoreError,
 };
 
 use self::{
+    actor::{
+        DeleteBatcher, SetActor,
+        repairs::{RepairJob, ScheduleRepair},
+    },
     draft::{Draft, DraftDecision, ScanResult},
     key_locks::KeyLocks,
     read::{FoundValue, KeyLookup},
     resolve::Resolving,
     scan::{OpenOnes, ScanRange, Scanning},
     seal::Sealing,
-    settler::{Chosen, Settler},
+    settler::Chosen,
     update::Updating,
     write::Writing,
 };
 
-/// The way to one set. Any number of requests share it.
+/// The handle of one set's actor and of its view. Any number of requests share it.
 #[derive(Clone)]
 pub(crate) struct Set {
     pub(crate) drives: Arc<SetDrives>,
@@ -71,23 +82,26 @@ pub(crate) struct Set {
 struct Coordination {
     ballots: Arc<BallotClock>,
     generation: u32,
-    settler: Settler,
+    actor: Addr<SetActor>,
+    deletes: DeleteBatcher,
     locks: KeyLocks,
 }
 
 impl Set {
-    /// The way to `drives`, under ballots of this process. Must be called within a tokio runtime.
-    pub(crate) fn new(
+    /// The way to `drives`, under ballots of this process.
+    fn new(
+        actor: Addr<SetActor>,
         drives: Arc<SetDrives>,
         admission: Arc<Admission>,
+        cache: Arc<ReadCache>,
         ballots: Arc<BallotClock>,
         generation: u32,
     ) -> Self {
-        let settler = Settler::start(&drives);
+        let deletes = DeleteBatcher::default();
         let locks = KeyLocks::default();
-        let coordination = Arc::new(Coordination { ballots, generation, settler, locks });
+        let coordination = Arc::new(Coordination { ballots, generation, actor, deletes, locks });
         let bodies =
-            Bodies { drives: drives.clone(), admission, purpose: RestorePurpose::Adoption };
+            Bodies { drives: drives.clone(), admission, cache, purpose: RestorePurpose::Adoption };
         Self { drives, bodies, coordination }
     }
 
@@ -129,14 +143,23 @@ impl Set {
     }
 
     /// As [`Self::read`], with the inline shards the drives sent.
+    pub(crate) async fn look(&self, question: &Question) -> Result<Option<FoundValue>, StoreError> {
+        self.look_among(question, false).await
+    }
+
+    /// As [`Self::look`], for a caller that knows whether the bucket has versions.
     #[tracing::instrument(
         name = "set.read",
         target = "holdfast_trace",
         skip_all,
         fields(set = %self.index(), key = ?question.route.key)
     )]
-    pub(crate) async fn look(&self, question: &Question) -> Result<Option<FoundValue>, StoreError> {
-        KeyLookup { set: self, question }.run().await
+    pub(crate) async fn look_among(
+        &self,
+        question: &Question,
+        has_versions: bool,
+    ) -> Result<Option<FoundValue>, StoreError> {
+        KeyLookup { set: self, question, has_versions }.run().await
     }
 
     /// Brings an open register to a conclusion and answers its value.
@@ -154,8 +177,7 @@ impl Set {
         Resolving { set: self, scope, route, target, reach }.run().await
     }
 
-    /// Writes an entry, whatever is there. Answers the order it took: its place among the key's
-    /// versions.
+    /// Writes an entry, whatever is there. Returns the version that it has become.
     ///
     /// # Errors
     /// [`StoreError::BelowQuorum`] when too few drives are there and nothing was written,
@@ -165,12 +187,21 @@ impl Set {
         &self,
         scope: BucketStamp,
         key: RegisterKey,
-        version: VersionId,
+        to: impl Into<Destination> + Send,
         draft: Draft,
-    ) -> Result<Ballot, StoreError> {
+    ) -> Result<VersionId, StoreError> {
         let route = self.drives.route(&key)?;
+        let to = to.into();
+        // The deletes of one DeleteObjects request are a batch already.
+        let is_single_delete = draft.kind != EntryKind::Put && !cork::is_gathering();
+        let direct = is_single_delete.then(|| self.coordination.deletes.try_direct());
+        if matches!(direct, Some(None)) {
+            let set = self.clone();
+            let delete = async move { set.write_on(scope, &route, to, draft).await };
+            return Box::pin(DeleteBatcher::run(&self.coordination.actor, delete)).await;
+        }
         // Not by `write_on`: each async function on the way keeps a copy of the draft.
-        Writing::new(self, scope, &route, version).run(draft).await
+        Writing::new(self, scope, &route, to).run(draft).await
     }
 
     /// As [`Self::write`], on a route that the caller knows.
@@ -178,10 +209,10 @@ impl Set {
         &self,
         scope: BucketStamp,
         route: &Route,
-        version: VersionId,
+        to: Destination,
         draft: Draft,
-    ) -> Result<Ballot, StoreError> {
-        Writing::new(self, scope, route, version).run(draft).await
+    ) -> Result<VersionId, StoreError> {
+        Writing::new(self, scope, route, to).run(draft).await
     }
 
     /// Decides on the current value of a register and writes under the promise that nothing came in
@@ -193,7 +224,6 @@ impl Set {
     /// # Errors
     /// What `decide` answers; [`StoreError::BelowQuorum`] when nothing was written,
     /// [`StoreError::Unknown`], [`StoreError::ConditionalConflict`] when others won too often, or were before it for too long.
-    #[tracing::instrument(name = "set.update", target = "holdfast_trace", skip_all, fields(set = %self.index(), ?key))]
     pub(crate) async fn update<T: Send>(
         &self,
         scope: BucketStamp,
@@ -201,7 +231,37 @@ impl Set {
         version: VersionId,
         decide: impl FnMut(Option<&Candidate>) -> Result<DraftDecision<T>, StoreError> + Send,
     ) -> Result<T, StoreError> {
-        Updating { set: self, scope, key: &key, version, decide }.run().await
+        Ok(self.update_latest(scope, key, version.into(), decide).await?.0)
+    }
+
+    /// As [`Self::update`], but a write that takes a rank among the key's versions is decided on
+    /// the latest of them. Also returns the version that was written, if one was.
+    #[tracing::instrument(name = "set.update", target = "holdfast_trace", skip_all, fields(set = %self.index(), ?key))]
+    pub(crate) async fn update_latest<T: Send>(
+        &self,
+        scope: BucketStamp,
+        key: RegisterKey,
+        destination: Destination,
+        mut decide: impl FnMut(Option<&Candidate>) -> Result<DraftDecision<T>, StoreError> + Send,
+    ) -> Result<(T, VersionId), StoreError> {
+        let subject = if destination.is_ranked() { Subject::Latest } else { Subject::Register };
+        let decide = |current: Option<&Candidate>, _: &[Candidate]| decide(current);
+        Updating { set: self, scope, key: &key, destination, subject, decide }.run().await
+    }
+
+    /// As [`Self::update`], but decided on the key's live versions, from the newest down to the
+    /// first that is older than `version`.
+    pub(crate) async fn update_among_versions<T: Send>(
+        &self,
+        scope: BucketStamp,
+        key: RegisterKey,
+        version: VersionId,
+        mut decide: impl FnMut(&[Candidate]) -> Result<DraftDecision<T>, StoreError> + Send,
+    ) -> Result<T, StoreError> {
+        let decide = |_: Option<&Candidate>, versions: &[Candidate]| decide(versions);
+        let destination = version.into();
+        let subject = Subject::Versions;
+        Ok(Updating { set: self, scope, key: &key, destination, subject, decide }.run().await?.0)
     }
 
     /// One page of a keyspace of this set, in key order: names from `start` up to, not including,
@@ -236,7 +296,8 @@ impl Set {
         open: OpenOnes,
     ) -> Result<ScanResult, StoreError> {
         let (start, end) = names;
-        let range = ScanRange { scope, space, start, end, limit: limit.max(1), open };
+        let range =
+            ScanRange { scope, space, start, versions_from: None, end, limit: limit.max(1), open };
         Scanning { set: self, range }.run().await
     }
 
@@ -262,6 +323,18 @@ impl Set {
         question.judged(&self.drives).await
     }
 
+    /// As [`Self::judged_by_all`], of one version. A tombstone is shown as such.
+    pub(crate) async fn version_judged_by_all(
+        &self,
+        scope: BucketStamp,
+        key: &RegisterKey,
+        version: VersionId,
+    ) -> Result<Judgement, StoreError> {
+        let route = self.drives.route(key)?;
+        let question = Question { scope, route, version: Some(version), inline: false };
+        question.judged(&self.drives).await
+    }
+
     /// A ballot above all this process drew or was shown, and above `floor`.
     fn draw_above(&self, floor: HybridTime) -> Drawn {
         self.coordination.ballots.draw_above(self.coordination.generation, floor)
@@ -269,6 +342,11 @@ impl Set {
 
     /// Has the drives told what was chosen, with the next batch.
     fn settle_soon(&self, chosen: Chosen) {
-        self.coordination.settler.settle_soon(chosen);
+        self.coordination.actor.do_send(chosen);
+    }
+
+    /// Has the set's actor run `job` regularly.
+    pub(crate) fn schedule_repair(&self, job: Box<dyn RepairJob>) {
+        self.coordination.actor.do_send(ScheduleRepair::first(job));
     }
 }

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use holdfast_drive_api::InlineShard;
 use holdfast_register::{Candidate, Drives, HolderMask, Machine, QuorumRead, Reach, Seen};
+use holdfast_types::{EntryKind, Keyspace};
 
 use crate::{
     drives::{
@@ -30,6 +31,9 @@ use super::{
 
 /// The pauses between attempts to resolve an entry double up to this length: 2.5 s in total.
 const RETRY_PAUSE_MAX: Duration = Duration::from_millis(1_280);
+
+/// Open tombstones that one read resolves on its way to the latest version.
+const TOMBSTONES_MAX: u32 = 1_000;
 
 /// A key's value, with what the drives sent along.
 pub(crate) struct FoundValue {
@@ -50,6 +54,7 @@ enum Manner {
 pub(super) struct KeyLookup<'a> {
     pub(super) set: &'a Set,
     pub(super) question: &'a Question,
+    pub(super) has_versions: bool,
 }
 
 impl KeyLookup<'_> {
@@ -70,6 +75,7 @@ impl KeyLookup<'_> {
     async fn run_thoroughly(self) -> Result<Option<FoundValue>, StoreError> {
         let drives = &self.set.drives;
         let mut pause = drives.knobs.young_writer;
+        let mut tombstones = 0;
         loop {
             let open = match self.ask(Manner::Thorough).await? {
                 (Seen::Found(found), inline) => return Ok(found.map(|c| with_inline(c, inline))),
@@ -85,13 +91,27 @@ impl KeyLookup<'_> {
                     tokio::time::sleep(pause).await;
                     pause = (2 * pause).max(Duration::from_millis(1));
                 }
+                // An older version may be the latest.
+                Ok(Some(found))
+                    if found.entry.kind == EntryKind::Tombstone && self.is_about_versions() =>
+                {
+                    tombstones += 1;
+                    if tombstones > TOMBSTONES_MAX {
+                        let message = "the key's versions are deleted faster than they are read";
+                        return Err(StoreError::Overloaded { message: message.to_owned() });
+                    }
+                }
                 resolved => return Ok(resolved?.map(|found| with_inline(found, Vec::new()))),
             }
         }
     }
 
+    fn is_about_versions(&self) -> bool {
+        self.question.version.is_none() && self.question.route.key.space == Keyspace::Object
+    }
+
     async fn ask(&self, manner: Manner) -> Result<(Seen, Vec<InlineShard>), StoreError> {
-        let Question { scope, route, version, inline } = self.question;
+        let Question { scope, route, inline, .. } = self.question;
         let drives = &self.set.drives;
         let (order, timeout): (Vec<u8>, Duration) = match manner {
             Manner::Quick => {
@@ -102,8 +122,9 @@ impl KeyLookup<'_> {
         let up = order.iter().fold(HolderMask::default(), |mask, shard| mask.with(*shard));
         let seen = Drives { quorum: drives.quorum, up };
         let machine = QuorumRead::new(seen, self.question.target(), &order);
+        let machine = machine.among_versions(self.has_versions);
         let coordinator = QuorumCoordinator::new(self.set, *scope, route, machine);
-        let mut coordinator = coordinator.reading(*version, *inline, timeout);
+        let mut coordinator = coordinator.reading(*inline, timeout);
         let first = coordinator.machine.start();
         let Pause::Done(outcome) = coordinator.run(first).await else {
             unreachable!("reads have no condition")

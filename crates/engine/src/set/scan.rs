@@ -11,9 +11,9 @@ use bytes::Bytes;
 use futures::{StreamExt, stream};
 use holdfast_drive_api::{DriveReply, DriveRequest, Gap, Read, Scan, ScanPage, ScannedKey};
 use holdfast_register::{
-    Answer, Basis, Candidate, Judgement, KeyView, Verdict, judge_latest, judge_plain,
+    Answer, Basis, Candidate, Judgement, KeyExtent, KeyView, Verdict, judge_latest, judge_plain,
 };
-use holdfast_types::{BucketStamp, EntryKind, Keyspace, RegisterKey};
+use holdfast_types::{BucketStamp, EntryKind, Keyspace, Quorum, RegisterKey, VersionId};
 
 use crate::{
     drives::{
@@ -44,12 +44,29 @@ pub(crate) enum OpenOnes {
     Leave,
 }
 
+/// A name, and a rank among its versions.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub(crate) struct ScanPosition {
+    pub(crate) name: Bytes,
+    /// [`VersionId::NULL`] is before all versions.
+    pub(crate) version: VersionId,
+}
+
+impl ScanPosition {
+    /// Whether any version of `name` is before this position.
+    fn is_behind_start_of(&self, name: &Bytes) -> bool {
+        *name < self.name || (*name == self.name && !self.version.is_null())
+    }
+}
+
 /// What is scanned.
 #[derive(Clone, Debug)]
 pub(super) struct ScanRange {
     pub(super) scope: BucketStamp,
     pub(super) space: Keyspace,
     pub(super) start: Bytes,
+    /// See [`Scan::versions_from`].
+    pub(super) versions_from: Option<VersionId>,
     pub(super) end: Option<Bytes>,
     pub(super) limit: usize,
     pub(super) open: OpenOnes,
@@ -69,45 +86,46 @@ struct CoveringDrive {
 }
 
 /// Pages of several drives being merged, each in the order of its names.
-struct PageMerge {
+pub(super) struct PageMerge {
+    asked: Vec<CoveringDrive>,
     rest: Vec<vec::IntoIter<ScannedKey>>,
-    /// Nothing from this name on is known of every drive; `None` when the range is exhausted.
-    end: Option<Bytes>,
+    /// A name to begin with, whether a page shows it or not.
+    first: Option<Bytes>,
+    /// Nothing from here on is known of every drive; `None` when the range is exhausted.
+    pub(super) end: Option<ScanPosition>,
 }
 
 impl Scanning<'_> {
     pub(super) async fn run(self) -> Result<ScanResult, StoreError> {
-        let (drives, range) = (&self.set.drives, &self.range);
-        assert!(range.limit > 0, "a page has room for a name");
-        let mut pages = self.pages(true).await?;
-        if !self.read_skipped(&mut pages).await {
-            pages = self.pages(false).await?;
-        }
-        let asked = |(slot, page): &(usize, ScanPage)| CoveringDrive {
-            slot: *slot,
-            counts: page.counts,
-            gaps: page.gaps.clone(),
-        };
-        let asked: Vec<CoveringDrive> = pages.iter().map(asked).collect();
-        let mut pages = PageMerge::of(pages);
+        let quorum = self.set.quorum();
+        let mut pages = self.merged_pages().await?;
         let longest = pages.rest.iter().map(vec::IntoIter::len).max();
         let mut entries = Vec::with_capacity(longest.unwrap_or(0));
-        let mut shown = Vec::with_capacity(asked.len());
-        let mut said = Vec::with_capacity(asked.len());
-        while let Some(name) = pages.next_name(&mut shown) {
-            let key = RegisterKey { space: range.space, bucket: range.scope.id, name };
-            let order = drives.order(&key)?;
-            said.clear();
-            said.extend(views(&key, &order, &asked, &mut shown));
-            let judged = match judge_plain(drives.quorum, &said) {
+        let mut said = Vec::with_capacity(pages.asked.len());
+        while let Some(key) = pages.next_key(&self, &mut said)? {
+            let is_complete = said.iter().all(|(_, view)| !view.more);
+            let judged = match judge_plain(quorum, &said).filter(|_| is_complete) {
                 Some(Judgement::Found(candidate)) => Some(candidate),
                 Some(_) => None,
-                None => self.judge(&key, mem::take(&mut said)).await?,
+                None => {
+                    let answers = self.answers(mem::take(&mut said));
+                    self.conclude(&key, None, judge_front(quorum, &answers)).await?
+                }
             };
             entries.extend(judged.map(|candidate| (key, candidate)));
         }
         debug_assert!(entries.is_sorted_by(|(one, _), (next, _)| one.name < next.name));
-        Ok(ScanResult { entries, next: pages.end })
+        Ok(ScanResult { entries, next: pages.end.map(|end| end.name) })
+    }
+
+    /// Pages of at least R drives, with what they skipped and another one shows.
+    pub(super) async fn merged_pages(&self) -> Result<PageMerge, StoreError> {
+        assert!(self.range.limit > 0, "a page has room for a name");
+        let mut pages = self.pages(true).await?;
+        if !self.read_skipped(&mut pages).await {
+            pages = self.pages(false).await?;
+        }
+        Ok(PageMerge::of(pages))
     }
 
     /// Adds to each page what its drive holds of the names that it skipped and some page shows.
@@ -120,7 +138,8 @@ impl Scanning<'_> {
                 continue;
             }
             let names = pages.iter().flat_map(|(_, other)| &other.keys).map(|key| &key.name);
-            let covered = names.filter(|name| end.as_ref().is_none_or(|end| *name < end));
+            let covered =
+                names.filter(|name| end.as_ref().is_none_or(|end| end.is_behind_start_of(name)));
             let skipped = covered.filter(|name| has_skipped(page, name));
             wanted.extend(skipped.map(|name| (at, *slot, name.clone())));
         }
@@ -134,6 +153,9 @@ impl Scanning<'_> {
             let Some(key) = key else { return false };
             let keys = &mut pages[at].1.keys;
             match keys.binary_search_by(|shown| shown.name.cmp(&key.name)) {
+                Ok(place) if self.range.versions_from.is_some() => {
+                    keys[place].view.registers.extend(key.view.registers);
+                }
                 Ok(place) => keys[place] = key,
                 Err(place) => keys.insert(place, key),
             }
@@ -143,10 +165,12 @@ impl Scanning<'_> {
 
     /// What one drive holds of a name; `None` when it does not answer.
     async fn read_one(&self, slot: usize, name: Bytes) -> Option<ScannedKey> {
-        let ScanRange { scope, space, .. } = self.range;
+        let ScanRange { scope, space, versions_from, .. } = self.range;
+        // Only tombstones of `null` are skipped.
+        let extent = versions_from.map_or(KeyExtent::Front, |_| KeyExtent::Only(VersionId::NULL));
         let drives = &self.set.drives;
         let key = RegisterKey { space, bucket: scope.id, name: name.clone() };
-        let read = Read { scope: drives.scope(scope), key, version: None, inline: false };
+        let read = Read { scope: drives.scope(scope), key, extent, inline: false };
         match drives.ask_slots(vec![(slot, DriveRequest::Read(read))]).await.pop()? {
             (_, Ok(DriveReply::View { view, .. })) if view.counts => {
                 Some(ScannedKey { name, view })
@@ -205,37 +229,55 @@ impl Scanning<'_> {
         Err(drives.below_quorum(drives.quorum.read(), fewest(&pages) as u8, &failures))
     }
 
-    /// The key's latest version by what the pages showed, or by asking anew when that is not enough.
-    async fn judge(
-        &self,
-        key: &RegisterKey,
-        views: Vec<(u8, KeyView)>,
-    ) -> Result<Option<Candidate>, StoreError> {
-        let (drives, range) = (&self.set.drives, &self.range);
-        let route = drives.route(key)?;
-        let mut answers = vec![Answer::None; usize::from(drives.n())];
+    /// The views of a key as one answer for each drive of the set.
+    pub(super) fn answers(&self, views: Vec<(u8, KeyView)>) -> Vec<Answer> {
+        let mut answers = vec![Answer::None; usize::from(self.set.drives.n())];
         for (shard, view) in views {
             answers[usize::from(shard)] = Answer::View(view);
         }
-        let shown = match judge_latest(Basis::Reads, drives.quorum, &answers) {
-            Judgement::Found(candidate) if candidate.verdict == Verdict::Open => {
+        answers
+    }
+
+    /// A version of a key, or its latest one, by the judgement of the pages, or by reading the key
+    /// when that is not enough. `None` when it is gone.
+    pub(super) async fn conclude(
+        &self,
+        key: &RegisterKey,
+        version: Option<VersionId>,
+        judgement: Judgement,
+    ) -> Result<Option<Candidate>, StoreError> {
+        let (drives, range) = (&self.set.drives, &self.range);
+        let shown = match judgement {
+            Judgement::Found(candidate) if candidate.verdict == Verdict::Settled => Some(candidate),
+            Judgement::Found(candidate) if matches!(range.open, OpenOnes::Leave) => Some(candidate),
+            Judgement::Absent => None,
+            Judgement::Found(_) | Judgement::Unknown { .. } => {
                 let route = match &range.open {
-                    OpenOnes::Leave => return Ok(Some(candidate)),
-                    OpenOnes::Resolve => route,
-                    OpenOnes::Frozen(frozen) => route.of_completion(frozen),
+                    OpenOnes::Frozen(frozen) => drives.route(key)?.of_completion(frozen),
+                    OpenOnes::Resolve | OpenOnes::Leave => drives.route(key)?,
                 };
-                let scope = range.scope;
-                let question = Question { scope, route, version: None, inline: false };
+                let question = Question { scope: range.scope, route, version, inline: false };
                 self.set.look(&question).await?.map(|found| found.candidate)
             }
-            Judgement::Found(candidate) => Some(candidate),
-            Judgement::Absent => None,
-            Judgement::Unknown { have, need } => return Err(drives.below_quorum(need, have, &[])),
         };
         let gone =
             |c: &Candidate| c.verdict == Verdict::Settled && c.entry.kind == EntryKind::Tombstone;
         Ok(shown.filter(|candidate| !gone(candidate)))
     }
+}
+
+/// The latest version by the fronts in pages. Unlike the reply to a read, a page may end a front
+/// before it reaches a live version.
+fn judge_front(quorum: Quorum, answers: &[Answer]) -> Judgement {
+    let ends_early = |answer: &Answer| {
+        let Answer::View(view) = answer else { return false };
+        let last = view.registers.last();
+        view.more && !last.is_some_and(|(version, held)| KeyExtent::Front.ends_at(*version, held))
+    };
+    if answers.iter().any(ends_early) {
+        return Judgement::Unknown { have: 0, need: quorum.read() };
+    }
+    judge_latest(Basis::Reads, quorum, answers)
 }
 
 impl ScanRange {
@@ -248,6 +290,7 @@ impl ScanRange {
             limit: self.limit as u32,
             metadata: true,
             skip_deleted,
+            versions_from: self.versions_from,
         })
     }
 
@@ -256,7 +299,9 @@ impl ScanRange {
         page.keys.is_sorted_by(|one, next| one.name < next.name)
             && page.skipped.is_sorted_by(|one, next| one.first <= next.first)
             && (skip_deleted || page.skipped.is_empty())
-            && page.next.as_ref().is_none_or(|next| *next > self.start)
+            && page.next.as_ref().is_none_or(|next| {
+                (next, page.next_version) > (&self.start, self.versions_from.unwrap_or_default())
+            })
     }
 }
 
@@ -266,13 +311,18 @@ fn has_skipped(page: &ScanPage, name: &Bytes) -> bool {
     page.skipped[..begun].last().is_some_and(|range| range.holds(name))
 }
 
-/// The first name that not every page covers. A page that has more covers names up to its last
+/// The first position that not every page covers. A page that has more covers names up to its last
 /// one, or up to where it says.
-fn common_end(pages: &[(usize, ScanPage)]) -> Option<Bytes> {
-    // A page that says "more" and names no end would cover nothing; drives never send it.
-    let behind_last = |page: &ScanPage| page.keys.last().map(|key| name_after(&key.name));
-    let cut = pages.iter().filter(|(_, page)| page.more);
-    cut.filter_map(|(_, page)| page.next.clone().or_else(|| behind_last(page))).min()
+fn common_end(pages: &[(usize, ScanPage)]) -> Option<ScanPosition> {
+    let end = |(_, page): &(usize, ScanPage)| match &page.next {
+        Some(next) => Some(ScanPosition { name: next.clone(), version: page.next_version }),
+        // A page that says "more" and names no end would cover nothing; drives never send it.
+        None => page
+            .keys
+            .last()
+            .map(|key| ScanPosition { name: name_after(&key.name), version: VersionId::NULL }),
+    };
+    pages.iter().filter(|(_, page)| page.more).filter_map(end).min()
 }
 
 /// The first byte string behind everything that begins with `prefix`; `None` when there is none.
@@ -301,42 +351,49 @@ fn fewest(pages: &[(usize, ScanPage)]) -> usize {
     gaps().map(|gap| at(&gap.first)).chain([counting().count()]).min().unwrap_or(0)
 }
 
-/// What was said of a key, by shard index. `shown` is what each page shows of it.
-fn views<'a>(
-    key: &'a RegisterKey,
-    order: &'a [usize],
-    asked: &'a [CoveringDrive],
-    shown: &'a mut Vec<Option<KeyView>>,
-) -> impl Iterator<Item = (u8, KeyView)> + 'a {
-    asked.iter().zip(shown.drain(..)).filter_map(|(asked, view)| {
-        let CoveringDrive { slot, counts, gaps } = asked;
-        // A drive whose page covers the name and does not show it holds nothing; in a gap it is silent.
-        let is_silent = || gaps.iter().any(|gap| gap.holds(&key.name));
-        let nothing = || (!is_silent()).then(|| KeyView { counts: *counts, ..KeyView::default() });
-        Some((shard_in(order, *slot), view.or_else(nothing)?))
-    })
-}
-
 impl PageMerge {
     /// Nothing beyond the smallest page end is known of every drive, so nothing there is returned.
     fn of(pages: Vec<(usize, ScanPage)>) -> Self {
         let end = common_end(&pages);
-        Self { rest: pages.into_iter().map(|(_, page)| page.keys.into_iter()).collect(), end }
+        let split = |(slot, page): (usize, ScanPage)| {
+            (CoveringDrive { slot, counts: page.counts, gaps: page.gaps }, page.keys.into_iter())
+        };
+        let (asked, rest) = pages.into_iter().map(split).unzip();
+        Self { asked, rest, first: None, end }
     }
 
-    /// The next name, and in `shown` what each page shows of it, in the order of the pages.
-    fn next_name(&mut self, shown: &mut Vec<Option<KeyView>>) -> Option<Bytes> {
+    /// Begins with the name at which the pages start, whether one of them shows it or not.
+    pub(super) fn include(&mut self, start: Bytes) {
+        self.first = Some(start);
+    }
+
+    /// The next key, and in `said` what the drives say of it, by shard index.
+    pub(super) fn next_key(
+        &mut self,
+        scanning: &Scanning<'_>,
+        said: &mut Vec<(u8, KeyView)>,
+    ) -> Result<Option<RegisterKey>, StoreError> {
         let heads = self.rest.iter().filter_map(|page| page.as_slice().first());
-        let name = heads.map(|key| &key.name).min()?.clone();
-        if self.end.as_ref().is_some_and(|end| name >= *end) {
-            return None;
+        let name = self.first.take().or_else(|| heads.map(|key| &key.name).min().cloned());
+        let is_covered =
+            |name: &Bytes| self.end.as_ref().is_none_or(|end| end.is_behind_start_of(name));
+        let Some(name) = name.filter(is_covered) else { return Ok(None) };
+        let ScanRange { space, scope, .. } = scanning.range;
+        let key = RegisterKey { space, bucket: scope.id, name };
+        let order = scanning.set.drives.order(&key)?;
+        said.clear();
+        for (CoveringDrive { slot, counts, gaps }, page) in self.asked.iter().zip(&mut self.rest) {
+            let shows = page.as_slice().first().is_some_and(|shown| shown.name == key.name);
+            // A drive whose page covers the name and does not show it holds nothing; in a gap it is
+            // silent.
+            let view = if shows {
+                page.next().map(|shown| shown.view)
+            } else {
+                let is_silent = gaps.iter().any(|gap| gap.holds(&key.name));
+                (!is_silent).then(|| KeyView { counts: *counts, ..KeyView::default() })
+            };
+            said.extend(view.map(|view| (shard_in(&order, *slot), view)));
         }
-        let of_page = |page: &mut vec::IntoIter<ScannedKey>| {
-            let shows = page.as_slice().first().is_some_and(|key| key.name == name);
-            if shows { page.next().map(|key| key.view) } else { None }
-        };
-        shown.clear();
-        shown.extend(self.rest.iter_mut().map(of_page));
-        Some(name)
+        Ok(Some(key))
     }
 }

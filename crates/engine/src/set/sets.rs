@@ -10,13 +10,13 @@ use holdfast_types::{
 };
 
 use crate::{
-    body::admission::Admission,
-    drives::{SetDrives, describe, members::MembershipChanges},
+    body::{admission::Admission, cache::ReadCache},
+    drives::{describe, members::MembershipChanges},
     error::StoreError,
     seams::Seams,
 };
 
-use super::Set;
+use super::{Set, actor::SetActor};
 
 /// An operator waits this long for a node; a healthy one answers in milliseconds.
 pub(crate) const FACTS_WAIT: Duration = Duration::from_secs(3);
@@ -38,9 +38,11 @@ impl Sets {
         let writer = WriterId::draw(seams.random.as_ref());
         let ballots = Arc::new(BallotClock::new(writer, seams.clock.clone()));
         let changes = MembershipChanges::default();
+        let cache = Arc::new(ReadCache::new(seams.knobs.read_cache_bytes));
         let make = |set| {
-            let drives = SetDrives::new(&seams, &layout, set, &changes);
-            Set::new(drives, admission.clone(), ballots.clone(), layout.generation)
+            let (actor, drives) = SetActor::launch(&seams, &layout, set, &changes);
+            let generation = layout.generation;
+            Set::new(actor, drives, admission.clone(), cache.clone(), ballots.clone(), generation)
         };
         let all: Vec<Set> = layout.sets().map(make).collect();
         assert!(

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use holdfast_register::{
-    Candidate, Conditional, DecidedAnswers, Decision, Failure, Machine, Subject, WRITE_ATTEMPTS_MAX,
+    Candidate, Conditional, DecideOutcome, DecidedAnswers, Decision, Destination, Failure, Machine,
+    Subject, WRITE_ATTEMPTS_MAX,
 };
 use holdfast_types::{Ballot, BucketStamp, OperationId, RegisterKey, VersionId};
 
@@ -18,8 +19,9 @@ use super::{
     Set,
     coordinator::{Pause, QuorumCoordinator},
     draft::{Draft, DraftDecision},
+    explain::after_overtaken,
     staged::Staged,
-    write::pause,
+    write::{back_off, pause},
 };
 
 /// One conditional write.
@@ -27,15 +29,17 @@ pub(super) struct Updating<'a, D> {
     pub(super) set: &'a Set,
     pub(super) scope: BucketStamp,
     pub(super) key: &'a RegisterKey,
-    pub(super) version: VersionId,
-    /// Decides on the current value.
+    pub(super) destination: Destination,
+    pub(super) subject: Subject,
+    /// Decides on the current value, and on the versions if they are the subject.
     pub(super) decide: D,
 }
 
 impl<D> Updating<'_, D> {
-    pub(super) async fn run<T: Send>(mut self) -> Result<T, StoreError>
+    /// Returns what was decided, and the register that was written to, if any was.
+    pub(super) async fn run<T: Send>(mut self) -> Result<(T, VersionId), StoreError>
     where
-        D: FnMut(Option<&Candidate>) -> Result<DraftDecision<T>, StoreError> + Send,
+        D: FnMut(Option<&Candidate>, &[Candidate]) -> Result<DraftDecision<T>, StoreError> + Send,
     {
         let drives = &self.set.drives;
         // Who waits for drives keeps nobody else from the key.
@@ -66,9 +70,72 @@ impl<D> Updating<'_, D> {
     }
 
     /// All attempts under one membership of the set.
-    async fn under_membership<T: Send>(&mut self, route: &Route) -> Result<T, StoreError>
+    async fn under_membership<T: Send>(
+        &mut self,
+        route: &Route,
+    ) -> Result<(T, VersionId), StoreError>
     where
-        D: FnMut(Option<&Candidate>) -> Result<DraftDecision<T>, StoreError> + Send,
+        D: FnMut(Option<&Candidate>, &[Candidate]) -> Result<DraftDecision<T>, StoreError> + Send,
+    {
+        let drives = &self.set.drives;
+        let end = task::after(drives.knobs.call);
+        let mut drafts = Drafts::new(&self.set.bodies, self.scope, route);
+        for attempt in 1.. {
+            let explain = |error| if attempt > 1 { after_overtaken(error) } else { error };
+            let ended = self.as_one_operation(route, &mut drafts).await;
+            let (outcome, coordinator) = ended.map_err(explain)?;
+            let is_last = attempt >= WRITE_ATTEMPTS_MAX || task::until(end).is_zero();
+            match outcome {
+                Ok(decided) => {
+                    let version = coordinator.machine.version();
+                    coordinator.settle();
+                    return Ok((drafts.answers.of(&decided)?, version));
+                }
+                Err(Failure::Overtaken) if !is_last && !coordinator.is_hopeless() => {
+                    coordinator.settle();
+                    Box::pin(drafts.renew()).await.map_err(after_overtaken)?;
+                    back_off(drives, attempt).await;
+                }
+                Err(Failure::Contended { .. } | Failure::Overtaken) => break,
+                Err(failure) => return Err(explain(coordinator.explain(failure))),
+            }
+        }
+        Err(StoreError::ConditionalConflict)
+    }
+
+    /// What the caller decides, unless an object lock protects the entry that it would replace.
+    fn decision<T>(
+        &mut self,
+        current: Option<&Candidate>,
+        versions: &[Candidate],
+    ) -> Result<DraftDecision<T>, StoreError>
+    where
+        D: FnMut(Option<&Candidate>, &[Candidate]) -> Result<DraftDecision<T>, StoreError>,
+    {
+        let decided = (self.decide)(current, versions)?;
+        let register = match self.destination {
+            Destination::Register(version) => version,
+            Destination::NullVersion => VersionId::NULL,
+            Destination::NewVersion => return Ok(decided),
+        };
+        let replaced = current.into_iter().chain(versions).find(|it| it.version == register);
+        match (decided, replaced) {
+            (DraftDecision::Write(draft, answer), Some(replaced)) => {
+                let now_micros = self.set.drives.clock.wall_micros();
+                Ok(DraftDecision::Write(draft.replacing(&replaced.entry, now_micros)?, answer))
+            }
+            (decided, _) => Ok(decided),
+        }
+    }
+
+    /// Drives one machine to its end, in as many shapes as the set needs.
+    async fn as_one_operation<T: Send>(
+        &mut self,
+        route: &Route,
+        drafts: &mut Drafts<'_, T>,
+    ) -> Result<(DecideOutcome, QuorumCoordinator<Conditional>), StoreError>
+    where
+        D: FnMut(Option<&Candidate>, &[Candidate]) -> Result<DraftDecision<T>, StoreError> + Send,
     {
         let (set, scope) = (self.set, self.scope);
         let drives: &Arc<SetDrives> = &set.drives;
@@ -76,17 +143,18 @@ impl<D> Updating<'_, D> {
         let end = task::after(drives.knobs.call);
         let mut seen = drives.seen(route);
         let seal = OperationId::draw(drives.random.as_ref());
-        let machine = Conditional::new(seen, self.version, Subject::Register, seal);
+        let machine = Conditional::new(seen, self.destination, self.subject, seal);
         let mut coordinator = QuorumCoordinator::new(set, scope, route, machine);
-        let mut drafts = Drafts::new(&set.bodies, scope, route);
         let mut attempt = 1;
         let mut step = coordinator.machine.start();
-        let outcome = loop {
+        loop {
             let current = match coordinator.run(step).await {
                 Pause::Done(Err(failure @ Failure::Unknown { .. })) => {
                     let last = attempt >= WRITE_ATTEMPTS_MAX || task::until(end).is_zero();
-                    let error = Box::pin(coordinator.ended(failure, self.version)).await;
-                    if last || coordinator.is_hopeless() || drives.writable().await.is_err() {
+                    let is_hopeless = coordinator.is_hopeless();
+                    let version = coordinator.machine.version();
+                    let error = Box::pin(coordinator.ended(failure, version)).await;
+                    if last || is_hopeless || drives.writable().await.is_err() {
                         return Err(error);
                     }
                     let reshaped = Box::pin(drafts.reshaped(coordinator.needs_reshaping())).await;
@@ -102,32 +170,26 @@ impl<D> Updating<'_, D> {
                     step = coordinator.machine.start();
                     continue;
                 }
-                Pause::Done(outcome) => break outcome,
+                Pause::Done(outcome) => return Ok((outcome, coordinator)),
                 Pause::Evaluate(current) => current,
             };
-            // What comes of a condition is told to those who may know it: that was decided for the bucket as it was.
-            if !drafts.answers.has_written() {
+            // Until a write was sent, nothing has authorized the request for a changed bucket.
+            if coordinator.staged.is_none() {
                 coordinator.check_bucket()?;
             }
-            let ruling = match (self.decide)(current.as_ref()) {
+            let ruling = match self.decision(current.as_ref(), &coordinator.machine.versions()) {
                 Err(error) => drafts.answers.keep(Err(error)),
                 Ok(DraftDecision::Keep(answer)) => drafts.answers.keep(Ok(answer)),
                 Ok(DraftDecision::Write(draft, answer)) => {
+                    let kept = current.filter(|_| draft.is_revision).map(|it| it.entry.order);
                     let staged = drafts.stage(draft, answer).await?;
-                    let (entry, own) = (staged.entry(Ballot::ZERO), staged.own(seen.up));
+                    let entry = staged.entry(kept.unwrap_or(Ballot::ZERO));
+                    let own = staged.own(seen.up);
                     coordinator.stage(staged, attempt < WRITE_ATTEMPTS_MAX);
-                    Decision::Write { entry, own, keeps_order: false }
+                    Decision::Write { entry, own, keeps_order: kept.is_some() }
                 }
             };
             step = coordinator.machine.on_decision(ruling);
-        };
-        match outcome {
-            Ok(decided) => {
-                coordinator.settle();
-                drafts.answers.of(&decided)
-            }
-            Err(Failure::Contended { .. }) => Err(StoreError::ConditionalConflict),
-            Err(failure) => Err(coordinator.explain(failure)),
         }
     }
 }
@@ -175,9 +237,16 @@ impl<'a, T> Drafts<'a, T> {
         if staged.draft.guard.is_some() {
             return None;
         }
-        let staged = Arc::new(staged.reshaped(self.bodies, self.scope, self.route).await.ok()?);
+        self.renew().await.ok()?;
+        self.staged.clone()
+    }
+
+    /// Makes what was written last a new operation, in a shape for the drives that are up.
+    async fn renew(&mut self) -> Result<(), StoreError> {
+        let Some(staged) = &self.staged else { return Ok(()) };
+        let staged = staged.reshaped(self.bodies, self.scope, self.route).await?;
         self.answers.reshape(staged.draft.operation);
-        self.staged = Some(staged.clone());
-        Some(staged)
+        self.staged = Some(Arc::new(staged));
+        Ok(())
     }
 }

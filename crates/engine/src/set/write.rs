@@ -5,14 +5,16 @@
 //!      ^               | nothing was written, the set is narrower than thought
 //!      |<--------------+
 //!      |               | unknown: drives vanished, or lost the upload
-//!      `<-- a new operation when the shape is another one; ask first what was done
+//!      |<-- a new operation when the shape is another one; ask first what was done
+//!      |               | overtaken among the key's versions, and sealed
+//!      `<-- a new operation
 //! ```
 //!
 //! A drive that holds shards of one shape under an operation cannot take those of another one: an operation has one shape.
 
 use std::{sync::Arc, time::Duration};
 
-use holdfast_register::{Blind, Failure, Machine, Refusal, WRITE_ATTEMPTS_MAX, Written};
+use holdfast_register::{Blind, Destination, Failure, Machine, Refusal, WRITE_ATTEMPTS_MAX};
 use holdfast_types::{Ballot, BucketStamp, VersionId};
 use tokio::time::Instant;
 
@@ -26,6 +28,7 @@ use super::{
     Set,
     coordinator::{Pause, QuorumCoordinator},
     draft::Draft,
+    explain::after_overtaken,
     staged::Staged,
 };
 
@@ -49,11 +52,22 @@ pub(super) async fn pause(attempt: u32) {
     }
 }
 
+/// The first wait of an overtaken write is at most this long: about a round trip with its flush.
+const OVERTAKEN_BACKOFF_MICROS: u64 = 4_000;
+
+/// Waits for a random time that doubles with each attempt, so that the writers of a key take turns.
+pub(super) async fn back_off(drives: &SetDrives, attempt: u32) {
+    let most = OVERTAKEN_BACKOFF_MICROS << attempt.min(7);
+    tokio::time::sleep(Duration::from_micros(drives.random.next_u64() % most)).await;
+}
+
 /// How an attempt to write came out.
 enum AttemptOutcome {
-    Written(Ballot),
+    Written(VersionId),
     /// To be attempted again with this.
     Again(Draft),
+    /// To be attempted again as a new operation.
+    Overtaken(Arc<Staged>),
 }
 
 /// An attempt that may have left traces.
@@ -72,7 +86,7 @@ pub(super) struct Writing<'a> {
     set: &'a Set,
     scope: BucketStamp,
     route: &'a Route,
-    version: VersionId,
+    destination: Destination,
     /// Boxed, for it is rare and large, and a bulk delete is a thousand writes at once.
     unknown: Option<Box<UnknownAttempt>>,
     /// Times the set's membership was learnt anew.
@@ -86,22 +100,40 @@ impl<'a> Writing<'a> {
         set: &'a Set,
         scope: BucketStamp,
         route: &'a Route,
-        version: VersionId,
+        destination: Destination,
     ) -> Self {
-        Self { set, scope, route, version, unknown: None, set_changes: 0, end: None }
+        Self { set, scope, route, destination, unknown: None, set_changes: 0, end: None }
     }
 
-    pub(super) async fn run(mut self, mut draft: Draft) -> Result<Ballot, StoreError> {
+    pub(super) async fn run(mut self, mut draft: Draft) -> Result<VersionId, StoreError> {
+        let mut was_overtaken = false;
         for attempt in 1.. {
-            pause(attempt).await;
             let is_over = self.end.is_some_and(|end| task::until(end).is_zero());
             let last = attempt >= WRITE_ATTEMPTS_MAX || is_over;
-            match self.attempt(draft, last).await? {
-                AttemptOutcome::Written(order) => return Ok(order),
-                AttemptOutcome::Again(same) => draft = same,
-            }
+            draft = match self.attempt(draft, last).await {
+                Ok(AttemptOutcome::Written(version)) => return Ok(version),
+                Ok(AttemptOutcome::Again(same)) => {
+                    pause(attempt + 1).await;
+                    same
+                }
+                Ok(AttemptOutcome::Overtaken(staged)) => {
+                    was_overtaken = true;
+                    Box::pin(self.renewed(staged, attempt)).await.map_err(after_overtaken)?
+                }
+                Err(error) if was_overtaken => return Err(after_overtaken(error)),
+                Err(error) => return Err(error),
+            };
         }
         unreachable!("the last attempt ends the write")
+    }
+
+    /// The draft of an overtaken write under a new operation ID (INV-VERSION-2).
+    async fn renewed(&mut self, staged: Arc<Staged>, attempt: u32) -> Result<Draft, StoreError> {
+        let time_left = self.end.map(task::until);
+        let renewed = staged.reshaped(&self.set.bodies, self.scope, self.route).await?;
+        self.end = time_left.map(task::after);
+        back_off(self.drives(), attempt).await;
+        Ok(renewed.draft)
     }
 
     fn drives(&self) -> &'a Arc<SetDrives> {
@@ -120,17 +152,8 @@ impl<'a> Writing<'a> {
         let most = if traces { timeout } else { TURN_MAX };
         let _lock = locks.take_in_turn(&self.route.key, timeout, most).await;
         self.end.get_or_insert_with(|| task::after(self.set.drives.knobs.call));
-        let drives = self.drives().seen(self.route);
-        let own = staged.own(drives.up);
-        let entry = staged.entry(Ballot::ZERO);
         // `unknown` lasts to the end of the attempt: its shape holds the body's room in memory.
-        let machine = match &unknown {
-            Some(unknown) => unknown.machine.clone().again(drives, entry, own),
-            None if staged.draft.client.is_some() => {
-                Blind::new(drives, self.version, entry, own).last_writer_wins()
-            }
-            None => Blind::new(drives, self.version, entry, own),
-        };
+        let machine = self.machine(&staged, unknown.as_deref());
         let coordinator = QuorumCoordinator::new(self.set, self.scope, self.route, machine);
         let coordinator = coordinator.staged(staged.clone());
         let mut coordinator = if last { coordinator } else { coordinator.leaving_stuck() };
@@ -140,10 +163,15 @@ impl<'a> Writing<'a> {
         };
         let again = !last && !coordinator.is_hopeless();
         let draft = || staged.draft.clone();
+        let version = coordinator.machine.version();
         match outcome {
-            Ok(Written { entry }) => {
+            Ok(_) => {
                 coordinator.settle();
-                Ok(AttemptOutcome::Written(entry.order))
+                Ok(AttemptOutcome::Written(version))
+            }
+            Err(Failure::Overtaken) if again => {
+                coordinator.settle();
+                Ok(AttemptOutcome::Overtaken(staged))
             }
             // Nothing was written. The set may be narrower than thought: shape the body for it.
             Err(Failure::Unavailable { .. }) if again && coordinator.needs_reshaping() => {
@@ -165,7 +193,7 @@ impl<'a> Writing<'a> {
                 }));
                 Ok(AttemptOutcome::Again(draft()))
             }
-            Err(failure) => match Box::pin(coordinator.ended(failure, self.version)).await {
+            Err(failure) => match Box::pin(coordinator.ended(failure, version)).await {
                 // Nothing was written: again, under the set's newer membership.
                 StoreError::SetChanged { current }
                     if !last && !traces && self.set_changes < SET_CHANGES_MAX =>
@@ -176,6 +204,19 @@ impl<'a> Writing<'a> {
                 }
                 error => Err(error),
             },
+        }
+    }
+
+    fn machine(&self, staged: &Staged, unknown: Option<&UnknownAttempt>) -> Blind {
+        let drives = self.drives().seen(self.route);
+        let own = staged.own(drives.up);
+        let entry = staged.entry(Ballot::ZERO);
+        match unknown {
+            Some(unknown) => unknown.machine.clone().again(drives, entry, own),
+            None if staged.draft.client.is_some() => {
+                Blind::new(drives, self.destination, entry, own).last_writer_wins()
+            }
+            None => Blind::new(drives, self.destination, entry, own),
         }
     }
 

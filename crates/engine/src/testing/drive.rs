@@ -203,7 +203,7 @@ impl MemoryDrive {
         match request {
             DriveRequest::Accept(accept) => self.accept(now, *accept),
             DriveRequest::Install(install) => self.install(now, *install),
-            DriveRequest::Prepare(prepare) => self.prepare(now, prepare),
+            DriveRequest::Prepare(prepare) => self.prepare(now, *prepare),
             DriveRequest::Read(read) => self.read(now, read),
             DriveRequest::Settle(settle) => self.settle(now, settle),
             DriveRequest::Purge(purge) => self.purge(now, purge),
@@ -232,6 +232,11 @@ impl MemoryDrive {
                 Ok(DriveReply::Done)
             }
             DriveRequest::Facts => Ok(DriveReply::Facts(self.facts())),
+            DriveRequest::Usage(_) if self.is_old_release => Ok(DriveReply::Facts(self.facts())),
+            DriveRequest::Usage(buckets) => {
+                let each = buckets.into_iter().map(|bucket| Lists(self).usage(bucket));
+                Ok(DriveReply::Usage(self.counts.then(|| each.collect())))
+            }
             DriveRequest::Scrub(order) => Ok(DriveReply::Scrub(Box::new(self.scrub(now, order)))),
             DriveRequest::Verify(verify) => self.verify(now, &verify),
             DriveRequest::Member(request) => self.member(now, request),
@@ -404,7 +409,7 @@ impl MemoryDrive {
             return Err(self.refused(refusal));
         }
         state.promise = state.promise.max(prepare.ballot);
-        let answer = state.view(floor, counts, remembers);
+        let answer = state.answer(prepare.extent, floor, counts, remembers);
         self.ceiling =
             self.ceiling.max(Ballot::ceiling(prepare.ballot.generation, prepare.ballot.time));
         let inline = self.inline_of(&answer, prepare.inline);
@@ -413,11 +418,10 @@ impl MemoryDrive {
 
     fn read(&mut self, now: HybridTime, read: Read) -> DriveResult {
         self.admit(now, read.scope, false)?;
-        let mut view = self.state(&read.key).view(self.floor, self.counts_for(&read.key), true);
+        let nothing = KeyState::default();
+        let state = self.keys.get(&read.key).unwrap_or(&nothing);
+        let mut view = state.answer(read.extent, self.floor, self.counts_for(&read.key), true);
         view.memory.clear();
-        if let Some(version) = read.version {
-            view.registers.retain(|held, _| *held == version);
-        }
         let inline = self.inline_of(&view, read.inline);
         Ok(DriveReply::View { view, inline })
     }

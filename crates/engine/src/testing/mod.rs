@@ -10,8 +10,8 @@ use bytes::Bytes;
 use futures::{Stream, stream};
 use holdfast_placement::{DriveSlot, Layout, NodeSpec, Pool, SetLayout};
 use holdfast_types::{
-    BucketEpoch, BucketId, BucketPhase, BucketStamp, ClusterId, DriveId, NodeIndex, SetEpoch,
-    SetIndex,
+    BucketEpoch, BucketId, BucketPhase, BucketStamp, ClusterId, ClusterLevel, DriveId, NodeIndex,
+    SetEpoch, SetIndex,
     seam::{Clock, SeededRandom},
 };
 
@@ -23,6 +23,7 @@ use crate::{
     engine::{Engine, EngineConfig},
     error::StoreError,
     knobs::Knobs,
+    object_store::ObjectStore,
     task,
 };
 
@@ -76,6 +77,15 @@ pub(crate) fn cluster_with(
     (engine, cluster.nodes)
 }
 
+/// The store of an empty cluster at `level`, with one node of four drives and no background work.
+/// Must be called within a tokio runtime.
+#[must_use]
+pub fn memory_store(clock: Arc<dyn Clock>, level: ClusterLevel) -> Arc<dyn ObjectStore> {
+    let cluster = Cluster { level, ..Cluster::with_clock(1, 4, 1, clock) };
+    let knobs = Knobs { background: false, ..Knobs::default() };
+    cluster.engine(Some(NodeIndex(0)), 1, knobs).store.clone()
+}
+
 /// Nodes that several engines may share.
 pub struct Cluster {
     /// The nodes, in layout order.
@@ -84,6 +94,8 @@ pub struct Cluster {
     pub layout: Arc<Layout>,
     /// Their clock.
     pub clock: Arc<dyn Clock>,
+    /// The level that new engines start with.
+    pub level: ClusterLevel,
 }
 
 impl Cluster {
@@ -102,8 +114,11 @@ impl Cluster {
     /// When the sets do not divide the drives of a node, or have more than 16.
     #[must_use]
     pub(crate) fn with_sets(nodes: usize, drives: usize, sets: usize) -> Self {
+        Self::with_clock(nodes, drives, sets, Arc::new(TokioClock::default()))
+    }
+
+    fn with_clock(nodes: usize, drives: usize, sets: usize, clock: Arc<dyn Clock>) -> Self {
         assert_eq!(drives % sets, 0, "every node has as many drives of each set");
-        let clock: Arc<dyn Clock> = Arc::new(TokioClock::default());
         let per_set = drives / sets;
         let size = (nodes * per_set) as u8;
         let id = |node: usize, at: usize| DriveId(((node + 1) * 100 + at + 1) as u128);
@@ -137,7 +152,8 @@ impl Cluster {
                 .collect(),
             pools: vec![Pool { weight: 1, sets: (0..sets).map(set).collect() }],
         };
-        Self { nodes: (0..nodes).map(memory).collect(), layout: Arc::new(layout), clock }
+        let nodes = (0..nodes).map(memory).collect();
+        Self { nodes, layout: Arc::new(layout), clock, level: ClusterLevel::NEWEST }
     }
 
     /// An engine of its own over the nodes; engines of one cluster need different seeds.
@@ -150,6 +166,7 @@ impl Cluster {
             clock: self.clock.clone(),
             random: Arc::new(SeededRandom::new(seed)),
             knobs,
+            level: self.level,
         })
     }
 }

@@ -19,7 +19,7 @@ use holdfast_drive_api::{
 };
 use holdfast_proto::v1::{self, startup_client::StartupClient};
 use holdfast_types::{
-    ClusterId, DriveId, ErrorClass, limits,
+    ClusterId, DriveId, ErrorClass, SharedLevel, limits,
     seam::{Clock, Random},
 };
 use tokio::sync::watch;
@@ -48,6 +48,8 @@ pub struct LocalNodeInfo {
     pub cluster: Option<ClusterId>,
     /// The generation of its layout.
     pub layout_generation: u32,
+    /// The level that it marks its drives with. Peers of builds below that level are refused.
+    pub level: SharedLevel,
     /// Settings that must be the same on all nodes. Peers get fingerprints of their values.
     pub settings: SharedSettings,
 }
@@ -66,6 +68,8 @@ pub struct RemoteConfig {
     pub random: Arc<dyn Random>,
     /// The network.
     pub dialer: Arc<dyn Dialer>,
+    /// The chunk size that frames and windows are sized for. Chunks of other sizes work, too.
+    pub read_chunk_bytes: usize,
 }
 
 /// The drives of another node.
@@ -157,6 +161,14 @@ impl RemoteNode {
         let order = v1::Order { order };
         let answer = self.startup(|mut client| async move { client.witness(order).await }).await;
         answer.map(|witnessed| witnessed.known)
+    }
+
+    /// Queries the node's cluster level, or raises it.
+    ///
+    /// # Errors
+    /// When the node cannot be reached, is of a release without levels, or could not mark a drive.
+    pub async fn level(&self, request: v1::LevelRequest) -> Result<v1::LevelReply, DriveError> {
+        self.startup(|mut client| async move { client.level(request).await }).await
     }
 
     /// Asks the node an operator's question ([`holdfast_types::view::NodeQuestion`] as JSON). Its documents come as they
@@ -355,6 +367,7 @@ fn weight(request: &DriveRequest) -> usize {
         DriveRequest::Purge(p) => 2 * p.key.name.len(),
         DriveRequest::Verify(v) => 2 * v.key.name.len(),
         DriveRequest::Scan(s) => s.start.len() + s.end.as_ref().map_or(0, Bytes::len),
+        DriveRequest::Usage(buckets) => 16 * buckets.len(),
         DriveRequest::Pin(p) => 18 * p.operations.len(),
         DriveRequest::ListPending(l) => l.after.as_ref().map_or(0, Bytes::len),
         DriveRequest::Member(asked) => match asked {

@@ -7,7 +7,7 @@ use std::sync::{
 
 use bytes::Bytes;
 use holdfast_proto::{
-    PROTOCOL_MAX, PROTOCOL_MIN,
+    PROTOCOL_MAX, protocol_min,
     v1::{self, control_client::ControlClient},
 };
 use holdfast_types::{ClusterId, ErrorClass};
@@ -49,6 +49,8 @@ impl Drop for StreamPermit {
 pub struct PeerInfo {
     /// Its name for itself.
     pub name: String,
+    /// The protocol version of this session.
+    pub protocol: u32,
     /// Its cluster; nil while it knows none.
     pub cluster: ClusterId,
     /// The generation of its layout.
@@ -91,7 +93,7 @@ impl ClientSession {
     /// # Errors
     /// The peer's refusal, or what the transport said.
     pub async fn open(config: Arc<RemoteConfig>, heard: &PeerActivity) -> Result<Self, Status> {
-        let endpoint = endpoint(&config.url)?;
+        let endpoint = endpoint(&config.url, config.read_chunk_bytes as u32)?;
         let dial = || channel(&endpoint, &config.dialer, heard);
         let control = dial();
         let (peer, signer) = shake_hands(control.clone(), &config).await?;
@@ -150,15 +152,15 @@ impl ClientSession {
     }
 }
 
-fn endpoint(url: &str) -> Result<Endpoint, Status> {
+fn endpoint(url: &str, chunk_bytes: u32) -> Result<Endpoint, Status> {
     let endpoint = Endpoint::from_shared(url.to_owned()).map_err(|error| {
         refusal(ErrorClass::Invalid, format!("invalid node URL {url}: {error}"))
     })?;
     Ok(endpoint
         .connect_timeout(settings::CONNECT_TIMEOUT)
-        .initial_stream_window_size(settings::READ_WINDOW_BYTES)
+        .initial_stream_window_size(settings::read_window_bytes(chunk_bytes))
         .initial_connection_window_size(settings::CONNECTION_WINDOW_BYTES)
-        .max_frame_size(settings::FRAME_BYTES)
+        .max_frame_size(chunk_bytes)
         .http2_adaptive_window(false)
         .http2_keep_alive_interval(settings::KEEP_ALIVE_INTERVAL)
         .keep_alive_timeout(settings::KEEP_ALIVE_TIMEOUT)
@@ -175,7 +177,7 @@ async fn shake_hands(
     let cluster =
         here.cluster.map_or_else(Bytes::new, |id| holdfast_proto::value::id(id.to_bytes()));
     let asked = v1::HandshakeRequest {
-        protocol_min: PROTOCOL_MIN,
+        protocol_min: protocol_min(here.level.get()),
         protocol_max: PROTOCOL_MAX,
         cluster,
         layout_generation: here.layout_generation,
@@ -205,6 +207,7 @@ async fn shake_hands(
     let signer = CallSigner::new(key, session, 1, config.clone());
     let peer = PeerInfo {
         name: reply.name,
+        protocol: reply.protocol,
         cluster,
         layout_generation: reply.layout_generation,
         serving: reply.serving,

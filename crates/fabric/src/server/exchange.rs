@@ -1,6 +1,7 @@
 //! The server's side of an exchange. One task for each stream reads the calls, has the drives work on all of them at
 //! once, and sends each reply when it is there. A caller that accepts parts gets the first answers while slow drives
-//! still work.
+//! still work. Scans and large batches get tasks of their own, so that deciding and encoding them
+//! holds up no other call of the peer.
 
 use std::{sync::Arc, time::Duration};
 
@@ -17,13 +18,16 @@ use holdfast_proto::v1;
 use holdfast_types::{DriveId, ErrorClass, limits};
 use http_body::Body as HttpBody;
 use prost::Message;
-use tokio::sync::{OwnedSemaphorePermit, mpsc};
+use tokio::{
+    sync::{OwnedSemaphorePermit, mpsc},
+    task::JoinError,
+};
 use tonic::{Status, body::Body};
 use tracing::Instrument;
 
 use crate::{
     client::exchange::refused,
-    settings::{CALLS_QUEUED, EXCHANGE_MESSAGE_BYTES_MAX},
+    settings::{CALLS_QUEUED, EXCHANGE_MESSAGE_BYTES_MAX, HEAVY_CALL_REQUESTS},
     wire::{
         self,
         auth::{Direction, FrameMac, check_clock},
@@ -35,6 +39,7 @@ use crate::{
 
 use super::{
     host::{Admitted, Host},
+    sessions::SessionPeer,
     streams::grpc_answer,
 };
 
@@ -63,7 +68,13 @@ where
     let (queue, outgoing) = mpsc::channel(CALLS_QUEUED);
     let mac = |direction| FrameMac::new(&admitted.key, direction, admitted.number);
     let frame_signer = FrameSigner::new(mac(Direction::Answer), host.clock().clone());
-    let serving = Serving { host: host.clone(), queue, mac: mac(Direction::Ask), _permit: permit };
+    let serving = Serving {
+        host: host.clone(),
+        peer: admitted.peer.clone(),
+        queue,
+        mac: mac(Direction::Ask),
+        _permit: permit,
+    };
     tokio::spawn(serving.run(messages));
     Ok(grpc_answer(Body::new(FrameBody::new(None, outgoing, Answering, frame_signer))))
 }
@@ -83,6 +94,7 @@ impl ReplyPart {
 /// One stream that is being served.
 struct Serving {
     host: Arc<Host>,
+    peer: Arc<SessionPeer>,
     queue: mpsc::Sender<QueuedPart<FramePart>>,
     mac: FrameMac,
     _permit: OwnedSemaphorePermit,
@@ -133,6 +145,7 @@ impl Serving {
         &mut self,
         message: bytes::Bytes,
     ) -> Result<Vec<BoxFuture<'static, ReplyPart>>, Status> {
+        self.host.check_level(&self.peer)?;
         let bytes = message.len();
         let (time, parts) = sealed::open(&mut self.mac, message)?;
         let clock = check_clock(self.host.clock().wall_micros(), time).map_err(Status::from);
@@ -171,14 +184,22 @@ impl Serving {
         let span = || holdfast_trace::span!("fabric.serve", otel.kind = "server", method = "call");
         let span = holdfast_trace::incoming(&context, span);
         let asked = batch.len();
+        let is_heavy = is_heavy(&batch);
         // The node's own span begins here.
         let answers = span.in_scope(|| match in_parts {
             true => node.ask(deadline, batch),
             false => whole(node, deadline, batch),
         });
-        let called = Called { number, answers, asked, left: asked, span, _held: (room, permit) };
+        let _held = (room, permit);
+        let called = Called { number, answers, asked, left: asked, is_heavy, span, _held };
         Ok(called.next())
     }
+}
+
+/// Whether a call costs much more than the task that it then gets.
+fn is_heavy(batch: &[(DriveId, DriveRequest)]) -> bool {
+    let is_scan = |(_, request): &(DriveId, DriveRequest)| matches!(request, DriveRequest::Scan(_));
+    batch.len() >= HEAVY_CALL_REQUESTS || batch.iter().any(is_scan)
 }
 
 /// All answers in one part, for callers that do not accept several.
@@ -194,6 +215,7 @@ struct Called {
     asked: usize,
     /// The number of requests without an answer.
     left: usize,
+    is_heavy: bool,
     span: tracing::Span,
     _held: (Arc<OwnedSemaphorePermit>, OwnedSemaphorePermit),
 }
@@ -201,6 +223,7 @@ struct Called {
 impl Called {
     fn next(mut self) -> BoxFuture<'static, ReplyPart> {
         let span = self.span.clone();
+        let is_heavy = self.is_heavy;
         let answer = async move {
             let said = self.answers.next().await.expect("a node answers every request");
             self.left -= said.len();
@@ -212,7 +235,18 @@ impl Called {
             let part = FramePart::new(self.number, PartKind::Reply, &reply);
             ReplyPart { part, more: reply.more.then(|| self.next()) }
         };
-        Box::pin(answer.instrument(span))
+        if !is_heavy {
+            return Box::pin(answer.instrument(span));
+        }
+        let task = tokio::spawn(answer.instrument(span));
+        Box::pin(async move {
+            match task.await.map_err(JoinError::try_into_panic) {
+                Ok(part) => part,
+                Err(Ok(panic)) => std::panic::resume_unwind(panic),
+                // The runtime is shutting down, and ends this task, too.
+                Err(Err(_)) => std::future::pending().await,
+            }
+        })
     }
 }
 

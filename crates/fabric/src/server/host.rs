@@ -7,9 +7,9 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use holdfast_drive_api::{DriveError, node::Node};
-use holdfast_proto::{PROTOCOL_MAX, PROTOCOL_MIN, v1, value};
+use holdfast_proto::{PROTOCOL_MAX, PROTOCOL_MIN, protocol_min, v1, value};
 use holdfast_types::{
-    ClusterId, ErrorClass,
+    ClusterId, ClusterLevel, ErrorClass, SharedLevel,
     seam::{Clock, Random},
 };
 use http::HeaderMap;
@@ -26,7 +26,10 @@ use crate::{
     },
 };
 
-use super::{first_messages::FirstMessages, sessions::Sessions};
+use super::{
+    first_messages::FirstMessages,
+    sessions::{SessionPeer, Sessions},
+};
 
 /// The log reports refused handshakes at most this often.
 const TELL_AGAIN_MICROS: u64 = 5_000_000;
@@ -48,6 +51,10 @@ pub trait Startup: Send + Sync + 'static {
 
     /// Remembers an operator's order that the peer is about to carry out. Returns whether it was known before.
     fn witness(&self, order: &str) -> bool;
+
+    /// Checks that this node belongs to the request's cluster, and marks its open drives durably
+    /// with the request's level.
+    async fn mark_level(&self, request: &v1::LevelRequest) -> Result<(), DriveError>;
 
     /// Answers an operator's question about this node, in JSON documents. The peer passes them on.
     ///
@@ -100,6 +107,7 @@ impl Default for PeerLimits {
 pub(crate) struct ClaimedSender {
     key: CallKey,
     stamp: Stamp,
+    peer: Arc<SessionPeer>,
 }
 
 /// Who was let in.
@@ -108,11 +116,14 @@ pub(crate) struct Admitted {
     pub key: CallKey,
     /// The call's number within the session.
     pub number: u64,
+    /// The sender.
+    pub peer: Arc<SessionPeer>,
 }
 
 /// The server's state, shared by all its connections.
 pub struct Host {
     config: HostConfig,
+    level: SharedLevel,
     node: OnceLock<Arc<dyn Node>>,
     sessions: Mutex<Sessions>,
     draining: watch::Sender<bool>,
@@ -130,8 +141,10 @@ impl Host {
     pub fn new(config: HostConfig) -> Arc<Self> {
         let room = |places: usize| Arc::new(Semaphore::new(places.min(Semaphore::MAX_PERMITS)));
         let PeerLimits { calls, call_bytes, streams } = config.limits;
+        let level = config.here.borrow().level.clone();
         Arc::new(Self {
             config,
+            level,
             node: OnceLock::new(),
             sessions: Mutex::default(),
             draining: watch::Sender::new(false),
@@ -158,6 +171,32 @@ impl Host {
     /// Whether [`Self::drain`] was called.
     pub(crate) fn draining(&self) -> watch::Receiver<bool> {
         self.draining.subscribe()
+    }
+
+    /// Reports this node's cluster level, after it has marked its drives as the request says.
+    ///
+    /// # Errors
+    /// Those of [`Startup::mark_level`].
+    pub async fn level(&self, request: v1::LevelRequest) -> Result<v1::LevelReply, DriveError> {
+        self.config.startup.mark_level(&request).await?;
+        Ok(v1::LevelReply {
+            level: self.level.get().0.into(),
+            newest: ClusterLevel::NEWEST.0.into(),
+            older_peers: self.sessions.lock().connected_below(PROTOCOL_MAX),
+        })
+    }
+
+    /// Refuses a peer whose build is too old for the cluster level (INV-LEVEL-2).
+    pub(crate) fn check_level(&self, peer: &SessionPeer) -> Result<(), Status> {
+        let level = self.level.get();
+        if peer.protocol >= protocol_min(level) {
+            return Ok(());
+        }
+        let message = format!(
+            "the cluster is at level {level}, which the release of {} does not support; upgrade it",
+            peer.name
+        );
+        Err(refusal(ErrorClass::Unsupported, message))
     }
 
     /// The clock.
@@ -204,8 +243,9 @@ impl Host {
     pub(crate) fn claim(&self, headers: &HeaderMap) -> Result<ClaimedSender, Status> {
         let stamp = auth::stamp_of(headers)?;
         let key = self.sessions.lock().key(stamp.session, stamp.number)?;
+        let peer = self.sessions.lock().peer(stamp.session)?;
         check_clock(self.config.clock.wall_micros(), stamp.time_micros)?;
-        Ok(ClaimedSender { key, stamp })
+        Ok(ClaimedSender { key, stamp, peer })
     }
 
     /// Admits a call or stream of a session once.
@@ -216,10 +256,11 @@ impl Host {
         first_message: &[u8],
         claim: ClaimedSender,
     ) -> Result<Admitted, Status> {
-        let ClaimedSender { key, stamp } = claim;
+        let ClaimedSender { key, stamp, peer } = claim;
         auth::verify(&key, path, headers, first_message)?;
         self.sessions.lock().admit_call(stamp.session, stamp.number)?;
-        Ok(Admitted { key, number: stamp.number })
+        self.check_level(&peer)?;
+        Ok(Admitted { key, number: stamp.number, peer })
     }
 
     /// Admits a handshake by the cluster secret. [`Self::shake_hands`] checks its clock and nonce.
@@ -259,10 +300,12 @@ impl Host {
         let here = self.config.here.borrow().clone();
         let protocol = agree(asked)?;
         check_cluster(here.cluster, asked)?;
+        let peer = SessionPeer { name: asked.name.clone(), protocol };
+        self.check_level(&peer)?;
         let answer = self.config.random.next_u128().to_be_bytes();
         let session = self.config.random.next_u128();
         let key = self.config.key.of_session(&nonce, &answer);
-        self.sessions.lock().open(session, key);
+        self.sessions.lock().open(session, key, peer);
         Ok(v1::HandshakeReply {
             protocol,
             cluster: here.cluster.map_or_else(Bytes::new, |id| value::id(id.to_bytes())),

@@ -248,6 +248,13 @@ impl v1::startup_server::Startup for Adapter {
         Ok(Response::new(v1::OrderWitnessed { known }))
     }
 
+    async fn level(
+        &self,
+        request: Request<v1::LevelRequest>,
+    ) -> Result<Response<v1::LevelReply>, Status> {
+        self.0.level(request.into_inner()).await.map(Response::new).map_err(|e| status_of(&e))
+    }
+
     type ReportStream = BoxStream<'static, Result<v1::ReportPart, Status>>;
 
     async fn report(

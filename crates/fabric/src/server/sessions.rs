@@ -1,7 +1,7 @@
 //! The sessions that peers have opened here, and which of their calls were seen. All of it is bounded: a peer whose
 //! session was forgotten shakes hands again.
 
-use std::collections::HashMap;
+use std::{collections::HashMap, sync::Arc};
 
 use holdfast_types::limits;
 
@@ -19,9 +19,19 @@ const HANDSHAKES_MAX: usize = 65_536;
 /// many calls under way.
 const WINDOW_CALLS: u64 = 65_536;
 
+/// The process that opened a session. Each open exchange of the session holds a reference.
+#[derive(Debug, Default)]
+pub struct SessionPeer {
+    /// Its name for itself.
+    pub name: String,
+    /// The protocol version that was agreed.
+    pub protocol: u32,
+}
+
 /// The calls of one session.
 struct ServerSession {
     key: CallKey,
+    peer: Arc<SessionPeer>,
     /// The highest number seen.
     highest: u64,
     /// Bit `n % WINDOW_CALLS` for the numbers in (highest - window, highest]. Grows on use: most
@@ -63,7 +73,7 @@ impl Sessions {
     }
 
     /// Opens a session.
-    pub fn open(&mut self, session: u128, key: CallKey) {
+    pub fn open(&mut self, session: u128, key: CallKey, peer: SessionPeer) {
         if self.open.len() >= SESSIONS_MAX {
             let stalest = self.open.iter().min_by_key(|(_, s)| s.last_used).map(|(id, _)| *id);
             if let Some(stalest) = stalest {
@@ -71,9 +81,26 @@ impl Sessions {
             }
         }
         self.uses += 1;
-        let session_state =
-            ServerSession { key, highest: 0, seen: Vec::new(), last_used: self.uses };
+        let session_state = ServerSession {
+            key,
+            peer: Arc::new(peer),
+            highest: 0,
+            seen: Vec::new(),
+            last_used: self.uses,
+        };
         self.open.insert(session, session_state);
+    }
+
+    /// The process that opened a session.
+    pub(crate) fn peer(&self, session: u128) -> Result<Arc<SessionPeer>, AuthError> {
+        self.open.get(&session).map(|state| state.peer.clone()).ok_or(AuthError::UnknownSession)
+    }
+
+    /// The names of the peers that have an exchange open in a protocol below `protocol`.
+    pub(crate) fn connected_below(&self, protocol: u32) -> Vec<String> {
+        let peers = self.open.values().map(|state| &state.peer);
+        let older = peers.filter(|peer| peer.protocol < protocol && Arc::strong_count(peer) > 1);
+        older.map(|peer| peer.name.clone()).collect()
     }
 
     /// The key that signs call `number` of a session.
@@ -146,7 +173,7 @@ mod tests {
 
     fn sessions() -> Sessions {
         let mut sessions = Sessions::default();
-        sessions.open(7, CallKey::of_secret(b"secret"));
+        sessions.open(7, CallKey::of_secret(b"secret"), SessionPeer::default());
         sessions
     }
 
@@ -198,10 +225,10 @@ mod tests {
     fn the_session_unused_for_longest_makes_room() {
         let mut sessions = sessions();
         for id in 100..100 + SESSIONS_MAX as u128 - 1 {
-            sessions.open(id, CallKey::of_secret(b"secret"));
+            sessions.open(id, CallKey::of_secret(b"secret"), SessionPeer::default());
         }
         assert_eq!(sessions.admit_call(7, 1), Ok(()));
-        sessions.open(1, CallKey::of_secret(b"secret"));
+        sessions.open(1, CallKey::of_secret(b"secret"), SessionPeer::default());
         assert_eq!(sessions.open.len(), SESSIONS_MAX);
         assert!(sessions.key(7, 2).is_ok() && sessions.key(100, 2).is_err());
     }

@@ -54,6 +54,7 @@ fn refused(refusal: &Refusal) -> v1::Refusal {
         Refusal::UploadNotOpen => Kind::UploadNotOpen(true),
         Refusal::Crowded => Kind::Crowded(true),
         Refusal::NotPurgeable => Kind::NotPurgeable(true),
+        Refusal::Locked => Kind::Locked(true),
     };
     v1::Refusal { refusal: Some(kind) }
 }
@@ -75,5 +76,6 @@ fn read_refused(message: &v1::Refusal) -> Result<Refusal, WireError> {
         Kind::UploadNotOpen(_) => Refusal::UploadNotOpen,
         Kind::Crowded(_) => Refusal::Crowded,
         Kind::NotPurgeable(_) => Refusal::NotPurgeable,
+        Kind::Locked(_) => Refusal::Locked,
     })
 }

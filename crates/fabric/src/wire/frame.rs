@@ -437,8 +437,10 @@ mod tests {
     /// with.
     #[test]
     fn windows_hold_whole_messages() {
-        let head = blocks_head(1, 0, holdfast_types::limits::CHUNK_BYTES);
-        assert_eq!(head.len(), crate::settings::READ_HEAD_BYTES as usize);
+        use holdfast_types::limits::{CHUNK_BYTES, CHUNK_BYTES_LARGE};
+        for chunk in [CHUNK_BYTES, CHUNK_BYTES_LARGE] {
+            assert_eq!(blocks_head(1, 0, chunk).len(), crate::settings::READ_HEAD_BYTES as usize);
+        }
     }
 
     #[tokio::test]

@@ -10,7 +10,8 @@ use holdfast_register::{
     state::{Held, RegisterState, Registers, Remembered},
 };
 use holdfast_types::{
-    DriveId, DriveIo, DriveState, HybridTime, OperationId, ShardIndex, error::limit_message,
+    BucketUsage, DriveId, DriveIo, DriveState, HybridTime, OperationId, ShardIndex,
+    error::limit_message,
 };
 
 use super::{
@@ -55,6 +56,10 @@ fn reply(reply: &DriveReply) -> v1::DriveReply {
             Reply::Pending(v1::PendingItems { items: items.iter().map(pending).collect() })
         }
         DriveReply::Facts(known) => Reply::Facts(Box::new(facts(known))),
+        DriveReply::Usage(usage) => Reply::Usage(v1::Usage {
+            known: usage.is_some(),
+            counters: usage.iter().flatten().flat_map(|usage| usage.to_counters()).collect(),
+        }),
         DriveReply::Done => Reply::Done(true),
         DriveReply::Scrub(status) => Reply::Scrub(Box::new(super::scrub::status(status))),
         DriveReply::Member(of_member) => Reply::Member(Box::new(super::member::reply(of_member))),
@@ -75,6 +80,13 @@ fn read_reply(message: v1::DriveReply) -> Result<DriveReply, WireError> {
             DriveReply::Pending(list.items.iter().map(read_pending).collect::<Result<_, _>>()?)
         }
         Reply::Facts(known) => DriveReply::Facts(read_facts(*known)?),
+        Reply::Usage(usage) => {
+            let (each, []) = usage.counters.as_chunks() else {
+                return Err(WireError::Malformed("usage"));
+            };
+            let each = each.iter().copied().map(BucketUsage::from_counters);
+            DriveReply::Usage(usage.known.then(|| each.collect()))
+        }
         Reply::Done(_) => DriveReply::Done,
         Reply::Scrub(status) => DriveReply::Scrub(Box::new(super::scrub::read_status(&status)?)),
         Reply::Member(of_member) => DriveReply::Member(super::member::read_reply(*of_member)?),
@@ -98,6 +110,7 @@ fn view(view: &KeyView) -> v1::KeyView {
         memory: view.memory.iter().map(remembered).collect(),
         remembers: view.remembers,
         counts: view.counts,
+        more: view.more,
     }
 }
 
@@ -119,6 +132,7 @@ fn read_view(message: v1::KeyView) -> Result<KeyView, WireError> {
     };
     Ok(KeyView {
         registers,
+        more: message.more,
         highest: value::read_ballot(&message.highest)?,
         promise: value::read_ballot(&message.promise)?,
         memory: message.memory.iter().map(remembered).collect::<Result<_, WireError>>()?,
@@ -171,6 +185,7 @@ fn page(page: &ScanPage) -> v1::ScanPage {
         gaps: page.gaps.iter().map(member::gap).collect(),
         skipped: page.skipped.iter().map(member::gap).collect(),
         next: page.next.clone(),
+        next_version: (!page.next_version.is_null()).then(|| value::version(page.next_version)),
     }
 }
 
@@ -179,6 +194,7 @@ fn read_page(message: v1::ScanPage) -> Result<ScanPage, WireError> {
         Ok(ScannedKey { name, view: read_view(view.ok_or(WireError::Missing("view"))?)? })
     };
     let keys = read_all(message.keys, key)?;
+    let next_version = message.next_version.map(|next| value::read_version(&next)).transpose()?;
     Ok(ScanPage {
         keys,
         gaps: message.gaps.into_iter().map(member::read_gap).collect(),
@@ -186,6 +202,7 @@ fn read_page(message: v1::ScanPage) -> Result<ScanPage, WireError> {
         counts: message.counts,
         skipped: message.skipped.into_iter().map(member::read_gap).collect(),
         next: message.next,
+        next_version: next_version.unwrap_or_default(),
     })
 }
 

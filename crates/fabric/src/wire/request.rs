@@ -3,14 +3,15 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use holdfast_drive_api::{
     Accept, DriveRequest, Guard, Install, ListPending, PendingKind, Pin, Prepare, Purge, Read,
     Scan, Settle, ShardRead, UploadTarget, Verify,
 };
 use holdfast_proto::{WireError, v1, value};
-use holdfast_register::{HolderMask, Recheck};
+use holdfast_register::{HolderMask, KeyExtent, Recheck};
 use holdfast_types::{
-    DriveId, Entry, HybridTime, Keyspace, RegisterKey, ShardIndex, VersionId, limits,
+    BucketId, DriveId, Entry, HybridTime, Keyspace, RegisterKey, ShardIndex, VersionId, limits,
 };
 
 use super::{
@@ -31,6 +32,12 @@ pub fn call(deadline: Duration, batch: &[(DriveId, DriveRequest)]) -> v1::CallRe
     let requests = batch.iter().map(|(drive, command)| v1::DriveRequest {
         drive: value::id(drive.to_bytes()),
         request: Some(request(command, &mut tables)),
+        usage_of: match command {
+            DriveRequest::Usage(buckets) => {
+                Some(buckets.iter().flat_map(|id| id.to_bytes()).collect())
+            }
+            _ => None,
+        },
     });
     let requests = requests.collect();
     let Tables { keys, entries, .. } = tables;
@@ -50,7 +57,10 @@ pub fn read_call(message: v1::CallRequest) -> Result<CallParts, WireError> {
     let one = |request: v1::DriveRequest| {
         let drive = DriveId::from_bytes(value::read_id(&request.drive, "drive")?);
         let command = request.request.ok_or(WireError::Missing("request"))?;
-        Ok((drive, read.request(command)?))
+        match (read.request(command)?, request.usage_of) {
+            (DriveRequest::Facts, Some(buckets)) => Ok((drive, read_usage_request(&buckets)?)),
+            (command, _) => Ok((drive, command)),
+        }
     };
     let batch = read_all(message.requests, one)?;
     Ok((Duration::from_micros(message.deadline_micros), batch))
@@ -137,11 +147,14 @@ fn request<'a>(command: &'a DriveRequest, to: &mut Tables<'a>) -> v1::drive_requ
             ballot: value::ballot(&prepare.ballot),
             since: prepare.since.0,
             inline: prepare.inline,
+            version: only(prepare.extent),
+            through: through(prepare.extent),
         }),
         DriveRequest::Read(read) => Kind::Read(v1::Read {
             scope: Some(scope(&read.scope)),
             key: to.key(&read.key),
-            version: read.version.map(value::version),
+            version: only(read.extent),
+            through: through(read.extent),
             inline: read.inline,
         }),
         DriveRequest::Settle(settle) => Kind::Settle(v1::Settle {
@@ -171,7 +184,7 @@ fn request<'a>(command: &'a DriveRequest, to: &mut Tables<'a>) -> v1::drive_requ
             ttl_micros: pin.ttl_micros,
             discards_uploads: pin.discards_uploads,
         }),
-        DriveRequest::Facts => Kind::Facts(true),
+        DriveRequest::Facts | DriveRequest::Usage(_) => Kind::Facts(true),
         DriveRequest::Verify(verify) => Kind::Verify(v1::Verify {
             scope: Some(scope(&verify.scope)),
             register: Some(register(&verify.key, verify.version, to)),
@@ -213,6 +226,23 @@ fn register<'a>(key: &'a RegisterKey, version: VersionId, to: &mut Tables<'a>) -
     v1::Register { key: to.key(key), version: value::version(version) }
 }
 
+fn only(extent: KeyExtent) -> Option<Bytes> {
+    if let KeyExtent::Only(version) = extent { Some(value::version(version)) } else { None }
+}
+
+fn through(extent: KeyExtent) -> Option<Bytes> {
+    if let KeyExtent::Through(version) = extent { Some(value::version(version)) } else { None }
+}
+
+fn read_extent(only: Option<Bytes>, through: Option<Bytes>) -> Result<KeyExtent, WireError> {
+    match (only, through) {
+        (None, None) => Ok(KeyExtent::Front),
+        (Some(only), None) => value::read_version(&only).map(KeyExtent::Only),
+        (None, Some(through)) => value::read_version(&through).map(KeyExtent::Through),
+        (Some(_), Some(_)) => Err(WireError::Malformed("extent")),
+    }
+}
+
 fn scanned(scan: &Scan) -> v1::Scan {
     v1::Scan {
         scope: Some(scope(&scan.scope)),
@@ -222,6 +252,7 @@ fn scanned(scan: &Scan) -> v1::Scan {
         limit: scan.limit,
         metadata: scan.metadata,
         skip_deleted: scan.skip_deleted,
+        versions_from: scan.versions_from.map(value::version),
     }
 }
 
@@ -248,7 +279,7 @@ struct DecodedRecords {
 }
 
 impl DecodedRecords {
-    fn new(keys: &[bytes::Bytes], entries: &[bytes::Bytes]) -> Result<Self, WireError> {
+    fn new(keys: &[Bytes], entries: &[Bytes]) -> Result<Self, WireError> {
         // A request names at most two keys (its own and a guard's) and one entry.
         let most = limits::BATCH_REQUESTS_MAX;
         if keys.len() > 2 * most || entries.len() > most {
@@ -281,17 +312,18 @@ impl DecodedRecords {
         Ok(match message {
             Kind::Accept(accept) => DriveRequest::Accept(Box::new(self.accept(accept)?)),
             Kind::Install(install) => DriveRequest::Install(Box::new(self.install(install)?)),
-            Kind::Prepare(prepare) => DriveRequest::Prepare(Prepare {
+            Kind::Prepare(prepare) => DriveRequest::Prepare(Box::new(Prepare {
                 scope: read_scope(prepare.scope.as_ref())?,
                 key: self.key(prepare.key)?,
+                extent: read_extent(prepare.version, prepare.through)?,
                 ballot: value::read_ballot(&prepare.ballot)?,
                 since: HybridTime(prepare.since),
                 inline: prepare.inline,
-            }),
+            })),
             Kind::Read(read) => DriveRequest::Read(Read {
                 scope: read_scope(read.scope.as_ref())?,
                 key: self.key(read.key)?,
-                version: read.version.map(|v| value::read_version(&v)).transpose()?,
+                extent: read_extent(read.version, read.through)?,
                 inline: read.inline,
             }),
             Kind::Settle(settle) => DriveRequest::Settle(self.settle(&settle)?),
@@ -392,7 +424,16 @@ fn read_scan(message: v1::Scan) -> Result<Scan, WireError> {
         limit: message.limit,
         metadata: message.metadata,
         skip_deleted: message.skip_deleted,
+        versions_from: message.versions_from.map(|from| value::read_version(&from)).transpose()?,
     })
+}
+
+fn read_usage_request(ids: &[u8]) -> Result<DriveRequest, WireError> {
+    let (ids, []) = ids.as_chunks() else { return Err(WireError::Malformed("bucket IDs")) };
+    if ids.len() > limits::BATCH_REQUESTS_MAX {
+        return Err(WireError::TooLong("bucket IDs"));
+    }
+    Ok(DriveRequest::Usage(ids.iter().copied().map(BucketId::from_bytes).collect()))
 }
 
 fn read_pin(message: &v1::Pin) -> Result<Pin, WireError> {

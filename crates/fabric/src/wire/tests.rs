@@ -10,7 +10,8 @@ use holdfast_drive_api::{
 };
 use holdfast_proto::v1;
 use holdfast_register::{
-    Held, HolderMask, KeyView, Recheck, Refusal, RegisterState, Registers, Remembered, ShardStatus,
+    Held, HolderMask, KeyExtent, KeyView, Recheck, Refusal, RegisterState, Registers, Remembered,
+    ShardStatus,
 };
 use holdfast_types::{
     Ballot, BucketEpoch, BucketId, BucketPhase, BucketStamp, DriveId, DriveIo, DriveState, Entry,
@@ -127,19 +128,22 @@ fn requests() -> Vec<DriveRequest> {
             shard: ShardIndex(15),
         }),
     ];
+    all.push(DriveRequest::Usage(vec![holdfast_types::BucketId(1), holdfast_types::BucketId(2)]));
     all.extend(scrub_orders());
     all.extend(repair_requests(&key));
     for yes in [false, true] {
         let (ballot, since) = (ballot(1), HybridTime(u64::MAX));
-        all.push(DriveRequest::Prepare(Prepare {
+        all.push(DriveRequest::Prepare(Box::new(Prepare {
+            extent: if yes { KeyExtent::Through(version) } else { KeyExtent::Only(version) },
             scope,
             key: key.clone(),
             ballot,
             since,
             inline: yes,
-        }));
-        let version = yes.then_some(version);
-        all.push(DriveRequest::Read(Read { scope, key: key.clone(), version, inline: yes }));
+        })));
+        for extent in [KeyExtent::Front, KeyExtent::Through(version), KeyExtent::Only(version)] {
+            all.push(DriveRequest::Read(Read { scope, key: key.clone(), extent, inline: yes }));
+        }
         let (start, end) = (Bytes::from_static(b"a"), yes.then(Bytes::new));
         let space = Keyspace::Upload;
         all.push(DriveRequest::Scan(Scan {
@@ -150,6 +154,7 @@ fn requests() -> Vec<DriveRequest> {
             limit: 5,
             metadata: yes,
             skip_deleted: !yes,
+            versions_from: yes.then_some(version),
         }));
     }
     all.extend(members().into_iter().map(DriveRequest::Member));
@@ -259,6 +264,7 @@ fn view() -> KeyView {
             (VersionId::NULL, RegisterState { entries }),
             (VersionId(8), RegisterState { entries: vec![held(3, ShardStatus::Present, true)] }),
         ]),
+        more: true,
         highest: ballot(9),
         promise: ballot(10),
         memory: vec![Remembered { operation: OperationId(1), ballot: ballot(2), at }],
@@ -286,6 +292,7 @@ fn refusals() -> Vec<Refusal> {
         Refusal::UploadNotOpen,
         Refusal::Crowded,
         Refusal::NotPurgeable,
+        Refusal::Locked,
     ]
 }
 
@@ -339,6 +346,13 @@ fn results() -> Vec<DriveResult> {
     let mut all = vec![
         Ok(DriveReply::View { view: view(), inline: vec![shard] }),
         Ok(DriveReply::View { view: KeyView::default(), inline: Vec::new() }),
+        Ok(DriveReply::Usage(None)),
+        Ok(DriveReply::Usage(Some(vec![
+            holdfast_types::BucketUsage::from_counters(
+                std::array::from_fn(|at| at as u64)
+            );
+            2
+        ]))),
         Ok(DriveReply::Page(ScanPage {
             keys: vec![scanned],
             gaps: gaps(),
@@ -346,6 +360,7 @@ fn results() -> Vec<DriveResult> {
             counts: true,
             skipped: gaps(),
             next: Some(Bytes::from_static(b"next")),
+            next_version: VersionId(7),
         })),
         Ok(DriveReply::Page(ScanPage::default())),
         Ok(DriveReply::Pending(vec![item])),

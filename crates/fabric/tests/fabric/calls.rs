@@ -171,3 +171,17 @@ async fn reports_come_in_parts() {
     let parts: Vec<_> = report.map(|part| part.expect("a part")).collect().await;
     assert_eq!(parts, ["how are you? 0", "how are you? 1", "how are you? 2"]);
 }
+
+#[tokio::test]
+async fn only_large_calls_leave_the_task_of_their_exchange() {
+    let server = Server::start().await;
+    let client = server.client();
+    for requests in [1, 2, 64, 1] {
+        let batch = vec![(DriveId(1), DriveRequest::Facts); requests];
+        let answers = client.call(DEADLINE, batch).await;
+        assert!(answers.len() == requests && answers.iter().all(Result::is_ok));
+    }
+    let tasks = server.node.tasks.lock().clone();
+    let is_exchange: Vec<bool> = tasks.iter().map(|task| *task == tasks[0]).collect();
+    assert_eq!(is_exchange, [true, true, false, true]);
+}

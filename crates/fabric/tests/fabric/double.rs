@@ -35,6 +35,8 @@ pub struct Double {
     /// Each notification lets one late part go.
     pub late: Arc<Notify>,
     pub seen: Mutex<Vec<(DriveId, DriveRequest)>>,
+    /// The task that took each part of an answer.
+    pub tasks: Arc<Mutex<Vec<Option<tokio::task::Id>>>>,
     /// Finished uploads: all bytes of each target.
     pub shards: Arc<Mutex<Vec<(DriveId, Bytes)>>>,
     pub uploads_dropped: Arc<AtomicUsize>,
@@ -99,7 +101,9 @@ impl Node for Double {
             }
         });
         let parts = stream::iter([here]).chain(late);
-        parts.filter(|part| futures::future::ready(!part.is_empty())).boxed()
+        let tasks = self.tasks.clone();
+        let parts = parts.filter(|part| futures::future::ready(!part.is_empty()));
+        parts.inspect(move |_| tasks.lock().push(tokio::task::try_id())).boxed()
     }
 
     async fn upload(&self, targets: Vec<UploadTarget>) -> Result<Box<dyn ShardUpload>, DriveError> {

@@ -12,7 +12,7 @@ use holdfast_fabric::{
 };
 use holdfast_proto::v1;
 use holdfast_types::{
-    ClusterId, DriveId, ErrorClass, limits,
+    ClusterId, DriveId, ErrorClass, SharedLevel, limits,
     seam::{Clock, ManualClock, Random, SeededRandom},
 };
 use hyper_util::{
@@ -63,6 +63,10 @@ impl Startup for Papers {
         Err(DriveError::failed(DriveId::NIL, ErrorClass::Conflict, "another layout was proposed"))
     }
 
+    async fn mark_level(&self, _: &v1::LevelRequest) -> Result<(), DriveError> {
+        Ok(())
+    }
+
     fn witness(&self, order: &str) -> bool {
         let (order, mut known) = (Bytes::copy_from_slice(order.as_bytes()), self.0.lock());
         let is_known = known.contains(&order);
@@ -75,6 +79,7 @@ pub struct Server {
     pub node: Arc<Double>,
     pub papers: Arc<Papers>,
     pub clock: ManualClock,
+    pub level: SharedLevel,
     pub address: SocketAddr,
     /// What every connection is served with.
     pub service: FabricService,
@@ -116,9 +121,11 @@ impl Server {
     ) -> Self {
         let papers = Arc::new(Papers::default());
         let clock = ManualClock::at(NOW_MICROS);
+        let here = here();
+        let level = here.borrow().level.clone();
         let host = Host::new(HostConfig {
             key: CallKey::of_secret(SECRET),
-            here: here(),
+            here,
             startup: papers.clone(),
             clock: Arc::new(clock.clone()),
             random: Arc::new(SeededRandom::new(seed)),
@@ -130,7 +137,7 @@ impl Server {
         let connections = Arc::new(Mutex::new(Vec::new()));
         let service = FabricService::new(host);
         let listener = tokio::spawn(accept(listener, service.clone(), connections.clone()));
-        Self { node: double, papers, clock, address, service, listener, connections }
+        Self { node: double, papers, clock, level, address, service, listener, connections }
     }
 
     /// Ends as a killed process does: every connection closes, the port is free.
@@ -190,5 +197,6 @@ pub fn config(address: SocketAddr, seed: u64) -> RemoteConfig {
         clock: Arc::new(ManualClock::at(NOW_MICROS)) as Arc<dyn Clock>,
         random: Arc::new(SeededRandom::new(seed)) as Arc<dyn Random>,
         dialer: Arc::new(TcpDialer),
+        read_chunk_bytes: holdfast_types::limits::CHUNK_BYTES,
     }
 }

@@ -13,8 +13,8 @@ use holdfast_fabric::{
         frame::message_frame,
     },
 };
-use holdfast_proto::{PROTOCOL_MAX, v1};
-use holdfast_types::{ClusterId, DriveId, ErrorClass, limits, seam::ManualClock};
+use holdfast_proto::{PROTOCOL_MAX, PROTOCOL_MIN, v1};
+use holdfast_types::{ClusterId, ClusterLevel, DriveId, ErrorClass, limits, seam::ManualClock};
 use http_body::Frame;
 use http_body_util::{BodyExt, Full, StreamBody};
 use prost::Message;
@@ -147,6 +147,50 @@ async fn a_handshake_alone_makes_no_peer() {
     let path = "/holdfast.fabric.v1.Control/Exchange";
     let opened = ask(path, stamp, &key, Bytes::from_static(&[0; 5])).await;
     assert!(opened.extensions().get::<AskedByPeer>().is_some());
+}
+
+/// INV-LEVEL-2: a peer of the older protocol is reported while it is connected. Once the level is
+/// raised, its next frame ends its exchange, and it cannot open another one or a new session.
+#[tokio::test]
+async fn older_peers_are_reported_and_then_refused() {
+    let server = Server::start().await;
+    let secret = CallKey::of_secret(SECRET);
+    let client = server.client();
+    let older = async || client.level(v1::LevelRequest::default()).await.expect("up").older_peers;
+    let open = async |path: &str, stamp: Stamp, key: &CallKey, frame: Bytes| {
+        let (more, frames) = futures::channel::mpsc::unbounded::<Result<_, Status>>();
+        more.unbounded_send(Ok(Frame::data(frame.clone()))).expect("open");
+        let mut request = http::Request::post(path).body(StreamBody::new(frames)).expect("valid");
+        sign(key, path, stamp, &frame[5..], request.headers_mut());
+        (server.service.clone().oneshot(request).await.expect("answered"), more)
+    };
+    let first = Stamp { time_micros: NOW_MICROS, session: 0, number: 0 };
+    let (greeted, _) = open(HANDSHAKE, first, &secret, handshake(PROTOCOL_MIN)).await;
+    let reply = greeted.into_body().collect().await.expect("whole").to_bytes();
+    let reply = v1::HandshakeReply::decode(&reply[5..]).expect("a reply");
+    assert!(older().await.is_empty(), "a session without an exchange is not connected");
+
+    let key = secret.of_session(&[9; 16], &reply.nonce);
+    let session = u128::from_be_bytes(reply.session[..].try_into().expect("an id"));
+    let path = "/holdfast.fabric.v1.Control/Exchange";
+    let empty = Bytes::from_static(&[0; 5]);
+    let (exchange, more) =
+        open(path, Stamp { session, number: 1, ..first }, &key, empty.clone()).await;
+    assert_eq!(older().await, ["old node"]);
+
+    server.level.raise(ClusterLevel::VERSIONS);
+    let why = "the cluster is at level 2, which the release of old node does not support";
+    more.unbounded_send(Ok(Frame::data(empty.clone()))).expect("open");
+    let ended = exchange.into_body().collect().await.expect("trailers");
+    let status = ended.trailers().and_then(Status::from_header_map).expect("a status");
+    assert!(status.message().contains(why), "{status}");
+    let again = raw(&server, path, Stamp { session, number: 2, ..first }, &key, &empty).await;
+    assert!(again.message().contains(why), "{again}");
+    let restarted = Server::start().await;
+    restarted.level.raise(ClusterLevel::VERSIONS);
+    let refused = raw(&restarted, HANDSHAKE, first, &secret, &handshake(PROTOCOL_MIN)).await;
+    assert!(refused.message().contains(why), "{refused}");
+    assert!(restarted.client().peer().await.is_ok());
 }
 
 /// Goal: the cluster secret alone opens no call or stream: they need a session, and so cannot be

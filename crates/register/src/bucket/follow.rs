@@ -74,7 +74,8 @@ impl<E> FollowedBucket<E> {
             Failure::Unavailable { .. } | Failure::Refused(_) | Failure::Contended { .. } => {
                 self.newest
             }
-            Failure::Unknown { .. } | Failure::Short { .. } => None,
+            // A request that starts again would reuse the operation of an overtaken write.
+            Failure::Unknown { .. } | Failure::Short { .. } | Failure::Overtaken => None,
         }
     }
 }

@@ -2,10 +2,11 @@
 
 use holdfast_types::Ballot;
 
-use super::{Conditional, ConditionalPhase, DecideOutcome, Decided, Then};
+use super::{Conditional, ConditionalPhase, DecideOutcome, Decided, Subject, Then};
 use crate::{
     adopting::{Adopting, AdoptionProgress, TooFew},
     command::{Failure, Machine, Reply, Round, Settlement, Step},
+    front::KeyExtent,
     round::{AcceptRound, Tail, ViewRound, prepare},
 };
 
@@ -49,6 +50,15 @@ impl Machine for Conditional {
         self.advance(true)
     }
 
+    fn extent(&self) -> KeyExtent {
+        match self.subject {
+            Subject::Register => KeyExtent::Only(self.version),
+            Subject::Latest | Subject::Versions => {
+                KeyExtent::through(self.through.max(self.version))
+            }
+        }
+    }
+
     fn settlement(&self) -> Option<Settlement> {
         if let ConditionalPhase::Over(tail) = &self.phase { tail.settlement() } else { None }
     }
@@ -75,7 +85,8 @@ impl Conditional {
         let entry = self.attempts.last().map(|attempt| attempt.entry.clone());
         let entry = entry.expect("an Accept of ours is on its way only after it was noted");
         let need = self.drives.quorum.acknowledged(entry.data_shards());
-        let (have, idle) = (round.whole.count(), round.waiting.is_empty());
+        let have = round.acknowledging(&entry);
+        let idle = round.waiting.is_empty();
         if have >= need {
             if idle || grace_over {
                 let tail = Tail::settling(round, self.version, entry.operation);
@@ -87,6 +98,9 @@ impl Conditional {
         let traces = self.dirty || !round.accepted.union(round.silent).is_empty();
         if !round.refused.is_empty() && traces && round.possible() < need {
             self.dirty = true;
+            if round.has_failed(self.drives.quorum) {
+                self.failed = Some(entry.ballot);
+            }
             return self.ask_ballot(round.winner.max(entry.ballot));
         }
         if !idle {
@@ -138,6 +152,9 @@ impl Conditional {
             Then::Kept => self.end(adopting.chosen(), Ok(Decided::Kept)),
             Then::Written => self.written(adopting),
             Then::Resolved => self.ask_ballot(ballot),
+            Then::Sealed if self.destination.is_ranked() => {
+                self.end(adopting.chosen(), Err(Failure::Overtaken))
+            }
             Then::Sealed => {
                 self.dirty = false;
                 self.attempts.clear();

@@ -40,6 +40,6 @@ pub(super) enum Then {
     Kept,
     /// Another's open head: decide again.
     Resolved,
-    /// The seal: no trace of ours can come back. Decide again.
+    /// The seal: no trace of ours can come back. Decide again, unless the write was overtaken.
     Sealed,
 }

@@ -11,8 +11,8 @@ fn adopted_below_a_deleted_version() -> KeyView {
         Entry { kind: EntryKind::Tombstone, geometry: Geometry::EMPTY, ..entry(9, ballot(40)) };
     let gone = Held { settled: true, shard: ShardStatus::NoData, ..of(gone) };
     let mut view = view_of(&[]);
-    view.registers.insert(VersionId(1), RegisterState { entries: vec![mine] });
-    view.registers.insert(VersionId(2), RegisterState { entries: vec![gone] });
+    view.registers.insert(VersionId::of(ballot(10)), RegisterState { entries: vec![mine] });
+    view.registers.insert(VersionId::of(ballot(20)), RegisterState { entries: vec![gone] });
     view.highest = ballot(40);
     view
 }
@@ -23,10 +23,10 @@ fn of(entry: Entry) -> Held {
     Held { entry, shard: ShardStatus::Present, settled: false, holders: HolderMask::default() }
 }
 
-/// A write of version 1 at tick 10 that met a mix, and now asks at tick 60.
+/// A write of a new version at tick 10 that met a mix, and now asks at tick 60.
 fn finishing() -> Blind {
     let all = HolderMask::full(4);
-    let mut machine = Blind::new(Drives::all_up(4), VersionId(1), entry(1, NOW_0), all);
+    let mut machine = Blind::new(Drives::all_up(4), Destination::NewVersion, entry(1, NOW_0), all);
     machine.start();
     machine.on_ballot(ballot(10));
     let stale = Reply::Refused(Refusal::Stale { highest: ballot(20) });
@@ -58,27 +58,55 @@ fn a_write_seen_below_a_version_since_deleted_is_unknown() {
     assert!(matches!(step, Step::Done(Err(Failure::Unknown { .. }))), "{step:?}");
 }
 
+/// The first Accept of a finishing write that one drive alone holds, below an entry of `kind`.
+fn accept_of_unchosen_write(machine: &mut Blind, kind: EntryKind) -> (VersionId, Entry) {
+    for drive in 0..4 {
+        let mut view = adopted_below_a_deleted_version();
+        view.registers.remove(&VersionId::of(ballot(10)));
+        entries_mut(&mut view.registers).for_each(|above| above.entry.kind = kind);
+        if drive == 0 {
+            let mine = RegisterState { entries: vec![held(1, ballot(10))] };
+            view.registers.insert(VersionId::of(ballot(10)), mine);
+        }
+        if let Step::Send { commands, .. } = machine.on_reply(Round(2), drive, Reply::View(view))
+            && let Command::Accept { version, entry, .. } = &commands[0].1
+        {
+            return (*version, entry.clone());
+        }
+    }
+    panic!("nothing was sent");
+}
+
 /// Goal: the rule above costs nothing where nobody can have read the version. Method: the same write and
 /// the same tombstone, but one drive alone holds the version, as its writer wrote it.
 #[test]
 fn a_write_that_nobody_chose_becomes_the_latest() {
+    let (version, entry) = accept_of_unchosen_write(&mut finishing(), EntryKind::Tombstone);
+    assert_eq!(version, VersionId::of(ballot(10)));
+    assert_eq!((entry.operation, entry.order), (OperationId(1), ballot(10)));
+}
+
+/// INV-VERSION-2: below a live version it is sealed, and never written again under its ID.
+#[test]
+fn an_overtaken_write_is_sealed() {
     let mut machine = finishing();
-    let mut step = Step::Wait;
-    for drive in 0..4 {
-        let mut view = adopted_below_a_deleted_version();
-        let mine = RegisterState { entries: vec![held(1, ballot(10))] };
-        view.registers.remove(&VersionId(1));
-        if drive == 0 {
-            view.registers.insert(VersionId(1), mine);
-        }
-        step = machine.on_reply(Round(2), drive, Reply::View(view));
-        if is_accept(&step) {
-            break;
-        }
-    }
-    let Step::Send { commands, .. } = step else { panic!("{step:?}") };
-    assert!(matches!(&commands[0].1, Command::Accept { entry, .. }
-        if entry.operation == OperationId(1) && entry.order == ballot(60)));
+    let (version, entry) = accept_of_unchosen_write(&mut machine, EntryKind::DeleteMarker);
+    assert_eq!((version, entry.kind), (VersionId::of(ballot(10)), EntryKind::Tombstone));
+    let accepted = |drive| machine.on_reply(Round(3), drive, Reply::Accepted(ShardStatus::NoData));
+    let steps: Vec<_> = (0..4).map(accepted).collect();
+    assert_eq!(steps[3], Step::Done(Err(Failure::Overtaken)));
+}
+
+/// INV-VERSION-1: of two first writes at one time, the ID could rank the later one lower.
+#[test]
+fn a_version_needs_a_later_time_than_the_key_has_seen() {
+    let same_time = Ballot { writer: WriterId(u128::MAX), ..ballot(10) };
+    let state = key(&[(1, 10)]);
+    let verdict = |version| {
+        decide_accept(&state, &drive(), version, &entry(2, same_time), ShardStatus::Present)
+    };
+    assert_eq!(verdict(NULL), Ok(AcceptVerdict::Record));
+    assert_eq!(verdict(VersionId::of(same_time)), Err(Refusal::Stale { highest: ballot(10) }));
 }
 
 /// Goal: INV-REG-5: a version that may have been read keeps its place among the key's versions.
@@ -97,9 +125,9 @@ fn a_write_that_others_chose_keeps_its_place() {
         let mut step = Step::Wait;
         for drive in 0..4 {
             let mut view = adopted_below_a_deleted_version();
-            view.registers.remove(&VersionId(2));
+            view.registers.remove(&VersionId::of(ballot(20)));
             view.highest = ballot(30);
-            let mine = view.registers.get_mut(&VersionId(1)).unwrap();
+            let mine = view.registers.get_mut(&VersionId::of(ballot(10))).unwrap();
             mine.entries[0].settled = settled;
             step = machine.on_reply(Round(2), drive, Reply::View(view));
             if is_accept(&step) {
@@ -229,23 +257,23 @@ fn a_version_that_stands_alone_is_judged_on_one_view() {
 
 /// Goal: what a drive did not hold when it answered early proves nothing beside what others adopted since.
 ///
-/// The story, `testbed model --replay 31079140` as it was: a read asked a drive that held nothing yet. Version 2
-/// was then acknowledged by three of four drives, that one among them; after it version 1, of lower order, was
-/// adopted. Two late answers knew of both ballots, but one of those drives had missed version 2: with the
-/// early answer that made two drives without it, so it counted as never chosen.
+/// The model checker found this: a read asked a drive that held nothing yet. Version 1 was then
+/// acknowledged by three of four drives, that one among them; after it version 2, of lower order,
+/// was adopted. Two late answers knew of both ballots, but one of those drives had missed version
+/// 1: with the early answer that made two drives without it, so it counted as never chosen.
 ///
 /// Method: those three answers, and then the early drive asked late.
 #[test]
 fn early_answers_prove_nothing_beside_late_ones() {
     let late = |both: bool| {
-        let mut view = view_of(&[(1, &[(1, 30)]), (2, &[(2, 20)])]);
+        let mut view = view_of(&[(2, &[(1, 30)]), (1, &[(2, 20)])]);
         for held in entries_mut(&mut view.registers) {
             held.entry.order = held.entry.ballot;
         }
-        let adopted = &mut view.registers.get_mut(&VersionId(1)).unwrap().entries[0];
+        let adopted = &mut view.registers.get_mut(&VersionId(2)).unwrap().entries[0];
         (adopted.entry.order, adopted.settled) = (ballot(10), true);
         if !both {
-            view.registers.remove(&VersionId(2));
+            view.registers.remove(&VersionId(1));
         }
         Answer::View(view)
     };
@@ -257,8 +285,8 @@ fn early_answers_prove_nothing_beside_late_ones() {
         Judgement::Found(head) => (head.version.0, head.verdict),
         other => panic!("{other:?}"),
     };
-    assert_eq!(judged(Answer::View(view_of(&[]))), (2, Verdict::Open));
-    assert_eq!(judged(late(true)), (2, Verdict::Open));
+    assert_eq!(judged(Answer::View(view_of(&[]))), (1, Verdict::Open));
+    assert_eq!(judged(late(true)), (1, Verdict::Open));
 }
 
 /// A create in a code of 2 of 4 that met silence: two drives accepted, two said nothing; and the same create

@@ -36,6 +36,10 @@ pub enum NodeQuestion {
     LogFeed,
     /// Its settings without secrets: texts by their names in the environment.
     Settings,
+    /// Its [`NodeKmsView`](super::NodeKmsView), after it has unwrapped all keys again.
+    Keys,
+    /// The ID of its preferred root key, once it has unwrapped the probe with that key.
+    ProbeRootKey(super::RootKeyProbe),
     /// What it knows about its machine, as `holdfast-preflight` judges it.
     Machine,
     /// How fast its drives are: a [`DriveSpeedView`](super::DriveSpeedView) each, one after the other.

@@ -27,6 +27,9 @@ pub struct RequestView {
     pub bucket: String,
     /// The key, decoded; empty when there is none.
     pub key: String,
+    /// The version that the request created, read or deleted; empty when there is none.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub version_id: String,
     /// The status; 499 when the client left before there was any.
     pub status: u16,
     /// S3's code of the error; empty when there was none, or the response had no body.
@@ -50,7 +53,8 @@ pub struct RequestView {
     /// How the client names itself.
     pub user_agent: String,
     /// With what it is signed: `root`, the own keys of root; `user`, those of a user; `access-key`, a further key of
-    /// somebody; `session`, a temporary one; `anonymous`, nothing. Empty when the signature was not that of a known key.
+    /// somebody; `session`, a temporary one; `anonymous`, nothing; `lifecycle`, a deletion by a
+    /// rule. Empty when the signature was not that of a known key.
     pub identity: String,
     /// Who is behind that: root's name, a user's, or `PROVIDER/NAME` of an identity provider. Empty for strangers.
     pub user: String,
@@ -77,6 +81,9 @@ pub struct DecidedPart {
     pub action: String,
     /// To what that is done.
     pub resource: String,
+    /// The version that was named; empty when none was.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub version_id: String,
 }
 
 /// So many requests of strangers were refused that the audit log has no line for each.

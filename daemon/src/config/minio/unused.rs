@@ -25,9 +25,9 @@ const OTHERS: [(&str, &str); 35] = [
     ("LOGGER", NO_LOG),
     ("LOG_", NO_LOG),
     ("PROMETHEUS", "the web console draws its charts without Prometheus"),
-    ("KMS", NO_ENCRYPTION),
-    ("AUTO_ENCRYPTION", NO_ENCRYPTION),
-    ("SSE", NO_ENCRYPTION),
+    ("KMS", OWN_ENCRYPTION),
+    ("AUTO_ENCRYPTION", OWN_ENCRYPTION),
+    ("SSE", OWN_ENCRYPTION),
     ("COMPRESS", AS_THEY_CAME),
     ("CACHE", "there is no cache to configure"),
     ("DEFAULT_BUCKETS", "buckets are not created at startup; create them with an S3 client"),
@@ -52,7 +52,8 @@ const OTHERS: [(&str, &str); 35] = [
 
 const NOT_IN_CONSOLE: &str = "the web console has no such setting";
 pub(super) const NO_LOG: &str = "logs are written to standard output, not sent to other servers";
-const NO_ENCRYPTION: &str = "objects are not encrypted on the drives";
+const OWN_ENCRYPTION: &str =
+    "encryption is configured with HOLDFAST_ENCRYPTION, and HOLDFAST_KMS_KEY or Vault";
 pub(super) const NOTHING_ALIKE: &str = "Holdfast has no equivalent";
 const NO_EVENTS: &str = "event notifications are not supported";
 const AS_THEY_CAME: &str = "objects are stored without compression";

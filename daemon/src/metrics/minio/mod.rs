@@ -9,9 +9,10 @@ mod usage;
 use std::sync::Arc;
 
 use futures::{StreamExt as _, future::join_all};
+use holdfast_admin::Admin;
 use holdfast_engine::ObjectStore as _;
 use holdfast_fabric::RemoteNode;
-use holdfast_s3_gateway::{GatewayService, activity::buckets::SECONDS_MAX, usage::Usage};
+use holdfast_s3_gateway::{activity::buckets::SECONDS_MAX, usage::Usage};
 use holdfast_types::view::{ClusterView, NodeQuestion};
 
 use super::{
@@ -63,10 +64,11 @@ pub(crate) fn of_node_and_drives(
 }
 
 /// What all nodes tell, and the cluster as this one knows it.
-pub async fn of_cluster(sources: &MetricSources, gateway: &GatewayService) -> Vec<MetricFamily> {
+pub async fn of_cluster(sources: &MetricSources, admin: &Admin) -> Vec<MetricFamily> {
     let own = async { of_node(sources, &sources.measure().await) };
     let others = of_peers(sources, &NodeQuestion::Metrics);
-    let (view, usage) = (gateway.cluster(), usage_of(gateway));
+    let view = admin.health.view();
+    let usage = usage_of(admin);
     let (buckets, own, others, view, usage) =
         tokio::join!(count_buckets(sources), own, others, view, usage);
     let cluster = |view: Arc<ClusterView>| cluster::families(&view, buckets);
@@ -82,19 +84,16 @@ pub(crate) fn of_buckets(sources: &MetricSources) -> Vec<MetricFamily> {
 }
 
 /// What all nodes' clients do, by bucket, and what is in the buckets.
-pub(crate) async fn of_all_buckets(
-    sources: &MetricSources,
-    gateway: &GatewayService,
-) -> Vec<MetricFamily> {
+pub(crate) async fn of_all_buckets(sources: &MetricSources, admin: &Admin) -> Vec<MetricFamily> {
     let others = of_peers(sources, &NodeQuestion::BucketMetrics);
-    let (others, usage) = tokio::join!(others, usage_of(gateway));
+    let (others, usage) = tokio::join!(others, usage_of(admin));
     let usage = usage.map(|(usage, _)| usage::of_buckets(&usage)).unwrap_or_default();
     merged(named(sources, usage).chain(of_buckets(sources)).chain(others))
 }
 
 /// What is in the buckets, as operators are told it, and how many microseconds ago it was counted.
-async fn usage_of(gateway: &GatewayService) -> Option<(Arc<Usage>, u64)> {
-    tokio::time::timeout(TIMEOUT, gateway.usage()).await.ok()?
+async fn usage_of(admin: &Admin) -> Option<(Arc<Usage>, u64)> {
+    tokio::time::timeout(TIMEOUT, admin.usage.follow()).await.ok()?
 }
 
 /// What all other nodes answer in time.

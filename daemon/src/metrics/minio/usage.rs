@@ -1,8 +1,9 @@
-//! What is in the buckets, by MinIO's names. Objects have one version each, and there are no delete markers.
+//! What is in the buckets, by MinIO's names.
 
 use std::cmp::Reverse;
 
-use holdfast_s3_gateway::usage::{BucketUsage, Usage};
+use holdfast_s3_gateway::usage::Usage;
+use holdfast_types::BucketUsage;
 
 use crate::metrics::exposition::{Labels, MetricFamily, Number, labels};
 
@@ -36,34 +37,31 @@ pub fn of_cluster(usage: &Usage, age_micros: u64) -> Vec<MetricFamily> {
     let gauge = |name, help, value: u64| MetricFamily::gauge(name, help).alone(value);
     vec![
         gauge("minio_cluster_usage_object_total", "Objects.", total.objects),
-        gauge(
-            "minio_cluster_usage_version_total",
-            "Object versions (one per object).",
-            total.objects,
-        ),
-        gauge("minio_cluster_usage_deletemarker_total", "Delete markers (always 0).", 0),
+        gauge("minio_cluster_usage_version_total", "Object versions.", total.versions),
+        gauge("minio_cluster_usage_deletemarker_total", "Delete markers.", total.delete_markers),
         MetricFamily::gauge("minio_cluster_objects_size_distribution", "Objects by size.")
             .with(by_size(&Vec::new(), &total)),
-        MetricFamily::gauge(
-            "minio_usage_last_activity_nano_seconds",
-            "Time since objects were last counted.",
-        )
-        .alone(age_micros.number() * 1e3),
+        MetricFamily::gauge("minio_usage_last_activity_nano_seconds", "Age of the usage figures.")
+            .alone(age_micros.number() * 1e3),
     ]
 }
 
 /// Objects of each bucket.
 pub(crate) fn of_buckets(usage: &Usage) -> Vec<MetricFamily> {
     let mut buckets: Vec<_> = usage.buckets.iter().collect();
-    buckets.sort_by_key(|(_, usage)| Reverse(usage.bytes));
+    buckets.sort_by_key(|(_, bucket)| Reverse(bucket.usage.bytes));
     buckets.truncate(BUCKETS_MAX);
     let each = |figure: fn(&BucketUsage) -> u64| {
-        buckets.iter().map(move |(name, usage)| (labels([("bucket", name)]), figure(usage)))
+        buckets.iter().map(move |(name, of)| (labels([("bucket", name)]), figure(&of.usage)))
     };
     let sizes =
-        buckets.iter().flat_map(|(name, usage)| by_size(&labels([("bucket", name)]), usage));
-    let versions = each(|of| of.objects);
-    let versions = versions.map(|(of, objects)| (with_range(&of, "SINGLE_VERSION"), objects));
+        buckets.iter().flat_map(|(name, of)| by_size(&labels([("bucket", name)]), &of.usage));
+    // Versions are not counted by key, so the distribution is known only without versioning.
+    let versions = buckets.iter().filter(|(_, of)| !of.is_versioned).map(|(name, of)| {
+        (with_range(&labels([("bucket", name)]), "SINGLE_VERSION"), of.usage.objects)
+    });
+    let quotas =
+        buckets.iter().filter_map(|(name, of)| Some((labels([("bucket", name)]), of.quota?)));
     vec![
         MetricFamily::gauge(
             "minio_bucket_usage_total_bytes",
@@ -72,13 +70,12 @@ pub(crate) fn of_buckets(usage: &Usage) -> Vec<MetricFamily> {
         .with(each(|of| of.bytes)),
         MetricFamily::gauge("minio_bucket_usage_object_total", "Objects.")
             .with(each(|of| of.objects)),
-        MetricFamily::gauge(
-            "minio_bucket_usage_version_total",
-            "Object versions (one per object).",
-        )
-        .with(each(|of| of.objects)),
-        MetricFamily::gauge("minio_bucket_usage_deletemarker_total", "Delete markers (always 0).")
-            .with(each(|_| 0)),
+        MetricFamily::gauge("minio_bucket_usage_version_total", "Object versions.")
+            .with(each(|of| of.versions)),
+        MetricFamily::gauge("minio_bucket_usage_deletemarker_total", "Delete markers.")
+            .with(each(|of| of.delete_markers)),
+        MetricFamily::gauge("minio_bucket_quota_total_bytes", "The bucket's quota in bytes.")
+            .with(quotas),
         MetricFamily::gauge("minio_bucket_objects_size_distribution", "Objects by size.")
             .with(sizes),
         MetricFamily::gauge(
@@ -93,13 +90,18 @@ pub(crate) fn of_buckets(usage: &Usage) -> Vec<MetricFamily> {
 mod tests {
     use std::collections::BTreeMap;
 
+    use holdfast_engine::api::BucketReport;
+
     use super::*;
     use crate::metrics::exposition::text;
 
     /// Goal: dashboards find buckets and ranges under the names that they ask for. Method: two buckets.
     #[test]
     fn usage_by_minios_names() {
-        let of = |objects, bytes, by_size| BucketUsage { objects, bytes, by_size };
+        let of = |objects, bytes, by_size| {
+            let usage = BucketUsage { objects, versions: 5, delete_markers: 2, bytes, by_size };
+            BucketReport { usage, quota: Some(2 * bytes), is_versioned: false }
+        };
         let buckets = BTreeMap::from([
             ("photos".to_owned(), of(3, 3000, [1, 2, 0, 0, 0, 0, 0])),
             ("tapes".to_owned(), of(1, 1 << 40, [0, 0, 0, 0, 0, 0, 1])),
@@ -108,6 +110,9 @@ mod tests {
         let written = text(&[of_cluster(&usage, 7), of_buckets(&usage)].concat());
         for expected in [
             "minio_cluster_usage_object_total 4",
+            "minio_cluster_usage_version_total 10",
+            "minio_bucket_usage_deletemarker_total{bucket=\"photos\"} 2",
+            "minio_bucket_quota_total_bytes{bucket=\"photos\"} 6000",
             "minio_cluster_objects_size_distribution{range=\"GREATER_THAN_512_MB\"} 1",
             "minio_usage_last_activity_nano_seconds 7000",
             "minio_bucket_usage_total_bytes{bucket=\"photos\"} 3000",

@@ -12,11 +12,12 @@ use std::{
 };
 
 use futures::{StreamExt as _, stream};
+use holdfast_admin::reports::ReportStream;
+use holdfast_admin::reports::documents::document;
 use holdfast_drive::{
     device::{Access, AlignedBuf, Disk, DiskError, DiskFile, Space, real::RealDisk},
     host::supervisor::{NodeHandle, SeatReport},
 };
-use holdfast_s3_gateway::admin::reports::ReportStream;
 use holdfast_types::{
     amount::show_bytes,
     view::{DriveSpeedView, TestBounds},
@@ -26,7 +27,6 @@ use rand::RngCore as _;
 use crate::{
     drives::file_names::SPEED_TEST,
     reports::{
-        documents::document,
         parts::NodeParts,
         speed::{LEFT_PERCENT, RunningTest, rate},
     },

@@ -10,11 +10,12 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::{StreamExt as _, future::try_join_all, stream};
+use holdfast_admin::reports::ReportStream;
+use holdfast_admin::reports::documents::{document, one, why};
 use holdfast_drive_api::node::Node as _;
 use holdfast_fabric::{RemoteNode, settings::BULK_CONNECTIONS};
 use holdfast_placement::endpoint::authority_of;
 use holdfast_preflight::{NodeLink, nodes::median};
-use holdfast_s3_gateway::admin::reports::ReportStream;
 use holdfast_types::{
     seam::Clock,
     view::{NodeQuestion, TestBounds},
@@ -22,7 +23,6 @@ use holdfast_types::{
 use tokio::time::Instant;
 
 use crate::reports::{
-    documents::{document, one, why},
     parts::NodeParts,
     speed::{RunningTest, rate},
 };

@@ -11,12 +11,13 @@ use std::{
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt as _, future::try_join_all, stream};
+use holdfast_admin::reports::ReportStream;
+use holdfast_admin::reports::documents::one;
 use holdfast_engine::{
     ObjectStore, StoreError,
     api::{Body, BodyDigest, DeleteKey, GetObject, ListObjects, PutObject},
 };
 use holdfast_preflight::nodes::median;
-use holdfast_s3_gateway::admin::reports::ReportStream;
 use holdfast_types::{
     amount::show_bytes,
     view::{ClusterView, ObjectSpeedView, RequestSpeed, TestBounds},
@@ -25,7 +26,6 @@ use rand::RngCore as _;
 use tokio::{sync::oneshot, time::Instant};
 
 use crate::reports::{
-    documents::one,
     parts::NodeParts,
     speed::{LEFT_PERCENT, RunningTest, rate},
 };

@@ -30,7 +30,14 @@ async fn who_says_too_little_is_not_waited_for() {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a port");
     let address = listener.local_addr().expect("bound");
     let (stop, stopped) = watch::channel(false);
-    let serving = tokio::spawn(serve(listener, RequestRouter::new(None), None, 8, stopped));
+    let serving = tokio::spawn(serve(
+        listener,
+        RequestRouter::new(None),
+        None,
+        8,
+        TransferSizes::SMALL,
+        stopped,
+    ));
     for said in [&b""[..], b"P", b"PRI * HTTP/2.0\r\n"] {
         let began = Instant::now();
         let mut stream = TcpStream::connect(address).await.expect("connected");
@@ -53,7 +60,7 @@ async fn an_idle_connection_outlives_clients_pools() {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a port");
     let address = listener.local_addr().expect("bound");
     let (_stop, stopped) = watch::channel(false);
-    tokio::spawn(serve(listener, RequestRouter::new(None), None, 8, stopped));
+    tokio::spawn(serve(listener, RequestRouter::new(None), None, 8, TransferSizes::SMALL, stopped));
     let mut stream = TcpStream::connect(address).await.expect("connected");
     for _ in 0..2 {
         tokio::time::sleep(HEADER_TIMEOUT / 2).await;
@@ -75,7 +82,7 @@ async fn answering_pings_is_not_enough() {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a port");
     let address = listener.local_addr().expect("bound");
     let (_stop, stopped) = watch::channel(false);
-    tokio::spawn(serve(listener, RequestRouter::new(None), None, 8, stopped));
+    tokio::spawn(serve(listener, RequestRouter::new(None), None, 8, TransferSizes::SMALL, stopped));
     let mut stream = TcpStream::connect(address).await.expect("connected");
     stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.expect("sent");
     stream.write_all(&[0, 0, 0, 4, 0, 0, 0, 0, 0]).await.expect("sent");
@@ -99,7 +106,14 @@ async fn serving(connections: usize) -> (SocketAddr, watch::Sender<bool>) {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a port");
     let address = listener.local_addr().expect("bound");
     let (stop, stopped) = watch::channel(false);
-    tokio::spawn(serve(listener, RequestRouter::new(None), None, connections, stopped));
+    tokio::spawn(serve(
+        listener,
+        RequestRouter::new(None),
+        None,
+        connections,
+        TransferSizes::SMALL,
+        stopped,
+    ));
     (address, stop)
 }
 

@@ -72,7 +72,15 @@ spec:
           envFrom:
             - secretRef:
                 name: {{ include "holdfast.secret" . }}
+            {{- with (.Values.encryption).existingSecret }}
+            - secretRef:
+                name: {{ . | quote }}
+            {{- end }}
           env:
+            {{- with (.Values.encryption).mode }}
+            - name: HOLDFAST_ENCRYPTION
+              value: {{ . | quote }}
+            {{- end }}
             {{- if .Values.tlsSecret }}
             - name: HOLDFAST_CERTS_DIR
               value: /etc/holdfast/certs

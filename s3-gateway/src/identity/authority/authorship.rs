@@ -9,7 +9,7 @@
 use holdfast_engine::{StoreError, meta::INITIATOR, settings::BucketSettings};
 
 use super::Authority;
-use crate::{identity::asks::AskedAction, request::query};
+use crate::{identity::asks::AskedAction, query};
 
 /// What whoever began an upload may do.
 const ACTIONS: [&str; 2] = ["s3:AbortMultipartUpload", "s3:ListMultipartUploadParts"];

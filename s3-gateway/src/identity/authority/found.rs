@@ -4,10 +4,7 @@ use holdfast_engine::meta::ObjectMeta;
 use holdfast_iam::Principal;
 
 use super::authorship::lasting_name;
-use crate::{
-    identity::{facts::Sender, rules::Acl},
-    ops::object_metadata::{self, WRITER},
-};
+use crate::identity::{facts::Sender, rules::Acl};
 
 /// What is known of an object that is asked for.
 #[derive(Default)]
@@ -21,9 +18,9 @@ pub(super) struct FoundObject {
 impl FoundObject {
     pub(super) fn of(meta: &ObjectMeta) -> Self {
         Self {
-            acl: object_metadata::acl(meta),
-            tags: object_metadata::tags(meta),
-            writer: meta.headers.get(WRITER).cloned(),
+            acl: meta.acl,
+            tags: meta.tags.clone().into_iter().collect(),
+            writer: meta.owner.clone(),
         }
     }
 

@@ -17,13 +17,11 @@ use s3s::{S3Error, S3Result};
 
 use super::{CONTENT_HASH, Covered, VerifiedRequest, signer, version_2_refused};
 use crate::{
+    context::{Resource, Signature, asks_for_keys, is_bucket_name},
     error::{denied, invalid, refusal_log},
     identity::{Users, facts::SignatureFacts},
-    request::{
-        address::{in_path, is_bucket_name, without_port},
-        context::{Resource, Signature, asks_for_keys},
-        query::{Pair, value},
-    },
+    query::{Pair, value},
+    request::address::{in_path, without_port},
 };
 
 const ACCESS_KEY: &str = "AWSAccessKeyId";

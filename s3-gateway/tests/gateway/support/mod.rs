@@ -9,11 +9,14 @@ use std::{
 };
 
 use bytes::Bytes;
+use holdfast_admin::AdminConfig;
+use holdfast_engine::{ObjectStore, testing::memory_store};
 use holdfast_iam::directory::{Change, Directory, Holder, Secret};
-use holdfast_s3_gateway::{
-    GatewayConfig, GatewayService, RootCredentials, service, testing::MemoryStore,
+use holdfast_s3_gateway::{GatewayConfig, GatewayService, RootCredentials, service};
+use holdfast_types::{
+    ClusterLevel,
+    seam::{Clock, ManualClock, SeededRandom},
 };
-use holdfast_types::seam::{Clock, ManualClock, SeededRandom};
 use http::{HeaderMap, Request};
 use http_body_util::{BodyExt, Full};
 use hyper_util::rt::TokioIo;
@@ -49,11 +52,11 @@ impl Clock for Running {
 /// Between two requests: what a gateway knows of users is older than the next one then.
 const STEP_MICROS: u64 = 60_000;
 
-/// A gateway over an empty in-memory store.
+/// A gateway over the real engine, with empty in-memory drives.
 pub struct Harness {
     pub service: GatewayService,
     clock: ManualClock,
-    store: Arc<MemoryStore>,
+    store: Arc<dyn ObjectStore>,
 }
 
 impl Harness {
@@ -62,27 +65,46 @@ impl Harness {
     }
 
     pub fn with(change: impl FnOnce(&mut GatewayConfig)) -> Self {
-        let clock = ManualClock::at(now() * 1_000_000);
-        let random = Arc::new(SeededRandom::new(7));
-        Self::over(Arc::new(MemoryStore::new(Arc::new(clock.clone()), random)), clock, change)
+        Self::at_level(ClusterLevel::NEWEST, change)
     }
 
-    fn over(
-        store: Arc<MemoryStore>,
+    /// A gateway of a cluster whose level is `level`.
+    pub fn at_level(level: ClusterLevel, change: impl FnOnce(&mut GatewayConfig)) -> Self {
+        let clock = ManualClock::at(now() * 1_000_000);
+        Self::over(memory_store(Arc::new(clock.clone()), level), clock, change, |_| {})
+    }
+
+    /// A gateway whose administration has test doubles for drives and nodes.
+    pub fn with_admin(
+        change: impl FnOnce(&mut GatewayConfig),
+        change_admin: impl FnOnce(&mut AdminConfig),
+    ) -> Self {
+        let clock = ManualClock::at(now() * 1_000_000);
+        let store = memory_store(Arc::new(clock.clone()), ClusterLevel::NEWEST);
+        Self::over(store, clock, change, change_admin)
+    }
+
+    pub fn over(
+        store: Arc<dyn ObjectStore>,
         manual: ManualClock,
         change: impl FnOnce(&mut GatewayConfig),
+        change_admin: impl FnOnce(&mut AdminConfig),
     ) -> Self {
         let clock: Arc<dyn Clock> = Arc::new(manual.clone());
         let root = RootCredentials::new(ACCESS_KEY, SECRET_KEY);
         let mut config = GatewayConfig::new(root, clock, Arc::new(SeededRandom::new(8)));
         change(&mut config);
-        Self { service: service(store.clone(), config), clock: manual, store }
+        let mut admin = AdminConfig::new(store.clone(), &config);
+        change_admin(&mut admin);
+        let service = service(store.clone(), config);
+        holdfast_admin::install(&service, admin);
+        Self { service, clock: manual, store }
     }
 
     /// Another gateway over the same store, which has this name for root.
     pub fn with_root(&self, name: &str) -> Self {
         let root = RootCredentials::new(name, SECRET_KEY);
-        Self::over(self.store.clone(), self.clock.clone(), |config| config.root = root)
+        Self::over(self.store.clone(), self.clock.clone(), |config| config.root = root, |_| {})
     }
 
     /// A gateway with bucket `bkt`.
@@ -113,7 +135,7 @@ impl Harness {
     }
 
     /// What it serves, and the time that both go by.
-    pub fn parts(&self) -> (Arc<MemoryStore>, ManualClock) {
+    pub fn parts(&self) -> (Arc<dyn ObjectStore>, ManualClock) {
         (self.store.clone(), self.clock.clone())
     }
 

@@ -189,7 +189,7 @@ const EMPTY: Message = Message::Request {
     drive: 0,
     identity: 0,
     epoch: holdfast_types::SetEpoch(0),
-    request: Request::Read,
+    request: Request::Read(holdfast_register::KeyExtent::Front),
     from: None,
 };
 
@@ -237,7 +237,7 @@ fn is_heard(world: &World, (id, generation, round): (u32, u32, Round), drive: u8
 fn changes_nothing(drive: &SimDrive, request: &Request) -> bool {
     let bar = drive.state.highest().max(drive.state.promise).max(drive.facts.floor);
     match request {
-        Request::Read => true,
+        Request::Read(_) => true,
         Request::Prepare { ballot, .. } => *ballot <= bar,
         Request::Accept { entry, .. } => {
             let mut held = drive.state.registers.values().flat_map(|register| &register.entries);

@@ -12,7 +12,7 @@ use std::{
 
 use bytes::Bytes;
 use holdfast_register::{
-    Answer, Basis, Candidate, Judgement, Refusal, Reply, Round, Verdict,
+    Answer, Basis, Candidate, Judgement, KeyExtent, Refusal, Reply, Round, Verdict,
     bucket::{
         BucketChange, BucketCommand, BucketOutcome, BucketReply, BucketRequest, Presence,
         Registration, Replacement, Ruling as Replacing, is_deleted, is_there,
@@ -285,7 +285,11 @@ impl BucketClient {
     async fn stamps_of(&self, id: BucketId) -> Vec<BucketStamp> {
         let stamp = BucketStamp { id, epoch: BucketEpoch(0), phase: BucketPhase::Live };
         let n = self.shared.borrow().quorum.n();
-        let ask = Ask::Of { key: Key::Object(id.0, 0), request: Request::Read, guard: None };
+        let ask = Ask::Of {
+            key: Key::Object(id.0, 0),
+            request: Request::Read(KeyExtent::Front),
+            guard: None,
+        };
         let exchange = self.exchange();
         (0..n).for_each(|drive| self.call((exchange, Round(0), drive), stamp, ask.clone()));
         let mut known = Vec::new();

@@ -7,9 +7,13 @@ use bytes::Bytes;
 use holdfast_register::{
     KeyView, Refusal, Reply, ShardStatus, Source,
     decide::{admit, newer_stamp},
+    entries_mut,
     upload::UploadPhase,
 };
-use holdfast_types::{BucketId, BucketStamp, HybridTime, OperationId, Quorum, SetEpoch, VersionId};
+use holdfast_types::{
+    BucketId, BucketStamp, EntryKind, HybridTime, ObjectLock, OperationId, Quorum, SetEpoch,
+    VersionId,
+};
 
 use super::super::{
     bugs::Bug,
@@ -27,6 +31,8 @@ pub enum Key {
     Upload(u8),
     /// A part of it.
     Part(u8, u8),
+    /// A version under object lock.
+    Locked,
 }
 
 /// A drive accepts an entry only while the head of `key` begins with `prefix`.
@@ -94,6 +100,9 @@ impl Drive {
                 if guard.is_some_and(|guard| !self.meets(&guard, bug)) {
                     return Answered::Reply(Reply::Refused(Refusal::UploadNotOpen));
                 }
+                if bug == Some(Bug::DrivesJudgeLock) && self.deletes_held(key, &request) {
+                    return Answered::Reply(Reply::Refused(Refusal::Locked));
+                }
                 Answered::Reply(self.carry_out(key, request, now, quorum))
             }
         }
@@ -122,6 +131,24 @@ impl Drive {
         ignored || head.is_some_and(|held| held.entry.metadata.starts_with(&guard.prefix))
     }
 
+    /// Whether a request deletes a version that, as far as this drive knows, has a legal hold.
+    fn deletes_held(&self, key: Key, request: &Request) -> bool {
+        let Request::Accept { version, entry, .. } = request else { return false };
+        let register = self.keys.get(&key).and_then(|drive| drive.state.registers.get(version));
+        let settled = register.and_then(|register| register.settled());
+        let lock = settled.and_then(|held| ObjectLock::read(&held.entry.metadata));
+        entry.kind == EntryKind::Tombstone && lock.is_some_and(|it| it.legal_hold == Some(true))
+    }
+
+    /// As the drive's own `with_parts`: a revision whose bytes are not here is held as missing.
+    fn check_revision(&mut self, operation: OperationId) -> Option<Reply> {
+        let registers = &mut self.keys.get_mut(&Key::Locked)?.state.registers;
+        let held = entries_mut(registers).find(|held| held.entry.operation == operation)?;
+        held.entry.parts.iter().find(|part| !self.bytes.contains(&part.operation))?;
+        held.shard = ShardStatus::Missing;
+        Some(Reply::Accepted(ShardStatus::Missing))
+    }
+
     fn carry_out(&mut self, key: Key, request: Request, now: HybridTime, quorum: Quorum) -> Reply {
         let request = match request {
             // Bytes are found by operation, whatever register names them.
@@ -143,7 +170,8 @@ impl Drive {
             self.bytes.insert(operation);
         }
         self.free();
-        reply
+        let accepted = operation.filter(|_| matches!(reply, Reply::Accepted(_)));
+        accepted.and_then(|operation| self.check_revision(operation)).unwrap_or(reply)
     }
 
     /// Bytes go with the last entry that names them.

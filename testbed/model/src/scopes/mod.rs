@@ -12,11 +12,13 @@
 //! | [`scan`] | scans, and what all drives say of a key |
 //! | [`buckets`] | bucket epochs |
 //! | [`settings`] | settings of buckets, which say what clients may do |
+//! | [`locks`] | revisions and object lock |
 //! | [`uploads`], [`upload_checks`] | multipart uploads |
 
 mod buckets;
 mod coordinator;
 mod drive;
+mod locks;
 mod ops;
 mod scan;
 mod settings;
@@ -38,6 +40,7 @@ pub fn run(part: Part, seed: u64, bug: Option<Bug>, traced: bool) -> Report {
     let mut sim = sim::Sim::new(drives(seed), bug, rng, traced);
     let events = match part {
         Part::Uploads => upload_checks::run(&mut sim, scripts),
+        Part::Locks => locks::run(&mut sim, scripts),
         Part::Settings => settings::run(&mut sim, scripts),
         _ => buckets::run(&mut sim, scripts),
     };

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use holdfast_register::{
     Blind, Candidate, Command, Conditional, DecidedAnswers, Decision, Drives, Failure, HolderMask,
-    Machine, QuorumRead, Refusal, Reply, Resolve, Round, Seen, Source, Step, Subject, Target,
-    WRITE_ATTEMPTS_MAX, bucket::FollowedBucket, resolve::Reach,
+    KeyExtent, Machine, QuorumRead, Refusal, Reply, Resolve, Round, Seen, Source, Step, Subject,
+    Target, WRITE_ATTEMPTS_MAX, bucket::FollowedBucket, resolve::Reach,
 };
 use holdfast_types::{
     Ballot, BucketStamp, Entry, EntryKind, Geometry, OperationId, PartRef, VersionId,
@@ -46,6 +46,8 @@ pub struct Draft {
     pub guard: Option<Guard>,
     /// Whether it is a client's, who may write it only as the bucket's settings allow.
     pub is_clients: bool,
+    /// The order that a revision keeps.
+    pub order: Option<Ballot>,
 }
 
 impl Draft {
@@ -53,7 +55,7 @@ impl Draft {
     pub fn record(operation: OperationId, metadata: Bytes) -> Self {
         let kind = EntryKind::Put;
         let (parts, data, guard, is_clients) = (Vec::new(), false, None, false);
-        Self { operation, kind, metadata, parts, data, guard, is_clients }
+        Self { operation, kind, metadata, parts, data, guard, is_clients, order: None }
     }
 
     /// The same, written for a client.
@@ -77,7 +79,7 @@ impl Draft {
         let k = drives.quorum.data_shards(n - drives.up.count());
         Entry {
             ballot: Ballot::ZERO,
-            order: Ballot::ZERO,
+            order: self.order.unwrap_or(Ballot::ZERO),
             operation: self.operation,
             kind: self.kind,
             geometry: if self.data { Geometry::new(k, n, 1) } else { Geometry::EMPTY },
@@ -181,9 +183,14 @@ impl<M: Machine> Talk<'_, M> {
             let request = match command {
                 Command::Prepare { ballot, since } => {
                     self.prepared = true;
-                    Request::Prepare { ballot, since, ahead_of_clock: false }
+                    Request::Prepare {
+                        ballot,
+                        since,
+                        extent: KeyExtent::Front,
+                        ahead_of_clock: false,
+                    }
                 }
-                Command::Read => Request::Read,
+                Command::Read => Request::Read(KeyExtent::Front),
                 Command::Accept { version, entry, source } => {
                     let have = self.of.shared.borrow().holders(entry.operation);
                     if source == Source::Restore && have < entry.data_shards() {
@@ -337,7 +344,7 @@ impl Coordinator {
                     talk.asks = draft.is_clients;
                     last = Some(draft.clone());
                     let entry = draft.entry(drives);
-                    Decision::Write { entry, own: drives.up, keeps_order: false }
+                    Decision::Write { entry, own: drives.up, keeps_order: draft.order.is_some() }
                 }
                 Ok(Ruling::Keep(answer)) => answers.keep(Ok(answer)),
                 Err(error) => answers.keep(Err(error)),

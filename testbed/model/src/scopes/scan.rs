@@ -1,8 +1,8 @@
 //! Scans, and what all drives say of a key.
 
 use holdfast_register::{
-    Answer, Basis, Candidate, HolderMask, Judgement, KeyView, Refusal, Reply, Round, Verdict,
-    judge_latest,
+    Answer, Basis, Candidate, HolderMask, Judgement, KeyExtent, KeyView, Refusal, Reply, Round,
+    Verdict, judge_latest,
 };
 use holdfast_types::BucketStamp;
 
@@ -126,7 +126,7 @@ impl Coordinator {
     /// What all drives together say of a key, nothing resolved.
     pub async fn judged_by_all(&self, stamp: BucketStamp, key: Key) -> Result<Judgement, Fail> {
         let quorum = self.shared.borrow().quorum;
-        let ask = Ask::Of { key, request: Request::Read, guard: None };
+        let ask = Ask::Of { key, request: Request::Read(KeyExtent::Front), guard: None };
         let mut answers = vec![Answer::None; usize::from(quorum.n())];
         for (drive, answered) in self.ask(stamp, (0..quorum.n()).collect(), &ask).await? {
             if let Answered::Reply(Reply::View(view)) = answered {

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use holdfast_drive_api::{DriveRequest, Read, Scope, ShardSource};
 use holdfast_erasure::{Salt, encode_body};
+use holdfast_register::KeyExtent;
 use holdfast_types::{
     Ballot, BucketEpoch, BucketId, BucketPhase, BucketStamp, DriveId, Entry, EntryKind, Geometry,
     HybridTime, OperationId, PartRef, RegisterKey, SetEpoch, SetIndex, ShardIndex, WriterId,
@@ -35,7 +36,7 @@ pub fn scope() -> Scope {
 
 /// A look-up of a key.
 pub fn read(key: RegisterKey) -> DriveRequest {
-    DriveRequest::Read(Read { scope: scope(), key, version: None, inline: false })
+    DriveRequest::Read(Read { scope: scope(), key, extent: KeyExtent::Front, inline: false })
 }
 
 /// How objects are named.

@@ -95,6 +95,7 @@ fn list(subject: &mut Subject) -> Result<Timed> {
             limit: PAGE,
             metadata: true,
             skip_deleted: false,
+            versions_from: None,
         };
         let (reply, _) = timer.time(|| subject.answer(DriveRequest::Scan(scan)))?;
         let DriveReply::Page(page) = reply else { bail!("a scan was answered otherwise") };

@@ -1,5 +1,5 @@
-//! [`DriveHandle`]: one drive with its threads, as all reach it that work on it: its group, its threads with what they have
-//! done, and callers that find it idle. One at a time; whoever has its turn only decides in memory.
+//! [`DriveHandle`]: one drive with its threads. Its actor, its own threads and callers that find it
+//! idle take turns on it, and decide only in memory during their turn.
 
 use std::{
     io,
@@ -95,19 +95,20 @@ fn settle(mut drive: Drive) {
 /// Gets the parts of a drive that is released; nothing when there is none.
 pub type Released = Box<dyn FnOnce(Option<DriveParts>) + Send>;
 
-/// Most requests to a drive that a caller decides itself. Beside more of them a hop to the group's thread costs nothing, and
-/// bulk deletes by twenties cost a fifth more in place.
+/// Most requests to a drive that a caller decides itself. For more of them the hop to the actor's
+/// thread costs next to nothing, and bulk deletes by twenties cost a fifth more in place.
 const IN_PLACE_MAX: usize = 4;
 
 /// A drive at work, to be shared.
 #[derive(Clone)]
 pub struct DriveHandle {
     cell: Arc<Mutex<DriveCell>>,
-    /// Messages on their way to its group.
+    /// Messages on their way to its actor.
     queued: Arc<AtomicUsize>,
 }
 
-/// Requests for a drive's group. While there are any nobody decides in place: who asked first is heard first.
+/// Requests for a drive's actor. While there are any, no caller decides in place, so that requests
+/// keep their order.
 pub struct QueuedRequests {
     requests: Requests,
     turn: QueueTurn,
@@ -122,17 +123,17 @@ impl Drop for QueueTurn {
 }
 
 impl DriveHandle {
-    /// Of an opened drive that nobody has adopted yet.
+    /// The handle of an opened drive that has no actor yet.
     pub fn new(parts: DriveParts) -> Self {
         let cell = Arc::new_cyclic(|me| Mutex::new(DriveCell::new(parts, me.clone())));
         Self { cell, queued: Arc::default() }
     }
 
-    /// Decides requests on the thread of the caller, which spares it the way to the group's and back.
+    /// Decides requests on the thread of the caller, which saves two thread switches.
     ///
     /// # Errors
-    /// Gives them back for the group when somebody else is at work on the drive or waits for it, or when they may
-    /// take long.
+    /// Returns them for the actor when another thread works on the drive or waits for it, or when
+    /// they may take long.
     pub fn try_handle(&self, requests: Requests, deadline: u64) -> Result<(), QueuedRequests> {
         let is_short = |(request, _): &(DriveRequest, _)| request.key().is_some();
         let may = requests.len() <= IN_PLACE_MAX
@@ -146,11 +147,21 @@ impl DriveHandle {
         Ok(())
     }
 
-    /// Decides requests when it is their turn: for the group, which may wait.
+    /// Decides requests when it is their turn: for the actor, which may wait.
     pub fn handle(&self, QueuedRequests { requests, turn }: QueuedRequests, deadline: u64) {
         let mut cell = self.cell.lock();
         drop(turn);
         cell.handle(requests, deadline);
+    }
+
+    /// Opens a shard on the thread of the caller. Returns `done` when the drive is not idle.
+    pub(crate) fn try_open_shard(&self, read: &ShardRead, done: ShardDone) -> Option<ShardDone> {
+        let is_idle = self.queued.load(Ordering::Acquire) == 0;
+        let Some(mut cell) = is_idle.then(|| self.cell.try_lock()).flatten() else {
+            return Some(done);
+        };
+        cell.open_shard(read, done);
+        None
     }
 
     pub(crate) fn open_shard(&self, read: &ShardRead, done: ShardDone) {

@@ -1,18 +1,19 @@
-//! [`DriveGroup`], the actor that owns the drives of one Arbiter.
+//! [`DriveActor`], the actor that owns one drive from when it is opened until it is released.
 //!
 //! ```text
-//! LocalNode --requests to an idle drive, on the caller's thread--> DriveHandle (Drive, log thread, I/O pool)
-//!     `------the rest: one Batch a group--> DriveGroup --in turn-->   |  ^ what they have done
-//!                                                                     v  |
-//!                                                          log thread, I/O threads --> completions straight
-//!                                                                                      to the waiting caller
+//! LocalNode --a few requests to an idle drive, on the caller's thread--> DriveHandle
+//!     `------all others--> mailbox --> DriveActor --in order-----------> (Drive, threads)
+//!                                                                          |  ^ results
+//!                                                                          v  |
+//!                               callers <--completions-- log thread, I/O threads
 //! ```
 //!
-//! One at a time works on a drive, and decides in memory; whatever waits for a device runs on the drive's own
-//! threads. Who finds the drive idle need not wake its group's thread, which costs more than most decisions do; who
-//! does not waits in the mailbox of the group: one hop however many of its drives a message names.
+//! One thread at a time works on a drive, and decides in memory. Everything that waits for the
+//! device runs on the drive's own threads, so actors can share an arbiter (INV-ACTOR-1). The actor
+//! lends an idle drive to callers, because waking its thread costs more than most decisions do.
 //!
-//! A panic in a drive is caught: the callers get errors, and the supervisor opens the drive again from disk.
+//! A panic in a drive is caught: the callers get errors, and the supervisor opens the drive again
+//! from disk, under a new actor.
 
 mod cell;
 
@@ -29,6 +30,10 @@ use crate::{drive::ShardDone, log::commits::Completion};
 /// How often a drive looks after itself: leases, spare segments, batches that are due.
 const TICK: Duration = Duration::from_millis(200);
 
+/// An actor yields after this many messages. actix empties a mailbox before it polls anything else,
+/// so a busy drive would starve the others on its arbiter.
+const MESSAGES_PER_TURN: u32 = 16;
+
 /// What a drive and its threads report to whoever supervises it.
 pub type EventReporter = Arc<dyn Fn(DriveEvent) + Send + Sync>;
 
@@ -42,107 +47,101 @@ pub enum DriveEvent {
     },
 }
 
-/// Where an actor lives: the one start function serves simulation and product.
-#[derive(Debug, Clone)]
-pub enum ActorHome {
-    /// In the Arbiter that starts it.
-    Here,
-    /// In another one.
-    On(ArbiterHandle),
-}
-
 /// Requests to one drive, in order. Each is answered through its completion.
 pub type Requests = Vec<(DriveRequest, Completion)>;
 
-/// Requests for drives of one group, by slot.
+/// Requests that wait for the drive.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct RequestBatch {
-    /// Slots, and what is asked of the drives there.
-    pub drives: Vec<(usize, QueuedRequests)>,
+    /// The requests, in order.
+    pub requests: QueuedRequests,
     /// On the monotonic clock: requests met later than this are dropped, which answers them.
     pub deadline_micros: u64,
     /// What they are traced under.
     pub span: tracing::Span,
 }
 
-/// Opens a shard on the drive in a slot.
+/// Opens a shard.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct OpenShard {
-    /// The slot.
-    pub slot: usize,
     /// What to open.
     pub read: ShardRead,
     /// Gets the reader, for use on the drive's I/O threads.
     pub done: ShardDone,
 }
 
-/// Gives a slot an opened drive.
-#[derive(Message)]
-#[rtype(result = "()")]
-pub struct Adopt {
-    /// The slot, free until now.
-    pub slot: usize,
-    /// The drive and its threads.
-    pub drive: DriveHandle,
-}
-
-/// Takes the drive out of a slot, so that it can be closed where that may block.
+/// Takes the drive from its actor, so that it can be closed where that may block. The actor refuses
+/// requests from then on, and ends with the last route to it.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct Release {
-    /// The slot.
-    pub slot: usize,
-    /// Gets the parts once no batch is under way; nothing when the slot is free.
+    /// Gets the parts once no batch is being written.
     pub done: Released,
 }
 
-/// The drives of one Arbiter, from when each is opened until it is released.
-pub(crate) struct DriveGroup {
+/// The owner of one opened drive.
+pub(crate) struct DriveActor {
     clock: Arc<dyn Clock>,
-    slots: Vec<Option<DriveHandle>>,
+    drive: DriveHandle,
+    tick: SpawnHandle,
+    /// Messages handled since it last yielded.
+    handled: u32,
 }
 
-impl DriveGroup {
-    /// Starts a group of `slots` free slots at `place`.
-    #[must_use]
-    pub fn start_at(place: &ActorHome, slots: usize, clock: Arc<dyn Clock>) -> Addr<Self> {
-        let make = move || Self { clock, slots: (0..slots).map(|_| None).collect() };
-        match place {
-            ActorHome::Here => make().start(),
-            ActorHome::On(arbiter) => Self::start_in_arbiter(arbiter, move |_| make()),
+impl DriveActor {
+    /// Starts the actor of `drive` on `arbiter`.
+    pub(crate) fn start_on(
+        arbiter: &ArbiterHandle,
+        drive: DriveHandle,
+        clock: Arc<dyn Clock>,
+    ) -> Addr<Self> {
+        Self::start_in_arbiter(arbiter, move |ctx| {
+            let tick = ctx.run_interval(TICK, |actor, _| actor.drive.tick());
+            Self { clock, drive, tick, handled: 0 }
+        })
+    }
+
+    fn count_message(&mut self, ctx: &mut Context<Self>) {
+        self.handled = (self.handled + 1) % MESSAGES_PER_TURN;
+        if self.handled == 0 {
+            ctx.wait(actix::fut::wrap_future(tokio::task::yield_now()));
         }
     }
-
-    fn drive(&self, slot: usize) -> Option<&DriveHandle> {
-        self.slots.get(slot)?.as_ref()
-    }
 }
 
-impl Actor for DriveGroup {
+impl Actor for DriveActor {
     type Context = Context<Self>;
-
-    /// Lets the drives look after themselves.
-    fn started(&mut self, ctx: &mut Self::Context) {
-        ctx.run_interval(TICK, |group, _| group.slots.iter().flatten().for_each(DriveHandle::tick));
-    }
 }
 
-impl Handler<RequestBatch> for DriveGroup {
+impl Handler<RequestBatch> for DriveActor {
     type Result = ();
 
-    fn handle(&mut self, batch: RequestBatch, _: &mut Self::Context) {
-        if self.clock.monotonic_micros() > batch.deadline_micros {
-            return;
+    fn handle(&mut self, batch: RequestBatch, ctx: &mut Self::Context) {
+        self.count_message(ctx);
+        if self.clock.monotonic_micros() <= batch.deadline_micros {
+            let _within = batch.span.enter();
+            self.drive.handle(batch.requests, batch.deadline_micros);
         }
-        let _within = batch.span.enter();
-        for (slot, requests) in batch.drives {
-            // Completions that are dropped answer by themselves.
-            if let Some(drive) = self.drive(slot) {
-                drive.handle(requests, batch.deadline_micros);
-            }
-        }
+    }
+}
+
+impl Handler<OpenShard> for DriveActor {
+    type Result = ();
+
+    fn handle(&mut self, open: OpenShard, ctx: &mut Self::Context) {
+        self.count_message(ctx);
+        self.drive.open_shard(&open.read, open.done);
+    }
+}
+
+impl Handler<Release> for DriveActor {
+    type Result = ();
+
+    fn handle(&mut self, release: Release, ctx: &mut Self::Context) {
+        ctx.cancel_future(self.tick);
+        self.drive.release(release.done);
     }
 }
 
@@ -161,37 +160,6 @@ fn traced(request: &DriveRequest, done: Completion) -> (tracing::Span, Completio
         done(result);
     };
     (span, Box::new(done))
-}
-
-impl Handler<OpenShard> for DriveGroup {
-    type Result = ();
-
-    fn handle(&mut self, open: OpenShard, _: &mut Self::Context) {
-        if let Some(drive) = self.drive(open.slot) {
-            drive.open_shard(&open.read, open.done);
-        }
-    }
-}
-
-impl Handler<Adopt> for DriveGroup {
-    type Result = ();
-
-    fn handle(&mut self, adopt: Adopt, _: &mut Self::Context) {
-        let slot = self.slots.get_mut(adopt.slot).expect("the supervisor knows the slots");
-        assert!(slot.is_none(), "a slot is released before it is adopted again");
-        *slot = Some(adopt.drive);
-    }
-}
-
-impl Handler<Release> for DriveGroup {
-    type Result = ();
-
-    fn handle(&mut self, release: Release, _: &mut Self::Context) {
-        match self.slots.get_mut(release.slot).and_then(Option::take) {
-            Some(drive) => drive.release(release.done),
-            None => (release.done)(None),
-        }
-    }
 }
 
 /// The drive a completion or error is about, when it has no drive any more.

@@ -1,5 +1,5 @@
 //! [`LocalNode`]: the carrier to the drives of this process. Admission, deadlines and routing; no
-//! thread hop to drives that are idle, one a group to the others.
+//! thread hop to drives that are idle, one to the actor of each other drive.
 //!
 //! Work is bounded at this edge, for mailboxes give no back-pressure: operations, bytes on their way
 //! into the log and bytes of streams each have permits, which travel with the work and are dropped
@@ -108,7 +108,7 @@ impl LocalNode {
         }
     }
 
-    /// Has the drives decide: those that are idle here and now, the others on the threads of their groups, one
+    /// Has the drives decide: idle ones on this thread, the others in their actors, with one
     /// message each.
     fn dispatch(
         &self,
@@ -123,8 +123,8 @@ impl LocalNode {
         for (index, (drive, request)) in batch.into_iter().enumerate() {
             let reply = gather.reply(index, drive);
             match routes.route_to(drive) {
-                Ok(route) => match Arc::clone(&route.under_way).try_acquire_owned() {
-                    Ok(permit) => {
+                Ok(route) => match route.under_way.try_acquire() {
+                    Some(permit) => {
                         let item = (request, reply.completion(permit));
                         match asked.iter_mut().find(|(other, _)| std::ptr::eq(*other, route)) {
                             Some((_, requests)) => requests.push(item),
@@ -136,21 +136,15 @@ impl LocalNode {
                         }
                     }
                     // Its siblings are not held up by it.
-                    Err(_) => reply.answer(Err(behind(drive))),
+                    None => reply.answer(Err(behind(drive))),
                 },
                 Err(error) => reply.answer(down(routes, drive, &request, error)),
             }
         }
-        let mut queued: Vec<Vec<_>> = routes.groups.iter().map(|_| Vec::new()).collect();
         for (route, requests) in asked {
             if let Err(requests) = route.drive.try_handle(requests, deadline_micros) {
-                queued[route.group].push((route.slot, requests));
-            }
-        }
-        for (group, drives) in routes.groups.iter().zip(queued) {
-            if !drives.is_empty() {
                 let span = tracing::Span::current();
-                group.do_send(RequestBatch { drives, deadline_micros, span });
+                route.actor.do_send(RequestBatch { requests, deadline_micros, span });
             }
         }
     }

@@ -37,7 +37,10 @@ pub(crate) async fn open(shared: &NodeShared, read: ShardRead) -> Result<BlockSt
     });
     let (first, count, verify) = (read.first_block, read.block_count, read.verify);
     let block_bytes = read.geometry.block_bytes;
-    routes.groups[route.group].do_send(OpenShard { slot: route.slot, read, done });
+    let medium = route.bulk.recent_reads.choose_medium(&read);
+    if let Some(done) = route.drive.try_open_shard(&read, done) {
+        route.actor.do_send(OpenShard { read, done });
+    }
     let reader = match tokio::time::timeout(PROGRESS, opened).await {
         Ok(Ok(reader)) => reader?,
         Ok(Err(_)) => return Err(crate::host::actor::gone(drive)),
@@ -49,9 +52,10 @@ pub(crate) async fn open(shared: &NodeShared, read: ShardRead) -> Result<BlockSt
         return Err(DriveError::failed(drive, ErrorClass::Invalid, message));
     };
     let bulk = route.bulk.clone();
-    let chunk_blocks = u64::from((limits::CHUNK_BYTES as u32 / block_bytes.max(1)).max(1));
+    let chunk_blocks =
+        (shared.limits.read_chunk_bytes as u64 / u64::from(block_bytes.max(1))).max(1);
     let reader = Arc::new(reader);
-    Ok(chunks(StreamSource { drive, reader, bulk, verify }, first..end, chunk_blocks))
+    Ok(chunks(StreamSource { drive, reader, bulk, medium, verify }, first..end, chunk_blocks))
 }
 
 /// What a stream reads from.
@@ -60,6 +64,7 @@ struct StreamSource {
     drive: DriveId,
     reader: Arc<ShardReader>,
     bulk: Bulk,
+    medium: Medium,
     verify: bool,
 }
 
@@ -79,7 +84,7 @@ fn chunks(source: StreamSource, blocks: std::ops::Range<u64>, chunk_blocks: u64)
 }
 
 async fn read_chunk(source: StreamSource, first: u64, count: u64) -> Result<Blocks, DriveError> {
-    let StreamSource { drive, reader, bulk, verify } = source;
+    let StreamSource { drive, reader, bulk, medium, verify } = source;
     let (done, chunk) = oneshot::channel();
     let span = holdfast_trace::span!("shard.read", %drive, first, count);
     let meter = bulk.meter;
@@ -88,7 +93,7 @@ async fn read_chunk(source: StreamSource, first: u64, count: u64) -> Result<Bloc
         // The reader of the stream may have gone, while a slow drive was behind.
         if !done.is_closed() {
             let call = meter.begin();
-            let sealed = reader.read_sealed(Medium::Cache, first, count);
+            let sealed = reader.read_sealed(medium, first, count);
             drop(call);
             // Whoever asked from elsewhere verifies what reached him: to look twice at every byte cost 6 % of a large GET. Who
             // asks from here is spared to fetch it from memory once more. Rot is his to find, and to tell the drive of.

@@ -1,4 +1,4 @@
-//! [`NodeSupervisor`]: opens a node's drives, places their actors on few Arbiters, replaces those that
+//! [`NodeSupervisor`]: opens a node's drives, starts an actor for each, replaces those that
 //! die, and tells [`crate::host::local::LocalNode`] where each drive is.
 //!
 //! ```text
@@ -40,7 +40,10 @@ pub use self::{
 
 use crate::{
     device::suspect::{self, Meter, Suspicion, WINDOW_MICROS},
-    host::actor::{ActorHome, Adopt, DriveEvent, DriveGroup, DriveHandle, DriveParts, Release},
+    host::{
+        actor::{DriveActor, DriveEvent, DriveHandle, DriveParts, Release},
+        gather::DriveShare,
+    },
     options::DriveOptions,
 };
 
@@ -76,6 +79,8 @@ pub struct NodeLimits {
     pub inline_bytes: usize,
     /// Bytes of shard streams in memory, over all drives.
     pub bulk_bytes: usize,
+    /// Bytes of a shard that are read from a drive and sent at a time.
+    pub read_chunk_bytes: usize,
     /// One drive may have one such part of operations and stream bytes under way, so that one that
     /// hangs leaves the rest to the others.
     pub share: usize,
@@ -97,6 +102,7 @@ impl Default for NodeLimits {
             operations: 2 * holdfast_types::limits::BATCH_REQUESTS_MAX,
             inline_bytes: 256 << 20,
             bulk_bytes: 128 << 20,
+            read_chunk_bytes: limits::CHUNK_BYTES,
             share: 4,
             io_threads: 4,
             io_depth: 4096,
@@ -128,7 +134,7 @@ pub struct NodeConfig {
     pub remembered: KnownOpenCount,
     /// Sizes of the node.
     pub limits: NodeLimits,
-    /// Arbiters for the drives; one for every four drives when `None`.
+    /// Threads for the drives' actors; one for each drive when `None`.
     pub arbiters: Option<usize>,
     /// Time.
     pub clock: Arc<dyn Clock>,
@@ -146,8 +152,10 @@ enum SeatStatus {
 
 struct SeatState {
     seat: Seat,
-    group: usize,
-    slot: usize,
+    /// Where the actors of its drives run.
+    arbiter: ArbiterHandle,
+    /// The owner of the drive that serves.
+    actor: Option<Addr<DriveActor>>,
     status: SeatStatus,
     failures: u32,
     /// Rises whenever the drive is opened; late news of an earlier one is ignored.
@@ -178,7 +186,6 @@ impl Drop for FolderHold {
 pub(crate) struct NodeSupervisor {
     config: NodeConfig,
     shared: Arc<NodeShared>,
-    groups: Vec<Addr<DriveGroup>>,
     seats: Vec<SeatState>,
     /// Which seat holds which identity: two paths must not serve the same drive.
     claims: Arc<Mutex<HashMap<DriveId, usize>>>,
@@ -191,16 +198,14 @@ struct Closing {
 }
 
 impl NodeSupervisor {
-    /// A supervisor whose groups live at `places`; seats are spread over them in order.
+    /// A supervisor that spreads its seats evenly over `arbiters`.
     #[must_use]
-    pub fn new(config: NodeConfig, shared: Arc<NodeShared>, places: &[ActorHome]) -> Self {
-        let per_group = config.seats.len().div_ceil(places.len().max(1)).max(1);
-        let start = |place| DriveGroup::start_at(place, per_group, config.clock.clone());
-        let groups: Vec<_> = places.iter().map(start).collect();
-        let seats = config.seats.iter().enumerate().map(|(at, seat)| SeatState {
+    pub fn new(config: NodeConfig, shared: Arc<NodeShared>, arbiters: &[ArbiterHandle]) -> Self {
+        let seats = config.seats.iter().zip(arbiters.iter().cycle());
+        let seats = seats.map(|(seat, arbiter)| SeatState {
             seat: seat.clone(),
-            group: at / per_group,
-            slot: at % per_group,
+            arbiter: arbiter.clone(),
+            actor: None,
             status: SeatStatus::Opening,
             failures: 0,
             incarnation: 0,
@@ -208,8 +213,7 @@ impl NodeSupervisor {
             judged: None,
         });
         let seats = seats.collect();
-        shared.set_groups(groups.clone());
-        Self { config, shared, groups, seats, claims: Arc::default(), closing: None }
+        Self { config, shared, seats, claims: Arc::default(), closing: None }
     }
 
     /// Compares the drives that serve with each other (docs/drive.md).
@@ -271,8 +275,8 @@ impl NodeSupervisor {
 
     /// Takes a seat's drive out of its actor and closes it on a thread of its own, then calls `then`
     /// from there.
-    fn close(&self, at: usize, then: impl FnOnce() + Send + 'static) {
-        let state = &self.seats[at];
+    fn close(&mut self, at: usize, then: impl FnOnce() + Send + 'static) {
+        let state = &mut self.seats[at];
         let hold = FolderHold::new(&state.holders);
         let done = move |parts: Option<DriveParts>| {
             let close = move || {
@@ -286,40 +290,36 @@ impl NodeSupervisor {
                 tracing::error!(cause, "a drive could not be closed");
             }
         };
-        self.groups[state.group].do_send(Release { slot: state.slot, done: Box::new(done) });
+        match state.actor.take() {
+            Some(actor) => actor.do_send(Release { done: Box::new(done) }),
+            None => done(None),
+        }
     }
 
     fn opened(&mut self, at: usize, parts: DriveParts) {
         let state = &mut self.seats[at];
         let Some(drive) = parts.drive.as_ref() else { return };
         let limits = &self.config.limits;
-        let share = |count: usize| {
-            let permits = (count / limits.share.max(1)).clamp(1, Semaphore::MAX_PERMITS);
-            Arc::new(Semaphore::new(permits))
-        };
+        let share = |count: usize| (count / limits.share.max(1)).clamp(1, Semaphore::MAX_PERMITS);
         let bytes = share(limits.bulk_bytes.max(limits.share * TARGET_BYTES));
+        let bytes = Arc::new(Semaphore::new(bytes));
         let meter = Arc::clone(&parts.meter);
         let bulk = Bulk {
             uploads: drive.upload_port(),
             io: parts.io.clone(),
             meter: meter.clone(),
             bytes,
+            recent_reads: Arc::default(),
         };
         state.judged = Some((meter, Suspicion::default()));
         state.status = SeatStatus::Serving { id: parts.id };
         tracing::info!(path = state.seat.path, drive = %parts.id, "a drive is online");
         let (id, drive) = (parts.id, DriveHandle::new(parts));
-        let route = DriveRoute {
-            group: state.group,
-            slot: state.slot,
-            drive: drive.clone(),
-            bulk,
-            under_way: share(limits.operations),
-        };
-        let view = SeatView::serving(&state.seat, id, route);
-        self.groups[state.group].do_send(Adopt { slot: state.slot, drive });
-        // After the adoption is on its way: a request that follows the route finds the drive.
-        self.shared.set_seat(at, view);
+        let actor = DriveActor::start_on(&state.arbiter, drive.clone(), self.config.clock.clone());
+        state.actor = Some(actor.clone());
+        let under_way = DriveShare::new(share(limits.operations));
+        let route = DriveRoute { actor, drive, bulk, under_way };
+        self.shared.set_seat(at, SeatView::serving(&state.seat, id, route));
     }
 }
 

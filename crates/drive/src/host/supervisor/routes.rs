@@ -10,7 +10,11 @@ use tokio::sync::{Notify, Semaphore};
 
 use crate::{
     device::{io_pool::IoPool, suspect::Meter},
-    host::actor::{DriveGroup, DriveHandle},
+    host::{
+        actor::{DriveActor, DriveHandle},
+        gather::DriveShare,
+        recent_reads::RecentReads,
+    },
     volume::upload::UploadPort,
 };
 
@@ -31,22 +35,22 @@ pub struct Bulk {
     pub meter: Arc<Meter>,
     /// Admits bytes of streams to this drive: its share of the node's.
     pub bytes: Arc<Semaphore>,
+    /// Tells first reads from repeated ones.
+    pub(crate) recent_reads: Arc<RecentReads>,
 }
 
 /// Where a serving drive is.
 #[derive(Clone)]
 pub struct DriveRoute {
-    /// Its group.
-    pub group: usize,
-    /// Its slot there.
-    pub slot: usize,
+    /// Its owner.
+    pub(crate) actor: Addr<DriveActor>,
     /// The drive itself, for who finds it idle.
     pub drive: DriveHandle,
     /// Its bulk side.
     pub bulk: Bulk,
     /// Admits requests to this drive: its share of the node's. A permit is given back when the drive
     /// has answered or dropped the request, whether anybody waits for that or not.
-    pub under_way: Arc<Semaphore>,
+    pub(crate) under_way: Arc<DriveShare>,
 }
 
 /// A seat as operators and the carrier see it.
@@ -128,8 +132,6 @@ impl SeatView {
 /// The drives of the node at one moment.
 #[derive(Clone, Default)]
 pub struct DriveRoutes {
-    /// Groups, by number.
-    pub groups: Vec<Addr<DriveGroup>>,
     /// Seats, in the order of the configuration.
     pub seats: Vec<Option<SeatView>>,
     by_drive: HashMap<DriveId, usize>,
@@ -214,10 +216,6 @@ impl NodeShared {
     pub fn is_settled(&self) -> bool {
         let settled = |seat: &Option<SeatView>| seat.as_ref().is_some_and(|seat| !seat.is_opening);
         self.routes().seats.iter().all(settled)
-    }
-
-    pub(crate) fn set_groups(&self, groups: Vec<Addr<DriveGroup>>) {
-        self.change(|routes| routes.groups = groups);
     }
 
     pub(crate) fn set_seat(&self, at: usize, view: SeatView) {

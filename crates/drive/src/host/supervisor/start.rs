@@ -9,17 +9,9 @@ use holdfast_types::{DriveId, DriveState};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use crate::{
-    device::suspect::DeviceCalls,
-    drive::DriveFigures,
-    host::{actor::ActorHome, local::LocalNode},
-};
+use crate::{device::suspect::DeviceCalls, drive::DriveFigures, host::local::LocalNode};
 
 use super::{Fail, NodeConfig, NodeShared, NodeSupervisor, Reseat, SeatView, Shutdown, Trouble};
-
-/// Drives on one Arbiter, unless told otherwise: few enough that one drive's bursts do not delay many
-/// others, enough that a request to a node costs few thread hops.
-const DRIVES_PER_ARBITER: usize = 4;
 
 /// Why a node's drives cannot be started at all.
 #[derive(Debug, thiserror::Error)]
@@ -30,12 +22,6 @@ pub enum StartError {
     /// The actor system ended before it began.
     #[error("cannot start the drive actors: their thread ended")]
     System,
-}
-
-/// Arbiters for `drives` drives: the number asked for, else one for every four.
-#[must_use]
-pub(crate) fn arbiters_of(drives: usize, asked: Option<usize>) -> usize {
-    asked.unwrap_or(drives.div_ceil(DRIVES_PER_ARBITER)).clamp(1, drives.max(1))
 }
 
 /// Starts a node's drives. Returns at once: drives are opened in the background, see
@@ -55,10 +41,10 @@ pub fn start_supervisor(config: NodeConfig) -> Result<NodeHandle, StartError> {
     let body = move || {
         let system = System::new();
         system.block_on(async move {
-            let count = arbiters_of(config.seats.len(), config.arbiters);
-            let places: Vec<_> =
-                (0..count).map(|_| ActorHome::On(Arbiter::new().handle())).collect();
-            let supervisor = NodeSupervisor::new(config, given, &places).start();
+            let drives = config.seats.len().max(1);
+            let count = config.arbiters.unwrap_or(drives).clamp(1, drives);
+            let arbiters: Vec<_> = (0..count).map(|_| Arbiter::new().handle()).collect();
+            let supervisor = NodeSupervisor::new(config, given, &arbiters).start();
             // The starter waits for it.
             let _ = started.send((supervisor, System::current()));
         });

@@ -18,7 +18,7 @@ use holdfast_types::{EntryKind, VersionId};
 
 use crate::value::Value;
 
-use super::{BaseError, Layers, successor};
+use super::{BaseError, Depth, Layers, successor};
 
 /// Tombstones of one range, until the cache is full.
 const RANGE_TOMBSTONES: usize = 256;
@@ -69,12 +69,15 @@ pub(crate) struct UnreadTombstones {
 pub(crate) enum WalkItem {
     /// A register that is not deleted.
     Live(Bytes, Arc<Value>),
+    /// The versions of a key behind this register are left out.
+    Cut(Bytes),
     /// Nothing but settled tombstones from `start` up to, not including, `end`.
     Deleted { start: Bytes, end: Bytes },
 }
 
 /// A walk over the registers of one bucket. It reports no gaps, so no range may be corrupt.
 pub(crate) struct LiveWalk {
+    depth: Depth,
     /// `None` at the end.
     position: Option<Bytes>,
     end: Option<Bytes>,
@@ -217,9 +220,9 @@ impl DeletedRanges {
 
 impl LiveWalk {
     /// A walk from `start`, which begins with an encoded key, up to `end` in the same bucket.
-    pub(crate) fn new(start: Bytes, end: Option<Bytes>) -> Self {
+    pub(crate) fn new(depth: Depth, start: Bytes, end: Option<Bytes>) -> Self {
         let position = Some(start).filter(|start| end.as_ref().is_none_or(|end| start < end));
-        Self { position, end, deleted_read: 0 }
+        Self { depth, position, end, deleted_read: 0 }
     }
 
     /// Where the next step begins; `None` at the end.
@@ -251,7 +254,10 @@ impl LiveWalk {
         }
         let known = layers.deleted.starting_at(&position).next().map(|(start, _)| start.clone());
         let known = known.filter(is_inside);
-        let page = layers.scan(&position, known.as_deref().or(self.end.as_deref()), wanted)?;
+        let until = known.as_deref().or(self.end.as_deref());
+        let mut page = layers.scan_at(self.depth, &position, until, wanted)?;
+        let mut passed = Vec::with_capacity(page.items.len());
+        let items = page.take_with_cuts();
         self.position = page.next.or(known);
         let ranges = &mut layers.deleted;
         let mut add = |run: Option<(Bytes, usize)>, end: Option<Bytes>| {
@@ -264,11 +270,13 @@ impl LiveWalk {
         // The start and the length of the current run of tombstones. The first starts with the
         // page and the last ends with it, so that they adjoin their neighbours.
         let mut run = Some((position, 0));
-        let mut passed = Vec::with_capacity(page.items.len());
-        for (register, value) in page.items {
-            if !is_deleted(&register, &value) {
+        for (register, value) in items {
+            if !value.as_ref().is_some_and(|value| is_deleted(&register, value)) {
                 add(run.take(), passed.last().and_then(WalkItem::deleted_end));
-                passed.push(WalkItem::Live(register, value));
+                passed.push(match value {
+                    Some(value) => WalkItem::Live(register, value),
+                    None => WalkItem::Cut(register),
+                });
                 continue;
             }
             if run.as_ref().is_some_and(|(_, count)| *count >= RANGE_TOMBSTONES) {

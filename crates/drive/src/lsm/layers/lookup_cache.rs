@@ -8,6 +8,7 @@
 use std::collections::HashMap;
 
 use bytes::Bytes;
+use holdfast_types::VersionId;
 
 use super::Found;
 
@@ -17,19 +18,22 @@ const SINGLES_MAX: usize = 16;
 /// Bytes of a version at the end of a register's key.
 const VERSION_BYTES: usize = 16;
 
-/// The registers of one key by version, all there are.
+/// The front of one key by version.
 #[derive(Default, Debug)]
 struct SeenRegisters {
     /// The encoded key; empty when none was looked up.
     prefix: Vec<u8>,
     found: Vec<([u8; VERSION_BYTES], Found)>,
+    /// The first version of which nothing is known.
+    next: Option<VersionId>,
 }
 
 impl SeenRegisters {
     /// The version of a register that is one of them.
     fn version_of(&self, register: &[u8]) -> Option<[u8; VERSION_BYTES]> {
         let version = register.strip_prefix(&self.prefix[..]).filter(|_| !self.prefix.is_empty());
-        version?.try_into().ok()
+        let version = version?.try_into().ok()?;
+        self.next.is_none_or(|next| u128::from_be_bytes(version) < next.0).then_some(version)
     }
 
     /// Forgets them, and keeps their room for the next key.
@@ -71,12 +75,18 @@ impl LookupCache {
         }
     }
 
-    /// Takes note of all registers of the key that encodes as `prefix`.
-    pub(crate) fn note_registers(&mut self, prefix: &[u8], found: &[(Bytes, Found)]) {
+    /// Takes note of the registers before version `next` of the key that encodes as `prefix`.
+    pub(crate) fn note_registers(
+        &mut self,
+        prefix: &[u8],
+        found: &[(Bytes, Found)],
+        next: Option<VersionId>,
+    ) {
         debug_assert!(!prefix.is_empty(), "no key encodes as nothing");
         let registers = &mut self.registers;
         registers.clear();
         registers.prefix.extend_from_slice(prefix);
+        registers.next = next;
         for (register, found) in found {
             let version = registers.version_of(register);
             registers.found.extend(version.map(|version| (version, found.clone())));

@@ -2,6 +2,7 @@
 //! which answers from both (docs/drive.md).
 
 pub(crate) mod deleted;
+mod fronts;
 mod hidden;
 mod lookup_cache;
 mod memtable;
@@ -16,15 +17,11 @@ use itertools::{EitherOrBoth, Itertools};
 use parking_lot::Mutex;
 
 pub use self::memtable::{Memtable, MemtableEntry};
-pub use crate::lsm::base::{Base, BaseError, BasePage, Missing};
+pub use crate::lsm::base::{Base, BaseError, BasePage, Depth, Missing, VersionSpan};
 
 pub use crate::lsm::key_range::prefix_end;
 use crate::{
-    lsm::{
-        prefetched::{KeyRegisters, Prefetched},
-        rot::RotRanges,
-        runs::RottenRange,
-    },
+    lsm::{prefetched::Prefetched, rot::RotRanges, runs::RottenRange},
     value::Value,
 };
 
@@ -53,9 +50,20 @@ pub struct Page {
     pub next: Option<Bytes>,
     /// Set on a page that shows nothing: all it covers is hidden by rot.
     pub gap: Option<Gap>,
+    /// Registers that end a front, rising: what their key has behind them is left out.
+    pub cuts: Vec<Bytes>,
 }
 
 impl Page {
+    /// Takes the items and cuts in order. A cut has no value, and follows the item of its register.
+    pub(crate) fn take_with_cuts(
+        &mut self,
+    ) -> impl Iterator<Item = (Bytes, Option<Arc<Value>>)> + use<> {
+        let items = std::mem::take(&mut self.items).into_iter();
+        let cuts = std::mem::take(&mut self.cuts).into_iter().map(|register| (register, None));
+        items.map(|(key, value)| (key, Some(value))).merge_by(cuts, |item, cut| item.0 <= cut.0)
+    }
+
     /// The page that says that nothing is known from `first` up to `behind`.
     fn hidden(first: &[u8], behind: Option<Bytes>, end: Option<&[u8]>) -> Self {
         let next = behind.filter(|behind| end.is_none_or(|end| behind[..] < *end));
@@ -225,25 +233,10 @@ impl Layers {
         value(self.met_in(self.base.try_get(key))?.ok_or_else(waits)?)
     }
 
-    /// The base's registers of a key.
-    fn base_key(&self, prefix: &[u8]) -> Result<KeyRegisters, BaseError> {
-        let decoded = |records: Vec<(Bytes, Bytes)>| {
-            let decoded = |(key, bytes): (Bytes, Bytes)| decode(&key, &bytes).map(|v| (key, v));
-            records.into_iter().map(decoded).collect::<Result<KeyRegisters, BaseError>>()
-        };
-        if self.replaying {
-            return decoded(self.base.key(prefix)?);
-        }
-        let waits = || BaseError::Waits(Missing::Prefix(Bytes::copy_from_slice(prefix)));
-        if let Some(held) = self.prefetched.prefix(prefix) {
-            return decoded(held.clone());
-        }
-        decoded(self.met_in(self.base.try_key(prefix))?.ok_or_else(waits)?)
-    }
-
     /// The base's page of a range. Never read on the caller's thread: a page is many blocks.
     fn base_page(
         &self,
+        depth: Depth,
         start: &[u8],
         end: Option<&[u8]>,
         limit: usize,
@@ -251,14 +244,14 @@ impl Layers {
         if self.replaying {
             return self.base.scan(start, end, limit);
         }
-        if let Some(page) = self.prefetched.page(start, end) {
+        if let Some(page) = self.prefetched.page(start, end, depth) {
             return Ok(page.clone());
         }
         if self.base.is_empty() {
             return Ok(BasePage::default());
         }
         let (start, end) = (Bytes::copy_from_slice(start), end.map(Bytes::copy_from_slice));
-        Err(BaseError::Waits(Missing::Page { start, end, limit }))
+        Err(BaseError::Waits(Missing::Page { start, end, limit, depth }))
     }
 
     /// Makes sure that look-ups of all these keys will be answered.
@@ -328,35 +321,6 @@ impl Layers {
         Ok(found)
     }
 
-    /// All registers of the key that encodes as `prefix`, in order. Those that a memtable has removed are among them, with no value.
-    ///
-    /// # Errors
-    /// When the base cannot say.
-    pub fn key(&self, prefix: &[u8]) -> Result<Vec<(Bytes, Found)>, BaseError> {
-        if !self.rot.is_empty() {
-            self.check_shown(prefix, prefix_end(prefix).as_deref())?;
-        }
-        let below = self.base_key(prefix)?.into_iter();
-        let below = below.map(|(key, value)| (key, Found { value: Some(value), basis: 0 }));
-        // A key has few registers.
-        let mut found: Vec<(Bytes, Found)> = below.collect();
-        for layer in self.flushing.as_deref().into_iter().chain([&self.memtable]) {
-            // By its beginning alone: each bound is a search of its own.
-            let slots = layer.range(prefix, None).take_while(|(key, _)| key.starts_with(prefix));
-            for (key, slot) in slots {
-                match found.binary_search_by(|(held, _)| held.cmp(key)) {
-                    Ok(at) => found[at].1 = slot.found(),
-                    Err(at) => found.insert(at, (key.clone(), slot.found())),
-                }
-            }
-        }
-        debug_assert!(found.is_sorted_by(|a, b| a.0 < b.0), "each register once, in order");
-        if !self.replaying {
-            self.looked_up.lock().note_registers(prefix, &found);
-        }
-        Ok(found)
-    }
-
     /// Records from `start` on, below `end`: some `wanted` of them. [`Page::next`] says where to go
     /// on; a page may be empty and yet not the last. What rot hides is a page of its own, which says so
     /// ([`Page::gap`]).
@@ -364,41 +328,45 @@ impl Layers {
     /// # Errors
     /// When the base cannot say.
     pub fn scan(&self, start: &[u8], end: Option<&[u8]>, wanted: usize) -> Result<Page, BaseError> {
-        self.scan_to(self.rot.first_in(start, end), start, end, wanted)
+        self.scan_at(Depth::All, start, end, wanted)
     }
 
-    /// As [`Self::scan`], of what counts: what is open, and not filled yet, is a gap as well.
+    /// As [`Self::scan_at`], of what counts: what is open, and not filled yet, is a gap as well.
     ///
     /// # Errors
     /// When the base cannot say.
     pub(crate) fn scan_counting(
         &self,
+        depth: Depth,
         start: &[u8],
         end: Option<&[u8]>,
         wanted: usize,
     ) -> Result<Page, BaseError> {
-        self.scan_to(self.rot.first_unfilled_in(start, end), start, end, wanted)
+        self.scan_to(self.rot.first_unfilled_in(start, end), depth, start, end, wanted)
     }
 
     fn scan_to(
         &self,
         gap: Option<&RotRange>,
+        depth: Depth,
         start: &[u8],
         end: Option<&[u8]>,
         wanted: usize,
     ) -> Result<Page, BaseError> {
         let limit = wanted.clamp(1, PAGE_RECORDS);
-        let Some(hidden) = gap.filter(|_| !self.replaying) else {
-            let below = self.base_page(start, end, limit)?;
-            return self.merge_page(start, end, limit, below);
+        let read = |end| {
+            let below = self.base_page(depth, start, end, limit)?;
+            match depth {
+                Depth::All => self.merge_page(start, end, limit, below),
+                Depth::Fronts => self.merge_fronts(start, end, limit, &below),
+            }
         };
+        let Some(hidden) = gap.filter(|_| !self.replaying) else { return read(end) };
         if hidden.holds(start) {
             return Ok(Page::hidden(start, hidden.behind(), end));
         }
         // Up to what is hidden; who goes on from there is told.
-        let end = Some(&hidden.start[..]);
-        let below = self.base_page(start, end, limit)?;
-        let mut page = self.merge_page(start, end, limit, below)?;
+        let mut page = read(Some(&hidden.start[..]))?;
         page.next.get_or_insert_with(|| hidden.start.clone());
         Ok(page)
     }
@@ -453,11 +421,7 @@ impl Layers {
         let until = next.as_deref().or(end);
         // Of each key that is there the newest layer's word. Keys of one bucket begin alike, which makes each
         // comparison dear: one for a key of two layers, none where only one is left.
-        let above = self.memtable.range(start, until).merge_join_by(
-            flushing.into_iter().flat_map(|layer| layer.range(start, until)),
-            |(newer, _), (older, _)| newer.cmp(older),
-        );
-        let above = above.map(|slots| slots.reduce(|newer, _| newer));
+        let above = self.above(start, until);
         let inside = |key: &[u8]| next.as_ref().is_none_or(|next| key < &next[..]);
         let below = below.items.into_iter().take_while(|(key, _)| inside(key));
         let mut page = Page::default();

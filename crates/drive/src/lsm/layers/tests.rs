@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_types::OperationId;
+use holdfast_types::{OperationId, VersionId};
 use proptest::prelude::*;
 
 use super::*;
@@ -23,19 +23,19 @@ impl Base for Below {
             self.0.iter().filter(inside).map(|(k, v)| (k.clone(), v.clone())).collect();
         let more = items.len() > limit;
         items.truncate(limit);
-        Ok(BasePage { items, more })
+        Ok(BasePage { items, more, cuts: Vec::new() })
     }
 
-    fn key(&self, prefix: &[u8]) -> Result<Vec<(Bytes, Bytes)>, BaseError> {
-        Ok(self.scan(prefix, prefix_end(prefix).as_deref(), usize::MAX)?.items)
+    fn key(&self, span: &VersionSpan) -> Result<BasePage, BaseError> {
+        self.scan(&span.key, prefix_end(&span.key).as_deref(), usize::MAX)
     }
 
     fn try_get(&self, key: &[u8]) -> Result<Option<Option<Bytes>>, BaseError> {
         self.get(key).map(Some)
     }
 
-    fn try_key(&self, prefix: &[u8]) -> Result<Option<Vec<(Bytes, Bytes)>>, BaseError> {
-        self.key(prefix).map(Some)
+    fn try_key(&self, span: &VersionSpan) -> Result<Option<BasePage>, BaseError> {
+        self.key(span).map(Some)
     }
 
     fn is_empty(&self) -> bool {
@@ -121,7 +121,7 @@ proptest! {
             let (key, held) = (key(number), expected.get(&key(number)));
             let single = layers.get(&key).expect("a base in memory").value;
             prop_assert_eq!(single.as_deref(), held);
-            let all = layers.key(&key).expect("a base in memory");
+            let all = layers.versions(&key, VersionId::NULL, |_, _| false).unwrap().registers;
             let all: Vec<_> = all.iter().filter_map(|(_, found)| found.value.as_deref()).collect();
             prop_assert_eq!(all.first().copied(), held);
             prop_assert_eq!(all.len(), usize::from(held.is_some()));

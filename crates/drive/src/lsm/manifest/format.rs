@@ -1,7 +1,7 @@
 //! The bytes of a manifest (docs/format/index.md).
 //!
 //! ```text
-//! magic 8 = "HFMANIF7" | drive 16 | sequence u64
+//! magic 8 = "HFMANIF7", or "HFMANIF8" with usage | drive 16 | sequence u64
 //!   | log: segment varint, offset varint, batch varint, chain 16, ordered u8
 //!   | facts: open count varint, set epoch varint, standing u8, floor 28, ceiling 28, purge floor 28,
 //!            registers varint, repairs varint, used bytes varint,
@@ -16,6 +16,7 @@
 //!   | rot: count varint, each: first key blob, end blob, log position varint, highest ballot 28,
 //!          set epoch varint, standing u8: 0 hidden, 1 open, 2 filled; since log position varint
 //!   | scrub: book, as in scrub.rs
+//!   | usage: count varint, each: bucket 16, has versions u8, 11 counters varint
 //!   | checksum 16 (XXH3-128 over all before it)
 //! page ref | form u8: 0 all free, 1 all taken, 2 stored: slot varint, checksum 16; first manifest whose patch
 //!          | changes it varint, 0: none
@@ -26,14 +27,15 @@
 
 use holdfast_drive_api::{RotRange, member::Standing};
 use holdfast_types::{
-    Ballot, BucketStamp, DriveId, Lsn, SetEpoch,
+    Ballot, BucketId, BucketStamp, BucketUsage, DriveId, Lsn, SetEpoch,
     codec::{CodecError, Reader, Writer},
+    usage::COUNTERS,
 };
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::{
     lsm::{
-        checkpoint::{Checkpoint, DurableFacts, LogPosition},
+        checkpoint::{Checkpoint, CountedBucket, DurableFacts, LogPosition},
         rot::RotRanges,
         runs::{RunId, RunMeta},
     },
@@ -49,7 +51,10 @@ use super::{
 /// Ends with the form, a digit.
 const MAGIC: [u8; 7] = *b"HFMANIF";
 
-/// The form that is written.
+/// The form that is written if the usage of buckets is known.
+const FORM_USAGE: u8 = b'8';
+
+/// The form that is written otherwise.
 const FORM: u8 = b'7';
 
 /// The first form in which numbers of segments may rise with the log.
@@ -80,7 +85,7 @@ pub fn encode(
 ) -> Vec<u8> {
     let mut out = Writer::with_capacity(1 << 16);
     out.raw(&MAGIC);
-    out.u8(FORM);
+    out.u8(if checkpoint.usage.is_some() { FORM_USAGE } else { FORM });
     out.id(checkpoint.drive.to_bytes());
     out.raw(&checkpoint.sequence.to_be_bytes());
     encode_log(&checkpoint.log, &mut out);
@@ -101,6 +106,9 @@ pub fn encode(
         range.encode(&mut out);
     }
     checkpoint.scrub.encode(&mut out);
+    if let Some(usage) = &checkpoint.usage {
+        encode_usage(usage, &mut out);
+    }
     let mut bytes = out.into_bytes();
     let sum = xxh3_128(&bytes);
     bytes.extend_from_slice(&sum.to_be_bytes());
@@ -123,7 +131,7 @@ pub fn decode(bytes: &[u8]) -> Result<(Checkpoint, MapRefs, segments::SegmentPag
     }
     let mut input = Reader::new(&bytes[..bytes.len() - CHECKSUM_BYTES]);
     let (magic, form) = (input.array::<7>()?, input.u8()?);
-    if magic != MAGIC || !(FORM_FIRST..=FORM).contains(&form) {
+    if magic != MAGIC || !(FORM_FIRST..=FORM_USAGE).contains(&form) {
         return Err(CodecError::Unknown("manifest format"));
     }
     let drive = DriveId::from_bytes(input.array()?);
@@ -151,6 +159,7 @@ pub fn decode(bytes: &[u8]) -> Result<(Checkpoint, MapRefs, segments::SegmentPag
         rot
     };
     let scrub = Book::decode(&mut input)?;
+    let usage = (form >= FORM_USAGE).then(|| decode_list(&mut input, decode_usage)).transpose()?;
     input.finish()?;
     let checkpoint = Checkpoint {
         drive,
@@ -164,6 +173,7 @@ pub fn decode(bytes: &[u8]) -> Result<(Checkpoint, MapRefs, segments::SegmentPag
         runs,
         rot,
         scrub,
+        usage,
     };
     Ok((checkpoint, maps, segment_pages))
 }
@@ -223,6 +233,25 @@ fn decode_facts(input: &mut Reader<'_>) -> Result<DurableFacts, CodecError> {
         used_bytes: input.varint()?,
         shards: input.varint()?,
     })
+}
+
+fn encode_usage(buckets: &[(BucketId, CountedBucket)], out: &mut Writer) {
+    out.varint(buckets.len() as u64);
+    for (bucket, CountedBucket { usage, has_versions }) in buckets {
+        out.id(bucket.to_bytes());
+        out.u8(u8::from(*has_versions));
+        usage.to_counters().into_iter().for_each(|counter| out.varint(counter));
+    }
+}
+
+fn decode_usage(input: &mut Reader<'_>) -> Result<(BucketId, CountedBucket), CodecError> {
+    let bucket = BucketId::from_bytes(input.array()?);
+    let has_versions = input.u8()? != 0;
+    let mut counters = [0; COUNTERS];
+    for counter in &mut counters {
+        *counter = input.varint()?;
+    }
+    Ok((bucket, CountedBucket { usage: BucketUsage::from_counters(counters), has_versions }))
 }
 
 fn encode_maps(maps: &MapRefs, out: &mut Writer) {

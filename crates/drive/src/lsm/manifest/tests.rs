@@ -50,6 +50,7 @@ pub(super) fn checkpoint(sequence: u64, random: &SeededRandom) -> Checkpoint {
         highest: ballot(n),
     };
     Checkpoint {
+        usage: None,
         drive: DRIVE,
         sequence,
         log: LogPosition {

@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_drive_api::RotRange;
+use holdfast_types::VersionId;
 
-use crate::lsm::{key_range::prefix_end, rot::RotRanges};
+use crate::lsm::{front::register_of, key_range::prefix_end, rot::RotRanges};
 
 use super::{
     ReadMode, Run, RunContent, RunCursor, RunError, RunItem, RunMeta,
@@ -129,33 +130,36 @@ impl RunSet {
         Ok(None)
     }
 
-    /// Everything held under the key with encoded prefix `prefix` (`RegisterKey::encode`): all its
-    /// versions. Filters spare the runs that hold none.
+    /// Passes the registers of the key that encodes as `prefix` to `take`, from version `from` on,
+    /// until it returns false. Filters spare the runs that hold none.
     ///
     /// # Errors
     /// As [`Self::get`].
-    pub(crate) fn get_key(&self, prefix: &[u8], mode: ReadMode) -> Result<Vec<RunItem>, RunError> {
-        let mut found = Vec::new();
+    pub(crate) fn read_key(
+        &self,
+        prefix: &[u8],
+        from: VersionId,
+        mode: ReadMode,
+        mut take: impl FnMut(RunItem) -> bool,
+    ) -> Result<(), RunError> {
         let probe = Probe::of(prefix);
         let holders: Vec<_> = self.runs.iter().filter(|run| run.may_hold(probe)).cloned().collect();
         if holders.is_empty() {
-            return Ok(found);
+            return Ok(());
         }
+        let first = (from != VersionId::NULL).then(|| register_of(prefix, from));
+        let start = first.as_deref().unwrap_or(prefix);
         let end = prefix_end(prefix);
         if let ([holder], true) = (&holders[..], self.rot.is_empty()) {
             // Most keys lie in one run, and nothing has to be merged.
-            let mut items = RunCursor::new(holder.clone(), prefix, end.as_deref(), true, mode);
-            while let Some(item) = items.next_item()? {
-                found.extend(is_live(&item).then_some(item));
-            }
-            return Ok(found);
+            let mut items = RunCursor::new(holder.clone(), start, end.as_deref(), true, mode);
+            while items.next_item()?.is_some_and(|item| !is_live(&item) || take(item)) {}
+            return Ok(());
         }
-        let items = MergeIter::new(holders, prefix, end.as_deref(), Merge::Read, mode);
+        let items = MergeIter::new(holders, start, end.as_deref(), Merge::Read, mode);
         let mut items = items.around(self.rot.clone());
-        while let Some(item) = items.next_item()? {
-            found.push(item);
-        }
-        Ok(found)
+        while items.next_item()?.is_some_and(&mut take) {}
+        Ok(())
     }
 
     /// What is held from `start` (inclusive) to `end` (exclusive), in key order.

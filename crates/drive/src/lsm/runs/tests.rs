@@ -281,7 +281,12 @@ fn a_key_is_found_with_all_its_versions() {
     }
     let gone = Model::from([(key(b"a").encode_register(VersionId(3)), None)]);
     add(&store, 7, &gone);
-    let found = store.set().get_key(&key(b"a").encode(), ReadMode::Waits).unwrap();
+    let mut found = Vec::new();
+    let take = |item| {
+        found.push(item);
+        true
+    };
+    store.set().read_key(&key(b"a").encode(), VersionId::NULL, ReadMode::Waits, take).unwrap();
     let found: Vec<_> = found
         .into_iter()
         .map(|item| (RegisterKey::decode_register(&item.key).unwrap(), value_of(item)))

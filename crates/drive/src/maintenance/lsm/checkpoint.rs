@@ -14,7 +14,7 @@
 use std::{ops::RangeInclusive, sync::Arc};
 
 use bytes::Bytes;
-use holdfast_types::Lsn;
+use holdfast_types::{ClusterLevel, Lsn};
 
 use crate::{
     lsm::{
@@ -100,6 +100,7 @@ impl Checkpoints {
                 runs: Vec::new(),
                 rot: table.layers.rot().clone(),
                 scrub: table.usage.scrub.settled(),
+                usage: table.bucket_usage.saved().filter(|_| core.level >= ClusterLevel::VERSIONS),
             },
             memtable: table.layers.switch_memtable(),
             run: None,

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use holdfast_drive_api::RotRange;
 use holdfast_register::Held;
-use holdfast_types::{Keyspace, Lsn, OperationId, ShardIndex};
+use holdfast_types::{BucketPhase, Keyspace, Lsn, OperationId, ShardIndex};
 
 use crate::{
     log::record::{NewShard, Record},
@@ -170,6 +170,7 @@ impl Table {
         let gone = apply(&mut record);
         let pending_after = record.pending(register);
         self.new_repairs.note(register, &known, &record);
+        self.bucket_usage.change(&self.layers, register, (&known.state, &record.state));
         let is_held = !record.notes.is_empty();
         self.facts.registers += u64::from(is_held);
         self.facts.registers -= u64::from(was_held);
@@ -278,10 +279,14 @@ impl Table {
             // Some of what was counted is not there any more, or comes.
             (self.usage.tally, self.tallied) = (None, None);
             (self.census, self.is_named_right) = (None, false);
+            self.bucket_usage.reset();
         }
         match record {
             Record::Bucket(stamp) => {
                 self.buckets.insert(stamp.id, KnownBucket { stamp: *stamp, basis: batch });
+                if stamp.phase == BucketPhase::Deleted {
+                    self.bucket_usage.forget(stamp.id);
+                }
             }
             Record::Ceiling(ballot) => {
                 self.facts.ceiling = self.facts.ceiling.max(*ballot);

@@ -2,8 +2,10 @@
 //! request is decided and when the log is replayed (INV-DRIVE-REPLAY).
 
 mod apply;
+mod bucket_usage;
 pub mod census;
 mod first_pending;
+pub(crate) mod latest;
 mod naming;
 mod new_repairs;
 pub mod tally;
@@ -18,20 +20,22 @@ use std::{
 };
 
 use bytes::Bytes;
-use holdfast_register::{KeyState, RegisterState, ShardStatus};
-use holdfast_types::{Ballot, BucketId, BucketStamp, OperationId, RegisterKey, VersionId};
+use holdfast_register::{KeyExtent, KeyState, RegisterState, ShardStatus};
+use holdfast_types::{Ballot, BucketId, BucketStamp, OperationId, VersionId};
 
 use crate::{
     log::{inventory::SegmentInventory, record::Record},
     lsm::{
         checkpoint::{Checkpoint, DurableFacts},
+        front::{register_of, version_of},
         layers::{Base, BaseError, Found, Layers},
     },
     value::{PlaceRecord, RegisterRecord, Value},
 };
 
 use self::{
-    census::CensusWalk, first_pending::FirstPending, new_repairs::NewRepairs, usage::PlaceUsage,
+    bucket_usage::UsageCounts, census::CensusWalk, first_pending::FirstPending,
+    new_repairs::NewRepairs, usage::PlaceUsage,
 };
 
 /// A bucket's stamp and the batch that records it.
@@ -57,8 +61,19 @@ pub struct Dropped {
 pub(crate) struct KeyFound {
     /// Registers; promise and memory are the drive's and volatile.
     pub state: KeyState,
+    /// Whether older versions may follow the ones that were read.
+    pub more: bool,
     /// Answers that rest on it wait for this batch.
     pub basis: u64,
+}
+
+impl KeyFound {
+    fn add(&mut self, version: VersionId, held: &Found) {
+        self.basis = self.basis.max(held.basis);
+        if let Some(Value::Register(record)) = held.value.as_deref() {
+            self.state.registers.insert(version, record.state.clone());
+        }
+    }
 }
 
 /// A register as it is held, shared with the layers that hold it; one without entries when none is.
@@ -92,6 +107,8 @@ pub struct Table {
     pub buckets: HashMap<BucketId, KnownBucket>,
     /// What live places take.
     pub usage: PlaceUsage,
+    /// How much each bucket contains.
+    pub(crate) bucket_usage: UsageCounts,
     /// Who names what is being counted,
     pub census: Option<CensusWalk>,
     /// and was.
@@ -121,6 +138,7 @@ impl Table {
             highest: Ballot::ZERO,
             buckets: HashMap::new(),
             usage: PlaceUsage::default(),
+            bucket_usage: UsageCounts::default(),
             census: None,
             is_named_right: false,
             tallied: None,
@@ -136,7 +154,9 @@ impl Table {
     #[must_use]
     pub fn restore(checkpoint: &Checkpoint, base: Arc<dyn Base>) -> Self {
         let buckets = checkpoint.buckets.iter();
+        let nothing = checkpoint.runs.is_empty().then_some(&[][..]);
         let mut table = Self {
+            bucket_usage: UsageCounts::restore(checkpoint.usage.as_deref().or(nothing)),
             facts: checkpoint.facts,
             membership: checkpoint.membership.clone(),
             highest: checkpoint.runs.iter().map(|run| run.highest).max().unwrap_or_default(),
@@ -157,25 +177,24 @@ impl Table {
         table
     }
 
-    /// All registers of a key.
+    /// The registers of the encoded `key` that a decision about `extent` needs. For a single
+    /// register, these are also `null` and the newest version, which have the highest ballots
+    /// unless [`crate::state::bounds::BallotBounds`] knows a higher one.
     ///
     /// # Errors
     /// When the base cannot say.
-    pub fn key(&self, key: &RegisterKey) -> Result<KeyFound, BaseError> {
-        self.encoded_key(&key.encode())
-    }
-
-    /// As [`Self::key`], of one that is encoded already.
-    ///
-    /// # Errors
-    /// When the base cannot say.
-    pub(crate) fn encoded_key(&self, key: &[u8]) -> Result<KeyFound, BaseError> {
-        let mut found = KeyFound::default();
-        for (register, Found { value, basis }) in &self.layers.key(key)? {
-            found.basis = found.basis.max(*basis);
-            let held = value.as_ref().and_then(|value| as_register(register, value));
-            let Some((version, record)) = held else { continue };
-            found.state.registers.insert(version, record.state.clone());
+    pub(crate) fn key(&self, key: &Bytes, extent: KeyExtent) -> Result<KeyFound, BaseError> {
+        let read = self.layers.versions(key, VersionId::NULL, |version, register| {
+            matches!(extent, KeyExtent::Only(_)) || extent.ends_at(version, register)
+        })?;
+        let mut found = KeyFound { more: read.next.is_some(), ..KeyFound::default() };
+        for (register, held) in &read.registers {
+            found.add(version_of(register), held);
+        }
+        if let KeyExtent::Only(version) = extent
+            && read.next.is_some_and(|next| version >= next)
+        {
+            found.add(version, &self.layers.get(&register_of(key, version))?);
         }
         Ok(found)
     }
@@ -206,7 +225,10 @@ impl Table {
     ///
     /// # Errors
     /// [`BaseError::Waits`] with what has to be brought up; when the base cannot say.
-    pub(crate) fn ready_for(&self, record: &Record) -> Result<(), BaseError> {
+    pub(crate) fn ready_for(&mut self, record: &Record) -> Result<(), BaseError> {
+        if let Record::Accept { register, .. } = record {
+            self.bucket_usage.prepare(&self.layers, register)?;
+        }
         // What is named by the entries that go, as `RegisterRecord`'s transitions say, found without a copy.
         let gone = |register: &Bytes, goes: &dyn Fn(&RegisterRecord) -> Range<usize>| {
             let (record, _) = self.register(register)?;
@@ -259,13 +281,6 @@ impl Table {
         };
         self.layers.ready(operations.into_iter().map(|o| PlaceRecord::key(o).into()))
     }
-}
-
-/// A register's version and record.
-fn as_register<'a>(key: &[u8], value: &'a Value) -> Option<(VersionId, &'a RegisterRecord)> {
-    let Value::Register(record) = value else { return None };
-    let version: [u8; 16] = key.get(key.len().checked_sub(16)?..)?.try_into().ok()?;
-    Some((VersionId(u128::from_be_bytes(version)), record))
 }
 
 /// The status of a shard that may be needed and may be there.

@@ -3,12 +3,12 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use holdfast_register::{Held, HolderMask};
-use holdfast_types::{Entry, EntryKind, Geometry, ShardIndex, WriterId};
+use holdfast_types::{Entry, EntryKind, Geometry, RegisterKey, ShardIndex, WriterId};
 
 use super::*;
 use crate::{
     log::record::NewShard,
-    lsm::base::BasePage,
+    lsm::base::{BasePage, VersionSpan},
     value::{Note, Place},
 };
 
@@ -48,18 +48,18 @@ impl Base for Counting {
         unreachable!("nobody scans")
     }
 
-    fn key(&self, prefix: &[u8]) -> Result<Vec<(Bytes, Bytes)>, BaseError> {
+    fn key(&self, span: &VersionSpan) -> Result<BasePage, BaseError> {
         self.asked.fetch_add(1, Ordering::Relaxed);
-        let held = self.register.0.starts_with(prefix).then(|| self.register.clone());
-        Ok(held.into_iter().collect())
+        let held = self.register.0.starts_with(&span.key).then(|| self.register.clone());
+        Ok(BasePage { items: held.into_iter().collect(), ..BasePage::default() })
     }
 
     fn try_get(&self, key: &[u8]) -> Result<Option<Option<Bytes>>, BaseError> {
         self.get(key).map(Some)
     }
 
-    fn try_key(&self, prefix: &[u8]) -> Result<Option<Vec<(Bytes, Bytes)>>, BaseError> {
-        self.key(prefix).map(Some)
+    fn try_key(&self, span: &VersionSpan) -> Result<Option<BasePage>, BaseError> {
+        self.key(span).map(Some)
     }
 
     fn is_empty(&self) -> bool {
@@ -93,7 +93,7 @@ fn a_delete_looks_up_each_key_once() {
     table.usage.segments.count(1, 25, true, 0);
     (table.facts.shards, table.facts.used_bytes) = (1, 25);
 
-    table.key(&key("k")).unwrap();
+    table.key(&key("k").encode().into(), KeyExtent::Only(VersionId::NULL)).unwrap();
     let tombstone = Entry { kind: EntryKind::Tombstone, ..entry(2, Geometry::EMPTY) };
     let (held, shard) = (held(tombstone, ShardStatus::NoData), NewShard::None);
     let accept = Record::Accept { register: register.clone(), held, note, shard };

@@ -2,9 +2,10 @@
 
 use bytes::Bytes;
 use holdfast_drive_api::{Gap, ListPending, PendingItem, PendingKind, Scan, ScanPage, ScannedKey};
-use holdfast_register::{Held, HolderMask, RegisterState, ShardStatus, entries_mut};
+use holdfast_register::{Held, HolderMask, KeyExtent, RegisterState, ShardStatus, entries_mut};
 use holdfast_types::{
-    Ballot, BucketPhase, BucketStamp, EntryKind, HybridTime, OperationId, RegisterKey, VersionId,
+    Ballot, BucketId, BucketPhase, BucketStamp, BucketUsage, EntryKind, HybridTime, Keyspace,
+    OperationId, RegisterKey, VersionId,
 };
 
 use super::MemoryDrive;
@@ -29,10 +30,17 @@ impl Lists<'_> {
         let mut keys = keys.filter(shown).peekable();
         let mut page = ScanPage { counts: self.0.counts, gaps, ..ScanPage::default() };
         let skips = scan.skip_deleted && !self.0.is_old_release;
-        while let Some((key, state)) = keys.next_if(|_| page.keys.len() < scan.limit as usize) {
+        let versions_from = scan.versions_from.filter(|_| !self.0.is_old_release);
+        let mut room = scan.limit as usize;
+        while let Some((key, state)) = keys.next_if(|_| room > 0) {
+            let first = versions_from.filter(|_| *key == from).unwrap_or_default();
             let head = state.registers.get(&VersionId::NULL).and_then(RegisterState::head);
             let is_deleted = |held: &Held| held.settled && held.entry.kind == EntryKind::Tombstone;
-            if skips && state.registers.len() == 1 && head.is_some_and(is_deleted) {
+            if skips
+                && first.is_null()
+                && state.registers.len() == 1
+                && head.is_some_and(is_deleted)
+            {
                 let end = Some([&key.name[..], &[0]].concat().into());
                 let shown = page.keys.last().map(|key| &key.name);
                 match page.skipped.last_mut().filter(|range| Some(&range.first) > shown) {
@@ -41,7 +49,20 @@ impl Lists<'_> {
                 }
                 continue;
             }
-            let mut view = state.view(self.0.floor, self.0.counts, true);
+            let extent =
+                versions_from.map_or(KeyExtent::Front, |_| KeyExtent::Through(VersionId::LAST));
+            let mut view = state.answer(extent, self.0.floor, self.0.counts, true);
+            view.registers.retain(|version, _| *version >= first);
+            if view.registers.is_empty() {
+                continue;
+            }
+            let beyond = versions_from.and(view.registers.get_indexed(room)).map(|(next, _)| *next);
+            if let Some(next) = beyond {
+                view.registers.retain(|version, _| *version < next);
+                page.next = Some(key.name.clone());
+                page.next_version = next;
+            }
+            room -= versions_from.map_or(1, |_| view.registers.len());
             view.memory.clear();
             for held in entries_mut(&mut view.registers) {
                 held.entry.parts.clear();
@@ -51,8 +72,24 @@ impl Lists<'_> {
             }
             page.keys.push(ScannedKey { name: key.name.clone(), view });
         }
-        page.more = keys.peek().is_some();
+        page.more = keys.peek().is_some() || page.next.is_some();
         page
+    }
+
+    pub(super) fn usage(&self, bucket: BucketId) -> BucketUsage {
+        let mut usage = BucketUsage::default();
+        let is_object = |key: &RegisterKey| key.space == Keyspace::Object && key.bucket == bucket;
+        for (_, state) in self.0.keys.iter().filter(|(key, _)| is_object(key)) {
+            let heads = state.registers.iter().filter_map(|(id, held)| Some((id, held.head()?)));
+            let live = heads.filter(|(_, head)| head.entry.kind != EntryKind::Tombstone);
+            let mut versions: Vec<_> = live
+                .map(|(id, head)| (id.rank(head.entry.order), BucketUsage::of_version(&head.entry)))
+                .collect();
+            versions.sort_unstable();
+            usage.objects += versions.first().map_or(0, |(_, latest)| latest.versions);
+            versions.into_iter().for_each(|(_, version)| usage += version);
+        }
+        usage
     }
 
     pub(super) fn items(&self, now: HybridTime, list: &ListPending) -> Vec<PendingItem> {

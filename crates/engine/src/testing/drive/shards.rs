@@ -178,7 +178,8 @@ impl MemoryDrive {
         let register = self.keys.get(key).and_then(|state| state.registers.get(&version));
         let held = register.and_then(|register| register.of_operation(entry.operation));
         let mut parts = entry.parts.iter().filter(|part| part.geometry.has_data());
-        let short = held.is_some_and(|held| !held.is_whole());
+        let short =
+            held.map_or(entry.is_rewritten() && !self.is_old_release, |held| !held.is_whole());
         if short && parts.any(|part| !self.is_whole(part.operation)) {
             return ShardStatus::Missing;
         }

@@ -1,0 +1,166 @@
+//! `adminctl kms`: the keys for encryption at rest.
+
+use std::{
+    fs::{self, OpenOptions},
+    io::Write as _,
+    os::unix::fs::OpenOptionsExt as _,
+    path::{Path, PathBuf},
+};
+
+use clap::Subcommand;
+use comfy_table::Cell;
+use holdfast_types::view::{KmsView, RewrapView};
+
+use crate::{
+    client::{Client, ClientError},
+    shown,
+    tables::{moment, number, print, table},
+};
+
+#[derive(Subcommand)]
+pub(crate) enum KmsCommand {
+    /// List the keys, test that every node can unwrap them, and show which root keys are unused.
+    Status,
+    /// Create a key for SSE-KMS. With Vault, a Transit key of the same name must exist.
+    Create {
+        /// Name of the key.
+        name: String,
+    },
+    /// Add a version to a key. New objects use it, and existing objects stay readable.
+    Rotate {
+        /// Name of the key.
+        name: String,
+    },
+    /// Wrap the key ring with the current root key, or a bucket's object keys with the current
+    /// key versions. No object data is rewritten.
+    Rewrap {
+        /// Bucket whose object keys to rewrap. Omit it to rewrap the key ring.
+        bucket: Option<String>,
+    },
+    /// Save the key ring to a file. The keys in it stay wrapped by the root key.
+    Export {
+        /// File to create. It must not exist.
+        file: PathBuf,
+    },
+    /// Add the keys and versions of an exported key ring that the cluster lacks.
+    Import {
+        /// File that `adminctl kms export` wrote.
+        file: PathBuf,
+    },
+}
+
+/// Carries out a command. Returns its output, and whether it succeeded completely.
+pub(crate) async fn run(
+    client: &Client,
+    command: &KmsCommand,
+    json: bool,
+) -> Result<(String, bool), ClientError> {
+    let text = match command {
+        KmsCommand::Status => shown(&client.get("/_admin/v1/kms", &[]).await?, json, status)?,
+        KmsCommand::Create { name } => {
+            client.post("/_admin/v1/kms/create", &[("name", name)]).await?
+        }
+        KmsCommand::Rotate { name } => {
+            client.post("/_admin/v1/kms/rotate", &[("name", name)]).await?
+        }
+        KmsCommand::Rewrap { bucket: None } => client.post("/_admin/v1/kms/rewrap", &[]).await?,
+        KmsCommand::Rewrap { bucket: Some(bucket) } => {
+            let total = rewrap_bucket(client, bucket).await?;
+            return Ok((print(json, &total, || rewrapped(&total))?, total.failed == 0));
+        }
+        KmsCommand::Export { file } => {
+            save(file, &client.get("/_admin/v1/kms/export", &[]).await?)?;
+            format!("saved the key ring to {}; it is useless without its root key", file.display())
+        }
+        KmsCommand::Import { file } => {
+            let unreadable =
+                |error| ClientError::Wrong(format!("cannot read {}: {error}", file.display()));
+            let ring = fs::read(file).map_err(unreadable)?;
+            let done = client.order("/minio/admin/holdfast/v1/kms/import", &[], ring.into());
+            String::from_utf8_lossy(&done.await?).into_owned()
+        }
+    };
+    Ok((text, true))
+}
+
+/// Rewraps page by page, and returns the sum.
+async fn rewrap_bucket(client: &Client, bucket: &str) -> Result<RewrapView, ClientError> {
+    let mut total = RewrapView::default();
+    loop {
+        let mut query = vec![("bucket", bucket)];
+        query.extend(total.next_key.as_deref().map(|key| ("key-marker", key)));
+        query.extend(total.next_version.as_deref().map(|version| ("version-marker", version)));
+        let page = client.post("/_admin/v1/kms/rewrap-objects", &query).await?;
+        let page: RewrapView = serde_json::from_str(&page)?;
+        total = RewrapView {
+            examined: total.examined + page.examined,
+            rewrapped: total.rewrapped + page.rewrapped,
+            failed: total.failed + page.failed,
+            first_failure: if total.failed > 0 { total.first_failure } else { page.first_failure },
+            next_key: page.next_key,
+            next_version: page.next_version,
+        };
+        if total.next_key.is_none() {
+            return Ok(total);
+        }
+    }
+}
+
+fn rewrapped(total: &RewrapView) -> String {
+    let RewrapView { examined, rewrapped, failed, first_failure, .. } = total;
+    let done = format!("rewrapped the keys of {rewrapped} of {examined} object versions");
+    match failed {
+        0 => done,
+        _ => format!("{done}; {failed} failed, so run it again. The first was {first_failure}"),
+    }
+}
+
+/// Writes a backup durably. An existing file may be the only copy of other keys, so it stays.
+fn save(path: &Path, bytes: &[u8]) -> Result<(), ClientError> {
+    let write = || {
+        let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
+        file.write_all(bytes)?;
+        file.sync_all()
+    };
+    write()
+        .map_err(|error| ClientError::Wrong(format!("cannot create {}: {error}", path.display())))
+}
+
+fn status(view: &KmsView) -> String {
+    let mut keys = table(&["KEY", "VERSIONS", "CREATED", "LAST ROTATED", "STATE"]);
+    for key in &view.keys {
+        let mark = if key.name == view.default_key { " (default)" } else { "" };
+        keys.add_row([
+            Cell::new(format!("{}{mark}", key.name)),
+            number(key.versions),
+            Cell::new(moment(key.created_at)),
+            Cell::new(if key.versions > 1 { moment(key.rotated_at) } else { "never".to_owned() }),
+            Cell::new(if key.error.is_empty() { "ok" } else { "unavailable" }),
+        ]);
+    }
+    let mut lines = match view.root_key.as_str() {
+        "" => vec![format!("no keys yet; key {} is created on its first use", view.default_key)],
+        root => vec![format!("the key ring is wrapped by root key {root}"), keys.to_string()],
+    };
+    let mut nodes = table(&["NODE", "PREFERRED ROOT KEY", "STATE"]);
+    let mut problems = Vec::new();
+    for node in &view.nodes {
+        let state = match (node.error.is_empty(), node.warnings.is_empty()) {
+            (false, _) => "unknown",
+            (true, false) => "needs attention",
+            (true, true) => "ok",
+        };
+        nodes.add_row([&*node.node, node.root_keys.first().map_or("", String::as_str), state]);
+        problems.extend(node.warnings.iter().map(|warning| format!("{}: {warning}", node.node)));
+        if !node.error.is_empty() {
+            problems.push(format!("no status from {}: {}", node.node, node.error));
+        }
+    }
+    lines.push(nodes.to_string());
+    if problems.is_empty() && !view.unused_root_keys.is_empty() {
+        let unused = view.unused_root_keys.join(", ");
+        lines.push(format!("the key ring does not need these root keys: {unused}"));
+    }
+    lines.extend(problems);
+    lines.join("\n")
+}

@@ -1,0 +1,89 @@
+//! `adminctl level`: shows the cluster level, and raises it after an upgrade.
+
+use std::io::IsTerminal as _;
+
+use clap::Subcommand;
+use holdfast_types::{ClusterLevel, view::LevelView};
+
+use crate::{
+    client::{Client, ClientError},
+    tables::print,
+};
+
+#[derive(Subcommand)]
+pub(crate) enum LevelCommand {
+    /// Show the cluster level, and the nodes and gateways that prevent raising it.
+    Show,
+    /// Raise the cluster level to the newest one, which enables the features of this release.
+    ///
+    /// This cannot be undone: older releases can no longer open the drives or join the cluster.
+    /// All nodes must be online, and all nodes and gateways must run the new release. Repeating
+    /// the command is safe.
+    Raise {
+        /// Do not ask for confirmation.
+        #[arg(long)]
+        yes: bool,
+    },
+}
+
+pub(crate) async fn run(
+    client: &Client,
+    command: &LevelCommand,
+    json: bool,
+) -> Result<String, ClientError> {
+    let view: LevelView = client.view("/_admin/v1/level").await?;
+    match command {
+        LevelCommand::Show => print(json, &view, || describe(&view)),
+        LevelCommand::Raise { .. } if view.level >= view.newest => {
+            Ok(format!("the cluster is already at level {}", view.level))
+        }
+        LevelCommand::Raise { .. } if !view.obstacles.is_empty() => {
+            Err(ClientError::LevelBlocked(view.obstacles.join("\n")))
+        }
+        LevelCommand::Raise { yes } => {
+            eprintln!(
+                "Raising the cluster level from {} to {} cannot be undone. Older releases will no \
+                 longer open the drives or join the cluster.",
+                view.level, view.newest
+            );
+            if !yes && !is_confirmed() {
+                return Err(ClientError::NotConfirmed);
+            }
+            client.post("/_admin/v1/level/raise", &[("to", &view.newest.to_string())]).await
+        }
+    }
+}
+
+fn is_confirmed() -> bool {
+    if !std::io::stdin().is_terminal() {
+        return false;
+    }
+    eprint!("Type yes to continue: ");
+    let mut typed = String::new();
+    std::io::stdin().read_line(&mut typed).is_ok() && typed.trim() == "yes"
+}
+
+fn describe(view: &LevelView) -> String {
+    let LevelView { level, newest, obstacles } = view;
+    if level >= newest {
+        return format!("the cluster is at level {level}, the newest");
+    }
+    if obstacles.is_empty() {
+        return format!(
+            "the cluster is at level {level}; `adminctl level raise` raises it to {newest}"
+        );
+    }
+    let obstacles = obstacles.join("\n");
+    format!("the cluster is at level {level}, and cannot be raised to {newest} yet:\n{obstacles}")
+}
+
+/// The level in one line of `adminctl status`.
+pub(crate) fn summary(level: ClusterLevel) -> String {
+    match level < ClusterLevel::NEWEST {
+        true => format!(
+            "{level} of {}; upgrade all nodes, then run `adminctl level raise`",
+            ClusterLevel::NEWEST
+        ),
+        false => level.to_string(),
+    }
+}

@@ -1,0 +1,146 @@
+//! The drives and sets of a cluster, as operators see and change them.
+
+use async_trait::async_trait;
+use holdfast_engine::{Engine, StoreError};
+use holdfast_types::{
+    DriveId, ScrubOrder, SetIndex,
+    view::{ClusterView, HealView, ObjectView, QuarantineView, ScrubView},
+};
+
+/// A change that an operator asks for.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum AdminAction {
+    /// Heal what can be healed, now.
+    HealStart,
+    /// Hold rebuilding, or let it go on.
+    HealPause(bool),
+    /// Bound rebuilding: bytes a second, 0 for no bound.
+    HealRate(u64),
+    /// Tell the scrub of every drive of the cluster.
+    Scrub(ScrubOrder),
+    /// Take a drive of this node out of service until it is put back, or the node restarts.
+    DriveOffline(DriveId),
+    /// Put it back.
+    DriveOnline(DriveId),
+    /// Set a drive's files aside and make a new drive of its folder.
+    DriveReplace(DriveId),
+    /// Try at once to restore a version that this node has on record, named as its row names it.
+    QuarantineRestore(String),
+    /// Give up drives that are gone for good, more than the set can do without.
+    SetRecover {
+        /// The set.
+        set: SetIndex,
+        /// The drives.
+        dead: Vec<DriveId>,
+    },
+}
+
+/// The source of what operators see: the engine, or a double in tests.
+#[async_trait]
+pub trait AdminView: Send + Sync + 'static {
+    /// The whole cluster. This answers however ill the cluster is.
+    async fn cluster(&self) -> ClusterView;
+
+    /// Where the latest version of an object lies.
+    async fn locate(&self, bucket: &str, key: &[u8]) -> Result<ObjectView, StoreError>;
+
+    /// What this node does to bring its drives back to full width.
+    async fn heal(&self) -> HealView {
+        HealView::default()
+    }
+
+    /// How the scrub of every drive of the cluster stands.
+    async fn scrub(&self) -> ScrubView {
+        ScrubView::default()
+    }
+
+    /// Versions that this node knows to be short of good shards everywhere.
+    async fn quarantine(&self) -> QuarantineView {
+        QuarantineView::default()
+    }
+
+    /// Changes something; one line on what was done.
+    async fn act(&self, action: AdminAction) -> Result<String, StoreError> {
+        let _ = action;
+        Err(StoreError::Unsupported { what: "the admin API on this node" })
+    }
+}
+
+#[async_trait]
+impl AdminView for Engine {
+    async fn cluster(&self) -> ClusterView {
+        self.overview.cluster().await
+    }
+
+    async fn locate(&self, bucket: &str, key: &[u8]) -> Result<ObjectView, StoreError> {
+        self.overview.locate(bucket, key).await
+    }
+
+    async fn heal(&self) -> HealView {
+        self.overview.heal()
+    }
+
+    async fn scrub(&self) -> ScrubView {
+        self.scrubs.order(ScrubOrder::Status).await
+    }
+
+    async fn quarantine(&self) -> QuarantineView {
+        self.quarantine.view().await
+    }
+
+    async fn act(&self, action: AdminAction) -> Result<String, StoreError> {
+        Ok(match action {
+            AdminAction::Scrub(ScrubOrder::Rate(0)) => {
+                let message =
+                    "the rate must be at least one byte per second; use `pause` to pause the scrub"
+                        .to_owned();
+                return Err(StoreError::InvalidArgument { message });
+            }
+            AdminAction::Scrub(order) => summary(&self.scrubs.order(order).await)?,
+            AdminAction::HealStart => {
+                self.workers.heal_now().await;
+                "healed everything that can be healed now".to_owned()
+            }
+            AdminAction::HealPause(paused) => {
+                self.rebuilds.pause(paused);
+                if paused { "rebuilds are paused" } else { "rebuilds are resumed" }.to_owned()
+            }
+            AdminAction::HealRate(bytes) => {
+                self.rebuilds.limit(bytes);
+                format!("rebuilds are limited to {bytes} bytes per second (0 means no limit)")
+            }
+            AdminAction::QuarantineRestore(register) => self.quarantine.restore(&register).await?,
+            AdminAction::SetRecover { set, dead } => {
+                let epoch = self.membership.recover_set(set, &dead).await?.epoch.0;
+                format!(
+                    "set {set} is recovered with epoch {epoch}; replace the {} lost drives with \
+                     empty ones, or empty their directories",
+                    dead.len()
+                )
+            }
+            AdminAction::DriveOffline(_)
+            | AdminAction::DriveOnline(_)
+            | AdminAction::DriveReplace(_) => {
+                return Err(StoreError::Unsupported {
+                    what: "drive commands on a node without drives",
+                });
+            }
+        })
+    }
+}
+
+/// One line on how many drives took an order, and which did not; an error when none did.
+fn summary(view: &ScrubView) -> Result<String, StoreError> {
+    let silent: Vec<_> = view.drives.iter().filter(|row| !row.error.is_empty()).collect();
+    let mut lines = vec![format!(
+        "sent to {} of {} drives",
+        view.drives.len() - silent.len(),
+        view.drives.len()
+    )];
+    lines.extend(silent.iter().map(|row| format!("{}{}: {}", row.node, row.path, row.error)));
+    let message = lines.join("\n");
+    if silent.len() == view.drives.len() {
+        return Err(StoreError::Overloaded { message });
+    }
+    Ok(message)
+}

@@ -1,0 +1,207 @@
+//! The health of the cluster for load balancers and clients that were made for MinIO, which sign nothing. The answers
+//! follow from the view that `adminctl cluster info` shows. Whether the node itself lives and is ready is its listener's to
+//! say, also before S3 is open.
+
+use std::{sync::Arc, time::Duration};
+
+use holdfast_types::{DriveState, seam::Clock, view::ClusterView};
+use http::{HeaderMap, HeaderValue, Response, StatusCode};
+use tokio::{sync::Mutex, task::JoinHandle};
+
+use crate::cluster::AdminView;
+
+/// An answer serves all who ask within this time: each view asks every drive, and anybody may ask.
+const VIEW_MICROS_MAX: u64 = 1_000_000;
+
+/// A view that takes longer than this, for a node that fell silent, is for those who ask later. Balancers wait for some seconds.
+const VIEW_WAIT: Duration = Duration::from_secs(1);
+
+/// An older view says nothing any more.
+const VIEW_AGE_MICROS_MAX: u64 = 15_000_000;
+
+/// What a client asks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct HealthQuestion {
+    /// Whether every set can be read; otherwise whether every set takes writes.
+    pub is_read: bool,
+    /// Whether that would still hold if this node stopped now.
+    pub stops: bool,
+}
+
+/// Knows how the cluster is.
+pub struct ClusterHealth {
+    view: Option<Arc<dyn AdminView>>,
+    /// This node's URL.
+    pub node: String,
+    clock: Arc<dyn Clock>,
+    seen: Mutex<ClusterViewCache>,
+}
+
+/// What is known of the cluster.
+#[derive(Default)]
+struct ClusterViewCache {
+    /// The last view, and when it was there.
+    last: Option<(u64, Arc<ClusterView>)>,
+    /// When somebody asked for a view last.
+    asked_at: Option<u64>,
+    /// The view that is on its way.
+    coming: Option<JoinHandle<ClusterView>>,
+}
+
+impl ClusterHealth {
+    pub(crate) fn new(view: Option<Arc<dyn AdminView>>, node: &str, clock: Arc<dyn Clock>) -> Self {
+        Self { view, node: node.to_owned(), clock, seen: Mutex::default() }
+    }
+
+    /// The answer, without a body.
+    pub async fn answer(&self, question: HealthQuestion) -> Response<()> {
+        let Some(view) = self.view().await else {
+            let mut unknown = Response::new(());
+            *unknown.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
+            return unknown;
+        };
+        judge(&view, &self.node, question)
+    }
+
+    /// The cluster as it was a moment ago; `None` when nothing new is known of it.
+    pub async fn view(&self) -> Option<Arc<ClusterView>> {
+        let mut seen = self.seen.lock().await;
+        let now = self.clock.monotonic_micros();
+        if seen.asked_at.is_none_or(|at| now.saturating_sub(at) >= VIEW_MICROS_MAX) {
+            let view = self.view.clone()?;
+            let ask = || tokio::spawn(async move { view.cluster().await });
+            let coming = seen.coming.get_or_insert_with(ask);
+            if let Ok(came) = tokio::time::timeout(VIEW_WAIT, coming).await {
+                seen.coming = None;
+                seen.last = Some((self.clock.monotonic_micros(), Arc::new(came.ok()?)));
+            }
+            seen.asked_at = Some(self.clock.monotonic_micros());
+        }
+        let (at, view) = seen.last.as_ref()?;
+        (self.clock.monotonic_micros().saturating_sub(*at) < VIEW_AGE_MICROS_MAX)
+            .then(|| view.clone())
+    }
+}
+
+/// Whether every set takes reads or writes, also without the drives of `node` when it stops.
+fn judge(view: &ClusterView, node: &str, question: HealthQuestion) -> Response<()> {
+    let HealthQuestion { is_read, stops } = question;
+    let goes_on = view.stopped_sets(is_read, stops.then_some(node)).is_empty();
+    let mut answer = Response::new(());
+    *answer.status_mut() = match (goes_on, stops) {
+        (true, _) => StatusCode::OK,
+        (false, true) => StatusCode::PRECONDITION_FAILED,
+        (false, false) => StatusCode::SERVICE_UNAVAILABLE,
+    };
+    describe(view, is_read, answer.headers_mut());
+    answer
+}
+
+/// The headers that MinIO's clients read. The quorum is that of the largest set.
+fn describe(view: &ClusterView, is_read: bool, headers: &mut HeaderMap) {
+    let drives = view.sets.iter().filter_map(|set| u8::try_from(set.drives).ok()).max();
+    let quorum = drives.map_or(0, |drives| {
+        let quorum = holdfast_types::quorum::Quorum::of(drives);
+        if is_read { quorum.n() - quorum.parity() } else { quorum.write() }
+    });
+    let name = if is_read { "x-minio-read-quorum" } else { "x-minio-write-quorum" };
+    headers.insert(name, u16::from(quorum).into());
+    headers.insert("x-minio-storage-class-defaults", HeaderValue::from_static("true"));
+    let rebuilt = view.drives.iter().filter(|drive| drive.state == DriveState::Rebuilding).count();
+    if rebuilt > 0 {
+        headers.insert("x-minio-healing-drives", rebuilt.into());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use holdfast_engine::StoreError;
+    use holdfast_types::{
+        seam::ManualClock,
+        view::{DriveView, ObjectView, SetView},
+    };
+
+    use super::*;
+
+    /// Four nodes with a drive each, in one set.
+    fn cluster(write_left: Option<u32>, read_left: Option<u32>) -> ClusterView {
+        let drive = |n: u32| DriveView {
+            node: format!("http://n{n}:9000"),
+            drive: n.to_string(),
+            path: "/d".to_owned(),
+            state: if n == 4 { DriveState::Rebuilding } else { DriveState::Healthy },
+            set: 0,
+            capacity_bytes: 1,
+            used_bytes: 0,
+            free_bytes: 1,
+            detail: String::new(),
+            moved_from: String::new(),
+            share: None,
+            io: Default::default(),
+        };
+        let set = SetView {
+            drives: 4,
+            write_failures_left: write_left,
+            read_failures_left: read_left,
+            ..SetView::default()
+        };
+        ClusterView { sets: vec![set], drives: (1..=4).map(drive).collect(), ..Default::default() }
+    }
+
+    /// Goal: 200 when every set goes on, 503 when one does not, 412 when one would not go on without the node. Method: a set
+    /// with drives to spare, with none, and below its quorum; asked at a node with a drive and at a gateway.
+    #[test]
+    fn statuses_follow_the_sets() {
+        let status = |left, node: &str, is_read, stops| {
+            let view = cluster(left, Some(1));
+            judge(&view, node, HealthQuestion { is_read, stops }).status().as_u16()
+        };
+        let node = "http://n1:9000";
+        for (left, serves, may_stop) in [(Some(1), 200, 200), (Some(0), 200, 412), (None, 503, 412)]
+        {
+            assert_eq!(status(left, node, false, false), serves, "{left:?}");
+            assert_eq!(status(left, node, false, true), may_stop, "{left:?}");
+            assert_eq!(status(left, node, true, true), 200, "reads go on");
+        }
+        assert_eq!(status(Some(0), "gateway at port 1", false, true), 200);
+        let asked = |is_read| {
+            judge(&cluster(Some(0), Some(1)), node, HealthQuestion { is_read, stops: false })
+        };
+        for (name, value) in [("x-minio-write-quorum", "3"), ("x-minio-healing-drives", "1")] {
+            assert_eq!(asked(false).headers()[name], value);
+        }
+        assert_eq!(asked(true).headers()["x-minio-read-quorum"], "2");
+    }
+
+    #[derive(Default)]
+    struct Counting(AtomicUsize);
+
+    #[async_trait::async_trait]
+    impl AdminView for Counting {
+        async fn cluster(&self) -> ClusterView {
+            self.0.fetch_add(1, Ordering::Relaxed);
+            cluster(Some(1), Some(1))
+        }
+
+        async fn locate(&self, _: &str, _: &[u8]) -> Result<ObjectView, StoreError> {
+            Err(StoreError::NoSuchVersion)
+        }
+    }
+
+    /// Goal: strangers who ask often make no work at the drives. Method: many questions within a second, and one after it.
+    #[tokio::test]
+    async fn one_view_serves_many() {
+        let (counting, clock) = (Arc::new(Counting::default()), Arc::new(ManualClock::default()));
+        let health = ClusterHealth::new(Some(counting.clone()), "", clock.clone());
+        let writes = HealthQuestion { is_read: false, stops: false };
+        for _ in 0..30 {
+            assert_eq!(health.answer(writes).await.status(), StatusCode::OK);
+        }
+        assert_eq!(counting.0.load(Ordering::Relaxed), 1);
+        clock.advance_micros(VIEW_MICROS_MAX);
+        assert_eq!(health.answer(writes).await.status(), StatusCode::OK);
+        assert_eq!(counting.0.load(Ordering::Relaxed), 2);
+    }
+}

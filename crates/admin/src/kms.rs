@@ -1,0 +1,206 @@
+//! Operations on the key ring for encryption at rest (`docs/encryption.md`).
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use bytes::Bytes;
+use futures::{StreamExt as _, future::join_all, stream};
+use holdfast_engine::{
+    StoreError,
+    api::{ListObjects, ListVersions},
+    keys::{KeyRing, KeyStatus, LocalRootKey, RingStatus, RootKey},
+};
+use holdfast_s3_gateway::admin::error::{AdminError, AdminResult, coded, invalid, not_implemented};
+use holdfast_types::{
+    VersionId,
+    view::{KmsKeyView, KmsView, NodeKmsView, NodeQuestion, RewrapView, RootKeyProbe},
+};
+use http::StatusCode;
+
+use crate::{operations::Admin, reports::NodeReport};
+
+/// Object versions in one page of a rewrap. A page must finish within a client's timeout.
+const REWRAP_PAGE: usize = 200;
+
+/// Object versions that are rewrapped concurrently.
+const REWRAPS_AT_ONCE: usize = 8;
+
+/// What the IDs of root keys that are derived from a cluster secret start with.
+const OF_CLUSTER_SECRET: &str = "secret:";
+
+impl Admin {
+    pub(crate) fn key_ring(&self) -> AdminResult<&Arc<KeyRing>> {
+        self.keys.as_ref().ok_or_else(|| not_implemented("key management on this node"))
+    }
+
+    /// The keys as this node last found them.
+    pub(crate) async fn kms_keys(&self) -> AdminResult<Vec<KmsKeyView>> {
+        Ok(self.key_ring()?.status().await?.keys.into_iter().map(key_view).collect())
+    }
+
+    /// The ring, after every node has tried to unwrap all of its keys.
+    pub(crate) async fn kms_status(&self) -> AdminResult<KmsView> {
+        let reports = self.nodes()?.ask_all(&NodeQuestion::Keys).await;
+        let replies = join_all(reports.into_iter().map(NodeReport::first)).await;
+        let view = |(node, reply): (String, Result<NodeKmsView, String>)| {
+            reply.unwrap_or_else(|error| NodeKmsView { node, error, ..NodeKmsView::default() })
+        };
+        let nodes: Vec<NodeKmsView> = replies.into_iter().map(view).collect();
+        let status = self.key_ring()?.status().await?;
+        Ok(KmsView {
+            unused_root_keys: unused_root_keys(&status, &nodes),
+            root_key: status.root.unwrap_or_default(),
+            default_key: status.default_key,
+            keys: status.keys.into_iter().map(key_view).collect(),
+            nodes,
+        })
+    }
+
+    /// Creates a key.
+    pub(crate) async fn create_kms_key(&self, name: &str) -> AdminResult<String> {
+        if !self.key_ring()?.create(name).await? {
+            let message = format!("key {name} exists already");
+            return Err(coded("KMS.AlreadyExistsException", StatusCode::CONFLICT, message));
+        }
+        Ok(logged(format!("created key {name}")))
+    }
+
+    /// Adds a version to a key, for new objects.
+    pub(crate) async fn rotate_kms_key(&self, name: &str) -> AdminResult<String> {
+        let version = self.key_ring()?.rotate(name).await?;
+        Ok(logged(format!("rotated key {name}; new objects use version {version}")))
+    }
+
+    /// Wraps the ring with the preferred root key, once every node has shown that it can use it.
+    ///
+    /// # Errors
+    /// When a node could not open the ring afterwards. The ring is unchanged then.
+    pub async fn rewrap_key_ring(&self) -> AdminResult<String> {
+        let keys = self.key_ring()?;
+        let status = keys.status().await?;
+        let target = keys.settings().roots.first().cloned();
+        let (Some(key), Some(target)) = (status.keys.first(), target) else {
+            return Ok("the cluster has no keys yet, so there is nothing to rewrap".to_owned());
+        };
+        let id = target.id();
+        if id == LocalRootKey::UNPROTECTED {
+            return Err(not_ready("this node has no root key; set HOLDFAST_KMS_KEY".to_owned()));
+        }
+        self.check_nodes_have(&*target, &key.name).await?;
+        let versions = keys.rewrap().await?;
+        Ok(logged(format!("the key ring ({versions} key versions) is wrapped by root key {id}")))
+    }
+
+    /// Has every node unwrap a probe. Comparing IDs would not do, because a node may name Vault
+    /// and yet be unable to use it.
+    async fn check_nodes_have(&self, root: &dyn RootKey, name: &str) -> AdminResult<()> {
+        let id = root.id();
+        let unusable = |error| not_ready(format!("root key {id} cannot wrap key {name}: {error}"));
+        let wrapped = root.generate(name).await.map_err(unusable)?;
+        let question = NodeQuestion::ProbeRootKey(RootKeyProbe { name: name.to_owned(), wrapped });
+        let mut reports = self.nodes()?.ask_all(&question).await;
+        if id.starts_with(OF_CLUSTER_SECRET) {
+            // A node that is offline cannot rejoin without the cluster secret.
+            reports.retain(|node| node.report.is_ok());
+        }
+        let replies = join_all(reports.into_iter().map(NodeReport::first::<String>)).await;
+        let lacking = |(node, reply): (String, Result<String, String>)| {
+            reply.err().map(|why| format!("{node} ({why})"))
+        };
+        let lacking: Vec<String> = replies.into_iter().filter_map(lacking).collect();
+        if lacking.is_empty() {
+            return Ok(());
+        }
+        Err(not_ready(format!(
+            "every node must be running with root key {id} first, and these are not: {}",
+            lacking.join(", ")
+        )))
+    }
+
+    /// Gives one page of a bucket's object versions new envelopes, under the current versions of
+    /// their keys.
+    pub(crate) async fn rewrap_objects(
+        &self,
+        bucket: &str,
+        after_key: &str,
+        after_version: Option<VersionId>,
+    ) -> AdminResult<RewrapView> {
+        // Another node may have rotated a key a moment ago.
+        self.key_ring()?.status().await?;
+        let list = ListObjects {
+            bucket: bucket.to_owned(),
+            after: Bytes::copy_from_slice(after_key.as_bytes()),
+            limit: REWRAP_PAGE,
+            ..ListObjects::default()
+        };
+        let page = self.store.list_versions(ListVersions { list, after_version }).await?;
+        let versions = page.versions.into_iter().filter(|version| !version.is_delete_marker);
+        let rewraps = versions.map(|version| version.object).map(|object| async move {
+            let outcome = self.store.rewrap_object(bucket, &object.key, Some(object.version)).await;
+            (object.key, outcome)
+        });
+        let rewraps: Vec<_> = rewraps.collect();
+        let outcomes: Vec<_> = stream::iter(rewraps).buffered(REWRAPS_AT_ONCE).collect().await;
+        let mut view = RewrapView::default();
+        for (key, outcome) in outcomes {
+            view.examined += 1;
+            match outcome {
+                Ok(is_changed) => view.rewrapped += u64::from(is_changed),
+                // It was deleted meanwhile.
+                Err(StoreError::NoSuchKey { .. } | StoreError::NoSuchVersion) => {}
+                Err(error) => {
+                    view.failed += 1;
+                    if view.first_failure.is_empty() {
+                        view.first_failure = format!("{}: {error}", String::from_utf8_lossy(&key));
+                    }
+                }
+            }
+        }
+        if let Some((key, version)) = page.next {
+            view.next_key = Some(String::from_utf8_lossy(&key).into_owned());
+            view.next_version = version.map(|version| version.to_string());
+        }
+        Ok(view)
+    }
+
+    /// The ring as JSON, still wrapped by its root key.
+    pub(crate) async fn export_key_ring(&self) -> AdminResult<Vec<u8>> {
+        let missing = || invalid("InvalidRequest", "the cluster has no keys yet");
+        self.key_ring()?.export().await?.ok_or_else(missing)
+    }
+
+    /// Adds the key versions of an export that the ring lacks.
+    pub(crate) async fn import_key_ring(&self, exported: &[u8]) -> AdminResult<String> {
+        let added = self.key_ring()?.import(exported).await?;
+        Ok(logged(format!("imported {added} key versions that the key ring lacked")))
+    }
+}
+
+fn key_view(key: KeyStatus) -> KmsKeyView {
+    KmsKeyView {
+        name: key.name,
+        versions: key.versions,
+        created_at: key.created_micros / 1_000_000,
+        rotated_at: key.rotated_micros / 1_000_000,
+        error: key.failure.unwrap_or_default(),
+    }
+}
+
+/// The root keys that can be removed from the settings without losing the ring.
+fn unused_root_keys(status: &RingStatus, nodes: &[NodeKmsView]) -> Vec<String> {
+    let is_unused = |id: &&String| {
+        let is_preferred = nodes.iter().any(|node| node.root_keys.first() == Some(*id));
+        let wraps = status.root.iter().chain(&status.previous_root).any(|root| root == *id);
+        !is_preferred && !wraps && *id != LocalRootKey::UNPROTECTED
+    };
+    let all = nodes.iter().flat_map(|node| &node.root_keys);
+    all.filter(is_unused).cloned().collect::<BTreeSet<_>>().into_iter().collect()
+}
+
+fn not_ready(why: String) -> AdminError {
+    coded("InvalidRequest", StatusCode::CONFLICT, format!("cannot rewrap the key ring: {why}"))
+}
+
+fn logged(message: String) -> String {
+    tracing::info!("{message}");
+    message
+}

@@ -1,0 +1,53 @@
+//! The administration of a cluster: typed operations, and the two HTTP APIs that call them.
+//!
+//! Owns what operators see and change, which permission each admin request needs, and the rule that
+//! a request is carried out only once. Never verifies signatures, which the gateway does before it
+//! hands a request over, and never touches a disk or the real clock, which belong to the daemon.
+//!
+//! ```text
+//! gateway --> service --> permissions --> routes (adminctl, console) --+--> Admin --> engine
+//!                                     `-> minio (mc, MinIO's SDKs) ----'
+//! ```
+//!
+//! | module | holds |
+//! |---|---|
+//! | `service` | [`install`], and the dispatch of a request to its API |
+//! | `permissions` | the policy action of each path |
+//! | `routes` | `/_admin/v1/...` and `/minio/admin/holdfast/v1/...` |
+//! | `minio` | `/minio/admin/v3/...` |
+//! | `operations` | [`Admin`], which both APIs call |
+//! | `cluster` | [`AdminView`] and [`AdminAction`]: drives, healing and scrubs |
+//! | `level` | [`LevelControl`]: the cluster level |
+//! | `users` | users, groups, policies and access keys |
+//! | `kms` | the key ring for encryption at rest |
+//! | `quota` | the usage and quotas of buckets |
+//! | `restart` | restarting and stopping all nodes |
+//! | [`reports`] | what each node reports about itself |
+//! | [`health`] | the cached health of the cluster, for load balancers |
+//! | `replay_guard` | carrying out each request once |
+//! | `incoming`, `response`, `archive`, `sealed` | bodies of requests and responses |
+
+mod archive;
+mod cluster;
+pub mod health;
+mod incoming;
+mod kms;
+mod level;
+mod minio;
+mod operations;
+mod permissions;
+mod quota;
+mod replay_guard;
+pub mod reports;
+mod response;
+mod restart;
+mod routes;
+mod sealed;
+mod service;
+mod users;
+
+pub use cluster::{AdminAction, AdminView};
+pub use level::LevelControl;
+pub use operations::{Admin, AdminConfig};
+pub use replay_guard::{KnownOrders, OrderWitness};
+pub use service::install;

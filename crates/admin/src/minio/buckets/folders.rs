@@ -1,0 +1,95 @@
+//! What an archive holds of buckets: a folder for each, and in it a file for each setting.
+
+use std::collections::BTreeMap;
+
+use holdfast_engine::settings::SETTINGS_BYTES_MAX;
+use holdfast_s3_gateway::is_bucket_name;
+
+use crate::archive;
+
+/// Characters of a path that an error repeats.
+const SHOWN_CHARACTERS: usize = 100;
+
+/// Files by their names.
+pub(super) type FilesByName = BTreeMap<String, Vec<u8>>;
+
+/// Reads the folders of an archive, by the names of their buckets. It is the data of strangers: whatever is in no bucket's
+/// folder, comes twice, or is longer than all settings of a bucket may be, refuses it as a whole.
+///
+/// # Errors
+/// What is wrong with it.
+pub(super) fn read(archive: &[u8]) -> Result<BTreeMap<String, FilesByName>, String> {
+    let mut folders = BTreeMap::<String, FilesByName>::new();
+    for (path, text) in archive::read(archive)? {
+        let shown: String = path.chars().take(SHOWN_CHARACTERS).collect();
+        let place = path.split_once('/').filter(|(bucket, _)| is_bucket_name(bucket));
+        let Some((bucket, file)) = place else {
+            return Err(format!("{shown:?} is not in a bucket directory"));
+        };
+        let files = folders.entry(bucket.to_owned()).or_default();
+        // Folders have entries of their own where people have packed the archive.
+        if file.is_empty() && text.is_empty() {
+            continue;
+        }
+        if !is_file_name(file) {
+            return Err(format!("{shown:?} is not a known bucket metadata file"));
+        }
+        if text.len() > SETTINGS_BYTES_MAX {
+            return Err(format!("{shown:?} has more than {SETTINGS_BYTES_MAX} bytes"));
+        }
+        if files.insert(file.to_owned(), text).is_some() {
+            return Err(format!("{shown:?} appears twice"));
+        }
+    }
+    Ok(folders)
+}
+
+fn is_file_name(name: &str) -> bool {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+    !name.is_empty() && !name.starts_with('.') && name.bytes().all(is_plain)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn packed(files: &[(&str, &str)]) -> Vec<u8> {
+        let files = files.iter().map(|(path, text)| ((*path).to_owned(), (*text).to_owned()));
+        archive::write(&files.collect::<Vec<_>>())
+    }
+
+    /// Goal: each file belongs to one bucket, and none is longer than a setting can be. Method: a good archive, packed anew
+    /// with its folders; paths that lead elsewhere; a file twice; one that is too long; something else than an archive.
+    #[test]
+    fn hostile_archives_are_refused() {
+        let good = [("photos/", ""), ("photos/policy.json", "{}"), ("logs/tagging.xml", "<T/>")];
+        let folders = read(&packed(&good)).expect("an archive");
+        assert_eq!(folders.keys().collect::<Vec<_>>(), ["logs", "photos"]);
+        assert_eq!(folders["photos"]["policy.json"], b"{}");
+        let elsewhere = [
+            "policy.json",
+            "/policy.json",
+            "/photos/policy.json",
+            "../photos/policy.json",
+            "photos/../logs/policy.json",
+            "photos/..",
+            "photos//policy.json",
+            "photos/a/policy.json",
+            "photos\\policy.json",
+            "photos/policy.json\0",
+            "_admin/policy.json",
+            "",
+        ];
+        for path in elsewhere {
+            assert!(read(&packed(&[good[1], (path, "{}")])).is_err(), "{path:?}");
+        }
+        let twice = read(&packed(&[good[1], good[1]])).expect_err("twice");
+        assert!(twice.contains("appears twice"), "{twice}");
+        let long = |bytes| read(&packed(&[("photos/policy.json", &" ".repeat(bytes))]));
+        assert!(long(SETTINGS_BYTES_MAX).is_ok() && long(SETTINGS_BYTES_MAX + 1).is_err());
+        let endless = format!("photos/{}", "a/".repeat(30_000));
+        let reported = read(&packed(&[(&endless, "")])).expect_err("a path");
+        assert!(reported.len() < 200, "{} characters", reported.len());
+        assert!(read(b"{}").is_err());
+    }
+}

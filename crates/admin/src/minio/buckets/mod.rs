@@ -1,0 +1,219 @@
+//! The settings of buckets as an archive, in MinIO's form ([`folders`]).
+//!
+//! Each file goes the way of its S3 operation, which knows the right to a setting, its text, and what is wrong with one.
+//! Import makes buckets that are not there, as MinIO does. What it cannot set stands in its answer.
+
+mod folders;
+
+use bytes::Bytes;
+use futures::future::join_all;
+use holdfast_engine::StoreError;
+use holdfast_iam::Dialect;
+use holdfast_s3_gateway::{
+    admin::{
+        AdminBody, AdminRequest,
+        bucket_documents::{KEPT, is_empty_xml},
+        error::{AdminResult, invalid},
+    },
+    bucket_names,
+};
+use http::Response;
+use serde_json::{Map, Value, json};
+
+use self::folders::FilesByName;
+use super::{quota, refusals};
+use crate::{archive, operations::Admin, response};
+
+/// Buckets that are looked at or changed at a time.
+const AT_ONCE: usize = 16;
+
+/// The file that every bucket has, so that import makes those without settings, too.
+const NOTHING: (&str, &str) = (
+    "notification.xml",
+    "<NotificationConfiguration xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\"></NotificationConfiguration>",
+);
+
+/// The file that names the dialect of `policy.json`. Only Holdfast writes it.
+const DIALECT_FILE: &str = "policy-dialect.json";
+
+#[derive(serde::Deserialize)]
+struct DialectFile {
+    dialect: Dialect,
+}
+
+/// Answers with the settings of one bucket, or of all.
+pub(super) async fn export(
+    admin: &Admin,
+    request: &AdminRequest<'_>,
+) -> AdminResult<Response<AdminBody>> {
+    let way = Way { admin, request };
+    let buckets = match request.value("bucket") {
+        "" => bucket_names(&*admin.store).await?,
+        bucket => {
+            admin.look_for(bucket).await?;
+            vec![bucket.to_owned()]
+        }
+    };
+    let mut files = Vec::new();
+    for some in buckets.chunks(AT_ONCE) {
+        for found in join_all(some.iter().map(|bucket| way.files_of(bucket))).await {
+            files.extend(found?);
+        }
+        if files.len() > archive::FILES_MAX {
+            return Err(invalid(
+                "InvalidRequest",
+                "there are too many buckets; export them one at a time",
+            ));
+        }
+    }
+    let archive = archive::in_background(move || archive::write(&files)).await?;
+    Ok(response::typed("application/zip", AdminBody::whole(archive)))
+}
+
+/// Sets what an archive says of one bucket, or of all that it names.
+pub(super) async fn import(
+    admin: &Admin,
+    request: &AdminRequest<'_>,
+    archive: &Bytes,
+) -> AdminResult<Value> {
+    let dialect = if archive::is_own(archive) { Dialect::Aws } else { Dialect::Minio };
+    let (archive, only) = (archive.clone(), request.value("bucket"));
+    let read = archive::in_background(move || folders::read(&archive)).await?;
+    let mut folders =
+        read.map_err(|why| invalid("InvalidRequest", format!("cannot read the archive: {why}")))?;
+    if !only.is_empty() {
+        folders.retain(|bucket, _| bucket == only);
+        if folders.is_empty() {
+            return Err(invalid(
+                "InvalidRequest",
+                format!("the archive contains nothing for {only}"),
+            ));
+        }
+    }
+    admin.replay_guard.admit_request(request, None).await?;
+    let way = Way { admin, request };
+    let (folders, mut buckets) = (Vec::from_iter(folders), Map::new());
+    for some in folders.chunks(AT_ONCE) {
+        let reports =
+            join_all(some.iter().map(|(bucket, files)| way.set_all(bucket, files, dialect))).await;
+        let names = some.iter().map(|(bucket, _)| bucket.clone());
+        buckets.extend(names.zip(reports.into_iter().map(Value::Object)));
+    }
+    Ok(json!({ "buckets": buckets }))
+}
+
+/// The way of S3's operations, for whoever sent a request.
+struct Way<'r> {
+    admin: &'r Admin,
+    request: &'r AdminRequest<'r>,
+}
+
+impl Way<'_> {
+    /// A bucket's folder.
+    async fn files_of(&self, bucket: &str) -> AdminResult<Vec<(String, String)>> {
+        let path = |file: &str| format!("{bucket}/{file}");
+        let settings = match self.admin.store.settings(bucket).await {
+            // It was removed a moment ago.
+            Err(StoreError::NoSuchBucket { .. }) => return Ok(Vec::new()),
+            settings => settings?,
+        };
+        let mut files = vec![(path(NOTHING.0), NOTHING.1.to_owned())];
+        for kept in KEPT.iter().filter(|kept| settings.get(kept.setting).is_some()) {
+            let text = self.request.bucket_documents().read(bucket, kept).await?;
+            files.extend(text.map(|text| (path(kept.file), text)));
+        }
+        if settings.quota().is_some() {
+            files.push((path(quota::FILE), quota::document(settings.quota()).to_string()));
+        }
+        if let Some(dialect) = self.request.permissions.bucket_policy_dialect(&settings) {
+            files.push((path(DIALECT_FILE), json!({ "dialect": dialect }).to_string()));
+        }
+        Ok(files)
+    }
+
+    /// Sets what a bucket's folder says, and answers what became of each file: MinIO's clients mark those with an error.
+    async fn set_all(
+        &self,
+        bucket: &str,
+        files: &FilesByName,
+        dialect: Dialect,
+    ) -> Map<String, Value> {
+        let named = files.get(DIALECT_FILE).and_then(|text| serde_json::from_slice(text).ok());
+        let dialect = named.map_or(dialect, |file: DialectFile| file.dialect);
+        let mut report = ImportStatus::default();
+        let documents = self.request.bucket_documents();
+        if let Err(error) = documents.ensure_bucket(bucket).await {
+            report.note(None, "the bucket", Err(error.message().to_owned()));
+            return report.finish();
+        }
+        for kept in KEPT {
+            let Some(text) = files.get(kept.file) else { continue };
+            let outcome = documents.write(bucket, kept, text, dialect).await;
+            report.note(kept.field, kept.file, outcome.map_err(|error| error.message().to_owned()));
+        }
+        if let Some(text) = files.get(quota::FILE).filter(|text| says_something(text)) {
+            let outcome = self.set_quota(bucket, text).await;
+            report.note(
+                Some("quota"),
+                quota::FILE,
+                outcome.map_err(|error| error.message().to_owned()),
+            );
+        }
+        for (file, text) in files.iter().filter(|(file, _)| *file != quota::FILE) {
+            if !KEPT.iter().any(|kept| kept.file == file) && says_something(text) {
+                let (field, instead) = refusals::setting(file);
+                report.note(field, file, Err(instead.to_owned()));
+            }
+        }
+        report.finish()
+    }
+
+    async fn set_quota(&self, bucket: &str, text: &[u8]) -> AdminResult<()> {
+        self.request.permissions.check("admin:SetBucketQuota").await?;
+        crate::quota::set_quota(self.admin, bucket, quota::parse(text)?).await
+    }
+}
+
+/// What became of a bucket's files.
+#[derive(Default)]
+struct ImportStatus {
+    fields: Map<String, Value>,
+    /// Errors for which there is no field.
+    others: Vec<String>,
+}
+
+impl ImportStatus {
+    fn note(&mut self, field: Option<&str>, file: &str, outcome: Result<(), String>) {
+        match (field, outcome) {
+            (Some(field), Ok(())) => {
+                self.fields.insert(field.to_owned(), json!({ "isSet": true }));
+            }
+            // Clients show an error only of what is set.
+            (Some(field), Err(why)) => {
+                self.fields.insert(field.to_owned(), json!({ "isSet": true, "error": why }));
+            }
+            (None, Ok(())) => {}
+            (None, Err(why)) => self.others.push(format!("{file}: {why}")),
+        }
+    }
+
+    fn finish(mut self) -> Map<String, Value> {
+        if !self.others.is_empty() {
+            self.fields.insert("error".to_owned(), json!(self.others.join("; ")));
+        }
+        self.fields
+    }
+}
+
+/// Whether a file of MinIO asks for anything: some are there for every bucket.
+fn says_something(text: &[u8]) -> bool {
+    match serde_json::from_slice(text) {
+        Ok(Value::Object(fields)) => fields.values().any(|value| match value {
+            Value::Number(number) => number.as_f64() != Some(0.0),
+            Value::Array(list) => !list.is_empty(),
+            Value::Object(fields) => !fields.is_empty(),
+            _ => false,
+        }),
+        _ => !is_empty_xml(text),
+    }
+}

@@ -1,0 +1,219 @@
+//! `heal/BUCKET/PREFIX`: looks for the shards of every object there, and has those restored that lack some. The client
+//! asks again and again for what was found since.
+//!
+//! ```text
+//! POST heal/B/P ---> a run begins: list, locate each object --> shards lack? --> all nodes heal --> locate again
+//!                                                                                                        |
+//! POST heal/B/P?clientToken=T ---> items found since, `running` ... `finished`  <------------------------+
+//! ```
+//!
+//! Nodes heal by themselves at all times; a run shows that it is done, and does not wait for their next pass.
+
+mod status;
+mod walk;
+
+use std::collections::HashMap;
+
+use bytes::Bytes;
+use holdfast_s3_gateway::admin::{
+    AdminRequest,
+    error::{AdminResult, coded, invalid},
+};
+use holdfast_types::seam::Clock;
+use http::StatusCode;
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+use tokio::{sync::mpsc, task::AbortHandle};
+
+pub(super) use self::status::status;
+
+use self::walk::HealWalk;
+use super::refusals;
+use crate::operations::Admin;
+
+/// Runs at a time; each lists and locates objects.
+const RUNS_MAX: usize = 8;
+
+/// Items that wait for the client. A run waits, too, when nobody takes them.
+const ITEMS_MAX: usize = 1000;
+
+/// A run that nobody asks for ends after this time.
+const IDLE_MICROS_MAX: u64 = 600_000_000;
+
+/// What a run found.
+enum HealFindings {
+    Item(Value),
+    /// The run ended before its end.
+    Failure(String),
+}
+
+/// A run.
+struct HealRun {
+    /// What it is about, `bucket/prefix`.
+    target: String,
+    /// When it began, as the client is told.
+    began: String,
+    asked_at: u64,
+    /// Whether the client was told the end.
+    is_over: bool,
+    found: mpsc::Receiver<HealFindings>,
+    task: AbortHandle,
+}
+
+impl Drop for HealRun {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+/// The runs that were begun at this node.
+#[derive(Default)]
+pub(super) struct HealRuns(Mutex<HashMap<String, HealRun>>);
+
+/// What a client asks for.
+#[derive(Clone, Copy, Default)]
+struct Settings {
+    is_recursive: bool,
+    /// Only look.
+    is_dry: bool,
+}
+
+impl Settings {
+    /// Reads them.
+    fn of(body: &[u8]) -> AdminResult<Self> {
+        if body.is_empty() {
+            return Ok(Self::default());
+        }
+        let asked: Value = serde_json::from_slice(body).map_err(|error| {
+            invalid("XMinioAdminConfigBadJSON", format!("invalid request body: {error}"))
+        })?;
+        let is = |name: &str| asked[name].as_bool().unwrap_or_default();
+        if is("remove") {
+            return Err(refusals::refused(
+                "healing never deletes objects; adminctl quarantine list shows the ones that \
+                 cannot be restored",
+            ));
+        }
+        // 1 looks for shards, 2 reads them all.
+        if asked["scanMode"].as_u64().is_some_and(|mode| mode > 1) {
+            return Err(refusals::refused(
+                "the scrub rereads all data automatically; run adminctl scrub start to start it \
+                 now",
+            ));
+        }
+        Ok(Self { is_recursive: is("recursive"), is_dry: is("dryRun") })
+    }
+}
+
+/// `heal/...`: begins a run, tells what it found, or ends it.
+pub(super) async fn call(
+    admin: &Admin,
+    runs: &HealRuns,
+    request: &AdminRequest<'_>,
+    target: &str,
+    body: &Bytes,
+) -> AdminResult<Value> {
+    let token = request.value("clientToken");
+    if !token.is_empty() {
+        return runs.progress(token, admin.clock.monotonic_micros());
+    }
+    let (ends, restarts) = (request.is_true("forceStop"), request.is_true("forceStart"));
+    let settings = Settings::of(body)?;
+    // A run that only looks may end one that heals.
+    if ends || restarts || !settings.is_dry {
+        admin.replay_guard.admit_request(request, None).await?;
+    }
+    if ends || restarts {
+        runs.end(target);
+    }
+    let began = json!({
+        "clientToken": format!("{:032x}", admin.random.next_u128()),
+        "clientAddress": "",
+        "startTime": admin.now(),
+    });
+    if ends {
+        return Ok(began);
+    }
+    let (bucket, prefix) = target.split_once('/').unwrap_or((target, ""));
+    if !bucket.is_empty() {
+        admin.look_for(bucket).await?;
+    }
+    let view = admin.view()?.clone();
+    let walk = HealWalk {
+        store: admin.store.clone(),
+        view,
+        nodes: admin.reports.clone(),
+        bucket: bucket.to_owned(),
+        prefix: prefix.to_owned(),
+        settings,
+    };
+    runs.begin(walk, target, &began, &*admin.clock)?;
+    Ok(began)
+}
+
+impl HealRuns {
+    fn begin(
+        &self,
+        walk: HealWalk,
+        target: &str,
+        began: &Value,
+        clock: &dyn Clock,
+    ) -> AdminResult<()> {
+        let (now, mut runs) = (clock.monotonic_micros(), self.0.lock());
+        runs.retain(|_, run| !run.is_over && now.saturating_sub(run.asked_at) < IDLE_MICROS_MAX);
+        if runs.len() >= RUNS_MAX {
+            let message =
+                "too many heals are running on this node; wait for one to finish, or stop one";
+            return Err(coded("XMinioHealAlreadyRunning", StatusCode::BAD_REQUEST, message));
+        }
+        let (send, found) = mpsc::channel(ITEMS_MAX);
+        let text = |name: &str| began[name].as_str().unwrap_or_default().to_owned();
+        let task = tokio::spawn(async move {
+            if let Err(error) = walk.run(&send).await {
+                let _ = send.send(HealFindings::Failure(error.to_string())).await;
+            }
+        });
+        let run = HealRun {
+            target: target.to_owned(),
+            began: text("startTime"),
+            asked_at: now,
+            is_over: false,
+            found,
+            task: task.abort_handle(),
+        };
+        runs.insert(text("clientToken"), run);
+        Ok(())
+    }
+
+    /// What a run found since it was asked last.
+    fn progress(&self, token: &str, now: u64) -> AdminResult<Value> {
+        let mut runs = self.0.lock();
+        let Some(run) = runs.get_mut(token) else {
+            let message = "this heal is unknown on this node: it has finished, or another node \
+                           started it; start it again";
+            return Err(coded("XMinioHealNoSuchProcess", StatusCode::BAD_REQUEST, message));
+        };
+        run.asked_at = now;
+        let (mut items, mut summary, mut detail) = (Vec::new(), "running", String::new());
+        while items.len() < ITEMS_MAX && summary == "running" {
+            match run.found.try_recv() {
+                Ok(HealFindings::Item(item)) => items.push(item),
+                Ok(HealFindings::Failure(why)) => (summary, detail) = ("stopped", why),
+                Err(mpsc::error::TryRecvError::Empty) => break,
+                Err(mpsc::error::TryRecvError::Disconnected) => summary = "finished",
+            }
+        }
+        run.is_over = summary != "running";
+        Ok(json!({
+            "summary": summary,
+            "detail": detail,
+            "startTime": run.began,
+            "items": items,
+        }))
+    }
+
+    /// Ends runs about `target`.
+    fn end(&self, target: &str) {
+        self.0.lock().retain(|_, run| run.target != target);
+    }
+}

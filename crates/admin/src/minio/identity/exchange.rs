@@ -1,0 +1,57 @@
+//! All users, groups, policies and keys as an archive, which MinIO exports and imports, too.
+
+use bytes::Bytes;
+use holdfast_iam::directory::exchange::{EntryOutcome, Imported, ImportedKind};
+use holdfast_s3_gateway::admin::{AdminRequest, error::AdminResult};
+use serde_json::{Value, json};
+
+use super::ResponseForm;
+use crate::operations::Admin;
+
+pub(super) async fn export(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<ResponseForm> {
+    Ok(ResponseForm::Zip(admin.users.export(request).await?))
+}
+
+/// Older clients want no report.
+pub(super) async fn import(
+    admin: &Admin,
+    request: &AdminRequest<'_>,
+    call: &str,
+    archive: &Bytes,
+) -> AdminResult<ResponseForm> {
+    let imported = admin.users.import(request, archive.clone(), Vec::new()).await?;
+    Ok(if call == "import-iam-v2" {
+        ResponseForm::Plain(report(imported))
+    } else {
+        ResponseForm::Done
+    })
+}
+
+/// Names by what became of them and by kind. Clients show nothing but names, so that the reason of a failure stands there,
+/// and read nothing at all when there is another field.
+fn report(imported: Vec<Imported>) -> Value {
+    let mut report = json!({ "added": {}, "skipped": {}, "removed": {}, "failed": {} });
+    for Imported { kind, name, outcome } in imported {
+        let kind = match kind {
+            ImportedKind::Policy => "policies",
+            ImportedKind::User => "users",
+            ImportedKind::Group => "groups",
+            ImportedKind::AccessKey => "serviceAccounts",
+            ImportedKind::UserPolicies => "userPolicies",
+            ImportedKind::GroupPolicies => "groupPolicies",
+            ImportedKind::FederatedPolicies => "stsPolicies",
+        };
+        // Policies of somebody come with their names, which are not known here.
+        let entry = if kind.ends_with("Policies") { json!({ &name: [] }) } else { json!(name) };
+        let (became, entry) = match outcome {
+            EntryOutcome::Added => ("added", entry),
+            EntryOutcome::Skipped(_) => ("skipped", entry),
+            EntryOutcome::Failed(why) => ("failed", json!({ "name": format!("{name} ({why})") })),
+        };
+        match &mut report[became][kind] {
+            Value::Array(entries) => entries.push(entry),
+            none => *none = json!([entry]),
+        }
+    }
+    report
+}

@@ -1,0 +1,77 @@
+//! Groups.
+
+use bytes::Bytes;
+use holdfast_iam::directory::{Change, ChangeError};
+use holdfast_s3_gateway::{
+    admin::{AdminRequest, error::AdminResult},
+    identity::users::UsersError,
+};
+use serde::Deserialize;
+use serde_json::json;
+
+use super::{BAD_JSON, ResponseForm, is_enabled, joined, status, time};
+use crate::{
+    operations::Admin,
+    users::{order::DirectoryOrder, parsed, refusal},
+};
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct GroupUpdate {
+    group: String,
+    members: Option<Vec<String>>,
+    group_status: String,
+    is_remove: bool,
+}
+
+/// Brings users in and takes them out. A group is made by its first member, and removed by an order without any.
+pub(super) async fn update(
+    admin: &Admin,
+    request: &AdminRequest<'_>,
+    body: &Bytes,
+) -> AdminResult<ResponseForm> {
+    let GroupUpdate { group, members, group_status, is_remove } = parsed(body, BAD_JSON)?;
+    let users = members.unwrap_or_default();
+    let changes = match (is_remove, users.is_empty()) {
+        (true, true) => vec![Change::RemoveGroup { group }],
+        (true, false) => vec![Change::RemoveMembers { group, users }],
+        (false, _) => {
+            let added = Change::AddMembers { group: group.clone(), users };
+            let status = Some(group_status).filter(|status| !status.is_empty());
+            let is_enabled = status.map(|status| is_enabled(&status)).transpose()?;
+            let enabled = is_enabled.map(|is_enabled| Change::EnableGroup { group, is_enabled });
+            [added].into_iter().chain(enabled).collect()
+        }
+    };
+    admin.users.carry_out(request, DirectoryOrder::new(changes, Vec::new())).await?;
+    Ok(ResponseForm::Done)
+}
+
+pub(super) async fn list(admin: &Admin) -> AdminResult<ResponseForm> {
+    let directory = admin.users.directory().await?;
+    Ok(ResponseForm::Plain(directory.groups().map(|(name, _)| json!(name)).collect()))
+}
+
+pub(super) async fn info(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<ResponseForm> {
+    let (directory, name) = (admin.users.directory().await?, request.value("group"));
+    let missing = || ChangeError::NoSuchGroup { group: name.to_owned() };
+    let group = directory.group(name).ok_or_else(|| refusal(UsersError::Refused(missing())))?;
+    Ok(ResponseForm::Plain(json!({
+        "name": name,
+        "status": status(group.is_enabled),
+        "members": directory.members().remove(name).unwrap_or_default(),
+        "policy": joined(&group.policies),
+        "updatedAt": time(group.updated_micros),
+    })))
+}
+
+pub(super) async fn set_status(
+    admin: &Admin,
+    request: &AdminRequest<'_>,
+) -> AdminResult<ResponseForm> {
+    let (group, is_enabled) =
+        (request.value("group").to_owned(), is_enabled(request.value("status"))?);
+    let change = Change::EnableGroup { group, is_enabled };
+    admin.users.carry_out(request, change.into()).await?;
+    Ok(ResponseForm::Done)
+}

@@ -1,0 +1,265 @@
+//! Further access keys of users, which MinIO calls service accounts, and temporary ones.
+//!
+//! Everybody may see and change his own: whose a key is, [`rights`] looks at.
+
+use bytes::Bytes;
+use holdfast_iam::Dialect;
+use holdfast_iam::directory::{
+    AccessKey, Change, ChangeError, Directory, KeyUpdate, Parent, Secret, exchange::Time,
+    sessions::Session,
+};
+use holdfast_s3_gateway::{
+    admin::{
+        AdminRequest,
+        error::{AdminError, AdminResult, coded},
+    },
+    identity::{Caller, users::UsersError},
+};
+use http::StatusCode;
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
+
+use super::{ResponseForm, is_enabled, opened, policy_of, time};
+use crate::{
+    operations::Admin,
+    users::{
+        KeyRequest, UserAdmin,
+        order::DirectoryOrder,
+        refusal,
+        rights::{self, Touch},
+    },
+};
+
+/// What those need who see keys of others.
+const LIST: &str = "admin:ListServiceAccounts";
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct New {
+    policy: Value,
+    target_user: String,
+    access_key: String,
+    secret_key: String,
+    name: String,
+    description: String,
+    expiration: Time,
+}
+
+/// Makes a key, and what of it the caller has not chosen.
+pub(super) async fn add(
+    admin: &Admin,
+    request: &AdminRequest<'_>,
+    body: &Bytes,
+) -> AdminResult<ResponseForm> {
+    let new: New = opened(admin, request, body).await?;
+    let key = KeyRequest {
+        user: new.target_user,
+        access_key: new.access_key,
+        secret_key: new.secret_key,
+        policy: text_of(&new.policy),
+        name: new.name,
+        description: new.description,
+        expires_micros: new.expiration.0,
+    };
+    let (order, made) = admin.users.new_access_key(request, key, Dialect::Minio).await?;
+    admin.users.carry_out(request, order).await?;
+    let credentials = json!({
+        "accessKey": made.access_key,
+        "secretKey": made.secret_key.0,
+        "expiration": new.expiration,
+    });
+    Ok(ResponseForm::Sealed(json!({ "credentials": credentials })))
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct Update {
+    new_policy: Value,
+    new_secret_key: String,
+    new_status: String,
+    new_name: String,
+    new_description: String,
+    new_expiration: Option<Time>,
+}
+
+/// Changes a key. What is empty stays.
+pub(super) async fn update(
+    admin: &Admin,
+    request: &AdminRequest<'_>,
+    body: &Bytes,
+) -> AdminResult<ResponseForm> {
+    let new: Update = opened(admin, request, body).await?;
+    let given = |text: String| Some(text).filter(|text| !text.is_empty());
+    let update = KeyUpdate {
+        secret: given(new.new_secret_key).map(Secret::new),
+        policy: text_of(&new.new_policy),
+        name: given(new.new_name),
+        description: given(new.new_description),
+        expires_micros: new.new_expiration.map(|time| time.0),
+        is_enabled: given(new.new_status).map(|status| is_enabled(&status)).transpose()?,
+    };
+    let access_key = request.value("accessKey").to_owned();
+    let change = Change::UpdateKey { access_key, update };
+    admin.users.carry_out(request, DirectoryOrder::of_minio(change)).await?;
+    Ok(ResponseForm::Gone)
+}
+
+/// The policy that limits a key, if there is one.
+fn text_of(policy: &Value) -> Option<String> {
+    (!policy.is_null()).then(|| policy.to_string())
+}
+
+pub(super) async fn remove(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<ResponseForm> {
+    let change = Change::RemoveKey { access_key: request.value("accessKey").to_owned() };
+    admin.users.carry_out(request, change.into()).await?;
+    Ok(ResponseForm::Gone)
+}
+
+/// One key. Of users' own and of the caller's temporary one `info-access-key` tells, too.
+pub(super) async fn info(
+    admin: &Admin,
+    request: &AdminRequest<'_>,
+    call: &str,
+) -> AdminResult<ResponseForm> {
+    let permissions = &request.permissions;
+    let directory = admin.users.directory().await?;
+    let access_key = match request.value("accessKey") {
+        "" => request.signer,
+        named => named,
+    };
+    let of_any = call == "info-access-key";
+    let (mut shown, kind) = match permissions.caller() {
+        Caller::Session(session) if of_any && access_key == request.signer => {
+            (of_session(&directory, session), "STS")
+        }
+        _ if of_any && directory.key(access_key).is_none() => {
+            let parent = directory.parent(access_key);
+            rights::check_keys_of(permissions, &directory, &parent, LIST, Touch::Look).await?;
+            (of_user(&directory, access_key)?, "Builtin")
+        }
+        _ => {
+            rights::parent_of(permissions, &directory, access_key, LIST, Touch::Look).await?;
+            let key = directory.key(access_key).ok_or_else(|| missing(access_key))?;
+            let mut shown = of_key(&directory, access_key, key);
+            let policy = key.policy.as_ref().map(|policy| policy.text().to_owned());
+            let implied = || policy_of(&directory, &key.parent).to_string();
+            shown["policy"] = json!(policy.unwrap_or_else(implied));
+            // Lists name the year 1970 for never, and this call nothing.
+            if key.expires_micros == 0 {
+                shown["expiration"] = Value::Null;
+            }
+            (shown, "Service Account")
+        }
+    };
+    if of_any {
+        shown["AccessKey"] = json!(access_key);
+        shown["userType"] = json!(kind);
+        shown["userProvider"] = json!("builtin");
+    }
+    Ok(ResponseForm::Sealed(shown))
+}
+
+/// `temporary-account-info`. Temporary keys are stored nowhere: whoever has one can ask about it.
+pub(super) async fn session(
+    admin: &Admin,
+    request: &AdminRequest<'_>,
+) -> AdminResult<ResponseForm> {
+    let permissions = &request.permissions;
+    let directory = admin.users.directory().await?;
+    match permissions.caller() {
+        Caller::Session(session) if request.value("accessKey") == request.signer => {
+            Ok(ResponseForm::Sealed(of_session(&directory, session)))
+        }
+        _ => Err(missing(request.value("accessKey"))),
+    }
+}
+
+/// The keys of one user.
+pub(super) async fn list(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<ResponseForm> {
+    let permissions = &request.permissions;
+    let directory = admin.users.directory().await?;
+    let parent = UserAdmin::parent_named(request, &directory, request.value("user"))?;
+    rights::check_keys_of(permissions, &directory, &parent, LIST, Touch::Look).await?;
+    Ok(ResponseForm::Sealed(json!({ "accounts": keys_of(&directory, &parent) })))
+}
+
+/// The keys of several users, of all, or of the caller.
+pub(super) async fn list_many(
+    admin: &Admin,
+    request: &AdminRequest<'_>,
+) -> AdminResult<ResponseForm> {
+    let permissions = &request.permissions;
+    let directory = admin.users.directory().await?;
+    let named = request.query.iter().filter(|(name, _)| name == "users");
+    let mut parents: Vec<Parent> = named.map(|(_, user)| directory.parent(user)).collect();
+    if request.is_true("all") {
+        // By this very sentence `mc` knows that it may ask for the caller's own.
+        let refused = |_| coded("AccessDenied", StatusCode::FORBIDDEN, "Access Denied.");
+        rights::check(permissions, LIST).await.map_err(refused)?;
+        let users = directory.users().into_iter().map(|(name, _)| Parent::user(name));
+        parents = std::iter::once(Parent::Root).chain(users).collect();
+    } else if parents.is_empty() {
+        parents.push(UserAdmin::parent_named(request, &directory, "")?);
+    }
+    let has_keys = matches!(request.value("listType"), "" | "all" | "svcacc-only");
+    let mut shown = Map::new();
+    for parent in &parents {
+        rights::check_keys_of(permissions, &directory, parent, LIST, Touch::Look).await?;
+        let keys = if has_keys { keys_of(&directory, parent) } else { json!([]) };
+        let name = directory.name_of(parent).to_owned();
+        shown.insert(name, json!({ "serviceAccounts": keys, "stsKeys": [] }));
+    }
+    Ok(ResponseForm::Sealed(Value::Object(shown)))
+}
+
+fn keys_of(directory: &Directory, parent: &Parent) -> Value {
+    let keys = directory.keys_of(parent).into_iter();
+    keys.map(|(access_key, key)| of_key(directory, access_key, key)).collect()
+}
+
+fn of_key(directory: &Directory, access_key: &str, key: &AccessKey) -> Value {
+    json!({
+        "accessKey": access_key,
+        "parentUser": directory.name_of(&key.parent),
+        "accountStatus": status(key.is_enabled),
+        "impliedPolicy": key.policy.is_none(),
+        "name": key.name,
+        "description": key.description,
+        "expiration": time(key.expires_micros),
+    })
+}
+
+/// A user's own key.
+fn of_user(directory: &Directory, name: &str) -> AdminResult<Value> {
+    let parent = directory.parent(name);
+    let user = directory.user(name);
+    if user.is_none() && parent != Parent::Root {
+        return Err(missing(name));
+    }
+    Ok(json!({
+        "parentUser": name,
+        "accountStatus": status(user.is_none_or(|user| user.is_enabled)),
+        "impliedPolicy": true,
+        "policy": policy_of(directory, &parent).to_string(),
+    }))
+}
+
+fn of_session(directory: &Directory, session: &Session) -> Value {
+    let policy = session.policy.as_ref().map(|policy| policy.text().to_owned());
+    json!({
+        "parentUser": directory.name_of(&session.parent),
+        "accountStatus": status(true),
+        "impliedPolicy": policy.is_none(),
+        "policy": policy.unwrap_or_else(|| policy_of(directory, &session.parent).to_string()),
+        "expiration": time(session.expires_micros),
+    })
+}
+
+const fn status(is_enabled: bool) -> &'static str {
+    if is_enabled { "on" } else { "off" }
+}
+
+fn missing(access_key: &str) -> AdminError {
+    let error = ChangeError::NoSuchKey { access_key: access_key.to_owned() };
+    refusal(UsersError::Refused(error))
+}

@@ -1,0 +1,176 @@
+//! Policies, and who has them.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use holdfast_iam::{
+    Policy,
+    directory::{Change, ChangeError, Directory, Holder},
+};
+use holdfast_s3_gateway::{
+    admin::{
+        AdminRequest,
+        error::{AdminResult, invalid},
+    },
+    identity::users::UsersError,
+};
+use holdfast_types::view::PolicyView;
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
+
+use super::{ResponseForm, list as names, opened, split, time};
+use crate::{
+    operations::Admin,
+    users::{ALREADY_APPLIED, order::DirectoryOrder, refusal, views},
+};
+
+pub(super) async fn add(
+    admin: &Admin,
+    request: &AdminRequest<'_>,
+    body: &Bytes,
+) -> AdminResult<ResponseForm> {
+    let text = String::from_utf8(body.to_vec());
+    let text =
+        text.map_err(|_| invalid("XMinioMalformedIAMPolicy", "the policy must be UTF-8 text"))?;
+    let change = Change::PutPolicy { policy: request.value("name").to_owned(), text };
+    admin.users.carry_out(request, DirectoryOrder::of_minio(change)).await?;
+    Ok(ResponseForm::Done)
+}
+
+pub(super) async fn remove(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<ResponseForm> {
+    let change = Change::RemovePolicy { policy: request.value("name").to_owned() };
+    admin.users.carry_out(request, change.into()).await?;
+    Ok(ResponseForm::Done)
+}
+
+/// All policies, or those that let somebody use a bucket.
+pub(super) async fn list(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<ResponseForm> {
+    let (directory, bucket) = (admin.users.directory().await?, request.value("bucket"));
+    let is_of_bucket = |policy| request.permissions.policy_opens(policy, bucket);
+    let wanted =
+        directory.policies().filter(|(_, known)| bucket.is_empty() || is_of_bucket(&known.policy));
+    let documents = wanted.map(|(name, known)| (name.to_owned(), document(&known.policy)));
+    Ok(ResponseForm::Plain(Value::Object(documents.collect::<Map<_, _>>())))
+}
+
+pub(super) async fn info(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<ResponseForm> {
+    let (directory, name) = (admin.users.directory().await?, request.value("name"));
+    let missing = || ChangeError::NoSuchPolicy { policy: name.to_owned() };
+    let known = directory.policy(name).ok_or_else(|| refusal(UsersError::Refused(missing())))?;
+    let document = document(&known.policy);
+    // Clients of earlier years take the document alone.
+    if request.value("v") != "2" {
+        return Ok(ResponseForm::Plain(document));
+    }
+    Ok(ResponseForm::Plain(json!({
+        "PolicyName": name,
+        "Policy": document,
+        "CreateDate": time(known.created_micros),
+        "UpdateDate": time(known.updated_micros),
+    })))
+}
+
+fn document(policy: &Policy) -> Value {
+    serde_json::from_str(policy.text()).unwrap_or_default()
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Association {
+    policies: Vec<String>,
+    user: String,
+    group: String,
+}
+
+/// Attaches policies, or detaches them. To attach what is attached is an error here, which newer clients take for success.
+pub(super) async fn attach(
+    admin: &Admin,
+    request: &AdminRequest<'_>,
+    body: &Bytes,
+    attaches: bool,
+) -> AdminResult<ResponseForm> {
+    let Association { policies, user, group } = opened(admin, request, body).await?;
+    let holder = match (user.is_empty(), group.is_empty()) {
+        (false, true) => Holder::User(user),
+        (true, false) => Holder::Group(group),
+        _ => return Err(invalid("InvalidArgument", "specify a user or a group")),
+    };
+    let (change, field) = match attaches {
+        true => (Change::Attach { holder, policies }, "policiesAttached"),
+        false => (Change::Detach { holder, policies }, "policiesDetached"),
+    };
+    let policies = match admin.users.carry_out(request, change.into()).await {
+        // After the error clients would say that they took away what nobody had.
+        Err(error) if !attaches && error.code() == ALREADY_APPLIED => Vec::new(),
+        changed => changed?.policies,
+    };
+    Ok(ResponseForm::Sealed(json!({ field: policies, "updatedAt": admin.now() })))
+}
+
+/// Gives a user or a group these policies alone.
+pub(super) async fn set(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<ResponseForm> {
+    let name = request.value("userOrGroup").to_owned();
+    let holder = if request.is_true("isGroup") { Holder::Group(name) } else { Holder::User(name) };
+    let change = Change::SetPolicies { holder, policies: split(request.value("policyName")) };
+    admin.users.carry_out(request, change.into()).await?;
+    Ok(ResponseForm::Done)
+}
+
+/// Who has which policies: by user, by group and by policy. Without a name all are told.
+pub(super) async fn entities(
+    admin: &Admin,
+    request: &AdminRequest<'_>,
+) -> AdminResult<ResponseForm> {
+    let directory = admin.users.directory().await?;
+    let named = |kind: &str| {
+        let pairs = request.query.iter().filter(|(name, _)| name == kind);
+        pairs.map(|(_, value)| value.to_string()).collect::<BTreeSet<String>>()
+    };
+    let (users, groups, policies) = (named("user"), named("group"), named("policy"));
+    let takes_all = users.is_empty() && groups.is_empty() && policies.is_empty();
+    let mut answer = json!({ "timestamp": admin.now() });
+    if takes_all || !users.is_empty() {
+        answer["userMappings"] = of_users(&directory, &users);
+    }
+    if takes_all || !groups.is_empty() {
+        let wanted = directory.groups().filter(|(name, _)| takes_all || groups.contains(*name));
+        let with_some = wanted.filter(|(_, group)| !takes_all || !group.policies.is_empty());
+        let mappings = with_some
+            .map(|(name, group)| json!({ "group": name, "policies": names(&group.policies) }));
+        answer["groupMappings"] = mappings.collect();
+    }
+    if takes_all || !policies.is_empty() {
+        answer["policyMappings"] = of_policies(&directory, &policies);
+    }
+    Ok(ResponseForm::Sealed(answer))
+}
+
+/// The policies of these users and of their groups; of all who have any when nobody is named.
+fn of_users(directory: &Directory, named: &BTreeSet<String>) -> Value {
+    let users = directory.users().into_iter();
+    let users = users.filter(|(name, _)| named.is_empty() || named.contains(*name));
+    let mappings = users.filter_map(|(name, user)| {
+        let groups = user.groups.iter().filter_map(|name| {
+            let group = directory.group(name).filter(|group| !group.policies.is_empty())?;
+            Some(json!({ "group": **name, "policies": names(&group.policies) }))
+        });
+        let groups: Vec<Value> = groups.collect();
+        let has_some = !(named.is_empty() && user.policies.is_empty() && groups.is_empty());
+        let policies = names(&user.policies);
+        let mapping = json!({ "user": name, "policies": policies, "memberOfMappings": groups });
+        has_some.then_some(mapping)
+    });
+    mappings.collect()
+}
+
+/// Who has these policies; of all that somebody has when none is named.
+fn of_policies(directory: &Directory, named: &BTreeSet<String>) -> Value {
+    let policies = views::policies(directory).into_iter();
+    let policies = policies.filter(|one| match named.is_empty() {
+        true => !(one.users.is_empty() && one.groups.is_empty()),
+        false => named.contains(&one.policy),
+    });
+    let shown =
+        |one: PolicyView| json!({ "policy": one.policy, "users": one.users, "groups": one.groups });
+    policies.map(shown).collect()
+}

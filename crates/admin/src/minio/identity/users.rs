@@ -1,0 +1,121 @@
+//! Users.
+
+use bytes::Bytes;
+use holdfast_engine::settings::BucketSettings;
+use holdfast_iam::directory::{Change, ChangeError, Directory, Secret, User};
+use holdfast_s3_gateway::{
+    admin::{AdminRequest, error::AdminResult},
+    identity::{Caller, users::UsersError},
+};
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
+
+use super::{ResponseForm, is_enabled, joined, list as names, opened, status, time};
+use crate::{
+    minio::refusals,
+    operations::Admin,
+    users::{
+        UserAdmin, refusal,
+        rights::{self, Touch},
+    },
+};
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct NewUser {
+    secret_key: String,
+    status: String,
+}
+
+pub(super) async fn add(
+    admin: &Admin,
+    request: &AdminRequest<'_>,
+    body: &Bytes,
+) -> AdminResult<ResponseForm> {
+    let new: NewUser = opened(admin, request, body).await?;
+    let is_enabled = Some(&new.status).filter(|status| !status.is_empty());
+    let change = Change::PutUser {
+        user: request.value("accessKey").to_owned(),
+        secret: Some(new.secret_key).filter(|secret| !secret.is_empty()).map(Secret::new),
+        is_enabled: is_enabled.map(|status| self::is_enabled(status)).transpose()?,
+    };
+    admin.users.carry_out(request, change.into()).await?;
+    Ok(ResponseForm::Done)
+}
+
+/// All users, or those who may use a bucket.
+pub(super) async fn list(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<ResponseForm> {
+    let (directory, bucket) = (admin.users.directory().await?, request.value("bucket"));
+    let settings = match bucket {
+        "" => None,
+        bucket => Some(admin.store.known_settings(bucket).await?),
+    };
+    let is_wanted = |name: &str| {
+        let of_bucket = |settings: &BucketSettings| {
+            let caller = Caller::Key(name.into());
+            let permissions = request.permissions.of_another(caller);
+            let (reads, writes) = permissions.bucket_access(&directory, bucket, settings);
+            reads || writes
+        };
+        settings.as_deref().is_none_or(of_bucket)
+    };
+    let users = directory.users().into_iter().filter(|(name, _)| is_wanted(name));
+    let users = users.map(|(name, user)| (name.to_owned(), shown(user)));
+    Ok(ResponseForm::Sealed(Value::Object(users.collect::<Map<_, _>>())))
+}
+
+pub(super) async fn info(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<ResponseForm> {
+    let permissions = &request.permissions;
+    let directory = admin.users.directory().await?;
+    let (name, action) = (request.value("accessKey"), "admin:GetUser");
+    let parent = directory.parent(name);
+    rights::check_keys_of(permissions, &directory, &parent, action, Touch::Look).await?;
+    Ok(ResponseForm::Plain(shown(find(&directory, name)?)))
+}
+
+pub(super) async fn set_status(
+    admin: &Admin,
+    request: &AdminRequest<'_>,
+) -> AdminResult<ResponseForm> {
+    let (user, is_enabled) =
+        (request.value("accessKey").to_owned(), is_enabled(request.value("status"))?);
+    let change = Change::EnableUser { user, is_enabled };
+    admin.users.carry_out(request, change.into()).await?;
+    Ok(ResponseForm::Done)
+}
+
+pub(super) async fn remove(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<ResponseForm> {
+    let change = Change::RemoveUser { user: request.value("accessKey").to_owned() };
+    admin.users.carry_out(request, change.into()).await?;
+    Ok(ResponseForm::Done)
+}
+
+/// Ends the temporary keys of a user, or those of whoever asks.
+pub(super) async fn end_sessions(
+    admin: &Admin,
+    request: &AdminRequest<'_>,
+) -> AdminResult<ResponseForm> {
+    if !request.is_true("fullRevoke") {
+        return Err(refusals::refused(
+            "token types are not supported; revoke all of the user's temporary credentials instead",
+        ));
+    }
+    let directory = admin.users.directory().await?;
+    let parent = UserAdmin::parent_named(request, &directory, request.value("user"))?;
+    admin.users.carry_out(request, admin.users.end_sessions(parent).into()).await?;
+    Ok(ResponseForm::Gone)
+}
+
+fn find<'d>(directory: &'d Directory, name: &str) -> AdminResult<&'d User> {
+    let missing = || ChangeError::NoSuchUser { user: name.to_owned() };
+    directory.user(name).ok_or_else(|| refusal(UsersError::Refused(missing())))
+}
+
+fn shown(user: &User) -> Value {
+    json!({
+        "status": status(user.is_enabled),
+        "policyName": joined(&user.policies),
+        "memberOf": names(&user.groups),
+        "updatedAt": time(user.updated_micros),
+    })
+}

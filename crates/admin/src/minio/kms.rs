@@ -1,0 +1,64 @@
+//! `mc admin kms key`: `/minio/kms/v1/...`, and `/minio/admin/v3/kms/...` for older clients.
+
+use holdfast_engine::StoreError;
+use holdfast_s3_gateway::admin::{AdminRequest, error::AdminResult};
+use serde_json::{Value, json};
+
+use super::{refusals, rfc_3339};
+use crate::operations::Admin;
+
+/// Carries out a call. `call` is what follows `kms/`.
+pub(super) async fn answer(
+    admin: &Admin,
+    request: &AdminRequest<'_>,
+    call: &str,
+) -> AdminResult<Value> {
+    match (request.method.as_str(), call.strip_prefix("v1/").unwrap_or(call)) {
+        ("GET" | "POST", "status") => status(admin).await,
+        ("GET", "key/list") => list(admin, request.value("pattern")).await,
+        ("GET", "key/status") => key_status(admin, request.value("key-id")).await,
+        ("POST", "key/create") => {
+            admin.replay_guard.admit_request(request, None).await?;
+            admin.create_kms_key(request.required("key-id")?).await?;
+            Ok(json!({}))
+        }
+        _ => Err(refusals::refused(
+            "keys can be created, listed and checked; adminctl kms --help lists the other commands",
+        )),
+    }
+}
+
+async fn status(admin: &Admin) -> AdminResult<Value> {
+    let status = admin.key_ring()?.status().await?;
+    let is_online = status.keys.iter().all(|key| key.failure.is_none());
+    let root = status.root.or(status.node_roots.into_iter().next()).unwrap_or_default();
+    Ok(json!({
+        "name": "Holdfast key ring",
+        "default-key-id": status.default_key,
+        "endpoints": { root: if is_online { "online" } else { "offline" } },
+    }))
+}
+
+/// The keys whose names start with `pattern`, which may end with `*`.
+async fn list(admin: &Admin, pattern: &str) -> AdminResult<Value> {
+    let prefix = pattern.trim_end_matches('*');
+    let keys = admin.kms_keys().await?.into_iter().filter(|key| key.name.starts_with(prefix));
+    let keys = keys
+        .map(|key| json!({ "name": key.name, "createdAt": rfc_3339(key.created_at * 1_000_000) }));
+    Ok(keys.collect())
+}
+
+/// Tests a key, or the default key. As in MinIO, a key that does not work is not an HTTP error.
+async fn key_status(admin: &Admin, name: &str) -> AdminResult<Value> {
+    let ring = admin.key_ring()?;
+    ring.refresh().await?;
+    let name = if name.is_empty() { ring.default_key() } else { name.to_owned() };
+    let error = match admin.kms_keys().await?.into_iter().find(|key| key.name == name) {
+        Some(key) => key.error,
+        None if name == ring.default_key() => {
+            ring.check(&name).await.err().map(|error| error.to_string()).unwrap_or_default()
+        }
+        None => StoreError::NoSuchKmsKey { name: name.clone() }.to_string(),
+    };
+    Ok(json!({ "key-id": name, "encryption-error": error, "decryption-error": error }))
+}

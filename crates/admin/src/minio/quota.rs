@@ -1,0 +1,46 @@
+//! Bucket quotas as MinIO's clients and archives write them.
+
+use holdfast_s3_gateway::admin::error::{AdminResult, invalid};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::refusals::refused;
+
+/// The file of a bucket's quota in an archive.
+pub(super) const FILE: &str = "quota.json";
+
+/// Older clients send the limit as `quota`, and newer ones as `size`.
+#[derive(Deserialize, Default)]
+#[serde(default)]
+struct QuotaDocument {
+    quota: u64,
+    size: u64,
+    rate: u64,
+    requests: u64,
+    quotatype: String,
+}
+
+/// The document of a quota, or of none.
+pub(super) fn document(quota: Option<u64>) -> Value {
+    let bytes = quota.unwrap_or(0);
+    let mut document = json!({ "quota": bytes, "size": bytes, "rate": 0, "requests": 0 });
+    if quota.is_some() {
+        document["quotatype"] = json!("hard");
+    }
+    document
+}
+
+/// The quota in a document; 0 for none.
+pub(super) fn parse(text: &[u8]) -> AdminResult<u64> {
+    let document: QuotaDocument = serde_json::from_slice(text).map_err(|error| {
+        invalid("XMinioAdminConfigBadJSON", format!("invalid quota document: {error}"))
+    })?;
+    if document.rate > 0 || document.requests > 0 {
+        return Err(refused("quotas on bandwidth and requests are not supported; limit the size"));
+    }
+    let bytes = if document.size > 0 { document.size } else { document.quota };
+    if bytes > 0 && !matches!(document.quotatype.as_str(), "" | "hard") {
+        return Err(invalid("InvalidArgument", "the quota type must be hard"));
+    }
+    Ok(bytes)
+}

@@ -1,0 +1,61 @@
+//! `service?action=`: restarts or stops the processes of all nodes.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::{FutureExt as _, StreamExt as _, future::ready};
+use holdfast_s3_gateway::admin::{
+    AdminBody, AdminRequest,
+    error::{AdminResult, coded, invalid},
+};
+use holdfast_types::{node_url::authority_of, view::ProcessOrder};
+use http::{Response, StatusCode};
+use serde_json::{Value, json};
+use tokio::sync::oneshot;
+
+use super::refusals;
+use crate::{operations::Admin, response, restart::Nodes};
+
+/// A client that hears nothing may give up. The answer may begin with empty lines.
+const QUIET_MAX: Duration = Duration::from_secs(5);
+
+/// Answers the call when all nodes have their orders.
+pub(super) async fn order(
+    admin: &Admin,
+    request: &AdminRequest<'_>,
+) -> AdminResult<Response<AdminBody>> {
+    let (action, is_dry) = (request.value("action").to_owned(), request.is_true("dry-run"));
+    let is_restart = match action.as_str() {
+        "restart" => true,
+        "stop" => false,
+        "freeze" | "unfreeze" => return Err(refusals::refused(refusals::FREEZE)),
+        _ => return Err(invalid("InvalidArgument", format!("unknown action {action:?}"))),
+    };
+    let nodes = Nodes { reports: admin.nodes()?.clone(), view: admin.view()?.clone() };
+    let Ok(turn) = admin.restart_turn.clone().try_lock_owned() else {
+        let message = "a restart is already in progress; wait until it finishes";
+        return Err(coded("OperationAborted", StatusCode::CONFLICT, message));
+    };
+    if !is_dry {
+        admin.replay_guard.admit_request(request, None).await?;
+    }
+    let (send, reported) = oneshot::channel();
+    tokio::spawn(async move {
+        let outcomes = match (is_restart, is_dry) {
+            (_, true) => nodes.look(is_restart).await,
+            (true, false) => nodes.restart().await,
+            (false, false) => nodes.order_all(ProcessOrder::Stop).await,
+        };
+        let results = outcomes.iter().map(|(node, outcome)| {
+            let error = outcome.as_ref().err().map_or("", String::as_str);
+            json!({ "host": authority_of(node), "err": error })
+        });
+        let results: Value = results.collect();
+        // Nobody may wait for it any more.
+        let _ = send.send(json!({ "action": action, "dryRun": is_dry, "results": results }));
+        drop(turn);
+    });
+    let line = reported.into_stream().filter_map(|reported| ready(reported.ok()));
+    let line = line.map(|answer| Bytes::from(answer.to_string())).boxed();
+    Ok(response::typed("application/json", response::streamed(line, QUIET_MAX, b"\n")))
+}

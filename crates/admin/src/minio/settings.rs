@@ -1,0 +1,134 @@
+//! Settings that `mc admin config` and `mc idp` read. Nodes are set up by flags and variables when they start, so that the
+//! region and the identity provider are all that has the same meaning here; nothing can be changed while they run.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use futures::StreamExt as _;
+use holdfast_engine::StoreError;
+use holdfast_s3_gateway::admin::{
+    AdminBody, AdminRequest,
+    error::{AdminError, AdminResult, invalid},
+};
+use holdfast_types::view::NodeQuestion;
+use http::{HeaderValue, Response};
+use serde_json::{Value, json};
+
+use super::refusals::{self, SETTINGS, SUBSCRIPTION};
+use crate::operations::Admin;
+
+const REGION: &str = "region";
+
+/// The settings of an identity provider, by their names here and at MinIO.
+const OPENID: [(&str, &str); 4] = [
+    ("HOLDFAST_OPENID_CONFIG_URL", "config_url"),
+    ("HOLDFAST_OPENID_CLIENT_ID", "client_id"),
+    ("HOLDFAST_OPENID_CLAIM_NAME", "claim_name"),
+    ("HOLDFAST_OPENID_ROLE_POLICY", "role_policy"),
+];
+
+/// MinIO's name for a provider that was given none.
+const UNNAMED: &str = "_";
+
+/// `help-config-kv`: which settings there are.
+pub(super) fn help(request: &AdminRequest<'_>) -> AdminResult<Value> {
+    let (system, key) = (request.value("subSys"), request.value("key"));
+    let (name, description) = match system {
+        "" => (REGION, "the location of the cluster"),
+        REGION if matches!(key, "" | "name") => ("name", "the region that HeadBucket returns"),
+        _ => return Err(unknown(system)),
+    };
+    Ok(json!({
+        "subSys": system,
+        "description": if system.is_empty() { "" } else { "the location of the cluster" },
+        "multipleTargets": false,
+        "keysHelp": [{
+            "key": name,
+            "description": description,
+            "optional": true,
+            "type": "string",
+            "multipleTargets": false,
+        }],
+    }))
+}
+
+/// The text of an answer that is sealed.
+pub(super) async fn secret_answer(
+    admin: &Admin,
+    request: &AdminRequest<'_>,
+    call: &str,
+) -> AdminResult<String> {
+    let all = format!("{REGION} name={}\n", admin.region);
+    match call {
+        "config" => Ok(all),
+        "get-config-kv" => {
+            // `region:target` names one of several of a kind.
+            let system = request.value("key").split([':', ' ']).next().unwrap_or_default();
+            match system {
+                REGION => Ok(all),
+                "subnet" | "callhome" => Err(refusals::refused(SUBSCRIPTION)),
+                _ => Err(unknown(system)),
+            }
+        }
+        "idp-config/openid" => {
+            let provider = json!({ "type": "openid", "name": UNNAMED, "enabled": true });
+            let is_there = !provider_settings(admin).await?.is_empty();
+            Ok(if is_there { json!([provider]) } else { json!([]) }.to_string())
+        }
+        "idp-config/openid/_" => {
+            let settings = provider_settings(admin).await?;
+            if settings.is_empty() {
+                return Err(refusals::refused("no identity provider is configured"));
+            }
+            let info = settings.into_iter().map(
+                |(key, value)| json!({ "key": key, "value": value, "isCfg": true, "isEnv": true }),
+            );
+            let info = info.collect::<Vec<_>>();
+            Ok(json!({ "type": "openid", "name": UNNAMED, "info": info }).to_string())
+        }
+        // Nothing was ever changed, and LDAP is not asked.
+        "list-config-history-kv" | "idp-config/ldap" => Ok("[]".to_owned()),
+        _ => Err(refusals::of(request.method, call)),
+    }
+}
+
+/// The settings of this node's identity provider, by MinIO's names; none without a provider. No secret belongs to them.
+async fn provider_settings(admin: &Admin) -> AdminResult<Vec<(&'static str, String)>> {
+    let Some(reports) = &admin.reports else { return Ok(Vec::new()) };
+    let said = match reports.ask_here(&NodeQuestion::Settings).await.report {
+        Ok(mut documents) => documents.next().await.unwrap_or_else(|| Err("nothing".to_owned())),
+        Err(why) => Err(why),
+    };
+    let read = |said: Bytes| {
+        serde_json::from_slice::<BTreeMap<String, String>>(&said).map_err(|error| error.to_string())
+    };
+    let mut settings = said.and_then(read).map_err(|why| {
+        AdminError::from(StoreError::Internal {
+            message: format!("cannot read the node's settings: {why}"),
+        })
+    })?;
+    let known = OPENID.into_iter();
+    Ok(known.filter_map(|(ours, theirs)| Some((theirs, settings.remove(ours)?))).collect())
+}
+
+/// `set-config-kv`: what is so already is confirmed.
+pub(super) async fn set(
+    admin: &Admin,
+    request: &AdminRequest<'_>,
+    body: Bytes,
+) -> AdminResult<Response<AdminBody>> {
+    let asked = admin.open(request, body).await?;
+    let asked = String::from_utf8(asked);
+    let asked = asked.map_err(|_| invalid("XMinioAdminConfigBadJSON", "the body is not text"))?;
+    let is_so = asked.split_whitespace().eq([REGION, &format!("name={}", admin.region)]);
+    if !is_so {
+        return Err(refusals::refused(SETTINGS));
+    }
+    let mut answer = Response::new(AdminBody::empty());
+    answer.headers_mut().insert("x-minio-config-applied", HeaderValue::from_static("true"));
+    Ok(answer)
+}
+
+fn unknown(system: &str) -> AdminError {
+    refusals::refused(&format!("there is no setting {system:?} here: {SETTINGS}"))
+}

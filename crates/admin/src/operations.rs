@@ -1,0 +1,196 @@
+//! [`Admin`]: the operations on a cluster that all admin APIs share, and what they work with.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use holdfast_engine::{ObjectStore, keys::KeyRing};
+use holdfast_s3_gateway::{
+    GatewayConfig, GatewayService,
+    admin::error::{AdminResult, invalid, not_implemented},
+    usage::UsageCounter,
+};
+use holdfast_types::{
+    seam::{Clock, Random},
+    view::{ClusterView, NodeQuestion, RequestFilter, SizesView, is_status},
+};
+
+use crate::{
+    cluster::AdminView,
+    health::ClusterHealth,
+    level::LevelControl,
+    replay_guard::{KnownOrders, OrderWitness, ReplayGuard},
+    reports::{self, NodeReport, NodeReports},
+    restart::RestartTurn,
+    sealed::SealedBodies,
+    users::UserAdmin,
+};
+
+/// Returns the sizes of this node. Those of its drives change when disks are mounted or replaced.
+type SizesSource = Arc<dyn Fn() -> SizesView + Send + Sync>;
+
+/// What the daemon gives the administration.
+pub struct AdminConfig {
+    /// The store, without any request's permissions.
+    pub store: Arc<dyn ObjectStore>,
+    /// The clock.
+    pub clock: Arc<dyn Clock>,
+    /// The source of tickets and new credentials.
+    pub random: Arc<dyn Random>,
+    /// The cluster's region.
+    pub region: String,
+    /// The drives and sets. Without it, requests about them get `NotImplemented`.
+    pub view: Option<Arc<dyn AdminView>>,
+    /// The cluster level. Without it, requests about it get `NotImplemented`.
+    pub level: Option<Arc<dyn LevelControl>>,
+    /// The reports of the nodes. Without it, there are none.
+    pub reports: Option<Arc<dyn NodeReports>>,
+    /// The key ring. Without it, there is no key management.
+    pub keys: Option<Arc<KeyRing>>,
+    /// The limits and sizes of this node.
+    pub sizes: SizesSource,
+    /// Hosts and ports of the other nodes. This node rejects requests that are signed for them.
+    pub other_nodes: Vec<String>,
+    /// Requests that were carried out without a ticket. The node's peers add theirs.
+    pub known_orders: Arc<KnownOrders>,
+    /// The other nodes, which are notified of such requests first.
+    pub order_witnesses: Vec<Arc<dyn OrderWitness>>,
+}
+
+impl AdminConfig {
+    /// The administration of a gateway that knows nothing about drives or other nodes.
+    #[must_use]
+    pub fn new(store: Arc<dyn ObjectStore>, gateway: &GatewayConfig) -> Self {
+        Self {
+            store,
+            clock: gateway.clock.clone(),
+            random: gateway.random.clone(),
+            region: gateway.region.clone(),
+            view: None,
+            level: None,
+            reports: None,
+            keys: gateway.encryption.keys.clone(),
+            sizes: Arc::new(SizesView::default),
+            other_nodes: Vec::new(),
+            known_orders: KnownOrders::new(gateway.clock.clone()),
+            order_witnesses: Vec::new(),
+        }
+    }
+}
+
+/// The administration of a cluster, as one node carries it out.
+pub struct Admin {
+    /// The health of the cluster, cached for callers that poll.
+    pub health: ClusterHealth,
+    /// The usage of the buckets.
+    pub usage: Arc<UsageCounter>,
+    pub(crate) store: Arc<dyn ObjectStore>,
+    view: Option<Arc<dyn AdminView>>,
+    level: Option<Arc<dyn LevelControl>>,
+    pub(crate) reports: Option<Arc<dyn NodeReports>>,
+    pub(crate) keys: Option<Arc<KeyRing>>,
+    pub(crate) sizes: SizesSource,
+    pub(crate) replay_guard: Arc<ReplayGuard>,
+    pub(crate) users: UserAdmin,
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) random: Arc<dyn Random>,
+    pub(crate) region: String,
+    /// This node's URL.
+    pub(crate) node: String,
+    pub(crate) restart_turn: RestartTurn,
+    pub(crate) sealed: SealedBodies,
+}
+
+impl Admin {
+    pub(crate) fn new(gateway: &GatewayService, config: AdminConfig) -> Self {
+        let replay_guard = Arc::new(ReplayGuard::new(
+            config.clock.clone(),
+            config.random.clone(),
+            config.other_nodes,
+            config.known_orders,
+            config.order_witnesses,
+        ));
+        let users = UserAdmin {
+            users: gateway.users().clone(),
+            store: config.store.clone(),
+            replay_guard: replay_guard.clone(),
+            clock: config.clock.clone(),
+            random: config.random.clone(),
+        };
+        let node = (config.sizes)().node;
+        Self {
+            health: ClusterHealth::new(config.view.clone(), &node, config.clock.clone()),
+            usage: gateway.usage().clone(),
+            store: config.store,
+            view: config.view,
+            level: config.level,
+            reports: config.reports,
+            keys: config.keys,
+            sizes: config.sizes,
+            replay_guard,
+            users,
+            clock: config.clock,
+            random: config.random,
+            region: config.region,
+            node,
+            restart_turn: RestartTurn::default(),
+            sealed: SealedBodies::new(),
+        }
+    }
+
+    /// The drives and sets.
+    pub(crate) fn view(&self) -> AdminResult<&Arc<dyn AdminView>> {
+        self.view.as_ref().ok_or_else(|| not_implemented("the admin API on this node"))
+    }
+
+    /// The cluster level.
+    pub(crate) fn level(&self) -> AdminResult<&Arc<dyn LevelControl>> {
+        self.level.as_ref().ok_or_else(|| not_implemented("the cluster level on this node"))
+    }
+
+    /// The reports of the nodes.
+    pub(crate) fn nodes(&self) -> AdminResult<&Arc<dyn NodeReports>> {
+        self.reports.as_ref().ok_or_else(|| not_implemented("node reports on this node"))
+    }
+
+    /// The current state of the cluster.
+    pub(crate) async fn cluster(&self) -> AdminResult<ClusterView> {
+        Ok(self.view()?.cluster().await)
+    }
+
+    /// Checks that a bucket exists.
+    pub(crate) async fn look_for(&self, bucket: &str) -> AdminResult<()> {
+        self.store.bucket(bucket).await?;
+        Ok(())
+    }
+
+    /// The reply of each node that is online.
+    pub(crate) async fn said_by_all(&self, question: &NodeQuestion) -> Vec<Bytes> {
+        let Some(nodes) = &self.reports else { return Vec::new() };
+        reports::first_documents(nodes.as_ref(), question).await
+    }
+
+    /// The client requests that match `filter`, from each node, as they finish.
+    pub(crate) async fn trace(&self, filter: RequestFilter) -> AdminResult<Vec<NodeReport>> {
+        if let Some(wrong) = filter.statuses.iter().find(|status| !is_status(status)) {
+            let message = format!("{wrong} is not a status code such as 404 or 5xx");
+            return Err(invalid("InvalidArgument", message));
+        }
+        let node = filter.node.clone();
+        self.follow(&NodeQuestion::Requests(filter), &node).await
+    }
+
+    /// The last log lines of `node`, and then its new ones. An empty name stands for all nodes.
+    pub(crate) async fn follow_log(&self, node: &str) -> AdminResult<Vec<NodeReport>> {
+        self.follow(&NodeQuestion::LogFeed, node).await
+    }
+
+    async fn follow(&self, question: &NodeQuestion, node: &str) -> AdminResult<Vec<NodeReport>> {
+        let wanted = RequestFilter { node: node.to_owned(), ..RequestFilter::default() };
+        let mut reports = self.nodes()?.ask_all(question).await;
+        reports.retain(|report| wanted.takes_node(&report.node));
+        if reports.is_empty() {
+            return Err(invalid("InvalidArgument", format!("there is no node named {node}")));
+        }
+        Ok(reports)
+    }
+}

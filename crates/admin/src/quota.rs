@@ -1,0 +1,46 @@
+//! The usage and quotas of buckets.
+
+use holdfast_engine::{StoreError, api::BucketReport, settings::QUOTA};
+use holdfast_s3_gateway::admin::error::AdminResult;
+use holdfast_types::{ClusterLevel, view::BucketUsageView};
+
+use crate::operations::Admin;
+
+/// The current usage of one bucket, or of all.
+pub(crate) async fn bucket_usage(
+    admin: &Admin,
+    only: Option<&str>,
+) -> AdminResult<Vec<BucketUsageView>> {
+    let mut buckets = admin.store.usage().await?;
+    if let Some(only) = only {
+        buckets.retain(|bucket, _| bucket == only);
+        if buckets.is_empty() {
+            return Err(StoreError::NoSuchBucket { bucket: only.to_owned() }.into());
+        }
+    }
+    let view = |(bucket, BucketReport { usage, quota, .. })| BucketUsageView {
+        bucket,
+        objects: usage.objects,
+        versions: usage.versions,
+        delete_markers: usage.delete_markers,
+        bytes: usage.bytes,
+        quota_bytes: quota,
+    };
+    Ok(buckets.into_iter().map(view).collect())
+}
+
+/// Sets a bucket's quota; 0 removes it.
+pub(crate) async fn set_quota(admin: &Admin, bucket: &str, bytes: u64) -> AdminResult<()> {
+    if bytes > 0 {
+        // Older nodes would keep the setting, but not enforce it.
+        admin.store.require_level(ClusterLevel::VERSIONS, "a bucket quota").await?;
+    }
+    let edit = |texts: &mut std::collections::BTreeMap<String, String>| {
+        match bytes {
+            0 => texts.remove(QUOTA),
+            _ => texts.insert(QUOTA.to_owned(), bytes.to_string()),
+        };
+        Ok(())
+    };
+    Ok(admin.store.configure(bucket, &edit).await?)
+}

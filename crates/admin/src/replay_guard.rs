@@ -1,0 +1,348 @@
+//! An order of an operator is carried out once, however often it is sent. Without this, anybody who captured an order
+//! could send it again for a quarter of an hour, to this node or to another one.
+//!
+//! - The node gives out a **ticket** for one order. The order is worth nothing at another node, a second time, or after
+//!   a restart. adminctl asks for a ticket each time.
+//! - An order without a ticket is remembered by its signature for as long as that holds, and the other nodes are told of
+//!   it before it is carried out. A node refuses orders that it knows or that another node knew, and those that were
+//!   signed before its process began, for another node, or by a clock that is ahead: after a restart a node that is
+//!   alone could not know them.
+
+use std::{collections::HashMap, sync::Arc};
+
+use async_trait::async_trait;
+use futures::future::join_all;
+use holdfast_s3_gateway::{
+    admin::{
+        AdminRequest,
+        error::{AdminError, AdminResult, coded, invalid},
+    },
+    identity::Caller,
+};
+use holdfast_sigv4::date;
+use holdfast_types::seam::{Clock, Random};
+use http::StatusCode;
+use parking_lot::Mutex;
+
+/// A ticket is used at once or never.
+const TICKET_MICROS: u64 = 60_000_000;
+
+/// How long a signature holds: a quarter of an hour, by a clock that may be ahead by another quarter.
+const SIGNATURE_MICROS: u64 = 1_800_000_000;
+
+/// How far the clock may be ahead that an order without a ticket was signed by. Who restarts a node within this time
+/// after such an order can have it carried out again.
+const AHEAD_MICROS_MAX: u64 = 5_000_000;
+
+/// The most orders and tickets that are remembered.
+const KNOWN_MAX: usize = 65_536;
+
+/// What of that users can fill, who may all change their own access keys: root can always act.
+const OF_USERS_MAX: usize = KNOWN_MAX / 2;
+
+/// Texts that are remembered, each for some time.
+struct ReplayMemory {
+    clock: Arc<dyn Clock>,
+    /// The time until which each is remembered.
+    known: Mutex<HashMap<String, u64>>,
+}
+
+/// What became of a text that was to be remembered.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum ReplayVerdict {
+    New,
+    Known,
+    NoRoom,
+}
+
+impl ReplayMemory {
+    fn new(clock: Arc<dyn Clock>) -> Self {
+        Self { clock, known: Mutex::default() }
+    }
+
+    /// Remembers `text` for `micros`, if it is not known already, and there are fewer than `room`.
+    fn add(&self, text: &str, micros: u64, room: usize) -> ReplayVerdict {
+        let (now, mut known) = (self.clock.monotonic_micros(), self.known.lock());
+        if known.len() >= room {
+            known.retain(|_, until| now < *until);
+        }
+        if known.get(text).is_some_and(|until| now < *until) {
+            return ReplayVerdict::Known;
+        }
+        if known.len() >= room {
+            return ReplayVerdict::NoRoom;
+        }
+        known.insert(text.to_owned(), now + micros);
+        ReplayVerdict::New
+    }
+
+    /// Forgets `text`; whether it was known.
+    fn take(&self, text: &str) -> bool {
+        let until = self.known.lock().remove(text);
+        until.is_some_and(|until| self.clock.monotonic_micros() < until)
+    }
+}
+
+/// The orders that this node has carried out or was told of.
+pub struct KnownOrders(ReplayMemory);
+
+impl KnownOrders {
+    /// No orders yet.
+    #[must_use]
+    pub fn new(clock: Arc<dyn Clock>) -> Arc<Self> {
+        Arc::new(Self(ReplayMemory::new(clock)))
+    }
+
+    /// Remembers an order that another node is about to carry out. Returns whether it may not do so: the order is known
+    /// here, or there is no room to remember it.
+    #[must_use]
+    pub fn witness(&self, order: &str) -> bool {
+        self.0.add(order, SIGNATURE_MICROS, KNOWN_MAX) != ReplayVerdict::New
+    }
+}
+
+/// Another node of the cluster, which is told of orders before they are carried out here.
+#[async_trait]
+pub trait OrderWitness: Send + Sync + 'static {
+    /// Whether the node knows the order already. A node that cannot be asked knows nothing.
+    async fn knows(&self, order: &str) -> bool;
+}
+
+/// Admits each order once.
+pub(crate) struct ReplayGuard {
+    clock: Arc<dyn Clock>,
+    random: Arc<dyn Random>,
+    /// When the process began, in the form of a request's date.
+    began: String,
+    /// Hosts and ports of the cluster's other nodes.
+    others: Vec<String>,
+    tickets: ReplayMemory,
+    orders: Arc<KnownOrders>,
+    witnesses: Vec<Arc<dyn OrderWitness>>,
+}
+
+impl ReplayGuard {
+    pub(crate) fn new(
+        clock: Arc<dyn Clock>,
+        random: Arc<dyn Random>,
+        others: Vec<String>,
+        orders: Arc<KnownOrders>,
+        witnesses: Vec<Arc<dyn OrderWitness>>,
+    ) -> Self {
+        let (began, tickets) = (dated(clock.wall_micros()), ReplayMemory::new(clock.clone()));
+        Self { clock, random, began, others, tickets, orders, witnesses }
+    }
+
+    /// A ticket for one order of whoever sent a request.
+    pub(crate) fn ticket(&self, caller: &Caller) -> AdminResult<String> {
+        let ticket = format!("{:032x}", self.random.next_u128());
+        new_only(self.tickets.add(&ticket, TICKET_MICROS, room_of(caller))).map(|()| ticket)
+    }
+
+    /// Admits the order that a verified request is, once.
+    pub(crate) async fn admit_request(
+        &self,
+        request: &AdminRequest<'_>,
+        ticket: Option<&str>,
+    ) -> AdminResult<()> {
+        let signed_at = request.headers.get("x-amz-date").and_then(|date| date.to_str().ok());
+        let room = room_of(request.permissions.caller());
+        self.admit(request.signature, ticket, signed_at, request.host, room).await
+    }
+
+    /// Admits an order for `host` once. `signed_at` is its `x-amz-date`.
+    async fn admit(
+        &self,
+        order: &str,
+        ticket: Option<&str>,
+        signed_at: Option<&str>,
+        host: &str,
+        room: usize,
+    ) -> AdminResult<()> {
+        if let Some(ticket) = ticket {
+            let message = "the ticket is from another node or was already used; request a new one";
+            let holds = self.tickets.take(ticket);
+            return if holds { Ok(()) } else { Err(refused("StaleTicket", message)) };
+        }
+        let Some(signed_at) = signed_at else {
+            return Err(invalid(
+                "InvalidRequest",
+                "admin requests must be signed in the headers, with x-amz-date",
+            ));
+        };
+        // Presigned URLs may live longer than orders are remembered.
+        let oldest = self.clock.wall_micros().saturating_sub(SIGNATURE_MICROS / 2);
+        if signed_at < self.began.as_str() || signed_at < dated(oldest).as_str() {
+            return Err(refused(
+                "RequestExpired",
+                "the request was signed too long ago, or before this node started; sign it \
+                 again, and if that does not help, check whether the client's clock is behind \
+                 this node's",
+            ));
+        }
+        let latest = self.clock.wall_micros() + AHEAD_MICROS_MAX;
+        if signed_at > dated(latest).as_str() {
+            return Err(refused(
+                "RequestTimeTooSkewed",
+                "the client's clock is more than 5 s ahead of this node's; correct it, or \
+                 request a ticket",
+            ));
+        }
+        if self.others.iter().any(|other| other == host) {
+            return Err(refused(
+                "AccessDenied",
+                format!("this admin request was signed for {host}; send it there"),
+            ));
+        }
+        // The signature covers the host: the same order to each node by its name is one for each. What it does not cover,
+        // such as the number of spaces in a header, does not make another order.
+        new_only(self.orders.0.add(order, SIGNATURE_MICROS, room))?;
+        // Each node remembers the order before it asks the others. Of two that have it at the same time neither carries it out,
+        // or one.
+        let asked = self.witnesses.iter().map(|witness| witness.knows(order));
+        let is_known = join_all(asked).await.contains(&true);
+        new_only(if is_known { ReplayVerdict::Known } else { ReplayVerdict::New })
+    }
+}
+
+/// How much may be remembered before an order of whoever sent a request has no room.
+fn room_of(caller: &Caller) -> usize {
+    if caller.is_root() { KNOWN_MAX } else { OF_USERS_MAX }
+}
+
+fn new_only(remembered: ReplayVerdict) -> AdminResult<()> {
+    match remembered {
+        ReplayVerdict::New => Ok(()),
+        ReplayVerdict::Known => Err(refused(
+            "AccessDenied",
+            "this admin request was already received; sign it again and retry",
+        )),
+        ReplayVerdict::NoRoom => {
+            let message = "too many admin requests in a short time; retry later";
+            Err(coded("SlowDown", StatusCode::SERVICE_UNAVAILABLE, message))
+        }
+    }
+}
+
+fn refused(code: &str, message: impl Into<String>) -> AdminError {
+    coded(code, StatusCode::FORBIDDEN, message)
+}
+
+/// A time in the form of `x-amz-date`. Such texts sort as their times do.
+fn dated(micros: u64) -> String {
+    date::text(i64::try_from(micros / 1_000_000).unwrap_or_default())
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+    use holdfast_types::seam::{ManualClock, SeededRandom};
+
+    use super::*;
+
+    /// 2023-11-14T22:13:20Z.
+    const NOW_MICROS: u64 = 1_700_000_000_000_000;
+
+    /// The orders that another node knows.
+    struct Other(Arc<KnownOrders>);
+
+    #[async_trait]
+    impl OrderWitness for Other {
+        async fn knows(&self, order: &str) -> bool {
+            self.0.witness(order)
+        }
+    }
+
+    fn node(clock: &ManualClock, seed: u64) -> ReplayGuard {
+        beside(clock, seed, &[])
+    }
+
+    fn beside(clock: &ManualClock, seed: u64, others: &[&ReplayGuard]) -> ReplayGuard {
+        let clock: Arc<dyn Clock> = Arc::new(clock.clone());
+        let witnesses = others.iter().map(|other| Arc::new(Other(other.orders.clone())) as _);
+        let (random, witnesses) = (Arc::new(SeededRandom::new(seed)), witnesses.collect());
+        let others = vec!["node2:9000".to_owned()];
+        ReplayGuard::new(clock.clone(), random, others, KnownOrders::new(clock), witnesses)
+    }
+
+    fn send(
+        node: &ReplayGuard,
+        host: &str,
+        date: &str,
+        ticket: Option<&str>,
+    ) -> Result<(), String> {
+        // The signature covers date and host.
+        let signature = format!("{host} {}", date.trim());
+        let admitted = node.admit(&signature, ticket, Some(date), host, KNOWN_MAX).now_or_never();
+        let admitted = admitted.expect("the doubles answer at once");
+        admitted.map_err(|error| error.message().to_owned())
+    }
+
+    /// Goal: whoever captured an order that went through a balancer cannot have another node carry it out, too. Method: two nodes, one of
+    /// which is told by the other; the order is sent to both, in both directions.
+    #[test]
+    fn an_order_is_carried_out_by_one_node() {
+        let clock = ManualClock::at(NOW_MICROS);
+        let there = node(&clock, 2);
+        let here = beside(&clock, 1, &[&there]);
+        assert_eq!(send(&here, "balancer", "20231114T221320Z", None), Ok(()));
+        let again = send(&there, "balancer", "20231114T221320Z", None);
+        assert!(again.expect_err("it was told").contains("already received"));
+        assert_eq!(send(&there, "balancer", "20231114T221321Z", None), Ok(()));
+        let again = send(&here, "balancer", "20231114T221321Z", None);
+        assert!(again.expect_err("it asked").contains("already received"));
+        // The same second, the same action, to each node by its name: two orders.
+        assert_eq!(send(&here, "node1:9000", "20231114T221322Z", None), Ok(()));
+        assert_eq!(send(&there, "node3:9000", "20231114T221322Z", None), Ok(()));
+    }
+
+    /// Goal: an order with a ticket is worth nothing twice, elsewhere, later, or after a restart. Method: each of them.
+    #[test]
+    fn a_ticket_is_for_one_order_at_one_node() {
+        let clock = ManualClock::at(NOW_MICROS);
+        let (here, there) = (node(&clock, 1), node(&clock, 2));
+        let ticket = here.ticket(&Caller::Anonymous).expect("given");
+        let date = "20231114T221320Z";
+        assert!(send(&there, "balancer", date, Some(&ticket)).is_err());
+        assert_eq!(send(&here, "balancer", date, Some(&ticket)), Ok(()));
+        assert!(send(&here, "balancer", date, Some(&ticket)).is_err());
+        let late = here.ticket(&Caller::Anonymous).expect("given");
+        clock.advance_micros(TICKET_MICROS);
+        assert!(send(&here, "balancer", date, Some(&late)).is_err());
+    }
+
+    /// Goal: without a ticket an order is carried out once, too. Method: the same again, at another node, and
+    /// after a restart.
+    #[test]
+    fn an_order_is_remembered_while_its_signature_holds() {
+        let clock = ManualClock::at(NOW_MICROS);
+        let here = node(&clock, 1);
+        let date = "20231114T221320Z";
+        assert_eq!(send(&here, "node1:9000", date, None), Ok(()));
+        clock.advance_micros(SIGNATURE_MICROS / 2 - 1);
+        assert!(
+            send(&here, "node1:9000", date, None).expect_err("again").contains("already received")
+        );
+        assert!(send(&here, "node1:9000", "20231114T221320Z  ", None).is_err(), "spaces");
+        assert_eq!(send(&here, "node1:9000", "20231114T221321Z", None), Ok(()));
+        assert!(
+            send(&here, "node2:9000", "20231114T221322Z", None).expect_err("its").contains("node2")
+        );
+        let ahead = send(&here, "node1:9000", "20231114T223000Z", None);
+        assert!(ahead.expect_err("a quarter of an hour later").contains("ahead"));
+        let restarted = node(&clock, 1);
+        assert!(
+            send(&restarted, "node1:9000", date, None).expect_err("old").contains("node started")
+        );
+    }
+
+    /// Goal: users who send orders without end keep nobody but each other from it. Method: one user fills the room.
+    #[test]
+    fn root_has_room() {
+        let user = Caller::Key("ann".into());
+        let node = node(&ManualClock::at(NOW_MICROS), 1);
+        let given = (0..KNOWN_MAX).take_while(|_| node.ticket(&user).is_ok()).count();
+        assert_eq!(given, OF_USERS_MAX);
+        assert!(node.ticket(&Caller::Root).is_ok());
+    }
+}

@@ -1,0 +1,102 @@
+//! Documents of reports, and what must not stand in them.
+
+use bytes::Bytes;
+use futures::{StreamExt as _, future::ready, stream};
+use holdfast_drive_api::DriveError;
+use serde::Serialize;
+use serde_json::Value;
+
+use super::ReportStream;
+
+/// What stands in the place of a secret.
+const HIDDEN: &str = "[secret]";
+
+/// Why another node says nothing. The error of its fabric names a drive, which a report has none of.
+pub fn why(error: DriveError) -> String {
+    match error {
+        DriveError::Failed { message, .. } => message,
+        refused @ DriveError::Refused { .. } => refused.to_string(),
+    }
+}
+
+/// A document.
+///
+/// # Errors
+/// When it cannot be written as JSON.
+pub fn document(value: &impl Serialize) -> Result<Bytes, String> {
+    serde_json::to_vec(value).map(Bytes::from).map_err(|error| error.to_string())
+}
+
+/// A report of one document, or the reason why there is none.
+pub fn one<T: Serialize + 'static>(
+    value: impl Future<Output = Result<T, String>> + Send + 'static,
+) -> ReportStream {
+    stream::once(async move { document(&value.await?) }).boxed()
+}
+
+/// The secrets of a node. They are taken out of what it tells, wherever they came from.
+#[derive(Clone, Default)]
+pub struct Secrets(Vec<String>);
+
+impl Secrets {
+    /// These, the longest first, for one may be a part of another.
+    #[must_use]
+    pub fn new(mut secrets: Vec<String>) -> Self {
+        secrets.retain(|secret| !secret.is_empty());
+        secrets.sort_by_key(|secret| std::cmp::Reverse(secret.len()));
+        Self(secrets)
+    }
+
+    /// The report without them.
+    #[must_use]
+    pub fn hidden_in(&self, report: ReportStream) -> ReportStream {
+        let secrets = self.clone();
+        let hide = move |part: Result<Bytes, String>| {
+            ready(match part {
+                Ok(bytes) => secrets.without(&bytes),
+                Err(why) => Err(secrets.text(&why)),
+            })
+        };
+        report.then(hide).boxed()
+    }
+
+    fn without(&self, bytes: &[u8]) -> Result<Bytes, String> {
+        // In JSON a secret may be written in other characters than its own, so that values are looked through.
+        let mut value: Value = serde_json::from_slice(bytes).map_err(|error| error.to_string())?;
+        self.hide(&mut value);
+        document(&value)
+    }
+
+    fn hide(&self, value: &mut Value) {
+        match value {
+            Value::String(text) => *text = self.text(text),
+            Value::Array(items) => items.iter_mut().for_each(|item| self.hide(item)),
+            Value::Object(fields) => fields.values_mut().for_each(|field| self.hide(field)),
+            _ => {}
+        }
+    }
+
+    fn text(&self, text: &str) -> String {
+        self.0.iter().fold(text.to_owned(), |text, secret| text.replace(secret, HIDDEN))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Goal: no secret leaves in a report, however JSON writes it. Method: secrets with quotes, one within another, in
+    /// nested values and in an error.
+    #[tokio::test]
+    async fn secrets_stay_here() {
+        let secrets = Secrets::new(vec!["pass".into(), "pass\"word\\".into(), String::new()]);
+        let said = serde_json::json!({ "a": ["x pass\"word\\ y", 1], "b": { "c": "passing" } });
+        let parts = [document(&said), Err("the pass".to_owned())];
+        let reported: Vec<_> = secrets.hidden_in(stream::iter(parts).boxed()).collect().await;
+        let value: Value =
+            serde_json::from_slice(reported[0].as_ref().expect("JSON")).expect("JSON");
+        let hidden = serde_json::json!({ "a": ["x [secret] y", 1], "b": { "c": "[secret]ing" } });
+        assert_eq!(value, hidden);
+        assert_eq!(reported[1], Err("the [secret]".to_owned()));
+    }
+}

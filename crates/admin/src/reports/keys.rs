@@ -1,0 +1,124 @@
+//! Whether this node can open the key ring.
+
+use std::{sync::Arc, time::Duration};
+
+use holdfast_engine::keys::{KeyRing, LocalRootKey, RingStatus};
+use holdfast_types::view::{NodeKmsView, RootKeyProbe};
+
+use super::{ReportStream, documents::one};
+
+/// A report waits this long for the KMS. adminctl waits longer for the report.
+const REFRESH_WAIT: Duration = Duration::from_secs(12);
+
+/// A status page does not wait longer for the ring than this, because drives may be offline.
+const STATUS_WAIT: Duration = Duration::from_secs(2);
+
+/// The node's root keys and problems, after it has unwrapped all keys again.
+pub fn report(keys: Arc<KeyRing>, node: &str) -> ReportStream {
+    let node = node.to_owned();
+    one(async move {
+        let refreshed = tokio::time::timeout(REFRESH_WAIT, keys.refresh()).await;
+        let status = keys.status().await.map_err(|error| error.to_string())?;
+        let mut warnings = warnings(&status);
+        if refreshed.is_err() {
+            warnings.push(format!("the KMS did not unwrap all keys within {REFRESH_WAIT:?}"));
+        }
+        Ok(NodeKmsView { node, root_keys: status.node_roots, warnings, error: String::new() })
+    })
+}
+
+/// Unwraps a probe with the node's preferred root key, and reports that key's ID.
+pub fn probe(keys: &KeyRing, probe: RootKeyProbe) -> ReportStream {
+    let root = keys.settings().roots.first().cloned();
+    one(async move {
+        let root = root.ok_or("it has no root key")?;
+        let unwrapped = root.unwrap(&probe.name, &probe.wrapped).await;
+        let id = root.id().to_owned();
+        unwrapped.map_err(|error| format!("it prefers root key {id}: {error}"))?;
+        Ok(id)
+    })
+}
+
+/// The ring as this node last found it; `None` if the ring cannot be read now.
+pub async fn status(keys: &KeyRing) -> Option<RingStatus> {
+    tokio::time::timeout(STATUS_WAIT, keys.status()).await.ok()?.ok()
+}
+
+/// Whether the ring has yet to move to the node's preferred root key.
+#[must_use]
+pub fn needs_rewrap(status: &RingStatus) -> bool {
+    let Some(root) = &status.root else { return false };
+    let prefers_another = status.node_roots.contains(root) && status.node_roots[0] != *root;
+    prefers_another || status.previous_root.is_some()
+}
+
+/// The node's problems with the ring, the worst first, each with its fix.
+#[must_use]
+pub fn warnings(status: &RingStatus) -> Vec<String> {
+    let Some(root) = &status.root else { return Vec::new() };
+    let mut warnings = Vec::new();
+    let mut failures = status.keys.iter().filter_map(|key| key.failure.as_ref());
+    if let Some(first) = failures.next() {
+        let count = failures.count() + 1;
+        let all = status.keys.len();
+        warnings.push(format!("{count} of {all} encryption keys cannot be unwrapped: {first}"));
+    }
+    if needs_rewrap(status) {
+        let old = status.previous_root.as_ref().unwrap_or(root);
+        warnings.push(format!(
+            "the key ring still depends on the old root key {old}; run `adminctl kms rewrap` \
+             before you remove that key"
+        ));
+    } else if root == LocalRootKey::UNPROTECTED {
+        warnings.push(
+            "encryption protects nothing, because no root key is set; set HOLDFAST_KMS_KEY and run \
+             `adminctl kms rewrap`"
+                .to_owned(),
+        );
+    }
+    warnings
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_engine::keys::KeyStatus;
+
+    use super::*;
+
+    fn ring(root: Option<&str>, node_roots: &[&str]) -> RingStatus {
+        RingStatus {
+            node_roots: node_roots.iter().map(|&id| id.to_owned()).collect(),
+            root: root.map(str::to_owned),
+            previous_root: None,
+            default_key: "default".to_owned(),
+            keys: Vec::new(),
+        }
+    }
+
+    #[test]
+    fn a_ring_that_is_unprotected_or_under_an_old_root_key_is_reported() {
+        let text = |status| warnings(&status).join("\n");
+        assert_eq!(text(ring(None, &["unprotected"])), "");
+        assert_eq!(text(ring(Some("key:a"), &["key:a", "key:b"])), "");
+        assert!(text(ring(Some("unprotected"), &["unprotected"])).contains("protects nothing"));
+        assert!(text(ring(Some("key:b"), &["key:a", "key:b"])).contains("old root key key:b"));
+        let unfinished = Some("key:b".to_owned());
+        let unfinished =
+            RingStatus { previous_root: unfinished, ..ring(Some("key:a"), &["key:a"]) };
+        assert!(text(unfinished).contains("old root key key:b"));
+    }
+
+    #[test]
+    fn a_node_with_the_wrong_root_key_is_not_told_to_rewrap() {
+        let key = KeyStatus {
+            name: "default".to_owned(),
+            created_micros: 0,
+            rotated_micros: 0,
+            versions: 1,
+            failure: Some("wrong root key".to_owned()),
+        };
+        let status = RingStatus { keys: vec![key], ..ring(Some("key:a"), &["key:b"]) };
+        let expected = "1 of 1 encryption keys cannot be unwrapped: wrong root key";
+        assert_eq!(warnings(&status), [expected]);
+    }
+}

@@ -1,0 +1,98 @@
+//! Reports of nodes: what every node answers for itself when an operator asks one of them.
+//!
+//! | module | holds |
+//! |---|---|
+//! | [`cluster`] | the reports of all nodes, gathered over the fabric |
+//! | [`documents`] | the JSON documents of a report, without secrets |
+//! | [`health`] | what a node is healing |
+//! | [`keys`] | whether a node can open the key ring |
+//! | [`requests`] | the requests of a node's clients |
+//!
+//! Reports about a node's process, machine and disks are produced by the daemon.
+
+pub mod cluster;
+pub mod documents;
+pub mod health;
+pub mod keys;
+pub mod requests;
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures::{
+    StreamExt as _,
+    future::join_all,
+    stream::{self, BoxStream},
+};
+use holdfast_s3_gateway::admin::AdminBody;
+use holdfast_types::view::NodeQuestion;
+use serde::de::DeserializeOwned;
+
+use crate::response::streamed;
+
+/// An empty line comes after this time without any other. The shortest known patience of proxies is 30 s.
+const QUIET_MAX: Duration = Duration::from_secs(5);
+
+/// JSON documents, or why there are no more.
+pub type ReportStream = BoxStream<'static, Result<Bytes, String>>;
+
+/// What one node answers.
+pub struct NodeReport {
+    /// Its URL.
+    pub node: String,
+    /// Its documents, or why it has none.
+    pub report: Result<ReportStream, String>,
+}
+
+impl NodeReport {
+    /// The node's URL, and its first document or why there is none.
+    pub(crate) async fn first<T: DeserializeOwned>(self) -> (String, Result<T, String>) {
+        let view = async {
+            let document = self.report?.next().await.ok_or("the node did not respond")??;
+            serde_json::from_slice(&document).map_err(|error| error.to_string())
+        };
+        (self.node, view.await)
+    }
+
+    /// A JSON document a line. When there are no more for a reason, the last line names it.
+    fn lines(self) -> BoxStream<'static, Bytes> {
+        let node = self.node;
+        let failed = move |error: String| {
+            Bytes::from(serde_json::json!({ "node": node, "error": error }).to_string())
+        };
+        let documents = match self.report {
+            Ok(documents) => documents.map(move |part| part.unwrap_or_else(&failed)).boxed(),
+            Err(error) => stream::iter([failed(error)]).boxed(),
+        };
+        documents.map(|document| [&document[..], b"\n"].concat().into()).boxed()
+    }
+}
+
+/// The documents of several nodes as one body, each as soon as it is there.
+pub(crate) fn body(reports: Vec<NodeReport>) -> AdminBody {
+    streamed(stream::select_all(reports.into_iter().map(NodeReport::lines)), QUIET_MAX, b"\n")
+}
+
+/// The first document of each node that has one.
+pub(crate) async fn first_documents(
+    nodes: &dyn NodeReports,
+    question: &NodeQuestion,
+) -> Vec<Bytes> {
+    let first = |node: NodeReport| async move { node.report.ok()?.next().await?.ok() };
+    let said = join_all(nodes.ask_all(question).await.into_iter().map(first)).await;
+    said.into_iter().flatten().collect()
+}
+
+/// Asks the nodes of the cluster.
+#[async_trait]
+pub trait NodeReports: Send + Sync + 'static {
+    /// What this node answers.
+    async fn ask_here(&self, question: &NodeQuestion) -> NodeReport;
+
+    /// What one node answers, by its URL.
+    async fn ask(&self, node: &str, question: &NodeQuestion) -> NodeReport;
+
+    /// What all nodes answer, this one first. Nodes that are away answer with the reason.
+    async fn ask_all(&self, question: &NodeQuestion) -> Vec<NodeReport>;
+}

@@ -1,0 +1,173 @@
+//! The requests of this node's clients: those that end, and those that stood out.
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use futures::{StreamExt as _, stream};
+use holdfast_drive_api::node::Node as _;
+use holdfast_fabric::RemoteNode;
+use holdfast_s3_gateway::activity::Activity;
+use holdfast_types::view::{FeedNotice, RequestFilter, RequestView};
+use serde::Serialize;
+use tokio::sync::{
+    broadcast::{self, error::RecvError},
+    mpsc,
+};
+
+use crate::reports::{ReportStream, documents};
+
+/// The most requests that wait for one reader: some megabytes. A reader over a slow line is that far behind, and then misses
+/// some.
+const WAITING_MAX: usize = 4096;
+
+/// A node that is away is asked again after this time.
+const AGAIN: Duration = Duration::from_secs(1);
+
+/// Every request of this node that begins from now on and passes the filter. A reader that is too slow misses some, and is
+/// told how many.
+pub fn follow(activity: &Activity, node: &str, filter: RequestFilter) -> ReportStream {
+    let (reader, documents) = mpsc::channel(WAITING_MAX);
+    tokio::spawn(tell(activity.listen(), node.to_owned(), filter, reader));
+    let next = |mut documents: mpsc::Receiver<Bytes>| async move {
+        Some((Ok(documents.recv().await?), documents))
+    };
+    stream::unfold(documents, next).boxed()
+}
+
+/// Looks at every request, however slow the reader is, so that it misses none that it did not ask for. Ends when the reader
+/// is gone.
+async fn tell(
+    mut requests: broadcast::Receiver<Arc<RequestView>>,
+    node: String,
+    filter: RequestFilter,
+    reader: mpsc::Sender<Bytes>,
+) {
+    let mut missed = 0;
+    loop {
+        let request = tokio::select! {
+            biased;
+            () = reader.closed() => return,
+            place = reader.reserve(), if missed > 0 => {
+                let Ok(place) = place else { return };
+                let notice = FeedNotice { node: node.clone(), missed, ..FeedNotice::default() };
+                place.send(document(&notice));
+                missed = 0;
+                continue;
+            }
+            request = requests.recv() => request,
+        };
+        match request {
+            Ok(request) if filter.takes(&request) => match reader.try_reserve() {
+                Ok(place) => place.send(document(&*request)),
+                Err(_) => missed += 1,
+            },
+            Ok(_) => {}
+            Err(RecvError::Lagged(unseen)) => missed += unseen,
+            Err(RecvError::Closed) => return,
+        }
+    }
+}
+
+fn document(view: &impl Serialize) -> Bytes {
+    documents::document(view).expect("views are plain values")
+}
+
+/// The slow and failed requests of the last minutes, or the one with an id.
+pub fn remembered(activity: &Activity, id: Option<&str>) -> ReportStream {
+    let mut requests = activity.memory.all();
+    requests.retain(|request| id.is_none_or(|id| request.request_id.eq_ignore_ascii_case(id)));
+    stream::iter(requests).map(|request| documents::document(&*request)).boxed()
+}
+
+/// The same of another node. When it goes away, the reader is told so once, and once more when it is back.
+pub(crate) fn follow_peer(peer: Arc<RemoteNode>, question: String) -> ReportStream {
+    let feed = PeerFeed { peer, question, documents: None, is_away: false };
+    stream::unfold(feed, |mut feed| async move { Some((Ok(feed.next().await), feed)) }).boxed()
+}
+
+/// The requests of another node, whether it is there or not.
+struct PeerFeed {
+    peer: Arc<RemoteNode>,
+    question: String,
+    /// While it answers.
+    documents: Option<ReportStream>,
+    is_away: bool,
+}
+
+impl PeerFeed {
+    async fn next(&mut self) -> Bytes {
+        loop {
+            if let Some(documents) = &mut self.documents {
+                let ended = match documents.next().await {
+                    Some(Ok(document)) => return document,
+                    Some(Err(error)) => error,
+                    None => "the node is shutting down".to_owned(),
+                };
+                self.documents = None;
+                self.is_away = true;
+                return self.notice(ended, false);
+            }
+            // Also where it answered: a node that is ending ends each report at once.
+            if self.is_away {
+                tokio::time::sleep(AGAIN).await;
+            }
+            match self.peer.report(self.question.clone()).await {
+                Ok(documents) => {
+                    let documents = documents.map(|part| part.map_err(documents::why));
+                    self.documents = Some(documents.boxed());
+                    if std::mem::take(&mut self.is_away) {
+                        return self.notice(String::new(), true);
+                    }
+                }
+                Err(error) if !self.is_away => {
+                    self.is_away = true;
+                    return self.notice(documents::why(error), false);
+                }
+                Err(_) => {}
+            }
+        }
+    }
+
+    fn notice(&self, error: String, is_back: bool) -> Bytes {
+        let node = self.peer.name().to_owned();
+        document(&FeedNotice { node, error, is_back, missed: 0 })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn request(path: &str, status: u16) -> Arc<RequestView> {
+        let path = path.to_owned();
+        Arc::new(RequestView { path, status, is_complete: true, ..RequestView::default() })
+    }
+
+    /// Goal: a slow reader misses what there is no room for, is told how many that were, and is not told of others. Method:
+    /// more errors than may wait among many successes, and a reader that comes late.
+    #[tokio::test]
+    async fn a_slow_reader_is_told_what_it_missed() {
+        let all = broadcast::Sender::new(4 * WAITING_MAX);
+        let (reader, mut documents) = mpsc::channel(WAITING_MAX);
+        let filter = RequestFilter { errors_only: true, ..RequestFilter::default() };
+        let telling = tokio::spawn(tell(all.subscribe(), "n1".to_owned(), filter, reader));
+        for _ in 0..WAITING_MAX + 7 {
+            all.send(request("/bad", 404)).expect("heard");
+            all.send(request("/good", 200)).expect("heard");
+        }
+        while !all.is_empty() {
+            tokio::task::yield_now().await;
+        }
+        for _ in 0..WAITING_MAX {
+            let reported = documents.recv().await.expect("an error");
+            assert!(String::from_utf8_lossy(&reported).contains("/bad"));
+        }
+        let reported = documents.recv().await.expect("a notice");
+        assert_eq!(reported, r#"{"node":"n1","missed":7}"#);
+        all.send(request("/last", 500)).expect("heard");
+        let reported = documents.recv().await.expect("the next one");
+        assert!(String::from_utf8_lossy(&reported).contains("/last"));
+        drop(documents);
+        telling.await.expect("nobody reads any more");
+    }
+}

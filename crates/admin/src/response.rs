@@ -1,0 +1,41 @@
+//! Responses of the admin APIs.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::{Stream, StreamExt as _, stream};
+use holdfast_s3_gateway::admin::AdminBody;
+use http::{HeaderValue, Response, header};
+use serde::Serialize;
+
+/// A response with a content type.
+pub(crate) fn typed(content_type: &'static str, body: AdminBody) -> Response<AdminBody> {
+    let mut response = Response::new(body);
+    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
+    response
+}
+
+/// A JSON response.
+pub(crate) fn json(view: &impl Serialize) -> Response<AdminBody> {
+    let bytes = serde_json::to_vec(view).expect("views are plain values");
+    typed("application/json", AdminBody::whole(bytes))
+}
+
+/// A response of plain text, which says what was done.
+pub(crate) fn text(message: String) -> Response<AdminBody> {
+    Response::new(AdminBody::whole(message))
+}
+
+/// A body that sends each line as it arrives. While there are none, it sends `filler` every
+/// `quiet`, because proxies close idle connections.
+pub(crate) fn streamed(
+    lines: impl Stream<Item = Bytes> + Send + Unpin + 'static,
+    quiet: Duration,
+    filler: &'static [u8],
+) -> AdminBody {
+    let pieces = stream::unfold(lines, move |mut lines| async move {
+        let line = tokio::time::timeout(quiet, lines.next()).await;
+        Some((line.unwrap_or(Some(Bytes::from_static(filler)))?, lines))
+    });
+    AdminBody::streamed(pieces.boxed())
+}

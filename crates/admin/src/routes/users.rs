@@ -1,0 +1,242 @@
+//! What adminctl asks for. Bodies and answers are JSON; changes are answered by one line of text, or by a new secret.
+//!
+//! | `GET` | answer |
+//! |---|---|
+//! | `users` | [`UserView`](holdfast_types::view::UserView)s |
+//! | `groups` | [`GroupView`](holdfast_types::view::GroupView)s |
+//! | `policies` | [`PolicyView`](holdfast_types::view::PolicyView)s |
+//! | `accesskeys?user=` | [`AccessKeyView`](holdfast_types::view::AccessKeyView)s: of one user, or all that may be seen |
+//!
+//! | `POST` | |
+//! |---|---|
+//! | `users` | carries out a [`UserOrder`] |
+//! | `users/import?root=NAME` | takes in an archive; answers [`ImportedView`](holdfast_types::view::ImportedView)s |
+//! | `decision` | asks a [`DecisionQuestion`], and changes nothing; answers a [`DecisionView`](holdfast_types::view::DecisionView) |
+//!
+//! Orders take `ticket=`, as others do.
+
+use bytes::Bytes;
+use holdfast_iam::{
+    Dialect,
+    directory::{Change, Holder, KeyUpdate, Secret},
+};
+use holdfast_s3_gateway::admin::{
+    AdminBody, AdminRequest,
+    error::{AdminResult, not_implemented},
+};
+use holdfast_types::view::{MadeKeyView, NewAccessKey, PolicyHolder, SecretText, UserOrder};
+use http::{Method, Response};
+
+use crate::{
+    operations::Admin,
+    response::{self, json},
+    users::{
+        KeyRequest, UserAdmin,
+        decision::decide,
+        order::{DirectoryOrder, OrderPrecondition},
+        parsed,
+        rights::{self, Touch},
+        views,
+    },
+};
+
+/// An order, and the secret that it makes.
+type WithSecret = (DirectoryOrder, Option<MadeKeyView>);
+
+/// Answers a call of adminctl: `path` is what follows the prefix.
+pub(crate) async fn answer(
+    admin: &Admin,
+    request: &AdminRequest<'_>,
+    path: &str,
+    body: Bytes,
+) -> AdminResult<Response<AdminBody>> {
+    let users = &admin.users;
+    match (request.method, path) {
+        (&Method::GET, "accesskeys") => access_keys(users, request).await,
+        (&Method::GET, _) => list(users, request, path).await,
+        (&Method::POST, "users") => order(users, request, parsed(&body, "InvalidArgument")?).await,
+        (&Method::POST, "users/import") => {
+            let roots = request.query.iter().filter(|(name, _)| name == "root");
+            let roots = roots.map(|(_, root)| root.to_string()).collect();
+            let imported = users.import(request, body, roots).await?;
+            Ok(json(&imported.into_iter().map(views::imported).collect::<Vec<_>>()))
+        }
+        (&Method::POST, "decision") => {
+            Ok(json(&decide(users, request, &parsed(&body, "InvalidArgument")?).await?))
+        }
+        _ => Err(not_implemented("this admin API path")),
+    }
+}
+
+async fn list(
+    users: &UserAdmin,
+    request: &AdminRequest<'_>,
+    path: &str,
+) -> AdminResult<Response<AdminBody>> {
+    let action = match path {
+        "users" => "admin:ListUsers",
+        "groups" => "admin:ListGroups",
+        "policies" => "admin:ListUserPolicies",
+        _ => return Err(not_implemented("this admin API path")),
+    };
+    rights::check(&request.permissions, action).await?;
+    let directory = users.directory().await?;
+    Ok(match path {
+        "users" => json(&views::users(&directory)),
+        "groups" => json(&views::groups(&directory)),
+        _ => json(&views::policies(&directory)),
+    })
+}
+
+/// A caller who may not see all access keys sees their own.
+async fn access_keys(
+    users: &UserAdmin,
+    request: &AdminRequest<'_>,
+) -> AdminResult<Response<AdminBody>> {
+    let permissions = &request.permissions;
+    let directory = users.directory().await?;
+    let action = "admin:ListServiceAccounts";
+    let named = request.parameter("user").map(|user| directory.parent(user));
+    let sees_all = rights::sees_all(permissions, action).await;
+    let own = || rights::own(permissions, &directory).map(|(own, _)| own);
+    let keys = match named.or_else(|| if sees_all { None } else { own() }) {
+        None => directory.keys(),
+        Some(parent) => {
+            rights::check_keys_of(permissions, &directory, &parent, action, Touch::Look).await?;
+            directory.keys_of(&parent)
+        }
+    };
+    Ok(json(&views::access_keys(&directory, &keys)))
+}
+
+async fn order(
+    users: &UserAdmin,
+    request: &AdminRequest<'_>,
+    asked: UserOrder,
+) -> AdminResult<Response<AdminBody>> {
+    let removed = match &asked {
+        UserOrder::RemoveUser { user } => Some(user.clone()),
+        _ => None,
+    };
+    let (order, made) = order_of(users, request, asked).await?;
+    let mut message = order.to_string();
+    users.carry_out(request, order).await?;
+    if let Some(user) = removed {
+        message.push_str(&left_by(users, request, &user).await);
+    }
+    Ok(made.map_or_else(|| response::text(message), |made| json(&made)))
+}
+
+/// The changes that an order means.
+async fn order_of(
+    users: &UserAdmin,
+    request: &AdminRequest<'_>,
+    asked: UserOrder,
+) -> AdminResult<WithSecret> {
+    let change = match asked {
+        UserOrder::AddUser { user, secret_key, policies, groups } => {
+            let (secret, made) = secret_of(users, &user, secret_key);
+            let mut changes = vec![put_user(&user, secret)];
+            if !policies.is_empty() {
+                changes.push(Change::Attach { holder: Holder::User(user.clone()), policies });
+            }
+            let join = |group| Change::AddMembers { group, users: vec![user.clone()] };
+            changes.extend(groups.into_iter().map(join));
+            return Ok((
+                DirectoryOrder::new(changes, vec![OrderPrecondition::NoAccount(user)]),
+                made,
+            ));
+        }
+        UserOrder::SetSecretKey { user, secret_key } => {
+            let (secret, made) = secret_of(users, &user, secret_key);
+            let changes = vec![put_user(&user, secret)];
+            return Ok((DirectoryOrder::new(changes, vec![OrderPrecondition::User(user)]), made));
+        }
+        UserOrder::AddAccessKey(key) => return new_key(users, request, key).await,
+        UserOrder::EnableUser { user, is_enabled } => Change::EnableUser { user, is_enabled },
+        UserOrder::RemoveUser { user } => Change::RemoveUser { user },
+        UserOrder::EndSessions { user } => {
+            users.end_sessions(users.directory().await?.parent(&user))
+        }
+        UserOrder::AddMembers { group, users } => Change::AddMembers { group, users },
+        UserOrder::RemoveMembers { group, users } => Change::RemoveMembers { group, users },
+        UserOrder::EnableGroup { group, is_enabled } => Change::EnableGroup { group, is_enabled },
+        UserOrder::RemoveGroup { group } => Change::RemoveGroup { group },
+        UserOrder::SetPolicy { policy, document } => Change::PutPolicy { policy, text: document },
+        UserOrder::SetMinioPolicy { policy, document } => {
+            let change = Change::PutPolicy { policy, text: document };
+            return Ok((DirectoryOrder::of_minio(change), None));
+        }
+        UserOrder::RemovePolicy { policy } => Change::RemovePolicy { policy },
+        UserOrder::Attach { policies, holder } => {
+            Change::Attach { holder: holder_of(holder), policies }
+        }
+        UserOrder::Detach { policies, holder } => {
+            Change::Detach { holder: holder_of(holder), policies }
+        }
+        UserOrder::EnableAccessKey { access_key, is_enabled } => {
+            let update = KeyUpdate { is_enabled: Some(is_enabled), ..KeyUpdate::default() };
+            Change::UpdateKey { access_key, update }
+        }
+        UserOrder::RemoveAccessKey { access_key } => Change::RemoveKey { access_key },
+    };
+    Ok((change.into(), None))
+}
+
+/// A user's secret key: as it came, or a new one that he is told.
+fn secret_of(users: &UserAdmin, user: &str, asked: SecretText) -> (Secret, Option<MadeKeyView>) {
+    if !asked.0.is_empty() {
+        return (Secret::new(asked.0), None);
+    }
+    let (_, secret) = users.new_keys();
+    let made = MadeKeyView {
+        user: user.to_owned(),
+        access_key: user.to_owned(),
+        secret_key: SecretText(secret.reveal().to_owned()),
+        expires_at: 0,
+    };
+    (secret, Some(made))
+}
+
+async fn new_key(
+    users: &UserAdmin,
+    request: &AdminRequest<'_>,
+    asked: NewAccessKey,
+) -> AdminResult<WithSecret> {
+    let key = KeyRequest {
+        user: asked.user,
+        policy: Some(asked.policy).filter(|policy| !policy.is_empty()),
+        name: asked.name,
+        description: asked.description,
+        expires_micros: asked.expires_at.saturating_mul(1_000_000),
+        ..KeyRequest::default()
+    };
+    let (order, made) = users.new_access_key(request, key, Dialect::Aws).await?;
+    Ok((order, Some(made)))
+}
+
+/// A clause about the buckets whose policies still name somebody; empty when there are none.
+async fn left_by(users: &UserAdmin, request: &AdminRequest<'_>, user: &str) -> String {
+    match users.buckets_naming(&request.permissions, user).await {
+        Ok(buckets) if buckets.is_empty() => String::new(),
+        Ok(buckets) => format!(
+            "; the policies of these buckets still refer to this user name, and would apply to a \
+             new user with the same name: {}",
+            buckets.join(", ")
+        ),
+        Err(error) => {
+            format!("; could not check whether bucket policies still refer to this user: {error}")
+        }
+    }
+}
+
+fn put_user(user: &str, secret: Secret) -> Change {
+    Change::PutUser { user: user.to_owned(), secret: Some(secret), is_enabled: None }
+}
+
+fn holder_of(holder: PolicyHolder) -> Holder {
+    match holder {
+        PolicyHolder::User(user) => Holder::User(user),
+        PolicyHolder::Group(group) => Holder::Group(group),
+    }
+}

@@ -1,0 +1,65 @@
+//! Receives admin requests from the gateway, authorizes them, and passes each to its API.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use holdfast_s3_gateway::{
+    GatewayService,
+    admin::{AdminBody, AdminRequest, AdminRequestBody, Administration, error::AdminResult},
+};
+use http::Response;
+
+use crate::{
+    incoming,
+    minio::{self, MinioApi},
+    operations::{Admin, AdminConfig},
+    permissions, routes,
+};
+
+/// The paths of adminctl and the console that take no body. `_admin` is not a valid bucket name.
+const ROUTES: &str = "/_admin/";
+
+/// Their paths that take a body.
+const BODY_ROUTES: &str = "/minio/admin/holdfast/v1/";
+
+/// Makes `gateway` serve the admin APIs.
+///
+/// # Panics
+/// When it serves them already.
+pub fn install(gateway: &GatewayService, config: AdminConfig) -> Arc<Admin> {
+    let admin = Arc::new(Admin::new(gateway, config));
+    let service = AdminService { admin: admin.clone(), minio: MinioApi::default() };
+    gateway.install_administration(Arc::new(service));
+    admin
+}
+
+struct AdminService {
+    admin: Arc<Admin>,
+    minio: MinioApi,
+}
+
+#[async_trait]
+impl Administration for AdminService {
+    async fn handle(
+        &self,
+        request: &AdminRequest<'_>,
+        mut body: AdminRequestBody,
+    ) -> AdminResult<Response<AdminBody>> {
+        if let Some(path) = request.path.strip_prefix(ROUTES) {
+            let path = path.strip_prefix("v1/").unwrap_or_default();
+            permissions::check_path(request, path).await?;
+            return routes::answer(&self.admin, request, path).await;
+        }
+        permissions::check_call(request).await?;
+        if let Some(path) = request.path.strip_prefix(BODY_ROUTES) {
+            let bytes = incoming::read(&mut body, path).await?;
+            if routes::kms::serves(path) {
+                return routes::kms::answer(&self.admin, request, path, &bytes).await;
+            }
+            return routes::users::answer(&self.admin, request, path, bytes).await;
+        }
+        let call = minio::call_of(request.path)?;
+        let bytes = incoming::read(&mut body, call).await?;
+        self.minio.answer(&self.admin, request, call, &bytes).await
+    }
+}

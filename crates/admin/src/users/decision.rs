@@ -1,0 +1,123 @@
+//! Why somebody may do something, or not: the decision that his request would meet, with what it rests on.
+
+use holdfast_iam::{
+    actions::{self, ResourceKind},
+    directory::ChangeError,
+};
+use holdfast_s3_gateway::{
+    admin::{
+        AdminRequest, Permissions,
+        error::{AdminResult, invalid},
+    },
+    identity::{Caller, users::UsersError},
+};
+use holdfast_sigv4::text;
+use holdfast_types::view::{DecisionQuestion, DecisionView};
+
+use super::{UserAdmin, refusal, rights, settings_of};
+
+/// What names of buckets and objects begin with in policies.
+const ARN: &str = "arn:aws:s3:::";
+
+/// Answers everybody about himself, and administrators about all.
+pub(crate) async fn decide(
+    admin: &UserAdmin,
+    request: &AdminRequest<'_>,
+    question: &DecisionQuestion,
+) -> AdminResult<DecisionView> {
+    let asker = &request.permissions;
+    let caller = match question.user.as_str() {
+        _ if question.is_anonymous => Caller::Anonymous,
+        "" => asker.caller().clone(),
+        root if root == admin.users.root() => Caller::Root,
+        other => Caller::Key(other.into()),
+    };
+    if question.is_anonymous || !question.user.is_empty() {
+        rights::check(asker, "admin:GetPolicy").await?;
+    }
+    let directory = admin.directory().await?;
+    let is_known = |name: &str| directory.user(name).is_some() || directory.key(name).is_some();
+    if matches!(&caller, Caller::Key(name) if !question.user.is_empty() && !is_known(name)) {
+        let missing = ChangeError::NoSuchUser { user: question.user.clone() };
+        return Err(refusal(UsersError::Refused(missing)));
+    }
+    let (action, bucket, key) = asked(question)?;
+    let simulated = simulate(asker, caller, question, action)?;
+    let (settings, has_bucket) = settings_of(&*admin.store, bucket).await?;
+    let decision = simulated.evaluate(action, (bucket, key), &settings).await?;
+    // GET reveals that an object is missing only to users who may list it.
+    let reveals_missing = decision.is_object_missing
+        && (rights::sees_all(asker, "admin:GetPolicy").await
+            || asker.may_list((bucket, key), &settings).await?);
+    let note = match bucket {
+        "*" => "",
+        _ if !has_bucket => "there is no such bucket",
+        _ if reveals_missing => "there is no such object",
+        _ => "",
+    };
+    Ok(DecisionView {
+        user: admin.name_of(&simulated, &directory).to_owned(),
+        action: action.to_owned(),
+        is_allowed: decision.is_allowed(),
+        resource: decision.resource,
+        why: decision.why,
+        note: note.to_owned(),
+    })
+}
+
+/// The action, bucket and key that a question names.
+fn asked(question: &DecisionQuestion) -> AdminResult<(&'static str, &str, &str)> {
+    let name = &question.action;
+    let action = actions::find(name).ok_or_else(|| {
+        invalid(
+            "InvalidArgument",
+            format!("{name} is not a known policy action; use an action such as s3:GetObject"),
+        )
+    })?;
+    let resource = question.resource.strip_prefix(ARN).unwrap_or(&question.resource);
+    let (bucket, key) = resource.split_once('/').unwrap_or((resource, ""));
+    let wrong = match action.scope {
+        ResourceKind::Object if bucket.is_empty() || key.is_empty() => {
+            "an object; specify it as bucket/key"
+        }
+        ResourceKind::Bucket if bucket.is_empty() || !key.is_empty() => {
+            "a bucket; specify only the bucket name"
+        }
+        ResourceKind::Object | ResourceKind::Bucket => {
+            return Ok((action.name.as_str(), bucket, key));
+        }
+        ResourceKind::Service | ResourceKind::Key | ResourceKind::Cluster => {
+            return Ok((action.name.as_str(), "*", ""));
+        }
+    };
+    Err(invalid("InvalidArgument", format!("{} applies to {wrong}", action.name)))
+}
+
+/// The circumstances: those of whoever asks, but for what he says.
+fn simulate(
+    asker: &Permissions,
+    caller: Caller,
+    question: &DecisionQuestion,
+    action: &str,
+) -> AdminResult<Permissions> {
+    let client = match question.source_ip.as_str() {
+        "" => None,
+        address => Some(address.parse().map_err(|_| {
+            invalid("InvalidArgument", format!("{address} is not an IP address such as 10.0.0.7"))
+        })?),
+    };
+    let query = match (question.prefix.as_str(), question.delimiter.as_str()) {
+        ("", "") => String::new(),
+        (prefix, "") => text::query(&[("prefix", prefix)]),
+        (prefix, delimiter) => text::query(&[("prefix", prefix), ("delimiter", delimiter)]),
+    };
+    let uri = format!("/?{query}").parse().map_err(|_| invalid("InvalidURI", ""))?;
+    let operation = match action {
+        "s3:ListBucket" | "s3:ListBucketVersions" | "s3:ListBucketMultipartUploads" => {
+            Some("ListObjects")
+        }
+        "s3:PutObject" => Some("PutObject"),
+        _ => None,
+    };
+    Ok(asker.simulated(caller, uri, client, operation))
+}

@@ -1,0 +1,102 @@
+//! Users that a cluster exports, and those that another one has exported.
+
+use bytes::Bytes;
+use holdfast_iam::directory::{
+    ChangeError, Directory, Import, Imported, Parent,
+    exchange::{self, EntryOutcome, ExportFiles, ImportedKind},
+};
+use holdfast_s3_gateway::admin::{
+    AdminRequest,
+    error::{AdminError, AdminResult, denied, invalid},
+};
+
+use super::{UserAdmin, refusal, rights};
+use crate::archive;
+
+/// Bytes of an archive: a full directory, deflated.
+pub(crate) const ARCHIVE_BYTES_MAX: usize = 32 << 20;
+
+impl UserAdmin {
+    /// All users, groups, policies and keys, with their secrets, as an archive. Keys of root are for root alone: whoever had
+    /// one would be he.
+    pub(crate) async fn export(&self, request: &AdminRequest<'_>) -> AdminResult<Vec<u8>> {
+        let permissions = &request.permissions;
+        let directory = self.directory().await?;
+        // Whoever has the archive can sign as anybody in it.
+        rights::check_unlimited(permissions, &directory, "admin:ExportIAM")?;
+        let is_root = rights::own(permissions, &directory) == Some((Parent::Root, true));
+        let make = move || {
+            let mut files = exchange::export(&directory);
+            files.keys.retain(|_, key| is_root || directory.parent(&key.parent) != Parent::Root);
+            archive::write(&files.write())
+        };
+        archive::in_background(make).await
+    }
+
+    /// Takes in what another cluster exported, when whoever asks may. `roots` are the names that its root had.
+    pub(crate) async fn import(
+        &self,
+        request: &AdminRequest<'_>,
+        archive: Bytes,
+        roots: Vec<String>,
+    ) -> AdminResult<Vec<Imported>> {
+        let permissions = &request.permissions;
+        let directory = self.directory().await?;
+        rights::check(permissions, "admin:ImportIAM").await?;
+        rights::check_unlimited(permissions, &directory, "admin:ImportIAM")?;
+        let mut import =
+            Import { files: archive::in_background(move || read(&archive)).await??, roots };
+        let is_root = rights::own(permissions, &directory) == Some((Parent::Root, true));
+        if !is_root && !import.roots.is_empty() {
+            let why = "only root can assign imported access keys to root";
+            return Err(denied(why));
+        }
+        let left_out = if is_root { Vec::new() } else { take_roots(&mut import, &directory) };
+        self.admit(request).await?;
+        let change = |directory: &mut Directory, now: u64| -> Result<_, ChangeError> {
+            // What comes in may deny something to those who are here.
+            directory.import(&import, now).map(|imported| (imported, true))
+        };
+        let mut imported = self.users.change(change).await.map_err(refusal)?;
+        let by = self.name_of(permissions, &directory);
+        tracing::info!(by, "users imported: {} entries", imported.len());
+        // Older MinIO clients show no report.
+        for Imported { kind, name, outcome } in &imported {
+            if let (ImportedKind::Policy, EntryOutcome::Failed(why)) = (kind, outcome) {
+                tracing::warn!(policy = name, "a policy was not carried over: {why}");
+            }
+        }
+        imported.extend(left_out);
+        Ok(imported)
+    }
+}
+
+/// Leaves out keys that would be root's here.
+fn take_roots(import: &mut Import, directory: &Directory) -> Vec<Imported> {
+    let keys = std::mem::take(&mut import.files.keys);
+    let (of_root, others) =
+        keys.into_iter().partition(|(_, key)| directory.parent(&key.parent) == Parent::Root);
+    import.files.keys = others;
+    let left_out = |(name, _)| {
+        let outcome = EntryOutcome::Failed("only root can import root's access keys".to_owned());
+        Imported { kind: ImportedKind::AccessKey, name, outcome }
+    };
+    std::collections::BTreeMap::into_iter(of_root).map(left_out).collect()
+}
+
+fn read(archive: &[u8]) -> AdminResult<ExportFiles> {
+    let unreadable = |why: String| -> AdminError {
+        invalid(
+            "InvalidRequest",
+            format!("cannot read the archive: {why}; create it with mc admin cluster iam export"),
+        )
+    };
+    let mut files = ExportFiles::default();
+    for (path, bytes) in archive::read(archive).map_err(|why| unreadable(why.to_owned()))? {
+        files.read(&path, &bytes).map_err(|error| unreadable(error.to_string()))?;
+    }
+    if archive::is_own(archive) {
+        files.dialects.get_or_insert_default();
+    }
+    Ok(files)
+}

@@ -1,0 +1,257 @@
+//! The administration of users, groups, policies and access keys, for adminctl and for clients made for MinIO.
+//!
+//! [`UserAdmin`] has the operations that both APIs call. Nothing else changes the user directory.
+//!
+//! | module | holds |
+//! |---|---|
+//! | [`rights`] | who may change whom, and whose keys |
+//! | [`order`] | changes that belong together |
+//! | [`import`] | users that a cluster has exported |
+//! | [`views`] | the directory as adminctl shows it |
+//! | [`decision`] | why somebody may do something, or not |
+
+pub(crate) mod decision;
+pub(crate) mod import;
+pub(crate) mod order;
+pub(crate) mod rights;
+pub(crate) mod views;
+
+use std::sync::Arc;
+
+use futures::future::join_all;
+use holdfast_engine::{ObjectStore, StoreError, settings::BucketSettings};
+use holdfast_iam::{
+    Dialect,
+    directory::{Change, ChangeError, Changed, Directory, NewKey, Parent, Secret},
+};
+use holdfast_s3_gateway::{
+    admin::{
+        AdminRequest, Permissions,
+        error::{AdminError, AdminResult, coded, denied, invalid},
+    },
+    bucket_names,
+    identity::{Caller, Users, users::UsersError},
+};
+use holdfast_types::{
+    limits::PAGE_KEYS_MAX,
+    seam::{Clock, Random},
+    view::{MadeKeyView, SecretText},
+};
+use http::StatusCode;
+use serde::de::DeserializeOwned;
+
+use self::order::DirectoryOrder;
+use crate::replay_guard::ReplayGuard;
+
+/// The code for policies that are attached, or not attached, as they should be.
+pub(crate) const ALREADY_APPLIED: &str = "XMinioAdminPolicyChangeAlreadyApplied";
+
+/// How far ahead the clock of a node may be that has issued temporary keys.
+const AHEAD_MICROS: u64 = 900_000_000;
+
+/// Changes the directory of users on behalf of those who may.
+pub(crate) struct UserAdmin {
+    pub(crate) users: Arc<Users>,
+    pub(crate) store: Arc<dyn ObjectStore>,
+    pub(crate) replay_guard: Arc<ReplayGuard>,
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) random: Arc<dyn Random>,
+}
+
+/// A new access key. Keys that are empty are generated.
+#[derive(Default)]
+pub(crate) struct KeyRequest {
+    /// The owner; the caller if it is empty.
+    pub(crate) user: String,
+    pub(crate) access_key: String,
+    pub(crate) secret_key: String,
+    pub(crate) policy: Option<String>,
+    pub(crate) name: String,
+    pub(crate) description: String,
+    pub(crate) expires_micros: u64,
+}
+
+impl UserAdmin {
+    /// The directory as it is now: administrators see at each node what they have changed at another.
+    pub(crate) async fn directory(&self) -> AdminResult<Arc<Directory>> {
+        self.users.newest().await.map_err(AdminError::from)
+    }
+
+    /// Carries out an order that a request is, once, when whoever sent it may. What takes rights away is answered when it
+    /// holds at every node.
+    pub(crate) async fn carry_out(
+        &self,
+        request: &AdminRequest<'_>,
+        order: DirectoryOrder,
+    ) -> AdminResult<Changed> {
+        let directory = self.directory().await?;
+        let permissions = &request.permissions.about(&order);
+        let order = rights::check_order(permissions, &directory, order).await?;
+        self.admit(request).await?;
+        let users = &self.users;
+        let changed = users.change(|directory, now| {
+            let changed = order.apply(directory, now)?;
+            let takes_rights = changed.takes_rights;
+            Ok((changed, takes_rights))
+        });
+        let changed = changed.await.map_err(refusal)?;
+        let by = self.name_of(permissions, &directory);
+        tracing::info!(by, "users changed: {order}");
+        Ok(changed)
+    }
+
+    /// Admits the order that a request is, once.
+    async fn admit(&self, request: &AdminRequest<'_>) -> AdminResult<()> {
+        self.replay_guard.admit_request(request, request.parameter("ticket")).await
+    }
+
+    /// The change that ends all temporary keys of `parent`.
+    pub(crate) fn end_sessions(&self, parent: Parent) -> Change {
+        let now = self.clock.wall_micros() / 1_000_000 * 1_000_000;
+        Change::EndSessions { parent, before_micros: now + AHEAD_MICROS }
+    }
+
+    /// The owner of access keys that `user` names; the caller if it is empty.
+    pub(crate) fn parent_named(
+        request: &AdminRequest<'_>,
+        directory: &Directory,
+        user: &str,
+    ) -> AdminResult<Parent> {
+        if !user.is_empty() {
+            return Ok(directory.parent(user));
+        }
+        let own = rights::own(&request.permissions, directory);
+        own.map(|(parent, _)| parent).ok_or_else(|| denied("the access key is no longer valid"))
+    }
+
+    /// The order that creates an access key, and the credentials to return once it is carried out.
+    pub(crate) async fn new_access_key(
+        &self,
+        request: &AdminRequest<'_>,
+        asked: KeyRequest,
+        dialect: Dialect,
+    ) -> AdminResult<(DirectoryOrder, MadeKeyView)> {
+        let directory = self.directory().await?;
+        let parent = Self::parent_named(request, &directory, &asked.user)?;
+        let given = |text: String| Some(text).filter(|text| !text.is_empty());
+        let (access_key, secret) = self.new_keys();
+        let key = NewKey {
+            parent,
+            access_key: given(asked.access_key).unwrap_or(access_key),
+            secret: given(asked.secret_key).map_or(secret, Secret::new),
+            policy: asked.policy,
+            name: asked.name,
+            description: asked.description,
+            expires_micros: asked.expires_micros,
+            is_enabled: true,
+        };
+        let made = MadeKeyView {
+            user: directory.name_of(&key.parent).to_owned(),
+            access_key: key.access_key.clone(),
+            secret_key: SecretText(key.secret.reveal().to_owned()),
+            expires_at: key.expires_micros / 1_000_000,
+        };
+        Ok((DirectoryOrder::in_dialect(Change::AddKey(key), dialect), made))
+    }
+
+    /// The buckets whose policies name a user.
+    pub(crate) async fn buckets_naming(
+        &self,
+        permissions: &Permissions,
+        user: &str,
+    ) -> Result<Vec<String>, StoreError> {
+        let mut naming = Vec::new();
+        for names in bucket_names(&*self.store).await?.chunks(PAGE_KEYS_MAX) {
+            let settings = names.iter().map(|name| self.store.known_settings(name));
+            for (name, settings) in names.iter().zip(join_all(settings).await) {
+                let settings = match settings {
+                    // It was removed meanwhile.
+                    Err(StoreError::NoSuchBucket { .. }) => continue,
+                    settings => settings?,
+                };
+                if permissions.bucket_policy_names(&settings, user) {
+                    naming.push(name.clone());
+                }
+            }
+        }
+        Ok(naming)
+    }
+
+    /// What the log calls the sender of a request.
+    fn name_of<'a>(&'a self, permissions: &'a Permissions, directory: &'a Directory) -> &'a str {
+        match permissions.caller() {
+            Caller::Anonymous => "nobody",
+            Caller::Root => self.users.root(),
+            Caller::Key(access_key) => access_key,
+            Caller::Session(session) => directory.name_of(&session.parent),
+        }
+    }
+
+    /// An access key that nobody has, and a secret key.
+    pub(crate) fn new_keys(&self) -> (String, Secret) {
+        let access_key = format!("HF{}", letters(&*self.random, 18));
+        (access_key, Secret::new(letters(&*self.random, 40)))
+    }
+}
+
+/// What a body asks for, as JSON. Where it is something else there may be a secret, which errors do not repeat.
+pub(crate) fn parsed<T: DeserializeOwned>(body: &[u8], code: &str) -> AdminResult<T> {
+    serde_json::from_slice(body).map_err(|error| {
+        let (line, column) = (error.line(), error.column());
+        invalid(code, format!("the request body is invalid at line {line}, column {column}"))
+    })
+}
+
+/// The error for a change that was not made, with MinIO's codes where it has some: programs compare them.
+pub(crate) fn refusal(error: UsersError) -> AdminError {
+    match error {
+        UsersError::Refused(error) => {
+            let (code, status) = code_of(&error);
+            coded(code, status, error.to_string())
+        }
+        UsersError::Store(error) => AdminError::from(error),
+    }
+}
+
+fn code_of(error: &ChangeError) -> (&'static str, StatusCode) {
+    use StatusCode as S;
+    match error {
+        ChangeError::NoSuchUser { .. } => ("XMinioAdminNoSuchUser", S::NOT_FOUND),
+        ChangeError::NoSuchGroup { .. } => ("XMinioAdminNoSuchGroup", S::NOT_FOUND),
+        ChangeError::NoSuchPolicy { .. } => ("XMinioAdminNoSuchPolicy", S::NOT_FOUND),
+        ChangeError::NoSuchKey { .. } => ("XMinioInvalidIAMCredentials", S::NOT_FOUND),
+        ChangeError::AlreadyApplied { .. } => (ALREADY_APPLIED, S::BAD_REQUEST),
+        ChangeError::GroupNotEmpty { .. } => ("XMinioAdminGroupNotEmpty", S::BAD_REQUEST),
+        ChangeError::InvalidAccessKey { .. }
+        | ChangeError::NameTaken { .. }
+        | ChangeError::IsRoot { .. } => ("XMinioAdminInvalidAccessKey", S::BAD_REQUEST),
+        ChangeError::InvalidSecretKey { .. } => ("XMinioAdminInvalidSecretKey", S::BAD_REQUEST),
+        ChangeError::MalformedPolicy { .. } => ("XMinioMalformedIAMPolicy", S::BAD_REQUEST),
+        ChangeError::InvalidName { .. } | ChangeError::HasExpired { .. } => {
+            ("InvalidArgument", S::BAD_REQUEST)
+        }
+        ChangeError::PolicyInUse { .. }
+        | ChangeError::PolicyBuiltIn { .. }
+        | ChangeError::TooManyKeys { .. }
+        | ChangeError::Full => ("InvalidRequest", S::BAD_REQUEST),
+    }
+}
+
+/// The settings of a bucket; those of a new one when there is none.
+async fn settings_of(
+    store: &dyn ObjectStore,
+    bucket: &str,
+) -> AdminResult<(Arc<BucketSettings>, bool)> {
+    match store.newest_settings(bucket).await {
+        Ok(settings) => Ok((settings, true)),
+        Err(StoreError::NoSuchBucket { .. }) => Ok((Arc::default(), false)),
+        Err(error) => Err(AdminError::from(error)),
+    }
+}
+
+/// Random letters and digits, 5 bits each, that every signature, URL and command line takes as they are.
+fn letters(random: &dyn Random, count: usize) -> String {
+    const LETTERS: &[u8; 32] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567";
+    let bits = std::iter::repeat_with(|| random.next_u128()).flat_map(u128::to_le_bytes);
+    bits.take(count).map(|byte| char::from(LETTERS[usize::from(byte % 32)])).collect()
+}

@@ -1,0 +1,153 @@
+//! Changes of the directory that belong together: all are carried out, or none.
+
+use std::fmt;
+
+use holdfast_iam::{
+    Dialect,
+    directory::{Change, ChangeError, Changed, Directory, Holder, Parent},
+};
+
+/// Changes, and what must be so when they are carried out.
+pub(crate) struct DirectoryOrder {
+    pub(super) changes: Vec<Change>,
+    pub(super) expected: Vec<OrderPrecondition>,
+    /// The dialect of the policy documents in the changes.
+    dialect: Dialect,
+}
+
+/// What must be so: others may change the directory between the look at it and the order.
+pub(crate) enum OrderPrecondition {
+    /// Nobody has this name.
+    NoAccount(String),
+    /// There is a user with this name.
+    User(String),
+    /// The access key is this one's.
+    KeyOf(String, Parent),
+}
+
+impl DirectoryOrder {
+    pub(crate) fn new(changes: Vec<Change>, expected: Vec<OrderPrecondition>) -> Self {
+        Self { changes, expected, dialect: Dialect::Aws }
+    }
+
+    /// A change whose policy document has MinIO's meaning.
+    pub(crate) fn of_minio(change: Change) -> Self {
+        Self::in_dialect(change, Dialect::Minio)
+    }
+
+    pub(super) fn in_dialect(change: Change, dialect: Dialect) -> Self {
+        Self { dialect, ..change.into() }
+    }
+
+    /// Carries it out in a directory that is dropped when this fails.
+    pub(super) fn apply(
+        &self,
+        directory: &mut Directory,
+        now: u64,
+    ) -> Result<Changed, ChangeError> {
+        self.expected.iter().try_for_each(|expected| expected.check(directory))?;
+        let mut all = Changed::default();
+        for change in &self.changes {
+            let changed = directory.change_as(self.dialect, change.clone(), now)?;
+            all.takes_rights |= changed.takes_rights;
+            all.policies.extend(changed.policies);
+        }
+        Ok(all)
+    }
+}
+
+impl From<Change> for DirectoryOrder {
+    fn from(change: Change) -> Self {
+        Self::new(vec![change], Vec::new())
+    }
+}
+
+impl OrderPrecondition {
+    fn check(&self, directory: &Directory) -> Result<(), ChangeError> {
+        match self {
+            Self::NoAccount(name) => {
+                let is_free = directory.user(name).is_none() && directory.key(name).is_none();
+                let taken = || ChangeError::NameTaken { access_key: name.clone() };
+                is_free.then_some(()).ok_or_else(taken)
+            }
+            Self::User(user) => {
+                let missing = || ChangeError::NoSuchUser { user: user.clone() };
+                directory.user(user).map(drop).ok_or_else(missing)
+            }
+            Self::KeyOf(access_key, parent) => {
+                let key = directory.key(access_key).filter(|key| key.parent == *parent);
+                let missing = || ChangeError::NoSuchKey { access_key: access_key.clone() };
+                key.map(drop).ok_or_else(missing)
+            }
+        }
+    }
+}
+
+/// What was done, as a sentence without secrets.
+impl fmt::Display for DirectoryOrder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (at, change) in self.changes.iter().enumerate() {
+            f.write_str(if at == 0 { "" } else { "; " })?;
+            write_change(f, change)?;
+        }
+        Ok(())
+    }
+}
+
+fn write_change(f: &mut fmt::Formatter<'_>, change: &Change) -> fmt::Result {
+    let ability = |is_enabled| if is_enabled { "enabled" } else { "disabled" };
+    match change {
+        Change::PutUser { user, secret: Some(_), .. } => {
+            write!(f, "the secret key of user `{user}` is set")
+        }
+        Change::PutUser { user, is_enabled, .. } => {
+            write!(f, "user `{user}` is {}", ability(is_enabled.unwrap_or(true)))
+        }
+        Change::EnableUser { user, is_enabled } => {
+            write!(f, "user `{user}` is {}", ability(*is_enabled))
+        }
+        Change::RemoveUser { user } => write!(f, "user `{user}` and their access keys are removed"),
+        Change::EndSessions { parent, .. } => {
+            write!(f, "the temporary credentials of {} are revoked", of(parent))
+        }
+        Change::AddMembers { group, users } => {
+            write!(f, "group `{group}` now includes {}", names(users))
+        }
+        Change::RemoveMembers { group, users } => {
+            write!(f, "group `{group}` no longer includes {}", names(users))
+        }
+        Change::EnableGroup { group, is_enabled } => {
+            write!(f, "group `{group}` is {}", ability(*is_enabled))
+        }
+        Change::RemoveGroup { group } => write!(f, "group `{group}` is removed"),
+        Change::PutPolicy { policy, .. } => write!(f, "policy `{policy}` is stored"),
+        Change::RemovePolicy { policy } => write!(f, "policy `{policy}` is removed"),
+        Change::Attach { holder, policies } => write!(f, "{holder} has {}", names(policies)),
+        Change::Detach { holder, policies } => {
+            write!(f, "{holder} no longer has {}", names(policies))
+        }
+        Change::SetPolicies { holder, policies } => {
+            write!(f, "{holder} now has only the policies {}", names(policies))
+        }
+        Change::AddKey(key) => {
+            write!(f, "{} has access key `{}`", of(&key.parent), key.access_key)
+        }
+        Change::UpdateKey { access_key, update } => match update.is_enabled {
+            Some(is_enabled) => write!(f, "access key `{access_key}` is {}", ability(is_enabled)),
+            None => write!(f, "access key `{access_key}` is changed"),
+        },
+        Change::RemoveKey { access_key } => write!(f, "access key `{access_key}` is removed"),
+    }
+}
+
+fn names(names: &[String]) -> String {
+    let quoted: Vec<String> = names.iter().map(|name| format!("`{name}`")).collect();
+    if quoted.is_empty() { "nothing".to_owned() } else { quoted.join(", ") }
+}
+
+fn of(parent: &Parent) -> String {
+    match parent {
+        Parent::Root => "root".to_owned(),
+        Parent::User(name) | Parent::Federated(name) => Holder::User(name.to_string()).to_string(),
+    }
+}

@@ -1,0 +1,271 @@
+//! Who may change whom.
+//!
+//! Changes need the action that MinIO's policies name for them. Access keys are different: everybody may make, see, change
+//! and remove those of his own, and change his password, unless a policy denies it to him. Root's keys are changed by root alone.
+//!
+//! Whoever signs by a limited or a temporary key gives nobody anything, whatever his policies say: he could make himself a
+//! key, a user or a policy that is not limited.
+
+use holdfast_engine::settings::BucketSettings;
+use holdfast_iam::{
+    Effect,
+    directory::{Change, ChangeError, Directory, KeyUpdate, NewKey, Parent},
+};
+use holdfast_s3_gateway::{
+    admin::{
+        AdminDecision, Permissions,
+        error::{AdminError, AdminResult, denied},
+    },
+    identity::{Caller, users::UsersError},
+};
+
+use super::{
+    order::{DirectoryOrder, OrderPrecondition},
+    refusal,
+};
+
+/// What is done to access keys.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Touch {
+    Look,
+    Change,
+}
+
+/// The action that a change needs. A new change must have a row.
+fn action_of(change: &Change) -> &'static str {
+    match change {
+        Change::PutUser { .. } => "admin:CreateUser",
+        Change::EnableUser { .. } | Change::EndSessions { .. } => "admin:EnableUser",
+        Change::RemoveUser { .. } => "admin:DeleteUser",
+        Change::AddMembers { .. } | Change::RemoveMembers { .. } | Change::RemoveGroup { .. } => {
+            "admin:AddUserToGroup"
+        }
+        Change::EnableGroup { .. } => "admin:EnableGroup",
+        Change::PutPolicy { .. } => "admin:CreatePolicy",
+        Change::RemovePolicy { .. } => "admin:DeletePolicy",
+        Change::Attach { .. } | Change::Detach { .. } => "admin:UpdatePolicyAssociation",
+        Change::SetPolicies { .. } => "admin:AttachUserOrGroupPolicy",
+        Change::AddKey(_) => "admin:CreateServiceAccount",
+        Change::UpdateKey { .. } => "admin:UpdateServiceAccount",
+        Change::RemoveKey { .. } => "admin:RemoveServiceAccount",
+    }
+}
+
+/// Whether the request is signed with the secret key of `user`.
+fn is_user(permissions: &Permissions, user: &str) -> bool {
+    matches!(permissions.caller(), Caller::Key(own) if **own == *user)
+}
+
+/// The caller's permissions, with what policies may ask about one change.
+fn permissions_for(permissions: &Permissions, change: &Change) -> Permissions {
+    let operation = match change {
+        Change::PutUser { user, secret: Some(_), .. } if is_user(permissions, user) => {
+            "ChangeMyPassword"
+        }
+        Change::EnableUser { is_enabled: false, .. }
+        | Change::PutUser { is_enabled: Some(false), .. } => "DisableUser",
+        Change::EnableGroup { is_enabled: false, .. } => "DisableGroup",
+        Change::RemoveMembers { .. } => "RemoveUserFromGroup",
+        _ => "",
+    };
+    let expires_micros = match change {
+        Change::AddKey(key) => key.expires_micros,
+        Change::UpdateKey { update: KeyUpdate { expires_micros: Some(micros), .. }, .. } => *micros,
+        _ => 0,
+    };
+    // As in MinIO, a key that never expires has no `svc:DurationSeconds`.
+    let seconds = expires_micros.saturating_sub(permissions.now_micros()) / 1_000_000;
+    permissions.for_operation(operation, (expires_micros != 0).then_some(seconds))
+}
+
+/// Whether nobody can do more after a change. Who loses a policy or a group may: they can deny something.
+const fn only_takes(change: &Change) -> bool {
+    matches!(
+        change,
+        Change::EnableUser { is_enabled: false, .. }
+            | Change::RemoveUser { .. }
+            | Change::RemoveKey { .. }
+            | Change::EndSessions { .. }
+    )
+}
+
+/// Checks each change of an order, and has it expect that keys are still whose they are now.
+pub(super) async fn check_order(
+    permissions: &Permissions,
+    directory: &Directory,
+    mut order: DirectoryOrder,
+) -> AdminResult<DirectoryOrder> {
+    for change in &order.changes {
+        let action = action_of(change);
+        let permissions = &permissions_for(permissions, change);
+        if !only_takes(change) {
+            check_unlimited(permissions, directory, action)?;
+        }
+        match change {
+            Change::AddKey(NewKey { parent, .. }) | Change::EndSessions { parent, .. } => {
+                check_keys_of(permissions, directory, parent, action, Touch::Change).await?;
+            }
+            Change::UpdateKey { access_key, .. } | Change::RemoveKey { access_key } => {
+                let parent =
+                    parent_of(permissions, directory, access_key, action, Touch::Change).await?;
+                order.expected.push(OrderPrecondition::KeyOf(access_key.clone(), parent));
+            }
+            Change::PutUser { user, secret: Some(_), is_enabled: None | Some(true) }
+                if is_user(permissions, user) =>
+            {
+                let own = Parent::user(user);
+                check_keys_of(permissions, directory, &own, action, Touch::Change).await?;
+                order.expected.push(OrderPrecondition::User(user.clone()));
+            }
+            _ => check(permissions, action).await?,
+        }
+    }
+    Ok(order)
+}
+
+/// Checks that whoever asks signs by no limited or temporary key.
+pub(super) fn check_unlimited(
+    permissions: &Permissions,
+    directory: &Directory,
+    action: &'static str,
+) -> AdminResult<()> {
+    let is_limited =
+        own(permissions, directory).is_some_and(|(_, may_change_keys)| !may_change_keys);
+    let why = "a restricted access key or temporary credentials cannot create keys or grant \
+         permissions; use the user's own credentials";
+    if is_limited { Err(refused(permissions, action, why)) } else { Ok(()) }
+}
+
+/// Checks that whoever asks may do something to the cluster.
+pub(crate) async fn check(permissions: &Permissions, action: &'static str) -> AdminResult<()> {
+    if allows(permissions, action).await? {
+        return Ok(());
+    }
+    Err(refused(permissions, action, &format!("the user's policies do not allow {action}")))
+}
+
+/// Whether whoever asks may see all that there is. Who may not is not refused: he sees his own.
+pub(crate) async fn sees_all(permissions: &Permissions, action: &'static str) -> bool {
+    evaluate(permissions, action).await.is_ok_and(|decision| decision.is_allowed())
+}
+
+/// Whose an access key is. To those who may do nothing about it, it is not there.
+pub(crate) async fn parent_of(
+    permissions: &Permissions,
+    directory: &Directory,
+    access_key: &str,
+    action: &'static str,
+    touch: Touch,
+) -> AdminResult<Parent> {
+    let missing = || {
+        let error = ChangeError::NoSuchKey { access_key: access_key.to_owned() };
+        refusal(UsersError::Refused(error))
+    };
+    let parent = &directory.key(access_key).ok_or_else(missing)?.parent;
+    let is_own = own(permissions, directory).is_some_and(|(own, _)| own == *parent);
+    if !is_own && !allows(permissions, action).await? {
+        return Err(missing());
+    }
+    check_keys_of(permissions, directory, parent, action, touch).await?;
+    Ok(parent.clone())
+}
+
+/// Checks that whoever asks may see or change the access keys of `parent`.
+pub(crate) async fn check_keys_of(
+    permissions: &Permissions,
+    directory: &Directory,
+    parent: &Parent,
+    action: &'static str,
+    touch: Touch,
+) -> AdminResult<()> {
+    let refused = |why: &str| refused(permissions, action, why);
+    let (own, may_change_keys) =
+        own(permissions, directory).ok_or_else(|| refused("the access key is no longer valid"))?;
+    if own != *parent {
+        if *parent == Parent::Root && touch == Touch::Change {
+            return Err(refused("only root can change root's access keys"));
+        }
+        return check(permissions, action).await;
+    }
+    if touch == Touch::Change && !may_change_keys {
+        let why = "a restricted access key or temporary credentials cannot change the user's \
+                   keys; use the user's own credentials";
+        return Err(refused(why));
+    }
+    let AdminDecision { effect, why, .. } = evaluate(permissions, action).await?;
+    let reason = match effect {
+        Effect::Allowed | Effect::Denied => why.as_str(),
+        Effect::Unmentioned => "users can manage their own access keys",
+    };
+    permissions.record(action, effect != Effect::Denied, reason);
+    match effect {
+        Effect::Denied => Err(refused(&format!("a policy denies {action}"))),
+        Effect::Allowed | Effect::Unmentioned => Ok(()),
+    }
+}
+
+/// Whose keys are those of whoever asks, and whether he may change them.
+pub(crate) fn own(permissions: &Permissions, directory: &Directory) -> Option<(Parent, bool)> {
+    let now = permissions.now_micros();
+    match permissions.caller() {
+        Caller::Root => Some((Parent::Root, true)),
+        Caller::Anonymous => None,
+        Caller::Key(access_key) => {
+            let caller = directory.caller(access_key, now)?;
+            let parent =
+                if caller.is_root_child { Parent::Root } else { Parent::user(caller.user) };
+            Some((parent, caller.may_change_keys()))
+        }
+        Caller::Session(session) => {
+            let caller = directory.session(session, now)?;
+            Some((session.parent.clone(), caller.may_change_keys()))
+        }
+    }
+}
+
+async fn evaluate(permissions: &Permissions, action: &'static str) -> AdminResult<AdminDecision> {
+    Ok(permissions.evaluate(action, ("*", ""), &BucketSettings::default()).await?)
+}
+
+/// Evaluates an action and records the decision.
+async fn allows(permissions: &Permissions, action: &'static str) -> AdminResult<bool> {
+    let decision = evaluate(permissions, action).await?;
+    permissions.record(action, decision.is_allowed(), &decision.why);
+    Ok(decision.is_allowed())
+}
+
+/// The error for a denied request. Only its first reason is recorded, which may be a policy's.
+fn refused(permissions: &Permissions, action: &'static str, why: &str) -> AdminError {
+    permissions.record(action, false, why);
+    denied(why)
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_iam::directory::Holder;
+
+    use super::*;
+
+    /// Goal: each change needs an action that policies can name. Method: one change of each kind of holder.
+    #[test]
+    fn changes_need_known_actions() {
+        let (access_key, user, policies) = ("k".to_owned(), "u".to_owned(), Vec::new());
+        let holder = Holder::User(user.clone());
+        for change in [
+            Change::RemoveUser { user: user.clone() },
+            Change::EnableUser { user: user.clone(), is_enabled: false },
+            Change::PutUser { user, secret: None, is_enabled: None },
+            Change::RemoveGroup { group: "g".to_owned() },
+            Change::EnableGroup { group: "g".to_owned(), is_enabled: true },
+            Change::PutPolicy { policy: "p".to_owned(), text: String::new() },
+            Change::RemovePolicy { policy: "p".to_owned() },
+            Change::Attach { holder: holder.clone(), policies: policies.clone() },
+            Change::SetPolicies { holder, policies },
+            Change::UpdateKey { access_key: access_key.clone(), update: KeyUpdate::default() },
+            Change::RemoveKey { access_key },
+        ] {
+            let action = action_of(&change);
+            assert!(holdfast_iam::actions::find(action).is_some(), "{action}");
+        }
+    }
+}

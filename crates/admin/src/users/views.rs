@@ -1,0 +1,113 @@
+//! The directory as adminctl shows it.
+
+use std::collections::BTreeMap;
+
+use holdfast_iam::directory::{
+    AccessKey, Directory, Parent, SortedNames,
+    exchange::{EntryOutcome, Imported, ImportedKind},
+};
+use holdfast_types::view::{AccessKeyView, GroupView, ImportedView, PolicyView, UserView};
+
+pub(crate) fn users(directory: &Directory) -> Vec<UserView> {
+    let mut keys = BTreeMap::<&Parent, usize>::new();
+    for (_, key) in directory.keys() {
+        *keys.entry(&key.parent).or_default() += 1;
+    }
+    let users = directory.users().into_iter().map(|(name, user)| UserView {
+        user: name.to_owned(),
+        is_enabled: user.is_enabled,
+        policies: texts(&user.policies),
+        groups: texts(&user.groups),
+        access_keys: keys.get(&Parent::user(name)).copied().unwrap_or_default(),
+        created_at: seconds(user.created_micros),
+        updated_at: seconds(user.updated_micros),
+    });
+    users.collect()
+}
+
+pub(crate) fn groups(directory: &Directory) -> Vec<GroupView> {
+    let members = directory.members();
+    let groups = directory.groups().map(|(name, group)| GroupView {
+        group: name.to_owned(),
+        is_enabled: group.is_enabled,
+        policies: texts(&group.policies),
+        members: members.get(name).into_iter().flatten().map(|&user| user.to_owned()).collect(),
+        updated_at: seconds(group.updated_micros),
+    });
+    groups.collect()
+}
+
+pub(crate) fn policies(directory: &Directory) -> Vec<PolicyView> {
+    let users = directory.users();
+    let users = by_policy(users.iter().map(|(name, user)| (*name, &user.policies)));
+    let groups = by_policy(directory.groups().map(|(name, group)| (name, &group.policies)));
+    let of = |holders: &BTreeMap<&str, Vec<String>>, policy| {
+        holders.get(policy).cloned().unwrap_or_default()
+    };
+    let policies = directory.policies().map(|(name, known)| PolicyView {
+        policy: name.to_owned(),
+        is_built_in: known.is_built_in,
+        users: of(&users, name),
+        groups: of(&groups, name),
+        document: known.policy.text().to_owned(),
+        is_minio: known.policy.dialect() == holdfast_iam::Dialect::Minio,
+        updated_at: seconds(known.updated_micros),
+    });
+    policies.collect()
+}
+
+/// Who has each policy.
+fn by_policy<'a>(
+    holders: impl Iterator<Item = (&'a str, &'a SortedNames)>,
+) -> BTreeMap<&'a str, Vec<String>> {
+    let mut by_policy = BTreeMap::<&str, Vec<String>>::new();
+    for (name, policies) in holders {
+        for policy in policies {
+            by_policy.entry(policy).or_default().push(name.to_owned());
+        }
+    }
+    by_policy
+}
+
+pub(crate) fn access_keys(
+    directory: &Directory,
+    keys: &[(&str, &AccessKey)],
+) -> Vec<AccessKeyView> {
+    let keys = keys.iter().map(|(access_key, key)| AccessKeyView {
+        access_key: (*access_key).to_owned(),
+        user: directory.name_of(&key.parent).to_owned(),
+        is_enabled: key.is_enabled,
+        name: key.name.clone(),
+        description: key.description.clone(),
+        policy: key.policy.as_ref().map_or_else(String::new, |policy| policy.text().to_owned()),
+        expires_at: seconds(key.expires_micros),
+        created_at: seconds(key.created_micros),
+    });
+    keys.collect()
+}
+
+pub(crate) fn imported(entry: Imported) -> ImportedView {
+    let kind = match entry.kind {
+        ImportedKind::Policy => "policy",
+        ImportedKind::User => "user",
+        ImportedKind::Group => "group",
+        ImportedKind::AccessKey => "access key",
+        ImportedKind::UserPolicies | ImportedKind::FederatedPolicies => "policies of user",
+        ImportedKind::GroupPolicies => "policies of group",
+    };
+    let (outcome, why) = match entry.outcome {
+        EntryOutcome::Added => ("added", String::new()),
+        EntryOutcome::Skipped(why) => ("skipped", why),
+        EntryOutcome::Failed(why) => ("failed", why),
+    };
+    let (kind, outcome) = (kind.to_owned(), outcome.to_owned());
+    ImportedView { kind, name: entry.name, outcome, why }
+}
+
+fn texts(names: &SortedNames) -> Vec<String> {
+    names.iter().map(ToString::to_string).collect()
+}
+
+const fn seconds(micros: u64) -> u64 {
+    micros / 1_000_000
+}

@@ -1,0 +1,192 @@
+//! Goal: `mc admin service` restarts and stops nodes, and writes go on where they can. Method: its calls to a cluster of three
+//! that notes what happens.
+
+use std::sync::{Arc, Mutex};
+
+use crate::support::{Answer, Call, Harness};
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures::{StreamExt as _, stream};
+use holdfast_admin::{
+    AdminView,
+    reports::{NodeReport, NodeReports},
+};
+use holdfast_engine::StoreError;
+use holdfast_types::view::{
+    ClusterView, DriveView, NodeQuestion, NodeView, ObjectView, ProcessOrder, ProcessView, SetView,
+};
+use serde_json::{Value, json};
+
+const NODES: [&str; 3] = ["http://n1:9000", "http://n2:9000", "http://n3:9000"];
+
+/// Three nodes with a drive each.
+struct Three {
+    /// How many of the drives may fail.
+    failures_left: u32,
+    /// Does not come back.
+    lost: Option<usize>,
+    /// The starts of each node, and how often it is asked before it is ready.
+    nodes: Mutex<[(u64, u32); 3]>,
+    happened: Mutex<Vec<String>>,
+}
+
+impl Three {
+    fn note(&self, what: &str, node: usize) {
+        self.happened.lock().unwrap().push(format!("{what} n{}", node + 1));
+    }
+
+    fn carry_out(&self, node: usize, question: &NodeQuestion) -> Result<ProcessView, String> {
+        let mut nodes = self.nodes.lock().unwrap();
+        let (starts, waits) = &mut nodes[node];
+        if *waits > 0 && self.lost != Some(node) {
+            *waits -= 1;
+            if *waits == 0 {
+                self.note("ready", node);
+            }
+        }
+        let (began_at, is_ready) = (*starts, *waits == 0);
+        match question {
+            NodeQuestion::Order(ProcessOrder::Restart) => {
+                self.note("restart", node);
+                (*starts, *waits) = (*starts + 1, 3);
+            }
+            NodeQuestion::Order(ProcessOrder::Stop) => self.note("stop", node),
+            NodeQuestion::Order(ProcessOrder::CheckRestart) if node == 2 => {
+                return Err("its settings are gone".to_owned());
+            }
+            _ => {}
+        }
+        Ok(ProcessView { began_at, is_ready, ..ProcessView::default() })
+    }
+}
+
+#[async_trait]
+impl NodeReports for Three {
+    async fn ask_here(&self, question: &NodeQuestion) -> NodeReport {
+        self.ask(NODES[0], question).await
+    }
+
+    async fn ask(&self, node: &str, question: &NodeQuestion) -> NodeReport {
+        let index = NODES.iter().position(|known| *known == node).expect("a node");
+        let said = self.carry_out(index, question);
+        let said = said.map(|view| Bytes::from(serde_json::to_vec(&view).unwrap()));
+        NodeReport { node: node.to_owned(), report: Ok(stream::iter([said]).boxed()) }
+    }
+
+    async fn ask_all(&self, question: &NodeQuestion) -> Vec<NodeReport> {
+        let mut all = Vec::new();
+        for node in NODES {
+            all.push(self.ask(node, question).await);
+        }
+        all
+    }
+}
+
+#[async_trait]
+impl AdminView for Three {
+    async fn cluster(&self) -> ClusterView {
+        let drive = |node: &str| DriveView {
+            node: node.to_owned(),
+            drive: String::new(),
+            path: String::new(),
+            state: holdfast_types::DriveState::Healthy,
+            set: 0,
+            capacity_bytes: 0,
+            used_bytes: 0,
+            free_bytes: 0,
+            detail: String::new(),
+            moved_from: String::new(),
+            share: None,
+            io: Default::default(),
+        };
+        let node = |node: &str| NodeView { node: node.to_owned(), ..NodeView::default() };
+        let write_failures_left = Some(self.failures_left);
+        ClusterView {
+            nodes: NODES.map(node).into(),
+            drives: NODES.map(drive).into(),
+            sets: vec![SetView { write_failures_left, ..SetView::default() }],
+            ..ClusterView::default()
+        }
+    }
+
+    async fn locate(&self, _: &str, _: &[u8]) -> Result<ObjectView, StoreError> {
+        Ok(ObjectView::default())
+    }
+}
+
+fn cluster(failures_left: u32, lost: Option<usize>) -> (Harness, Arc<Three>) {
+    let (nodes, happened) = (Mutex::default(), Mutex::default());
+    let three = Arc::new(Three { failures_left, lost, nodes, happened });
+    let harness = Harness::with_admin(
+        |_| {},
+        |config| {
+            config.view = Some(three.clone());
+            config.reports = Some(three.clone());
+        },
+    );
+    (harness, three)
+}
+
+fn service(parameters: &str) -> Call {
+    let mut call = Call::new("POST", &format!("/minio/admin/v3/service?type=2&{parameters}"));
+    call.region = String::new();
+    call
+}
+
+/// The errors of the nodes by their hosts.
+fn results(answer: &Answer) -> Vec<(String, String)> {
+    let reported: Value = serde_json::from_slice(&answer.ok().body).expect("JSON");
+    let text = |row: &Value, name: &str| row[name].as_str().expect("a text").to_owned();
+    let rows = reported["results"].as_array().expect("rows").iter();
+    rows.map(|row| (text(row, "host"), text(row, "err"))).collect()
+}
+
+fn happened(three: &Three) -> String {
+    three.happened.lock().unwrap().join(", ")
+}
+
+/// Goal: writes go on while nodes restart, and stop for as short as can be where they cannot. Method: a set that can do
+/// without a drive, and one that cannot.
+#[tokio::test(start_paused = true)]
+async fn nodes_restart_one_after_the_other() {
+    let (harness, three) = cluster(1, None);
+    let answer = service("action=restart&dry-run=false").send(&harness).await;
+    let all = [("n2:9000", ""), ("n3:9000", ""), ("n1:9000", "")];
+    assert_eq!(results(&answer), all.map(|(host, error)| (host.to_owned(), error.to_owned())));
+    assert_eq!(happened(&three), "restart n2, ready n2, restart n3, ready n3, restart n1");
+    let (harness, three) = cluster(0, None);
+    service("action=restart").send(&harness).await.ok();
+    assert_eq!(happened(&three), "restart n2, restart n3, restart n1");
+}
+
+/// Goal: a node that is lost by its restart is the only one. Method: the first does not come back.
+#[tokio::test(start_paused = true)]
+async fn the_others_stay_when_one_is_lost() {
+    let (harness, three) = cluster(1, Some(1));
+    let answer = service("action=restart").send(&harness).await;
+    assert_eq!(happened(&three), "restart n2");
+    let errors: Vec<_> = results(&answer).into_iter().map(|(_, error)| error).collect();
+    assert!(errors[0].starts_with("not back after"), "{errors:?}");
+    assert_eq!(errors[1..], ["not restarted because n2:9000 is not back"; 2]);
+}
+
+/// Goal: an order is carried out once, by who may give it; looking changes nothing. Method: `stop` twice, a dry run, and a
+/// user who may only restart.
+#[tokio::test(start_paused = true)]
+async fn orders_need_their_rights() {
+    let (harness, three) = cluster(1, None);
+    let dry = service("action=restart&dry-run=true").send(&harness).await;
+    let reported: Value = serde_json::from_slice(&dry.ok().body).expect("JSON");
+    assert_eq!((&reported["action"], &reported["dryRun"]), (&json!("restart"), &json!(true)));
+    assert_eq!(results(&dry)[2], ("n3:9000".to_owned(), "its settings are gone".to_owned()));
+    harness.user("anna", r#"{"Effect": "Allow", "Action": "admin:ServiceRestart"}"#).await;
+    let refused = service("action=stop").by("anna").send(&harness).await;
+    assert!(refused.status == 403 && refused.text().contains("admin:ServiceStop"), "{refused:?}");
+    assert_eq!(happened(&three), "");
+    service("action=restart&dry-run=true").by("anna").send(&harness).await.ok();
+    service("action=stop").send(&harness).await.ok();
+    assert_eq!(happened(&three), "stop n2, stop n3, stop n1");
+    let again = service("action=stop").send(&harness).await;
+    assert_eq!((again.status, happened(&three).matches("stop").count()), (403, 3));
+    assert_eq!(service("action=none").send(&harness).await.status, 400);
+}

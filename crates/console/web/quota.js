@@ -1,0 +1,71 @@
+// A bucket's usage and quota.
+
+import { command, getJson, may } from "./api.js";
+import { openDialog } from "./dialogs.js";
+import { facts, field, h, input, muted, section, select, textButton } from "./dom.js";
+import { bytes, number } from "./format.js";
+import { showPage } from "./router.js";
+
+/** Each is 1024 times the one before. */
+const UNITS = ["MiB", "GiB", "TiB", "PiB"];
+
+/** @param {string} unit */
+const unitBytes = (unit) => 1024 ** (2 + UNITS.indexOf(unit));
+
+/**
+ * The section of a bucket's settings; false if the user may read neither usage nor quota.
+ * @param {string} bucket
+ */
+export async function quotaSection(bucket) {
+  const allowed = await may({
+    usage: ["admin:DataUsageInfo"],
+    get: ["admin:GetBucketQuota"],
+    set: ["admin:SetBucketQuota"],
+  });
+  if (!allowed.usage && !allowed.get) return false;
+  const query = { bucket };
+  const [[usage], limit] = await Promise.all([
+    allowed.usage ? getJson("/_admin/v1/usage", { query }).catch(() => []) : [],
+    allowed.get && getJson("/minio/admin/v3/get-bucket-quota", { query }),
+  ]);
+  /** @type {number} */
+  const quota = limit ? limit.size : 0;
+  /** @param {number} size 0 removes the quota. */
+  const save = (size) =>
+    command("/_admin/v1/quota", { query: { bucket, bytes: String(size) } }).then(showPage);
+  function edit() {
+    const shownUnit = quota ? (UNITS.findLast((it) => unitBytes(it) <= quota) ?? "MiB") : "GiB";
+    const value = quota ? String(quota / unitBytes(shownUnit)) : "";
+    const size = input({ type: "number", min: "0.000001", step: "any", required: true, value });
+    const unit = select(
+      UNITS.map((it) => [it, it]),
+      shownUnit,
+    );
+    const submit = () => save(Math.ceil(Number(size.value) * unitBytes(unit.value)));
+    const hint = "Writes are rejected when all versions together would be larger than this.";
+    openDialog("Set quota", [field("Size", size, hint), field("Unit", unit)], {
+      label: "Save",
+      submit,
+    });
+  }
+  function remove() {
+    const content = h("p", {}, "The bucket will be able to grow until the drives are full.");
+    openDialog("Remove quota", content, { label: "Remove", submit: () => save(0) });
+  }
+  const share = usage && quota ? `, ${Math.floor((100 * usage.bytes) / quota)}% used` : "";
+  return section(
+    "Usage and quota",
+    allowed.get &&
+      allowed.set && [
+        quota > 0 && textButton("Remove quota", remove),
+        textButton(quota ? "Edit quota" : "Set quota", edit),
+      ],
+    facts([
+      usage && ["Size", bytes(usage.bytes)],
+      usage && ["Objects", number(usage.objects)],
+      usage && ["Versions", number(usage.versions)],
+      usage && ["Delete markers", number(usage.delete_markers)],
+      allowed.get && ["Quota", quota ? bytes(quota) + share : muted("None")],
+    ]),
+  );
+}

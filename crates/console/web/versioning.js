@@ -1,0 +1,47 @@
+// A bucket's versioning state.
+
+import { may } from "./api.js";
+import { openDialog } from "./dialogs.js";
+import { badge, h, section, textButton } from "./dom.js";
+import { showPage } from "./router.js";
+import { getConfiguration, sendXml } from "./s3.js";
+import { element, text } from "./xml.js";
+
+/** @type {Record<string, string>} */
+const EFFECTS = {
+  "": "Overwriting or deleting an object is permanent.",
+  Enabled: "Overwritten and deleted objects are kept as versions, and use space until they expire.",
+  Suspended: "Existing versions are kept. New writes replace the version with the ID null.",
+};
+
+/** @param {string} bucket */
+const getStatus = async (bucket) =>
+  text(await getConfiguration(`/${bucket}`, "versioning"), "Status");
+
+/**
+ * `Enabled` or `Suspended`; empty if it was never enabled, or if the user cannot find out.
+ * @param {string} bucket
+ */
+export async function versioningOf(bucket) {
+  const allowed = await may({ get: ["s3:GetBucketVersioning", bucket] });
+  return allowed.get ? getStatus(bucket).catch(() => "") : "";
+}
+
+/** @param {string} bucket @param {boolean} mayEdit */
+export async function versioningSection(bucket, mayEdit) {
+  const status = await getStatus(bucket);
+  const isEnabled = status === "Enabled";
+  const label = isEnabled ? "Suspend" : "Enable";
+  function change() {
+    const next = isEnabled ? "Suspended" : "Enabled";
+    const document = element("VersioningConfiguration", [element("Status", next)]);
+    const submit = () => sendXml("PUT", `/${bucket}`, "versioning", document).then(showPage);
+    const warning = !status && " Versioning can be suspended later, but not turned off.";
+    openDialog(`${label} versioning`, h("p", {}, EFFECTS[next], warning), { label, submit });
+  }
+  return section(
+    "Versioning",
+    mayEdit && textButton(`${label} versioning`, change),
+    h("p", {}, badge(isEnabled ? "good" : "idle", status || "Off"), " ", EFFECTS[status]),
+  );
+}

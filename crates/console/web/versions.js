@@ -1,0 +1,143 @@
+// The versions of one object: open, download, restore or delete each.
+
+import { may } from "./api.js";
+import { errorBox, notify, openDialog } from "./dialogs.js";
+import {
+  badge,
+  button,
+  fill,
+  h,
+  iconButton,
+  mono,
+  muted,
+  refill,
+  row,
+  section,
+  table,
+  textButton,
+} from "./dom.js";
+import { bytes, date } from "./format.js";
+import { downloadObject } from "./object-actions.js";
+import { address, showPage } from "./router.js";
+import { COPY_BYTES_MAX, copyInPlace, deleteObjects, walkVersions } from "./s3.js";
+
+const PAGE_ROWS = 100;
+
+/** @type {import("./dom.js").Column[]} */
+const COLUMNS = [
+  ["Modified"],
+  ["Version", "grow"],
+  ["Size", "end wide"],
+  ["Actions", "end unnamed"],
+];
+
+/**
+ * The section of an object's page; nothing if the key has no versions or they may not be listed.
+ * @param {string} bucket @param {string} key @param {AbortSignal} signal
+ * @param {string} [shown] The ID of the version that the page shows.
+ */
+export async function versionSection(bucket, key, signal, shown) {
+  const resource = `${bucket}/${key}`;
+  const allowed = await may({
+    list: ["s3:ListBucketVersions", bucket, key],
+    get: ["s3:GetObjectVersion", resource],
+    put: ["s3:PutObject", resource],
+    remove: ["s3:DeleteObjectVersion", resource],
+  });
+  if (!allowed.list) return undefined;
+  /** @param {Version} version */
+  function cells(version) {
+    const { id, isLatest, isMarker, size, modified } = version;
+    const isReadable = allowed.get && !isMarker;
+    const href = address("object", { bucket, key, version: isLatest ? undefined : id });
+    const name = [
+      isReadable && id !== shown ? h("a", { href }, mono(id)) : mono(id),
+      isLatest && [" ", badge("good", "Current")],
+      isMarker && [" ", badge("warn", "Delete marker")],
+      !isLatest && id === shown && [" ", badge("idle", "Shown")],
+    ];
+    const controls = [
+      isReadable &&
+        allowed.put &&
+        !isLatest &&
+        textButton("Restore", () => restore(bucket, version)),
+      isReadable &&
+        iconButton("Download version", () => downloadObject(bucket, key, id), "download"),
+      allowed.remove && iconButton("Delete version", () => remove(bucket, version), "trash"),
+    ];
+    return [
+      date(modified),
+      name,
+      !isMarker && muted(bytes(size)),
+      h("div", { class: "actions" }, controls),
+    ];
+  }
+  const list = table(COLUMNS, []);
+  const status = h("p", { class: "status" });
+  const pages = walkVersions(bucket, key, signal, PAGE_ROWS);
+  async function loadPage() {
+    const { value: page } = await pages.next();
+    if (!page) return;
+    // The key itself sorts before all others that start with it.
+    const own = page.versions.filter((version) => version.key === key);
+    list.tBodies[0].append(...own.map((version) => row(COLUMNS, cells(version))));
+    const hasMore = !page.isLast && own.length === page.versions.length;
+    const showMore = () =>
+      loadPage().catch((error) => fill(status, errorBox("Listing failed", error)));
+    refill(status, hasMore && button("Show older versions", showMore));
+  }
+  await loadPage();
+  return list.tBodies[0].rows.length ? section("Versions", null, list, status) : undefined;
+}
+
+/**
+ * Shows an object's current version after a change, or its directory if nothing is left.
+ * @param {string} bucket @param {string} key
+ */
+async function showCurrent(bucket, key) {
+  const { value: page } = await walkVersions(bucket, key, new AbortController().signal, 1).next();
+  const prefix = key.slice(0, key.lastIndexOf("/") + 1) || undefined;
+  const exists = page?.versions[0]?.key === key;
+  history.replaceState(
+    null,
+    "",
+    exists ? address("object", { bucket, key }) : address("objects", { bucket, prefix }),
+  );
+  showPage();
+}
+
+/** @param {string} bucket @param {Version} version */
+function restore(bucket, { key, id, size, modified }) {
+  if (size > COPY_BYTES_MAX) {
+    const hint = `The console copies at most ${bytes(COPY_BYTES_MAX)}. Delete the newer versions, or run:`;
+    const command = mono(`mc cp --version-id ${id} ALIAS/${bucket}/${key} ALIAS/${bucket}/${key}`);
+    openDialog("Restore version", [h("p", {}, hint), h("p", {}, command)]);
+    return;
+  }
+  async function submit() {
+    await copyInPlace(`/${bucket}/${key}`, {}, id);
+    notify("Restored the version");
+    await showCurrent(bucket, key);
+  }
+  const effect = `A copy of the version of ${date(modified)} becomes the current version.`;
+  openDialog("Restore version", h("p", {}, effect), { label: "Restore", submit });
+}
+
+/** @param {string} bucket @param {Version} version */
+function remove(bucket, version) {
+  const { key, id, isLatest, isMarker } = version;
+  async function submit() {
+    await deleteObjects(bucket, [version]);
+    notify(isMarker ? "Deleted the delete marker" : "Deleted the version");
+    await showCurrent(bucket, key);
+  }
+  const warning = h(
+    "p",
+    {},
+    isMarker ? "The delete marker " : "The version ",
+    mono(id),
+    " will be deleted permanently.",
+    isLatest && " The next older version, if there is one, becomes current.",
+  );
+  openDialog("Delete version", warning, { label: "Delete", submit, isDangerous: true });
+}

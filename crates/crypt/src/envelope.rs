@@ -1,0 +1,78 @@
+//! An object key, wrapped and bound to its object.
+
+use bytes::Bytes;
+use prost::Message;
+
+use crate::{error::CryptError, key::Key, stream};
+
+/// What wraps an object key. The numbers are stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
+#[repr(i32)]
+pub enum Mode {
+    /// SSE-S3: the key ring's default key.
+    S3 = 0,
+    /// SSE-KMS: a key of the ring that the client names.
+    Kms = 1,
+    /// SSE-C: a key that the client sends with every request.
+    Customer = 2,
+}
+
+/// The object that an envelope belongs to.
+#[derive(Clone, Copy, Debug)]
+pub struct ObjectName<'a> {
+    /// The ID of its bucket, which a recreated bucket does not share.
+    pub bucket: u128,
+    /// Its key.
+    pub key: &'a [u8],
+}
+
+/// The wrapped key of one object or multipart upload. Never reuse a field number.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Envelope {
+    /// See [`Mode`].
+    #[prost(enumeration = "Mode", tag = "1")]
+    pub mode: i32,
+    /// The ring key as the client named it: `NAME` or an ARN. Empty for SSE-C.
+    #[prost(string, tag = "2")]
+    pub key_id: String,
+    /// The ID of the ring key's version. Zero for SSE-C.
+    #[prost(fixed64, tag = "3")]
+    pub key_version: u64,
+    /// The encryption context of SSE-KMS, as the client sent it.
+    #[prost(string, tag = "4")]
+    pub context: String,
+    /// The object key, as [`stream::encrypt`] returns it.
+    #[prost(bytes = "bytes", tag = "5")]
+    pub wrapped: Bytes,
+}
+
+impl Envelope {
+    /// This envelope with `object_key` in it.
+    #[must_use]
+    pub fn wrap(self, wrapping_key: &Key, object: ObjectName<'_>, object_key: &Key) -> Self {
+        let wrapped = stream::encrypt(wrapping_key, &self.binding(object), object_key.expose());
+        Self { wrapped: wrapped.into(), ..self }
+    }
+
+    /// The object key.
+    ///
+    /// # Errors
+    /// When `wrapping_key` is wrong, or the envelope is of another object, mode or context.
+    pub fn open(&self, wrapping_key: &Key, object: ObjectName<'_>) -> Result<Key, CryptError> {
+        let bytes = stream::decrypt(wrapping_key, &self.binding(object), &self.wrapped)?;
+        Key::from_slice(&bytes).ok_or(CryptError::Length)
+    }
+
+    /// The associated data. The length of the object's key separates it from the context.
+    fn binding(&self, object: ObjectName<'_>) -> Vec<u8> {
+        let fields: [&[u8]; 6] = [
+            b"holdfast object key 1",
+            &self.mode.to_be_bytes(),
+            &object.bucket.to_be_bytes(),
+            &(object.key.len() as u32).to_be_bytes(),
+            object.key,
+            self.context.as_bytes(),
+        ];
+        fields.concat()
+    }
+}

@@ -1,0 +1,179 @@
+//! The key ring's document: named keys with their versions, all wrapped by one root key. The same
+//! JSON is stored in the cluster and exported for backups.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
+
+use crate::{error::CryptError, key::random};
+
+/// The version of the document's format.
+const FORMAT: u32 = 1;
+
+/// Versions of all keys together. Every node reads the whole ring and unwraps each of them.
+const VERSIONS_MAX: usize = 10_000;
+
+/// The length of a key's name.
+pub const NAME_BYTES_MAX: usize = 128;
+
+/// A key ring.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RingDocument {
+    format: u32,
+    /// The ID of the root key that wraps every version.
+    pub root: String,
+    /// The root key before a change, until the write that changed it is known to be durable.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub previous_root: Option<String>,
+    /// The keys by name.
+    pub keys: BTreeMap<String, RingKey>,
+}
+
+/// A named key. No version is ever removed.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RingKey {
+    /// The version for new objects. `None` while the key is being created.
+    pub current: Option<KeyVersionId>,
+    /// In the order in which they were added.
+    pub versions: Vec<WrappedVersion>,
+}
+
+/// One version of a key.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WrappedVersion {
+    /// Identifies it in envelopes.
+    pub id: KeyVersionId,
+    /// When it was created, in microseconds since the Unix epoch.
+    pub created_micros: u64,
+    /// The key as the root key wrapped it.
+    #[serde(serialize_with = "to_base64", deserialize_with = "from_base64")]
+    pub wrapped: Vec<u8>,
+}
+
+/// Identifies a version. It is random, so that rings with different histories merge without
+/// conflict. JSON has it in hexadecimal, because many tools round large numbers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(into = "String", try_from = "String")]
+pub struct KeyVersionId(pub u64);
+
+impl RingDocument {
+    /// A ring without keys.
+    #[must_use]
+    pub fn new(root: &str) -> Self {
+        Self { format: FORMAT, root: root.to_owned(), previous_root: None, keys: BTreeMap::new() }
+    }
+
+    /// Reads a stored or exported ring.
+    ///
+    /// # Errors
+    /// [`CryptError::KeyRing`] says what is wrong with it.
+    pub fn from_bytes(bytes: &[u8]) -> Result<Self, CryptError> {
+        let invalid = |error: serde_json::Error| CryptError::KeyRing(error.to_string());
+        let ring: Self = serde_json::from_slice(bytes).map_err(invalid)?;
+        ring.check()?;
+        Ok(ring)
+    }
+
+    /// The stored form.
+    ///
+    /// # Errors
+    /// When [`Self::from_bytes`] would refuse it.
+    pub fn to_bytes(&self) -> Result<Vec<u8>, CryptError> {
+        self.check()?;
+        Ok(serde_json::to_vec(self).expect("the keys of its maps are strings"))
+    }
+
+    /// Every version, with the name of its key.
+    pub fn versions(&self) -> impl Iterator<Item = (&str, &WrappedVersion)> {
+        self.keys.iter().flat_map(|(name, key)| key.versions.iter().map(|v| (name.as_str(), v)))
+    }
+
+    /// One version of a key.
+    #[must_use]
+    pub fn version(&self, name: &str, id: KeyVersionId) -> Option<&WrappedVersion> {
+        self.keys.get(name)?.versions.iter().find(|version| version.id == id)
+    }
+
+    /// The version of a key that new objects use.
+    #[must_use]
+    pub fn current(&self, name: &str) -> Option<KeyVersionId> {
+        self.keys.get(name)?.current
+    }
+
+    /// Adds a version unless it is there, without making it the current one.
+    pub fn add(&mut self, name: &str, version: WrappedVersion) {
+        if self.version(name, version.id).is_none() {
+            self.keys.entry(name.to_owned()).or_default().versions.push(version);
+        }
+    }
+
+    fn check(&self) -> Result<(), CryptError> {
+        let invalid = |message: String| Err(CryptError::KeyRing(message));
+        if self.format != FORMAT {
+            return invalid(format!("format {} needs a newer release", self.format));
+        }
+        for (name, key) in &self.keys {
+            if !is_key_name(name) {
+                return invalid("a key has an invalid name".to_owned());
+            }
+            let lacks_current = key.current.is_some_and(|id| self.version(name, id).is_none());
+            if lacks_current || key.versions.is_empty() {
+                return invalid(format!("key {name} lacks its current version"));
+            }
+        }
+        let mut ids = BTreeSet::new();
+        if !self.versions().all(|(_, version)| ids.insert(version.id)) {
+            return invalid("two versions have the same ID".to_owned());
+        }
+        if ids.len() > VERSIONS_MAX {
+            return invalid(format!("it can hold at most {VERSIONS_MAX} key versions"));
+        }
+        Ok(())
+    }
+}
+
+impl KeyVersionId {
+    /// The ID of a new version.
+    #[must_use]
+    pub fn generate() -> Self {
+        Self(u64::from_be_bytes(random()))
+    }
+}
+
+impl From<KeyVersionId> for String {
+    fn from(id: KeyVersionId) -> Self {
+        format!("{:016x}", id.0)
+    }
+}
+
+impl TryFrom<String> for KeyVersionId {
+    type Error = std::num::ParseIntError;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        u64::from_str_radix(&text, 16).map(Self)
+    }
+}
+
+/// Whether a key can have this name: letters, digits, `-`, `_` and `.`, starting with a letter or
+/// digit. Such a name is safe in an ARN, a header and the path of a KMS request.
+#[must_use]
+pub fn is_key_name(name: &str) -> bool {
+    name.len() <= NAME_BYTES_MAX
+        && name.starts_with(|first: char| first.is_ascii_alphanumeric())
+        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
+}
+
+/// The name in a key ID that a client sent: `NAME` or `arn:aws:kms:NAME`.
+#[must_use]
+pub fn key_name(key_id: &str) -> &str {
+    key_id.strip_prefix("arn:aws:kms:").unwrap_or(key_id)
+}
+
+fn to_base64<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_str(&STANDARD.encode(bytes))
+}
+
+fn from_base64<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<u8>, D::Error> {
+    STANDARD.decode(String::deserialize(deserializer)?).map_err(D::Error::custom)
+}

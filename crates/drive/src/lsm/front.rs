@@ -1,0 +1,76 @@
+//! Where the front of a key ends. The front is the register `null` and the versions from the newest
+//! down to the first one that is settled and live. Listings read no further.
+
+use holdfast_register::{KeyExtent, RegisterState};
+use holdfast_types::VersionId;
+
+use crate::value::RegisterRecord;
+
+/// Bytes of a version at the end of a register's key.
+const VERSION_BYTES: usize = 16;
+
+/// Most versions of one key that a listing gets. A coordinator that needs more reads the key.
+const FRONT_VERSIONS_MAX: usize = 16;
+
+/// Follows the registers of a scan, and finds the last one of each front.
+#[derive(Default)]
+pub(crate) struct FrontEnds {
+    /// The encoded key of the last version that was not `null`.
+    key: Vec<u8>,
+    versions: usize,
+}
+
+impl FrontEnds {
+    /// Whether this register is the last of its key's front.
+    pub fn is_last(&mut self, register: &[u8], state: &RegisterState) -> bool {
+        self.count(register).is_some_and(|is_full| is_full || ends_front(register, state))
+    }
+
+    /// As [`Self::is_last`], for a stored value. Only versions other than `null` are decoded.
+    pub(crate) fn is_last_stored(&mut self, register: &[u8], stored: &[u8]) -> bool {
+        let ends = || RegisterRecord::decode(stored).is_ok_and(|r| ends_front(register, &r.state));
+        self.count(register).is_some_and(|is_full| is_full || ends())
+    }
+
+    /// Counts a version, and returns whether the front is full. `None` for `null`.
+    fn count(&mut self, register: &[u8]) -> Option<bool> {
+        if version_of(register).is_null() {
+            return None;
+        }
+        if self.key != key_of(register) {
+            key_of(register).clone_into(&mut self.key);
+            self.versions = 0;
+        }
+        self.versions += 1;
+        Some(self.versions >= FRONT_VERSIONS_MAX)
+    }
+}
+
+fn ends_front(register: &[u8], state: &RegisterState) -> bool {
+    KeyExtent::Front.ends_at(version_of(register), state)
+}
+
+/// A register's key without its version.
+pub(crate) fn key_of(register: &[u8]) -> &[u8] {
+    &register[..register.len().saturating_sub(VERSION_BYTES)]
+}
+
+/// The version of a register.
+pub(crate) fn version_of(register: &[u8]) -> VersionId {
+    VersionId(register.last_chunk().map_or(0, |bytes| u128::from_be_bytes(*bytes)))
+}
+
+/// The version that follows a register's in key order, if there can be one.
+pub(crate) fn version_behind(register: &[u8]) -> Option<VersionId> {
+    version_of(register).0.checked_add(1).map(VersionId)
+}
+
+/// The register of a version of the encoded `key`.
+pub(crate) fn register_of(key: &[u8], version: VersionId) -> Vec<u8> {
+    [key, &version.0.to_be_bytes()].concat()
+}
+
+/// A position behind all registers of a register's key, and before all other keys that follow.
+pub(crate) fn behind_key(register: &[u8]) -> Vec<u8> {
+    [key_of(register), &[u8::MAX; VERSION_BYTES + 1]].concat()
+}

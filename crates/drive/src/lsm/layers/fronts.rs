@@ -1,0 +1,215 @@
+//! Reading the newest versions of keys from all layers, without the older ones behind them.
+//!
+//! In a scan, the base ends a front by what it holds itself. If a memtable has deleted the version
+//! at which it did, the merged front ends there too, before a live version. That is valid, because
+//! a reply says where it ends.
+
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+use holdfast_register::RegisterState;
+use holdfast_types::VersionId;
+use itertools::{EitherOrBoth, Itertools};
+
+use crate::{
+    lsm::front::{FrontEnds, behind_key, register_of, version_behind, version_of},
+    value::Value,
+};
+
+use super::{
+    BaseError, BasePage, Depth, Found, Layers, MemtableEntry, Missing, Page, VersionSpan, decode,
+    prefix_end, successor,
+};
+
+/// Each further lookup in the base asks for this many times as many versions of a key.
+const SPAN_GROWTH: usize = 8;
+
+/// Consecutive registers of one key.
+#[derive(Default, Debug)]
+pub(crate) struct KeyVersions {
+    /// In order. Those that a memtable has removed are among them, with no value.
+    pub registers: Vec<(Bytes, Found)>,
+    /// The first version that was not looked at; `None` when all were.
+    pub next: Option<VersionId>,
+}
+
+/// A register as the newest layer has it.
+struct MergedRegister<'a> {
+    register: &'a Bytes,
+    found: Found,
+    is_in_memtable: bool,
+}
+
+impl MergedRegister<'_> {
+    fn state(&self) -> Option<&RegisterState> {
+        match self.found.value.as_deref() {
+            Some(Value::Register(record)) => Some(&record.state),
+            _ => None,
+        }
+    }
+}
+
+impl Layers {
+    /// The registers of the encoded `key` from version `from` on, up to the first one other than
+    /// `null` for which `is_last` holds.
+    ///
+    /// # Errors
+    /// When the base cannot say.
+    pub(crate) fn versions(
+        &self,
+        key: &Bytes,
+        from: VersionId,
+        mut is_last: impl FnMut(VersionId, &RegisterState) -> bool,
+    ) -> Result<KeyVersions, BaseError> {
+        if !self.rot.is_empty() {
+            self.check_shown(key, prefix_end(key).as_deref())?;
+        }
+        let mut span = VersionSpan { key: key.clone(), from, versions: 1 };
+        let mut read = KeyVersions::default();
+        'spans: loop {
+            let below = self.base_key(&span)?;
+            let last = below.items.last().filter(|_| below.more).map(|(register, _)| register);
+            let first = (!span.from.is_null()).then(|| register_of(key, span.from));
+            // By its beginning alone: each bound is a search of its own.
+            let above = self.above(first.as_deref().unwrap_or(key), None);
+            let above = above.take_while(|(register, _)| {
+                register.starts_with(key) && last.is_none_or(|last| *register <= last)
+            });
+            for merged in merge(above, &below.items) {
+                let merged = merged?;
+                let version = version_of(merged.register);
+                let state = merged.state().filter(|_| !version.is_null());
+                let ends = state.is_some_and(|state| is_last(version, state));
+                read.registers.push((merged.register.clone(), merged.found));
+                if ends {
+                    read.next = version_behind(merged.register);
+                    break 'spans;
+                }
+            }
+            let Some(next) = last.and_then(|last| version_behind(last)) else { break };
+            span.from = next;
+            span.versions = span.versions.saturating_mul(SPAN_GROWTH);
+        }
+        if from.is_null() && !self.replaying {
+            self.looked_up.lock().note_registers(key, &read.registers, read.next);
+        }
+        Ok(read)
+    }
+
+    fn base_key(&self, span: &VersionSpan) -> Result<BasePage, BaseError> {
+        if self.replaying {
+            return self.met_in(self.base.key(span));
+        }
+        if let Some(held) = self.prefetched.span(span) {
+            return Ok(held.clone());
+        }
+        let waits = || BaseError::Waits(Missing::Key(span.clone()));
+        self.met_in(self.base.try_key(span))?.ok_or_else(waits)
+    }
+
+    /// What the memtables hold in a range: the newer one's entry for each key.
+    pub(super) fn above<'a>(
+        &'a self,
+        start: &[u8],
+        end: Option<&[u8]>,
+    ) -> impl Iterator<Item = (&'a Bytes, &'a MemtableEntry)> {
+        let flushing = self.flushing.as_deref().map(|layer| layer.range(start, end));
+        let both = self
+            .memtable
+            .range(start, end)
+            .merge_join_by(flushing.into_iter().flatten(), |(new, _), (old, _)| new.cmp(old));
+        both.map(|entries| entries.reduce(|newer, _| newer))
+    }
+
+    /// Merges a page of [`Depth::Fronts`] from the base with at most `limit` entries of the
+    /// memtables.
+    pub(super) fn merge_fronts(
+        &self,
+        start: &[u8],
+        end: Option<&[u8]>,
+        limit: usize,
+        below: &BasePage,
+    ) -> Result<Page, BaseError> {
+        let behind = |(last, _): &(Bytes, Bytes)| successor(last);
+        let base_end = below.items.last().filter(|_| below.more).map(behind);
+        let until = base_end.as_deref().or(end);
+        let mut page = Page { items: Vec::with_capacity(below.items.len()), ..Page::default() };
+        let mut position = start.to_vec();
+        let mut entries_left = limit;
+        loop {
+            let rest = below.items.partition_point(|(register, _)| register[..] < position[..]);
+            let merged = merge(self.above(&position, until), &below.items[rest..]);
+            match page.add_until_cut(merged, &below.cuts, &mut entries_left)? {
+                ControlFlow::Continue(behind) => position = behind,
+                ControlFlow::Break(stopped) => {
+                    let next = stopped.or(base_end).map(|next| next.max(position.into()));
+                    page.next = next.filter(|next| end.is_none_or(|end| next[..] < *end));
+                    return Ok(page);
+                }
+            }
+        }
+    }
+
+    /// As [`Self::scan`], of all versions of each key or only of its front.
+    ///
+    /// # Errors
+    /// When the base cannot say.
+    pub(crate) fn scan_at(
+        &self,
+        depth: Depth,
+        start: &[u8],
+        end: Option<&[u8]>,
+        wanted: usize,
+    ) -> Result<Page, BaseError> {
+        self.scan_to(self.rot.first_in(start, end), depth, start, end, wanted)
+    }
+}
+
+impl Page {
+    /// Adds registers up to the end of a front, and continues with the position behind that key.
+    /// Breaks at the end, or with the register for which no entry of a memtable is left.
+    fn add_until_cut<'a>(
+        &mut self,
+        merged: impl Iterator<Item = Result<MergedRegister<'a>, BaseError>>,
+        base_cuts: &[Bytes],
+        entries_left: &mut usize,
+    ) -> Result<ControlFlow<Option<Bytes>, Vec<u8>>, BaseError> {
+        let mut ends = FrontEnds::default();
+        for merged in merged {
+            let merged = merged?;
+            let is_last = merged.state().is_some_and(|state| ends.is_last(merged.register, state));
+            let MergedRegister { register, found, is_in_memtable } = merged;
+            let Some(left) = entries_left.checked_sub(usize::from(is_in_memtable)) else {
+                return Ok(ControlFlow::Break(Some(register.clone())));
+            };
+            *entries_left = left;
+            self.basis = self.basis.max(found.basis);
+            self.items.extend(found.value.map(|value| (register.clone(), value)));
+            if is_last || base_cuts.binary_search(register).is_ok() {
+                self.cuts.push(register.clone());
+                return Ok(ControlFlow::Continue(behind_key(register)));
+            }
+        }
+        Ok(ControlFlow::Break(None))
+    }
+}
+
+/// The registers of the memtables and of the base in order.
+fn merge<'a>(
+    above: impl Iterator<Item = (&'a Bytes, &'a MemtableEntry)>,
+    below: &'a [(Bytes, Bytes)],
+) -> impl Iterator<Item = Result<MergedRegister<'a>, BaseError>> {
+    let both = above.merge_join_by(below, |(register, _), (other, _)| (*register).cmp(other));
+    both.map(|held| {
+        let is_in_memtable = held.has_left();
+        let (register, found) = match held {
+            EitherOrBoth::Right((register, bytes)) => {
+                (register, Found { value: Some(decode(register, bytes)?), basis: 0 })
+            }
+            EitherOrBoth::Left((register, entry)) | EitherOrBoth::Both((register, entry), _) => {
+                (register, entry.found())
+            }
+        };
+        Ok(MergedRegister { register, found, is_in_memtable })
+    })
+}

@@ -1,0 +1,54 @@
+//! [`LevelMark`]: marks the identity of an open drive when the cluster level rises (INV-LEVEL-1).
+
+use std::ops::RangeInclusive;
+
+use holdfast_types::ClusterLevel;
+
+use crate::{error::DriveFault, state::core::Core};
+
+use super::{
+    job::{Job, Turn},
+    setback::Setback,
+};
+
+/// The pause before a failed mark is retried.
+const RETRY_MICROS: RangeInclusive<u64> = 1_000_000..=60_000_000;
+
+/// The level that is durable in the identity file, or why it is not.
+pub(crate) type MarkOutcome = Result<ClusterLevel, DriveFault>;
+
+/// Brings [`Core::level`] up to the level of the drive's options.
+#[derive(Default)]
+pub(crate) struct LevelMark {
+    turn: Turn,
+    setback: Setback,
+}
+
+impl LevelMark {
+    /// The job that writes the mark, if one is due.
+    pub fn job(&self, core: &Core) -> Option<Job<MarkOutcome>> {
+        let level = core.options.level.get();
+        if level <= core.level || self.turn.is_taken() || self.setback.holds(core.micros()) {
+            return None;
+        }
+        let token = self.turn.token();
+        let identity = core.identity;
+        let disk = core.disk.clone();
+        Some(Job::new("mark the cluster level", move || {
+            let _in_progress = token;
+            // Always written, because a file that reads right may not be durable after a failure.
+            identity.store(&*disk, level).map(|()| level)
+        }))
+    }
+
+    /// Takes note of the job's outcome.
+    pub fn done(&mut self, core: &mut Core, outcome: MarkOutcome) {
+        match outcome {
+            Ok(level) => core.level = core.level.max(level),
+            Err(fault) => {
+                tracing::warn!(drive = %core.id(), "cannot mark the cluster level: {fault}");
+                self.setback.meet(core.micros(), &RETRY_MICROS, fault.to_string());
+            }
+        }
+    }
+}

@@ -1,0 +1,60 @@
+//! [`UsageCount`]: counts the usage of all buckets in the background when it is unknown. That is
+//! the case after corruption, and when the manifest has no counts.
+
+use holdfast_types::BucketPhase;
+
+use crate::{
+    lsm::layers::BaseError,
+    state::{
+        core::Core,
+        decision::Rejection,
+        table::{Table, latest::Unfound},
+    },
+};
+
+use super::job::{Turn, TurnToken};
+
+/// Pages at one tick: about 160,000 registers a second.
+const PAGES_AT_ONCE: usize = 32;
+
+/// One piece of work at a time.
+#[derive(Default)]
+pub(crate) struct UsageCount {
+    turn: Turn,
+    pages_left: usize,
+}
+
+impl UsageCount {
+    /// Whether there is something to count now.
+    pub fn begin(&mut self, core: &Core) -> Option<TurnToken> {
+        (is_due(&core.table) && !self.turn.is_taken()).then(|| {
+            self.pages_left = PAGES_AT_ONCE;
+            self.turn.token()
+        })
+    }
+
+    /// Counts the pages of one tick.
+    ///
+    /// # Errors
+    /// When it has to wait for the device. It is called again then.
+    pub fn step(&mut self, table: &mut Table) -> Result<(), Rejection> {
+        while self.pages_left > 0 && is_due(table) {
+            let Table { bucket_usage, layers, buckets, .. } = table;
+            let phase = |bucket| buckets.get(&bucket).map(|known| known.stamp.phase);
+            match bucket_usage.count_page(layers, |id| phase(id) == Some(BucketPhase::Deleted)) {
+                Ok(()) | Err(Unfound::TooFar) => self.pages_left -= 1,
+                Err(Unfound::Base(waits @ BaseError::Waits(_))) => return Err(waits.into()),
+                // The next tick tries again.
+                Err(Unfound::Base(_)) => break,
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Corrupt ranges of registers must be refilled first.
+fn is_due(table: &Table) -> bool {
+    let mut ranges = table.layers.rot().all().iter();
+    !table.bucket_usage.is_complete()
+        && !ranges.any(|range| range.is_of_registers() && range.is_unfilled())
+}

@@ -1,0 +1,86 @@
+//! [`BallotBounds`]: the highest ballot that a key may hold in its older versions.
+//!
+//! A drive refuses ballots below the highest one that it accepted for a key (INV-REG-2), but reads
+//! only the key's newest versions. A version's first write has a lower ballot than those. Later
+//! writes to it, such as its deletion, can have the key's highest ballot, so they are tracked here
+//! (INV-VERSION-4).
+
+use std::{collections::HashMap, mem};
+
+use holdfast_register::KeyState;
+use holdfast_types::{Ballot, VersionId};
+use xxhash_rust::xxh3::xxh3_64;
+
+/// Keys of one generation: both take about 6 MB.
+const KEYS_MAX: usize = 50_000;
+
+/// Ballots of the writes to existing versions.
+pub(crate) struct BallotBounds {
+    /// Covers all that is in neither generation, also what was written before this open.
+    floor: Ballot,
+    /// By the hash of the encoded key. A collision only raises a bound.
+    newer: HashMap<u64, Ballot>,
+    older: HashMap<u64, Ballot>,
+    /// The last batch that raised a bound.
+    basis: u64,
+}
+
+impl BallotBounds {
+    /// The bounds of a drive that has accepted nothing above `highest`.
+    pub fn new(highest: Ballot) -> Self {
+        Self { floor: highest, newer: HashMap::new(), older: HashMap::new(), basis: 0 }
+    }
+
+    /// Notes that an entry was stored under `ballot` in `batch`.
+    pub fn note(&mut self, key: &[u8], version: VersionId, ballot: Ballot, batch: u64) {
+        if version.is_null() || version == VersionId::of(ballot) {
+            return;
+        }
+        if self.newer.len() >= KEYS_MAX {
+            let forgotten = mem::replace(&mut self.older, mem::take(&mut self.newer));
+            self.floor = forgotten.into_values().fold(self.floor, Ballot::max);
+        }
+        let bound = self.newer.entry(xxh3_64(key)).or_default();
+        *bound = ballot.max(*bound);
+        self.basis = self.basis.max(batch);
+    }
+
+    /// Treats a key with versions as promised at its bound; other keys are not affected. Returns
+    /// the batch that a reply with this bound waits for.
+    pub fn apply(&self, key: &[u8], state: &mut KeyState) -> u64 {
+        if state.registers.last().is_none_or(|(version, _)| version.is_null()) {
+            return 0;
+        }
+        let hash = xxh3_64(key);
+        let known = [&self.newer, &self.older].into_iter().filter_map(|keys| keys.get(&hash));
+        let bound = known.copied().max();
+        state.promise = state.promise.max(self.floor).max(bound.unwrap_or_default());
+        bound.map_or(0, |_| self.basis)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_register::RegisterState;
+    use holdfast_types::HybridTime;
+
+    use super::*;
+
+    /// Goal: a key's bound never falls when it is forgotten, and recent writes do not affect other
+    /// keys. Method: write to more keys than both generations hold.
+    #[test]
+    fn forgotten_keys_are_covered_by_the_floor() {
+        let ballot = |n: usize| Ballot { time: HybridTime(n as u64), ..Ballot::ZERO };
+        let count = 3 * KEYS_MAX;
+        let mut bounds = BallotBounds::new(Ballot::ZERO);
+        (1..=count).for_each(|n| bounds.note(&n.to_be_bytes(), VersionId(1), ballot(n), 1));
+        let bound = |n: usize| {
+            let mut state = KeyState::default();
+            state.registers.insert(VersionId(1), RegisterState::default());
+            bounds.apply(&n.to_be_bytes(), &mut state);
+            state.promise
+        };
+        assert!((1..=count).all(|n| bound(n) == ballot(n.max(KEYS_MAX))));
+        assert_eq!(bound(0), ballot(KEYS_MAX));
+    }
+}

@@ -1,0 +1,158 @@
+//! [`LatestVersions`]: finds the latest version of a key on this drive, for counting objects.
+//!
+//! Deleting a key's versions from the newest down leaves a growing run of tombstones before the
+//! latest one until they are purged. Long runs are cached, so that each is read only once.
+
+use std::{collections::HashMap, ops::Range};
+
+use bytes::Bytes;
+use holdfast_register::RegisterState;
+use holdfast_types::{BucketUsage, EntryKind, VersionId};
+
+use crate::{
+    lsm::{
+        front::{key_of, register_of, version_of},
+        layers::{BaseError, Found, Layers},
+    },
+    value::Value,
+};
+
+/// Registers that one lookup reads: about a millisecond.
+const READ_MAX: usize = 1024;
+
+/// Fewest tombstones of a run that is cached.
+const RUN_MIN: usize = 32;
+
+/// Keys with a cached run: at most 8 MB.
+const RUNS_MAX: usize = 4096;
+
+/// An object version or a delete marker.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct LiveVersion {
+    pub rank: VersionId,
+    pub usage: BucketUsage,
+}
+
+/// Why the latest version is unknown.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Unfound {
+    #[error(transparent)]
+    Base(#[from] BaseError),
+    /// The next lookup gets further.
+    #[error("too many deleted versions precede the latest one")]
+    TooFar,
+}
+
+/// The cache of runs.
+#[derive(Default)]
+pub(super) struct LatestVersions {
+    /// By encoded key: versions among which none is live.
+    runs: HashMap<Vec<u8>, Range<VersionId>>,
+}
+
+impl LiveVersion {
+    /// What a register counts as; `None` if it is empty or deleted.
+    pub fn of(version: VersionId, register: &RegisterState) -> Option<Self> {
+        let entry = &register.head().filter(|head| head.entry.kind != EntryKind::Tombstone)?.entry;
+        Some(Self { rank: version.rank(entry.order), usage: BucketUsage::of_version(entry) })
+    }
+
+    fn found(register: &[u8], found: &Found) -> Option<Self> {
+        let Value::Register(record) = found.value.as_deref()? else { return None };
+        Self::of(version_of(register), &record.state)
+    }
+}
+
+impl LatestVersions {
+    /// The latest version of a register's key, not counting that register.
+    pub fn beside(
+        &mut self,
+        layers: &Layers,
+        register: &Bytes,
+    ) -> Result<Option<LiveVersion>, Unfound> {
+        let key = register.slice_ref(key_of(register));
+        let own = version_of(register);
+        let null = if own.is_null() { None } else { null_of(layers, &key)? };
+        let newest = self.newest(layers, &key, own)?;
+        Ok(null.into_iter().chain(newest).min_by_key(|live| live.rank))
+    }
+
+    /// The version `null` of a key, and the newest of its other versions.
+    pub fn of_key(
+        &mut self,
+        layers: &Layers,
+        key: &Bytes,
+    ) -> Result<[Option<LiveVersion>; 2], Unfound> {
+        Ok([null_of(layers, key)?, self.newest(layers, key, VersionId::NULL)?])
+    }
+
+    /// Notes what a register holds from now on.
+    pub fn note(&mut self, key: &[u8], version: VersionId, live: Option<LiveVersion>) {
+        if live.is_some()
+            && !version.is_null()
+            && let Some(run) = self.runs.get_mut(key).filter(|run| run.contains(&version))
+        {
+            run.start = VersionId(version.0 + 1);
+        }
+    }
+
+    /// The newest live version other than `null` and `except`.
+    fn newest(
+        &mut self,
+        layers: &Layers,
+        key: &Bytes,
+        except: VersionId,
+    ) -> Result<Option<LiveVersion>, Unfound> {
+        let known = self.runs.get(&key[..]).cloned().unwrap_or_default();
+        let mut from = VersionId(1);
+        let mut run_start = from;
+        let mut run_length = 0;
+        let mut read_left = READ_MAX;
+        loop {
+            let read = layers.versions(key, from, |version, register| {
+                read_left = read_left.saturating_sub(1);
+                let is_live = LiveVersion::of(version, register).is_some();
+                is_live || known.contains(&version) || read_left == 0
+            })?;
+            run_length += read.registers.len();
+            let (Some(next), Some((register, found))) = (read.next, read.registers.last()) else {
+                self.cache(key, run_start..VersionId::LAST, run_length);
+                return Ok(None);
+            };
+            let version = version_of(register);
+            match LiveVersion::found(register, found) {
+                Some(live) => {
+                    self.cache(key, run_start..version, run_length);
+                    if version != except {
+                        return Ok(Some(live));
+                    }
+                    from = next;
+                    run_start = next;
+                    run_length = 0;
+                }
+                None if known.contains(&version) => {
+                    from = known.end;
+                    run_length += RUN_MIN;
+                }
+                None => {
+                    self.cache(key, run_start..next, run_length);
+                    return Err(Unfound::TooFar);
+                }
+            }
+        }
+    }
+
+    fn cache(&mut self, key: &[u8], run: Range<VersionId>, length: usize) {
+        if length >= RUN_MIN {
+            if self.runs.len() >= RUNS_MAX {
+                self.runs.clear();
+            }
+            self.runs.insert(key.to_vec(), run);
+        }
+    }
+}
+
+fn null_of(layers: &Layers, key: &[u8]) -> Result<Option<LiveVersion>, BaseError> {
+    let register = register_of(key, VersionId::NULL);
+    Ok(LiveVersion::found(&register, &layers.get(&register)?))
+}

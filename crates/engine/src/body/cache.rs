@@ -1,0 +1,245 @@
+//! [`ReadCache`]: verified stripes in the memory of the node that serves a GET.
+//!
+//! An entry is named by the operation that wrote its body, and an operation's bytes never change.
+//! Every GET still asks a read quorum which operation its key holds, so nothing is ever invalidated
+//! and reads stay linearizable (INV-CACHE-1).
+//!
+//! ```text
+//! absent --read--> being fetched --nobody else wanted it--> remembered --read--> being fetched
+//!                     |     `--others waited for it, or it was remembered--> cached --evicted-->
+//!                     `--failed or cancelled: those that waited read it themselves
+//! ```
+//!
+//! A stripe is remembered for as many further bytes of misses as the cache holds. A scan of more
+//! data than that therefore copies nothing and evicts nothing.
+
+use std::{
+    collections::{HashMap, HashSet, VecDeque},
+    ops::Range,
+    sync::Arc,
+};
+
+use bytes::Bytes;
+use holdfast_types::{Geometry, OperationId};
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
+use crate::task;
+
+/// What an entry counts beyond its payload, for its keys and allocations.
+const ENTRY_BYTES: u64 = 1 << 10;
+
+/// Copying more than this takes longer than a task may hold a worker.
+const HEAVY_BYTES: u64 = 2 << 20;
+
+/// Verified data blocks of one stripe, in order.
+pub(super) type DataBlocks = Arc<[Bytes]>;
+
+/// Some data blocks of one stripe. Readers of the same range of an object want the same ones.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(super) struct StripeKey {
+    pub(super) operation: OperationId,
+    pub(super) geometry: Geometry,
+    pub(super) stripe: u64,
+    pub(super) blocks: Range<u8>,
+}
+
+impl StripeKey {
+    /// The key of all blocks of the stripe that have bytes.
+    fn whole(&self) -> Self {
+        let payload = u64::from(self.geometry.payload_len(self.stripe));
+        let count = self.geometry.stripe_len(self.stripe).div_ceil(payload);
+        Self { blocks: 0..count as u8, ..self.clone() }
+    }
+
+    fn payload_bytes(&self) -> u64 {
+        self.blocks.len() as u64 * u64::from(self.geometry.payload_len(self.stripe))
+    }
+
+    fn memory_bytes(&self) -> u64 {
+        self.payload_bytes() + ENTRY_BYTES
+    }
+}
+
+/// Metrics of the read cache. Bytes are those of whole data blocks.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct ReadCacheStats {
+    /// The limit on `used_bytes`; zero when the cache is off.
+    pub capacity_bytes: u64,
+    /// Memory of the cached stripes.
+    pub used_bytes: u64,
+    /// Bytes that were served from the cache, or from another reader's fetch.
+    pub hit_bytes: u64,
+    /// Bytes that had to be fetched from drives.
+    pub miss_bytes: u64,
+    /// Bytes that were evicted to make space.
+    pub evicted_bytes: u64,
+}
+
+/// The read cache of one engine.
+pub(crate) struct ReadCache {
+    capacity_bytes: u64,
+    state: Mutex<CacheState>,
+}
+
+#[derive(Default)]
+struct CacheState {
+    cached: HashMap<StripeKey, CachedStripe>,
+    /// The keys of `cached`, in the order in which eviction looks at them.
+    clock: VecDeque<StripeKey>,
+    fetching: HashMap<StripeKey, watch::Sender<Option<DataBlocks>>>,
+    recent: RecentMisses,
+    stats: ReadCacheStats,
+}
+
+struct CachedStripe {
+    blocks: DataBlocks,
+    /// Whether it was read since eviction last looked at it, which spares it once.
+    is_referenced: bool,
+}
+
+/// What a reader gets for a stripe.
+pub(super) enum CacheLookup<'a> {
+    Hit(Vec<Bytes>),
+    /// The reader has to fetch it, and to give the result to the ticket if there is one.
+    Miss(Option<FetchTicket<'a>>),
+}
+
+impl ReadCache {
+    pub(crate) fn new(capacity_bytes: u64) -> Self {
+        Self { capacity_bytes, state: Mutex::default() }
+    }
+
+    pub(crate) fn stats(&self) -> ReadCacheStats {
+        ReadCacheStats { capacity_bytes: self.capacity_bytes, ..self.state.lock().stats }
+    }
+
+    /// Looks a stripe up, and waits for it if another reader is fetching it.
+    pub(super) async fn lookup(&self, key: StripeKey) -> CacheLookup<'_> {
+        if key.memory_bytes() > self.capacity_bytes {
+            return CacheLookup::Miss(None);
+        }
+        let mut fetched = {
+            let mut state = self.state.lock();
+            if let Some(blocks) = state.get(&key) {
+                state.stats.hit_bytes += key.payload_bytes();
+                return CacheLookup::Hit(blocks);
+            }
+            let Some(fetch) = state.fetching.get(&key) else {
+                state.stats.miss_bytes += key.payload_bytes();
+                state.fetching.insert(key.clone(), watch::Sender::new(None));
+                return CacheLookup::Miss(Some(FetchTicket { cache: self, key: Some(key) }));
+            };
+            fetch.subscribe()
+        };
+        let shared = fetched.wait_for(Option::is_some).await.ok().and_then(|done| done.clone());
+        let stats = &mut self.state.lock().stats;
+        // Without a ticket after a failure: readers that took turns would each wait for all before.
+        let Some(blocks) = shared else {
+            stats.miss_bytes += key.payload_bytes();
+            return CacheLookup::Miss(None);
+        };
+        stats.hit_bytes += key.payload_bytes();
+        CacheLookup::Hit(blocks.to_vec())
+    }
+}
+
+impl CacheState {
+    /// The blocks of `key`, from its own entry or from that of the whole stripe.
+    fn get(&mut self, key: &StripeKey) -> Option<Vec<Bytes>> {
+        [key.clone(), key.whole()].into_iter().find_map(|holder| {
+            let entry = self.cached.get_mut(&holder)?;
+            entry.is_referenced = true;
+            let first = usize::from(key.blocks.start - holder.blocks.start);
+            Some(entry.blocks[first..][..key.blocks.len()].to_vec())
+        })
+    }
+
+    /// Adds a stripe. Returns the evicted ones, so that they are freed outside the lock.
+    fn insert(&mut self, key: StripeKey, blocks: DataBlocks, capacity: u64) -> Vec<CachedStripe> {
+        let mut evicted = Vec::new();
+        while self.stats.used_bytes + key.memory_bytes() > capacity {
+            let oldest = self.clock.pop_front().expect("a stripe fits the empty cache");
+            let entry = self.cached.get_mut(&oldest).expect("the clock names cached stripes");
+            if std::mem::take(&mut entry.is_referenced) {
+                self.clock.push_back(oldest);
+            } else {
+                self.stats.used_bytes -= oldest.memory_bytes();
+                self.stats.evicted_bytes += oldest.payload_bytes();
+                evicted.extend(self.cached.remove(&oldest));
+            }
+        }
+        self.stats.used_bytes += key.memory_bytes();
+        self.clock.push_back(key.clone());
+        let former = self.cached.insert(key, CachedStripe { blocks, is_referenced: false });
+        assert!(former.is_none(), "only one reader at a time has the ticket of an uncached stripe");
+        evicted
+    }
+}
+
+/// The stripes that were fetched last and not cached.
+#[derive(Default)]
+struct RecentMisses {
+    keys: HashSet<StripeKey>,
+    order: VecDeque<StripeKey>,
+    /// The memory that they would take in the cache.
+    bytes: u64,
+}
+
+impl RecentMisses {
+    fn remember(&mut self, key: StripeKey, capacity: u64) {
+        self.bytes += key.memory_bytes();
+        self.keys.insert(key.clone());
+        self.order.push_back(key);
+        while self.bytes > capacity {
+            let oldest = self.order.pop_front().expect("bytes counts the stripes in order");
+            self.bytes -= oldest.memory_bytes();
+            self.keys.remove(&oldest);
+        }
+    }
+}
+
+/// The duty to fetch a stripe for all its readers. Dropping it releases those that wait.
+pub(super) struct FetchTicket<'a> {
+    cache: &'a ReadCache,
+    /// `None` once the stripe no longer counts as being fetched.
+    key: Option<StripeKey>,
+}
+
+impl FetchTicket<'_> {
+    /// Shares the verified blocks, and caches them if this is not their first read.
+    pub(super) async fn fulfil(mut self, blocks: &[Bytes]) {
+        let key = self.key.clone().expect("a ticket is fulfilled once");
+        assert_eq!(blocks.len(), key.blocks.len(), "the blocks are those of the key");
+        let capacity = self.cache.capacity_bytes;
+        {
+            let mut state = self.cache.state.lock();
+            if state.fetching[&key].receiver_count() == 0 && !state.recent.keys.contains(&key) {
+                state.fetching.remove(&key);
+                state.recent.remember(key, capacity);
+                self.key = None;
+                return;
+            }
+        }
+        // A block is a slice of a larger network buffer, which the cache must not keep alive.
+        let blocks = blocks.to_vec();
+        let copy = move || blocks.iter().map(|block| Bytes::copy_from_slice(block)).collect();
+        let copies: DataBlocks =
+            if key.payload_bytes() > HEAVY_BYTES { task::heavy(copy).await } else { copy() };
+        let mut state = self.cache.state.lock();
+        let waiting = state.fetching.remove(&key).expect("the ticket's stripe is being fetched");
+        self.key = None;
+        let evicted = state.insert(key, copies.clone(), capacity);
+        drop(state);
+        waiting.send_replace(Some(copies));
+        drop(evicted);
+    }
+}
+
+impl Drop for FetchTicket<'_> {
+    fn drop(&mut self) {
+        if let Some(key) = &self.key {
+            self.cache.state.lock().fetching.remove(key);
+        }
+    }
+}

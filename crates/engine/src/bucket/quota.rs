@@ -1,0 +1,160 @@
+//! Bucket quotas. A node compares each write with a recent sum of the bucket's usage, plus its own
+//! writes since then. Other nodes' writes of the last second can therefore exceed the quota.
+
+use std::{
+    collections::HashMap,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::SeqCst},
+    },
+};
+
+use holdfast_types::BucketId;
+use parking_lot::Mutex;
+
+use crate::{error::StoreError, set::sets::Sets};
+
+use super::{Buckets, LiveBucket, usage::usage_of};
+
+/// The age at which the sum is renewed before a write.
+const SUM_AGE_MICROS_MAX: u64 = 1_000_000;
+
+/// Buckets that are tracked before those without a write in progress are forgotten.
+const METERS_MAX: usize = 4096;
+
+/// What this node knows of the buckets that have a quota.
+#[derive(Default)]
+pub(super) struct QuotaMeters(Mutex<HashMap<BucketId, Arc<QuotaMeter>>>);
+
+#[derive(Default)]
+struct QuotaMeter {
+    /// Locked while it is renewed, so that all waiting writers share one query.
+    sum: tokio::sync::Mutex<Sum>,
+    /// How many renewals have begun.
+    renewals: AtomicU64,
+    /// Bytes of this node's writes that are in progress.
+    writing: AtomicU64,
+    /// Bytes of those that have ended since the sum was queried.
+    written: AtomicU64,
+}
+
+#[derive(Default)]
+struct Sum {
+    bytes: u64,
+    /// When it has to be renewed, on the monotonic clock.
+    expires: u64,
+}
+
+/// A share of a quota, held until the write has ended.
+pub(crate) struct Reservation {
+    meter: Arc<QuotaMeter>,
+    bytes: u64,
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        self.meter.written.fetch_add(self.bytes, SeqCst);
+        self.meter.writing.fetch_sub(self.bytes, SeqCst);
+    }
+}
+
+/// Fails unless `bytes` more fit into the quota of the bucket `name`, which is known as `live`.
+pub(crate) async fn check_quota(
+    buckets: &Buckets,
+    name: &str,
+    live: &LiveBucket,
+    bytes: u64,
+) -> Result<(), StoreError> {
+    if live.settings.quota().is_some() {
+        Box::pin(admit(buckets, name, live, (bytes, 0))).await?;
+    }
+    Ok(())
+}
+
+/// As [`check_quota`], and reserves them. `None` if the bucket has no quota.
+pub(crate) async fn reserve_quota(
+    buckets: &Buckets,
+    name: &str,
+    live: &LiveBucket,
+    bytes: u64,
+) -> Result<Option<Reservation>, StoreError> {
+    match live.settings.quota() {
+        Some(_) => Box::pin(admit(buckets, name, live, (bytes, bytes))).await,
+        None => Ok(None),
+    }
+}
+
+async fn admit(
+    buckets: &Buckets,
+    name: &str,
+    live: &LiveBucket,
+    amounts: (u64, u64),
+) -> Result<Option<Reservation>, StoreError> {
+    let mut live = live.clone();
+    while let Some(quota) = live.settings.quota() {
+        let bucket = live.stamp.id;
+        let refusal =
+            match buckets.meters.of(bucket).admit(&buckets.sets, bucket, quota, amounts).await {
+                Ok(reservation) => return Ok(Some(reservation)),
+                Err(refusal) => refusal,
+            };
+        // A refused write reaches no drive that could report a raised quota.
+        let newest = buckets.newest(name).await?;
+        if newest.stamp == live.stamp {
+            return Err(refusal);
+        }
+        live = newest;
+    }
+    Ok(None)
+}
+
+impl QuotaMeters {
+    fn of(&self, bucket: BucketId) -> Arc<QuotaMeter> {
+        let mut meters = self.0.lock();
+        if meters.len() >= METERS_MAX {
+            meters.retain(|_, meter| Arc::strong_count(meter) > 1);
+        }
+        meters.entry(bucket).or_default().clone()
+    }
+}
+
+impl QuotaMeter {
+    async fn admit(
+        self: Arc<Self>,
+        sets: &Sets,
+        bucket: BucketId,
+        quota: u64,
+        (bytes, reserved): (u64, u64),
+    ) -> Result<Reservation, StoreError> {
+        let renewals = self.renewals.load(SeqCst);
+        let mut sum = self.sum.lock().await;
+        let exceeds = |sum: &Sum| self.used(sum).saturating_add(bytes) > quota;
+        // A refusal rests on a sum that is newer than the request, so a delete frees space at once.
+        let is_newer = self.renewals.load(SeqCst) > renewals;
+        let now = sets.seams.clock.monotonic_micros();
+        if now >= sum.expires || (exceeds(&sum) && !is_newer) {
+            self.renewals.fetch_add(1, SeqCst);
+            let written = self.written.load(SeqCst);
+            match usage_of(sets, &[bucket]).await {
+                Ok(usage) => {
+                    sum.bytes = usage[0].bytes;
+                    self.written.fetch_sub(written, SeqCst);
+                }
+                // Writes continue against the last sum while the drives are counting.
+                Err(error) => {
+                    tracing::debug!(%bucket, %error, "cannot renew the usage for a quota");
+                }
+            }
+            sum.expires = sets.seams.clock.monotonic_micros() + SUM_AGE_MICROS_MAX;
+        }
+        if exceeds(&sum) {
+            return Err(StoreError::QuotaExceeded { quota, used: self.used(&sum), bytes });
+        }
+        self.writing.fetch_add(reserved, SeqCst);
+        Ok(Reservation { meter: self.clone(), bytes: reserved })
+    }
+
+    fn used(&self, sum: &Sum) -> u64 {
+        sum.bytes + self.writing.load(SeqCst) + self.written.load(SeqCst)
+    }
+}

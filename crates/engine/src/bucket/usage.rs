@@ -1,0 +1,116 @@
+//! The usage of buckets: the sum over all sets of what their drives have counted.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use bytes::Bytes;
+use futures::future::try_join_all;
+use holdfast_drive_api::{DriveReply, DriveRequest};
+use holdfast_types::{BucketId, BucketStamp, BucketUsage, Keyspace, limits};
+
+use crate::{
+    api::BucketReport,
+    drives::{SetDrives, describe, health::Wait, messages::Calls},
+    error::StoreError,
+    set::sets::Sets,
+    settings::Versioning,
+};
+
+use super::{
+    Buckets,
+    record::{BucketRecord, damaged},
+};
+
+/// The usage of all buckets, by name.
+pub(crate) async fn usage_of_all(
+    buckets: &Buckets,
+) -> Result<BTreeMap<String, BucketReport>, StoreError> {
+    let mut all = BTreeMap::new();
+    let mut start = Some(Bytes::new());
+    while let Some(from) = start {
+        let registry = buckets.sets.first();
+        let limit = limits::PAGE_KEYS_MAX;
+        let page =
+            registry.scan(BucketStamp::REGISTRY, Keyspace::Bucket, from, None, limit).await?;
+        let mut ids = Vec::new();
+        let mut settings = Vec::new();
+        for (key, candidate) in page.entries {
+            let name = String::from_utf8_lossy(&key.name).into_owned();
+            let record = BucketRecord::of(Some(&candidate)).map_err(|e| damaged(&name, e))?;
+            if let Some(record) = record.filter(BucketRecord::is_visible) {
+                ids.push(record.stamp().id);
+                settings.push((name, record.settings()));
+            }
+        }
+        for ((name, settings), usage) in
+            settings.into_iter().zip(usage_of(&buckets.sets, &ids).await?)
+        {
+            let is_versioned = settings.versioning() != Versioning::Unversioned;
+            all.insert(name, BucketReport { usage, quota: settings.quota(), is_versioned });
+        }
+        start = page.next;
+    }
+    Ok(all)
+}
+
+/// The usage of each of `buckets`.
+///
+/// # Errors
+/// [`StoreError::Overloaded`] when no drive of some set knows it.
+pub(super) async fn usage_of(
+    sets: &Sets,
+    buckets: &[BucketId],
+) -> Result<Vec<BucketUsage>, StoreError> {
+    let mut sums = vec![BucketUsage::default(); buckets.len()];
+    if buckets.is_empty() {
+        return Ok(sums);
+    }
+    let of_sets = sets.all().iter().map(|set| counts_of_set(&set.drives, buckets));
+    for counts in try_join_all(of_sets).await? {
+        for (at, sum) in sums.iter_mut().enumerate() {
+            // Each drive of a set has every register. The median leaves out the drives that are
+            // behind, or hold a write that failed.
+            let mut of_drives: Vec<BucketUsage> = counts.iter().map(|usage| usage[at]).collect();
+            of_drives.sort_unstable();
+            *sum += of_drives[of_drives.len() / 2];
+        }
+    }
+    Ok(sums)
+}
+
+/// The counts of each drive of a set that knows them: at least one.
+async fn counts_of_set(
+    drives: &Arc<SetDrives>,
+    buckets: &[BucketId],
+) -> Result<Vec<Vec<BucketUsage>>, StoreError> {
+    let up = (0..usize::from(drives.n())).filter(|slot| !drives.health.is_down(*slot));
+    let mut calls = Calls::default();
+    drives.send_slots(
+        up.map(|slot| (slot, DriveRequest::Usage(buckets.to_vec()))).collect(),
+        &mut calls,
+    );
+    let mut counts = Vec::new();
+    let mut cause = "its drives are offline".to_owned();
+    loop {
+        let heard = if counts.is_empty() {
+            calls.next().await
+        } else {
+            calls.next_within(drives.deadline(Wait::Sign)).await
+        };
+        let Some((_, results)) = heard else { break };
+        for (_, result) in results {
+            match result {
+                Ok(DriveReply::Usage(Some(usage))) if usage.len() == buckets.len() => {
+                    counts.push(usage);
+                }
+                // Drives of an older release reply with their facts.
+                Ok(_) => "its drives are still counting".clone_into(&mut cause),
+                Err(error) => cause = describe(&error),
+            }
+        }
+    }
+    if counts.is_empty() {
+        let message = format!("the usage of set {} is unknown: {cause}", drives.index);
+        return Err(StoreError::Overloaded { message });
+    }
+    Ok(counts)
+}

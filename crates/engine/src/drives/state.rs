@@ -1,0 +1,145 @@
+//! [`SetState`]: the membership and drive health that a set's actor owns. Only this module changes
+//! the view that requests read.
+
+use std::{sync::Arc, time::Duration};
+
+use holdfast_placement::SetLayout;
+use holdfast_register::HolderMask;
+use holdfast_types::quorum::DRIVES_MAX;
+use tokio::time::Instant;
+
+use crate::task;
+
+use super::{
+    SetDrives,
+    health_view::{HealthEvent, HealthView},
+    liveness,
+    members::{MembershipChanges, Places, Roll, Slot},
+    report::SetReport,
+};
+
+/// What one process knows of a set's drives.
+pub(crate) struct SetState {
+    roll: Arc<Roll>,
+    health: HealthView,
+    /// By slot: since when its drive is away.
+    away_since: [Option<Instant>; DRIVES_MAX as usize],
+    /// The slots that name a liveness probe in progress.
+    probed: HolderMask,
+    changes: MembershipChanges,
+}
+
+impl SetState {
+    pub(crate) fn new(drives: &SetDrives, changes: MembershipChanges) -> Self {
+        Self {
+            roll: drives.members.now(),
+            health: drives.health.view(),
+            away_since: Default::default(),
+            probed: HolderMask::default(),
+            changes,
+        }
+    }
+
+    pub(crate) fn has_drives_down(&self) -> bool {
+        self.health.down_count() > 0
+    }
+
+    /// Applies a report and publishes the result.
+    pub(crate) fn apply(&mut self, drives: &Arc<SetDrives>, report: SetReport) {
+        match report {
+            SetReport::Health { slot, event } => self.observe(drives, slot, event),
+            SetReport::Stuck { slots, why } => self.mark_stuck(drives, &slots, why),
+            SetReport::Silent { slot } => self.probe_liveness(drives, slot),
+            SetReport::LivenessProbed { slot } => self.probed = self.probed.without(slot as u8),
+            SetReport::Membership(set) => self.adopt(drives, &set),
+            SetReport::Epoch(epoch) => {
+                let roll = self.roll.at_least(epoch);
+                self.publish_roll(drives, roll);
+            }
+            SetReport::Places(places) => self.locate(drives, &places),
+            SetReport::Flush(_done) => return,
+        }
+        drives.reporter.count_applied();
+    }
+
+    fn observe(&mut self, drives: &SetDrives, slot: usize, event: HealthEvent) {
+        let before = self.health;
+        self.health = before.after(slot, event);
+        if self.health == before {
+            return;
+        }
+        let since = self.away_since[slot].unwrap_or_else(|| task::after(Duration::ZERO));
+        self.away_since[slot] = self.health.is_away(slot).then_some(since);
+        drives.health.publish(self.health, self.away_confirmed_at(drives.knobs.probe_every));
+        let set = drives.index;
+        match (before.is_down(slot), self.health.is_down(slot)) {
+            (false, true) if event != HealthEvent::Stuck => {
+                tracing::warn!(%set, drive = %drives.place(slot), "drive is down");
+            }
+            (true, false) if event == HealthEvent::ProbedHealthy => {
+                tracing::info!(%set, drive = %drives.place(slot), "drive is back");
+            }
+            _ => {}
+        }
+    }
+
+    fn away_confirmed_at(&self, probe_every: Duration) -> Option<Instant> {
+        let first = *self.away_since.iter().flatten().min()?;
+        let last = *self.away_since.iter().flatten().max()?;
+        (last - first >= probe_every).then(|| last + 2 * probe_every)
+    }
+
+    /// A node that finds more drives stuck than the set can miss was most likely paused itself.
+    /// Counting them all as down would refuse writes that they are about to take.
+    fn mark_stuck(&mut self, drives: &SetDrives, slots: &[usize], why: &str) {
+        for &slot in slots {
+            if self.health.down_count() >= drives.quorum.away() {
+                break;
+            }
+            if !self.health.is_down(slot) {
+                let drive = drives.place(slot);
+                tracing::warn!(set = %drives.index, %drive, why, "drive is stuck");
+            }
+            self.observe(drives, slot, HealthEvent::Stuck);
+        }
+    }
+
+    /// Starts a liveness probe of the node that has `slot`, unless one is in progress.
+    fn probe_liveness(&mut self, drives: &Arc<SetDrives>, slot: usize) {
+        let mut slots = self.roll.of_node(self.roll.slots[slot].node);
+        slots.retain(|slot| !self.health.is_down(*slot));
+        let Some(first) = slots.first().map(|first| *first as u8) else { return };
+        if !self.probed.has(first) {
+            self.probed = self.probed.with(first);
+            task::detach(liveness::probe(drives.clone(), slots));
+        }
+    }
+
+    fn adopt(&mut self, drives: &SetDrives, set: &SetLayout) {
+        let Some(roll) = self.roll.succeeded_by(set, drives.nodes.len()) else { return };
+        for slot in set.drives.iter().filter(|slot| self.roll.set.slot_of(slot.drive).is_none()) {
+            tracing::info!(
+                set = %set.index, epoch = set.epoch.0, drive = %slot.drive, path = slot.path,
+                "a drive replaced another in its set"
+            );
+        }
+        self.publish_roll(drives, roll);
+        self.changes.note();
+    }
+
+    fn locate(&mut self, drives: &SetDrives, places: &Places) {
+        let (roll, moved) = self.roll.relocated(places);
+        for Slot { drive, node, path, .. } in &moved {
+            let node = drives.nodes[node.get()].name();
+            tracing::info!(set = %drives.index, %drive, node, %path, "a drive has moved");
+        }
+        if !moved.is_empty() {
+            self.publish_roll(drives, roll);
+        }
+    }
+
+    fn publish_roll(&mut self, drives: &SetDrives, roll: Roll) {
+        self.roll = Arc::new(roll);
+        drives.members.publish(self.roll.clone());
+    }
+}

@@ -1,0 +1,23 @@
+//! Encryption of bodies and checksums (`docs/format/encryption.md`).
+//!
+//! A body is encrypted before it is erasure-coded, and decrypted after it is decoded. Everything
+//! below this module, including heal, scrub and rebuild, sees ciphertext and needs no key.
+//!
+//! | module | holds |
+//! |---|---|
+//! | `object_key` | creating the key of an object, and unwrapping it |
+//! | `checksums` | the checksums in an encrypted object's record |
+//! | `write` | a body on its way in |
+//! | `read` | a range on its way out |
+
+mod checksums;
+mod object_key;
+mod read;
+mod write;
+
+pub(crate) use self::{
+    checksums::{encrypt_assembled, reveal, reveal_part},
+    object_key::{ObjectKey, WHOLE_OBJECT, rewrap},
+    read::{read, unlock},
+    write::{BodyTarget, receive},
+};

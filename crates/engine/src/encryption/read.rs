@@ -1,0 +1,142 @@
+//! Reads a range of an encrypted object: widens it to whole segments, authenticates each and cuts
+//! it. No byte is returned before its segment is verified (INV-CRYPT-2).
+
+use std::{collections::VecDeque, ops::Range};
+
+use bytes::Bytes;
+use futures::{StreamExt, stream};
+use holdfast_crypt::{
+    CryptError, Key, Mode,
+    segments::{HEADER_BYTES, stored_len, stored_range},
+    stream::Decryptor,
+};
+use holdfast_types::BucketId;
+
+use crate::{
+    api::{ByteStream, GetObject},
+    error::StoreError,
+    keys::KeyRing,
+    meta::ObjectMeta,
+};
+
+use super::{
+    checksums::reveal,
+    object_key::{ObjectKey, WHOLE_OBJECT, body_binding, undecryptable},
+};
+
+/// Checks the request's customer key and reveals the checksums in `meta`. Returns the object key
+/// if the request needed it: a plain HEAD works while the KMS is unreachable.
+pub(crate) async fn unlock(
+    keys: &KeyRing,
+    bucket: BucketId,
+    get: &GetObject,
+    meta: &mut ObjectMeta,
+    wants_body: bool,
+) -> Result<Option<Box<ObjectKey>>, StoreError> {
+    let envelope = meta.envelope();
+    let customer_key = get.key_access.as_ref().and_then(|access| access.customer_key.as_ref());
+    let is_customers = envelope.is_some_and(|envelope| envelope.mode() == Mode::Customer);
+    let needs_key = get.key_access.as_ref().is_some_and(|it| it.wants_checksums || is_customers);
+    if !wants_body && !needs_key && customer_key.is_none() {
+        return Ok(None);
+    }
+    let key = ObjectKey::open(keys, envelope, customer_key, (bucket, &get.key)).await?;
+    match &key {
+        Some(key) => reveal(key, meta)?,
+        None if meta.encryption.is_some() => return Err(undecryptable(CryptError::Header)),
+        None => {}
+    }
+    Ok(key)
+}
+
+/// The plaintext `range` of an object. `open` reads a range of its stored body. The first segment
+/// is verified when this returns, so that its failure still becomes an error status.
+pub(crate) async fn read<F>(
+    key: &ObjectKey,
+    meta: &ObjectMeta,
+    range: Range<u64>,
+    open: impl FnOnce(Range<u64>) -> F,
+) -> Result<ByteStream, StoreError>
+where
+    F: Future<Output = Result<ByteStream, StoreError>>,
+{
+    let spans = spans(meta, &range).map_err(undecryptable)?;
+    let (Some(first), Some(last)) = (spans.front(), spans.back()) else {
+        return Ok(stream::empty().boxed());
+    };
+    let stored = open(first.stored.start..last.stored.end).await?;
+    let key = key.key.clone();
+    let mut reader = SpanReader { key, spans, decryptor: None, stored, chunk: Bytes::new() };
+    let first = reader.next().await?;
+    let rest = stream::try_unfold(Box::new(reader), |mut reader| async move {
+        Ok(reader.next().await?.map(|plain| (plain, reader)))
+    });
+    Ok(stream::iter(first.map(Ok)).chain(rest).boxed())
+}
+
+/// One stream's share of a range.
+struct Span {
+    part: u32,
+    header: Bytes,
+    /// The length of the stream's plaintext.
+    size: u64,
+    /// What is wanted of that plaintext.
+    range: Range<u64>,
+    /// Where that is in the object's stored body.
+    stored: Range<u64>,
+}
+
+/// The streams that hold `range`. They follow from the record alone, because the entry may name
+/// the same bytes as one body or as several.
+fn spans(meta: &ObjectMeta, range: &Range<u64>) -> Result<VecDeque<Span>, CryptError> {
+    let headers = &meta.encryption.as_ref().ok_or(CryptError::Header)?.headers;
+    if headers.len() != meta.parts.len().max(1) * HEADER_BYTES {
+        return Err(CryptError::Header);
+    }
+    let whole = meta.parts.is_empty().then_some((WHOLE_OBJECT, meta.size));
+    let streams = whole.into_iter().chain(meta.parts.iter().map(|part| (part.number, part.size)));
+    let mut spans = VecDeque::new();
+    let mut start = 0;
+    let mut stored_start = 0;
+    for ((part, size), header) in streams.zip(headers.chunks(HEADER_BYTES)) {
+        let within = |offset: u64| offset.saturating_sub(start).min(size);
+        let range = within(range.start)..within(range.end);
+        if !range.is_empty() {
+            let stored = stored_range(size, &range);
+            let stored = stored_start + stored.start..stored_start + stored.end;
+            spans.push_back(Span { part, header: headers.slice_ref(header), size, range, stored });
+        }
+        start += size;
+        stored_start += stored_len(size);
+    }
+    Ok(spans)
+}
+
+/// Decrypts spans one after the other.
+struct SpanReader {
+    key: Key,
+    spans: VecDeque<Span>,
+    decryptor: Option<Decryptor>,
+    stored: ByteStream,
+    /// What is left of the last chunk of `stored`.
+    chunk: Bytes,
+}
+
+impl SpanReader {
+    async fn next(&mut self) -> Result<Option<Bytes>, StoreError> {
+        loop {
+            let Some(decryptor) = self.decryptor.as_mut().filter(|it| !it.is_done()) else {
+                let Some(span) = self.spans.pop_front() else { return Ok(None) };
+                let binding = body_binding(span.part);
+                let next = Decryptor::new(&self.key, &binding, &span.header, span.size, span.range);
+                self.decryptor = Some(next.map_err(undecryptable)?);
+                continue;
+            };
+            if let Some(plain) = decryptor.push(&mut self.chunk).map_err(undecryptable)? {
+                return Ok(Some(plain));
+            }
+            let chunk = self.stored.next().await;
+            self.chunk = chunk.ok_or_else(|| undecryptable(CryptError::Length))??;
+        }
+    }
+}

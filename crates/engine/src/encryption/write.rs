@@ -1,0 +1,119 @@
+//! Takes a body in, encrypting it if it has a key.
+
+use std::{
+    pin::Pin,
+    task::{Context, Poll, ready},
+};
+
+use bytes::Bytes;
+use futures::Stream;
+use holdfast_crypt::{Mode, segments, stream::Encryptor};
+use holdfast_types::{BucketStamp, OperationId, RegisterKey, limits::PART_BYTES_MAX};
+
+use crate::{
+    api::{Body, BodyDigest, BoxBody},
+    body::{Bodies, data::Received},
+    error::StoreError,
+    meta::Encryption,
+};
+
+use super::{
+    checksums,
+    object_key::{ObjectKey, WHOLE_OBJECT, body_binding},
+};
+
+const _: () =
+    assert!(segments::stored_len(PART_BYTES_MAX) <= holdfast_types::limits::STORED_BODY_BYTES_MAX);
+
+/// Where a body goes.
+pub(crate) struct BodyTarget<'a> {
+    pub(crate) bodies: &'a Bodies,
+    pub(crate) stamp: BucketStamp,
+    pub(crate) register: &'a RegisterKey,
+    pub(crate) operation: OperationId,
+    /// The part number, or [`WHOLE_OBJECT`].
+    pub(crate) part: u32,
+}
+
+/// As [`Bodies::receive`]. The size and digest in the result are those that clients see. Each call
+/// starts a new stream, also for a part that is sent again (INV-CRYPT-1).
+pub(crate) async fn receive(
+    target: BodyTarget<'_>,
+    key: Option<&ObjectKey>,
+    mut body: BoxBody,
+    mut length: Option<u64>,
+) -> Result<(Received, Option<Box<Encryption>>), StoreError> {
+    let BodyTarget { bodies, stamp, register, operation, part } = target;
+    if length.is_some_and(|length| length > PART_BYTES_MAX) {
+        return Err(StoreError::EntityTooLarge);
+    }
+    let mut headers = Bytes::new();
+    if let Some(key) = key {
+        (body, headers) = EncryptedBody::start(key, part, body, length);
+        length = length.map(segments::stored_len);
+    }
+    let mut received = bodies.receive(stamp, register, operation, body, length).await?;
+    let encryption = key.map(|key| {
+        received.size = segments::plain_len(received.size).expect("it is a whole stream");
+        let BodyDigest { etag, checksum } = &mut received.digest;
+        // Clients expect the MD5 with SSE-S3. Otherwise it would confirm a guess of the body.
+        if key.envelope.mode() != Mode::S3 {
+            *etag = key.key.keyed_etag(etag);
+        }
+        Box::new(Encryption {
+            envelope: (part == WHOLE_OBJECT).then(|| key.envelope.clone()),
+            headers,
+            checksum: checksums::encrypt(key, part, received.size, checksum.as_ref()),
+            part_checksums: Bytes::new(),
+        })
+    });
+    if received.size > PART_BYTES_MAX {
+        return Err(StoreError::EntityTooLarge);
+    }
+    Ok((received, encryption))
+}
+
+/// The ciphertext of a body, one segment at a time. A segment takes some 30 us, which is short
+/// enough for a runtime worker.
+struct EncryptedBody {
+    plain: BoxBody,
+    /// What is left of the last chunk of `plain`.
+    chunk: Bytes,
+    /// `None` after the last segment.
+    encryptor: Option<Encryptor>,
+}
+
+impl EncryptedBody {
+    /// The body, and the header of its stream.
+    fn start(key: &ObjectKey, part: u32, plain: BoxBody, length: Option<u64>) -> (BoxBody, Bytes) {
+        let encryptor = Encryptor::new(&key.key, &body_binding(part), length);
+        let header = Bytes::copy_from_slice(encryptor.header());
+        (Box::pin(Self { plain, chunk: Bytes::new(), encryptor: Some(encryptor) }), header)
+    }
+}
+
+impl Stream for EncryptedBody {
+    type Item = Result<Bytes, StoreError>;
+
+    fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let this = self.get_mut();
+        while let Some(encryptor) = &mut this.encryptor {
+            if let Some(segment) = encryptor.push(&mut this.chunk) {
+                return Poll::Ready(Some(Ok(segment)));
+            }
+            // An emptied chunk still holds its buffer while the client pauses.
+            this.chunk = Bytes::new();
+            match ready!(this.plain.as_mut().poll_next(cx)) {
+                Some(chunk) => this.chunk = chunk?,
+                None => return Poll::Ready(this.encryptor.take().map(Encryptor::finish).map(Ok)),
+            }
+        }
+        Poll::Ready(None)
+    }
+}
+
+impl Body for EncryptedBody {
+    fn digest(&mut self) -> BodyDigest {
+        self.plain.digest()
+    }
+}

@@ -1,0 +1,24 @@
+//! The key ring: named keys in a cluster document, wrapped by a root key (`docs/encryption.md`).
+//!
+//! | module | holds |
+//! |---|---|
+//! | `root` | the [`RootKey`] trait, and root keys that a node holds itself |
+//! | `ring` | [`KeyRing`]: the document and the unwrapped keys, as this node caches them |
+//! | `changes` | creating, rotating, rewrapping, exporting and importing |
+//! | `status` | what operators see |
+
+mod changes;
+mod ring;
+mod root;
+mod status;
+
+pub use holdfast_crypt::{
+    Key,
+    key_ring::{KeyVersionId, is_key_name, key_name},
+};
+
+pub use self::{
+    ring::{KeyRing, KeySettings},
+    root::{LocalRootKey, RootKey, RootKeyError},
+    status::{KeyStatus, RingStatus},
+};

@@ -1,0 +1,292 @@
+//! The key ring as one node knows it. A request whose key is cached takes two read locks.
+
+use std::{
+    collections::HashMap,
+    sync::{
+        Arc, OnceLock, Weak,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use holdfast_crypt::{
+    Key,
+    key_ring::{KeyVersionId, RingDocument, WrappedVersion},
+};
+use holdfast_types::{OperationId, seam::Clock};
+use parking_lot::RwLock;
+use tokio::sync::Mutex;
+
+use crate::{api::Document, error::StoreError, object_store::ObjectStore, task};
+
+use super::root::{RootKey, RootKeyError};
+
+/// The name of the cluster document.
+pub(super) const DOCUMENT: &str = "key-ring";
+
+/// The name of the key for SSE-S3 unless the operator names another.
+pub(super) const DEFAULT_KEY: &str = "default";
+
+/// A write rereads a ring that is older than this, so a rotation reaches all nodes in this time.
+const RING_FRESH: Duration = Duration::from_secs(5);
+
+/// Requests get a failure of the KMS again for this long, instead of each waiting for its own.
+const FAILURE_KEPT: Duration = Duration::from_secs(1);
+
+/// What the operator sets.
+#[derive(Clone)]
+pub struct KeySettings {
+    /// The first wraps a new ring and is the target of a rewrap. The others only open a ring that
+    /// they wrap.
+    pub roots: Vec<Arc<dyn RootKey>>,
+    /// The key for SSE-S3, if the operator names one.
+    pub default_key: Option<String>,
+    /// How often [`KeyRing::keep_fresh`] unwraps all keys again.
+    pub refresh: Duration,
+    /// How long a key stays in use after it was last unwrapped.
+    pub lifetime: Duration,
+}
+
+impl Default for KeySettings {
+    /// No root key, so nothing can be encrypted except with SSE-C.
+    fn default() -> Self {
+        Self {
+            roots: Vec::new(),
+            default_key: None,
+            refresh: Duration::from_secs(5 * 60),
+            lifetime: Duration::from_secs(60 * 60),
+        }
+    }
+}
+
+/// The cluster's key ring.
+pub struct KeyRing {
+    /// Weak, because the store holds the ring.
+    store: OnceLock<Weak<dyn ObjectStore>>,
+    pub(super) clock: Arc<dyn Clock>,
+    settings: RwLock<Arc<KeySettings>>,
+    known: RwLock<KnownRing>,
+    unwrapped: RwLock<HashMap<KeyVersionId, Unwrapped>>,
+    reads_begun: AtomicU64,
+    /// One request reads the document, or unwraps a key, and the others wait for its result.
+    reading: Mutex<()>,
+    unwrapping: Mutex<()>,
+    /// Serializes this node's changes, so that concurrent first writes create one default key.
+    pub(super) changing: Mutex<()>,
+}
+
+/// The document as it was last read.
+#[derive(Clone, Default)]
+pub(super) struct KnownRing {
+    pub(super) operation: OperationId,
+    /// `None` if the cluster has no ring.
+    pub(super) ring: Option<Arc<RingDocument>>,
+    read_number: u64,
+    tried_micros: u64,
+}
+
+/// What this node has of one key version. Times are boot time.
+#[derive(Default)]
+struct Unwrapped {
+    key: Option<(Key, u64)>,
+    failure: Option<(StoreError, u64)>,
+}
+
+impl KeyRing {
+    pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
+        Self {
+            store: OnceLock::new(),
+            clock,
+            settings: RwLock::default(),
+            known: RwLock::default(),
+            unwrapped: RwLock::default(),
+            reads_begun: AtomicU64::new(0),
+            reading: Mutex::default(),
+            unwrapping: Mutex::default(),
+            changing: Mutex::default(),
+        }
+    }
+
+    /// Names the store that holds the document.
+    pub(crate) fn attach(&self, store: Arc<dyn ObjectStore>) {
+        self.store.get_or_init(|| Arc::downgrade(&store));
+    }
+
+    /// Sets the root keys, and forgets what earlier ones unwrapped.
+    pub fn configure(&self, settings: KeySettings) {
+        *self.settings.write() = Arc::new(settings);
+        self.unwrapped.write().clear();
+    }
+
+    /// What was configured.
+    #[must_use]
+    pub fn settings(&self) -> Arc<KeySettings> {
+        self.settings.read().clone()
+    }
+
+    /// Calls [`Self::refresh`] now and then periodically, for as long as the ring exists.
+    pub fn keep_fresh(self: &Arc<Self>) {
+        let weak = Arc::downgrade(self);
+        task::detach(async move {
+            while let Some(keys) = weak.upgrade() {
+                let mut wait = keys.settings().refresh;
+                if let Err(error) = keys.refresh().await {
+                    tracing::debug!(%error, "cannot read the key ring");
+                    wait = wait.min(RING_FRESH);
+                }
+                drop(keys);
+                tokio::time::sleep(wait).await;
+            }
+        });
+    }
+
+    /// Reads the ring and unwraps every key again. [`Self::status`] shows the keys that failed.
+    ///
+    /// # Errors
+    /// When the ring cannot be read.
+    pub async fn refresh(&self) -> Result<(), StoreError> {
+        let Some(ring) = self.read().await?.ring else { return Ok(()) };
+        let mut first_failure = None;
+        for (name, version) in ring.versions() {
+            let failure = self.unwrap_again(&ring, name, version).await.err();
+            first_failure = first_failure.or(failure);
+        }
+        if let Some(error) = first_failure {
+            tracing::warn!(%error, "cannot unwrap all keys of the key ring");
+        }
+        Ok(())
+    }
+
+    /// One version of a key, for reading an object.
+    pub(crate) async fn key(&self, name: &str, id: KeyVersionId) -> Result<Key, StoreError> {
+        match self.cached(id) {
+            Some(outcome) => outcome,
+            None => Box::pin(self.load(name, id)).await,
+        }
+    }
+
+    /// The version of a key that new objects use, if the key exists.
+    pub(super) async fn current(&self, name: &str) -> Result<Option<KeyVersionId>, StoreError> {
+        let current = |known: &KnownRing| known.ring.as_ref()?.current(name);
+        let (cached, tried_micros) = {
+            let known = self.known.read();
+            (current(&known), known.tried_micros)
+        };
+        if cached.is_some() && self.is_within(tried_micros, RING_FRESH) {
+            return Ok(cached);
+        }
+        // Other requests use the cached version meanwhile, and if the read fails. No version is
+        // ever removed, so an outdated one is safe.
+        self.known.write().tried_micros = self.clock.boottime_micros();
+        match Box::pin(self.read()).await {
+            Ok(known) => Ok(current(&known)),
+            Err(error) => cached.map(Some).ok_or(error),
+        }
+    }
+
+    /// The document, by a read that begins after this call.
+    pub(super) async fn read(&self) -> Result<KnownRing, StoreError> {
+        let begun = self.reads_begun.load(Ordering::SeqCst);
+        let _reading = self.reading.lock().await;
+        let mut known = self.known.read().clone();
+        if known.read_number > begun {
+            return Ok(known);
+        }
+        known.read_number = self.reads_begun.fetch_add(1, Ordering::SeqCst) + 1;
+        known.tried_micros = self.clock.boottime_micros();
+        match self.store()?.document(DOCUMENT, known.operation).await? {
+            Document::Unchanged => {}
+            Document::Absent => (known.operation, known.ring) = (OperationId::NIL, None),
+            Document::Changed(operation, bytes) => {
+                let ring = RingDocument::from_bytes(&bytes)
+                    .map_err(|error| StoreError::KeyUnavailable { message: error.to_string() })?;
+                (known.operation, known.ring) = (operation, Some(Arc::new(ring)));
+            }
+        }
+        *self.known.write() = known.clone();
+        Ok(known)
+    }
+
+    pub(super) fn store(&self) -> Result<Arc<dyn ObjectStore>, StoreError> {
+        let stopped = || StoreError::KeyUnavailable { message: "the node is stopping".to_owned() };
+        self.store.get().and_then(Weak::upgrade).ok_or_else(stopped)
+    }
+
+    /// The configured root key with this ID.
+    pub(super) fn root(&self, id: &str) -> Result<Arc<dyn RootKey>, RootKeyError> {
+        let found = self.settings().roots.iter().find(|root| root.id() == id).cloned();
+        found.ok_or_else(|| {
+            RootKeyError::Unavailable(format!(
+                "the key ring is wrapped by root key {id}, which this node does not have; restore \
+                 the KMS setting or cluster secret that it came from"
+            ))
+        })
+    }
+
+    /// Why the last attempt to unwrap a version failed, if it did.
+    pub(super) fn failure(&self, id: KeyVersionId) -> Option<StoreError> {
+        Some(self.unwrapped.read().get(&id)?.failure.as_ref()?.0.clone())
+    }
+
+    fn cached(&self, id: KeyVersionId) -> Option<Result<Key, StoreError>> {
+        let lifetime = self.settings.read().lifetime;
+        let unwrapped = self.unwrapped.read();
+        match unwrapped.get(&id)? {
+            Unwrapped { key: Some((key, at)), .. } if self.is_within(*at, lifetime) => {
+                Some(Ok(key.clone()))
+            }
+            Unwrapped { failure: Some((error, at)), .. } if self.is_within(*at, FAILURE_KEPT) => {
+                Some(Err(error.clone()))
+            }
+            _ => None,
+        }
+    }
+
+    async fn load(&self, name: &str, id: KeyVersionId) -> Result<Key, StoreError> {
+        let _unwrapping = self.unwrapping.lock().await;
+        if let Some(outcome) = self.cached(id) {
+            return outcome;
+        }
+        let ring = self.read().await?.ring;
+        let found = ring.as_ref().and_then(|ring| Some((ring, ring.version(name, id)?)));
+        let (ring, version) = found.ok_or_else(|| StoreError::KeyUnavailable {
+            message: format!(
+                "the key ring lacks version {} of key {name}; restore it with \
+                 `adminctl kms import`",
+                String::from(id)
+            ),
+        })?;
+        self.unwrap_again(ring, name, version).await
+    }
+
+    /// Has the root key unwrap a version, and caches the outcome.
+    pub(super) async fn unwrap_again(
+        &self,
+        ring: &RingDocument,
+        name: &str,
+        version: &WrappedVersion,
+    ) -> Result<Key, StoreError> {
+        let outcome = async { self.root(&ring.root)?.unwrap(name, &version.wrapped).await }.await;
+        let now = self.clock.boottime_micros();
+        let lifetime = self.settings().lifetime;
+        let mut unwrapped = self.unwrapped.write();
+        let entry = unwrapped.entry(version.id).or_default();
+        match outcome {
+            Ok(key) => {
+                *entry = Unwrapped { key: Some((key.clone(), now)), failure: None };
+                Ok(key)
+            }
+            Err(error) => {
+                let is_refused = matches!(error, RootKeyError::Refused(_));
+                entry.key.take_if(|(_, at)| is_refused || !self.is_within(*at, lifetime));
+                let error = error.for_key(name);
+                entry.failure = Some((error.clone(), now));
+                Err(error)
+            }
+        }
+    }
+
+    fn is_within(&self, since_micros: u64, time: Duration) -> bool {
+        u128::from(self.clock.boottime_micros().saturating_sub(since_micros)) < time.as_micros()
+    }
+}

@@ -1,0 +1,68 @@
+//! Where a completion writes its object in a bucket with versions.
+//!
+//! A version's ID follows from the ballot of its write, so it changes when the write is retried.
+//! The upload's record names each register before anything is sent there, and the previous one is
+//! sealed or was refused by then. An interrupted completion therefore leaves exactly one register
+//! to seal, and a finished one names the version that uses its parts (INV-VERSION-6).
+
+use std::{fmt, sync::Arc};
+
+use async_trait::async_trait;
+use holdfast_register::Candidate;
+use holdfast_types::{BucketStamp, OperationId, VersionId};
+
+use crate::{
+    error::{StoreError, damaged},
+    set::{
+        Set,
+        draft::{Draft, DraftDecision, Reconsider},
+    },
+};
+
+use super::{
+    parts::UploadAt,
+    record::{UploadPhase, UploadState},
+};
+
+/// The client of a completion that records its destination.
+pub(super) struct RecordingClient {
+    pub(super) client: Arc<dyn Reconsider>,
+    pub(super) set: Set,
+    pub(super) at: UploadAt,
+    /// The operation for which the upload is frozen.
+    pub(super) completion: OperationId,
+}
+
+impl fmt::Debug for RecordingClient {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "RecordingClient({})", self.at.upload)
+    }
+}
+
+#[async_trait]
+impl Reconsider for RecordingClient {
+    async fn reconsider(&self, changed: BucketStamp) -> Result<BucketStamp, StoreError> {
+        self.client.reconsider(changed).await
+    }
+
+    fn records_destination(&self) -> bool {
+        true
+    }
+
+    async fn record_destination(
+        &self,
+        version: VersionId,
+        operation: OperationId,
+    ) -> Result<(), StoreError> {
+        let register = self.at.register();
+        let frozen = UploadPhase::Completing(self.completion);
+        let decide = |current: Option<&Candidate>| {
+            let state = UploadState::of(current).map_err(|error| damaged(&register, &error))?;
+            let state = state.filter(|state| state.status.phase() == frozen);
+            let next = state.ok_or(StoreError::UploadNotOpen)?.with_destination(version, operation);
+            let own = OperationId::draw(self.set.drives.random.as_ref());
+            Ok(DraftDecision::Write(Draft::record(own, next.to_bytes()), ()))
+        };
+        self.set.update(self.at.stamp, register.clone(), VersionId::NULL, decide).await
+    }
+}

@@ -1,0 +1,30 @@
+//! Gives an object a new envelope after its ring key was rotated. Its body is not touched.
+
+use bytes::Bytes;
+use holdfast_types::VersionId;
+
+use crate::{
+    api::{GetObject, Revision},
+    encryption,
+    error::StoreError,
+};
+
+use super::{Objects, rewrite::revise};
+
+/// Returns whether the envelope changed.
+pub(super) async fn rewrap(
+    objects: &Objects,
+    (bucket, key): (&str, &Bytes),
+    version: Option<VersionId>,
+) -> Result<bool, StoreError> {
+    let stamp = objects.buckets.scope(bucket).await?;
+    let get =
+        GetObject { bucket: bucket.to_owned(), key: key.clone(), version, ..GetObject::default() };
+    let info = objects.head(&get).await?.info;
+    let Some(old) = info.meta.envelope() else { return Ok(false) };
+    let Some(new) = encryption::rewrap(&objects.keys, old, (stamp.id, key)).await? else {
+        return Ok(false);
+    };
+    let revision = Revision::Envelope { old: old.clone(), new };
+    revise(objects, (bucket, key), Some(info.version), &revision).await.map(|_| true)
+}

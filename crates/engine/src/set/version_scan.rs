@@ -1,0 +1,146 @@
+//! Scanning all versions of the objects of one set, by key and newest first. A page may end within
+//! a key. Drives store `null` before all other versions, so it is put in its place by its order.
+
+use bytes::Bytes;
+use holdfast_register::{
+    Basis, Candidate, Judgement, KeyView, judge, judge::versions_held, judge_plain,
+};
+use holdfast_types::{BucketStamp, EntryKind, Keyspace, RegisterKey, VersionId};
+
+use crate::error::StoreError;
+
+use super::{
+    Set,
+    scan::{OpenOnes, ScanPosition, ScanRange, Scanning},
+};
+
+/// A version or a delete marker.
+pub(crate) struct ScannedVersion {
+    pub(crate) key: RegisterKey,
+    pub(crate) candidate: Candidate,
+    pub(crate) is_latest: bool,
+    /// Whether the key is known to have no other version.
+    pub(crate) is_alone: bool,
+}
+
+/// A page of versions of one set.
+pub(crate) struct VersionScanResult {
+    pub(crate) versions: Vec<ScannedVersion>,
+    /// Where the next page starts; `None` when the range is exhausted.
+    pub(crate) next: Option<ScanPosition>,
+}
+
+/// The ranks that a page covers of one key.
+#[derive(Clone, Copy)]
+struct Ranks {
+    from: VersionId,
+    until: Option<VersionId>,
+}
+
+impl Ranks {
+    fn contains(self, rank: VersionId) -> bool {
+        rank >= self.from && self.until.is_none_or(|until| rank < until)
+    }
+}
+
+/// The position of a version among those of its key.
+pub(crate) const fn rank_of(candidate: &Candidate) -> VersionId {
+    candidate.version.rank(candidate.entry.order)
+}
+
+impl Set {
+    /// One page of versions from `start` up to, not including, the key `end`.
+    ///
+    /// # Errors
+    /// [`StoreError::BelowQuorum`] when fewer than R drives that count answer.
+    #[tracing::instrument(
+        name = "set.scan",
+        target = "holdfast_trace",
+        skip_all,
+        fields(set = %self.index())
+    )]
+    pub(crate) async fn scan_versions(
+        &self,
+        scope: BucketStamp,
+        start: ScanPosition,
+        end: Option<Bytes>,
+        limit: usize,
+    ) -> Result<VersionScanResult, StoreError> {
+        let range = ScanRange {
+            scope,
+            space: Keyspace::Object,
+            start: start.name.clone(),
+            versions_from: Some(start.version),
+            end,
+            limit: limit.max(1),
+            open: OpenOnes::Resolve,
+        };
+        let scanning = Scanning { set: self, range };
+        let mut pages = scanning.merged_pages().await?;
+        if !start.version.is_null() {
+            // Its `null` may follow even if no page has another version of it.
+            pages.include(start.name.clone());
+        }
+        let mut versions = Vec::new();
+        let mut said = Vec::new();
+        while let Some(key) = pages.next_key(&scanning, &mut said)? {
+            let end = pages.end.as_ref().filter(|end| end.name == key.name);
+            let from = if key.name == start.name { start.version } else { VersionId::NULL };
+            let ranks = Ranks { from, until: end.map(|end| end.version) };
+            scanning.add_versions(key, ranks, &mut said, &mut versions).await?;
+        }
+        Ok(VersionScanResult { versions, next: pages.end })
+    }
+}
+
+impl Scanning<'_> {
+    /// Adds the versions of a key that have these ranks.
+    async fn add_versions(
+        &self,
+        key: RegisterKey,
+        ranks: Ranks,
+        said: &mut Vec<(u8, KeyView)>,
+        versions: &mut Vec<ScannedVersion>,
+    ) -> Result<(), StoreError> {
+        let mut live = match judge_plain(self.set.quorum(), said) {
+            Some(Judgement::Found(candidate)) => vec![candidate],
+            Some(_) => Vec::new(),
+            None => self.judge_each(&key, ranks, std::mem::take(said)).await?,
+        };
+        let mut latest = None;
+        if !ranks.from.is_null() {
+            // The pages begin behind `null`, and perhaps behind the latest version.
+            let read = |version| self.set.read(self.range.scope, &key, version);
+            let (null, newest) = futures::try_join!(read(Some(VersionId::NULL)), read(None))?;
+            live.extend(null.filter(|null| null.entry.kind != EntryKind::Tombstone));
+            latest = newest.map(|newest| newest.version);
+        }
+        live.sort_by_key(rank_of);
+        if ranks.from.is_null() {
+            latest = live.first().map(|first| first.version);
+        }
+        let is_alone = live.len() == 1 && ranks.from.is_null() && ranks.until.is_none();
+        live.retain(|candidate| ranks.contains(rank_of(candidate)));
+        versions.extend(live.into_iter().map(|candidate| {
+            let is_latest = latest == Some(candidate.version);
+            ScannedVersion { key: key.clone(), candidate, is_latest, is_alone }
+        }));
+        Ok(())
+    }
+
+    /// The value of each register that all pages cover, unless it is gone.
+    async fn judge_each(
+        &self,
+        key: &RegisterKey,
+        ranks: Ranks,
+        views: Vec<(u8, KeyView)>,
+    ) -> Result<Vec<Candidate>, StoreError> {
+        let answers = self.answers(views);
+        let mut live = Vec::new();
+        for version in versions_held(&answers).into_iter().filter(|v| ranks.contains(*v)) {
+            let judgement = judge(Basis::Reads, self.set.quorum(), &answers, version);
+            live.extend(self.conclude(key, Some(version), judgement).await?);
+        }
+        Ok(live)
+    }
+}

@@ -1,0 +1,92 @@
+//! How much of a key a drive's reply contains.
+//!
+//! A key may have thousands of versions, and its latest one follows from its *front*: `null`, and
+//! the versions from the newest down to the first that the drive knows to be settled and live.
+//!
+//! ```text
+//! null | newest ... open, tombstone, settled and live | older versions: KeyView::more
+//! ```
+//!
+//! A reply says nothing about the versions behind its end (INV-VERSION-3). Its `highest` and
+//! `promise` still cover all registers of the key: together they are the drive's *bound*, below
+//! which it accepts nothing more (INV-VERSION-4).
+
+use holdfast_types::{Ballot, EntryKind, VersionId};
+
+use crate::state::{KeyState, KeyView, RegisterState, Registers};
+
+/// The registers that a Read or a Prepare asks for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Hash)]
+pub enum KeyExtent {
+    /// The front.
+    #[default]
+    Front,
+    /// The front, extended so that it ends behind this version.
+    Through(VersionId),
+    /// One register.
+    Only(VersionId),
+}
+
+impl KeyExtent {
+    /// The front, extended through `version` unless that is `null`.
+    pub(crate) const fn through(version: VersionId) -> Self {
+        if version.is_null() { Self::Front } else { Self::Through(version) }
+    }
+
+    /// Whether a reply that has reached `register`, in the order of IDs, needs no further one.
+    #[must_use]
+    pub fn ends_at(self, version: VersionId, register: &RegisterState) -> bool {
+        let through = match self {
+            Self::Front => VersionId::NULL,
+            Self::Through(through) => through,
+            Self::Only(only) => return version >= only,
+        };
+        let head = register.head().filter(|head| head.settled);
+        version > through && head.is_some_and(|head| head.entry.kind != EntryKind::Tombstone)
+    }
+}
+
+impl KeyState {
+    /// The reply of a drive that has all registers of the key in this state.
+    #[must_use]
+    pub fn answer(
+        &self,
+        extent: KeyExtent,
+        floor: Ballot,
+        counts: bool,
+        remembers: bool,
+    ) -> KeyView {
+        let mut registers = Registers::new();
+        let mut held = self.registers.iter();
+        for (version, register) in held.by_ref() {
+            if !matches!(extent, KeyExtent::Only(only) if only != *version) {
+                registers.insert(*version, register.clone());
+            }
+            if extent.ends_at(*version, register) {
+                break;
+            }
+        }
+        KeyView {
+            registers,
+            more: !matches!(extent, KeyExtent::Only(_)) && held.next().is_some(),
+            highest: self.highest(),
+            promise: self.promise.max(floor),
+            memory: self.memory.clone(),
+            remembers,
+            counts,
+        }
+    }
+}
+
+impl KeyView {
+    /// Whether the reply shows all that the drive holds up to this position among the versions.
+    #[must_use]
+    pub fn covers(&self, version: VersionId) -> bool {
+        !self.more || version <= self.end()
+    }
+
+    /// The last version that the reply shows.
+    pub(crate) fn end(&self) -> VersionId {
+        self.registers.last().map_or(VersionId::NULL, |(version, _)| *version)
+    }
+}

@@ -1,0 +1,81 @@
+//! The cluster level: which stored formats and internode messages a cluster may use.
+//!
+//! A build reads every level up to [`ClusterLevel::NEWEST`], but writes only what the cluster's
+//! level allows. Nodes can therefore be upgraded and downgraded one at a time until an operator
+//! raises the level. A level never falls (INV-LEVEL-1).
+
+use std::{
+    fmt,
+    sync::{
+        Arc,
+        atomic::{AtomicU8, Ordering},
+    },
+};
+
+use serde::{Deserialize, Serialize};
+
+/// A generation of formats and messages.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct ClusterLevel(pub u8);
+
+impl ClusterLevel {
+    /// What the first release reads and writes.
+    pub const FIRST: Self = Self(1);
+
+    /// Adds versions, object lock, typed metadata, usage counts, quotas and encryption.
+    pub const VERSIONS: Self = Self(2);
+
+    /// The highest level that this build supports.
+    pub const NEWEST: Self = Self::VERSIONS;
+}
+
+impl Default for ClusterLevel {
+    /// The level of anything that states none, because it predates levels.
+    fn default() -> Self {
+        Self::FIRST
+    }
+}
+
+impl fmt::Display for ClusterLevel {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+/// A level that the parts of a process share, and that only rises. Clones share the value.
+#[derive(Clone, Debug)]
+pub struct SharedLevel(Arc<AtomicU8>);
+
+impl SharedLevel {
+    /// Starts at `level`.
+    #[must_use]
+    pub fn new(level: ClusterLevel) -> Self {
+        Self(Arc::new(AtomicU8::new(level.0)))
+    }
+
+    /// The current level.
+    #[must_use]
+    pub fn get(&self) -> ClusterLevel {
+        ClusterLevel(self.0.load(Ordering::Acquire))
+    }
+
+    /// Raises the level to at least `level`, and returns whether it was lower.
+    pub fn raise(&self, level: ClusterLevel) -> bool {
+        self.0.fetch_max(level.0, Ordering::AcqRel) < level.0
+    }
+}
+
+impl PartialEq for SharedLevel {
+    fn eq(&self, other: &Self) -> bool {
+        self.get() == other.get()
+    }
+}
+
+impl Eq for SharedLevel {}
+
+impl Default for SharedLevel {
+    fn default() -> Self {
+        Self::new(ClusterLevel::FIRST)
+    }
+}

@@ -1,0 +1,76 @@
+//! The key ring for encryption at rest, as operators see it. Nothing here is secret.
+
+use serde::{Deserialize, Serialize};
+
+/// The key ring, and which nodes can open it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct KmsView {
+    /// The ID of the root key that wraps the ring; empty if the cluster has no ring yet.
+    pub root_key: String,
+    /// The name of the key for SSE-S3. It is created on its first use.
+    pub default_key: String,
+    /// The keys, in the order of their names.
+    pub keys: Vec<KmsKeyView>,
+    /// The nodes, starting with the one that was queried.
+    pub nodes: Vec<NodeKmsView>,
+    /// Root keys that some node has, but that neither wrap the ring nor are meant to.
+    pub unused_root_keys: Vec<String>,
+}
+
+/// A named key.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct KmsKeyView {
+    /// Its name.
+    pub name: String,
+    /// The number of its versions.
+    pub versions: usize,
+    /// When it was created, in seconds since the Unix epoch.
+    pub created_at: u64,
+    /// When its current version was created.
+    pub rotated_at: u64,
+    /// Why the queried node cannot unwrap it; empty if it can.
+    pub error: String,
+}
+
+/// One node's root keys.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NodeKmsView {
+    /// Its URL.
+    pub node: String,
+    /// The IDs of its root keys, the preferred one first.
+    pub root_keys: Vec<String>,
+    /// Its problems with the key ring, each with its fix.
+    pub warnings: Vec<String>,
+    /// Why it reported nothing; empty if it did.
+    pub error: String,
+}
+
+/// A throwaway key, wrapped by a root key. A node that unwraps it can use that root key.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RootKeyProbe {
+    /// The name of the ring key that it stands in for.
+    pub name: String,
+    /// The wrapped key.
+    pub wrapped: Vec<u8>,
+}
+
+/// One page of the work of rewrapping a bucket's object keys.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RewrapView {
+    /// Object versions that were examined.
+    pub examined: u64,
+    /// Those that got a new envelope.
+    pub rewrapped: u64,
+    /// Those that could not be rewrapped.
+    pub failed: u64,
+    /// The first of them, and why.
+    pub first_failure: String,
+    /// The `key-marker` of the next page; `None` after the last page.
+    pub next_key: Option<String>,
+    /// The `version-marker` of the next page.
+    pub next_version: Option<String>,
+}

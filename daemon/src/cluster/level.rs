@@ -1,0 +1,212 @@
+//! Raises the cluster level, and keeps this process up to date with it.
+//!
+//! 1. Every node reports its build and its connected peers. Nothing has changed yet.
+//! 2. Every node marks its open drives and refuses older peers. There is no way back from here.
+//! 3. The level is stored in the first set, which enables its features.
+//!
+//! After a crash between steps 2 and 3, a node whose mark is above the stored level repeats the
+//! raise. A new cluster and a single node reach the newest level that way, too.
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use async_trait::async_trait;
+use futures::future::join_all;
+use holdfast_admin::LevelControl;
+use holdfast_drive_api::node::Node as _;
+use holdfast_engine::{Engine, StoreError};
+use holdfast_fabric::{Host, RemoteNode};
+use holdfast_proto::{PROTOCOL_MIN, v1, value};
+use holdfast_types::{ClusterId, ClusterLevel, SharedLevel, view::LevelView};
+
+use super::node_level::NodeLevel;
+
+/// The stored level is read this often while it is below the newest.
+const READ_EVERY: Duration = Duration::from_secs(2);
+
+/// A node has this long to report its level.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Nodes of a new cluster store its level at the same time, and may have to retry.
+const STORE_TRIES: u32 = 3;
+
+/// A node with drives, as this process reaches it.
+enum LevelNode {
+    /// This process, and its URL.
+    Me(Arc<Host>, String),
+    Peer(Arc<RemoteNode>),
+}
+
+impl LevelNode {
+    fn name(&self) -> &str {
+        match self {
+            Self::Me(_, url) => url,
+            Self::Peer(peer) => peer.name(),
+        }
+    }
+
+    /// The node's reply, or a sentence that names the node and the problem.
+    async fn call(&self, request: v1::LevelRequest) -> Result<v1::LevelReply, String> {
+        let name = self.name();
+        let reply = match self {
+            Self::Me(host, _) => host.level(request).await,
+            Self::Peer(peer) => match peer.peer().await {
+                Ok(session) if session.protocol == PROTOCOL_MIN => return Err(is_older(name)),
+                Ok(_) => peer.level(request).await,
+                Err(_) => return Err(is_unreachable(name)),
+            },
+        };
+        reply.map_err(|error| format!("{name}: {error}"))
+    }
+}
+
+fn is_older(name: &str) -> String {
+    format!("{name} runs an older release; upgrade it")
+}
+
+fn is_unreachable(name: &str) -> String {
+    format!("{name} is unreachable, so its release is unknown; start it with the new release")
+}
+
+/// All nodes that have drives.
+pub(crate) struct LevelNodes(Vec<LevelNode>);
+
+impl LevelNodes {
+    /// `me` is this process and its URL, unless it has no drives.
+    pub fn new(me: Option<(Arc<Host>, String)>, peers: &[Arc<RemoteNode>]) -> Self {
+        let me = me.map(|(host, url)| LevelNode::Me(host, url));
+        Self(me.into_iter().chain(peers.iter().cloned().map(LevelNode::Peer)).collect())
+    }
+
+    /// Sets the mark of a starting node to the highest that its drives at `paths` or a peer have.
+    pub(crate) async fn learn_mark(&self, mark: &NodeLevel, paths: &[String], cluster: ClusterId) {
+        // A single node has no peers to stay compatible with.
+        if self.0.len() == 1 {
+            mark.level.raise(ClusterLevel::NEWEST);
+            return;
+        }
+        mark.read_drives(paths.to_vec(), cluster).await;
+        if mark.level.get() < ClusterLevel::NEWEST {
+            for reply in self.query(cluster).await.into_iter().flatten() {
+                mark.level
+                    .raise(ClusterLevel(reply.level.min(ClusterLevel::NEWEST.0.into()) as u8));
+            }
+        }
+    }
+
+    /// Steps 1 and 2.
+    ///
+    /// # Errors
+    /// A message that names every node and gateway in the way.
+    pub async fn mark(&self, cluster: ClusterId, level: ClusterLevel) -> Result<(), String> {
+        let obstacles = self.obstacles(cluster, level).await;
+        if !obstacles.is_empty() {
+            return Err(format!("cannot raise the cluster level: {}", obstacles.join(". ")));
+        }
+        let calls = self.0.iter().map(|node| node.call(request(cluster, level.0)));
+        let failures: Vec<_> = join_all(calls).await.into_iter().filter_map(Result::err).collect();
+        if failures.is_empty() {
+            return Ok(());
+        }
+        Err(format!(
+            "the raise has begun and cannot be undone, and finishes when these nodes are ready: {}",
+            failures.join(". ")
+        ))
+    }
+
+    async fn query(&self, cluster: ClusterId) -> Vec<Result<v1::LevelReply, String>> {
+        let query = async |node: &LevelNode| {
+            let reply = tokio::time::timeout(QUERY_TIMEOUT, node.call(request(cluster, 0))).await;
+            reply.unwrap_or_else(|_| Err(is_unreachable(node.name())))
+        };
+        let queries: Vec<_> = self.0.iter().map(query).collect();
+        join_all(queries).await
+    }
+
+    /// One sentence for each node or gateway that does not support `level`, or may not.
+    async fn obstacles(&self, cluster: ClusterId, level: ClusterLevel) -> Vec<String> {
+        let mut obstacles = BTreeSet::new();
+        for (node, reply) in self.0.iter().zip(self.query(cluster).await) {
+            match reply {
+                Err(why) => obstacles.extend([why]),
+                Ok(reply) if reply.newest < level.0.into() => {
+                    obstacles.extend([is_older(node.name())]);
+                }
+                Ok(reply) => obstacles.extend(reply.older_peers.iter().map(|name| is_older(name))),
+            }
+        }
+        obstacles.into_iter().collect()
+    }
+}
+
+fn request(cluster: ClusterId, mark: u8) -> v1::LevelRequest {
+    v1::LevelRequest { cluster: value::id(cluster.to_bytes()), mark: mark.into() }
+}
+
+/// The cluster level of a running process.
+pub(crate) struct LevelKeeper {
+    /// Stores the level.
+    pub engine: Arc<Engine>,
+    /// The nodes that must agree to a raise.
+    pub nodes: LevelNodes,
+    /// The level that this process marks its drives with.
+    pub mark: SharedLevel,
+}
+
+impl LevelKeeper {
+    fn cluster(&self) -> ClusterId {
+        self.engine.membership.current_layout().cluster
+    }
+
+    /// Reads the stored level, and finishes a raise that has begun.
+    pub async fn catch_up(&self) {
+        if let Err(error) = self.raise(self.mark.get()).await {
+            tracing::debug!(%error, "cannot update the cluster level");
+        }
+        self.mark.raise(self.engine.level().min(ClusterLevel::NEWEST));
+    }
+
+    /// Follows the stored level. Never returns.
+    pub async fn follow<T>(&self) -> T {
+        while self.engine.level().min(self.mark.get()) < ClusterLevel::NEWEST {
+            tokio::time::sleep(READ_EVERY).await;
+            self.catch_up().await;
+        }
+        std::future::pending().await
+    }
+}
+
+#[async_trait]
+impl LevelControl for LevelKeeper {
+    async fn view(&self) -> Result<LevelView, StoreError> {
+        let level = self.engine.read_level().await?;
+        let newest = ClusterLevel::NEWEST;
+        let obstacles = match level < newest {
+            true => self.nodes.obstacles(self.cluster(), newest).await,
+            false => Vec::new(),
+        };
+        Ok(LevelView { level, newest, obstacles })
+    }
+
+    async fn raise(&self, level: ClusterLevel) -> Result<(), StoreError> {
+        if level > ClusterLevel::NEWEST {
+            let newest = ClusterLevel::NEWEST;
+            let message = format!("this node supports levels up to {newest}, not {level}");
+            return Err(StoreError::InvalidArgument { message });
+        }
+        if self.engine.read_level().await? >= level {
+            return Ok(());
+        }
+        let marked = self.nodes.mark(self.cluster(), level).await;
+        marked.map_err(|message| StoreError::InvalidRequest { message })?;
+        self.mark.raise(level);
+        let mut tries = 1;
+        while let Err(error) = self.engine.store_level(level).await {
+            if tries == STORE_TRIES {
+                return Err(error);
+            }
+            tries += 1;
+        }
+        tracing::info!(%level, "raised the cluster level");
+        Ok(())
+    }
+}

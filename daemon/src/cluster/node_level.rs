@@ -1,0 +1,71 @@
+//! The level that this process marks its drives with, and below which it refuses peers.
+//!
+//! The mark rises before the stored cluster level does, so that no drive holds a format that the
+//! build named by its identity file would misread (INV-LEVEL-1).
+
+use std::{sync::OnceLock, time::Duration};
+
+use holdfast_drive::{Identity, device::real::RealDisk, host::supervisor::NodeHandle};
+use holdfast_types::{ClusterId, ClusterLevel, SharedLevel};
+
+/// Open drives have this long to write the mark. It is below the deadline of a peer's call.
+const MARK_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// The time between two checks of the drives.
+const CHECK_EVERY: Duration = Duration::from_millis(20);
+
+/// The level of this node.
+pub(crate) struct NodeLevel {
+    /// Shared with the drives and the fabric.
+    pub level: SharedLevel,
+    /// The drives, once they are open. A drive that opens later writes the mark as it opens.
+    pub drives: OnceLock<NodeHandle>,
+}
+
+impl NodeLevel {
+    /// Raises the level to the highest mark on the drives of `cluster` at `paths`.
+    pub(crate) async fn read_drives(&self, paths: Vec<String>, cluster: ClusterId) {
+        let read = move || paths.iter().filter_map(|path| level_of_drive(path, cluster)).max();
+        let highest = tokio::task::spawn_blocking(read).await.expect("reading does not panic");
+        self.level.raise(highest.unwrap_or_default());
+    }
+
+    /// Raises the level, and waits until every open drive is durably marked with it.
+    ///
+    /// # Errors
+    /// A message that names the drives that are not.
+    pub async fn mark(&self, level: ClusterLevel) -> Result<(), String> {
+        if level > ClusterLevel::NEWEST {
+            return Err(format!("its release does not support level {level}; upgrade it"));
+        }
+        self.level.raise(level);
+        let marked = async {
+            while !self.unmarked(level).is_empty() {
+                tokio::time::sleep(CHECK_EVERY).await;
+            }
+        };
+        tokio::time::timeout(MARK_TIMEOUT, marked).await.map_err(|_| {
+            format!(
+                "cannot write the new level to {}; fix these drives, or take them offline with \
+                 `adminctl drive offline`",
+                self.unmarked(level).join(", ")
+            )
+        })
+    }
+
+    /// The paths of the open drives whose mark is below `level`.
+    fn unmarked(&self, level: ClusterLevel) -> Vec<String> {
+        let seats = self.drives.get().map(NodeHandle::figures).unwrap_or_default().into_iter();
+        let unmarked = seats.filter(|seat| {
+            seat.facts.state.serves() && seat.drive.as_ref().is_some_and(|it| it.level < level)
+        });
+        unmarked.map(|seat| seat.facts.path).collect()
+    }
+}
+
+/// The level that the drive at `path` is marked with, if it belongs to `cluster`. Blocks.
+fn level_of_drive(path: &str, cluster: ClusterId) -> Option<ClusterLevel> {
+    let disk = RealDisk::new(path).ok()?;
+    let (identity, level) = Identity::load_with_level(&disk).ok()??;
+    (identity.cluster == cluster).then_some(level)
+}

@@ -1,0 +1,320 @@
+//! Bucket settings as the documents of their S3 operations, for export and import.
+//!
+//! Each document goes through its S3 operation, which authorizes and validates it.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use holdfast_engine::{
+    StoreError,
+    settings::{OBJECT_LOCK, VERSIONING},
+};
+use holdfast_iam::Dialect;
+use http::{Extensions, HeaderMap, Method, StatusCode, Uri};
+use s3s::{S3, S3Request, S3Result, dto::*};
+
+use super::{
+    Permissions,
+    error::{AdminError, AdminResult},
+};
+use crate::{
+    error::{denied, invalid, s3_error},
+    identity::{Authority, asks::AskedAction, rules::names},
+    ops::{self, Operations},
+    request::access::check_new_bucket,
+    sse,
+    xml::{
+        document::{self, RawXml},
+        schema,
+    },
+};
+
+/// A setting that is kept here.
+pub struct KeptSetting {
+    /// Its name in the store.
+    pub setting: &'static str,
+    /// Its file in an archive.
+    pub file: &'static str,
+    /// Where MinIO's report names it. It has no place for some.
+    pub field: Option<&'static str>,
+}
+
+/// All of them. What closes a bucket is set before what opens it. MinIO passes over the files that it does not know.
+pub const KEPT: &[KeptSetting] = &[
+    KeptSetting {
+        setting: names::PUBLIC_ACCESS_BLOCK,
+        file: "public-access-block.xml",
+        field: None,
+    },
+    KeptSetting { setting: names::OWNERSHIP, file: "ownership-controls.xml", field: None },
+    KeptSetting { setting: sse::SETTING, file: "bucket-encryption.xml", field: Some("sse") },
+    KeptSetting { setting: names::ACL, file: "acl.xml", field: None },
+    KeptSetting { setting: names::POLICY, file: "policy.json", field: Some("policy") },
+    KeptSetting { setting: names::TAGGING, file: "tagging.xml", field: Some("tagging") },
+    KeptSetting { setting: names::CORS, file: "cors.xml", field: Some("cors") },
+    KeptSetting { setting: VERSIONING, file: "versioning.xml", field: Some("versioning") },
+    KeptSetting { setting: OBJECT_LOCK, file: "object-lock.xml", field: Some("olock") },
+    KeptSetting { setting: names::LIFECYCLE, file: "lifecycle.xml", field: Some("lifecycle") },
+];
+
+/// Whether an XML document has nothing but its root element.
+#[must_use]
+pub fn is_empty_xml(xml: &[u8]) -> bool {
+    schema::is_empty(xml)
+}
+
+/// Reads and writes bucket settings for the sender of an admin request.
+pub struct BucketDocuments<'r> {
+    pub(super) operations: &'r Operations,
+    pub(super) permissions: &'r Permissions,
+}
+
+impl BucketDocuments<'_> {
+    /// The document of a setting; `None` if the bucket does not have it.
+    ///
+    /// # Errors
+    /// Those of the setting's GET operation.
+    pub async fn read(&self, bucket: &str, kept: &KeptSetting) -> AdminResult<Option<String>> {
+        match self.text_of(bucket, kept.setting).await {
+            Err(error) if error.status_code() == Some(StatusCode::NOT_FOUND) => Ok(None),
+            text => text.map(Some).map_err(AdminError),
+        }
+    }
+
+    /// Sets a setting from its document. `dialect` is that of a bucket policy.
+    ///
+    /// # Errors
+    /// Those of the setting's PUT operation.
+    pub async fn write(
+        &self,
+        bucket: &str,
+        kept: &KeptSetting,
+        text: &[u8],
+        dialect: Dialect,
+    ) -> AdminResult<()> {
+        self.set(bucket, kept.setting, text, dialect).await.map_err(AdminError)
+    }
+
+    /// Creates a bucket unless it exists.
+    ///
+    /// # Errors
+    /// Those of CreateBucket.
+    pub async fn ensure_bucket(&self, bucket: &str) -> AdminResult<()> {
+        self.make(bucket).await.map_err(AdminError)
+    }
+
+    /// A request that asks for one thing of a bucket.
+    fn asking<I>(&self, operation: &str, bucket: &str, input: I) -> S3Result<S3Request<I>> {
+        let action = ops::action_of(operation).ok_or_else(|| denied("AccessDenied", None, &[]))?;
+        let Authority { authorizer, caller, facts, witness, .. } = &self.permissions.0;
+        let asked = vec![AskedAction::new(action, bucket, "")];
+        let authorizer = authorizer.clone();
+        let authority =
+            Authority::new(authorizer, caller.clone(), asked, facts.clone(), witness.clone());
+        let mut extensions = Extensions::new();
+        extensions.insert(Arc::new(authority));
+        Ok(S3Request {
+            input,
+            method: Method::default(),
+            uri: Uri::default(),
+            headers: HeaderMap::new(),
+            extensions,
+            credentials: None,
+            region: None,
+            service: None,
+            trailing_headers: None,
+        })
+    }
+
+    /// A setting as its file says it.
+    async fn text_of(&self, name: &str, setting: &str) -> S3Result<String> {
+        let s3 = self.operations;
+        let bucket = name.to_owned();
+        match setting {
+            names::POLICY => {
+                let input = GetBucketPolicyInput { bucket, ..Default::default() };
+                let asked = self.asking("GetBucketPolicy", name, input)?;
+                Ok(s3.get_bucket_policy(asked).await?.output.policy.unwrap_or_default())
+            }
+            names::TAGGING => {
+                let input = GetBucketTaggingInput { bucket, ..Default::default() };
+                let asked = self.asking("GetBucketTagging", name, input)?;
+                document::write(&s3.get_bucket_tagging(asked).await?.output)
+            }
+            names::CORS => {
+                let input = GetBucketCorsInput { bucket, ..Default::default() };
+                let asked = self.asking("GetBucketCors", name, input)?;
+                document::write(&s3.get_bucket_cors(asked).await?.output)
+            }
+            sse::SETTING => {
+                let input = GetBucketEncryptionInput { bucket, ..Default::default() };
+                let asked = self.asking("GetBucketEncryption", name, input)?;
+                let output = s3.get_bucket_encryption(asked).await?.output;
+                let configuration = output.server_side_encryption_configuration;
+                configuration.as_ref().map_or(Ok(String::new()), document::write)
+            }
+            names::LIFECYCLE => {
+                let input = GetBucketLifecycleConfigurationInput { bucket, ..Default::default() };
+                let asked = self.asking("GetBucketLifecycleConfiguration", name, input)?;
+                let xml = s3.get_bucket_lifecycle_configuration(asked).await?.extensions.remove();
+                Ok(xml
+                    .map(|RawXml(xml)| String::from_utf8_lossy(&xml).into_owned())
+                    .unwrap_or_default())
+            }
+            VERSIONING => {
+                let input = GetBucketVersioningInput { bucket, ..Default::default() };
+                let asked = self.asking("GetBucketVersioning", name, input)?;
+                document::write(&s3.get_bucket_versioning(asked).await?.output)
+            }
+            OBJECT_LOCK => {
+                let input = GetObjectLockConfigurationInput { bucket, ..Default::default() };
+                let asked = self.asking("GetObjectLockConfiguration", name, input)?;
+                let output = s3.get_object_lock_configuration(asked).await?.output;
+                output.object_lock_configuration.as_ref().map_or(Ok(String::new()), document::write)
+            }
+            names::ACL => {
+                let input = GetBucketAclInput { bucket, ..Default::default() };
+                let asked = self.asking("GetBucketAcl", name, input)?;
+                document::write(&s3.get_bucket_acl(asked).await?.output)
+            }
+            names::OWNERSHIP => {
+                let input = GetBucketOwnershipControlsInput { bucket, ..Default::default() };
+                let asked = self.asking("GetBucketOwnershipControls", name, input)?;
+                let output = s3.get_bucket_ownership_controls(asked).await?.output;
+                output.ownership_controls.as_ref().map_or(Ok(String::new()), document::write)
+            }
+            _ => {
+                let input = GetPublicAccessBlockInput { bucket, ..Default::default() };
+                let asked = self.asking("GetPublicAccessBlock", name, input)?;
+                let output = s3.get_public_access_block(asked).await?.output;
+                let block = output.public_access_block_configuration;
+                block.as_ref().map_or(Ok(String::new()), document::write)
+            }
+        }
+    }
+
+    /// Makes a bucket that is not there.
+    async fn make(&self, name: &str) -> S3Result<()> {
+        match self.permissions.0.authorizer.store.bucket(name).await {
+            Err(StoreError::NoSuchBucket { .. }) => {}
+            found => return found.map(drop).map_err(s3_error),
+        }
+        let input = CreateBucketInput { bucket: name.to_owned(), ..Default::default() };
+        let asked = self.asking("CreateBucket", name, input)?;
+        let authority = asked.extensions.get::<Arc<Authority>>();
+        check_new_bucket(authority.expect("whoever asks has one")).await?;
+        self.operations.create_bucket(asked).await.map(drop)
+    }
+
+    async fn set_policy(&self, name: &str, text: &[u8], dialect: Dialect) -> S3Result<()> {
+        let policy = String::from_utf8(text.to_vec());
+        let policy = policy.map_err(|_| invalid("MalformedPolicy", "it is not UTF-8"))?;
+        let input = PutBucketPolicyInput { bucket: name.to_owned(), policy, ..Default::default() };
+        let mut asked = self.asking("PutBucketPolicy", name, input)?;
+        asked.extensions.insert(dialect);
+        self.operations.put_bucket_policy(asked).await.map(drop)
+    }
+
+    async fn set_encryption(&self, name: &str, text: &[u8]) -> S3Result<()> {
+        let input = PutBucketEncryptionInput {
+            bucket: name.to_owned(),
+            server_side_encryption_configuration: document::read(text)?,
+            checksum_algorithm: None,
+            content_md5: None,
+            expected_bucket_owner: None,
+        };
+        let asked = self.asking("PutBucketEncryption", name, input)?;
+        self.operations.put_bucket_encryption(asked).await.map(drop)
+    }
+
+    async fn set_lifecycle(&self, name: &str, text: &[u8]) -> S3Result<()> {
+        let input =
+            PutBucketLifecycleConfigurationInput { bucket: name.to_owned(), ..Default::default() };
+        let mut asked = self.asking("PutBucketLifecycleConfiguration", name, input)?;
+        asked.extensions.insert(RawXml(Bytes::copy_from_slice(text)));
+        self.operations.put_bucket_lifecycle_configuration(asked).await.map(drop)
+    }
+
+    async fn set_versioning(&self, name: &str, text: &[u8]) -> S3Result<()> {
+        let input = PutBucketVersioningInput {
+            bucket: name.to_owned(),
+            versioning_configuration: document::read(text)?,
+            checksum_algorithm: None,
+            content_md5: None,
+            expected_bucket_owner: None,
+            mfa: None,
+        };
+        let asked = self.asking("PutBucketVersioning", name, input)?;
+        self.operations.put_bucket_versioning(asked).await.map(drop)
+    }
+
+    async fn set_object_lock(&self, name: &str, text: &[u8]) -> S3Result<()> {
+        let input = PutObjectLockConfigurationInput {
+            bucket: name.to_owned(),
+            object_lock_configuration: Some(document::read(text)?),
+            ..Default::default()
+        };
+        let asked = self.asking("PutObjectLockConfiguration", name, input)?;
+        self.operations.put_object_lock_configuration(asked).await.map(drop)
+    }
+
+    async fn set(&self, name: &str, setting: &str, text: &[u8], dialect: Dialect) -> S3Result<()> {
+        let s3 = self.operations;
+        let bucket = name.to_owned();
+        let (checksum_algorithm, content_md5, expected_bucket_owner) = (None, None, None);
+        match setting {
+            names::POLICY => self.set_policy(name, text, dialect).await,
+            sse::SETTING => self.set_encryption(name, text).await,
+            names::TAGGING => {
+                let input = PutBucketTaggingInput {
+                    bucket,
+                    tagging: document::read(text)?,
+                    checksum_algorithm,
+                    content_md5,
+                    expected_bucket_owner,
+                };
+                s3.put_bucket_tagging(self.asking("PutBucketTagging", name, input)?).await.map(drop)
+            }
+            names::CORS => {
+                let input = PutBucketCorsInput {
+                    bucket,
+                    cors_configuration: document::read(text)?,
+                    checksum_algorithm,
+                    content_md5,
+                    expected_bucket_owner,
+                };
+                s3.put_bucket_cors(self.asking("PutBucketCors", name, input)?).await.map(drop)
+            }
+            names::LIFECYCLE => self.set_lifecycle(name, text).await,
+            VERSIONING => self.set_versioning(name, text).await,
+            OBJECT_LOCK => self.set_object_lock(name, text).await,
+            names::ACL => {
+                let access_control_policy = Some(document::read(text)?);
+                let input =
+                    PutBucketAclInput { bucket, access_control_policy, ..Default::default() };
+                s3.put_bucket_acl(self.asking("PutBucketAcl", name, input)?).await.map(drop)
+            }
+            names::OWNERSHIP => {
+                let input = PutBucketOwnershipControlsInput {
+                    bucket,
+                    ownership_controls: document::read(text)?,
+                    content_md5,
+                    expected_bucket_owner,
+                };
+                let asked = self.asking("PutBucketOwnershipControls", name, input)?;
+                s3.put_bucket_ownership_controls(asked).await.map(drop)
+            }
+            _ => {
+                let input = PutPublicAccessBlockInput {
+                    bucket,
+                    public_access_block_configuration: document::read(text)?,
+                    checksum_algorithm,
+                    content_md5,
+                    expected_bucket_owner,
+                };
+                let asked = self.asking("PutPublicAccessBlock", name, input)?;
+                s3.put_public_access_block(asked).await.map(drop)
+            }
+        }
+    }
+}

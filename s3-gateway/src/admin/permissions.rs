@@ -1,0 +1,219 @@
+//! What the sender of an admin request may do. These are the decisions that S3 requests get, too.
+
+use std::{fmt::Display, net::IpAddr, sync::Arc};
+
+use holdfast_engine::{StoreError, settings::BucketSettings};
+use holdfast_iam::{
+    Ask, Dialect, Effect, ExplainedPolicy, Policies, Policy, Principal, directory::Directory,
+};
+use http::Uri;
+
+use super::error::{AdminResult, denied};
+use crate::{
+    activity::judgement::{JudgementTexts, Weight, Witness},
+    identity::{
+        Authority, Caller,
+        asks::AskedAction,
+        facts::{Lifetime, RequestFacts},
+        verdict::Why,
+    },
+};
+
+/// Evaluates policies for one request, and records the decisions for its trace and audit entry.
+pub struct Permissions(pub(crate) Authority);
+
+/// The outcome of evaluating one action.
+pub struct AdminDecision {
+    /// Whether it is allowed, denied, or not mentioned by any policy.
+    pub effect: Effect,
+    /// The reason, as a sentence.
+    pub why: String,
+    /// The ARN that was evaluated.
+    pub resource: String,
+    /// Whether the decision depends on an object that does not exist.
+    pub is_object_missing: bool,
+}
+
+impl AdminDecision {
+    /// Whether the action is allowed.
+    #[must_use]
+    pub fn is_allowed(&self) -> bool {
+        self.effect == Effect::Allowed
+    }
+}
+
+impl Permissions {
+    /// The sender.
+    #[must_use]
+    pub const fn caller(&self) -> &Caller {
+        &self.0.caller
+    }
+
+    /// The time of the request, in microseconds since 1970.
+    #[must_use]
+    pub fn now_micros(&self) -> u64 {
+        self.0.facts.now_micros()
+    }
+
+    /// Checks that the sender may perform an action on the cluster.
+    ///
+    /// # Errors
+    /// `AccessDenied`, with the action that is missing.
+    pub async fn check(&self, action: &'static str) -> AdminResult<()> {
+        let Authority { authorizer, caller, facts, witness, .. } = &self.0;
+        let texts = |why: Why| JudgementTexts {
+            action: action.to_owned(),
+            why: why.to_string(),
+            ..JudgementTexts::default()
+        };
+        let is_allowed = match caller {
+            Caller::Root => {
+                witness.hear(Weight::Whole, || texts(Why::Root));
+                true
+            }
+            Caller::Anonymous => {
+                witness.hear(Weight::Refusal, || texts(Why::Nothing));
+                false
+            }
+            _ => authorizer.may(caller.clone(), action, facts.clone(), witness.clone()).await?,
+        };
+        match is_allowed {
+            true => Ok(()),
+            false => Err(denied(&format!("the user's policies do not allow {action}"))),
+        }
+    }
+
+    /// Evaluates an action on a bucket or an object, without recording the decision. The bucket
+    /// `*` stands for the cluster.
+    ///
+    /// # Errors
+    /// When the store does not respond.
+    pub async fn evaluate(
+        &self,
+        action: &'static str,
+        (bucket, key): (&str, &str),
+        settings: &BucketSettings,
+    ) -> Result<AdminDecision, StoreError> {
+        let asked = AskedAction::new(action, bucket, key);
+        let (verdict, absence) = self.0.explain(&asked, settings).await?;
+        let is_object_missing = absence.is_some();
+        let why = verdict.why.to_string();
+        Ok(AdminDecision {
+            effect: verdict.effect,
+            why,
+            resource: asked.resource(),
+            is_object_missing,
+        })
+    }
+
+    /// Whether the sender may list an object, and so learn whether it exists.
+    ///
+    /// # Errors
+    /// When the store does not respond.
+    pub async fn may_list(
+        &self,
+        (bucket, key): (&str, &str),
+        settings: &BucketSettings,
+    ) -> Result<bool, StoreError> {
+        let (verdict, _) = self.0.explain(&AskedAction::list(bucket, key), settings).await?;
+        Ok(verdict.is_allowed())
+    }
+
+    /// Records a decision about an action on the cluster.
+    pub fn record(&self, action: &'static str, is_allowed: bool, why: &str) {
+        self.0.tell(&AskedAction::new(action, "*", ""), is_allowed, &why);
+    }
+
+    /// Whether the sender may read from a bucket, and whether they may write to it.
+    #[must_use]
+    pub fn bucket_access(
+        &self,
+        directory: &Directory,
+        bucket: &str,
+        settings: &BucketSettings,
+    ) -> (bool, bool) {
+        // Any object will do, because most policies make no difference between keys.
+        let may = |action, key| {
+            self.0.may_by(directory, &AskedAction::new(action, bucket, key), settings)
+        };
+        (may("s3:ListBucket", "") || may("s3:GetObject", "*"), may("s3:PutObject", "*"))
+    }
+
+    /// Whether a policy alone would let a user read from a bucket or write to it.
+    #[must_use]
+    pub fn policy_opens(&self, policy: &Policy, bucket: &str) -> bool {
+        let facts = &*self.0.facts;
+        let named = [ExplainedPolicy { name: "", policy }];
+        let policies = Policies { identity: &named, ..Policies::default() };
+        let asked = [("s3:ListBucket", ""), ("s3:GetObject", "*"), ("s3:PutObject", "*")];
+        asked.iter().any(|(action, key)| {
+            let resource = AskedAction::new(action, bucket, key).resource();
+            let ask = Ask { principal: Principal::User(""), action, resource: &resource, facts };
+            holdfast_iam::decide_within(&ask, &policies, &facts.budget).effect == Effect::Allowed
+        })
+    }
+
+    /// Whether a bucket's policy refers to a user by name.
+    #[must_use]
+    pub fn bucket_policy_names(&self, settings: &BucketSettings, user: &str) -> bool {
+        let rules = self.0.authorizer.rules.of(settings);
+        rules.policy.as_ref().is_some_and(|policy| policy.names(user))
+    }
+
+    /// The dialect of a bucket's policy, if it has one.
+    #[must_use]
+    pub fn bucket_policy_dialect(&self, settings: &BucketSettings) -> Option<Dialect> {
+        self.0.authorizer.rules.of(settings).policy.as_ref().map(Policy::dialect)
+    }
+
+    /// The policy that restricts the sender's access key or session.
+    #[must_use]
+    pub fn restricting_policy(&self, directory: &Directory) -> Option<String> {
+        let caller = self.0.caller.known_in(directory, self.now_micros())?;
+        Some(caller.limit?.text().to_owned())
+    }
+
+    /// The same permissions, with decisions recorded as being about `subject`. Earlier decisions
+    /// of the request are forgotten, because they say less.
+    #[must_use]
+    pub fn about(&self, subject: &dyn Display) -> Self {
+        self.0.witness.forget();
+        let witness = self.0.witness.clone().about(subject);
+        self.derived(self.0.caller.clone(), self.0.facts.clone(), witness)
+    }
+
+    /// The same permissions for one step of the request. `key_seconds` is the lifetime of the
+    /// access key that the step creates or changes.
+    #[must_use]
+    pub fn for_operation(&self, operation: &'static str, key_seconds: Option<u64>) -> Self {
+        let facts = self.0.facts.for_operation(operation, key_seconds.map(Lifetime::AccessKey));
+        self.derived(self.0.caller.clone(), facts.into(), self.0.witness.clone())
+    }
+
+    /// The permissions that this request would have if `caller` had sent it.
+    #[must_use]
+    pub fn of_another(&self, caller: Caller) -> Self {
+        self.derived(caller, self.0.facts.clone(), Witness::default())
+    }
+
+    /// The permissions of a request for `uri` that `caller` never sent. It comes the same way as
+    /// this one unless `client` is given.
+    #[must_use]
+    pub fn simulated(
+        &self,
+        caller: Caller,
+        uri: Uri,
+        client: Option<IpAddr>,
+        operation: Option<&'static str>,
+    ) -> Self {
+        let facts = self.0.facts.simulated(uri, client, !caller.is_anonymous());
+        if let Some(operation) = operation {
+            facts.set_operation(operation);
+        }
+        self.derived(caller, facts.into(), Witness::default())
+    }
+
+    fn derived(&self, caller: Caller, facts: Arc<RequestFacts>, witness: Witness) -> Self {
+        Self(Authority::new(self.0.authorizer.clone(), caller, Vec::new(), facts, witness))
+    }
+}

@@ -1,0 +1,172 @@
+//! What is known of a request while it is answered: what it is about, and what its client waits for.
+
+use std::sync::{
+    Arc, OnceLock,
+    atomic::{AtomicBool, Ordering},
+};
+
+use holdfast_sigv4::text;
+use http::{HeaderMap, HeaderValue, Method, Uri, Version, header, request::Parts};
+
+use crate::{activity::RequestActivity, query};
+
+/// The first piece of administrative paths, where a bucket would stand.
+pub(crate) const ADMIN_BUCKET: &str = "_admin";
+
+/// What the paths of MinIO's own APIs begin with: the cluster's administration, and its keys.
+const MINIO_APIS: [&str; 2] = ["/minio/admin/", "/minio/kms/"];
+
+/// Whether a path is of MinIO's own APIs. No bucket is called `minio`.
+pub(crate) fn is_minio_api(path: &str) -> bool {
+    MINIO_APIS.iter().any(|begins| path.starts_with(begins))
+}
+
+/// Whether a request is for the service of temporary keys ([`crate::sts`]): S3 has no `POST /`. MinIO's clients name the action in the
+/// URL, and send no form.
+pub(crate) fn asks_for_keys(parts: &Parts) -> bool {
+    let kind = parts.headers.get(header::CONTENT_TYPE).map(HeaderValue::as_bytes);
+    let is_form = kind.is_some_and(|kind| kind.starts_with(b"application/x-www-form-urlencoded"));
+    let names_action = || {
+        let query = query::pairs(parts.uri.query().unwrap_or_default());
+        query::value(&query, "Action").is_some()
+    };
+    parts.method == Method::POST && parts.uri.path() == "/" && (is_form || names_action())
+}
+
+/// What a request is about.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Resource {
+    Service,
+    /// A path of MinIO's own APIs, whole.
+    MinioApi(String),
+    Bucket(String),
+    Object {
+        bucket: String,
+        key: String,
+    },
+}
+
+impl Resource {
+    pub(crate) fn of(bucket: &str, key: &str) -> Self {
+        if key.is_empty() {
+            return Self::Bucket(bucket.to_owned());
+        }
+        Self::Object { bucket: bucket.to_owned(), key: key.to_owned() }
+    }
+
+    pub(crate) fn bucket(&self) -> Option<&str> {
+        match self {
+            Self::Service | Self::MinioApi(_) => None,
+            Self::Bucket(bucket) | Self::Object { bucket, .. } => Some(bucket),
+        }
+    }
+
+    pub(crate) fn key(&self) -> Option<&str> {
+        match self {
+            Self::Object { key, .. } => Some(key),
+            _ => None,
+        }
+    }
+
+    /// Whether this is a path of administration.
+    pub(crate) fn is_admin(&self) -> bool {
+        let is_ours = self.bucket() == Some(ADMIN_BUCKET) && self.key().is_some();
+        is_ours || matches!(self, Self::MinioApi(_))
+    }
+
+    /// The path in the one form that all later steps use: the bucket in the path, everything escaped.
+    pub(crate) fn path(&self) -> String {
+        match self {
+            Self::Service => "/".to_owned(),
+            Self::MinioApi(path) => text::path(path.as_bytes()),
+            Self::Bucket(bucket) => text::path(format!("/{bucket}").as_bytes()),
+            Self::Object { bucket, key } => text::path(format!("/{bucket}/{key}").as_bytes()),
+        }
+    }
+}
+
+/// The signature of a request, in one form. It is the same for all that can be sent with it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Signature(pub(crate) String);
+
+/// The host and port as the client named them.
+pub(crate) fn host_of(headers: &HeaderMap, uri: &Uri) -> String {
+    let host = headers.get(header::HOST).map(HeaderValue::as_bytes);
+    // In HTTP/2 the host is no header.
+    let host = host.or_else(|| uri.authority().map(|host| host.as_str().as_bytes()));
+    String::from_utf8_lossy(host.unwrap_or_default()).into_owned()
+}
+
+/// The request that a response belongs to.
+pub(crate) struct RequestInfo {
+    pub(crate) request_id: String,
+    pub(crate) method: Method,
+    /// The host and port as the client named them.
+    pub(crate) host: String,
+    pub(crate) path: String,
+    /// Whether the request is for STS.
+    pub(crate) is_sts: bool,
+    /// Whether the client used TLS, to this node or to a trusted proxy.
+    pub(crate) is_tls: bool,
+    /// The resource, once it is known.
+    pub(crate) resource: OnceLock<Resource>,
+    /// Whether the client waits for `100 Continue`.
+    waits: bool,
+    has_no_body: bool,
+    /// Whether anybody asked for the body. The client is then told to continue.
+    pub(crate) is_body_asked_for: Arc<AtomicBool>,
+    pub(crate) activity: Arc<RequestActivity>,
+}
+
+impl RequestInfo {
+    pub(crate) fn new(
+        parts: &Parts,
+        request_id: String,
+        activity: Arc<RequestActivity>,
+        is_tls: bool,
+    ) -> Self {
+        let is = |name, value: &str| {
+            let sent = parts.headers.get(name).map(HeaderValue::as_bytes);
+            sent.is_some_and(|sent| sent.eq_ignore_ascii_case(value.as_bytes()))
+        };
+        Self {
+            request_id,
+            method: parts.method.clone(),
+            host: host_of(&parts.headers, &parts.uri),
+            path: parts.uri.path().to_owned(),
+            is_sts: asks_for_keys(parts),
+            is_tls,
+            resource: OnceLock::new(),
+            waits: parts.version < Version::HTTP_2 && is(header::EXPECT, "100-continue"),
+            has_no_body: is(header::CONTENT_LENGTH, "0"),
+            is_body_asked_for: Arc::default(),
+            activity,
+        }
+    }
+
+    /// The scheme of URLs in the response.
+    pub(crate) const fn scheme(&self) -> &'static str {
+        if self.is_tls { "https" } else { "http" }
+    }
+
+    /// Whether the request is to MinIO's own APIs, whose errors are JSON.
+    pub(crate) fn is_minio_api(&self) -> bool {
+        let known = self.resource.get();
+        known.map_or(is_minio_api(&self.path), |known| matches!(known, Resource::MinioApi(_)))
+    }
+
+    /// Whether the client waits for a `100 Continue` that does not come. Nobody could tell whether the next bytes on
+    /// the connection are the body, so that the connection ends, and the client is told (RFC 9110, 10.1.1). This also
+    /// holds for an empty body: HTTP sends no `100 Continue` for it, but S3 does, and botocore, which asks before empty
+    /// files, would take the response for that of the connection's *next* upload.
+    pub(crate) fn is_left_waiting(&self) -> bool {
+        self.waits && (self.has_no_body || !self.is_body_asked_for.load(Ordering::Relaxed))
+    }
+}
+
+/// S3 user guide, "Bucket naming rules". s3s allows labels that begin or end with a hyphen.
+#[must_use]
+pub fn is_bucket_name(name: &str) -> bool {
+    let is_label = |label: &str| !label.starts_with('-') && !label.ends_with('-');
+    s3s::path::check_bucket_name(name) && name.split('.').all(is_label)
+}

@@ -1,0 +1,109 @@
+//! Turns a listing of versions into the deletions that are due. Pure.
+//!
+//! The listing arrives page by page, and a key may have any number of versions, so only the
+//! current version and the last one seen are kept.
+
+use bytes::Bytes;
+use holdfast_engine::api::ListedVersion;
+use holdfast_types::VersionId;
+
+use super::{
+    rule::VersionFacts,
+    schedule::{Schedule, VersionPlace},
+};
+
+/// A deletion that was due when its key was listed. The write that carries it out decides again.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct DueDeletion<'s> {
+    pub(super) key: Bytes,
+    /// The version to delete permanently; `None` to expire the current version.
+    pub(super) version: Option<VersionId>,
+    pub(super) rule: &'s str,
+}
+
+/// Finds the due deletions in one listing.
+pub(super) struct ExpiryPlanner<'s> {
+    schedule: &'s Schedule,
+    now: u64,
+    key: Option<KeyProgress>,
+    due: Vec<DueDeletion<'s>>,
+}
+
+/// The key whose versions are being listed.
+struct KeyProgress {
+    current: ListedVersion,
+    /// The last noncurrent version seen. It is undecided until the next row shows whether it is
+    /// the oldest.
+    last: Option<ListedVersion>,
+    /// The number of versions newer than `last`, and when the next newer one was created.
+    newer: usize,
+    successor_micros: u64,
+    keeps_noncurrent: bool,
+}
+
+impl<'s> ExpiryPlanner<'s> {
+    pub(super) const fn new(schedule: &'s Schedule, now: u64) -> Self {
+        Self { schedule, now, key: None, due: Vec::new() }
+    }
+
+    /// Takes the next page. The deletions of one key must be carried out in the order returned.
+    pub(super) fn plan(&mut self, page: Vec<ListedVersion>, is_last: bool) -> Vec<DueDeletion<'s>> {
+        for version in page {
+            match self.key.take() {
+                Some(mut key) if key.current.object.key == version.object.key => {
+                    self.decide_last(&mut key, false);
+                    key.last = Some(version);
+                    self.key = Some(key);
+                }
+                ended => {
+                    self.end_key(ended);
+                    self.key = Some(KeyProgress {
+                        successor_micros: version.object.meta.modified_micros,
+                        current: version,
+                        last: None,
+                        newer: 1,
+                        keeps_noncurrent: false,
+                    });
+                }
+            }
+        }
+        let ended = self.key.take_if(|_| is_last);
+        self.end_key(ended);
+        std::mem::take(&mut self.due)
+    }
+
+    fn decide_last(&mut self, key: &mut KeyProgress, is_oldest: bool) {
+        let Some(last) = key.last.take() else { return };
+        let place = VersionPlace {
+            current: VersionFacts::listed(&key.current),
+            newer: key.newer,
+            successor_micros: key.successor_micros,
+            is_oldest,
+        };
+        let rule = self.schedule.removing_rule(&VersionFacts::listed(&last), &place, self.now);
+        key.newer += 1;
+        key.successor_micros = last.object.meta.modified_micros;
+        key.keeps_noncurrent |= rule.is_none();
+        let version = Some(last.object.version);
+        self.due.extend(rule.map(|rule| DueDeletion { key: last.object.key, version, rule }));
+    }
+
+    /// The current version comes last, because it can be removed only when the others are gone.
+    fn end_key(&mut self, key: Option<KeyProgress>) {
+        let Some(mut key) = key else { return };
+        self.decide_last(&mut key, true);
+        let current = VersionFacts::listed(&key.current);
+        let is_oldest = !key.keeps_noncurrent;
+        let place = VersionPlace { current, newer: 0, successor_micros: 0, is_oldest };
+        let object = &key.current.object;
+        let removal = self.schedule.removing_rule(&current, &place, self.now);
+        let removal = removal.map(|rule| (Some(object.version), rule));
+        let due =
+            removal.or_else(|| Some((None, self.schedule.expiring_rule(&current, self.now)?)));
+        let key = object.key.clone();
+        self.due.extend(due.map(|(version, rule)| DueDeletion { key, version, rule }));
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,181 @@
+//! A bucket's default encryption, and what the operations on objects need for encryption.
+
+use holdfast_engine::{
+    StoreError,
+    api::{KeyAccess, Sse},
+    keys::{Key, key_name},
+    meta::{Envelope, Mode},
+    settings::BucketSettings,
+};
+use holdfast_types::{ClusterLevel, OperationId};
+use http::StatusCode;
+use s3s::{S3Request, S3Response, S3Result, dto::*};
+
+use crate::{
+    error::{coded, invalid, s3_error},
+    identity::Caller,
+    ops::Gateway,
+    sse::{
+        AES256, ALGORITHM, AWS_KMS, BucketDefault, KEY_ID, OF_OBJECT, OF_SOURCE, SETTING,
+        SseHeaders, check_key_id,
+    },
+};
+
+pub(crate) async fn put(
+    gateway: &Gateway,
+    request: S3Request<PutBucketEncryptionInput>,
+) -> S3Result<S3Response<PutBucketEncryptionOutput>> {
+    let input = request.input;
+    let default = bucket_default(input.server_side_encryption_configuration)?;
+    // Authorization comes first, because the next errors tell which keys exist.
+    gateway.store.bucket(&input.bucket).await.map_err(s3_error)?;
+    gateway.store.require_level(ClusterLevel::VERSIONS, "encryption").await.map_err(s3_error)?;
+    if let Some(keys) = &gateway.names.encryption.keys {
+        let name = default.key_id.clone().unwrap_or_else(|| keys.default_key());
+        keys.check(key_name(&name)).await.map_err(s3_error)?;
+    }
+    let text = serde_json::to_string(&default).expect("it has only strings and flags");
+    gateway.set(&input.bucket, SETTING, Some(text), &|_| Ok(())).await?;
+    Ok(S3Response::new(PutBucketEncryptionOutput::default()))
+}
+
+/// Shows the bucket's own rule, not the cluster's default.
+pub(crate) async fn get(
+    gateway: &Gateway,
+    request: S3Request<GetBucketEncryptionInput>,
+) -> S3Result<S3Response<GetBucketEncryptionOutput>> {
+    let settings = gateway.store.settings(&request.input.bucket).await.map_err(s3_error)?;
+    let missing =
+        || coded("ServerSideEncryptionConfigurationNotFoundError", StatusCode::NOT_FOUND, "");
+    let default = BucketDefault::of(&settings).map_err(s3_error)?.ok_or_else(missing)?;
+    let algorithm = if default.is_kms { AWS_KMS } else { AES256 };
+    let rule = ServerSideEncryptionRule {
+        apply_server_side_encryption_by_default: Some(ServerSideEncryptionByDefault {
+            sse_algorithm: ServerSideEncryption::from_static(algorithm),
+            kms_master_key_id: default.key_id,
+        }),
+        bucket_key_enabled: default.bucket_key_enabled,
+    };
+    let configuration = ServerSideEncryptionConfiguration { rules: vec![rule] };
+    let server_side_encryption_configuration = Some(configuration);
+    Ok(S3Response::new(GetBucketEncryptionOutput { server_side_encryption_configuration }))
+}
+
+pub(crate) async fn delete(
+    gateway: &Gateway,
+    request: S3Request<DeleteBucketEncryptionInput>,
+) -> S3Result<S3Response<DeleteBucketEncryptionOutput>> {
+    gateway.set(&request.input.bucket, SETTING, None, &|_| Ok(())).await?;
+    Ok(S3Response::new(DeleteBucketEncryptionOutput::default()))
+}
+
+fn bucket_default(configuration: ServerSideEncryptionConfiguration) -> S3Result<BucketDefault> {
+    let malformed = |message| invalid("MalformedXML", message);
+    let [rule] = <[_; 1]>::try_from(configuration.rules)
+        .map_err(|_| malformed("an encryption configuration has exactly one Rule"))?;
+    let by_default = rule.apply_server_side_encryption_by_default;
+    let by_default =
+        by_default.ok_or_else(|| malformed("the Rule needs ApplyServerSideEncryptionByDefault"))?;
+    let key_id = by_default.kms_master_key_id.filter(|key_id| !key_id.is_empty());
+    let is_kms = match by_default.sse_algorithm.as_str() {
+        AWS_KMS => true,
+        AES256 if key_id.is_none() => false,
+        AES256 => return Err(invalid("InvalidArgument", "KMSMasterKeyID needs aws:kms")),
+        _ => return Err(malformed("SSEAlgorithm must be AES256 or aws:kms")),
+    };
+    let key_id = key_id.as_deref().map(check_key_id).transpose().map_err(s3_error)?;
+    Ok(BucketDefault { is_kms, key_id, bucket_key_enabled: rule.bucket_key_enabled })
+}
+
+/// The encryption of the object that one request reads or writes.
+#[derive(Clone, Copy)]
+pub(crate) struct Encrypting<'a>(pub(crate) &'a Gateway);
+
+impl<'a> Encrypting<'a> {
+    /// How the new object is encrypted. If that depends on the bucket's default, the write fails
+    /// when the default changes meanwhile (INV-BUCKET-5).
+    pub(crate) async fn new_object(self, bucket: &str) -> S3Result<Option<Sse>> {
+        let Gateway { store, authority, names, .. } = self.0;
+        if names.encryption.waits_for_level {
+            // The cached level is too low just after a start, which must not turn encryption off.
+            match store.require_level(ClusterLevel::VERSIONS, "encryption").await {
+                Ok(()) | Err(StoreError::LevelTooLow { .. }) => {}
+                Err(error) => return Err(s3_error(error)),
+            }
+        }
+        let headers = self.headers();
+        let decide = |settings: &BucketSettings| {
+            headers.for_new_object(BucketDefault::of(settings)?, &names.encryption, store.level())
+        };
+        let mut settings = store.known_settings(bucket).await.map_err(s3_error)?;
+        let mut sse = decide(&settings);
+        if sse.is_err() {
+            // The key ID may be missing because another node has just set a default.
+            settings = store.newest_settings(bucket).await.map_err(s3_error)?;
+            sse = decide(&settings);
+        }
+        if headers.depends_on_default() {
+            authority.default_encryption.get_or_init(|| settings.get(SETTING).map(str::to_owned));
+        }
+        self.after_policy(bucket, sse).await
+    }
+
+    /// What a GET or HEAD may decrypt.
+    pub(crate) async fn read(self, bucket: &str, wants_checksums: bool) -> S3Result<KeyAccess> {
+        self.after_policy(bucket, self.headers().for_read(wants_checksums)).await
+    }
+
+    /// What a copy may decrypt of its source.
+    pub(crate) async fn source(self, bucket: &str) -> S3Result<KeyAccess> {
+        let customer_key = self.after_policy(bucket, self.headers().customer_key(&OF_SOURCE));
+        Ok(KeyAccess { customer_key: customer_key.await?, wants_checksums: false })
+    }
+
+    /// The customer's key for a multipart upload. S3 ignores the other encryption headers after
+    /// the upload was created.
+    pub(crate) async fn upload(self, bucket: &str) -> S3Result<Option<Key>> {
+        self.after_policy(bucket, self.headers().customer_key(&OF_OBJECT)).await
+    }
+
+    /// The response, with the headers that say how the object is encrypted.
+    pub(crate) fn respond<T>(self, output: T, envelope: Option<&Envelope>) -> S3Response<T> {
+        let mut response = S3Response::new(output);
+        self.headers().echo(envelope, &mut response.headers);
+        response
+    }
+
+    /// The gateway for a part or a completion, whose policy conditions on encryption are evaluated
+    /// against the upload. Clients send those headers only when they create it.
+    pub(crate) async fn continuing(self, upload: OperationId) -> S3Result<Gateway> {
+        let gateway = self.0;
+        let is_root = matches!(gateway.authority.caller, Caller::Root);
+        let Some(asked) = gateway.authority.asked.first().filter(|_| !is_root) else {
+            return Ok(gateway.clone());
+        };
+        let store = &gateway.authority.authorizer.store;
+        let envelope = match store.upload(&asked.bucket, asked.key.as_bytes(), upload).await {
+            Ok(upload) => upload.envelope,
+            Err(StoreError::NoSuchUpload) => return Ok(gateway.clone()),
+            Err(error) => return Err(s3_error(error)),
+        };
+        let (algorithm, key_id) = match envelope.as_ref().map(|it| (it.mode(), &it.key_id)) {
+            Some((Mode::S3, _)) => (Some(AES256), None),
+            Some((Mode::Kms, key_id)) => (Some(AWS_KMS), Some(key_id.as_str())),
+            Some((Mode::Customer, _)) | None => (None, None),
+        };
+        Ok(gateway.with_headers([(ALGORITHM, algorithm), (KEY_ID, key_id)]))
+    }
+
+    pub(crate) fn headers(self) -> SseHeaders<'a> {
+        let facts = &self.0.authority.facts;
+        SseHeaders { headers: &facts.headers, is_tls: facts.is_tls }
+    }
+
+    /// S3 evaluates policies before the headers: a denied `AES192` gets 403, not 400.
+    async fn after_policy<T>(self, bucket: &str, parsed: Result<T, StoreError>) -> S3Result<T> {
+        if parsed.is_err() {
+            self.0.store.bucket(bucket).await.map_err(s3_error)?;
+        }
+        parsed.map_err(s3_error)
+    }
+}

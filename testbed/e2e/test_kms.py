@@ -1,0 +1,422 @@
+"""Key management with real daemons and a real Vault: root keys, rotation, backups and failures."""
+
+import base64
+import itertools
+import json
+import os
+import signal
+import tarfile
+import threading
+import time
+import urllib.error
+import urllib.request
+from http.client import HTTPException
+
+import pytest
+from botocore.auth import S3SigV4Auth
+from botocore.awsrequest import AWSRequest
+from botocore.credentials import Credentials
+from botocore.exceptions import BotoCoreError, ClientError
+from harness import BIN, Daemon, client, free_port, run, until, wait_ready
+from vault import Vault, find_vault
+
+KEYS = ("someuser", "somepassword")
+ENV = {"HOLDFAST_ROOT_USER": KEYS[0], "HOLDFAST_ROOT_PASSWORD": KEYS[1], "HOLDFAST_METRICS": "public"}
+SECRET = {"HOLDFAST_CLUSTER_SECRET": "the first cluster secret"}
+FIRST, SECOND = (f"main:{base64.b64encode(bytes(range(start, start + 32))).decode()}" for start in (0, 100))
+BODY = b"a secret that must not be readable on the drives. " * 20
+
+
+class Node:
+    """A node that can be started again with other settings."""
+
+    def __init__(self, folder, port, volumes):
+        folder.mkdir(exist_ok=True)
+        self.folder, self.port, self.volumes = folder, port, volumes
+        self.url = f"http://127.0.0.1:{port}"
+        self.s3 = client(self.url, *KEYS, attempts=1)
+        self.daemon = None
+
+    def launch(self, **settings):
+        self.stop()
+        flags = ["--address", f"127.0.0.1:{self.port}", "--console-address", "off", "--allow-root-disk"]
+        env = ENV | {"HOLDFAST_SCALE": "1/64"} | settings
+        self.daemon = Daemon(self.folder, "server", *flags, *self.volumes, env=env)
+
+    def start(self, **settings):
+        self.launch(**settings)
+        wait_ready(self.daemon, self.port)
+
+    def stop(self):
+        if self.daemon:
+            self.daemon.stop(signal.SIGKILL)
+
+    def adminctl(self, *args, check=True):
+        return run(BIN / "adminctl", "--endpoint", self.url, *args, env=os.environ | ENV, check=check)
+
+    def send(self, method, path, keys=KEYS):
+        request = AWSRequest(method, self.url + path)
+        S3SigV4Auth(Credentials(*keys), "s3", "us-east-1").add_auth(request)
+        signed = urllib.request.Request(request.url, b"", dict(request.headers), method=method)
+        return urllib.request.urlopen(signed).read()
+
+    def refused(self, *args):
+        done = self.adminctl(*args, check=False)
+        assert done.returncode == 1, done.stdout
+        return done.stderr
+
+    def status(self):
+        return json.loads(self.adminctl("kms", "status", "--json").stdout)
+
+    def problems(self):
+        return self.adminctl("status", "problems").stdout
+
+    def metric(self, name):
+        lines = urllib.request.urlopen(f"{self.url}/_metrics").read().decode().splitlines()
+        return next(float(line.split()[1]) for line in lines if line.startswith(f"holdfast_kms_{name} "))
+
+    def put(self, key, kms_key=None):
+        mode = {"ServerSideEncryption": "aws:kms", "SSEKMSKeyId": kms_key} if kms_key else {}
+        return self.s3.put_object(Bucket="safe", Key=key, Body=BODY, **mode or {"ServerSideEncryption": "AES256"})
+
+    def get(self, key, **version):
+        """The HTTP status of reading an object, whose bytes must be right."""
+        try:
+            assert self.s3.get_object(Bucket="safe", Key=key, **version)["Body"].read() == BODY
+        except ClientError as error:
+            return error.response["ResponseMetadata"]["HTTPStatusCode"]
+        return 200
+
+    def listed(self):
+        return [one["Key"] for one in self.s3.list_objects_v2(Bucket="safe").get("Contents", [])]
+
+    def start_with_object(self, **settings):
+        self.start(**settings)
+        self.s3.create_bucket(Bucket="safe")
+        self.put("old")
+
+
+@pytest.fixture
+def nodes(folder):
+    """Returns the nodes of a new cluster, not started yet."""
+    made = []
+
+    def cluster(count):
+        ports = [free_port() for _ in range(count)]
+        volumes = [f"http://127.0.0.1:{port}{folder}/{port}/d{drive}" for drive in (1, 2) for port in ports]
+        made.extend(Node(folder / str(port), port, volumes) for port in ports)
+        return made[-count:]
+
+    yield cluster
+    for one in made:
+        one.stop()
+
+
+@pytest.fixture
+def node(nodes):
+    return nodes(1)[0]
+
+
+@pytest.fixture
+def vault(folder, request):
+    server = Vault(
+        find_vault() or pytest.skip("vault is not installed"), folder, getattr(request, "param", "") == "tls"
+    )
+    try:
+        server.prepare()
+        server.call("transit/keys/default")
+        yield server
+    finally:
+        server.stop()
+
+
+def start_all(nodes, *settings):
+    for one, own in zip(nodes, settings, strict=True):
+        one.launch(**SECRET | own)
+    for one in nodes:
+        wait_ready(one.daemon, one.port)
+
+
+def status_of(request):
+    with pytest.raises(ClientError) as raised:
+        request()
+    return raised.value.response["ResponseMetadata"]["HTTPStatusCode"]
+
+
+def test_a_wrong_root_key_gives_503_and_an_alert_and_loses_nothing(node, folder):
+    node.start_with_object(HOLDFAST_KMS_KEY=FIRST)
+    node.put("doomed")
+    node.adminctl("kms", "export", folder / "before")
+    assert (node.metric("keys_unavailable"), "encryption" in node.problems()) == (0, False)
+
+    node.start(HOLDFAST_KMS_KEY=SECOND, HOLDFAST_ENCRYPTION="s3")
+    assert node.get("old") == 503
+    assert status_of(lambda: node.s3.put_object(Bucket="safe", Key="new", Body=BODY)) == 503
+    assert node.metric("keys_unavailable") == 1
+    assert "1 of 1 encryption keys cannot be unwrapped" in node.problems()
+    for command in (["create", "other"], ["rotate", "main"], ["rewrap"]):
+        assert "which this node does not have" in node.refused("kms", *command)
+    node.s3.delete_object(Bucket="safe", Key="doomed")
+    assert node.listed() == ["old"]
+    node.adminctl("kms", "export", folder / "after")
+    assert (folder / "after").read_bytes() == (folder / "before").read_bytes()
+
+    node.start(HOLDFAST_KMS_KEY=FIRST)
+    assert node.get("old") == 200
+
+
+def test_the_ring_moves_to_a_new_root_key_only_when_all_nodes_have_it(nodes):
+    one, two = both = nodes(2)
+    old = {"HOLDFAST_KMS_KEY": FIRST}
+    new = {"HOLDFAST_KMS_KEY": SECOND}
+    changing = new | {"HOLDFAST_KMS_KEY_OLD": FIRST}
+    start_all(both, changing | old, old)
+    one.s3.create_bucket(Bucket="safe")
+    one.put("old")
+    old_id = one.status()["root_key"]
+
+    start_all(both, changing, old)
+    assert two.url in one.refused("kms", "rewrap")
+    assert one.metric("rewrap_pending") == 1
+    assert old_id not in one.status()["unused_root_keys"]
+    one.adminctl("kms", "create", "meanwhile")
+    one.put("meanwhile", "meanwhile")
+    assert two.get("meanwhile") == 200
+
+    start_all(both, changing, changing)
+    assert "run `adminctl kms rewrap`" in two.problems()
+    two.adminctl("kms", "rewrap")
+    assert old_id in one.adminctl("kms", "status").stdout.split("does not need these root keys")[1]
+    assert one.metric("rewrap_pending") == 0
+
+    start_all(both, new, new)
+    assert [one.get("old"), two.get("meanwhile")] == [200, 200]
+
+
+def test_a_new_cluster_secret_takes_over_the_ring_by_itself(node):
+    node.start_with_object(**SECRET)
+    old_id = node.status()["root_key"]
+    new = {"HOLDFAST_CLUSTER_SECRET": "the second cluster secret"}
+    node.start(**new, HOLDFAST_CLUSTER_SECRET_OLD=SECRET["HOLDFAST_CLUSTER_SECRET"])
+    until("the old secret should become unused", lambda: node.status()["unused_root_keys"] == [old_id])
+    node.start(**new)
+    assert node.get("old") == 200
+
+
+def test_a_node_without_a_secret_warns_until_it_has_minios_key(node):
+    node.start_with_object()
+    assert "encryption protects nothing" in node.problems()
+    assert "has no root key" in node.refused("kms", "rewrap")
+    node.start(MINIO_KMS_SECRET_KEY=FIRST, MINIO_KMS_AUTO_ENCRYPTION="on")
+    node.adminctl("kms", "rewrap")
+    assert "encryption" not in node.problems() and "no effect" not in node.daemon.output()
+    stored = node.s3.put_object(Bucket="safe", Key="new", Body=BODY)
+    assert (stored["ServerSideEncryption"], stored["SSEKMSKeyId"].split(":")[-1]) == ("aws:kms", "main")
+    assert [node.get("old"), node.get("new")] == [200, 200]
+
+
+def test_each_command_needs_its_permission(node, folder):
+    node.start_with_object(HOLDFAST_KMS_KEY=FIRST)
+    node.adminctl("kms", "export", folder / "ring")
+    policy = folder / "policy.json"
+    statement = {"Effect": "Allow", "Action": ["admin:KMSKeyStatus", "kms:ListKeys"]}
+    policy.write_text(json.dumps({"Version": "2012-10-17", "Statement": [statement]}))
+    (folder / "password").write_text("password-of-ann")
+    node.adminctl("policy", "set", "watch", policy)
+    node.adminctl("user", "add", "ann", "--password-file", folder / "password", "--policy", "watch")
+    as_ann = ["--user", "ann", "--password", "password-of-ann", "kms"]
+    assert "main (default)" in node.adminctl(*as_ann, "status").stdout
+    for command, action in [
+        (["create", "other"], "CreateKey"),
+        (["rotate", "main"], "KeyRotate"),
+        (["rewrap"], "KeyRotate"),
+        (["rewrap", "safe"], "KeyRotate"),
+        (["export", folder / "stolen"], "Backup"),
+        (["import", folder / "ring"], "Restore"),
+    ]:
+        assert f"do not allow admin:KMS{action}" in node.refused(*as_ann, *command)
+    ann = ("ann", "password-of-ann")
+    assert [key["name"] for key in json.loads(node.send("GET", "/minio/kms/v1/key/list", ann))] == ["main"]
+    with pytest.raises(urllib.error.HTTPError, match="403"):
+        node.send("POST", "/minio/kms/v1/key/create?key-id=other", ann)
+
+
+def test_kes_settings_stop_the_start(node):
+    node.launch(MINIO_KMS_KES_ENDPOINT="https://127.0.0.1:1")
+    assert node.daemon.ended() != 0
+    assert "KES and MinIO KMS are not supported" in node.daemon.output()
+
+
+def test_rewrap_reaches_every_version_once_and_changes_no_object(node):
+    node.start_with_object(HOLDFAST_KMS_KEY=FIRST)
+    node.s3.put_bucket_versioning(Bucket="safe", VersioningConfiguration={"Status": "Enabled"})
+    # More than one page, with the end of the first inside a key.
+    versions = [node.put("many")["VersionId"] for _ in range(202)]
+    node.s3.delete_object(Bucket="safe", Key="many")
+    node.s3.put_object(Bucket="safe", Key="plain", Body=BODY)
+    before = node.s3.list_object_versions(Bucket="safe")["Versions"]
+    assert "new objects use version 2" in node.adminctl("kms", "rotate", "main").stdout
+    assert "keys of 203 of 204 object versions" in node.adminctl("kms", "rewrap", "safe").stdout
+    assert "keys of 0 of 204 object versions" in node.adminctl("kms", "rewrap", "safe").stdout
+    assert node.s3.list_object_versions(Bucket="safe")["Versions"] == before
+    assert [node.get("many", VersionId=versions[0]), node.get("old")] == [200, 200]
+
+
+def test_an_export_is_merged_and_bad_input_changes_nothing(nodes, folder):
+    [source], [target] = nodes(1), nodes(1)
+    source.start(HOLDFAST_KMS_KEY=FIRST)
+    source.adminctl("kms", "create", "payroll")
+    source.adminctl("kms", "rotate", "payroll")
+    export = folder / "ring.json"
+    source.adminctl("kms", "export", export)
+    assert "File exists" in source.refused("kms", "export", export)
+
+    target.start_with_object(HOLDFAST_KMS_KEY=SECOND)
+    (folder / "cut").write_bytes(export.read_bytes()[:-9])
+    assert "which this node does not have" in target.refused("kms", "import", export)
+    assert "InvalidArgument" in target.refused("kms", "import", folder / "cut")
+    assert "exists already" in target.refused("kms", "create", "main")
+    assert "a key name has" in target.refused("kms", "create", "../main")
+    assert "does not exist" in target.refused("kms", "rotate", "payroll")
+    assert "NoSuchBucket" in target.refused("kms", "rewrap", "missing")
+
+    target.start(HOLDFAST_KMS_KEY=SECOND, HOLDFAST_KMS_KEY_OLD=FIRST)
+    assert "imported 2 key versions" in target.adminctl("kms", "import", export).stdout
+    assert "imported 0 key versions" in target.adminctl("kms", "import", export).stdout
+    target.start(HOLDFAST_KMS_KEY=SECOND)
+    keys = [(key["name"], key["versions"], key["error"]) for key in target.status()["keys"]]
+    assert keys == [("main", 1, ""), ("payroll", 2, "")]
+
+
+def test_every_object_is_readable_after_kill_9_during_rotations(node):
+    """The root key alternates at each start. Kills land ever later in a loop of rotation steps."""
+    node.start_with_object(HOLDFAST_KMS_KEY=FIRST)
+    written = ["old"]
+    numbers = itertools.count()
+    errors = []
+
+    def post(path):
+        # The number keeps a request from being taken for the replay of an earlier one.
+        node.send("POST", f"/_admin/v1/kms/{path}n={next(numbers)}")
+
+    def put():
+        key = f"key-{next(numbers)}"
+        node.put(key)
+        written.append(key)
+
+    steps = [
+        lambda: post("rewrap?"),
+        lambda: post("rotate?name=main&"),
+        put,
+        lambda: post("rewrap-objects?bucket=safe&"),
+    ]
+
+    def rotate(begun):
+        try:
+            for step in itertools.cycle(steps):
+                begun.release()
+                step()
+        except (urllib.error.HTTPError, ClientError) as error:
+            errors.append(error)
+        except (OSError, HTTPException, BotoCoreError):
+            pass  # The node was killed.
+
+    roots = itertools.cycle([(SECOND, FIRST), (FIRST, SECOND)])
+    for step, delay in itertools.product(range(len(steps)), (0.005, 0.015, 0.04)):
+        new, old = next(roots)
+        node.start(HOLDFAST_KMS_KEY=new, HOLDFAST_KMS_KEY_OLD=old)
+        assert {node.get(key) for key in written} == {200}
+        begun = threading.Semaphore(0)
+        thread = threading.Thread(target=rotate, args=[begun])
+        thread.start()
+        assert all(begun.acquire(timeout=60) for _ in range(step + 1)), errors
+        time.sleep(delay)
+        node.stop()
+        thread.join()
+    node.start(HOLDFAST_KMS_KEY=SECOND, HOLDFAST_KMS_KEY_OLD=FIRST)
+    node.adminctl("kms", "rewrap")
+    node.start(HOLDFAST_KMS_KEY=SECOND)
+    assert ({node.get(key) for key in written}, errors) == ({200}, [])
+    assert len(written) > 3
+
+
+@pytest.mark.parametrize("vault", ["tls"], indirect=True)
+def test_the_ring_moves_to_vault_and_back_and_no_key_is_shown(node, vault, folder):
+    local = {"HOLDFAST_KMS_KEY": FIRST, "HOLDFAST_LOG": "debug"}
+    settings = vault.approle_settings()
+    node.start_with_object(**local)
+    node.start(**local, **settings | {"HOLDFAST_KMS_VAULT_CA": ""})
+    assert "cannot reach Vault" in node.refused("kms", "rewrap")
+    node.start(**local, **settings)
+    assert "transit/datakey/wrapped/main" in node.refused("kms", "rewrap")
+    vault.call("transit/keys/main")
+    node.adminctl("kms", "rewrap")
+
+    # Expired tokens are replaced by a new login, and old versions of a Transit key can be retired.
+    vault.call("sys/leases/revoke-prefix/auth/approle/login", sync=True)
+    vault.call("transit/keys/main/rotate")
+    node.adminctl("kms", "rewrap")
+    vault.call("transit/keys/main/config", min_decryption_version=2)
+    node.adminctl("kms", "export", folder / "ring.json")
+    node.adminctl("support", "bundle", "--out", folder / "bundle.tar.gz")
+    node.start(**settings, HOLDFAST_LOG="debug")
+    assert (node.status()["root_key"], node.get("old")) == ("vault", 200)
+
+    [version] = json.loads((folder / "ring.json").read_text())["keys"]["main"]["versions"]
+    wrapped = base64.b64decode(version["wrapped"]).decode()
+    ring_key = vault.call("transit/decrypt/main", ciphertext=wrapped)["data"]["plaintext"]
+    with tarfile.open(folder / "bundle.tar.gz") as bundle:
+        shown = [bundle.extractfile(member).read() for member in bundle if member.isfile()]
+    assert any(vault.url.encode() in text for text in shown)
+    shown += [path.read_bytes() for path in node.folder.rglob("*") if path.is_file()]
+    secrets = [BODY[:40], settings["HOLDFAST_KMS_VAULT_SECRET_ID"].encode(), b"hvs.CAES"]
+    for key in (base64.b64decode(ring_key), base64.b64decode(FIRST[5:])):
+        secrets += [key, base64.b64encode(key), key.hex().encode()]
+    assert [secret for secret in secrets if any(secret in text for text in shown)] == []
+
+    settings["HOLDFAST_KMS_VAULT_URL_OLD"] = settings.pop("HOLDFAST_KMS_VAULT_URL")
+    node.start(**settings, HOLDFAST_KMS_KEY=SECOND)
+    node.adminctl("kms", "rewrap")
+    vault.stop()
+    node.start(HOLDFAST_KMS_KEY=SECOND)
+    assert node.get("old") == 200
+
+
+def test_outages_of_vault_give_503_and_a_denied_key_403(node, vault, folder):
+    token = folder / "token"
+    token.write_text(vault.token() + "\n")
+    settings = {"HOLDFAST_KMS_VAULT_URL": vault.url, "HOLDFAST_KMS_VAULT_TOKEN_FILE": str(token)}
+    node.start_with_object(**settings)
+    assert "not found" in node.refused("kms", "create", "payroll")
+    vault.call("transit/keys/payroll")
+    node.adminctl("kms", "create", "payroll")
+    node.put("salaries", "payroll")
+
+    vault.allow("default")
+    node.status()
+    assert [node.get("old"), node.get("salaries")] == [200, 403]
+    vault.allow("*")
+    until("the key should be allowed again", lambda: node.get("salaries") == 200)
+
+    vault.call("auth/token/revoke", token=token.read_text().strip())
+    assert "TOKEN_FILE is not valid" in node.adminctl("kms", "status").stdout
+    assert (node.metric("keys_unavailable"), node.get("old")) == (2, 200)
+    token.write_text(vault.token())
+    assert node.status()["nodes"][0]["warnings"] == []
+
+    node.start(**settings, HOLDFAST_KMS_CACHE_TTL="2s", HOLDFAST_ENCRYPTION="s3")
+    assert node.get("old") == 200
+    vault.seal()
+    until("the cached key should expire", lambda: node.get("old") == 503)
+    assert "Vault is sealed" in node.problems()
+    vault.unseal()
+    until("the key should be back", lambda: node.get("old") == 200)
+
+    vault.process.send_signal(signal.SIGSTOP)
+    until("a Vault that hangs should time out", lambda: node.get("old") == 503)
+    vault.stop()
+    until("the cached key should expire", lambda: node.get("old") == 503)
+    assert status_of(lambda: node.s3.put_object(Bucket="safe", Key="new", Body=BODY)) == 503
+    until("the metric should count both keys", lambda: node.metric("keys_unavailable") == 2)
+    node.s3.delete_object(Bucket="safe", Key="salaries")
+    assert node.listed() == ["old"]

@@ -1,0 +1,96 @@
+"""Reads of large objects: the read cache, direct I/O, and nodes with different transfer sizes."""
+
+import concurrent.futures
+import ctypes
+import mmap
+import random
+
+import pytest
+from harness import client, free_port, shared, wait_ready
+from test_metrics import samples, scrape
+
+MIB = 1 << 20
+BODY = random.Random(1).randbytes(12 * MIB + 1234)
+
+
+def get(s3, key, **options):
+    return s3.get_object(Bucket="large", Key=key, **options)["Body"].read()
+
+
+def metric(cluster, prefix):
+    return sum(value for name, value in samples(scrape(cluster)[1]).items() if name.startswith(prefix))
+
+
+def page_cache_bytes(folder):
+    """Bytes of the volume files below `folder` that are in the page cache."""
+    total = 0
+    for path in folder.glob("**/volumes/*"):
+        with path.open("rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_COPY) as mapped:
+            pages = (ctypes.c_ubyte * -(-len(mapped) // mmap.PAGESIZE))()
+            address = ctypes.c_void_p(ctypes.addressof(ctypes.c_char.from_buffer(mapped)))
+            assert ctypes.CDLL(None).mincore(address, ctypes.c_size_t(len(mapped)), pages) == 0
+            total += sum(page & 1 for page in pages) * mmap.PAGESIZE
+    return total
+
+
+def test_cached_reads_fetch_nothing_from_peers_and_are_never_stale():
+    with shared(2, 2, env={"HOLDFAST_READ_CACHE": "32MiB"}) as cluster:
+        reader, writer = cluster.s3(1, attempts=1), cluster.s3(2, attempts=1)
+        writer.create_bucket(Bucket="large")
+        writer.put_object(Bucket="large", Key="model", Body=BODY)
+        assert get(reader, "model") == get(reader, "model") == BODY
+        received = metric(cluster, "holdfast_peer_received_bytes_total")
+        fetched = metric(cluster, "holdfast_read_cache_miss_bytes_total")
+        with concurrent.futures.ThreadPoolExecutor(4) as pool:
+            assert all(read == BODY for read in pool.map(lambda _: get(reader, "model"), range(8)))
+        assert metric(cluster, "holdfast_read_cache_hit_bytes_total") >= 8 * len(BODY)
+        assert metric(cluster, "holdfast_read_cache_miss_bytes_total") == fetched
+        assert metric(cluster, "holdfast_peer_received_bytes_total") - received < MIB
+        assert len(BODY) <= metric(cluster, "holdfast_read_cache_used_bytes") <= 32 * MIB
+        writer.put_object(Bucket="large", Key="model", Body=BODY[::-1])
+        assert get(reader, "model") == BODY[::-1]
+
+
+def test_only_a_repeated_read_fills_the_page_cache():
+    with shared(1, 1) as cluster:
+        s3 = cluster.s3(1, attempts=1)
+        s3.create_bucket(Bucket="large")
+        s3.put_object(Bucket="large", Key="model", Body=BODY)
+        before = page_cache_bytes(cluster.dir)
+        assert get(s3, "model") == BODY
+        assert page_cache_bytes(cluster.dir) - before < MIB
+        assert get(s3, "model") == BODY
+        assert page_cache_bytes(cluster.dir) > len(BODY) - MIB
+
+
+@pytest.mark.parametrize(("nodes", "gateway"), [("16GiB", "1GiB"), ("1GiB", "16GiB")])
+def test_processes_with_different_memory_read_from_each_other(start, nodes, gateway):
+    """On a machine with 16 GiB, one side uses chunks of 1 MiB and the other chunks of 256 KiB."""
+    with shared(2, 1, env={"HOLDFAST_MEMORY": nodes}) as cluster:
+        port = free_port()
+        env = cluster.facts["env"] | {"HOLDFAST_MEMORY": gateway}
+        wait_ready(start("gateway", "--address", f"127.0.0.1:{port}", "--nodes", *cluster.endpoints, env=env), port)
+        keys = cluster.facts["access_key"], cluster.facts["secret_key"]
+        through_gateway = client(f"http://127.0.0.1:{port}", *keys, attempts=1)
+        through_gateway.create_bucket(Bucket="large")
+        through_gateway.put_object(Bucket="large", Key="model", Body=BODY)
+        for s3 in (through_gateway, cluster.s3(1, attempts=1)):
+            assert get(s3, "model") == BODY
+            assert get(s3, "model", Range="bytes=1000001-9000000") == BODY[1000001:9000001]
+
+
+def test_large_tls_buffers_carry_uploads_and_downloads():
+    with shared(2, 1, tls=True, env={"HOLDFAST_MEMORY": "16GiB"}) as cluster:
+        writer, reader = cluster.s3(1, attempts=1), cluster.s3(2, attempts=1)
+        writer.create_bucket(Bucket="large")
+        writer.put_object(Bucket="large", Key="model", Body=BODY)
+        assert get(reader, "model") == get(writer, "model") == BODY
+
+
+def test_bench_reports_threads_and_a_tcp_copy():
+    with shared(1, 2) as cluster:
+        report = cluster.bench("put", "--size", "2MiB", "--objects", 8, "--concurrency", 2)
+    assert report["threads"]["switches_per_object"] > 1 and report["threads"]["usable_cores_by_log_threads"] > 1
+    servers = report["cost"]["server_cpu_seconds"] / (8 * 2 * MIB / 1e9)
+    assert report["server_cpu_per_tcp_copy"] == pytest.approx(servers / report["tcp_copy_cpu_seconds_per_gb"])
+    assert 0.01 < report["tcp_copy_cpu_seconds_per_gb"] < 20

@@ -1,0 +1,265 @@
+"""The cluster level, and upgrades from the previous release.
+
+The upgrades need that release's `holdfastd` in the directory that $HOLDFAST_RELEASED_BIN names."""
+
+import hashlib
+import json
+import os
+import random
+import threading
+from pathlib import Path
+
+import pytest
+from botocore.exceptions import ClientError
+from harness import BIN, Cluster, Daemon, client, free_port, is_ready, until, wait_ready
+
+NEW = BIN / "holdfastd"
+ROOT = {"HOLDFAST_ROOT_USER": "root-user", "HOLDFAST_ROOT_PASSWORD": "root-password"}
+ENABLED = {"Status": "Enabled"}
+
+
+@pytest.fixture
+def old():
+    if "HOLDFAST_RELEASED_BIN" not in os.environ:
+        pytest.skip("set HOLDFAST_RELEASED_BIN to a directory with holdfastd of the previous release")
+    return Path(os.environ["HOLDFAST_RELEASED_BIN"]).resolve() / "holdfastd"
+
+
+@pytest.fixture
+def make(folder):
+    made = []
+
+    def make_cluster(nodes, drives, **options):
+        made.append(Cluster(folder / "cluster", nodes, drives, **options))
+        return made[-1]
+
+    yield make_cluster
+    for cluster in made:
+        cluster.down()
+
+
+def mark(drive):
+    """The level in a drive's identity file."""
+    return (Path(drive) / "identity").read_bytes()[7]
+
+
+def marks(cluster):
+    return [mark(drive) for node in cluster.facts["nodes"] for drive in node["drives"]]
+
+
+def files(drive):
+    return {path: hashlib.sha256(path.read_bytes()).digest() for path in Path(drive).rglob("*") if path.is_file()}
+
+
+def restart(cluster, node, holdfastd, stop=True):
+    if stop:
+        until(f"node {node} should be safe to stop", lambda: may_stop(cluster, node))
+        cluster.fault("stop-node", node)
+    (cluster.dir / "cluster.json").write_text(json.dumps(cluster.read_facts() | {"holdfastd": str(holdfastd)}))
+    cluster.fault("start-node", node)
+
+
+def may_stop(cluster, node):
+    return cluster.adminctl("status", "stop", node=node, check=False).returncode == 0
+
+
+def refused_raise(cluster, *flags):
+    done = cluster.adminctl("level", "raise", *flags, check=False)
+    assert done.returncode == 1, done.stdout
+    return done.stderr
+
+
+class Load:
+    """A client with the usual retries, which writes and tags objects at one node and checks them at another."""
+
+    def __init__(self, cluster):
+        self.clients = [cluster.s3(node + 1, attempts=3) for node in range(len(cluster.endpoints))]
+        self.objects, self.failures = {}, []
+        self.avoided, self.stopping = None, threading.Event()
+        self.busy = threading.Lock()
+        self.thread = threading.Thread(target=self.work, daemon=True)
+        self.thread.start()
+
+    def work(self):
+        while not self.stopping.wait(0.05):
+            with self.busy:
+                writer, reader = random.sample([s3 for n, s3 in enumerate(self.clients, 1) if n != self.avoided], 2)
+                key, body = f"key-{len(self.objects)}", os.urandom(random.choice([10, 5_000, 600_000]))
+                try:
+                    writer.put_object(Bucket="data", Key=key, Body=body, Tagging="from=load")
+                    self.objects[key] = body
+                    key = random.choice(list(self.objects))
+                    tags = [{"Key": "round", "Value": str(len(self.objects))}]
+                    writer.put_object_tagging(Bucket="data", Key=key, Tagging={"TagSet": tags})
+                    assert reader.get_object(Bucket="data", Key=key)["Body"].read() == self.objects[key], key
+                    assert reader.get_object_tagging(Bucket="data", Key=key)["TagSet"] == tags, key
+                    listed = reader.list_objects_v2(Bucket="data", Prefix=key)["Contents"][0]
+                    assert (listed["Key"], listed["Size"]) == (key, len(self.objects[key]))
+                except Exception as error:
+                    self.failures.append(repr(error))
+
+    def avoid(self, node):
+        """Takes a node out of the rotation as a load balancer would, after some more requests to all."""
+        for avoided in (None, node):
+            with self.busy:
+                self.avoided, count = avoided, len(self.objects)
+            until("the load should go on", lambda: self.failures or len(self.objects) > count + 5)  # noqa: B023
+        assert self.failures == []
+
+    def stop(self):
+        self.stopping.set()
+        self.thread.join()
+
+
+def test_a_new_cluster_starts_at_the_newest_level(make):
+    cluster = make(2, 1)
+    for node in (1, 2):
+        assert cluster.ask("status", node=node)["level"] == 2
+    assert cluster.ask("level", "show") == {"level": 2, "newest": 2, "obstacles": []}
+    assert marks(cluster) == [2, 2]
+    assert "already at level 2" in cluster.adminctl("level", "raise").stdout
+    assert "\nholdfast_cluster_level 2\n" in cluster.adminctl("metrics", "show").stdout
+
+
+@pytest.mark.long("it needs the previous release; CI checks the level of a new cluster")
+def test_a_cluster_is_upgraded_under_load_and_its_old_objects_get_versions(old, make, start):
+    cluster = make(4, 2, holdfastd=old)
+    s3 = cluster.s3(1)
+    s3.create_bucket(Bucket="data")
+    port = free_port()
+    address = ["--address", f"127.0.0.1:{port}", "--nodes", *cluster.endpoints]
+    gateway = start("gateway", *address, env=cluster.facts["env"], binary=old)
+    wait_ready(gateway, port)
+    load = Load(cluster)
+    try:
+        # Until the level is raised, a node can go back to the old release.
+        for node, holdfastd in [(1, NEW), (2, NEW), (2, old), (2, NEW), (3, NEW)]:
+            load.avoid(node)
+            restart(cluster, node, holdfastd)
+        with pytest.raises(ClientError, match=r"NotImplemented.*adminctl level raise"):
+            s3.put_bucket_versioning(Bucket="data", VersioningConfiguration=ENABLED)
+        assert f"{cluster.endpoints[3]} runs an older release" in refused_raise(cluster, "--yes")
+        load.avoid(4)
+        until("node 4 should be safe to stop", lambda: may_stop(cluster, 4))
+        cluster.fault("stop-node", 4)
+        assert f"{cluster.endpoints[3]} is unreachable" in refused_raise(cluster, "--yes")
+        restart(cluster, 4, NEW, stop=False)
+        load.avoid(None)
+        assert f"gateway at port {port} runs an older release" in refused_raise(cluster, "--yes")
+        gateway.stop()
+        until("nothing should be in the way", lambda: cluster.ask("level", "show")["obstacles"] == [])
+        said = refused_raise(cluster)
+        assert "cannot be undone" in said and "--yes" in said, said
+        assert set(marks(cluster)) == {1} and cluster.ask("status")["level"] == 1
+
+        raise_with_a_drive_offline(cluster)
+        load.avoid(None)
+    finally:
+        load.stop()
+    assert load.failures == []
+    check_old_objects_get_versions(cluster, load.objects)
+
+    gateway = start("gateway", *address, env=cluster.facts["env"], binary=old)
+    until("the old gateway should be told why", lambda: "the cluster is at level 2" in gateway.output())
+    assert not is_ready(port)
+    check_the_old_release_leaves_the_drives_alone(cluster, old)
+
+
+def raise_with_a_drive_offline(cluster):
+    away = cluster.drive(3, 2)
+    cluster.adminctl("drive", "offline", away)
+    until("the drive should be offline", lambda: cluster.ask("drive", "show", away)["state"] == "offline")
+    assert "level 2" in cluster.adminctl("level", "raise", "--yes").stdout
+    assert marks(cluster) == [2, 2, 2, 2, 2, 1, 2, 2]
+    cluster.adminctl("drive", "online", away)
+    cluster.wait_healthy()
+    assert mark(away) == 2
+    until(
+        "every node should know the level", lambda: all(cluster.ask("status", node=n)["level"] == 2 for n in (2, 3, 4))
+    )
+
+
+def check_old_objects_get_versions(cluster, objects):
+    writer, reader = cluster.s3(2), cluster.s3(4)
+    writer.put_bucket_versioning(Bucket="data", VersioningConfiguration=ENABLED)
+    newer = writer.put_object(Bucket="data", Key="key-0", Body=b"newer")["VersionId"]
+    marker = writer.delete_object(Bucket="data", Key="key-1")["VersionId"]
+    pages = list(reader.get_paginator("list_object_versions").paginate(Bucket="data"))
+    listed = [(one["Key"], one["VersionId"], one["IsLatest"]) for page in pages for one in page["Versions"]]
+    expected = [(key, "null", key not in ("key-0", "key-1")) for key in sorted(objects)]
+    assert listed == [("key-0", newer, True), *expected]
+    for key, body in objects.items():
+        found = reader.get_object(Bucket="data", Key=key, VersionId="null")
+        assert (found["Body"].read() == body, found["TagCount"]) == (True, 1), key
+    writer.delete_object(Bucket="data", Key="key-1", VersionId=marker)
+    assert reader.get_object(Bucket="data", Key="key-1")["Body"].read() == objects["key-1"]
+
+
+def check_the_old_release_leaves_the_drives_alone(cluster, old):
+    cluster.fault("stop-node", 4)
+    node = cluster.facts["nodes"][3]
+    before = [files(drive) for drive in node["drives"]]
+    daemon = Daemon(node["dir"], *node["args"], env=cluster.facts["env"], binary=old)
+    try:
+        until("the old node should be told why", lambda: "the cluster is at level 2" in daemon.output())
+    finally:
+        daemon.stop()
+    assert [files(drive) for drive in node["drives"]] == before
+    restart(cluster, 4, NEW, stop=False)
+    cluster.wait_healthy()
+
+
+@pytest.mark.long("it needs the previous release; CI checks the level of a new cluster")
+def test_an_interrupted_raise_finishes_by_itself(old, make):
+    cluster = make(4, 1, holdfastd=old)
+    for node in (1, 2, 3, 4):
+        restart(cluster, node, NEW)
+    cluster.fault("hang-drive", 2, 1)
+    said = refused_raise(cluster, "--yes")
+    assert "has begun" in said and str(cluster.drive(2, 1)) in said, said
+    assert marks(cluster) == [2, 1, 2, 2]
+    cluster.fault("kill-node", 2)
+    cluster.fault("resume-drive", 2, 1)
+    cluster.fault("start-node", 2)
+    until("the level should be raised", lambda: cluster.ask("level", "show")["level"] == 2)
+    assert marks(cluster) == [2, 2, 2, 2]
+
+
+@pytest.mark.long("it needs the previous release; CI checks the level of a new cluster")
+def test_a_cluster_formed_with_an_old_node_starts_at_the_first_level(old, folder, start):
+    ports = sorted([free_port(), free_port()])
+    volumes = [f"http://127.0.0.1:{port}{folder}/drive{port}" for port in ports]
+    env = ROOT | {"HOLDFAST_CLUSTER_SECRET": "a-secret-of-sixteen-bytes"}
+    nodes = [
+        start("server", "--allow-root-disk", "--address", f"127.0.0.1:{port}", *volumes, env=env, binary=binary)
+        for port, binary in zip(ports, [NEW, old], strict=True)
+    ]
+    for node, port in zip(nodes, ports, strict=True):
+        wait_ready(node, port)
+    assert [mark(folder / f"drive{port}") for port in ports] == [1, 1]
+    client(f"http://127.0.0.1:{ports[0]}", *ROOT.values()).create_bucket(Bucket="data")
+
+
+@pytest.mark.long("it needs the previous release; CI checks the level of a new cluster")
+def test_a_single_node_raises_its_level_and_the_old_release_refuses_its_drive(old, folder, start):
+    port, drive = free_port(), folder / "drive"
+    s3 = client(f"http://127.0.0.1:{port}", *ROOT.values())
+
+    def serve(binary):
+        return start("server", "--allow-root-disk", "--address", f"127.0.0.1:{port}", drive, env=ROOT, binary=binary)
+
+    wait_ready(node := serve(old), port)
+    s3.create_bucket(Bucket="data")
+    s3.put_object(Bucket="data", Key="key", Body=b"old")
+    node.stop()
+    wait_ready(node := serve(NEW), port)
+    s3.put_bucket_versioning(Bucket="data", VersioningConfiguration=ENABLED)
+    s3.put_object(Bucket="data", Key="key", Body=b"new")
+    assert s3.get_object(Bucket="data", Key="key", VersionId="null")["Body"].read() == b"old"
+    node.stop()
+    before = files(drive)
+    node = serve(old)
+    until("it should refuse the drive", lambda: "written by a newer version" in node.output(), details=node.output)
+    assert not is_ready(port)
+    node.stop()
+    assert mark(drive) == 2 and files(drive) == before

@@ -1,0 +1,48 @@
+//! The gateway flows one way: from the service through the request to the operations and the
+//! engine. Its modules are in one order, and none imports from a module above it.
+
+use std::collections::BTreeMap;
+
+use crate::{imports, is_test_file, product, report, sources};
+
+/// The gateway's top-level modules, from the top to the bottom.
+const GATEWAY_LAYERS: &str = "service admin request ops response admission lifecycle usage \
+    inventory cached_count sse config sts proxies identity settings_cache cors xml convert \
+    extra_checksums body post_form headers error idle_timeout context query dates activity";
+
+/// The imports that go upward, and the modules that have no place in `layers`.
+fn upward_imports(layers: &str, files: &BTreeMap<String, String>) -> Vec<String> {
+    let place = |name: &str| layers.split_whitespace().position(|layer| layer == name);
+    let mut broken = Vec::new();
+    for (here, used) in imports::uses(files).iter().filter(|(here, _)| !here.is_empty()) {
+        let Some(own) = place(&here[0]) else {
+            broken.push(format!("{} has no layer", here[0]));
+            continue;
+        };
+        let above = used.iter().filter(|there| place(&there[0]).is_some_and(|at| at < own));
+        broken.extend(above.map(|there| format!("{} -> {}", here.join("::"), there.join("::"))));
+    }
+    broken
+}
+
+#[test]
+fn the_gateway_has_no_upward_imports() {
+    let of_gateway = |(name, text): (String, String)| {
+        let file = name.strip_prefix("s3-gateway/src/").filter(|_| !is_test_file(&name))?;
+        Some((file.to_owned(), product(&text).to_owned()))
+    };
+    let files = sources().into_iter().filter_map(of_gateway).collect();
+    report("against GATEWAY_LAYERS", &upward_imports(GATEWAY_LAYERS, &files));
+}
+
+#[test]
+fn an_upward_import_and_a_module_without_a_layer_are_found() {
+    let files = [
+        ("top/mod.rs", "mod leaf;\nuse crate::low::Thing;\n"),
+        ("top/leaf.rs", ""),
+        ("low.rs", "use crate::top::leaf::Other;\n"),
+        ("new.rs", ""),
+    ];
+    let files = files.map(|(name, text)| (name.to_owned(), text.to_owned())).into();
+    assert_eq!(upward_imports("top low", &files), ["low -> top::leaf", "new has no layer"]);
+}
