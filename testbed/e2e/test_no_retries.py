@@ -1,5 +1,6 @@
 """Clients that never retry see no error during a rolling restart, or when they all write one key."""
 
+import contextlib
 import http.client
 import itertools
 import os
@@ -59,6 +60,18 @@ def send_first_half(cluster, key, body):
     return connection
 
 
+def send_second_half(connection, body, stop):
+    """Sends a byte a second until `stop`, because nodes disconnect idle clients, and then the rest. Returns the
+    response, which may have come early."""
+    sent = len(body) // 2
+    with contextlib.suppress(ConnectionError):
+        while not stop.wait(1):
+            connection.send(body[sent : sent + 1])
+            sent += 1
+        connection.send(body[sent:])
+    return connection.getresponse()
+
+
 def test_rolling_restart_fails_no_request(cluster):
     """Nodes 2 to 4 are stopped or killed in turn. One upload is in flight during all three."""
     stop = threading.Event()
@@ -83,24 +96,20 @@ def test_rolling_restart_fails_no_request(cluster):
 
     long_body = os.urandom(24 * MIB)
     long_upload = send_first_half(cluster, "long", long_body)
-    sent = len(long_body) // 2
-    with ThreadPoolExecutor(len(SIZES)) as pool:
+    with ThreadPoolExecutor(len(SIZES) + 1) as pool:
+        sending = pool.submit(send_second_half, long_upload, long_body, stop)
         workers = [pool.submit(work, size) for size in SIZES]
         try:
             for node, fault in ((2, "stop-node"), (3, "kill-node"), (4, "stop-node")):
                 wait_for_a_round(workers)
                 cluster.fault(fault, node)
-                # Keeps the server from timing the idle client out on a slow machine.
-                long_upload.send(long_body[sent : sent + 1])
-                sent += 1
                 wait_for_a_round(workers)
                 cluster.fault("start-node", node)
         finally:
             stop.set()
         for worker in workers:
             worker.result()
-    long_upload.send(long_body[sent:])
-    response = long_upload.getresponse()
+    response = sending.result()
     text = response.read().decode()
     if FIFTH_DRIVE in text:
         pytest.skip("the machine's disk stalled while a node was down")
