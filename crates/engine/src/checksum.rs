@@ -291,21 +291,6 @@ fn combined(algorithm: Algorithm, parts: &[PartSum]) -> Vec<u8> {
     crc_bytes(algorithm, parts.iter().fold(None, join).unwrap_or(empty))
 }
 
-/// S3's entity tag of an object completed from parts: the MD5 of the parts' MD5s, and their number.
-/// `None` when a part's tag is no MD5 in hex.
-#[must_use]
-pub fn multipart_etag<'e>(etags: impl Iterator<Item = &'e str>) -> Option<String> {
-    let mut md5 = Md5::new();
-    let mut count = 0_usize;
-    let mut sum = [0; 16];
-    for etag in etags {
-        hex::decode_to_slice(etag, &mut sum).ok()?;
-        md5.update(&sum);
-        count += 1;
-    }
-    Some(format!("{}-{count}", hex::encode(md5.finish())))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -383,21 +368,6 @@ mod tests {
             let whole = sum(Algorithm::Sha256, &body[..len]).value;
             assert_eq!(whole, steps.finish(Algorithm::Sha256), "{len}");
         }
-    }
-
-    /// Goal: entity tags of multipart objects are S3's. Method: parts of 5 MiB of A, B and C, whose
-    /// tag ceph/s3-tests names.
-    #[test]
-    fn multipart_tags_are_those_of_s3() {
-        let tag = |byte: u8| {
-            let mut digester = Digester::new(None);
-            digester.update(&vec![byte; 5 << 20]);
-            digester.finish().etag
-        };
-        let tags = [tag(b'A'), tag(b'B'), tag(b'C')];
-        let etag = multipart_etag(tags.iter().map(String::as_str));
-        assert_eq!(etag.as_deref(), Some("b2add96cc9702bbf4efb0ccdfc6b7747-3"));
-        assert_eq!(multipart_etag(["+1111111111111111111111111111111"].into_iter()), None);
     }
 
     /// Goal: a digester computes both digests of a body however it is cut, and whoever shares its

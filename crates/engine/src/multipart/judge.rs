@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use holdfast_hashes::Md5;
 use holdfast_register::upload::{Misnamed, choose, distinct};
 use holdfast_types::{Geometry, OperationId, PartRef, codec::CodecError, limits};
 use prost::Message;
@@ -14,7 +15,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::{
     api::{AnnouncedObject, CompletedPart, NamedChecksum, PartInfo},
-    checksum::{Algorithm, PartSum, multipart_etag, of_parts},
+    checksum::{Algorithm, PartSum, of_parts},
     error::StoreError,
     meta::{Checksum, Encryption, INITIATOR, ObjectMeta, PartMeta},
 };
@@ -244,6 +245,20 @@ fn check_value(computed: Option<&Checksum>, announced: &AnnouncedObject) -> Resu
     })
 }
 
+/// S3's entity tag of an object completed from parts: the MD5 of the parts' MD5s, and their number.
+/// `None` when a part's tag is no MD5 in hex.
+fn multipart_etag<'e>(etags: impl Iterator<Item = &'e str>) -> Option<String> {
+    let mut md5 = Md5::new();
+    let mut count = 0_usize;
+    let mut sum = [0; 16];
+    for etag in etags {
+        hex::decode_to_slice(etag, &mut sum).ok()?;
+        md5.update(&sum);
+        count += 1;
+    }
+    Some(format!("{}-{count}", hex::encode(md5.finish())))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -403,5 +418,20 @@ mod tests {
         };
         let upload = created_with(Algorithm::Crc32, false);
         assert!(assemble(&upload, &all, &named(&all), &right).is_ok());
+    }
+
+    /// Goal: entity tags of multipart objects are S3's. Method: parts of 5 MiB of A, B and C, whose
+    /// tag ceph/s3-tests names.
+    #[test]
+    fn multipart_tags_are_those_of_s3() {
+        let tag = |byte: u8| {
+            let mut digester = Digester::new(None);
+            digester.update(&vec![byte; 5 << 20]);
+            digester.finish().etag
+        };
+        let tags = [tag(b'A'), tag(b'B'), tag(b'C')];
+        let etag = multipart_etag(tags.iter().map(String::as_str));
+        assert_eq!(etag.as_deref(), Some("b2add96cc9702bbf4efb0ccdfc6b7747-3"));
+        assert_eq!(multipart_etag(["+1111111111111111111111111111111"].into_iter()), None);
     }
 }
