@@ -190,8 +190,9 @@ async fn the_cluster_in_minios_words() {
 async fn heals_are_orders() {
     let harness = harness().await;
     let order = |body: &'static str| admin("POST", "v3/heal/bkt").body(body);
-    let begun = order(r#"{"recursive":true}"#).send(&harness).await;
-    let again = order(r#"{"recursive":true}"#).send(&harness).await;
+    let heal = order(r#"{"recursive":true}"#);
+    let begun = heal.clone().send(&harness).await;
+    let again = heal.send(&harness).await;
     assert_eq!((again.status, &json(&again)["Code"]), (403, &"AccessDenied".into()));
     let token = json(begun.ok())["clientToken"].as_str().unwrap().to_owned();
     let (mut items, mut summary) = (Vec::new(), Value::Null);

@@ -184,9 +184,10 @@ async fn orders_need_their_rights() {
     assert!(refused.status == 403 && refused.text().contains("admin:ServiceStop"), "{refused:?}");
     assert_eq!(happened(&three), "");
     service("action=restart&dry-run=true").by("anna").send(&harness).await.ok();
-    service("action=stop").send(&harness).await.ok();
+    let stop = service("action=stop");
+    stop.clone().send(&harness).await.ok();
     assert_eq!(happened(&three), "stop n2, stop n3, stop n1");
-    let again = service("action=stop").send(&harness).await;
+    let again = stop.send(&harness).await;
     assert_eq!((again.status, happened(&three).matches("stop").count()), (403, 3));
     assert_eq!(service("action=none").send(&harness).await.status, 400);
 }

@@ -187,7 +187,7 @@ async fn every_version_is_healed_and_rebuilt_and_tombstones_are_purged() {
         let bytes = pattern(seed, [100, 300_000][seed as usize % 2]);
         let version = put(&engine, bytes.clone()).await;
         match seed % 3 {
-            0 => drop(delete(&engine, Some(version)).await),
+            0 => _ = delete(&engine, Some(version)).await,
             _ => kept.push((version, bytes)),
         }
     }
