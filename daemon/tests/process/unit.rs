@@ -84,6 +84,7 @@ fn every_default_is_a_setting() {
         "config/mod.rs",
         "config/audit.rs",
         "config/console.rs",
+        "config/kms.rs",
         "config/openid.rs",
         "observe/collector.rs",
         "observe/telemetry.rs",
