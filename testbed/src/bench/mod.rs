@@ -13,6 +13,7 @@
 //! | [`threads`], [`tcp_copy`] | usable cores and context switches; the cost of a plain TCP copy |
 //! | [`report`] | table and JSON |
 //! | [`compare`] | two files of reports as ratios |
+//! | [`encryption`] | what SSE-S3 adds to the cost of the same load |
 //! | [`index`] | one drive by hand: what object entries cost it |
 
 use std::{
@@ -49,6 +50,7 @@ pub mod ask;
 pub mod client;
 mod compare;
 pub mod content;
+mod encryption;
 mod failure;
 mod index;
 pub mod load;
@@ -84,6 +86,8 @@ pub struct Bench {
 enum Other {
     /// Compare two files of --json reports: B against A.
     Compare(compare::Args),
+    /// Measure the CPU time and memory that encryption at rest adds.
+    Encryption(encryption::Args),
     /// Measure the cost of object entries on a drive, with and without sled.
     Index(index::Args),
 }
@@ -92,6 +96,7 @@ enum Other {
 pub fn command(bench: &Bench) -> Result<ExitCode> {
     match (&bench.other, &bench.load) {
         (Some(Other::Compare(args)), _) => compare::run(args).map(|()| ExitCode::SUCCESS),
+        (Some(Other::Encryption(args)), _) => encryption::run(args),
         (Some(Other::Index(args)), _) => index::run(args),
         (None, Some(args)) => run(args),
         (None, None) => bail!("say what to do, as in `testbed bench put --dir D`"),
@@ -173,7 +178,14 @@ pub struct Args {
 /// Runs the load and prints the report.
 fn run(args: &Args) -> Result<ExitCode> {
     let runtime = load::runtime()?;
-    let report = runtime.block_on(measure(args))?;
+    let mut report = runtime.block_on(measure(args))?;
+    let has_large_bodies = report.mib_per_second > 0.0 && args.size >= TCP_COPY_OBJECT_BYTES_MIN;
+    if has_large_bodies && report.cost.is_some() {
+        // Without it, the report is still complete.
+        if let Ok(baseline) = tcp_copy::cpu_seconds_per_gb() {
+            report.compare_with_tcp_copy(baseline);
+        }
+    }
     if args.json {
         say!("{}", serde_json::to_string_pretty(&report)?);
     } else {
@@ -209,15 +221,7 @@ async fn measure(args: &Args) -> Result<Report> {
     bar.abort();
     follow.inspect(tokio::task::AbortHandle::abort);
     let cost = (!servers.is_empty()).then(|| servers.cost(before, after));
-    let has_large_bodies = seen.bytes > 0 && args.size >= TCP_COPY_OBJECT_BYTES_MIN;
-    let mut report = Report { threads, ..Report::new(&load, seen, took, cost, timeline.points()) };
-    if has_large_bodies && report.cost.is_some() {
-        // Without it, the report is still complete.
-        if let Ok(baseline) = tokio::task::spawn_blocking(tcp_copy::cpu_seconds_per_gb).await? {
-            report.compare_with_tcp_copy(baseline);
-        }
-    }
-    Ok(report)
+    Ok(Report { threads, ..Report::new(&load, seen, took, cost, timeline.points()) })
 }
 
 fn load_of(args: &Args) -> Load {

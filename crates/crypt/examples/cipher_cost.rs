@@ -1,5 +1,5 @@
 //! Measures the cryptography that one PUT and one GET do, on one core:
-//! `cargo run --release -p holdfast-crypt --example cost`.
+//! `cargo run --release -p holdfast-crypt --example cipher_cost`.
 
 use std::{hint::black_box, time::Instant};
 
