@@ -60,9 +60,12 @@ pub(super) fn of_certificates(sources: &MetricSources) -> MetricFamily {
     .with(expiries.map(|(path, at)| (labels([("path", &path.to_string_lossy())]), at)))
 }
 
-/// Whether this node can open the key ring. There are no samples while the ring cannot be read.
+/// Whether this node can open the key ring. There are no samples until the ring was read once.
 pub(super) async fn of_keys(sources: &MetricSources) -> [MetricFamily; 2] {
-    let ring = keys::status(&sources.engine.keys).await;
+    let ring = match sources.engine.keys.cached_status() {
+        None => keys::status(&sources.engine.keys).await,
+        cached => cached,
+    };
     let unavailable = ring.as_ref().map(|ring| {
         (Vec::new(), ring.keys.iter().filter(|key| key.failure.is_some()).count() as u64)
     });

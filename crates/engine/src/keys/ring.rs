@@ -184,6 +184,11 @@ impl KeyRing {
         }
     }
 
+    /// The document as it was last read, if it ever was.
+    pub(super) fn last_read(&self) -> Option<KnownRing> {
+        Some(self.known.read().clone()).filter(|known| known.read_number > 0)
+    }
+
     /// The document, by a read that begins after this call.
     pub(super) async fn read(&self) -> Result<KnownRing, StoreError> {
         let begun = self.reads_begun.load(Ordering::SeqCst);

@@ -4,7 +4,7 @@ use holdfast_crypt::key_ring::RingDocument;
 
 use crate::error::StoreError;
 
-use super::ring::KeyRing;
+use super::ring::{KeyRing, KnownRing};
 
 /// The ring, and whether this node can open it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -42,18 +42,27 @@ impl KeyRing {
     /// # Errors
     /// When the ring cannot be read.
     pub async fn status(&self) -> Result<RingStatus, StoreError> {
-        let ring = self.read().await?.ring;
-        let ring = ring.as_deref();
+        Ok(self.status_of(&self.read().await?))
+    }
+
+    /// As [`Self::status`], of the ring as this node last read it. `None` before the first read.
+    #[must_use]
+    pub fn cached_status(&self) -> Option<RingStatus> {
+        self.last_read().map(|known| self.status_of(&known))
+    }
+
+    fn status_of(&self, known: &KnownRing) -> RingStatus {
+        let ring = known.ring.as_deref();
         let keys = |ring: &RingDocument| {
             ring.keys.keys().filter_map(|name| self.key_status(ring, name)).collect()
         };
-        Ok(RingStatus {
+        RingStatus {
             node_roots: self.settings().roots.iter().map(|root| root.id().to_owned()).collect(),
             root: ring.map(|ring| ring.root.clone()),
             previous_root: ring.and_then(|ring| ring.previous_root.clone()),
             default_key: self.default_key(),
             keys: ring.map(keys).unwrap_or_default(),
-        })
+        }
     }
 
     /// `None` for a key whose creation is not complete.
