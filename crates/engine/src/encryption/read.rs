@@ -25,7 +25,8 @@ use super::{
 };
 
 /// Checks the request's customer key and reveals the checksums in `meta`. Returns the object key
-/// if the request needed it: a plain HEAD works while the KMS is unreachable.
+/// if the request needed it. A HEAD works while the key is unavailable, and shows no checksums
+/// then, because clients such as `mc rm` ask for them before they delete an object.
 pub(crate) async fn unlock(
     keys: &KeyRing,
     bucket: BucketId,
@@ -40,7 +41,13 @@ pub(crate) async fn unlock(
     if !wants_body && !needs_key && customer_key.is_none() {
         return Ok(None);
     }
-    let key = ObjectKey::open(keys, envelope, customer_key, (bucket, &get.key)).await?;
+    let key = match ObjectKey::open(keys, envelope, customer_key, (bucket, &get.key)).await {
+        Err(StoreError::KeyUnavailable { .. } | StoreError::AccessDenied { .. }) if !wants_body => {
+            meta.checksum = None;
+            return Ok(None);
+        }
+        key => key?,
+    };
     match &key {
         Some(key) => reveal(key, meta)?,
         None if meta.encryption.is_some() => return Err(undecryptable(CryptError::Header)),
