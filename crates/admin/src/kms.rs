@@ -57,7 +57,7 @@ impl Admin {
 
     /// Creates a key.
     pub(crate) async fn create_kms_key(&self, name: &str) -> AdminResult<String> {
-        if !self.key_ring()?.create(name).await? {
+        if !self.key_ring()?.create(name).await.map_err(ring_error)? {
             let message = format!("key {name} exists already");
             return Err(coded("KMS.AlreadyExistsException", StatusCode::CONFLICT, message));
         }
@@ -66,7 +66,7 @@ impl Admin {
 
     /// Adds a version to a key, for new objects.
     pub(crate) async fn rotate_kms_key(&self, name: &str) -> AdminResult<String> {
-        let version = self.key_ring()?.rotate(name).await?;
+        let version = self.key_ring()?.rotate(name).await.map_err(ring_error)?;
         Ok(logged(format!("rotated key {name}; new objects use version {version}")))
     }
 
@@ -86,7 +86,7 @@ impl Admin {
             return Err(not_ready("this node has no root key; set HOLDFAST_KMS_KEY".to_owned()));
         }
         self.check_nodes_have(&*target, &key.name).await?;
-        let versions = keys.rewrap().await?;
+        let versions = keys.rewrap().await.map_err(ring_error)?;
         Ok(logged(format!("the key ring ({versions} key versions) is wrapped by root key {id}")))
     }
 
@@ -170,7 +170,7 @@ impl Admin {
 
     /// Adds the key versions of an export that the ring lacks.
     pub(crate) async fn import_key_ring(&self, exported: &[u8]) -> AdminResult<String> {
-        let added = self.key_ring()?.import(exported).await?;
+        let added = self.key_ring()?.import(exported).await.map_err(ring_error)?;
         Ok(logged(format!("imported {added} key versions that the key ring lacked")))
     }
 }
@@ -194,6 +194,16 @@ fn unused_root_keys(status: &RingStatus, nodes: &[NodeKmsView]) -> Vec<String> {
     };
     let all = nodes.iter().flat_map(|node| &node.root_keys);
     all.filter(is_unused).cloned().collect::<BTreeSet<_>>().into_iter().collect()
+}
+
+/// A refusal by the KMS is not one of the sender, whom clients would tell to use other credentials.
+fn ring_error(error: StoreError) -> AdminError {
+    match error {
+        StoreError::AccessDenied { message } => {
+            coded("InvalidRequest", StatusCode::CONFLICT, message)
+        }
+        error => error.into(),
+    }
 }
 
 fn not_ready(why: String) -> AdminError {

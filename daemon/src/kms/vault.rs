@@ -195,7 +195,12 @@ impl VaultResponse {
         let error = self.error();
         // Another Vault has a Transit key of the same name, so this is a wrong root key.
         let is_wrong_key = error.contains("message authentication failed");
-        let message = format!("Vault answered {path} with {error}");
+        let mut message = format!("Vault answered {path} with {error}");
+        // Only for a new key: a recreated Transit key would not decrypt what the lost one wrapped.
+        let generated = path.split_once("/datakey/wrapped/");
+        if let Some((mount, name)) = generated.filter(|_| error.contains("key not found")) {
+            message = format!("{message}; create it with `vault write -f {mount}/keys/{name}`");
+        }
         match self.status {
             StatusCode::BAD_REQUEST | StatusCode::FORBIDDEN if !is_wrong_key => {
                 RootKeyError::Refused(message)
