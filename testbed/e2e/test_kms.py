@@ -4,6 +4,7 @@ import base64
 import itertools
 import json
 import os
+import shutil
 import signal
 import tarfile
 import threading
@@ -18,6 +19,7 @@ from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 from botocore.exceptions import BotoCoreError, ClientError
 from harness import BIN, Daemon, client, free_port, run, until, wait_ready
+from rotting import flip, places
 from vault import Vault, find_vault
 
 KEYS = ("someuser", "somepassword")
@@ -156,6 +158,9 @@ def test_a_wrong_root_key_gives_503_and_an_alert_and_loses_nothing(node, folder)
     assert "1 of 1 encryption keys cannot be unwrapped" in node.problems()
     for command in (["create", "other"], ["rotate", "main"], ["rewrap"]):
         assert "which this node does not have" in node.refused("kms", *command)
+    # `mc rm` sends this request first, and gives up if it fails.
+    head = node.s3.head_object(Bucket="safe", Key="doomed", ChecksumMode="ENABLED")
+    assert (head["ContentLength"], [name for name in head if "Checksum" in name]) == (len(BODY), [])
     node.s3.delete_object(Bucket="safe", Key="doomed")
     assert node.listed() == ["old"]
     node.adminctl("kms", "export", folder / "after")
@@ -239,6 +244,83 @@ def test_each_command_needs_its_permission(node, folder):
     assert [key["name"] for key in json.loads(node.send("GET", "/minio/kms/v1/key/list", ann))] == ["main"]
     with pytest.raises(urllib.error.HTTPError, match="403"):
         node.send("POST", "/minio/kms/v1/key/create?key-id=other", ann)
+
+
+def test_policies_can_allow_and_deny_single_keys(node, folder):
+    node.start_with_object(HOLDFAST_KMS_KEY=FIRST)
+    node.adminctl("kms", "create", "team-payroll")
+    statements = [
+        {"Effect": "Allow", "Action": "kms:*", "Resource": "arn:minio:kms:::team-*"},
+        {"Effect": "Deny", "Action": "kms:*", "Resource": "arn:aws:kms:us-east-1:123456789012:key/team-pay*"},
+    ]
+    (folder / "policy.json").write_text(json.dumps({"Version": "2012-10-17", "Statement": statements}))
+    (folder / "password").write_text("password-of-ann")
+    node.adminctl("policy", "set", "team", folder / "policy.json")
+    node.adminctl("user", "add", "ann", "--password-file", folder / "password", "--policy", "team")
+
+    def call(method, path):
+        try:
+            return json.loads(node.send(method, f"/minio/kms/{path}", ("ann", "password-of-ann")))
+        except urllib.error.HTTPError as error:
+            return error.code
+
+    assert call("GET", "v1/key/list") == 403
+    assert call("POST", "v1/key/create?key-id=team-a") == {}
+    assert [key["name"] for key in call("GET", "v1/key/list")] == ["team-a"]
+    assert call("GET", "v1/key/status?key-id=team-a")["decryption-error"] == ""
+    for name in ("team-payroll", "team-payments", "other", ""):
+        assert call("POST", f"v1/key/create?key-id={name}") == 403, name
+        assert call("GET", f"v1/key/status?key-id={name}") == 403, name
+    assert call("POST", "key/create?key-id=team-b") == 403
+
+
+def test_scrub_and_rebuild_restore_objects_while_the_root_key_is_wrong(node, folder):
+    drives = [folder / f"drive{number}" for number in range(4)]
+    node.volumes = drives
+    node.start_with_object(HOLDFAST_KMS_KEY=FIRST)
+    large = os.urandom(1 << 20)
+    node.s3.put_object(Bucket="safe", Key="large", Body=large, ServerSideEncryption="AES256")
+
+    def ask(*command):
+        return json.loads(node.adminctl("--json", *command).stdout)
+
+    def is_intact():
+        shards = [shard for key in ("old", "large") for shard in ask("object", "locate", "safe", key)["shards"]]
+        states = [one["state"] for one in shards + ask("drive", "list")]
+        return states == ["present"] * 8 + ["healthy"] * 4
+
+    def scrub():
+        """The number of corrupt shards that a new pass finds."""
+        before = {row["drive"]: row["pass"] for row in ask("scrub", "status")["drives"]}
+        node.adminctl("scrub", "start")
+
+        def finished():
+            rows = ask("scrub", "status")["drives"]
+            return all(row["last"] and row["last"]["pass"] > before[row["drive"]] for row in rows) and rows
+
+        return sum(row["last"]["found"] for row in until("every drive should finish its pass", finished))
+
+    until("every drive should have its shards", is_intact)
+    node.daemon.stop()
+    node.start(HOLDFAST_KMS_KEY=SECOND)
+    until("every drive should be back", is_intact)
+    node.adminctl("scrub", "rate", 256 << 20)
+    assert scrub() == 0
+    for volume, header in list(places(drives[0], b"HFEXTNT")):
+        flip(volume, header + 5000)
+    assert scrub() > 0
+    until("the corrupt shard should be healed", lambda: is_intact() and not scrub())
+
+    node.daemon.stop()
+    shutil.rmtree(drives[1])
+    drives[1].mkdir()
+    node.start(HOLDFAST_KMS_KEY=SECOND)
+    until("the blank drive should be rebuilt", is_intact)
+    assert node.get("old") == 503
+
+    node.start(HOLDFAST_KMS_KEY=FIRST)
+    assert node.get("old") == 200
+    assert node.s3.get_object(Bucket="safe", Key="large")["Body"].read() == large
 
 
 def test_kes_settings_stop_the_start(node):
@@ -387,7 +469,8 @@ def test_outages_of_vault_give_503_and_a_denied_key_403(node, vault, folder):
     token.write_text(vault.token() + "\n")
     settings = {"HOLDFAST_KMS_VAULT_URL": vault.url, "HOLDFAST_KMS_VAULT_TOKEN_FILE": str(token)}
     node.start_with_object(**settings)
-    assert "not found" in node.refused("kms", "create", "payroll")
+    refusal = node.refused("kms", "create", "payroll")
+    assert "`vault write -f transit/keys/payroll`" in refusal and "credentials" not in refusal
     vault.call("transit/keys/payroll")
     node.adminctl("kms", "create", "payroll")
     node.put("salaries", "payroll")

@@ -66,9 +66,6 @@ const CALLS: &[(&str, &str)] = &[
     ("tier-stats", "admin:ListTier"),
     ("tier/*", "admin:SetTier"),
     ("kms/v1/status", "kms:Status"),
-    ("kms/v1/key/create", "kms:CreateKey"),
-    ("kms/v1/key/list", "kms:ListKeys"),
-    ("kms/v1/key/status", "kms:KeyStatus"),
     ("kms/key/create", "admin:KMSCreateKey"),
     ("kms*", "admin:KMSKeyStatus"),
     ("v1/kms/import", "admin:KMSRestore"),
@@ -114,6 +111,10 @@ const OWN: &[&str] = &[
     "list-service-accounts",
     "list-access-keys-bulk",
     "temporary-account-info",
+    // These depend on the key, and `minio::kms` checks them.
+    "kms/v1/key/create",
+    "kms/v1/key/list",
+    "kms/v1/key/status",
 ];
 
 /// Actions of `/_admin/v1/...`, by all that follows. What has no row is not there, as with [`CALLS`].

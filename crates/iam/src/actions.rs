@@ -11,6 +11,9 @@ use std::sync::LazyLock;
 
 use crate::pattern::{Pattern, Signs};
 
+/// What precedes a key's name in the resource of a request.
+pub const KEY_ARN_PREFIX: &str = "arn:minio:kms:::";
+
 /// What an action is done to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ResourceKind {

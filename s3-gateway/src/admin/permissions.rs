@@ -83,6 +83,27 @@ impl Permissions {
         }
     }
 
+    /// Checks that the sender may perform a `kms:` action on one key.
+    ///
+    /// # Errors
+    /// `AccessDenied`, with the action and the key.
+    pub async fn check_key(&self, action: &'static str, name: &str) -> AdminResult<()> {
+        let asked = AskedAction::new(action, name, "");
+        match self.0.may(&asked, &BucketSettings::default()).await? {
+            true => Ok(()),
+            false => Err(denied(&format!("the user's policies do not allow {action} on {name}"))),
+        }
+    }
+
+    /// As [`Self::check_key`] by the cached policies, without recording the decision.
+    ///
+    /// # Errors
+    /// When the store does not respond.
+    pub async fn allows_key(&self, action: &'static str, name: &str) -> Result<bool, StoreError> {
+        let asked = AskedAction::new(action, name, "");
+        Ok(self.0.glance(&asked, &BucketSettings::default()).await?.is_allowed())
+    }
+
     /// Evaluates an action on a bucket or an object, without recording the decision. The bucket
     /// `*` stands for the cluster.
     ///

@@ -1,5 +1,6 @@
 //! What each operation asks for, beside the action of its line in [`crate::ops`].
 
+use holdfast_iam::actions;
 use holdfast_sigv4::text;
 use holdfast_types::VersionId;
 use http::{HeaderMap, header};
@@ -51,6 +52,10 @@ impl AskedAction {
     /// The name of what it is about, as policies write it.
     pub(crate) fn resource(&self) -> String {
         match self.key.as_str() {
+            // The bucket of an action on a KMS key is the key's name.
+            "" if self.action.starts_with("kms:") && self.bucket != "*" => {
+                format!("{}{}", actions::KEY_ARN_PREFIX, self.bucket)
+            }
             "" => format!("arn:aws:s3:::{}", self.bucket),
             key => format!("arn:aws:s3:::{}/{key}", self.bucket),
         }

@@ -1,7 +1,7 @@
 //! `mc admin kms key`: `/minio/kms/v1/...`, and `/minio/admin/v3/kms/...` for older clients.
 
 use holdfast_engine::StoreError;
-use holdfast_s3_gateway::admin::{AdminRequest, error::AdminResult};
+use holdfast_s3_gateway::admin::{AdminRequest, Permissions, error::AdminResult};
 use serde_json::{Value, json};
 
 use super::{refusals, rfc_3339};
@@ -13,11 +13,17 @@ pub(super) async fn answer(
     request: &AdminRequest<'_>,
     call: &str,
 ) -> AdminResult<Value> {
+    // Policies can name single keys only for the `kms:` actions of this API's first version. The
+    // older paths have `admin:` actions, which were checked before.
+    let by_key = call.starts_with("v1/").then_some(&request.permissions);
     match (request.method.as_str(), call.strip_prefix("v1/").unwrap_or(call)) {
         ("GET" | "POST", "status") => status(admin).await,
-        ("GET", "key/list") => list(admin, request.value("pattern")).await,
-        ("GET", "key/status") => key_status(admin, request.value("key-id")).await,
+        ("GET", "key/list") => list(admin, by_key, request.value("pattern")).await,
+        ("GET", "key/status") => key_status(admin, by_key, request.value("key-id")).await,
         ("POST", "key/create") => {
+            if let Some(permissions) = by_key {
+                permissions.check_key("kms:CreateKey", request.value("key-id")).await?;
+            }
             admin.replay_guard.admit_request(request, None).await?;
             admin.create_kms_key(request.required("key-id")?).await?;
             Ok(json!({}))
@@ -39,20 +45,38 @@ async fn status(admin: &Admin) -> AdminResult<Value> {
     }))
 }
 
-/// The keys whose names start with `pattern`, which may end with `*`.
-async fn list(admin: &Admin, pattern: &str) -> AdminResult<Value> {
+/// The keys that the sender may list and whose names start with `pattern`, which may end with `*`.
+async fn list(admin: &Admin, by_key: Option<&Permissions>, pattern: &str) -> AdminResult<Value> {
+    const ACTION: &str = "kms:ListKeys";
+    let mut keys = admin.kms_keys().await?;
+    if let Some(permissions) = by_key {
+        let on_all_keys = permissions.check(ACTION).await;
+        for key in std::mem::take(&mut keys) {
+            if permissions.allows_key(ACTION, &key.name).await? {
+                keys.push(key);
+            }
+        }
+        if keys.is_empty() {
+            on_all_keys?;
+        } else if on_all_keys.is_err() {
+            permissions.about(&"some keys").record(ACTION, true, "policies allow single keys");
+        }
+    }
     let prefix = pattern.trim_end_matches('*');
-    let keys = admin.kms_keys().await?.into_iter().filter(|key| key.name.starts_with(prefix));
+    let keys = keys.into_iter().filter(|key| key.name.starts_with(prefix));
     let keys = keys
         .map(|key| json!({ "name": key.name, "createdAt": rfc_3339(key.created_at * 1_000_000) }));
     Ok(keys.collect())
 }
 
 /// Tests a key, or the default key. As in MinIO, a key that does not work is not an HTTP error.
-async fn key_status(admin: &Admin, name: &str) -> AdminResult<Value> {
+async fn key_status(admin: &Admin, by_key: Option<&Permissions>, name: &str) -> AdminResult<Value> {
     let ring = admin.key_ring()?;
-    ring.refresh().await?;
     let name = if name.is_empty() { ring.default_key() } else { name.to_owned() };
+    if let Some(permissions) = by_key {
+        permissions.check_key("kms:KeyStatus", &name).await?;
+    }
+    ring.refresh().await?;
     let error = match admin.kms_keys().await?.into_iter().find(|key| key.name == name) {
         Some(key) => key.error,
         None if name == ring.default_key() => {

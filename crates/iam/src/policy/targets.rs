@@ -199,7 +199,8 @@ struct Resources {
 
 impl Resources {
     fn new(resource: &Element, variables: bool) -> Self {
-        let pattern = |text: &String| Pattern::new(text, Signs { wild: true, variables });
+        let signs = Signs { wild: true, variables };
+        let pattern = |text: &String| Pattern::new(key_arn(text).as_ref().unwrap_or(text), signs);
         Self {
             patterns: resource.texts.iter().map(pattern).collect(),
             is_negated: resource.is_negated,
@@ -223,4 +224,11 @@ impl Resources {
         };
         self.patterns.iter().any(matches) != self.is_negated
     }
+}
+
+/// The ARN of KMS keys as requests spell it. AWS writes `arn:aws:kms:REGION:ACCOUNT:key/NAME`, and
+/// a cluster has only one region and one set of keys.
+fn key_arn(text: &str) -> Option<String> {
+    let name = text.splitn(6, ':').nth(5).filter(|_| is_of_keys(text))?;
+    Some(format!("{}{}", actions::KEY_ARN_PREFIX, name.strip_prefix("key/").unwrap_or(name)))
 }
