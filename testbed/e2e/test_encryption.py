@@ -88,7 +88,7 @@ def crc32(body):
 
 
 def upload(s3, at, mode, bodies):
-    """A multipart upload of `bodies` by part number."""
+    """A multipart upload of `bodies` by part number. It is completed twice, as after a lost response."""
     created = s3.create_multipart_upload(**at, **MODES[mode], ChecksumAlgorithm="CRC32", ChecksumType="FULL_OBJECT")
     at = at | reading(mode) | {"UploadId": created["UploadId"]}
     sent = {number: s3.upload_part(**at, PartNumber=number, Body=body) for number, body in bodies.items()}
@@ -98,6 +98,8 @@ def upload(s3, at, mode, bodies):
         {"PartNumber": n, "ETag": part["ETag"], "ChecksumCRC32": part["ChecksumCRC32"]} for n, part in sent.items()
     ]
     done = s3.complete_multipart_upload(**at, MultipartUpload={"Parts": parts})
+    repeated = s3.complete_multipart_upload(**at, MultipartUpload={"Parts": parts})
+    assert (repeated["ETag"], repeated["ChecksumCRC32"]) == (done["ETag"], done["ChecksumCRC32"])
     assert {mode_of(response) for response in (created, *sent.values())} == {mode}
     assert done["ChecksumCRC32"] == crc32(b"".join(bodies.values()))
 
@@ -176,6 +178,20 @@ def test_a_policy_that_demands_encryption_allows_the_parts_of_an_encrypted_uploa
     assert refusal(ann.upload_part, **at, UploadId=begun_before, PartNumber=1) == (403, "AccessDenied")
 
 
+def test_a_policy_that_denies_a_key_stops_an_upload_that_has_begun(cluster, s3, bucket):
+    secret = cluster.ask("user", "add", "bob", "--policy", "readwrite")["secret_key"]
+    bob = client(cluster.endpoints[0], "bob", secret, attempts=1, ca=cluster.facts["ca"])
+    at = {"Bucket": bucket, "Key": "k"}
+    begun = bob.create_multipart_upload(**at, **MODES["kms"])["UploadId"]
+    parts = [{"PartNumber": 1, "ETag": bob.upload_part(**at, UploadId=begun, PartNumber=1)["ETag"]}]
+    deny = {"Effect": "Deny", "Principal": "*", "Action": "s3:PutObject", "Resource": f"arn:aws:s3:::{bucket}/*"}
+    deny["Condition"] = {"StringLike": {"s3:x-amz-server-side-encryption-aws-kms-key-id": "*main"}}
+    s3.put_bucket_policy(Bucket=bucket, Policy=json.dumps({"Version": "2012-10-17", "Statement": deny}))
+    assert refusal(bob.upload_part, **at, UploadId=begun, PartNumber=2) == (403, "AccessDenied")
+    assert refusal(bob.complete_multipart_upload, **at, UploadId=begun, MultipartUpload={"Parts": parts})[0] == 403
+    upload(bob, at, "s3", {1: b"part"})
+
+
 def test_mc_sets_a_default_that_forms_and_archives_follow(cluster, s3, bucket, tmp_path):
     (tmp_path / "certs/CAs").mkdir(parents=True)
     shutil.copy(cluster.facts["ca"], tmp_path / "certs/CAs")
@@ -217,6 +233,37 @@ def test_no_node_stores_plaintext_after_a_default_is_set(folder):
             assert other.get_bucket_encryption(Bucket="docs")["ServerSideEncryptionConfiguration"] == {"Rules": [rule]}
             other.delete_bucket_encryption(Bucket="docs")
             assert mode_of(one.put_object(**at)) == "plain"
+    finally:
+        cluster.down()
+
+
+def test_a_node_that_missed_a_new_default_encrypts_a_large_body_at_the_first_attempt(folder):
+    """It used to store the plaintext on the drives, and only then answer 503."""
+    cluster = Cluster(folder, 2, 2)
+    try:
+        cluster.wait_healthy()
+        one = cluster.s3(1)
+        one.create_bucket(Bucket="docs")
+        cluster.s3(2).put_object(Bucket="docs", Key="before", Body=b"x")
+        rule = {"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}}
+        one.put_bucket_encryption(Bucket="docs", ServerSideEncryptionConfiguration={"Rules": [rule]})
+        marker = random.randbytes(16)
+        assert mode_of(cluster.s3(2, attempts=0).put_object(Bucket="docs", Key="k", Body=marker * 100_000)) == "s3"
+        assert marker not in stored(cluster)
+    finally:
+        cluster.down()
+
+
+def test_the_benchmark_compares_a_plain_and_an_encrypted_bucket(folder):
+    cluster = Cluster(folder, 1, 1)
+    try:
+        flags = ["--dir", cluster.dir, "--sizes", "100KiB,1MiB", "--bytes", "1MiB", "--rounds", 1]
+        rows = [line.split() for line in run(BIN / "testbed", "bench", "encryption", *flags).stdout.splitlines()[2:]]
+        assert [(row[0], row[5]) for row in rows] == [("put", "us"), ("get", "us"), ("put", "s/GB"), ("get", "s/GB")]
+        s3 = cluster.s3()
+        for name, mode in (("testbed-plain", "plain"), ("testbed-encrypted", "s3")):
+            keys = [one["Key"] for one in s3.list_objects_v2(Bucket=name)["Contents"]]
+            assert [mode_of(s3.head_object(Bucket=name, Key=key)) for key in keys] == [mode] * 11
     finally:
         cluster.down()
 

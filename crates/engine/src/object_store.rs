@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use holdfast_crypt::Key;
+use holdfast_crypt::{Envelope, Key};
 use holdfast_types::{ClusterLevel, OperationId, VersionId};
 
 use crate::{
@@ -61,6 +61,10 @@ pub trait ObjectStore: Send + Sync + 'static {
 
     /// The settings that requests to a bucket go by now. A request that meets newer ones is decided anew.
     async fn known_settings(&self, name: &str) -> Result<Arc<BucketSettings>, StoreError>;
+
+    /// As [`Self::known_settings`], after a check against the registry unless there was one in the
+    /// last second or the registry is unavailable.
+    async fn recent_settings(&self, name: &str) -> Result<Arc<BucketSettings>, StoreError>;
 
     /// The same, after a look whether there are newer ones: for whoever would be refused by those that are known, and no
     /// request of his would meet others.
@@ -174,6 +178,15 @@ pub trait ObjectStore: Send + Sync + 'static {
         key: &[u8],
         upload: OperationId,
     ) -> Result<UploadInfo, StoreError>;
+
+    /// The wrapped key of an upload, also while a completed one still answers a repeated
+    /// completion. `None` if the upload is not encrypted or does not exist.
+    async fn upload_envelope(
+        &self,
+        bucket: &str,
+        key: &[u8],
+        upload: OperationId,
+    ) -> Result<Option<Envelope>, StoreError>;
 
     /// S3: UploadPart.
     async fn put_part(&self, put: PutPart, body: BoxBody) -> Result<PartInfo, StoreError>;

@@ -265,6 +265,22 @@ impl Authority {
         settings: &BucketSettings,
         object: Option<&FoundObject>,
     ) -> Result<AccessVerdict, StoreError> {
+        loop {
+            let verdict = self.decide_by_facts(asked, settings, object).await?;
+            let (Some(upload), Some(target)) = (self.facts.needed_upload(), self.asked.first())
+            else {
+                return Ok(verdict);
+            };
+            Box::pin(upload.read(&*self.authorizer.store, &target.bucket, &target.key)).await?;
+        }
+    }
+
+    async fn decide_by_facts(
+        &self,
+        asked: &AskedAction,
+        settings: &BucketSettings,
+        object: Option<&FoundObject>,
+    ) -> Result<AccessVerdict, StoreError> {
         let rules = self.authorizer.rules.of(settings);
         if let Some(verdict) = self.of_no_user(asked, &rules, object) {
             return Ok(verdict);
@@ -272,7 +288,7 @@ impl Authority {
         let users = &self.authorizer.users;
         let known = users.directory().await?;
         let verdict = self.of_known(asked, (settings, &rules), object, known.clone());
-        if verdict.is_allowed() {
+        if verdict.is_allowed() || self.facts.needed_upload().is_some() {
             return Ok(verdict);
         }
         // What was allowed a moment ago may not be known here yet.
@@ -326,7 +342,8 @@ impl Authority {
         }
         let verdict = self.of_user(asked, rules, object, &directory);
         // With an object at hand its tags or its list may have had a say.
-        if is_first && object.is_none() && verdict.is_allowed() && !verdict.wants_tags {
+        let is_final = !verdict.wants_tags && self.facts.needed_upload().is_none();
+        if is_first && object.is_none() && verdict.is_allowed() && is_final {
             self.allowed.note(directory, settings, &verdict);
         }
         verdict

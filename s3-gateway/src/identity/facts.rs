@@ -14,12 +14,17 @@ use holdfast_iam::{
     directory::{self, Directory, SortedNames, sessions::Session},
 };
 use holdfast_sigv4::UNSIGNED_PAYLOAD;
+use holdfast_types::OperationId;
 use http::{HeaderMap, Uri, request::Parts};
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
 use crate::{
     headers::original_headers,
-    identity::{Caller, asks::AskedAction},
+    identity::{
+        Caller,
+        asks::AskedAction,
+        continued_upload::{ALGORITHM, ContinuedUpload, KEY_ID},
+    },
     query,
 };
 
@@ -44,6 +49,7 @@ pub(crate) struct RequestFacts {
     /// The values of [`PARAMETERS`]. A policy can ask for them any number of times.
     parameters: OnceLock<[Option<String>; PARAMETERS.len()]>,
     tags: OnceLock<Vec<(String, String)>>,
+    upload: OnceLock<Box<ContinuedUpload>>,
 }
 
 /// How a request was signed, according to the verification of its signature.
@@ -110,12 +116,23 @@ impl RequestFacts {
             budget: Arc::default(),
             parameters: OnceLock::new(),
             tags: OnceLock::new(),
+            upload: OnceLock::new(),
         }
     }
 
     /// Records the operation that the request was routed to.
     pub(crate) fn set_operation(&self, operation: &'static str) {
         self.operation.get_or_init(|| operation);
+    }
+
+    /// Records that the request is a part or the completion of this upload.
+    pub(crate) fn set_upload(&self, upload: OperationId) {
+        self.upload.get_or_init(|| Box::new(ContinuedUpload::new(upload)));
+    }
+
+    /// The request's upload, if it must be read before a decision is valid.
+    pub(super) fn needed_upload(&self) -> Option<&ContinuedUpload> {
+        self.upload.get().map(Box::as_ref).filter(|upload| upload.is_needed())
     }
 
     /// The same request with other headers.
@@ -191,6 +208,9 @@ impl RequestFacts {
     }
 
     fn value(&self, key: &str) -> Option<String> {
+        if let (Some(upload), ALGORITHM | KEY_ID) = (self.upload.get(), key) {
+            return upload.value(key);
+        }
         if let Some(at) = PARAMETERS.iter().position(|(known, ..)| *known == key) {
             let (.., is_of_listings) = PARAMETERS[at];
             let applies = !is_of_listings || self.is_listing();

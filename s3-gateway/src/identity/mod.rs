@@ -20,10 +20,12 @@
 //! | `denial` | what needs no permission, and can be denied |
 //! | `gate` | which anonymous requests come in at all |
 //! | [`facts`] | what policies may want to know of a request |
+//! | `continued_upload` | the encryption of the upload that a part or a completion belongs to |
 
 pub(crate) mod asks;
 pub(crate) mod authority;
 pub(crate) mod caller;
+mod continued_upload;
 pub(crate) mod credentials;
 pub(crate) mod denial;
 pub(crate) mod facts;

@@ -48,7 +48,7 @@ pub(crate) async fn copy(
     if tags == TagsOfCopy::Replaced {
         attributes.tags = tagging::of_header(&request.headers)?;
     }
-    let encryption = Encrypting(gateway).new_object(&input.bucket).await?;
+    let encryption = Encrypting(gateway).new_object(&input.bucket, None).await?;
     let source_bucket = source.bucket.clone();
     let itself = source.bucket == input.bucket && source.key == input.key.as_bytes();
     if itself && !replace_metadata && encryption.is_none() {

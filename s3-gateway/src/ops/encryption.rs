@@ -4,20 +4,18 @@ use holdfast_engine::{
     StoreError,
     api::{KeyAccess, Sse},
     keys::{Key, key_name},
-    meta::{Envelope, Mode},
+    meta::Envelope,
     settings::BucketSettings,
 };
-use holdfast_types::{ClusterLevel, OperationId};
+use holdfast_types::{ClusterLevel, limits::INLINE_SHARD_BYTES_MAX};
 use http::StatusCode;
 use s3s::{S3Request, S3Response, S3Result, dto::*};
 
 use crate::{
     error::{coded, invalid, s3_error},
-    identity::Caller,
     ops::Gateway,
     sse::{
-        AES256, ALGORITHM, AWS_KMS, BucketDefault, KEY_ID, OF_OBJECT, OF_SOURCE, SETTING,
-        SseHeaders, check_key_id,
+        AES256, AWS_KMS, BucketDefault, OF_OBJECT, OF_SOURCE, SETTING, SseHeaders, check_key_id,
     },
 };
 
@@ -93,8 +91,12 @@ pub(crate) struct Encrypting<'a>(pub(crate) &'a Gateway);
 
 impl<'a> Encrypting<'a> {
     /// How the new object is encrypted. If that depends on the bucket's default, the write fails
-    /// when the default changes meanwhile (INV-BUCKET-5).
-    pub(crate) async fn new_object(self, bucket: &str) -> S3Result<Option<Sse>> {
+    /// when the default changes meanwhile (INV-BUCKET-5). `length` is that of the body, if known.
+    pub(crate) async fn new_object(
+        self,
+        bucket: &str,
+        length: Option<u64>,
+    ) -> S3Result<Option<Sse>> {
         let Gateway { store, authority, names, .. } = self.0;
         if names.encryption.waits_for_level {
             // The cached level is too low just after a start, which must not turn encryption off.
@@ -107,7 +109,14 @@ impl<'a> Encrypting<'a> {
         let decide = |settings: &BucketSettings| {
             headers.for_new_object(BucketDefault::of(settings)?, &names.encryption, store.level())
         };
-        let mut settings = store.known_settings(bucket).await.map_err(s3_error)?;
+        // Drives refuse a small body together with its outdated stamp. They store a large one
+        // first, which would leave plaintext on them after another node has set a default.
+        let is_inline = length.is_some_and(|length| length <= INLINE_SHARD_BYTES_MAX);
+        let settings = match is_inline || !headers.depends_on_default() {
+            true => store.known_settings(bucket),
+            false => store.recent_settings(bucket),
+        };
+        let mut settings = settings.await.map_err(s3_error)?;
         let mut sse = decide(&settings);
         if sse.is_err() {
             // The key ID may be missing because another node has just set a default.
@@ -142,28 +151,6 @@ impl<'a> Encrypting<'a> {
         let mut response = S3Response::new(output);
         self.headers().echo(envelope, &mut response.headers);
         response
-    }
-
-    /// The gateway for a part or a completion, whose policy conditions on encryption are evaluated
-    /// against the upload. Clients send those headers only when they create it.
-    pub(crate) async fn continuing(self, upload: OperationId) -> S3Result<Gateway> {
-        let gateway = self.0;
-        let is_root = matches!(gateway.authority.caller, Caller::Root);
-        let Some(asked) = gateway.authority.asked.first().filter(|_| !is_root) else {
-            return Ok(gateway.clone());
-        };
-        let store = &gateway.authority.authorizer.store;
-        let envelope = match store.upload(&asked.bucket, asked.key.as_bytes(), upload).await {
-            Ok(upload) => upload.envelope,
-            Err(StoreError::NoSuchUpload) => return Ok(gateway.clone()),
-            Err(error) => return Err(s3_error(error)),
-        };
-        let (algorithm, key_id) = match envelope.as_ref().map(|it| (it.mode(), &it.key_id)) {
-            Some((Mode::S3, _)) => (Some(AES256), None),
-            Some((Mode::Kms, key_id)) => (Some(AWS_KMS), Some(key_id.as_str())),
-            Some((Mode::Customer, _)) | None => (None, None),
-        };
-        Ok(gateway.with_headers([(ALGORITHM, algorithm), (KEY_ID, key_id)]))
     }
 
     pub(crate) fn headers(self) -> SseHeaders<'a> {

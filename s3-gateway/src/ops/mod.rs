@@ -114,19 +114,11 @@ impl Gateway {
     /// The same for a request that says in headers what it says in its body, or said when its upload began: policies hear of it,
     /// whichever way it came, and it needs the same rights.
     pub(crate) fn saying(&self, said: &[(&'static str, &str)]) -> Self {
-        self.with_headers(said.iter().map(|&(name, value)| (name, Some(value))))
-    }
-
-    /// As [`Self::saying`]; `None` removes a header.
-    pub(crate) fn with_headers<'a>(
-        &self,
-        said: impl IntoIterator<Item = (&'static str, Option<&'a str>)>,
-    ) -> Self {
         let Authority { authorizer, caller, asked, facts, witness, .. } = &*self.authority;
         let mut headers = facts.headers.clone();
-        for (name, value) in said {
+        for &(name, value) in said {
             headers.remove(name);
-            let value = value.and_then(|value| HeaderValue::from_bytes(value.as_bytes()).ok());
+            let value = HeaderValue::from_bytes(value.as_bytes()).ok();
             headers.extend(value.map(|value| (Some(HeaderName::from_static(name)), value)));
         }
         let mut asked = asked.clone();

@@ -52,7 +52,7 @@ pub(crate) async fn create(
         attributes,
         checksum_algorithm: algorithm.map(|algorithm| algorithm.name().to_owned()),
         checksum_composite: composite,
-        encryption: Encrypting(gateway).new_object(&input.bucket).await?,
+        encryption: Encrypting(gateway).new_object(&input.bucket, None).await?,
     };
     let upload = gateway.store.create_upload(create).await.map_err(s3_error)?;
     let (abort_date, abort_rule_id) = gateway.abort_rule(&input.bucket, &upload).await.unzip();
@@ -120,7 +120,7 @@ pub(crate) async fn complete(
     let conditions = conditions::of_write(&OriginalHeaders::of(&request))?;
     let input = request.input;
     let upload = upload_id(&input.upload_id)?;
-    let gateway = &Encrypting(gateway).continuing(upload).await?;
+    gateway.authority.facts.set_upload(upload);
     let announced = api::AnnouncedObject {
         checksum: integrity_headers::named(&request.headers)?,
         composite: input.checksum_type.as_ref().map(is_composite).transpose()?,

@@ -36,7 +36,7 @@ pub(crate) async fn upload(
     let sent = RequestBody::of(&request);
     let input = request.input;
     let upload = upload_id(&input.upload_id)?;
-    let gateway = &Encrypting(gateway).continuing(upload).await?;
+    gateway.authority.facts.set_upload(upload);
     let mut put = api::PutPart {
         customer_key: Encrypting(gateway).upload(&input.bucket).await?,
         bucket: input.bucket,
@@ -73,7 +73,7 @@ pub(crate) async fn copy(
     source.conditions = conditions;
     source.wanted = input.copy_source_range.as_deref().map_or(Ok(Wanted::Whole), copied_range)?;
     let upload = upload_id(&input.upload_id)?;
-    let gateway = &Encrypting(gateway).continuing(upload).await?;
+    gateway.authority.facts.set_upload(upload);
     source.key_access = Some(Encrypting(gateway).source(&input.bucket).await?);
     let put = api::PutPart {
         customer_key: Encrypting(gateway).upload(&input.bucket).await?,

@@ -33,7 +33,7 @@ pub(crate) async fn put(
     let (bucket, metadata) = (&request.input.bucket, request.input.metadata.clone());
     let attributes = attributes(gateway, bucket, (&request.headers, &original), metadata).await?;
     let input = request.input;
-    let encryption = Encrypting(gateway).new_object(&input.bucket).await?;
+    let encryption = Encrypting(gateway).new_object(&input.bucket, announced.length).await?;
     let put = api::PutObject {
         bucket: input.bucket,
         key: Bytes::from(input.key),

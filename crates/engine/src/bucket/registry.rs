@@ -30,6 +30,9 @@ use super::{
     remembered::{LiveBucket, RememberedBuckets},
 };
 
+/// [`Buckets::recent`] trusts a check against the registry for this long.
+const CHECK_VALID_MICROS: u64 = 1_000_000;
+
 /// The buckets of all sets, as one request sees them or as upkeep does.
 #[derive(Clone)]
 pub(crate) struct Buckets {
@@ -157,6 +160,19 @@ impl Buckets {
                 return Ok(known);
             }
             self.remembered.forget(name, known.stamp);
+        }
+        self.live(name).await
+    }
+
+    /// As [`Self::newest`] once a second, and as [`Self::live`] in between or if that fails.
+    pub(crate) async fn recent(&self, name: &str) -> Result<LiveBucket, StoreError> {
+        let now = self.sets.now_micros();
+        if self.remembered.checked_at(name).is_none_or(|at| now.abs_diff(at) > CHECK_VALID_MICROS) {
+            let newest = Box::pin(self.newest(name)).await;
+            self.remembered.set_checked_at(name, now);
+            if matches!(newest, Ok(_) | Err(StoreError::NoSuchBucket { .. })) {
+                return newest;
+            }
         }
         self.live(name).await
     }

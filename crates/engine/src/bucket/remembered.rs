@@ -47,12 +47,25 @@ pub(super) struct RememberedBuckets(RwLock<BucketsByName>);
 #[derive(Default)]
 struct BucketsByName {
     by_name: HashMap<String, LiveBucket>,
+    /// When some of them were last checked against the registry, in microseconds.
+    checked_at: HashMap<String, u64>,
     settings_bytes: usize,
 }
 
 impl RememberedBuckets {
     pub(super) fn get(&self, name: &str) -> Option<LiveBucket> {
         self.0.read().by_name.get(name).cloned()
+    }
+
+    pub(super) fn checked_at(&self, name: &str) -> Option<u64> {
+        self.0.read().checked_at.get(name).copied()
+    }
+
+    pub(super) fn set_checked_at(&self, name: &str, micros: u64) {
+        let mut known = self.0.write();
+        if known.by_name.contains_key(name) {
+            known.checked_at.insert(name.to_owned(), micros);
+        }
     }
 
     /// Remembers a bucket, unless a newer state of the same one is known.
@@ -84,6 +97,7 @@ impl RememberedBuckets {
 
 impl BucketsByName {
     fn remove(&mut self, name: &str) {
+        self.checked_at.remove(name);
         if let Some(bucket) = self.by_name.remove(name) {
             self.settings_bytes -= bucket.settings.bytes();
         }

@@ -2,7 +2,7 @@
 //! [`UploadChange`].
 
 use bytes::Bytes;
-use holdfast_crypt::Key;
+use holdfast_crypt::{Envelope, Key};
 use holdfast_register::upload::{UploadChange, UploadOutcome};
 use holdfast_types::{BucketStamp, OperationId, VersionId, limits};
 
@@ -89,6 +89,18 @@ impl Uploads {
         let work = |stamp| self.visible_upload(UploadAt::new(stamp, key, upload));
         let state = self.buckets.with_bucket(bucket, work).await?;
         Ok(state.info(Bytes::copy_from_slice(key), upload))
+    }
+
+    /// The envelope of an upload in any phase.
+    pub(crate) async fn envelope(
+        &self,
+        bucket: &str,
+        key: &[u8],
+        upload: OperationId,
+    ) -> Result<Option<Envelope>, StoreError> {
+        let work = |stamp| async move { self.state(&UploadAt::new(stamp, key, upload)).await };
+        let state = self.buckets.with_bucket(bucket, work).await?;
+        Ok(state.and_then(|state| state.record().envelope.clone()))
     }
 
     async fn visible_upload(&self, at: UploadAt) -> Result<UploadState, StoreError> {

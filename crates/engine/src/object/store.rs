@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use holdfast_crypt::Key;
+use holdfast_crypt::{Envelope, Key};
 use holdfast_types::{ClusterLevel, OperationId, VersionId};
 
 use crate::{
@@ -98,6 +98,11 @@ impl ObjectStore for Store {
     async fn known_settings(&self, name: &str) -> Result<Arc<BucketSettings>, StoreError> {
         let _under_way = self.admission.operation();
         Ok(self.buckets.live(name).await?.settings)
+    }
+
+    async fn recent_settings(&self, name: &str) -> Result<Arc<BucketSettings>, StoreError> {
+        let _under_way = self.admission.operation();
+        Ok(self.buckets.recent(name).await?.settings)
     }
 
     async fn newest_settings(&self, name: &str) -> Result<Arc<BucketSettings>, StoreError> {
@@ -257,6 +262,16 @@ impl ObjectStore for Store {
     ) -> Result<UploadInfo, StoreError> {
         let _under_way = self.admission.operation();
         self.uploads.info(bucket, key, upload).await
+    }
+
+    async fn upload_envelope(
+        &self,
+        bucket: &str,
+        key: &[u8],
+        upload: OperationId,
+    ) -> Result<Option<Envelope>, StoreError> {
+        let _under_way = self.admission.operation();
+        self.uploads.envelope(bucket, key, upload).await
     }
 
     async fn put_part(&self, put: PutPart, body: BoxBody) -> Result<PartInfo, StoreError> {
