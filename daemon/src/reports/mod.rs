@@ -3,7 +3,7 @@
 //!
 //! | question | answered by |
 //! |---|---|
-//! | `Counters` | `counters` |
+//! | `Counters` | [`counters`] |
 //! | `Metrics`, `BucketMetrics` | `metrics` |
 //! | `Requests`, `Remembered` | [`requests`] |
 //! | `Process`, `Order` | [`process`] |
@@ -13,14 +13,15 @@
 //! | `DriveSpeed`, `LinkSpeed`, `ObjectSpeed` | [`speed`] |
 //! | `Time`, `Payload` | [`speed::links`], for other nodes |
 
-mod counters;
 mod metrics;
 pub mod parts;
 pub mod process;
 pub mod speed;
 
 use futures::StreamExt as _;
-use holdfast_admin::reports::{ReportStream, cluster::ReportSource, health, keys, requests};
+use holdfast_admin::reports::{
+    ReportStream, cluster::ReportSource, counters, health, keys, requests,
+};
 use holdfast_types::view::NodeQuestion;
 use tokio_util::sync::CancellationToken;
 
@@ -58,7 +59,9 @@ impl ReportSource for LocalReports {
             NodeQuestion::Payload(bytes) => return Ok(links::payload(*bytes)),
             NodeQuestion::Metrics => return Ok(metrics::report(sources.clone(), false)),
             NodeQuestion::BucketMetrics => return Ok(metrics::report(sources.clone(), true)),
-            NodeQuestion::Counters => counters::report(node, &*parts.clock, sources),
+            NodeQuestion::Counters => {
+                counters::report(node, &*parts.clock, &sources.activity, &sources.peers)
+            }
             NodeQuestion::Remembered(id) => requests::remembered(&sources.activity, id.as_deref()),
             NodeQuestion::Condition => parts.condition(node),
             NodeQuestion::Process => self.process.report(node),

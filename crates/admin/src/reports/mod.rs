@@ -3,6 +3,7 @@
 //! | module | holds |
 //! |---|---|
 //! | [`cluster`] | the reports of all nodes, gathered over the fabric |
+//! | [`counters`] | a node's counters of requests and traffic |
 //! | [`documents`] | the JSON documents of a report, without secrets |
 //! | [`health`] | what a node is healing |
 //! | [`keys`] | whether a node can open the key ring |
@@ -11,6 +12,7 @@
 //! Reports about a node's process, machine and disks are produced by the daemon.
 
 pub mod cluster;
+pub mod counters;
 pub mod documents;
 pub mod health;
 pub mod keys;

@@ -1,22 +1,29 @@
 //! The node's counters of requests and of traffic, as plain numbers.
 
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, atomic::Ordering::Relaxed};
 
-use holdfast_admin::reports::ReportStream;
-use holdfast_admin::reports::documents::one;
 use holdfast_drive_api::node::Node as _;
-use holdfast_s3_gateway::activity::counters::{RequestCounters, SECONDS_MAX};
+use holdfast_fabric::RemoteNode;
+use holdfast_s3_gateway::activity::{
+    Activity,
+    counters::{RequestCounters, SECONDS_MAX},
+};
 use holdfast_types::{
     seam::Clock,
     view::{CountersView, OperationCounters, PeerCounters},
 };
 
-use crate::metrics::MetricSources;
+use crate::reports::{ReportStream, documents::one};
 
 /// All of them now. The monotonic clock begins with the process.
-pub fn report(node: &str, clock: &dyn Clock, figures: &MetricSources) -> ReportStream {
-    let operations = figures.activity.operations();
-    let peers = figures.peers.iter().map(|peer| PeerCounters {
+pub fn report(
+    node: &str,
+    clock: &dyn Clock,
+    activity: &Activity,
+    peers: &[Arc<RemoteNode>],
+) -> ReportStream {
+    let operations = activity.operations();
+    let peers = peers.iter().map(|peer| PeerCounters {
         node: peer.name().to_owned(),
         received_bytes: peer.traffic().received_bytes(),
         sent_bytes: peer.traffic().sent_bytes(),
