@@ -6,12 +6,14 @@ import json
 import os
 import re
 import threading
+import time
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from urllib.parse import urlencode, urlsplit
+from urllib.request import Request, urlopen
 
 import pytest
 from console import add_user, allow, console_url, expect, root_keys
-from harness import ROOT, client, free_port, is_taken, shared, until, wait_ready
+from harness import ROOT, TIMEOUT, client, free_port, is_taken, shared, until, wait_ready
 from identity_provider import Provider
 
 KEYS = ("consoleroot", "console-password")
@@ -123,7 +125,7 @@ def test_every_file_is_embedded_and_all_fit_the_budget(urls):
 def test_routes_need_a_session_and_its_csrf_token(cluster, urls):
     session = sign_in(urls[0], *root_keys(cluster))
     other = sign_in(urls[0], *root_keys(cluster))
-    routes = [("GET", "request?path=/"), ("DELETE", "request?path=/docs/read.txt"), ("GET", "history")]
+    routes = [("GET", "request?path=/"), ("DELETE", "request?path=/docs/read.txt"), ("GET", "overview")]
     routes += [("POST", name) for name in ("permissions", "policy-check", "share", "zip", "sign-out")]
     for method, route in routes:
         url = f"{urls[0]}api/{route}"
@@ -148,6 +150,38 @@ def test_sessions_hold_on_every_node_until_sign_out(cluster, urls):
     assert send(bridge(urls[1], "/"), headers=other).status == 200
 
 
+def test_sign_out_interrupts_downloads_and_traces_on_another_node(cluster, urls):
+    cluster.s3(1).put_object(Bucket="docs", Key="large", Body=bytes(1 << 20))
+    session = sign_in(urls[0], *root_keys(cluster))
+    form = urlencode([("csrf", session["x-csrf-token"]), ("bucket", "docs"), *[("name", "large")] * 20_000])
+    requests = [(f"{urls[1]}api/zip", form.encode()), (bridge(urls[1], "/_admin/v1/requests"), None)]
+    responses = [urlopen(Request(url, body, session), timeout=TIMEOUT) for url, body in requests]
+    assert responses[0].read(2) == b"PK"
+    assert send(f"{urls[0]}api/sign-out", "POST", headers=session).status == 200
+    deadline = time.monotonic() + TIMEOUT
+    for response in reversed(responses):
+        with pytest.raises((http.client.IncompleteRead, ConnectionResetError)):
+            while response.read1(1 << 20) and time.monotonic() < deadline:
+                pass
+
+
+def test_a_node_that_missed_sign_outs_accepts_only_new_sessions_without_quorum():
+    with shared(3, 1) as cluster:
+        url = console_url(cluster.log(2))
+        ended, kept = (sign_in(url, *root_keys(cluster)) for _ in range(2))
+        assert send(f"{url}api/sign-out", "POST", headers=ended).status == 200
+        for node in (2, 3):
+            cluster.fault("kill-node", node)
+        overview = f"{console_url(cluster.log(1))}api/overview"
+        assert [send(overview, headers=session).status for session in (ended, kept)] == [503, 503]
+        new = sign_in(console_url(cluster.log(1)), *root_keys(cluster))
+        until("the outage should be reported", lambda: b'"critical"' in send(overview, headers=new).data)
+        for node in (2, 3):
+            cluster.fault("start-node", node)
+        until("the other session should work again", lambda: send(overview, headers=kept).status == 200)
+        assert send(overview, headers=ended).status == 401
+
+
 def test_revoking_the_key_signs_the_browser_out(tabs, cluster, urls):
     tab = tabs(urls[1]).sign_in(*add_user(cluster, "leaver", allow("s3:*", "*")))
     cluster.adminctl("user", "disable", "leaver")
@@ -166,7 +200,7 @@ def test_policies_see_the_browsers_address_and_transport(cluster, urls):
     assert send(bridge(urls[0], "/docs/new"), "PUT", b"x", inside).status == 403
     on_peer = bridge(urls[0], "/_admin/v1/heal", node=cluster.endpoints[1])
     assert b"admin:Heal" in send(on_peer, headers=outside).data
-    assert send(f"{urls[0]}api/history", headers=inside).status == 403
+    assert send(f"{urls[0]}api/overview", headers=inside).status == 403
 
 
 def test_failed_sign_ins_are_limited_by_address(cluster, urls):

@@ -1,16 +1,15 @@
 //! `adminctl status`: capacity, problems, whether a node may stop and the level, one line each.
 
-mod problems;
 mod request;
 
 use clap::Subcommand;
+use holdfast_diagnosis::{self as problems, Problem, fullest};
 use holdfast_types::{
     ClusterLevel,
     amount::show_bytes,
     node_url::is_named,
     view::{self, ClusterView, NodeConditionView, SizesView},
 };
-use problems::Problem;
 use serde::Serialize;
 
 use crate::{
@@ -134,12 +133,6 @@ fn overview(
 /// How each node fares.
 async fn conditions(client: &Client) -> Result<Vec<NodeConditionView>, ClientError> {
     documents(&client.get("/_admin/v1/nodes", &[]).await?)
-}
-
-/// A set takes no more when some of its drives are full, so that its fullest counts.
-fn fullest(cluster: &ClusterView, set: u32) -> u64 {
-    let drives = cluster.drives.iter().filter(|drive| drive.set == set);
-    drives.map(|drive| drive.space().percent()).max().unwrap_or_default()
 }
 
 fn capacity(cluster: &ClusterView) -> CapacityReport {

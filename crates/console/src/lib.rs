@@ -23,7 +23,8 @@
 //! | `permissions` | which controls to offer; policy validation |
 //! | `objects` | downloads and share links |
 //! | `archive`, `zip` | many objects as one streamed zip file |
-//! | `history` | an hour of request metrics |
+//! | `interrupt` | response bodies that end at sign-out |
+//! | `overview`, `history` | the cluster's problems, and an hour of request metrics |
 
 mod archive;
 mod assets;
@@ -32,9 +33,11 @@ mod client;
 mod config;
 mod cookie;
 mod history;
+mod interrupt;
 mod message;
 mod objects;
 mod openid;
+mod overview;
 mod permissions;
 mod service;
 mod session;

@@ -7,7 +7,7 @@
 //! | `POST sign-out` | session, CSRF token | ends it |
 //! | any method, `request` | session, CSRF token | passes an S3 or admin request on |
 //! | `POST permissions`, `policy-check`, `share` | session, CSRF token | see their modules |
-//! | `GET history` | session, CSRF token | returns the samples for charts |
+//! | `GET overview` | session, CSRF token | returns the cluster's state and traffic |
 //! | `GET object` | session | downloads an object |
 //! | `POST zip` | session, CSRF token in the form | downloads many |
 //!
@@ -16,7 +16,6 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use futures::future::BoxFuture;
 use holdfast_types::view::DecisionQuestion;
 use http::{HeaderValue, Method, Request, Response, StatusCode, request::Parts};
@@ -25,16 +24,17 @@ use serde_json::json;
 
 use crate::{
     archive, assets, bridge,
-    client::{StoreRequest, UserClient, UserKeys},
+    client::{UserClient, UserKeys},
     config::ConsoleConfig,
     history::TrafficHistory,
+    interrupt,
     message::{
         ANONYMOUS_BODY_BYTES_MAX, BODY_BYTES_MAX, ConsoleBody, ConsoleError, ConsoleResponse,
         ConsoleResult, FormValues, add_security_headers, json_response, read_body, read_json,
     },
     objects,
     openid::OpenIdFlow,
-    permissions,
+    overview, permissions,
     session::{BrowserSession, BrowserSessions},
     sign_in,
     throttle::SignInThrottle,
@@ -94,8 +94,9 @@ impl Console {
             _ => {
                 let session = self.sessions.find(&parts.headers).await?;
                 let mut response = self.route_session(route, &session, parts, body).await?;
+                let signed_out = self.sessions.signed_out(&session);
                 self.sessions.renew(session, response.headers_mut());
-                Ok(response)
+                Ok(response.map(|body| interrupt::at(signed_out, body)))
             }
         }
     }
@@ -122,7 +123,7 @@ impl Console {
                 signed_in
             }
         };
-        Ok(self.begin_session(keys, user, parts))
+        Ok(self.begin_session(keys, user, parts).await)
     }
 
     async fn route_session(
@@ -157,18 +158,13 @@ impl Console {
                 let form = read_json(body, BODY_BYTES_MAX).await?;
                 objects::share(&client, &form, session.expires_at).await
             }
-            ("GET", "history") => {
-                // The cheapest request that needs admin:ServerInfo, as the counters do.
-                let probe = StoreRequest::new(Method::GET, "/_admin/v1/sizes", &[]);
-                client.fetch(probe, Bytes::new()).await?;
-                Ok(json_response(&self.history.to_json()))
-            }
+            ("GET", "overview") => overview::describe(&client, &self.history).await,
             _ => Err(not_found()),
         }
     }
 
-    fn begin_session(&self, keys: UserKeys, user: String, parts: &Parts) -> ConsoleResponse {
-        let session = self.sessions.begin(keys, user, &parts.headers);
+    async fn begin_session(&self, keys: UserKeys, user: String, parts: &Parts) -> ConsoleResponse {
+        let session = self.sessions.begin(keys, user, &parts.headers).await;
         let mut response = self.session_response(Some(&session));
         self.sessions.save(&session, response.headers_mut());
         if session.keys.token.is_some() {
@@ -211,7 +207,8 @@ impl Console {
     }
 
     async fn sign_out(&self, parts: &Parts) -> ConsoleResult {
-        let session = self.sessions.find(&parts.headers).await?;
+        // This also works for a session that the node cannot check at the moment.
+        let session = self.sessions.read(&parts.headers)?;
         if !has_csrf_header(&session, parts) {
             return Err(wrong_csrf_token());
         }

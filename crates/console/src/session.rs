@@ -12,7 +12,7 @@ use crate::{
     config::ConsoleConfig,
     cookie::EncryptedCookie,
     message::{ConsoleError, ConsoleResult},
-    sign_outs::{SESSION_MICROS_MAX, SignOuts},
+    sign_outs::{SESSION_MICROS_MAX, SessionState, SignOuts},
 };
 
 /// A session ends after this long without a request.
@@ -55,7 +55,7 @@ impl BrowserSession {
 pub(crate) struct BrowserSessions {
     config: Arc<ConsoleConfig>,
     cookie: EncryptedCookie,
-    sign_outs: SignOuts,
+    sign_outs: Arc<SignOuts>,
 }
 
 impl BrowserSessions {
@@ -63,17 +63,18 @@ impl BrowserSessions {
         Self {
             config: config.clone(),
             cookie: EncryptedCookie::new(format!("holdfast-{}", config.cluster), &config.secret),
-            sign_outs: SignOuts::new(config.clone()),
+            sign_outs: Arc::new(SignOuts::new(config.clone())),
         }
     }
 
     /// A new session for verified keys. [`Self::save`] gives it to the browser.
-    pub(crate) fn begin(
+    pub(crate) async fn begin(
         &self,
         keys: UserKeys,
         user: String,
         request: &HeaderMap,
     ) -> BrowserSession {
+        let began_micros = self.sign_outs.begin_session().await;
         let now = self.config.now_seconds();
         let is_temporary = keys.token.is_some();
         let seconds = if is_temporary { IDLE_SECONDS_MAX } else { SESSION_MICROS_MAX / 1_000_000 };
@@ -82,7 +83,7 @@ impl BrowserSessions {
             user,
             csrf_token: self.config.draw_token(),
             expires_at: now + seconds,
-            began_micros: self.config.clock.wall_micros(),
+            began_micros,
             renewed_at: now,
             is_secure: uses_https(&self.config, request),
         }
@@ -92,17 +93,31 @@ impl BrowserSessions {
         self.cookie.write(response, session, session.is_secure, &*self.config.random);
     }
 
-    /// The session of a request.
+    /// The session of a request, unless it has expired or was signed out.
     pub(crate) async fn find(&self, request: &HeaderMap) -> ConsoleResult<BrowserSession> {
-        let session: BrowserSession =
-            self.cookie.read(request).ok_or_else(ConsoleError::signed_out)?;
-        let end = session.expires_at.min(session.renewed_at + IDLE_SECONDS_MAX);
-        if self.config.now_seconds() >= end
-            || self.sign_outs.contains(&session.owner(), session.began_micros).await
-        {
-            return Err(ConsoleError::signed_out());
+        let session = self.read(request)?;
+        match self.sign_outs.state(&session.owner(), session.began_micros).await {
+            SessionState::Active => Ok(session),
+            SessionState::SignedOut => Err(ConsoleError::signed_out()),
+            SessionState::Unknown => Err(ConsoleError::unavailable(
+                "this node cannot check your session without a read quorum; retry, or reload the \
+                 page and sign in as root",
+            )),
         }
-        Ok(session)
+    }
+
+    /// The session of a request, unless it has expired. It may have been signed out.
+    pub(crate) fn read(&self, request: &HeaderMap) -> ConsoleResult<BrowserSession> {
+        let session = self.cookie.read::<BrowserSession>(request).filter(|session| {
+            let end = session.expires_at.min(session.renewed_at + IDLE_SECONDS_MAX);
+            self.config.now_seconds() < end
+        });
+        session.ok_or_else(ConsoleError::signed_out)
+    }
+
+    /// Completes when the session is signed out, on any node.
+    pub(crate) fn signed_out(&self, session: &BrowserSession) -> impl Future<Output = ()> + use<> {
+        self.sign_outs.clone().wait_for(session.owner(), session.began_micros)
     }
 
     /// Extends a session that is in use, for example by a long upload.

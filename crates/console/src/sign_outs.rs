@@ -1,8 +1,11 @@
 //! The sessions that were signed out, in a document that all nodes read.
 //!
 //! A node uses its copy for [`FRESH`], and a sign-out waits that long before it responds, so a
-//! copied cookie is useless everywhere from then on. While the document cannot be read, a node uses
-//! its last copy: operators need the console most when the cluster has lost its quorum.
+//! copied cookie is useless everywhere from then on.
+//!
+//! Operators need the console most when the cluster has lost its quorum, and the document cannot be
+//! read. A node then uses its last copy if that is [`RECENT`]. If it is not, as after a restart,
+//! any older session may have been signed out, and the node accepts only new ones.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,7 +16,7 @@ use std::{
 use holdfast_engine::{StoreError, api::Document};
 use holdfast_types::OperationId;
 use serde::{Deserialize, Serialize};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, MutexGuard};
 
 use crate::{
     config::ConsoleConfig,
@@ -28,8 +31,14 @@ const DOCUMENT: &str = "console-sign-outs";
 /// How long a node uses its copy.
 const FRESH: Duration = Duration::from_secs(1);
 
-/// The longest that a request waits for the document.
+/// A node that has not tried to read the document for this long may have missed sign-outs.
+const RECENT: Duration = Duration::from_secs(300);
+
+/// The longest that a request waits for the document while the copy is [`RECENT`].
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The same when it is not. A slow cluster must not be taken for one without a quorum.
+const FIRST_READ_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Sign-outs kept for one user. With more, all of that user's older sessions end.
 const PER_USER_MAX: usize = 32;
@@ -68,12 +77,43 @@ impl EndedSessions {
     }
 }
 
+/// What a node knows about a session.
+#[derive(PartialEq)]
+pub(crate) enum SessionState {
+    Active,
+    SignedOut,
+    Unknown,
+}
+
 /// This node's copy of the document.
 struct SignOutCopy {
     ended: EndedSessions,
     version: OperationId,
-    /// By boot time.
-    fresh_until_micros: u64,
+    /// The last attempt to read the document, by boot time.
+    tried_micros: Option<u64>,
+    /// Sessions that began before this wall time may have sign-outs that the copy lacks.
+    complete_from_micros: u64,
+}
+
+impl SignOutCopy {
+    fn empty() -> Self {
+        let ended = EndedSessions::default();
+        Self { ended, version: OperationId::NIL, tried_micros: None, complete_from_micros: 0 }
+    }
+
+    fn was_tried_within(&self, period: Duration, now: u64) -> bool {
+        self.tried_micros.is_some_and(|tried| now < tried + period.as_micros() as u64)
+    }
+
+    fn state(&self, user: &str, began: u64) -> SessionState {
+        if self.ended.contains(user, began) {
+            SessionState::SignedOut
+        } else if began < self.complete_from_micros {
+            SessionState::Unknown
+        } else {
+            SessionState::Active
+        }
+    }
 }
 
 pub(crate) struct SignOuts {
@@ -83,22 +123,49 @@ pub(crate) struct SignOuts {
 
 impl SignOuts {
     pub(crate) fn new(config: Arc<ConsoleConfig>) -> Self {
-        let ended = EndedSessions::default();
-        let copy = SignOutCopy { ended, version: OperationId::NIL, fresh_until_micros: 0 };
-        Self { config, copy: Mutex::new(copy) }
+        Self { config, copy: Mutex::new(SignOutCopy::empty()) }
     }
 
-    pub(crate) async fn contains(&self, user: &str, began: u64) -> bool {
-        let mut copy = self.copy.lock().await;
-        let now = self.config.clock.boottime_micros();
-        if now >= copy.fresh_until_micros {
-            let read = tokio::time::timeout(READ_TIMEOUT, self.refresh(&mut copy)).await;
-            // After a failure, the requests that waited for the lock must not each try again.
-            let is_read = matches!(read, Ok(Ok(())));
-            let since = if is_read { now } else { self.config.clock.boottime_micros() };
-            copy.fresh_until_micros = since + FRESH.as_micros() as u64;
+    /// The start time for a new session, which this node accepts even without a quorum.
+    pub(crate) async fn begin_session(&self) -> u64 {
+        let complete_from = self.fresh_copy().await.complete_from_micros;
+        self.config.clock.wall_micros().max(complete_from)
+    }
+
+    pub(crate) async fn state(&self, user: &str, began: u64) -> SessionState {
+        self.fresh_copy().await.state(user, began)
+    }
+
+    /// Returns when a session has been signed out.
+    pub(crate) async fn wait_for(self: Arc<Self>, user: String, began: u64) {
+        loop {
+            tokio::time::sleep(FRESH).await;
+            if self.state(&user, began).await == SessionState::SignedOut {
+                return;
+            }
         }
-        copy.ended.contains(user, began)
+    }
+
+    async fn fresh_copy(&self) -> MutexGuard<'_, SignOutCopy> {
+        let clock = &self.config.clock;
+        let mut copy = self.copy.lock().await;
+        let now = clock.boottime_micros();
+        if copy.was_tried_within(FRESH, now) {
+            return copy;
+        }
+        let is_recent = copy.was_tried_within(RECENT, now);
+        let timeout = if is_recent { READ_TIMEOUT } else { FIRST_READ_TIMEOUT };
+        if let Ok(Ok(())) = tokio::time::timeout(timeout, self.refresh(&mut copy)).await {
+            copy.complete_from_micros = 0;
+            copy.tried_micros = Some(now);
+            return copy;
+        }
+        if !is_recent {
+            copy.complete_from_micros = clock.wall_micros();
+        }
+        // The requests that waited for the lock must not each try again.
+        copy.tried_micros = Some(clock.boottime_micros());
+        copy
     }
 
     /// Ends a session. When this returns `Ok`, no node accepts it.
@@ -116,8 +183,7 @@ impl SignOuts {
     }
 
     async fn write(&self, user: &str, began: u64) -> Result<(), StoreError> {
-        let ended = EndedSessions::default();
-        let mut latest = SignOutCopy { ended, version: OperationId::NIL, fresh_until_micros: 0 };
+        let mut latest = SignOutCopy::empty();
         for _ in 0..ATTEMPTS_MAX {
             self.refresh(&mut latest).await?;
             latest.ended.add(user, began, self.config.clock.wall_micros());

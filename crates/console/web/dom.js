@@ -22,6 +22,7 @@ const ICONS = {
   user: "M8 2.5a2.7 2.7 0 1 0 .01 0M2.5 14c.5-4.5 10.5-4.5 11 0",
   group: "M6 3a2.3 2.3 0 1 0 .01 0M1.5 13.5c.5-4.5 8.5-4.5 9 0M11 3.5q3 2 0 4M12.5 10.5q2 1 2 3",
   key: "M5 8a3 3 0 1 0 .01 0M7.3 8.7 13.5 2.5M11.5 4.5l2 2",
+  lock: "M3.5 7h9v6.5h-9zM5.5 7V5a2.5 2.5 0 0 1 5 0v2M8 9.5V11",
   check: "M3 8.5l3.5 3.5L13 4.5",
   alert: "M8 2l6.5 11.5h-13zM8 6.5v3M8 11.5v.1",
   theme: "M8 2a6 6 0 1 0 .01 0M8 2v12M8 5h5M8 8h6M8 11h5",
@@ -115,6 +116,10 @@ export const textButton = (label, onclick) => button(label, onclick, undefined, 
  */
 export const badge = (level, word) => h("span", { class: `badge ${level}` }, word);
 
+/** @param {string} label @param {number} percent */
+export const meter = (label, percent) =>
+  h("progress", { max: 100, value: percent, "aria-label": label });
+
 /** @param {Content} title @param {Content[]} actions */
 export const heading = (title, ...actions) =>
   h(
@@ -168,6 +173,9 @@ export function table(columns, rows) {
 /** @param {string} label @param {HTMLElement} control @param {Content} [hint] */
 export const field = (label, control, hint) =>
   h("label", { class: "field" }, h("span", {}, label), control, hint && h("small", {}, hint));
+
+/** @param {Content[]} fields */
+export const sideBySide = (...fields) => h("div", { class: "side-by-side" }, ...fields);
 
 /** @param {Attributes} attributes */
 export const input = (attributes = {}) =>

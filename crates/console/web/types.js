@@ -77,17 +77,18 @@
  */
 
 /**
+ * @typedef {{capacity_bytes: number, used_bytes: number, free_bytes: number}} Space
  * @typedef {{node: string, answers: boolean, drives: number, detail: string}} NodeView
  * @typedef {{set: number, pool: number, drives: number, drives_serving: number,
  *   drives_rebuilding: number, write_failures_left: number | null,
  *   read_failures_left: number | null, uneven: string, cure: string}} SetView
  * @typedef {{node: string, drive: string, path: string, state: string, set: number,
  *   capacity_bytes: number, used_bytes: number, free_bytes: number, detail: string,
- *   share?: {used_bytes: number, free_bytes: number},
+ *   share?: Space,
  *   moved_from: string, io: {read_bytes: number, written_bytes: number}}} DriveView
  * @typedef {{nodes: NodeView[], sets: SetView[], drives: DriveView[],
- *   total: {usable_used_bytes: number, usable_free_bytes: number},
- *   warnings: string[]}} ClusterView
+ *   total: {capacity_bytes: number, usable_used_bytes: number,
+ *   usable_free_bytes: number}}} ClusterView
  * @typedef {{node: string, path: string, phase: string, seen: number, registers: number,
  *   bytes: number, rate: number, seconds_left: number | null, short_count: number,
  *   error: string}} RebuildView
@@ -95,9 +96,7 @@
  *   workers: {name: string, error: string}[]}} HealView
  * @typedef {{register: string, bucket: string, key: string, good: number, need: number,
  *   why: string}} QuarantineRow
- * @typedef {{node: string, release?: string, heal?: HealView, failed_requests?: number,
- *   certificate_warnings?: string[], key_warnings?: string[],
- *   abandoned_uploads?: {uploads: number, largest_bucket: string} | null,
+ * @typedef {{node: string, heal?: HealView,
  *   quarantine?: {entries: QuarantineRow[]}, error: string}} NodeCondition
  * @typedef {{node: string, path: string, state: string, bytes_per_second: number,
  *   bytes_read: number, bytes_left: number, found: number, seconds_left: number | null,

@@ -35,6 +35,7 @@ const EDGES: &[(&str, &[&str])] = &[
     ("crates/iam", &["types"]),
     ("crates/crypt", &[]),
     ("crates/preflight", &[]),
+    ("crates/diagnosis", &["types"]),
     ("proto", &["types"]),
     ("crates/drive-api", &["types", "register", "trace"]),
     ("crates/fabric", &["types", "register", "trace", "proto", "drive-api"]),
@@ -55,7 +56,7 @@ const EDGES: &[(&str, &[&str])] = &[
     ),
     ("s3-gateway", &["types", "hashes", "trace", "sigv4", "iam", "engine"]),
     ("crates/admin", &["types", "sigv4", "iam", "drive-api", "fabric", "engine", "s3-gateway"]),
-    ("crates/console", &["types", "sigv4", "iam", "engine", "s3-gateway", "admin"]),
+    ("crates/console", &["types", "sigv4", "iam", "diagnosis", "engine", "s3-gateway", "admin"]),
     (
         "daemon",
         &[
@@ -77,7 +78,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "s3-gateway",
         ],
     ),
-    ("admin-cli", &["types", "placement", "preflight", "tls", "sigv4", "proto"]),
+    ("admin-cli", &["types", "placement", "preflight", "diagnosis", "tls", "sigv4", "proto"]),
     ("testbed/model", &["types", "register"]),
     (
         "testbed",

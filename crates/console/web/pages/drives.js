@@ -1,7 +1,7 @@
 // A map of nodes, erasure sets and drives, with the commands for a drive.
 
 import { command, getJson, may } from "../api.js";
-import { fullness, host, levelOf, meter, percentUsed, place } from "../cluster.js";
+import { fullness, host, levelOf, percentUsed, place } from "../cluster.js";
 import { notify, openDialog, sentence } from "../dialogs.js";
 import {
   badge,
@@ -13,6 +13,7 @@ import {
   h,
   heading,
   input,
+  meter,
   mono,
   refill,
   section,

@@ -1,53 +1,65 @@
 // Whether the cluster is healthy, how full it is, and its traffic in the last hour.
 
-import { call, getJson } from "../api.js";
+import { call } from "../api.js";
 import { chart } from "../chart.js";
-import { findProblems, getNodes, levelOf, meter, percentUsed } from "../cluster.js";
+import { levelOf, percentUsed } from "../cluster.js";
 import { sentence } from "../dialogs.js";
-import { fill, h, heading, icon, muted, refill, section } from "../dom.js";
+import { fill, h, heading, icon, meter, muted, refill, section } from "../dom.js";
 import { bytes, duration, plural } from "../format.js";
 import { address, PAGES, poll } from "../router.js";
 
 const PROBLEMS_MAX = 30;
 
+/**
+ * Defined in crates/diagnosis. An area is the name of a page, or `other`.
+ * @typedef {{what: string, cure: string, severity: "critical" | "warning" | "risk",
+ *   area: string}} Problem
+ */
+
 /** @param {Page} page */
 export default async function render(page) {
-  const { main, signal } = page;
   const content = h("div");
-  fill(main, heading("Overview"), content);
+  fill(page.main, heading("Overview"), content);
   await poll(page, 5, async () => {
-    const [cluster, nodes, history] = await Promise.all([
-      getJson("/_admin/v1/cluster", { signal }),
-      getNodes(signal),
-      call("history"),
-    ]);
+    /** @type {{cluster: ClusterView, releases: string[], problems: Problem[], history: any}} */
+    const { cluster, releases, problems, history } = await call("overview");
+    const faults = problems.filter(({ severity }) => severity !== "risk");
+    const risks = problems.filter(({ severity }) => severity === "risk");
     refill(
       content,
-      verdict(findProblems(cluster, nodes), cluster.warnings.length),
-      figures(cluster, nodes),
+      verdict(faults, risks.length),
+      figures(cluster, releases),
       charts(history.samples),
-      advice(cluster.warnings),
+      advice(risks),
     );
   });
 }
 
-/** @param {import("../cluster.js").Problem[]} problems @param {number} risks */
+/**
+ * A sentence with its `commands` as code.
+ * @param {string} words
+ */
+const withCode = (words) =>
+  sentence(words)
+    .split("`")
+    .map((piece, at) => (at % 2 ? h("code", {}, piece) : piece));
+
+/** @param {Problem} problem */
+function problemItem({ what, cure, area }) {
+  const link = Object.hasOwn(PAGES, area) && h("a", { href: address(area) }, PAGES[area].title);
+  const fix = cure && withCode(cure.replace(/\.?$/, ". "));
+  return h("li", {}, h("strong", {}, withCode(what)), h("p", {}, fix, link));
+}
+
+/** @param {Problem[]} problems @param {number} risks */
 function verdict(problems, risks) {
-  const level = problems[0]?.level ?? "good";
+  const isCritical = problems.some(({ severity }) => severity === "critical");
+  const level = isCritical ? "bad" : problems.length ? "warn" : "good";
   const title = { good: "Healthy", warn: "Needs attention", bad: "Action required" }[level];
-  const items = problems.slice(0, PROBLEMS_MAX).map(({ what, fix, page }) => {
-    const link = page && h("a", { href: address(page) }, PAGES[page].title);
-    return h(
-      "li",
-      {},
-      h("strong", {}, what),
-      h("p", {}, sentence(fix ?? "").replace(/\.?$/, ". "), link),
-    );
-  });
   const more =
     problems.length > PROBLEMS_MAX && h("li", {}, `and ${problems.length - PROBLEMS_MAX} more`);
   const details = problems.length
-    ? h("ul", {}, items, more)
+    ? h("ul", {}, problems.slice(0, PROBLEMS_MAX).map(problemItem), more)
     : h(
         "p",
         {},
@@ -64,21 +76,21 @@ function verdict(problems, risks) {
 
 /**
  * Risks in the setup, which are not faults.
- * @param {string[]} warnings
+ * @param {Problem[]} risks
  */
-function advice(warnings) {
-  const items = warnings
+function advice(risks) {
+  const items = risks
     .slice(0, PROBLEMS_MAX)
-    .map((warning) => h("div", { class: "callout" }, icon("alert"), h("p", {}, sentence(warning))));
+    .map(({ what }) => h("div", { class: "callout" }, icon("alert"), h("p", {}, withCode(what))));
   return items.length > 0 && section("Risks in the setup", null, items);
 }
 
-/** @param {ClusterView} cluster @param {NodeCondition[]} conditions */
-function figures({ nodes, drives, sets, total }, conditions) {
-  const space = { used_bytes: total.usable_used_bytes, free_bytes: total.usable_free_bytes };
+/** @param {ClusterView} cluster @param {string[]} releases */
+function figures({ nodes, drives, sets, total }, releases) {
+  const { capacity_bytes, usable_used_bytes: used_bytes, usable_free_bytes: free_bytes } = total;
+  const space = { capacity_bytes, used_bytes, free_bytes };
   const spare = Math.min(...sets.map((set) => set.write_failures_left ?? -1));
   const readSpare = Math.min(...sets.map((set) => set.read_failures_left ?? -1));
-  const releases = [...new Set(conditions.map((node) => node.release).filter(Boolean))];
   /** @type {(title: string, value: string, ...note: Content[]) => HTMLElement} */
   const figure = (title, value, ...note) =>
     h("div", {}, muted(title), h("b", {}, value), h("small", {}, ...note));

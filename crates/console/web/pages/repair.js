@@ -1,7 +1,7 @@
 // Rebuilds, the scrub, and objects that cannot be restored.
 
 import { command, getJson } from "../api.js";
-import { commandAll, getNodes, meter, place } from "../cluster.js";
+import { commandAll, getNodes, place } from "../cluster.js";
 import { attempt, notify, openDialog, sentence } from "../dialogs.js";
 import {
   badge,
@@ -10,6 +10,7 @@ import {
   h,
   heading,
   input,
+  meter,
   mono,
   muted,
   refill,

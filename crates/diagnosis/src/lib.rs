@@ -1,4 +1,6 @@
-//! What is wrong, the worst first: what has stopped, what the next failure stops, what is weaker than it should be.
+//! The problems of a cluster, each with its fix, for `adminctl status` and the web console.
+//!
+//! Works on the reports of the admin API, also those of older releases, and does no I/O.
 
 use holdfast_types::{
     DriveState,
@@ -7,28 +9,56 @@ use holdfast_types::{
 };
 use serde::Serialize;
 
-use super::fullest;
-
 /// Above it an operator should make room: a set that is full takes no writes.
 const FULL_PERCENT: u64 = 85;
 
 /// A node remembers this many failed requests of each minute; there may have been more.
 const REMEMBERED_MAX: u64 = 64;
 
-/// Something that is wrong.
+/// How urgent a problem is.
 #[derive(Serialize, PartialEq, Eq, Debug)]
-pub(super) struct Problem {
-    pub(super) what: String,
-    /// What to do; empty when it goes by itself, or `what` says it.
-    pub(super) cure: String,
+#[serde(rename_all = "lowercase")]
+enum Severity {
+    /// Writes have stopped, or objects cannot be restored.
+    Critical,
+    /// Something has failed, but the cluster works.
+    Warning,
+    /// Nothing has failed, but the setup is less safe than it looks.
+    Risk,
 }
 
-fn problem(what: impl Into<String>, cure: impl Into<String>) -> Problem {
-    Problem { what: what.into(), cure: cure.into() }
+/// The part of the cluster that a problem concerns. The console links to its page.
+#[derive(Serialize, PartialEq, Eq, Debug)]
+#[serde(rename_all = "lowercase")]
+enum Area {
+    Drives,
+    Repair,
+    Kms,
+    Other,
+}
+
+/// Something that is wrong.
+#[derive(Serialize, PartialEq, Eq, Debug)]
+pub struct Problem {
+    /// What is wrong.
+    pub what: String,
+    /// What to do; empty when it goes by itself, or `what` says it.
+    cure: String,
+    severity: Severity,
+    area: Area,
+}
+
+fn problem(area: Area, what: impl Into<String>, cure: impl Into<String>) -> Problem {
+    Problem { what: what.into(), cure: cure.into(), severity: Severity::Warning, area }
+}
+
+fn critical(area: Area, what: String, cure: &str) -> Problem {
+    Problem { severity: Severity::Critical, ..problem(area, what, cure) }
 }
 
 /// A line for each.
-pub(super) fn text(problems: &[Problem]) -> String {
+#[must_use]
+pub fn text(problems: &[Problem]) -> String {
     let line = |problem: &Problem| match problem.cure.as_str() {
         "" => problem.what.clone(),
         cure => format!("{}: {cure}", problem.what),
@@ -39,8 +69,9 @@ pub(super) fn text(problems: &[Problem]) -> String {
     problems.iter().map(line).collect::<Vec<_>>().join("\n")
 }
 
-/// Everything that is wrong.
-pub(super) fn find(cluster: &ClusterView, nodes: &[NodeConditionView]) -> Vec<Problem> {
+/// Everything that is wrong, the worst first.
+#[must_use]
+pub fn find(cluster: &ClusterView, nodes: &[NodeConditionView]) -> Vec<Problem> {
     let mut found = stopped(cluster);
     found.extend(nodes.iter().filter_map(beyond_repair));
     found.extend(nodes.iter().flat_map(keys_and_certificates));
@@ -49,20 +80,30 @@ pub(super) fn find(cluster: &ClusterView, nodes: &[NodeConditionView]) -> Vec<Pr
     let answers = |node: &&NodeConditionView| !is_away(cluster, &node.node);
     found.extend(nodes.iter().filter(answers).flat_map(failures));
     found.extend(nodes.iter().find_map(abandoned_uploads));
-    found.extend(cluster.warnings.iter().map(|warning| problem(warning, "")));
+    let risk = |warning| Problem { severity: Severity::Risk, ..problem(Area::Other, warning, "") };
+    found.extend(cluster.warnings.iter().map(risk));
     found
+}
+
+/// How full a set is, in percent. Its fullest drive counts, because that one stops writes first.
+#[must_use]
+pub fn fullest(cluster: &ClusterView, set: u32) -> u64 {
+    let drives = cluster.drives.iter().filter(|drive| drive.set == set);
+    drives.map(|drive| drive.space().percent()).max().unwrap_or_default()
 }
 
 fn stopped(cluster: &ClusterView) -> Vec<Problem> {
     let sets = cluster.sets.iter().filter(|set| set.write_failures_left.is_none());
-    let sets = sets.map(|set| problem(format!("set {} cannot accept writes", set.set), &set.cure));
+    let sets = sets.map(|set| {
+        critical(Area::Drives, format!("set {} cannot accept writes", set.set), &set.cure)
+    });
     let away = cluster.nodes.iter().filter(|node| !node.answers && node.drives > 0);
     let away = away.map(|node| {
         let cure = "check the log on that node (`journalctl -u holdfast`); restart the node, or \
                     move its drives to other nodes";
         let why = Some(&node.detail).filter(|detail| !detail.is_empty());
         let why = why.map(|detail| format!(" ({detail})")).unwrap_or_default();
-        problem(format!("{} is unreachable{why}", node.node), cure)
+        problem(Area::Drives, format!("{} is unreachable{why}", node.node), cure)
     });
     sets.chain(away).collect()
 }
@@ -75,12 +116,14 @@ fn is_away(cluster: &ClusterView, url: &str) -> bool {
 fn beyond_repair(node: &NodeConditionView) -> Option<Problem> {
     let count = node.quarantine.entries.len();
     let what = format!("{} reports {count} versions that cannot be restored", node.node);
-    (count > 0).then(|| problem(what, "`adminctl quarantine list` lists them"))
+    (count > 0).then(|| critical(Area::Repair, what, "`adminctl quarantine list` lists them"))
 }
 
 fn keys_and_certificates(node: &NodeConditionView) -> impl Iterator<Item = Problem> {
-    let warnings = node.key_warnings.iter().chain(&node.certificate_warnings);
-    warnings.map(|warning| problem(format!("{}: {warning}", node.node), ""))
+    let keys = node.key_warnings.iter().map(|warning| (Area::Kms, warning));
+    let certificates = node.certificate_warnings.iter().map(|warning| (Area::Other, warning));
+    keys.chain(certificates)
+        .map(|(area, warning)| problem(area, format!("{}: {warning}", node.node), ""))
 }
 
 fn abandoned_uploads(node: &NodeConditionView) -> Option<Problem> {
@@ -96,7 +139,7 @@ fn abandoned_uploads(node: &NodeConditionView) -> Option<Problem> {
         "list them with `mc ls --incomplete --recursive ALIAS/{bucket}` and abort them, or set \
          HOLDFAST_STALE_UPLOADS_EXPIRY"
     );
-    Some(problem(what, cure))
+    Some(problem(Area::Other, what, cure))
 }
 
 /// Drives that do not serve at nodes that answer, those that say something, and those that are being rebuilt.
@@ -108,15 +151,16 @@ fn drives(cluster: &ClusterView) -> Vec<Problem> {
         match (drive.state, drive.detail.as_str()) {
             (DriveState::Rebuilding, _) => {
                 found.push(problem(
+                    Area::Repair,
                     format!("{place} is being rebuilt"),
                     "`adminctl heal status` shows the progress",
                 ));
             }
             (serving, "") if serving.serves() => {}
             (serving, detail) if serving.serves() => {
-                found.push(problem(format!("{place}: {detail}"), ""));
+                found.push(problem(Area::Drives, format!("{place}: {detail}"), ""));
             }
-            (_, detail) => found.push(problem(format!("{place} is {state}"), detail)),
+            (_, detail) => found.push(problem(Area::Drives, format!("{place} is {state}"), detail)),
         }
     }
     found
@@ -130,7 +174,7 @@ fn weak(cluster: &ClusterView) -> Vec<Problem> {
         if set.write_failures_left == Some(0) && set.drives > 1 {
             let what =
                 format!("set {} will stop accepting writes if one more drive fails", set.set);
-            found.push(problem(what, "bring the missing drives or nodes back first"));
+            found.push(problem(Area::Drives, what, "bring the missing drives or nodes back first"));
         }
         let full = fullest(cluster, set.set);
         let drives = || cluster.drives.iter().filter(|drive| drive.set == set.set);
@@ -140,6 +184,7 @@ fn weak(cluster: &ClusterView) -> Vec<Problem> {
         }
         if let Some(drive) = drives().find(|drive| is_crowded(drive)) {
             found.push(problem(
+                Area::Drives,
                 format!(
                     "files that do not belong to Holdfast fill the disk of drive {}{}",
                     drive.node, drive.path
@@ -148,6 +193,7 @@ fn weak(cluster: &ClusterView) -> Vec<Problem> {
             ));
         } else if full >= FULL_PERCENT {
             found.push(problem(
+                Area::Drives,
                 format!("set {} is {full} % full", set.set),
                 "delete objects, or move some to another cluster",
             ));
@@ -169,15 +215,16 @@ fn failures(node: &NodeConditionView) -> Vec<Problem> {
     let NodeConditionView { node: url, heal, error, failed_requests, .. } = node;
     let mut found = Vec::new();
     if !error.is_empty() {
-        found.push(problem(format!("no status from {url}"), error));
+        found.push(problem(Area::Other, format!("no status from {url}"), error));
     }
     if *failed_requests > 0 {
         let least = if *failed_requests < REMEMBERED_MAX { "" } else { "at least " };
         let what =
             format!("{least}{failed_requests} requests failed at {url} in the last 15 minutes");
-        found.push(problem(what, "`adminctl status request` lists them"));
+        found.push(problem(Area::Other, what, "`adminctl status request` lists them"));
     }
-    found.extend(heal_errors(heal).map(|error| problem(format!("{url} {error}"), "")));
+    found
+        .extend(heal_errors(heal).map(|error| problem(Area::Repair, format!("{url} {error}"), "")));
     found
 }
 
@@ -253,6 +300,10 @@ mod tests {
             ]
         );
         assert!(text(&found).contains("faulty: fsync failed"));
+        let with = |severity| found.iter().filter(move |problem| problem.severity == severity);
+        let areas: Vec<_> = with(Severity::Critical).map(|problem| &problem.area).collect();
+        assert_eq!(areas, [&Area::Drives, &Area::Repair]);
+        assert!(with(Severity::Risk).map(|problem| &problem.what).eq(&cluster.warnings));
     }
 
     #[test]

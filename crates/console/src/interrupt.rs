@@ -1,0 +1,60 @@
+//! Response bodies that fail when an event occurs, such as a download at sign-out.
+
+use std::{
+    pin::Pin,
+    task::{Context, Poll},
+};
+
+use bytes::Bytes;
+use http_body::{Body, Frame, SizeHint};
+use tokio::task::JoinHandle;
+
+use crate::message::{ConsoleBody, ConsoleBodyError};
+
+struct InterruptibleBody {
+    body: ConsoleBody,
+    /// A task, because a body is not polled while its client reads nothing, and the event may hold
+    /// a lock meanwhile. `None` once it has occurred.
+    event: Option<JoinHandle<()>>,
+}
+
+/// The same body until `event` completes. The connection is then cut, so that the browser does not
+/// take the part for the whole.
+pub(crate) fn at(
+    event: impl Future<Output = ()> + Send + 'static,
+    body: ConsoleBody,
+) -> ConsoleBody {
+    ConsoleBody::new(InterruptibleBody { body, event: Some(tokio::spawn(event)) })
+}
+
+impl Body for InterruptibleBody {
+    type Data = Bytes;
+    type Error = ConsoleBodyError;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, ConsoleBodyError>>> {
+        if self.event.as_mut().is_some_and(|event| Pin::new(event).poll(context).is_pending()) {
+            return Pin::new(&mut self.body).poll_frame(context);
+        }
+        self.event = None;
+        Poll::Ready(Some(Err("the response was interrupted".into())))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
+impl Drop for InterruptibleBody {
+    fn drop(&mut self) {
+        if let Some(event) = &self.event {
+            event.abort();
+        }
+    }
+}

@@ -1,0 +1,36 @@
+//! `api/overview`: the cluster, its problems as `adminctl status` finds them, and its traffic.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use holdfast_types::view::{ClusterView, NodeConditionView};
+use http::Method;
+use serde::de::DeserializeOwned;
+use serde_json::json;
+
+use crate::{
+    client::{StoreRequest, UserClient},
+    history::TrafficHistory,
+    message::{ConsoleError, ConsoleResult, json_response},
+};
+
+/// Both admin requests need `admin:ServerInfo`, as the counters behind the history do.
+pub(crate) async fn describe(client: &UserClient, history: &TrafficHistory) -> ConsoleResult {
+    let get = |path| client.fetch(StoreRequest::new(Method::GET, path, &[]), Bytes::new());
+    let (cluster, nodes) = tokio::try_join!(get("/_admin/v1/cluster"), get("/_admin/v1/nodes"))?;
+    let cluster: ClusterView = parse(&cluster)?;
+    let lines = nodes.lines().filter(|line| !line.is_empty());
+    let nodes = lines.map(parse).collect::<ConsoleResult<Vec<NodeConditionView>>>()?;
+    let releases = nodes.iter().map(|node| &node.release).filter(|release| !release.is_empty());
+    Ok(json_response(&json!({
+        "cluster": cluster,
+        "releases": releases.collect::<BTreeSet<_>>(),
+        "problems": holdfast_diagnosis::find(&cluster, &nodes),
+        "history": history.to_json(),
+    })))
+}
+
+fn parse<T: DeserializeOwned>(document: &str) -> ConsoleResult<T> {
+    serde_json::from_str(document)
+        .map_err(|error| ConsoleError::unavailable(format!("read the cluster's state: {error}")))
+}
