@@ -20,19 +20,31 @@ LOOKS: dict[str, dict[str, Any]] = {
     "dark": {"color_scheme": "dark", "viewport": {"width": 1200, "height": 720}},
     "phone": {"color_scheme": "light", "viewport": {"width": 360, "height": 720}},
 }
+# A page that is shown twice has a suffix.
 PAGES: dict[str, dict[str, str]] = {
     "buckets": {},
     "objects": {"bucket": "models", "prefix": "encoder-v3/"},
     "object": {"bucket": "models", "key": "encoder-v3/model.safetensors"},
+    "object.versions": {"bucket": "backups", "key": "db/schema.sql"},
+    "deleted": {"bucket": "backups"},
     "settings": {"bucket": "models"},
+    "settings.locked": {"bucket": "backups"},
     **{name: {} for name in ("overview", "drives", "repair", "trace", "users", "groups", "policies", "keys", "kms")},
 }
-DIALOGS = {"object": "Share", "settings": "Edit policy", "users": "inference", "keys": "Create access key"}
+DIALOGS = {
+    "buckets": "Create bucket",
+    "object": "Share",
+    "object.versions": "Edit retention",
+    "settings": "Edit policy",
+    "settings.locked": "Edit default retention",
+    "users": "inference",
+    "keys": "Create access key",
+}
 
 
 def fill(cluster: Cluster) -> None:
     s3 = cluster.s3(1)
-    for bucket in ("backups", "datasets", "logs", "models", "website"):
+    for bucket in ("datasets", "logs", "models", "website"):
         s3.create_bucket(Bucket=bucket)
     names = ["checkpoints/1", "eval/1", "README.md", "config.json", "metrics.csv", "tokenizer.json", "train.log"]
     for name in names + [f"shard-{n:05}.parquet" for n in range(9)]:
@@ -56,6 +68,26 @@ def fill(cluster: Cluster) -> None:
     s3.put_bucket_policy(Bucket="models", Policy=json.dumps(policy))
     cluster.adminctl("group", "add", "serving", "inference")
     cluster.adminctl("accesskey", "create", "inference")
+    fill_locked_bucket(cluster)
+
+
+def fill_locked_bucket(cluster: Cluster) -> None:
+    s3 = cluster.s3(1)
+    at = {"Bucket": "backups"}
+    s3.create_bucket(**at, ObjectLockEnabledForBucket=True)
+    lock = {"ObjectLockEnabled": "Enabled", "Rule": {"DefaultRetention": {"Mode": "GOVERNANCE", "Days": 30}}}
+    s3.put_object_lock_configuration(**at, ObjectLockConfiguration=lock)
+    cluster.adminctl("kms", "create", "backups")
+    default = {"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "aws:kms", "KMSMasterKeyID": "backups"}}
+    s3.put_bucket_encryption(**at, ServerSideEncryptionConfiguration={"Rules": [default]})
+    cluster.adminctl("bucket", "quota", "set", "backups", "4MiB")
+    for key in ("db/monday.dump", "db/tuesday.dump"):
+        s3.put_object(**at, Key=key, Body=bytes(random.randrange(500_000, 900_000)))
+        s3.delete_object(**at, Key=key)
+    schema = ""
+    for name in ("customers", "orders", "invoices"):
+        schema += f"CREATE TABLE {name} (\n    id bigint PRIMARY KEY,\n    created_at timestamptz NOT NULL\n);\n"
+        s3.put_object(**at, Key=PAGES["object.versions"]["key"], Body=schema, ContentType="application/sql")
 
 
 def make_traffic(cluster: Cluster, seconds: float) -> None:
@@ -77,7 +109,7 @@ def main(directory: Path) -> None:
         def shoot(state: str, *pages: str) -> None:
             for look, tab in tabs.items():
                 for page in pages:
-                    tab.open(page, **PAGES[page])
+                    tab.open(page.split(".")[0], **PAGES[page])
                     if page == "trace":
                         make_traffic(cluster, 2)
                     tab.page.mouse.move(0, 0)
@@ -96,7 +128,7 @@ def main(directory: Path) -> None:
         shoot("healthy", *PAGES)
         for look, tab in tabs.items():
             for page, button in DIALOGS.items():
-                tab.open(page, **PAGES[page])
+                tab.open(page.split(".")[0], **PAGES[page])
                 tab.click(button)
                 tab.page.wait_for_timeout(700)
                 tab.page.screenshot(path=directory / f"dialog-{page}-{look}.png")

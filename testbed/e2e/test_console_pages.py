@@ -148,7 +148,7 @@ def test_bucket_quota(tab, cluster):
     tab.field("Size").fill("2")
     tab.field("Unit").select_option("MiB")
     tab.submit("Save")
-    tab.sees("50% used")
+    tab.sees("50% of 2.0 MiB")
     assert cluster.ask("bucket", "usage", "capped")[0]["quota_bytes"] == 2 << 20
     tab.click("Remove quota")
     tab.submit("Remove")
@@ -235,7 +235,9 @@ def test_charts_show_requests_to_other_nodes(tab, cluster):
 def test_drive_commands_reach_the_node_that_owns_the_drive(tab, cluster):
     cluster.wait_healthy()
     tab.open("overview")
-    tab.sees("Healthy")
+    # Other files may fill the test machine's disk, which is then the only problem.
+    crowded = r"Needs attentionFiles that do not belong to Holdfast [^,]*, or give the drive a dedicated disk\. Drives$"
+    expect(tab.page.locator(".verdict")).to_have_text(re.compile(f"^(Healthy|{crowded})"))
     tab.open("drives")
     tile = tab.page.locator(f'.tile[title="{cluster.drive(2, 1)}"]')
 
@@ -303,4 +305,4 @@ def test_root_can_sign_in_and_see_the_cause_when_the_quorum_is_lost(tabs):
         tab = tabs(console_url(cluster.log(1)))
         tab.url += "#/overview"
         tab.sign_in(*root_keys(cluster))
-        tab.sees(re.compile("Action required.*set 0 cannot accept writes.*is unreachable"))
+        tab.sees(re.compile("Action required.*Set 0 cannot accept writes.*is unreachable"))

@@ -40,6 +40,7 @@ def test_settings_edit_versioning_and_rules_for_versions(tab, s3):
         assert s3.get_bucket_versioning(Bucket="settings")["Status"] == status
     tab.sees("Existing versions are kept")
     tab.click("Add lifecycle rule")
+    tab.page.get_by_text("Versions and delete markers").click()
     tab.field("Delete noncurrent versions after").fill("30")
     tab.field("Noncurrent versions to keep").fill("2")
     tab.field("Remove delete markers").check()
@@ -52,7 +53,7 @@ def test_settings_edit_versioning_and_rules_for_versions(tab, s3):
 
     tab.click("Edit")
     tab.field("Delete objects after").fill("90")
-    tab.field("Also delete all their versions").check()
+    tab.field("Also delete all versions").check()
     tab.field("Delete all versions of deleted objects").fill("7")
     tab.submit("Save")
     tab.sees("delete objects with all versions after 90 days")
@@ -65,8 +66,10 @@ def test_preview_download_restore_and_delete_a_version(tab, tabs, cluster, s3):
     write(s3, "notes", "a.txt.bak", b"another key")
     tab.open("object", bucket="notes", key="a.txt")
     expect(tab.page.locator("tbody tr")).to_have_count(2)
+    tab.page.set_viewport_size({"width": 360, "height": 740})
     tab.check_accessibility()
-    tab.page.get_by_role("link", name=old).click()
+    tab.page.set_viewport_size({"width": 1200, "height": 740})
+    tab.page.locator("tr", has_text=old).get_by_role("link").click()
     tab.sees("the old text")
     assert tab.download("Download").path().read_bytes() == b"the old text"
 

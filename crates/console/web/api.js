@@ -18,9 +18,11 @@ export class ApiError extends Error {
     const field = (/** @type {string} */ name) => json[name] ?? text(xml, name);
     this.status = status;
     this.code = field("Code") || (status ? `HTTP ${status}` : "NetworkError");
-    this.message = [field("Message").replace(/\.$/, ""), field("Detail")]
-      .filter(Boolean)
-      .join(": ");
+    const message = field("Message").replace(/\.$/, "");
+    const detail = field("Detail");
+    // The detail repeats these standard messages, with the name of the bucket or key.
+    const isRepeated = detail && /^NoSuch(Bucket|Key)$/.test(this.code);
+    this.message = isRepeated ? detail : [message, detail].filter(Boolean).join(": ");
     if (!status) this.message = "The node did not respond. Check that it runs, then try again";
     if (SESSION_CODES.test(this.code)) dispatchEvent(new Event("sessiondoubt"));
   }

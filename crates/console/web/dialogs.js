@@ -51,6 +51,7 @@ export function openDialog(title, content, { label, submit, isDangerous, isWide 
       dialog.close();
     } catch (error) {
       fill(problem, errorBox(`${title} failed`, error));
+      dialog.scrollTop = dialog.scrollHeight;
     }
     confirm.ariaBusy = null;
   }

@@ -1,6 +1,6 @@
 // Encryption at rest: a bucket's default, and what an object's headers say.
 
-import { hasCode, request } from "./api.js";
+import { request } from "./api.js";
 import { openDialog } from "./dialogs.js";
 import { badge, field, h, input, mono, section, select, textButton } from "./dom.js";
 import { showPage } from "./router.js";
@@ -25,10 +25,7 @@ export function encryptionOf(headers) {
 /** @param {string} bucket @param {boolean} mayEdit */
 export async function encryptionSection(bucket, mayEdit) {
   const path = `/${bucket}`;
-  const stored = await getConfiguration(path, "encryption").catch((error) => {
-    if (hasCode(error, /^ServerSideEncryptionConfigurationNotFoundError$/)) return element("");
-    throw error;
-  });
+  const stored = await getConfiguration(path, "encryption");
   const algorithm = text(stored, `${DEFAULT}/SSEAlgorithm`);
   const key = text(stored, `${DEFAULT}/KMSMasterKeyID`);
   function change() {
@@ -57,7 +54,7 @@ export async function encryptionSection(bucket, mayEdit) {
     openDialog("Default encryption", content, { label: "Save", submit });
   }
   const effect = algorithm
-    ? ["New objects are encrypted with ", key ? mono(key) : "the default key", "."]
+    ? ["New objects are encrypted with ", key ? ["the key ", mono(key)] : "the default key", "."]
     : "New objects are encrypted only if the request or the cluster's settings ask for it.";
   return section(
     "Encryption",

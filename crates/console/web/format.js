@@ -19,13 +19,13 @@ export const number = (value) => value.toLocaleString("en");
 export const plural = (count, noun) => `${number(count)} ${noun}${count === 1 ? "" : "s"}`;
 
 /**
- * Local time to the minute.
- * @param {string | number} time A date, or seconds since 1970.
+ * Local time to the minute, or to the second.
+ * @param {string | number} time A date, or seconds since 1970. @param {boolean} [hasSeconds]
  */
-export function date(time) {
+export function date(time, hasSeconds) {
   const at = new Date(typeof time === "number" ? time * 1000 : time);
-  const local = new Date(at.getTime() - at.getTimezoneOffset() * 60_000);
-  return local.toJSON()?.slice(0, 16).replace("T", " ") ?? "";
+  const local = new Date(at.getTime() - at.getTimezoneOffset() * 60_000).toJSON() ?? "";
+  return local.slice(0, hasSeconds ? 19 : 16).replace("T", " ");
 }
 
 /** @param {number} seconds */

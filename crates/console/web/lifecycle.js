@@ -1,6 +1,6 @@
 // How a bucket's settings page shows and edits a lifecycle rule.
 
-import { badge, choice, field, input, mono } from "./dom.js";
+import { badge, choice, field, h, input, mono } from "./dom.js";
 import { date, plural } from "./format.js";
 import { all, element, text } from "./xml.js";
 
@@ -102,14 +102,12 @@ function form(rule) {
       action("AbortIncompleteMultipartUpload", { DaysAfterInitiation: uploadDays.value }),
     ].filter((node) => !!node);
   }
-  const content = [
-    field("Prefix", prefix, "Leave it empty for the whole bucket."),
-    field(
-      "Delete objects after (days)",
-      days,
-      "Existing objects of that age are deleted too. Without versioning, that is permanent.",
-    ),
-    choice("Also delete all their versions", allVersions),
+  const hasVersionRules = [noncurrentDays, kept, deletedDays].some((box) => box.value);
+  const versions = h(
+    "details",
+    { open: hasVersionRules || known.allVersions || known.markers },
+    h("summary", {}, "Versions and delete markers"),
+    choice("Also delete all versions of objects of that age", allVersions),
     field(
       "Delete noncurrent versions after (days)",
       noncurrentDays,
@@ -118,6 +116,15 @@ function form(rule) {
     field("Noncurrent versions to keep", kept, "The newest ones are kept whatever their age."),
     field("Delete all versions of deleted objects after (days)", deletedDays),
     choice("Remove delete markers that have no versions left", markers),
+  );
+  const content = [
+    field("Prefix", prefix, "Leave it empty for the whole bucket."),
+    field(
+      "Delete objects after (days)",
+      days,
+      "Existing objects of that age are deleted too. Without versioning, that is permanent.",
+    ),
+    versions,
     field("Abort unfinished uploads after (days)", uploadDays),
     choice("Enabled", enabled),
   ];

@@ -1,7 +1,6 @@
 // Object lock: a bucket's configuration, and the retention and legal hold of a version.
 
-import { hasCode, may, requestXml } from "./api.js";
-import { crc32c } from "./crc32c.js";
+import { hasCode, may } from "./api.js";
 import { openDialog } from "./dialogs.js";
 import {
   badge,
@@ -13,12 +12,13 @@ import {
   muted,
   section,
   select,
+  sideBySide,
   textButton,
 } from "./dom.js";
 import { date } from "./format.js";
 import { showPage } from "./router.js";
-import { getConfiguration, sendXml } from "./s3.js";
-import { element, text, toXml } from "./xml.js";
+import { getConfiguration, putVersioning, sendXml } from "./s3.js";
+import { element, text } from "./xml.js";
 
 /** @type {Record<string, string>} */
 const MODES = { "": "None", GOVERNANCE: "Governance", COMPLIANCE: "Compliance" };
@@ -26,27 +26,34 @@ const MODES = { "": "None", GOVERNANCE: "Governance", COMPLIANCE: "Compliance" }
 const MODE_HINT =
   "Users with the bypass permission can lift governance mode. Nobody can lift compliance mode, not even root.";
 
+export const BYPASS = { "x-amz-bypass-governance-retention": "true" };
+
 /**
- * A choice of mode. The controls that depend on a mode are disabled without one.
+ * A choice of mode. The controls that depend on a mode are disabled without one. Compliance mode
+ * takes a confirmation, because a mistyped period cannot be corrected.
  * @param {string} chosen @param {(HTMLInputElement | HTMLSelectElement)[]} dependents
  */
 function modeSelect(chosen, dependents) {
   const mode = select(Object.entries(MODES), chosen);
+  const box = input({ type: "checkbox", required: true });
+  const consent = choice("I understand that nobody can delete a version before this ends", box);
   function update() {
     for (const control of dependents) control.disabled = !mode.value;
+    box.disabled = mode.value !== "COMPLIANCE";
+    consent.hidden = box.disabled;
   }
   mode.addEventListener("change", update);
   update();
-  return mode;
+  return { modeBox: mode, consent };
 }
 
-/** @param {string} bucket @param {boolean} mayEdit */
-export async function bucketLockSection(bucket, mayEdit) {
-  const stored = await getConfiguration(`/${bucket}`, "object-lock").catch((error) => {
-    if (hasCode(error, /^ObjectLockConfigurationNotFoundError$/)) return element("");
-    throw error;
-  });
-  const isEnabled = text(stored, "ObjectLockEnabled") === "Enabled";
+/** @param {XmlNode} configuration */
+export const isLockEnabled = (configuration) =>
+  text(configuration, "ObjectLockEnabled") === "Enabled";
+
+/** @param {string} bucket @param {XmlNode} stored Its configuration. @param {boolean} mayEdit */
+export function bucketLockSection(bucket, stored, mayEdit) {
+  const isEnabled = isLockEnabled(stored);
   const mode = text(stored, "Rule/DefaultRetention/Mode");
   const unit = text(stored, "Rule/DefaultRetention/Years") ? "Years" : "Days";
   const length = text(stored, `Rule/DefaultRetention/${unit}`);
@@ -57,22 +64,27 @@ export async function bucketLockSection(bucket, mayEdit) {
       ["Days", "Years"].map((name) => [name, name]),
       unit,
     );
-    const modeBox = modeSelect(mode, [lengthBox, unitBox]);
+    const { modeBox, consent } = modeSelect(mode, [lengthBox, unitBox]);
     async function submit() {
       const retention = [element("Mode", modeBox.value), element(unitBox.value, lengthBox.value)];
       const document = element("ObjectLockConfiguration", [
         element("ObjectLockEnabled", "Enabled"),
         modeBox.value && element("Rule", [element("DefaultRetention", retention)]),
       ]);
-      await sendXml("PUT", `/${bucket}`, "object-lock", document);
+      const send = () => sendXml("PUT", `/${bucket}`, "object-lock", document);
+      // Versioning cannot be turned off again, so it is enabled only when nothing else is wrong.
+      await send().catch((error) => {
+        if (!hasCode(error, /^InvalidBucketState$/)) throw error;
+        return putVersioning(bucket, "Enabled").then(send);
+      });
       showPage();
     }
-    const warning = "Object lock needs versioning. Neither can be turned off afterwards.";
+    const warning = "This also enables versioning. Neither can be turned off afterwards.";
     const content = [
       !isEnabled && h("p", {}, warning),
       field("Default mode", modeBox, MODE_HINT),
-      field("Retain new versions for", lengthBox),
-      field("Unit", unitBox),
+      sideBySide(field("Retain new versions for", lengthBox), field("Unit", unitBox)),
+      consent,
     ];
     openDialog(label, content, { label: isEnabled ? "Save" : "Enable", submit });
   }
@@ -149,24 +161,22 @@ function describeRetention(retention) {
  */
 function editRetention(path, versionId, stored, mayBypass) {
   const until = text(stored, "RetainUntilDate");
-  const untilBox = input({ type: "datetime-local", required: true, value: until.slice(0, 16) });
-  const modeBox = modeSelect(text(stored, "Mode"), [untilBox]);
+  const shown = until && date(until).replace(" ", "T");
+  const untilBox = input({ type: "datetime-local", required: true, value: shown });
+  const { modeBox, consent } = modeSelect(text(stored, "Mode"), [untilBox]);
   const bypass = input({ type: "checkbox" });
   async function submit() {
     // The box has no seconds, and dropping them would shorten the retention.
-    const chosen = untilBox.value === until.slice(0, 16) ? until : `${untilBox.value}:00Z`;
+    const chosen = untilBox.value === shown ? until : (new Date(untilBox.value).toJSON() ?? "");
     const children = [element("Mode", modeBox.value), element("RetainUntilDate", chosen)];
-    const body = new Blob([toXml(element("Retention", modeBox.value ? children : []))]);
-    const headers = {
-      "x-amz-checksum-crc32c": await crc32c(body),
-      "x-amz-bypass-governance-retention": String(bypass.checked),
-    };
-    await requestXml("PUT", path, { query: { retention: "", versionId }, headers, body });
+    const document = element("Retention", modeBox.value ? children : []);
+    await sendXml("PUT", path, "retention", document, versionId, bypass.checked ? BYPASS : {});
     showPage();
   }
   const content = [
     field("Mode", modeBox, MODE_HINT),
-    field("Retain until (UTC)", untilBox),
+    field("Retain until", untilBox, "In your time zone."),
+    consent,
     mayBypass &&
       text(stored, "Mode") === "GOVERNANCE" &&
       choice("Bypass governance mode to shorten, remove or change the retention", bypass),

@@ -2,7 +2,18 @@
 
 import { command, getJson, may } from "./api.js";
 import { openDialog } from "./dialogs.js";
-import { facts, field, h, input, muted, section, select, textButton } from "./dom.js";
+import {
+  facts,
+  field,
+  h,
+  input,
+  meter,
+  muted,
+  section,
+  select,
+  sideBySide,
+  textButton,
+} from "./dom.js";
 import { bytes, number } from "./format.js";
 import { showPage } from "./router.js";
 
@@ -43,16 +54,21 @@ export async function quotaSection(bucket) {
     );
     const submit = () => save(Math.ceil(Number(size.value) * unitBytes(unit.value)));
     const hint = "Writes are rejected when all versions together would be larger than this.";
-    openDialog("Set quota", [field("Size", size, hint), field("Unit", unit)], {
-      label: "Save",
-      submit,
-    });
+    openDialog(
+      "Set quota",
+      [h("p", {}, hint), sideBySide(field("Size", size), field("Unit", unit))],
+      {
+        label: "Save",
+        submit,
+      },
+    );
   }
   function remove() {
     const content = h("p", {}, "The bucket will be able to grow until the drives are full.");
     openDialog("Remove quota", content, { label: "Remove", submit: () => save(0) });
   }
-  const share = usage && quota ? `, ${Math.floor((100 * usage.bytes) / quota)}% used` : "";
+  const percent = usage && Math.floor((100 * usage.bytes) / quota);
+  const filled = usage && [`${percent}% of ${bytes(quota)}`, meter("Quota used", percent)];
   return section(
     "Usage and quota",
     allowed.get &&
@@ -65,7 +81,7 @@ export async function quotaSection(bucket) {
       usage && ["Objects", number(usage.objects)],
       usage && ["Versions", number(usage.versions)],
       usage && ["Delete markers", number(usage.delete_markers)],
-      allowed.get && ["Quota", quota ? bytes(quota) + share : muted("None")],
+      allowed.get && ["Quota", quota ? filled || bytes(quota) : muted("None")],
     ]),
   );
 }

@@ -29,7 +29,7 @@ export const PAGES = {
   drives: { title: "Drives", group: "Cluster", icon: "drive", action: "admin:ServerInfo" },
   repair: { title: "Repair", group: "Cluster", icon: "shield", action: "admin:Heal" },
   trace: { title: "Live trace", group: "Cluster", icon: "list", action: "admin:ServerTrace" },
-  kms: { title: "Encryption keys", group: "Cluster", icon: "key", action: "admin:KMSKeyStatus" },
+  kms: { title: "Encryption keys", group: "Cluster", icon: "lock", action: "admin:KMSKeyStatus" },
   users: { title: "Users", group: "Access", icon: "user", action: "admin:ListUsers" },
   groups: { title: "Groups", group: "Access", icon: "group", action: "admin:ListGroups" },
   policies: { title: "Policies", group: "Access", icon: "file", action: "admin:ListUserPolicies" },

@@ -72,11 +72,11 @@ export async function* walkVersions(bucket, prefix, signal, pageRows) {
 /**
  * Sends a document, with the checksum that S3 requires for it.
  * @param {string} method @param {string} path @param {string} subresource @param {XmlNode} document
- * @param {string} [versionId]
+ * @param {string} [versionId] @param {Record<string, string>} [more] Headers.
  */
-export async function sendXml(method, path, subresource, document, versionId) {
+export async function sendXml(method, path, subresource, document, versionId, more) {
   const body = new Blob([toXml(document)]);
-  const headers = { "x-amz-checksum-crc32c": await crc32c(body) };
+  const headers = { ...more, "x-amz-checksum-crc32c": await crc32c(body) };
   return requestXml(method, path, { query: { [subresource]: "", versionId }, headers, body });
 }
 
@@ -86,9 +86,16 @@ export async function sendXml(method, path, subresource, document, versionId) {
  */
 export function getConfiguration(path, subresource, versionId) {
   return requestXml("GET", path, { query: { [subresource]: "", versionId } }).catch((error) => {
-    if (hasCode(error, /^NoSuch(TagSet|.*Configuration)$/)) return element("");
+    if (hasCode(error, /^NoSuch(TagSet|.*Configuration)$|ConfigurationNotFoundError$/))
+      return element("");
     throw error;
   });
+}
+
+/** @param {string} bucket @param {"Enabled" | "Suspended"} status */
+export function putVersioning(bucket, status) {
+  const document = element("VersioningConfiguration", [element("Status", status)]);
+  return sendXml("PUT", `/${bucket}`, "versioning", document);
 }
 
 /**

@@ -2,10 +2,10 @@
 
 import { may } from "./api.js";
 import { openDialog } from "./dialogs.js";
-import { badge, h, section, textButton } from "./dom.js";
+import { badge, h, muted, section, textButton } from "./dom.js";
 import { showPage } from "./router.js";
-import { getConfiguration, sendXml } from "./s3.js";
-import { element, text } from "./xml.js";
+import { getConfiguration, putVersioning } from "./s3.js";
+import { text } from "./xml.js";
 
 /** @type {Record<string, string>} */
 const EFFECTS = {
@@ -27,21 +27,22 @@ export async function versioningOf(bucket) {
   return allowed.get ? getStatus(bucket).catch(() => "") : "";
 }
 
-/** @param {string} bucket @param {boolean} mayEdit */
-export async function versioningSection(bucket, mayEdit) {
+/** @param {string} bucket @param {boolean} mayEdit @param {boolean} hasLock */
+export async function versioningSection(bucket, mayEdit, hasLock) {
   const status = await getStatus(bucket);
   const isEnabled = status === "Enabled";
   const label = isEnabled ? "Suspend" : "Enable";
   function change() {
     const next = isEnabled ? "Suspended" : "Enabled";
-    const document = element("VersioningConfiguration", [element("Status", next)]);
-    const submit = () => sendXml("PUT", `/${bucket}`, "versioning", document).then(showPage);
+    const submit = () => putVersioning(bucket, next).then(showPage);
     const warning = !status && " Versioning can be suspended later, but not turned off.";
     openDialog(`${label} versioning`, h("p", {}, EFFECTS[next], warning), { label, submit });
   }
   return section(
     "Versioning",
-    mayEdit && textButton(`${label} versioning`, change),
+    hasLock
+      ? muted("Required by object lock")
+      : mayEdit && textButton(`${label} versioning`, change),
     h("p", {}, badge(isEnabled ? "good" : "idle", status || "Off"), " ", EFFECTS[status]),
   );
 }

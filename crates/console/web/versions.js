@@ -1,13 +1,15 @@
 // The versions of one object: open, download, restore or delete each.
 
-import { may } from "./api.js";
+import { may, request } from "./api.js";
 import { errorBox, notify, openDialog } from "./dialogs.js";
 import {
   badge,
   button,
+  choice,
   fill,
   h,
   iconButton,
+  input,
   mono,
   muted,
   refill,
@@ -18,15 +20,15 @@ import {
 } from "./dom.js";
 import { bytes, date } from "./format.js";
 import { downloadObject } from "./object-actions.js";
+import { BYPASS } from "./object-lock.js";
 import { address, showPage } from "./router.js";
-import { COPY_BYTES_MAX, copyInPlace, deleteObjects, walkVersions } from "./s3.js";
+import { COPY_BYTES_MAX, copyInPlace, walkVersions } from "./s3.js";
 
 const PAGE_ROWS = 100;
 
 /** @type {import("./dom.js").Column[]} */
 const COLUMNS = [
-  ["Modified"],
-  ["Version", "grow"],
+  ["Modified", "grow"],
   ["Size", "end wide"],
   ["Actions", "end unnamed"],
 ];
@@ -43,6 +45,7 @@ export async function versionSection(bucket, key, signal, shown) {
     get: ["s3:GetObjectVersion", resource],
     put: ["s3:PutObject", resource],
     remove: ["s3:DeleteObjectVersion", resource],
+    bypass: ["s3:BypassGovernanceRetention", resource],
   });
   if (!allowed.list) return undefined;
   /** @param {Version} version */
@@ -50,11 +53,13 @@ export async function versionSection(bucket, key, signal, shown) {
     const { id, isLatest, isMarker, size, modified } = version;
     const isReadable = allowed.get && !isMarker;
     const href = address("object", { bucket, key, version: isLatest ? undefined : id });
+    const time = date(modified, true);
     const name = [
-      isReadable && id !== shown ? h("a", { href }, mono(id)) : mono(id),
+      isReadable && id !== shown ? h("a", { href, class: "link" }, time) : time,
       isLatest && [" ", badge("good", "Current")],
       isMarker && [" ", badge("warn", "Delete marker")],
       !isLatest && id === shown && [" ", badge("idle", "Shown")],
+      h("p", { class: "wide muted" }, mono(id)),
     ];
     const controls = [
       isReadable &&
@@ -63,14 +68,10 @@ export async function versionSection(bucket, key, signal, shown) {
         textButton("Restore", () => restore(bucket, version)),
       isReadable &&
         iconButton("Download version", () => downloadObject(bucket, key, id), "download"),
-      allowed.remove && iconButton("Delete version", () => remove(bucket, version), "trash"),
+      allowed.remove &&
+        iconButton("Delete version", () => remove(bucket, version, allowed.bypass), "trash"),
     ];
-    return [
-      date(modified),
-      name,
-      !isMarker && muted(bytes(size)),
-      h("div", { class: "actions" }, controls),
-    ];
+    return [name, !isMarker && muted(bytes(size)), h("div", { class: "actions" }, controls)];
   }
   const list = table(COLUMNS, []);
   const status = h("p", { class: "status" });
@@ -119,15 +120,25 @@ function restore(bucket, { key, id, size, modified }) {
     notify("Restored the version");
     await showCurrent(bucket, key);
   }
-  const effect = `A copy of the version of ${date(modified)} becomes the current version.`;
+  const effect = `A copy of the version of ${date(modified, true)} becomes the current version.`;
   openDialog("Restore version", h("p", {}, effect), { label: "Restore", submit });
 }
 
-/** @param {string} bucket @param {Version} version */
-function remove(bucket, version) {
-  const { key, id, isLatest, isMarker } = version;
+/** @param {string} bucket @param {Version} version @param {boolean} mayBypass */
+function remove(bucket, { key, id, isLatest, isMarker }, mayBypass) {
+  const path = `/${bucket}/${key}`;
+  const query = { versionId: id };
+  const bypass = input({ type: "checkbox" });
+  const offer = h("div");
+  /** @param {Response} stored */
+  function offerBypass({ headers }) {
+    if (headers.get("x-amz-object-lock-mode") === "GOVERNANCE")
+      fill(offer, choice("Bypass its governance retention", bypass));
+  }
+  // If the version cannot be read, the deletion itself reports a lock.
+  if (mayBypass && !isMarker) request("HEAD", path, { query }).then(offerBypass, () => {});
   async function submit() {
-    await deleteObjects(bucket, [version]);
+    await request("DELETE", path, { query, headers: bypass.checked ? BYPASS : {} });
     notify(isMarker ? "Deleted the delete marker" : "Deleted the version");
     await showCurrent(bucket, key);
   }
@@ -139,5 +150,5 @@ function remove(bucket, version) {
     " will be deleted permanently.",
     isLatest && " The next older version, if there is one, becomes current.",
   );
-  openDialog("Delete version", warning, { label: "Delete", submit, isDangerous: true });
+  openDialog("Delete version", [warning, offer], { label: "Delete", submit, isDangerous: true });
 }

@@ -1,9 +1,10 @@
 // The list of buckets, and first steps while there are none.
 
 import { getJson, may, request, requestXml, s3Endpoint, session } from "../api.js";
-import { copyable, openDialog } from "../dialogs.js";
+import { copyable, errorBox, openDialog } from "../dialogs.js";
 import {
   button,
+  choice,
   emptyState,
   field,
   fill,
@@ -17,6 +18,7 @@ import {
 } from "../dom.js";
 import { bytes, date, number, plural } from "../format.js";
 import { address, go } from "../router.js";
+import { putVersioning } from "../s3.js";
 import { all, text } from "../xml.js";
 
 const ROWS_MAX = 1000;
@@ -25,7 +27,12 @@ const ROWS_MAX = 1000;
 export default async function render({ main, signal }) {
   const [xml, allowed] = await Promise.all([
     requestXml("GET", "/", { signal }),
-    may({ create: ["s3:CreateBucket", "*"], usage: ["admin:DataUsageInfo"] }),
+    may({
+      create: ["s3:CreateBucket", "*"],
+      versioning: ["s3:PutBucketVersioning", "*"],
+      lock: ["s3:PutBucketObjectLockConfiguration", "*"],
+      usage: ["admin:DataUsageInfo"],
+    }),
   ]);
   const buckets = all(xml, "Buckets/Bucket").map((it) => ({
     name: text(it, "Name"),
@@ -33,7 +40,7 @@ export default async function render({ main, signal }) {
   }));
   const top = heading(
     "Buckets",
-    allowed.create && button("Create bucket", create, "plus", "primary"),
+    allowed.create && button("Create bucket", () => create(allowed), "plus", "primary"),
   );
   if (!buckets.length) {
     const hint = allowed.create
@@ -99,14 +106,32 @@ export default async function render({ main, signal }) {
   );
 }
 
-function create() {
+/** @param {{versioning: boolean, lock: boolean}} allowed */
+function create(allowed) {
   const name = input({ required: true, pattern: "[a-z0-9][a-z0-9.\\-]{1,61}[a-z0-9]" });
+  const versioning = input({ type: "checkbox" });
+  const lock = input({ type: "checkbox" });
+  lock.addEventListener("change", () => {
+    versioning.checked ||= lock.checked;
+    versioning.disabled = lock.checked;
+  });
   async function submit() {
-    await request("PUT", `/${name.value}`);
+    const headers = lock.checked ? { "x-amz-bucket-object-lock-enabled": "true" } : undefined;
+    await request("PUT", `/${name.value}`, { headers });
+    // The bucket exists now, so a failure must not offer to create it again.
+    if (versioning.checked && !lock.checked)
+      await putVersioning(name.value, "Enabled").catch((error) =>
+        openDialog("The bucket has no versioning", errorBox("Enabling versioning failed", error)),
+      );
     go("objects", { bucket: name.value });
   }
+  const options = allowed.versioning && [
+    choice("Versioning: keep overwritten and deleted objects", versioning),
+    allowed.lock && choice("Object lock: allow retention and legal holds", lock),
+  ];
   const hint = "3 to 63 lowercase letters, digits, dots and hyphens.";
-  openDialog("Create bucket", field("Name", name, hint), { label: "Create", submit });
+  const content = [field("Name", name, hint), h("div", {}, options)];
+  openDialog("Create bucket", content, { label: "Create", submit });
 }
 
 function firstSteps() {

@@ -1,6 +1,7 @@
 // The keys for encryption at rest.
 
 import { command, getJson, may } from "../api.js";
+import { byNode, host } from "../cluster.js";
 import { errorBox, notify, openDialog, sentence } from "../dialogs.js";
 import {
   badge,
@@ -9,6 +10,7 @@ import {
   facts,
   field,
   fill,
+  h,
   heading,
   input,
   mono,
@@ -28,6 +30,9 @@ import { date } from "../format.js";
  */
 
 const KMS = "/_admin/v1/kms";
+
+/** @param {string} problem */
+const note = (problem) => problem && h("p", {}, muted(sentence(problem)));
 
 /** @param {Page} page */
 export default async function render(page) {
@@ -59,7 +64,7 @@ export default async function render(page) {
     const effect = "New objects use a new version of the key. Existing objects stay readable.";
     const rotate = () => confirm(`Rotate ${name}`, "Rotate", effect, () => ({ name }));
     return [
-      [mono(name), name === view.default_key && muted(" (default)")],
+      [mono(name), name === view.default_key && muted(" (default)"), note(error)],
       error ? badge("bad", "Unavailable") : badge("good", "Available"),
       String(versions),
       date(created_at),
@@ -70,7 +75,7 @@ export default async function render(page) {
 
   /** @param {KmsNode} node */
   const nodeRow = ({ node, root_keys, warnings, error }) => [
-    node,
+    [host(node), ...[error, ...warnings].map(note)],
     mono(root_keys[0] ?? ""),
     error || warnings.length ? badge("warn", "Needs attention") : badge("good", "OK"),
   ];
@@ -88,27 +93,24 @@ export default async function render(page) {
   );
   const effect = "The key ring is wrapped with the preferred root key. No object is rewritten.";
   const rewrap = () => confirm("Rewrap the key ring", "Rewrap", effect, () => ({}));
-  const problems = view.nodes.flatMap(({ node, warnings, error }) =>
-    (error ? [error] : warnings).map((text) => /** @type {[string, Content]} */ ([node, text])),
-  );
-  const unused = problems.length ? "" : view.unused_root_keys.join(", ");
+  const hasProblems = view.nodes.some(({ warnings, error }) => error || warnings.length);
+  const unused = hasProblems ? "" : view.unused_root_keys.join(", ");
   fill(
     page.main,
     heading("Encryption keys", allowed.create && button("Create key", create, "plus", "primary")),
     view.keys.length
       ? section("Key ring", null, keys)
-      : emptyState("key", "No keys yet", `The key ${view.default_key} is created on first use.`),
+      : emptyState("lock", "No keys yet", `The key ${view.default_key} is created on first use.`),
     section(
       "Root key",
       allowed.rotate && view.root_key && textButton("Rewrap key ring", rewrap),
       facts([
         view.root_key && ["In use", mono(view.root_key)],
         unused && ["Not needed by the key ring", mono(unused)],
-        ...problems,
       ]),
       table(
-        [["Node", "grow"], ["Preferred root key", "name wide"], ["State"]],
-        view.nodes.map(nodeRow),
+        [["Node", "grow"], ["Preferred root key", "unbroken wide"], ["State"]],
+        view.nodes.toSorted(byNode).map(nodeRow),
       ),
     ),
   );

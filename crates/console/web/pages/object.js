@@ -3,6 +3,7 @@
 import { hasCode, may, request } from "../api.js";
 import { copyable, errorBox, openDialog, pairEditor } from "../dialogs.js";
 import {
+  badge,
   button,
   emptyState,
   facts,
@@ -64,8 +65,9 @@ export default async function render({ main, params, signal }) {
   const type = headers.get("x-stored-content-type") ?? "";
   const entries = [{ key, size }];
   const prefix = key.slice(0, key.lastIndexOf("/") + 1);
+  const modified = date(headers.get("last-modified") ?? "", true);
   const top = heading(
-    title,
+    [...title, versionId && [" ", badge("warn", `Version of ${modified}`)]],
     versionId &&
       h("a", { class: "button", href: address("object", { bucket, key }) }, "Current version"),
     !versionId &&
@@ -82,7 +84,7 @@ export default async function render({ main, params, signal }) {
   const encryption = encryptionOf(headers);
   const properties = facts([
     ["Size", [bytes(size), size > 1023 && muted(` (${number(size)} bytes)`)]],
-    ["Modified", date(headers.get("last-modified") ?? "")],
+    ["Modified", modified],
     ["Type", visible(type)],
     ["ETag", mono(headers.get("etag")?.replace(/^W\/|"/g, "") ?? "")],
     storedVersion ? ["Version", mono(storedVersion)] : null,
@@ -108,7 +110,7 @@ export default async function render({ main, params, signal }) {
   );
   const content = h("div", { class: "preview" });
   const versions = storedVersion && (await versionSection(bucket, key, signal, storedVersion));
-  fill(main, top, h("div", { class: "split" }, content, details), versions);
+  fill(main, top, h("div", { class: "split" }, h("div", {}, content, versions), details));
   await preview({ bucket, key, versionId, size, type, signal }).then(
     (nodes) => fill(content, nodes),
     (error) => fill(content, errorBox("The preview failed", error)),
@@ -159,7 +161,10 @@ function changeMetadata(path, stored, metadata) {
     await copyInPlace(path, headers);
     showPage();
   }
-  const note = h("small", {}, "Saving rewrites the object, which updates its modification time.");
+  const effect = stored.has("x-amz-version-id")
+    ? "Saving writes a new version, without the retention or legal hold of this one."
+    : "Saving rewrites the object, which updates its modification time.";
+  const note = h("small", {}, effect);
   openDialog("Edit metadata", [field("Content type", type), ...editor.content, note], {
     label: "Save",
     submit,

@@ -1,4 +1,4 @@
-// A bucket's settings: public access, policy, versioning, object lock, lifecycle, CORS and tags.
+// A bucket's settings. Public access, the policy and CORS are here; other sections have modules.
 
 import { hasCode, may, request } from "../api.js";
 import { errorBox, notify, openDialog } from "../dialogs.js";
@@ -20,7 +20,7 @@ import {
 } from "../dom.js";
 import { encryptionSection } from "../encryption.js";
 import { LIFECYCLE } from "../lifecycle.js";
-import { bucketLockSection } from "../object-lock.js";
+import { bucketLockSection, isLockEnabled } from "../object-lock.js";
 import { describePolicy, policyEditor, policyOf, principalsOf, statementsOf } from "../policy.js";
 import { quotaSection } from "../quota.js";
 import { address, go, showPage } from "../router.js";
@@ -60,25 +60,26 @@ export default async function render({ main, params }) {
     Object.fromEntries(actions.map((action) => [action, [`s3:${action}`, bucket]])),
   );
   const policy = allowed.GetBucketPolicy && (await getPolicy(path));
+  const lock = allowed.GetBucketObjectLockConfiguration
+    ? getConfiguration(path, "object-lock")
+    : undefined;
+  const hasLock = Boolean(await lock?.then(isLockEnabled, () => false));
   const pending = [
     policy !== false && publicAccess(bucket, policy, allowed),
     policy !== false && policySection(bucket, policy, allowed.PutBucketPolicy),
-    allowed.GetBucketVersioning && versioningSection(bucket, allowed.PutBucketVersioning),
-    allowed.GetBucketObjectLockConfiguration &&
-      bucketLockSection(bucket, allowed.PutBucketObjectLockConfiguration),
+    allowed.GetBucketVersioning && versioningSection(bucket, allowed.PutBucketVersioning, hasLock),
+    lock?.then((it) => bucketLockSection(bucket, it, allowed.PutBucketObjectLockConfiguration)),
     allowed.GetEncryptionConfiguration &&
       encryptionSection(bucket, allowed.PutEncryptionConfiguration),
-    quotaSection(bucket),
     allowed.GetLifecycleConfiguration &&
       ruleSection(path, LIFECYCLE, allowed.PutLifecycleConfiguration),
     allowed.GetBucketCORS && ruleSection(path, CORS, allowed.PutBucketCORS),
+  ];
+  const pendingSide = [
+    quotaSection(bucket),
     allowed.GetBucketTagging && tagSection(path, allowed.PutBucketTagging),
   ];
-  const sections = (await Promise.allSettled(pending)).map((result) =>
-    result.status === "fulfilled"
-      ? result.value
-      : errorBox("A setting failed to load", result.reason),
-  );
+  const [sections, side] = await Promise.all([pending, pendingSide].map(settle));
   function remove() {
     async function submit() {
       await request("DELETE", path);
@@ -99,13 +100,25 @@ export default async function render({ main, params }) {
     "Settings",
   ];
   const nothing =
-    !sections.some(Boolean) &&
+    ![...sections, ...side].some(Boolean) &&
     h("p", {}, "Your policies allow you to read none of this bucket's settings.");
   fill(
     main,
     heading(title, allowed.DeleteBucket && button("Delete bucket", remove, "trash")),
-    sections,
+    h("div", { class: "split" }, h("div", {}, sections), h("div", {}, side)),
     nothing,
+  );
+}
+
+/**
+ * The sections, with an error in the place of each that failed.
+ * @param {(Leaf | Promise<Leaf>)[]} pending
+ */
+async function settle(pending) {
+  return (await Promise.allSettled(pending)).map((result) =>
+    result.status === "fulfilled"
+      ? result.value
+      : errorBox("A setting failed to load", result.reason),
   );
 }
 
