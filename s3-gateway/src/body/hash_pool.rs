@@ -9,6 +9,9 @@
 //! until three quarters of the lanes have something to do. A body is *pressed* when it has ended or has no room for
 //! more bytes. The pool serves a pressed body at once, however few others there are. The body is no longer pressed when
 //! half of its bytes are hashed.
+//!
+//! A body in a lane is slower than one alone. While a machine has few bodies for its processors,
+//! each body therefore has a worker to itself.
 
 use std::{
     cmp::Reverse,
@@ -49,6 +52,9 @@ const LAST_BYTES: usize = 64 << 10;
 /// Workers together have this many lanes for each processor. A worker hashes more with more lanes, up to 6 GB/s with 16: of
 /// narrow ones it takes more to keep up with the network, and fewer wide ones have fuller lanes.
 const LANES_A_PROCESSOR: usize = 2;
+
+/// Bodies are hashed alone while there are this many processors for each.
+const PROCESSORS_PER_LONE_BODY: usize = 4;
 
 const _: () = assert!(BACKLOG_BYTES_MIN <= BACKLOG_BYTES_MAX);
 
@@ -207,13 +213,16 @@ struct HashPool {
     workers_max: usize,
     /// Lanes of a worker. One lane more would double the cost of a turn.
     lanes_max: usize,
+    /// Up to this many bodies have a worker each.
+    lone_bodies_max: usize,
 }
 
 /// The pool of this process.
 static POOL: LazyLock<HashPool> = LazyLock::new(|| {
     let processors = std::thread::available_parallelism().map_or(1, usize::from);
     let lanes = Digester::at_once();
-    HashPool::new(workers(processors, lanes), lanes)
+    let lone_bodies_max = processors / PROCESSORS_PER_LONE_BODY;
+    HashPool { lone_bodies_max, ..HashPool::new(workers(processors, lanes), lanes) }
 });
 
 /// How many workers there are at most. Half of the processors are left to the requests, however narrow the workers are.
@@ -224,12 +233,23 @@ fn workers(processors: usize, lanes: usize) -> usize {
 
 impl HashPool {
     fn new(workers_max: usize, lanes_max: usize) -> Self {
-        Self { queue: Mutex::default(), bodies: AtomicUsize::new(0), workers_max, lanes_max }
+        let bodies = AtomicUsize::new(0);
+        Self { queue: Mutex::default(), bodies, workers_max, lanes_max, lone_bodies_max: 0 }
+    }
+
+    /// The most workers, and the most lanes of each, for the bodies that there are now.
+    fn shape(&self) -> (usize, usize) {
+        let bodies = self.bodies.load(Relaxed);
+        if (1..=self.lone_bodies_max).contains(&bodies) {
+            (bodies, 1)
+        } else {
+            (self.workers_max, self.lanes_max)
+        }
     }
 
     /// The number of lanes that make a turn worth its cost: three quarters of those that could be filled.
     fn enough(&self) -> usize {
-        (self.lanes_max.min(self.bodies.load(Relaxed)) * 3).div_ceil(4)
+        (self.shape().1.min(self.bodies.load(Relaxed)) * 3).div_ceil(4)
     }
 
     /// How many bytes of each body may wait now.
@@ -245,7 +265,7 @@ impl HashPool {
             queue.listed.push_back(body.clone());
         }
         let is_worth = is_pressed || queue.listed.len() >= self.enough();
-        if is_worth && queue.workers < self.workers_max {
+        if is_worth && queue.workers < self.shape().0 {
             queue.workers += 1;
             drop(queue);
             // The worker is made here, so that dropping it corrects the count even when it never runs. A worker that
@@ -380,7 +400,8 @@ impl HashWorker {
     fn fill(&mut self, lanes: &mut Vec<HashLane>) -> bool {
         let pool = self.pool;
         let mut queue = pool.queue.lock();
-        let free = pool.lanes_max - lanes.len();
+        let (_, lanes_max) = pool.shape();
+        let free = lanes_max.saturating_sub(lanes.len());
         if free > 0 && queue.listed.len() > free {
             let rank = |body: &SharedBody| {
                 let inner = body.lock();
@@ -389,13 +410,14 @@ impl HashWorker {
             };
             queue.listed.make_contiguous().sort_by_cached_key(rank);
         }
-        while lanes.len() < pool.lanes_max {
+        while lanes.len() < lanes_max {
             let Some(body) = queue.listed.pop_front() else { break };
             lanes.extend(HashLane::of(body));
         }
         self.others_wait = !queue.listed.is_empty();
         let is_pressed = || lanes.iter().any(|lane| lane.body.lock().is_pressed());
-        if lanes.is_empty() || !(lanes.len() >= pool.enough() || is_pressed()) {
+        let enough = pool.enough().min(lanes_max);
+        if lanes.is_empty() || !(lanes.len() >= enough || is_pressed()) {
             queue.workers -= 1;
             self.counted = false;
             drop(queue);

@@ -179,3 +179,23 @@ fn narrow_workers_are_more() {
     assert_eq!((of(64), of(8)), ([8, 16, 32], [1, 2, 4]));
     assert_eq!((of(2), of(1)), ([1; 3], [1; 3]));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn few_bodies_have_a_worker_each_and_more_share_lanes() {
+    let pool = HashPool { lone_bodies_max: 3, ..HashPool::new(1, 8) };
+    let pool: &'static HashPool = Box::leak(Box::new(pool));
+    let mut idle = Vec::new();
+    for shape in [(1, 1), (2, 1), (3, 1), (1, 8)] {
+        idle.push(PooledBody::within(pool, Box::new(Digester::new(None))));
+        assert_eq!(pool.shape(), shape);
+    }
+    drop(idle);
+    // The bodies end one after the other, so the pool changes its shape while it hashes.
+    let bodies: Vec<Bytes> = (1..=6).map(|n| body(n * 1_000_003, n)).collect();
+    let uploads = bodies.iter().map(|body| tokio::spawn(upload(pool, body.clone())));
+    for (body, hashes) in bodies.iter().zip(futures::future::join_all(uploads).await) {
+        let mut alone = Digester::new(None);
+        alone.update(body);
+        assert_eq!(hashes.expect("it ends").finish(), alone.finish());
+    }
+}
