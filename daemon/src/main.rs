@@ -22,6 +22,7 @@ use holdfast_daemon::{
         allocator,
         ending::{Ending, STOPPED},
         program::Program,
+        runtimes::Runtimes,
     },
 };
 use holdfast_tls::Certs;
@@ -113,22 +114,22 @@ fn run_with(cli: &Cli, translated: &Translated) -> Result<Ending, FatalError> {
     plant(&env)?;
     let handed_over = handover::leave_root(&config)?;
     output::queue_panics();
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
-    let runtime = runtime.map_err(|e| machine("cannot start threads", e))?;
-    let within = runtime.enter();
+    let runtimes = Runtimes::start(config.runtimes);
+    let runtimes = runtimes.map_err(|e| machine("cannot start threads", e))?;
+    let within = runtimes.first.enter();
     let telemetry = telemetry::start(&env, config.listen.port)?;
     drop(within);
     translated.log_lines.iter().chain(&handed_over).for_each(|line| tracing::info!("{line}"));
     let notes =
         notes.into_iter().map(|note| translated.in_their_words(FatalError::new(note, "")).cause);
     translated.notes.iter().cloned().chain(notes).for_each(|note| tracing::warn!("{note}"));
-    let outcome = runtime.block_on(async {
+    let outcome = runtimes.first.block_on(async {
         let stop = stop_signal().map_err(|e| machine("cannot install signal handlers", e))?;
-        run::run(config, &env, stop, Arc::new(check_start)).await
+        run::run(config, &env, stop, Arc::new(check_start), runtimes.others()).await
     });
     telemetry.end();
     // Only background work is left, which a crash would end in the same way.
-    runtime.shutdown_background();
+    runtimes.abandon();
     outcome
 }
 

@@ -32,7 +32,7 @@ use holdfast_types::{
     ClusterId, ClusterLevel, NodeIndex, SharedLevel,
     seam::{Clock, Random},
 };
-use tokio::{net::TcpListener, sync::watch, task::JoinHandle};
+use tokio::{net::TcpListener, runtime::Handle, sync::watch, task::JoinHandle};
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
@@ -105,6 +105,8 @@ struct Process {
     console: ConsoleListener,
     /// The cluster level that drives are marked with, and below which peers are refused.
     level_mark: SharedLevel,
+    /// The runtimes that share the work with the one that [`run`] was called on.
+    other_runtimes: Vec<Handle>,
 }
 
 /// The parts that run until the end.
@@ -137,8 +139,9 @@ pub async fn run(
     env: &HashMap<String, String>,
     mut stop: StopSignal,
     check: StartCheck,
+    other_runtimes: Vec<Handle>,
 ) -> Result<Ending, FatalError> {
-    let process = Process::new(config, env, check)?;
+    let process = Process::new(config, env, check, other_runtimes)?;
     let _health_url = container::publish_health_url(&process.config)
         .inspect_err(|error| tracing::debug!("cannot publish the health check's URL: {error}"));
     // A process that is told to end while it starts has nothing to undo. systemd watches one that was restarted in its place from
@@ -175,6 +178,7 @@ impl Process {
         config: Config,
         env: &HashMap<String, String>,
         check: StartCheck,
+        other_runtimes: Vec<Handle>,
     ) -> Result<Self, FatalError> {
         let clock: Arc<dyn Clock> = Arc::new(SystemClock::default());
         if clock.wall_micros() < EARLIEST_MICROS {
@@ -208,6 +212,7 @@ impl Process {
             end_orders: EndOrders::new(check),
             console: ConsoleListener::default(),
             level_mark: SharedLevel::default(),
+            other_runtimes,
             clock,
             random: Arc::new(SystemRandom),
             root,
@@ -407,6 +412,7 @@ impl Process {
             scheme: self.config.scheme(),
             dialer: self.faults.dialer(name, self.certs.clone()),
             read_chunk_bytes: transfer_sizes(&self.config).chunk_bytes,
+            other_runtimes: self.other_runtimes.clone(),
         })
     }
 
@@ -434,6 +440,7 @@ impl Process {
             open_files::take_all(),
             transfer_sizes(&self.config),
             stop.subscribe(),
+            self.other_runtimes.clone(),
         );
         (tokio::spawn(serving), stop)
     }

@@ -87,6 +87,30 @@ def test_large_tls_buffers_carry_uploads_and_downloads():
         assert get(reader, "model") == get(writer, "model") == BODY
 
 
+@pytest.mark.parametrize("part", ["drives", "links"])
+def test_a_delay_slows_every_write_and_changes_no_byte(part):
+    with shared(2, 1) as cluster:
+        cluster.bench("put", "--objects", 1)
+        cluster.fault("delay", part)
+        assert cluster.bench("put", "--objects", 20, "--concurrency", 1)["latency_ms"]["p50"] >= 5
+        assert cluster.bench("get", "--size", "4MiB", "--objects", 2)["objects_done"] == 2
+        cluster.fault("delay", part, "--off")
+        assert cluster.bench("get", "--size", "4MiB", "--objects", 2)["objects_done"] == 2
+
+
+def test_small_requests_stay_within_their_budget_of_calls():
+    """A PUT is an Accept and a Settle for each peer, and a GET asks each drive at most once."""
+    with shared(2, 2) as cluster:
+        put = cluster.bench("put", "--objects", 1000, "--serial")["serial"]
+        get = cluster.bench("get", "--objects", 1000, "--serial")["serial"]
+    # Probes and other background work get the margin.
+    assert 0 < put["peer_calls_per_object"] < 3 and 3 <= put["drive_requests_per_object"] < 10, put
+    assert get["peer_calls_per_object"] < 2 and 2 <= get["drive_requests_per_object"] < 6, get
+    shares = {resource["name"]: resource["share"] for resource in put["resources"]}
+    for name in ("drive lock", "log thread", "serving exchange", "calling exchange"):
+        assert 0 < shares[name] < 1, shares
+
+
 def test_bench_reports_threads_and_a_tcp_copy():
     with shared(1, 2) as cluster:
         report = cluster.bench("put", "--size", "2MiB", "--objects", 8, "--concurrency", 2)

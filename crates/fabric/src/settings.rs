@@ -101,6 +101,10 @@ pub(crate) const CALL_BYTES_MAX: usize = 512 << 20;
 /// [`MESSAGE_BYTES_MAX`] in flight, which bounds the memory.
 pub(crate) const STREAMS_MAX: usize = 1024;
 
+/// The most exchanges that a node serves: those of 4,096 sessions. Every runtime of every peer has
+/// a session, so exchanges must not use up the limit for shard streams.
+pub(crate) const EXCHANGES_MAX: usize = 4096 * CONTROL_CONNECTIONS;
+
 /// One message of a shard stream: one of the largest blocks, or several smaller ones.
 pub const MESSAGE_BYTES_MAX: usize = limits::BLOCK_BYTES_MAX as usize + 1024;
 

@@ -14,9 +14,11 @@
 //! root there are no spans below it ([`is_wanted`]).
 
 mod context;
+mod counters;
 mod sampling;
 
 pub use context::{Context, incoming, outgoing};
+pub use counters::Counter;
 pub use sampling::{Sampling, install, root};
 #[doc(hidden)]
 pub use tracing;

@@ -14,7 +14,7 @@ use holdfast_types::{
     NodeIndex, Quorum,
     seam::{Clock, Random},
 };
-use tokio::sync::watch;
+use tokio::{runtime::Handle, sync::watch};
 
 use crate::cluster::bootstrap::NodeSurvey;
 
@@ -37,6 +37,8 @@ pub struct Links {
     pub dialer: Arc<dyn Dialer>,
     /// The chunk size of shard streams that this process reads.
     pub read_chunk_bytes: usize,
+    /// The other runtimes of this process, each of which gets its own connections.
+    pub other_runtimes: Vec<Handle>,
 }
 
 /// Makes and keeps one link to each of the other nodes.
@@ -63,7 +65,7 @@ impl Peers {
         let links = &self.links;
         let url = format!("{}://{}", links.scheme.name(), authority_of(url));
         let start = |url: &String| {
-            Arc::new(RemoteNode::start(RemoteConfig {
+            let config = RemoteConfig {
                 url: url.clone(),
                 key: links.key.clone(),
                 here: links.here.clone(),
@@ -71,7 +73,8 @@ impl Peers {
                 random: links.random.clone(),
                 dialer: links.dialer.clone(),
                 read_chunk_bytes: links.read_chunk_bytes,
-            }))
+            };
+            Arc::new(RemoteNode::start_with_runtimes(config, &links.other_runtimes))
         };
         self.known.entry(url).or_insert_with_key(start).clone()
     }

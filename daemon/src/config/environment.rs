@@ -16,7 +16,7 @@ use crate::failure::FatalError;
 const PREFIX: &str = "HOLDFAST_";
 
 /// The settings of the daemon and of adminctl, without the prefix.
-const KNOWN: [&str; 51] = [
+const KNOWN: [&str; 52] = [
     "ADDRESS",
     "ARBITERS",
     "AUDIT_FILE",
@@ -63,6 +63,7 @@ const KNOWN: [&str; 51] = [
     "REQUESTS",
     "ROOT_PASSWORD",
     "ROOT_USER",
+    "RUNTIMES",
     "SABOTAGE",
     "SCALE",
     "STALE_UPLOADS_EXPIRY",

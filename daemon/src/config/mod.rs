@@ -13,7 +13,7 @@ pub mod generated_secrets;
 pub mod kms;
 pub mod minio;
 mod names;
-mod numbers;
+pub(crate) mod numbers;
 pub mod openid;
 pub mod own_addresses;
 mod proxies;
@@ -52,8 +52,8 @@ use self::{
     console::ConsoleSettings,
     kms::KmsSettings,
     numbers::{
-        parse_arbiters, parse_memory, parse_read_cache, parse_requests, parse_scale,
-        parse_uploads_expiry,
+        parse_arbiters, parse_memory, parse_read_cache, parse_requests, parse_runtimes,
+        parse_scale, parse_uploads_expiry,
     },
     openid::OpenIdSettings,
     secrets::{cluster_secret, root_keys},
@@ -106,6 +106,8 @@ pub struct Config {
     pub region: Option<String>,
     /// Actor threads; `None` to follow the numbers of drives and processors.
     pub arbiters: Option<usize>,
+    /// Tokio runtimes; `None` to follow the number of processors.
+    pub runtimes: Option<usize>,
     /// Memory that the process may use; `None` for all that the machine or container has.
     pub memory_bytes: Option<u64>,
     /// The size of the read cache; `None` to follow the memory.
@@ -178,6 +180,7 @@ impl Config {
             },
             region: env("HOLDFAST_REGION").map(region::parse).transpose()?,
             arbiters: env("HOLDFAST_ARBITERS").map(parse_arbiters).transpose()?,
+            runtimes: env("HOLDFAST_RUNTIMES").map(parse_runtimes).transpose()?,
             memory_bytes: env("HOLDFAST_MEMORY").map(parse_memory).transpose()?,
             read_cache_bytes: env("HOLDFAST_READ_CACHE").map(parse_read_cache).transpose()?,
             requests: env("HOLDFAST_REQUESTS").map(parse_requests).transpose()?,
@@ -471,6 +474,7 @@ mod tests {
             (&["--address", "9000"], vec![], "not HOST:PORT"),
             (&["--address", ":0"], vec![], "not HOST:PORT"),
             (&[], vec![("HOLDFAST_ARBITERS", "0")], "HOLDFAST_ARBITERS"),
+            (&[], vec![("HOLDFAST_RUNTIMES", "17")], "HOLDFAST_RUNTIMES"),
             (
                 &[],
                 vec![("HOLDFAST_MEMORY", "2 GiBs")],

@@ -9,6 +9,9 @@ use crate::failure::FatalError;
 /// The most actor threads, more than any node has drives.
 const ARBITERS_MAX: usize = 256;
 
+/// Every runtime opens its own connections to every peer, so their number is limited.
+pub(crate) const RUNTIMES_MAX: usize = 16;
+
 /// A node needs at least this much memory.
 const MEMORY_BYTES_MIN: u64 = 256 << 20;
 
@@ -20,6 +23,10 @@ const SCALE_MAX: u32 = 1 << 16;
 
 pub(super) fn parse_arbiters(text: &str) -> Result<usize, FatalError> {
     parse_count("HOLDFAST_ARBITERS", text, ARBITERS_MAX)
+}
+
+pub(super) fn parse_runtimes(text: &str) -> Result<usize, FatalError> {
+    parse_count("HOLDFAST_RUNTIMES", text, RUNTIMES_MAX)
 }
 
 pub(super) fn parse_requests(text: &str) -> Result<usize, FatalError> {

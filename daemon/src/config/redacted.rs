@@ -42,6 +42,7 @@ pub fn settings(config: &Config) -> BTreeMap<String, String> {
         ("HOLDFAST_CORS_ALLOW_ORIGIN", config.cors_origins.as_ref().map(|all| all.join(","))),
         ("HOLDFAST_REGION", region.clone()),
         ("HOLDFAST_ARBITERS", arbiters.map(|count| count.to_string())),
+        ("HOLDFAST_RUNTIMES", config.runtimes.map(|count| count.to_string())),
         ("HOLDFAST_MEMORY", memory_bytes.map(|bytes| bytes.to_string())),
         ("HOLDFAST_READ_CACHE", config.read_cache_bytes.map(|bytes| bytes.to_string())),
         ("HOLDFAST_REQUESTS", requests.map(|count| count.to_string())),

@@ -1,21 +1,22 @@
-//! A disk whose calls wait while it hangs.
+//! A disk whose calls wait while it hangs, and take longer while it is delayed.
 
 use std::{path::Path, sync::Arc};
 
 use holdfast_drive::device::{Access, DeviceHealth, Disk, DiskError, DiskFile, Space};
 use holdfast_types::DriveIo;
 
-use super::Switch;
+use super::{DELAY, Switch};
 
 /// Wraps a disk; sled's own files below [`Disk::local_path`] are not covered.
 pub(super) struct HangingDisk {
     inner: Arc<dyn Disk>,
     hang: Arc<Switch>,
+    delay: Arc<Switch>,
 }
 
 impl HangingDisk {
-    pub(super) const fn new(inner: Arc<dyn Disk>, hang: Arc<Switch>) -> Self {
-        Self { inner, hang }
+    pub(super) const fn new(inner: Arc<dyn Disk>, hang: Arc<Switch>, delay: Arc<Switch>) -> Self {
+        Self { inner, hang, delay }
     }
 
     fn now(&self) -> &dyn Disk {
@@ -24,7 +25,7 @@ impl HangingDisk {
     }
 
     fn wrap(&self, file: Arc<dyn DiskFile>) -> Arc<dyn DiskFile> {
-        Arc::new(HangingFile { inner: file, hang: self.hang.clone() })
+        Arc::new(HangingFile { inner: file, hang: self.hang.clone(), delay: self.delay.clone() })
     }
 }
 
@@ -81,11 +82,15 @@ impl Disk for HangingDisk {
 struct HangingFile {
     inner: Arc<dyn DiskFile>,
     hang: Arc<Switch>,
+    delay: Arc<Switch>,
 }
 
 impl HangingFile {
     fn now(&self) -> &dyn DiskFile {
         self.hang.wait();
+        if self.delay.is_on() {
+            std::thread::sleep(DELAY);
+        }
         &*self.inner
     }
 }
@@ -105,7 +110,8 @@ impl DiskFile for HangingFile {
 
     fn try_read_at(&self, offset: u64, buf: &mut [u8]) -> Result<bool, DiskError> {
         // This call never waits, by its contract. A disk that hangs cannot be read without waiting.
-        if self.hang.is_on() { Ok(false) } else { self.inner.try_read_at(offset, buf) }
+        let would_wait = self.hang.is_on() || self.delay.is_on();
+        if would_wait { Ok(false) } else { self.inner.try_read_at(offset, buf) }
     }
 
     fn write_at(&self, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {

@@ -14,7 +14,7 @@ use tokio::{
     time::{Sleep, sleep},
 };
 
-use super::{Faults, LOOK_AGAIN, Switch};
+use super::{Faults, LOOK_AGAIN, Switch, delay::DelayLine};
 
 /// A dialer whose links may be cut.
 pub(super) struct CutDialer {
@@ -29,12 +29,13 @@ impl Dialer for CutDialer {
         let peer = uri.authority().map(ToString::to_string).unwrap_or_default();
         let cut = self.faults.switch(|| format!("cut-{}-{peer}", self.from)).unwrap_or_default();
         let dialer = self.dialer.clone();
+        let delay = DelayLine::new(self.faults.delay_links.clone());
         Box::pin(async move {
             while cut.is_on() {
                 sleep(LOOK_AGAIN).await;
             }
             let stream = dialer.connect(uri).await?;
-            Ok(Box::new(CutStream { stream, cut, pause: None }) as Box<dyn Connection>)
+            Ok(Box::new(CutStream { stream, cut, pause: None, delay }) as Box<dyn Connection>)
         })
     }
 }
@@ -44,6 +45,7 @@ struct CutStream<S> {
     stream: S,
     cut: Arc<Switch>,
     pause: Option<Pin<Box<Sleep>>>,
+    delay: DelayLine,
 }
 
 impl<S> CutStream<S> {
@@ -64,7 +66,8 @@ impl<S: AsyncRead + Unpin> AsyncRead for CutStream<S> {
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         ready!(self.poll_whole(cx));
-        Pin::new(&mut self.stream).poll_read(cx, buf)
+        let this = &mut *self;
+        this.delay.poll_read(&mut this.stream, cx, buf)
     }
 }
 

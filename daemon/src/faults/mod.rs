@@ -8,14 +8,18 @@
 //! |---|---|
 //! | `hang-%path%of%drive` | every call to the drive's files waits |
 //! | `cut-HOST:PORT-HOST:PORT` | what the first node dials to the second neither connects nor moves |
+//! | `delay-drives-PID` | every call to a file of the process's drives takes 5 ms longer |
+//! | `delay-links-PID` | round trips on the connections that the process dials take 5 ms longer |
+//! | `count-PID` | the [`Counter`]s run; afterwards, `count-PID.json` has their totals |
 
+mod delay;
 mod disk;
 mod link;
 
 use std::{
     collections::{BTreeMap, HashMap},
     fs,
-    path::PathBuf,
+    path::{Path, PathBuf},
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, Ordering},
@@ -26,6 +30,8 @@ use std::{
 use holdfast_drive::device::Disk;
 use holdfast_fabric::{Dialer, TcpDialer};
 use holdfast_tls::Certs;
+use holdfast_trace::Counter;
+use rustix::time::{ClockId, clock_gettime};
 
 use crate::server::tls::TlsDialer;
 
@@ -37,6 +43,12 @@ const SETTING: &str = "HOLDFAST_FAULTS";
 
 /// The folder is read this often, and calls that a fault holds up look again after this time.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
+
+/// What a delayed drive or link adds. It is long enough to outweigh a busy machine's own delays.
+const DELAY: Duration = Duration::from_millis(5);
+
+/// The name of the switch for the counters, without the process ID.
+const COUNT: &str = "count-";
 
 /// One fault that may be in effect.
 #[derive(Debug, Default)]
@@ -62,6 +74,8 @@ impl Switch {
 pub struct Faults {
     folder: Option<PathBuf>,
     switches: Mutex<BTreeMap<String, Arc<Switch>>>,
+    delay_drives: Arc<Switch>,
+    delay_links: Arc<Switch>,
 }
 
 impl Faults {
@@ -76,6 +90,12 @@ impl Faults {
     fn watching(folder: PathBuf) -> Arc<Self> {
         tracing::warn!(folder = %folder.display(), "fault injection is enabled in this process");
         let faults = Arc::new(Self { folder: Some(folder), ..Self::default() });
+        let pid = std::process::id();
+        faults.switches().extend([
+            (format!("delay-drives-{pid}"), faults.delay_drives.clone()),
+            (format!("delay-links-{pid}"), faults.delay_links.clone()),
+            (format!("{COUNT}{pid}"), Arc::default()),
+        ]);
         let watched = Arc::downgrade(&faults);
         std::thread::spawn(move || {
             while let Some(faults) = watched.upgrade() {
@@ -90,7 +110,7 @@ impl Faults {
     /// Wraps `disk`, so that it can hang.
     pub fn disk(&self, path: &str, disk: Arc<dyn Disk>) -> Arc<dyn Disk> {
         match self.switch(|| format!("hang-{}", path.replace('/', "%"))) {
-            Some(hang) => Arc::new(HangingDisk::new(disk, hang)),
+            Some(hang) => Arc::new(HangingDisk::new(disk, hang, self.delay_drives.clone())),
             None => disk,
         }
     }
@@ -124,6 +144,9 @@ impl Faults {
                 continue;
             }
             switch.0.store(wanted, Ordering::Relaxed);
+            if name.starts_with(COUNT) {
+                switch_counters(wanted, &folder.join(format!("{name}.json")));
+            }
             let confirmed = if wanted { fs::write(&seen, "") } else { fs::remove_file(&seen) };
             if let Err(error) = confirmed {
                 tracing::debug!(%error, "cannot acknowledge an injected fault");
@@ -135,6 +158,20 @@ impl Faults {
     /// No panic leaves the map half changed.
     fn switches(&self) -> MutexGuard<'_, BTreeMap<String, Arc<Switch>>> {
         self.switches.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Starts the counters, or stops them and writes their totals to `totals_file`.
+fn switch_counters(on: bool, totals_file: &Path) {
+    if on {
+        return Counter::start_all(|| {
+            let time = clock_gettime(ClockId::ThreadCPUTime);
+            time.tv_sec.unsigned_abs() * 1_000_000_000 + time.tv_nsec.unsigned_abs()
+        });
+    }
+    let totals: BTreeMap<_, _> = Counter::stop_all().into_iter().collect();
+    if let Err(error) = fs::write(totals_file, serde_json::json!(totals).to_string()) {
+        tracing::warn!(%error, "cannot write the totals of the counters");
     }
 }
 

@@ -94,8 +94,9 @@ impl ConsoleListener {
         let connections = open_files::connections(open_files::raise_open_files());
         let connections = connections.div_ceil(CONNECTIONS_SHARE);
         let sizes = crate::system::sizing::TransferSizes::SMALL;
+        let stop = self.stop.subscribe();
         let serving =
-            listener::serve(socket, router, acceptor, connections, sizes, self.stop.subscribe());
+            listener::serve(socket, router, acceptor, connections, sizes, stop, Vec::new());
         *self.task.lock() = Some(tokio::spawn(serving));
     }
 

@@ -18,6 +18,7 @@ use hyper_util::{
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::{TcpListener, TcpStream},
+    runtime::Handle,
     sync::watch,
     time::Instant,
 };
@@ -111,6 +112,8 @@ fn not_bound(listen: Listen, error: &std::io::Error) -> FatalError {
 /// Serves connections until `stop`. Then it accepts no more of them, and open ones have [`DRAIN`] to complete their
 /// requests. With an acceptor all connections use TLS. Clients may be busy on `connections` of them at a time, and idle
 /// ones make room for others, as [`ClientConnections`] says.
+///
+/// Connections are spread over this runtime and `other_runtimes`, and stay where they began.
 pub async fn serve(
     listener: TcpListener,
     router: Arc<RequestRouter>,
@@ -118,8 +121,11 @@ pub async fn serve(
     connections: usize,
     sizes: TransferSizes,
     mut stop: watch::Receiver<bool>,
+    other_runtimes: Vec<Handle>,
 ) {
-    let (open, clients) = (TaskTracker::new(), ClientConnections::new(connections));
+    let open = TaskTracker::new();
+    let elsewhere: Vec<_> = other_runtimes.into_iter().map(|it| (it, TaskTracker::new())).collect();
+    let clients = ClientConnections::new(connections);
     let handler =
         ConnectionHandler { server: Arc::new(server()), router: router.clone(), acceptor, sizes };
     let (mut failed, mut full) = (Reminder::default(), Reminder::default());
@@ -147,12 +153,22 @@ pub async fn serve(
             }
             continue;
         };
-        open.spawn(handler.clone().open(stream, place, stop.clone()));
+        let idlest = elsewhere.iter().min_by_key(|(_, tasks)| tasks.len());
+        match idlest.filter(|(_, tasks)| tasks.len() < open.len()) {
+            Some((runtime, tasks)) => {
+                tasks.spawn_on(handler.clone().adopt(stream, place, stop.clone()), runtime)
+            }
+            None => open.spawn(handler.clone().open(stream, place, stop.clone())),
+        };
     }
     drop(listener);
     handler.router.drain();
-    open.close();
-    let drained = tokio::time::timeout(DRAIN, open.wait()).await;
+    let ends = elsewhere.iter().map(|(_, tasks)| tasks).chain([&open]).map(|tasks| {
+        tasks.close();
+        tasks.wait()
+    });
+    let ends = futures::future::join_all(ends);
+    let drained = tokio::time::timeout(DRAIN, ends).await;
     if drained.is_err() {
         tracing::warn!("some connections did not finish within {DRAIN:?} and were closed");
     }
@@ -182,6 +198,14 @@ struct ConnectionHandler {
 }
 
 impl ConnectionHandler {
+    /// Serves a connection that another runtime accepted, and moves its socket to this one's epoll.
+    async fn adopt(self, stream: TcpStream, place: ConnectionPermit, stop: watch::Receiver<bool>) {
+        match stream.into_std().and_then(TcpStream::from_std) {
+            Ok(stream) => self.open(stream, place, stop).await,
+            Err(error) => tracing::warn!("cannot move a connection to its runtime: {error}"),
+        }
+    }
+
     async fn open(
         self,
         stream: TcpStream,

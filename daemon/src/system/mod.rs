@@ -4,6 +4,7 @@
 //! |---|---|
 //! | [`resources`] | the memory, processors and capacities that there are |
 //! | [`sizing`] | what is taken on at a time, and how large things are made |
+//! | [`runtimes`] | the tokio runtimes |
 //! | [`open_files`] | how many connections the open files allow |
 //! | [`allocator`] | where memory comes from |
 //! | [`clock_and_random`] | the real clock and randomness |
@@ -17,5 +18,6 @@ pub mod ending;
 pub mod open_files;
 pub mod program;
 pub mod resources;
+pub mod runtimes;
 pub mod sizing;
 pub mod user;

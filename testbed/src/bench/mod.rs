@@ -11,6 +11,7 @@
 //! | [`schedule`] | when the requests of an open loop are due |
 //! | [`servers`], [`timeline`] | CPU, memory and drive bytes of the servers, in all and over time |
 //! | [`threads`], [`tcp_copy`] | usable cores and context switches; the cost of a plain TCP copy |
+//! | [`serial`] | the shares of locks and single tasks, and counts for each object |
 //! | [`report`] | table and JSON |
 //! | [`compare`] | two files of reports as ratios |
 //! | [`encryption`] | what SSE-S3 adds to the cost of the same load |
@@ -32,7 +33,7 @@ use tokio_rustls::TlsConnector;
 
 pub use holdfast_sigv4::sign;
 
-use crate::cluster::Cluster;
+use crate::{cluster::Cluster, fault::control};
 
 use self::{
     client::{PAGE_KEYS_MAX, Target},
@@ -40,6 +41,7 @@ use self::{
     load::{Load, Objects, Progress},
     mix::{Mix, Operation},
     report::Report,
+    serial::SerialCost,
     servers::Servers,
     threads::ThreadSnapshot,
     timeline::Timeline,
@@ -59,6 +61,7 @@ pub mod prepare;
 pub mod report;
 mod schedule;
 pub mod seen;
+mod serial;
 mod servers;
 mod tcp_copy;
 #[cfg(test)]
@@ -170,6 +173,9 @@ pub struct Args {
     /// Also hash and sign the bodies of PUT requests.
     #[arg(long)]
     sign_payload: bool,
+    /// Have the daemons measure their serial sections and count requests, which costs some CPU.
+    #[arg(long, requires = "dir", conflicts_with = "pids")]
+    serial: bool,
     /// Print JSON.
     #[arg(long)]
     json: bool,
@@ -213,15 +219,21 @@ async fn measure(args: &Args) -> Result<Report> {
     let follow = (!servers.is_empty())
         .then(|| timeline.follow(Arc::clone(&servers), Arc::clone(&progress), every));
     let clients = load::connected(&load, &targets).await;
+    let counted = args.dir.as_deref().filter(|_| args.serial);
+    counted.map(control::start_counters).transpose()?;
     let threads_before = ThreadSnapshot::take(&pids);
     let (before, begin) = (servers.usage(), Instant::now());
     let seen = load::run(&load, clients, &progress).await;
     let (took, after) = (begin.elapsed(), servers.usage());
-    let threads = ThreadSnapshot::take(&pids).cost_since(&threads_before, seen.objects);
+    let threads_after = ThreadSnapshot::take(&pids);
+    let threads = threads_after.cost_since(&threads_before, seen.objects);
+    let serial = counted.map(control::stop_counters).transpose()?.map(|counters| {
+        SerialCost::new(&counters, &threads_after.nanos_since(&threads_before), seen.objects)
+    });
     bar.abort();
     follow.inspect(tokio::task::AbortHandle::abort);
     let cost = (!servers.is_empty()).then(|| servers.cost(before, after));
-    Ok(Report { threads, ..Report::new(&load, seen, took, cost, timeline.points()) })
+    Ok(Report { threads, serial, ..Report::new(&load, seen, took, cost, timeline.points()) })
 }
 
 fn load_of(args: &Args) -> Load {

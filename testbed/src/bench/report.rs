@@ -6,8 +6,8 @@ use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    load::Load, mix::Operation, seen::Seen, servers::Cost, threads::ThreadCost, timeline::Point,
-    units::show_size,
+    load::Load, mix::Operation, seen::Seen, serial::SerialCost, servers::Cost, threads::ThreadCost,
+    timeline::Point, units::show_size,
 };
 
 /// What a run gave.
@@ -66,6 +66,8 @@ pub struct Report {
     pub server_peak_mib_together: Option<f64>,
     /// Context switches and usable cores, when the servers' pids are known.
     pub threads: Option<ThreadCost>,
+    /// Serial resources and counts, with `--serial`.
+    pub serial: Option<SerialCost>,
     /// CPU seconds of a plain TCP copy of one GB, measured after a run with large objects.
     pub tcp_copy_cpu_seconds_per_gb: Option<f64>,
     /// The servers' CPU time for a byte, as a multiple of that of the TCP copy.
@@ -164,6 +166,7 @@ impl Report {
             read_kib_per_object: kib(|cost| cost.read_mib),
             server_peak_mib_together: cost.as_ref().map(|cost| cost.server_peak_mib.iter().sum()),
             threads: None,
+            serial: None,
             tcp_copy_cpu_seconds_per_gb: None,
             server_cpu_per_tcp_copy: None,
             timeline,
@@ -244,6 +247,9 @@ impl fmt::Display for Report {
         }
         if let Some(threads) = &self.threads {
             writeln!(f, "  threads     {threads}")?;
+        }
+        if let Some(serial) = &self.serial {
+            write!(f, "{serial}")?;
         }
         if let Some((copy, ratio)) =
             self.tcp_copy_cpu_seconds_per_gb.zip(self.server_cpu_per_tcp_copy)

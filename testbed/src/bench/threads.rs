@@ -5,6 +5,8 @@ use std::{collections::BTreeMap, fmt, fs};
 
 use serde::Serialize;
 
+use super::serial::ThreadNanos;
+
 /// The beginnings of the names of threads whose work no other thread can take over.
 const ARBITER_THREAD: &str = "actix-rt";
 const LOG_THREAD: &str = "hf-log";
@@ -67,6 +69,16 @@ impl ThreadSnapshot {
             usable_cores_by_arbiters: lowest(ARBITER_THREAD),
             usable_cores_by_log_threads: lowest(LOG_THREAD),
         })
+    }
+
+    /// The CPU time of all servers since `before`.
+    pub(super) fn nanos_since(&self, before: &Self) -> ThreadNanos {
+        let threads: Vec<_> = self.0.keys().flat_map(|pid| self.used_since(before, *pid)).collect();
+        let sum = |kind: &str| -> u64 {
+            let of_kind = threads.iter().filter(|(name, _)| name.starts_with(kind));
+            of_kind.map(|(_, used)| used.cpu_nanos).sum()
+        };
+        ThreadNanos { all: sum(""), arbiters: sum(ARBITER_THREAD), log_threads: sum(LOG_THREAD) }
     }
 
     fn used_since(&self, before: &Self, pid: u32) -> Vec<(&str, ThreadUsage)> {

@@ -2,6 +2,7 @@
 //! `faults`, and tells by a file of the same name with `.on` added that it has seen them.
 
 use std::{
+    collections::BTreeMap,
     fs,
     path::{Path, PathBuf},
     time::Duration,
@@ -39,6 +40,55 @@ pub(super) fn cut(dir: &Path, node: usize, other: usize, on: bool) -> Result<()>
     write(dir, &format!("cut-{two}-{one}"), on)?;
     tell(dir, node, &format!("cut-{one}-{two}"), on)?;
     seen(dir, other, &format!("cut-{two}-{one}"), on)
+}
+
+/// What `testbed fault delay` slows down.
+#[derive(clap::ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DelayedPart {
+    /// Every I/O call.
+    Drives,
+    /// Every round trip between nodes.
+    Links,
+}
+
+pub(super) fn delay(dir: &Path, part: DelayedPart, on: bool) -> Result<()> {
+    let switch = match part {
+        DelayedPart::Drives => "delay-drives",
+        DelayedPart::Links => "delay-links",
+    };
+    set_on_all_nodes(dir, switch, on).map(drop)
+}
+
+/// Starts the counters of all running nodes at zero.
+pub(crate) fn start_counters(dir: &Path) -> Result<()> {
+    // An interrupted run may have left them on.
+    set_on_all_nodes(dir, "count", false)?;
+    set_on_all_nodes(dir, "count", true).map(drop)
+}
+
+/// Stops the counters, and returns their sums over all running nodes.
+pub(crate) fn stop_counters(dir: &Path) -> Result<BTreeMap<String, u64>> {
+    let mut sums = BTreeMap::new();
+    for name in set_on_all_nodes(dir, "count", false)? {
+        let file = dir.join(FAULTS_FOLDER).join(format!("{name}.json"));
+        let bytes = fs::read(&file).with_context(|| format!("read {}", file.display()))?;
+        let totals: BTreeMap<String, u64> = serde_json::from_slice(&bytes)?;
+        for (counter, total) in totals {
+            *sums.entry(counter).or_default() += total;
+        }
+    }
+    Ok(sums)
+}
+
+/// Sets a switch that each running daemon has. Returns the names of the control files.
+fn set_on_all_nodes(dir: &Path, switch: &str, on: bool) -> Result<Vec<String>> {
+    let cluster = Cluster::load(dir)?;
+    let running = (1..).zip(&cluster.nodes).filter_map(|(number, node)| Some((number, node.pid?)));
+    let names: Vec<(usize, String)> =
+        running.map(|(number, pid)| (number, format!("{switch}-{pid}"))).collect();
+    names.iter().try_for_each(|(_, name)| write(dir, name, on))?;
+    names.iter().try_for_each(|(node, name)| seen(dir, *node, name, on))?;
+    Ok(names.into_iter().map(|(_, name)| name).collect())
 }
 
 /// Changes a control file, and waits until the node has seen that.

@@ -6,7 +6,7 @@
 //! | [`control`] | faults that the daemon itself brings about: drives that hang, links that are cut |
 //! | [`rot`] | blocks of a drive's files that change by themselves |
 
-mod control;
+pub(crate) mod control;
 mod rot;
 
 use std::{
@@ -131,6 +131,15 @@ pub enum Fault {
         /// Second node number.
         other: usize,
     },
+    /// Add 5 ms to every I/O call of the running nodes, or to every round trip between them.
+    Delay {
+        /// What to delay.
+        #[arg(value_enum)]
+        part: control::DelayedPart,
+        /// Remove the delay.
+        #[arg(long)]
+        off: bool,
+    },
 }
 
 /// Brings the fault into effect.
@@ -163,6 +172,7 @@ pub(crate) fn bring_about(dir: &Path, fault: Fault) -> Result<Option<String>> {
         Fault::ResumeDrive { node, drive } => control::hang(dir, node, drive, false).map(|()| None),
         Fault::CutLink { node, other } => control::cut(dir, node, other, true).map(|()| None),
         Fault::MendLink { node, other } => control::cut(dir, node, other, false).map(|()| None),
+        Fault::Delay { part, off } => control::delay(dir, part, !off).map(|()| None),
         of_node => to_node(dir, of_node).map(|()| None),
     }
 }

@@ -19,6 +19,7 @@ use std::{
 
 use bytes::Bytes;
 use holdfast_proto::v1;
+use holdfast_trace::Counter;
 use holdfast_types::{ErrorClass, limits};
 use parking_lot::Mutex;
 use tokio::{
@@ -173,7 +174,7 @@ impl Exchange {
         let request = signed(signer, stamped, EXCHANGE_PATH, &[], Body::new(body));
         let messages = accepted(channel, request).await?;
         let reading = read(messages, mac(Direction::Answer), pending.clone(), broken);
-        let reader = tokio::spawn(reading);
+        let reader = tokio::spawn(Counter::CallingExchange.time_future(reading));
         Ok(Self { queue, pending, next: AtomicU64::new(1), reader })
     }
 

@@ -80,7 +80,10 @@ impl Link {
     /// # Errors
     /// [`CallFault::NotSent`] when the peer is away.
     pub async fn session(&self) -> Result<Arc<ClientSession>, CallFault> {
-        self.wait(|state| !matches!(state, LinkState::Connecting)).await
+        match self.current() {
+            Some(session) => Ok(session),
+            None => self.wait(|state| !matches!(state, LinkState::Connecting)).await,
+        }
     }
 
     /// Gives `session` up and waits for the next one.
@@ -149,7 +152,10 @@ async fn keep(config: Arc<RemoteConfig>, heard: PeerActivity, publish: watch::Se
     }
 }
 
-async fn open(config: &Arc<RemoteConfig>, heard: &PeerActivity) -> Result<ClientSession, String> {
+pub(super) async fn open(
+    config: &Arc<RemoteConfig>,
+    heard: &PeerActivity,
+) -> Result<ClientSession, String> {
     let opened =
         tokio::time::timeout(settings::CONNECT_TIMEOUT, ClientSession::open(config.clone(), heard));
     match opened.await {
@@ -173,7 +179,7 @@ fn why(said: &str) -> String {
 }
 
 /// Returns when the session is over: given up by a caller, or a probe went unanswered.
-async fn tend(session: &ClientSession, config: &RemoteConfig) {
+pub(super) async fn tend(session: &ClientSession, config: &RemoteConfig) {
     loop {
         let pause = tokio::time::sleep(settings::PROBE_INTERVAL);
         tokio::select! {

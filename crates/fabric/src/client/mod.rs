@@ -4,6 +4,7 @@ pub mod call;
 pub mod dial;
 pub mod exchange;
 pub mod link;
+mod runtime_link;
 pub mod session;
 pub mod signer;
 pub mod streams;
@@ -22,7 +23,7 @@ use holdfast_types::{
     ClusterId, DriveId, ErrorClass, SharedLevel, limits,
     seam::{Clock, Random},
 };
-use tokio::sync::watch;
+use tokio::{runtime::Handle, sync::watch};
 use tonic::Status;
 
 use crate::{
@@ -31,6 +32,7 @@ use crate::{
         dial::{Dialer, PeerActivity},
         exchange::PartialReply,
         link::Link,
+        runtime_link::RuntimeLink,
         session::{ClientSession, PeerInfo},
         signer::SignedChannel,
     },
@@ -77,6 +79,7 @@ pub struct RemoteConfig {
 pub struct RemoteNode {
     pub(crate) config: Arc<RemoteConfig>,
     link: Arc<Link>,
+    runtime_links: Arc<[RuntimeLink]>,
     heard: PeerActivity,
 }
 
@@ -84,9 +87,18 @@ impl RemoteNode {
     /// Starts to connect, on the current tokio runtime.
     #[must_use]
     pub fn start(config: RemoteConfig) -> Self {
+        Self::start_with_runtimes(config, &[])
+    }
+
+    /// As [`Self::start`]. Calls and streams from each of the `others` get their own connections.
+    #[must_use]
+    pub fn start_with_runtimes(config: RemoteConfig, others: &[Handle]) -> Self {
         let (config, heard) = (Arc::new(config), PeerActivity::default());
         let link = Arc::new(Link::start(config.clone(), heard.clone()));
-        Self { config, link, heard }
+        let start =
+            |runtime| RuntimeLink::start(runtime, link.clone(), config.clone(), heard.clone());
+        let runtime_links = others.iter().map(start).collect();
+        Self { config, link, runtime_links, heard }
     }
 
     /// Whether the node is connected now. Without traffic a lost node is noticed when it leaves a probe unanswered.
@@ -254,11 +266,28 @@ impl RemoteNode {
     where
         F: Future<Output = Result<T, CallFault>>,
     {
+        if let Some(own) = self.session_of_runtime() {
+            match ask(own.clone()).await {
+                // Neither was carried out, so the link's session may take the call (INV-FAB-3).
+                Err(CallFault::NotSent(_)) => own.give_up(),
+                Err(fault) if fault.is_denied() => own.give_up(),
+                outcome => return outcome,
+            }
+        }
         let session = self.link.session().await?;
         match ask(session.clone()).await {
             Err(fault) if fault.is_denied() => ask(self.link.session_after(&session).await?).await,
             outcome => outcome,
         }
+    }
+
+    /// The additional session of the caller's runtime, if it has one that is open.
+    fn session_of_runtime(&self) -> Option<Arc<ClientSession>> {
+        if self.runtime_links.is_empty() {
+            return None;
+        }
+        let runtime = Handle::try_current().ok()?.id();
+        self.runtime_links.iter().find(|link| link.runtime == runtime)?.session()
     }
 }
 

@@ -15,6 +15,7 @@ use holdfast_drive_api::{
     node::{self, Answers, Node},
 };
 use holdfast_proto::v1;
+use holdfast_trace::Counter;
 use holdfast_types::{DriveId, ErrorClass, limits};
 use http_body::Body as HttpBody;
 use prost::Message;
@@ -64,7 +65,7 @@ where
     B: HttpBody<Data = bytes::Bytes> + Send + Unpin + 'static,
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
 {
-    let permit = host.admit_stream()?;
+    let permit = host.admit_exchange()?;
     let (queue, outgoing) = mpsc::channel(CALLS_QUEUED);
     let mac = |direction| FrameMac::new(&admitted.key, direction, admitted.number);
     let frame_signer = FrameSigner::new(mac(Direction::Answer), host.clock().clone());
@@ -75,7 +76,7 @@ where
         mac: mac(Direction::Ask),
         _permit: permit,
     };
-    tokio::spawn(serving.run(messages));
+    tokio::spawn(Counter::ServingExchange.time_future(serving.run(messages)));
     Ok(grpc_answer(Body::new(FrameBody::new(None, outgoing, Answering, frame_signer))))
 }
 
@@ -179,6 +180,7 @@ impl Serving {
             let answer = FramePart::new(number, PartKind::Reply, &v1::CallReply::default());
             return Ok(ReplyPart::last(answer));
         }
+        Counter::PeerCalls.count(1);
         let node = self.host.node()?.clone();
         let deadline = deadline.min(Duration::from_micros(limits::CALL_MICROS));
         let span = || holdfast_trace::span!("fabric.serve", otel.kind = "server", method = "call");

@@ -131,6 +131,7 @@ pub struct Host {
     calls: Arc<Semaphore>,
     call_bytes: Arc<Semaphore>,
     streams: Arc<Semaphore>,
+    exchanges: Arc<Semaphore>,
     /// When the log last reported a refused handshake.
     logged_micros: Mutex<Option<u64>>,
 }
@@ -152,6 +153,7 @@ impl Host {
             calls: room(calls),
             call_bytes: room(call_bytes),
             streams: room(streams),
+            exchanges: room(settings::EXCHANGES_MAX),
             logged_micros: Mutex::default(),
         })
     }
@@ -232,6 +234,11 @@ impl Host {
     pub(crate) fn admit_stream(&self) -> Result<OwnedSemaphorePermit, Status> {
         let busy = |_| refusal(ErrorClass::Overloaded, "too many concurrent streams from peers");
         self.streams.clone().try_acquire_owned().map_err(busy)
+    }
+
+    pub(crate) fn admit_exchange(&self) -> Result<OwnedSemaphorePermit, Status> {
+        let busy = |_| refusal(ErrorClass::Overloaded, "too many connections from peers");
+        self.exchanges.clone().try_acquire_owned().map_err(busy)
     }
 
     /// First messages of senders that are not authenticated.

@@ -7,5 +7,6 @@ mod rig;
 mod calls;
 mod conformance;
 mod faults;
+mod runtimes;
 mod strangers;
 mod streams;

@@ -37,6 +37,7 @@ async fn who_says_too_little_is_not_waited_for() {
         8,
         TransferSizes::SMALL,
         stopped,
+        Vec::new(),
     ));
     for said in [&b""[..], b"P", b"PRI * HTTP/2.0\r\n"] {
         let began = Instant::now();
@@ -60,7 +61,15 @@ async fn an_idle_connection_outlives_clients_pools() {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a port");
     let address = listener.local_addr().expect("bound");
     let (_stop, stopped) = watch::channel(false);
-    tokio::spawn(serve(listener, RequestRouter::new(None), None, 8, TransferSizes::SMALL, stopped));
+    tokio::spawn(serve(
+        listener,
+        RequestRouter::new(None),
+        None,
+        8,
+        TransferSizes::SMALL,
+        stopped,
+        Vec::new(),
+    ));
     let mut stream = TcpStream::connect(address).await.expect("connected");
     for _ in 0..2 {
         tokio::time::sleep(HEADER_TIMEOUT / 2).await;
@@ -82,7 +91,15 @@ async fn answering_pings_is_not_enough() {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a port");
     let address = listener.local_addr().expect("bound");
     let (_stop, stopped) = watch::channel(false);
-    tokio::spawn(serve(listener, RequestRouter::new(None), None, 8, TransferSizes::SMALL, stopped));
+    tokio::spawn(serve(
+        listener,
+        RequestRouter::new(None),
+        None,
+        8,
+        TransferSizes::SMALL,
+        stopped,
+        Vec::new(),
+    ));
     let mut stream = TcpStream::connect(address).await.expect("connected");
     stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.expect("sent");
     stream.write_all(&[0, 0, 0, 4, 0, 0, 0, 0, 0]).await.expect("sent");
@@ -113,6 +130,7 @@ async fn serving(connections: usize) -> (SocketAddr, watch::Sender<bool>) {
         connections,
         TransferSizes::SMALL,
         stopped,
+        Vec::new(),
     ));
     (address, stop)
 }

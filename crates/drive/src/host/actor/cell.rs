@@ -12,6 +12,7 @@ use std::{
 };
 
 use holdfast_drive_api::{DriveRequest, ShardRead};
+use holdfast_trace::Counter;
 use holdfast_types::{DriveId, seam::Clock};
 use parking_lot::Mutex;
 
@@ -204,6 +205,7 @@ fn tell(cell: &Weak<Mutex<DriveCell>>, news: impl FnOnce(&mut DriveCell)) {
     // Nobody is left to care.
     let Some(cell) = cell.upgrade() else { return };
     let mut cell = cell.lock();
+    let _timed = Counter::DriveLock.time();
     news(&mut cell);
     cell.pump();
 }
@@ -259,6 +261,8 @@ impl DriveCell {
 
     /// Decides requests in order, and sends off what they made ready, together.
     fn handle(&mut self, requests: Requests, deadline: u64) {
+        let _timed = Counter::DriveLock.time();
+        Counter::DriveRequests.count(requests.len());
         for (request, done) in requests {
             let (span, done) = traced(&request, done);
             let _within = span.enter();
@@ -272,6 +276,7 @@ impl DriveCell {
     }
 
     fn open_shard(&mut self, read: &ShardRead, done: ShardDone) {
+        let _timed = Counter::DriveLock.time();
         if self.is_gone() {
             return done(Err(gone(self.id)));
         }
