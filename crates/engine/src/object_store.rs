@@ -130,11 +130,18 @@ pub trait ObjectStore: Send + Sync + 'static {
     ) -> Result<Option<Deleted>, StoreError>;
 
     /// Permanently deletes a version or delete marker, if it `is_due` at the moment of the write.
+    ///
+    /// An `anchor` is a newer version that must still exist. The versions between the two are then
+    /// not read, and `is_due` gets only those down to the anchor, followed by this one.
+    ///
+    /// # Panics
+    /// If the anchor is not newer than the version, or one of them is `null`.
     async fn expire_version(
         &self,
         bucket: &str,
         key: &Bytes,
         version: VersionId,
+        anchor: Option<VersionId>,
         is_due: &IsVersionDue<'_>,
     ) -> Result<Option<Deleted>, StoreError>;
 

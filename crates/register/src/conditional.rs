@@ -22,10 +22,11 @@
 //! happened, and no operation has to remember which others it absorbed.
 
 mod again;
+mod behind;
 mod driving;
 mod phase;
 
-use holdfast_types::{Ballot, Entry, OperationId, VersionId};
+use holdfast_types::{Ballot, Entry, EntryKind, OperationId, VersionId};
 
 use crate::{
     adopting::{Adopting, TooFew, seal, shortage},
@@ -33,7 +34,7 @@ use crate::{
     finish::{OperationEffect, effect, is_unchosen},
     judge::{Basis, Candidate, Judgement, Verdict, judge, judge_without},
     latest::{Walk, judge_latest_without, newest_elsewhere},
-    round::{AcceptRound, Tail, ViewRound, write},
+    round::{AcceptRound, Tail, ViewRound, prepare, write},
     state::HolderMask,
 };
 
@@ -49,6 +50,9 @@ pub enum Subject {
     /// The register written, and the versions from the newest down to the one behind it: see
     /// [`Conditional::versions`].
     Versions,
+    /// The register written, and the versions from the newest down to this newer one, the *anchor*.
+    /// Neither may be `null`, whose rank can change. The versions in between are not read.
+    Behind(VersionId),
 }
 
 /// What the caller decides on the current candidate.
@@ -99,6 +103,7 @@ pub struct Conditional {
     subject: Subject,
     /// Replies must reach this version, because shorter ones allowed no conclusion.
     through: VersionId,
+    successors: Option<behind::Successors>,
     seal: OperationId,
     /// A ballot under which too few drives accepted its entry.
     failed: Option<Ballot>,
@@ -124,12 +129,16 @@ impl Conditional {
         seal: OperationId,
     ) -> Self {
         let destination = to.into();
+        if let Subject::Behind(anchor) = subject {
+            assert!(!anchor.is_null() && anchor < destination.initial(), "the anchor is newer");
+        }
         Self {
             drives,
             destination,
             version: destination.initial(),
             subject,
             through: VersionId::NULL,
+            successors: None,
             failed: None,
             seal,
             attempts: Vec::new(),
@@ -158,11 +167,19 @@ impl Conditional {
 
     /// During [`Step::Evaluate`] of [`Subject::Versions`]: the live versions, newest first, down to
     /// the first one that is older than the register written. All of them are settled.
+    ///
+    /// Of [`Subject::Behind`]: the live versions down to the anchor, and then the one in the
+    /// register written. Empty if either is gone.
     #[must_use]
     pub fn versions(&self) -> Vec<Candidate> {
-        match &self.phase {
-            ConditionalPhase::Deciding { round, .. } if self.subject == Subject::Versions => {
+        match (&self.phase, &self.successors) {
+            (ConditionalPhase::Deciding { round, .. }, _) if self.subject == Subject::Versions => {
                 self.walk(round, &self.operations()).heads
+            }
+            (ConditionalPhase::Deciding { current: Some(own), .. }, Some(successors))
+                if own.entry.kind != EntryKind::Tombstone && !successors.live.is_empty() =>
+            {
+                successors.live.iter().chain([own]).cloned().collect()
             }
             _ => Vec::new(),
         }
@@ -191,7 +208,7 @@ impl Conditional {
         let register = || judge_without(Basis::Prepare, quorum, answers, self.version, ignored);
         match self.subject {
             Subject::Latest => judge_latest_without(Basis::Prepare, quorum, answers, ignored),
-            Subject::Register => register(),
+            Subject::Register | Subject::Behind(_) => register(),
             Subject::Versions => {
                 self.walk(round, ignored).obstacle(answers).unwrap_or_else(register)
             }
@@ -205,7 +222,7 @@ impl Conditional {
 
     /// The version through which to ask again, if replies end before what the condition is about.
     fn deeper(&self, round: &ViewRound, ignored: &[OperationId]) -> Option<VersionId> {
-        if self.subject == Subject::Register {
+        if matches!(self.subject, Subject::Register | Subject::Behind(_)) {
             return None;
         }
         self.walk(round, ignored).deeper(&round.answers)
@@ -240,6 +257,14 @@ impl Conditional {
 
     // ---- Prepare ---------------------------------------------------------------------------------
 
+    fn send_prepare(&mut self, ballot: Ballot) -> Step<DecideOutcome> {
+        let first = *self.first.get_or_insert(ballot);
+        let round = ViewRound::new(self.drives.quorum, self.drives.up);
+        self.round.0 += 1;
+        self.phase = ConditionalPhase::Asking { round, ballot };
+        Step::Send { round: self.round, commands: prepare(self.drives, ballot, first.time) }
+    }
+
     fn after_ask(
         &mut self,
         round: ViewRound,
@@ -260,11 +285,46 @@ impl Conditional {
                 _ => self.fail(need, have),
             };
         }
+        if let Some(anchor) = self.pending_anchor() {
+            return self.after_ask_successors(round, ballot, anchor, grace_over);
+        }
         if self.dirty {
             return self.after_ask_dirty(round, ballot, grace_over);
         }
         let ignored = self.operations();
         self.after_judging(round, ballot, &ignored, grace_over)
+    }
+
+    /// The anchor, while the versions down to it are unknown under the present ballot.
+    const fn pending_anchor(&self) -> Option<VersionId> {
+        match (self.subject, &self.successors) {
+            (Subject::Behind(anchor), None) => Some(anchor),
+            _ => None,
+        }
+    }
+
+    /// Evaluates the first Prepare of [`Subject::Behind`], and sends the second.
+    fn after_ask_successors(
+        &mut self,
+        round: ViewRound,
+        ballot: Ballot,
+        anchor: VersionId,
+        grace_over: bool,
+    ) -> Step<DecideOutcome> {
+        let quorum = self.drives.quorum;
+        let mut live = behind::down_to(anchor, quorum, &round.answers);
+        if let Some(weak) = live.iter().find(|head| !head.is_firm(quorum)) {
+            if !round.waiting.is_empty() && !grace_over {
+                return self.wait(round, ballot, Step::Grace);
+            }
+            return self.adopt(round, ballot, weak.clone(), Then::Resolved);
+        }
+        if live.last().is_none_or(|last| last.version != anchor) {
+            live.clear();
+        }
+        let newest = newest_elsewhere(quorum, &round.answers, self.version);
+        self.successors = Some(behind::Successors { live, newest });
+        self.send_prepare(ballot)
     }
 
     /// None of the operations of `ignored` took effect: what else the key holds is decided on.
@@ -347,8 +407,11 @@ impl Conditional {
     /// key may hold anything of a higher ballot. (Its own register is guarded by judging.)
     fn still_holds(&self, round: &ViewRound, index: usize) -> bool {
         let decided = self.attempts[index].ballots.iter().max().copied();
-        self.subject == Subject::Register
-            || decided >= Some(newest_elsewhere(self.drives.quorum, &round.answers, self.version))
+        let newest = || match &self.successors {
+            Some(successors) => successors.newest,
+            None => newest_elsewhere(self.drives.quorum, &round.answers, self.version),
+        };
+        self.subject == Subject::Register || decided >= Some(newest())
     }
 
     /// An own operation was chosen but does not head the key any more.

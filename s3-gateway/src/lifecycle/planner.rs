@@ -9,7 +9,7 @@ use holdfast_types::VersionId;
 
 use super::{
     rule::VersionFacts,
-    schedule::{Schedule, VersionPlace},
+    schedule::{Neighbours, Schedule, VersionPlace},
 };
 
 /// A deletion that was due when its key was listed. The write that carries it out decides again.
@@ -18,6 +18,9 @@ pub(super) struct DueDeletion<'s> {
     pub(super) key: Bytes,
     /// The version to delete permanently; `None` to expire the current version.
     pub(super) version: Option<VersionId>,
+    /// A newer version near the front of the key. As long as that exists, this one has not been
+    /// current since the listing, so the write need not read the versions in between.
+    pub(super) anchor: Option<(VersionId, Neighbours)>,
     pub(super) rule: &'s str,
 }
 
@@ -25,6 +28,7 @@ pub(super) struct DueDeletion<'s> {
 pub(super) struct ExpiryPlanner<'s> {
     schedule: &'s Schedule,
     now: u64,
+    kept_max: usize,
     key: Option<KeyProgress>,
     due: Vec<DueDeletion<'s>>,
 }
@@ -38,12 +42,20 @@ struct KeyProgress {
     /// The number of versions newer than `last`, and when the next newer one was created.
     newer: usize,
     successor_micros: u64,
-    keeps_noncurrent: bool,
+    /// The number of versions that stay, the current one included.
+    kept: usize,
+    /// One of those, with as many above it as any rule asks for.
+    anchor: Option<VersionId>,
+}
+
+/// `null` is not a fixed place among the versions, because it can be written again.
+fn unless_null(version: &ListedVersion) -> Option<VersionId> {
+    Some(version.object.version).filter(|version| !version.is_null())
 }
 
 impl<'s> ExpiryPlanner<'s> {
-    pub(super) const fn new(schedule: &'s Schedule, now: u64) -> Self {
-        Self { schedule, now, key: None, due: Vec::new() }
+    pub(super) fn new(schedule: &'s Schedule, now: u64) -> Self {
+        Self { schedule, now, kept_max: schedule.kept_max(), key: None, due: Vec::new() }
     }
 
     /// Takes the next page. The deletions of one key must be carried out in the order returned.
@@ -59,10 +71,11 @@ impl<'s> ExpiryPlanner<'s> {
                     self.end_key(ended);
                     self.key = Some(KeyProgress {
                         successor_micros: version.object.meta.modified_micros,
+                        anchor: unless_null(&version),
                         current: version,
                         last: None,
                         newer: 1,
-                        keeps_noncurrent: false,
+                        kept: 1,
                     });
                 }
             }
@@ -81,11 +94,19 @@ impl<'s> ExpiryPlanner<'s> {
             is_oldest,
         };
         let rule = self.schedule.removing_rule(&VersionFacts::listed(&last), &place, self.now);
+        let neighbours = Neighbours { successor_micros: key.successor_micros, is_oldest };
         key.newer += 1;
         key.successor_micros = last.object.meta.modified_micros;
-        key.keeps_noncurrent |= rule.is_none();
+        let Some(rule) = rule else {
+            if key.kept <= self.kept_max || key.anchor.is_none() {
+                key.anchor = unless_null(&last);
+            }
+            key.kept += 1;
+            return;
+        };
+        let anchor = unless_null(&last).and(key.anchor).map(|anchor| (anchor, neighbours));
         let version = Some(last.object.version);
-        self.due.extend(rule.map(|rule| DueDeletion { key: last.object.key, version, rule }));
+        self.due.push(DueDeletion { key: last.object.key, version, anchor, rule });
     }
 
     /// The current version comes last, because it can be removed only when the others are gone.
@@ -93,7 +114,7 @@ impl<'s> ExpiryPlanner<'s> {
         let Some(mut key) = key else { return };
         self.decide_last(&mut key, true);
         let current = VersionFacts::listed(&key.current);
-        let is_oldest = !key.keeps_noncurrent;
+        let is_oldest = key.kept == 1;
         let place = VersionPlace { current, newer: 0, successor_micros: 0, is_oldest };
         let object = &key.current.object;
         let removal = self.schedule.removing_rule(&current, &place, self.now);
@@ -101,7 +122,12 @@ impl<'s> ExpiryPlanner<'s> {
         let due =
             removal.or_else(|| Some((None, self.schedule.expiring_rule(&current, self.now)?)));
         let key = object.key.clone();
-        self.due.extend(due.map(|(version, rule)| DueDeletion { key, version, rule }));
+        self.due.extend(due.map(|(version, rule)| DueDeletion {
+            key,
+            version,
+            anchor: None,
+            rule,
+        }));
     }
 }
 

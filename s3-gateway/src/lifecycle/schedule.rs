@@ -30,6 +30,13 @@ pub(super) struct VersionPlace<'a> {
     pub(super) is_oldest: bool,
 }
 
+/// What the listing showed of a version's neighbours, for a write that does not read them again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Neighbours {
+    pub(super) successor_micros: u64,
+    pub(super) is_oldest: bool,
+}
+
 impl Schedule {
     /// Reads the rules as they are stored.
     ///
@@ -71,6 +78,11 @@ impl Schedule {
     /// Whether the tags of versions must be known.
     pub(super) fn asks_for_tags(&self) -> bool {
         self.rules.iter().any(|rule| !rule.tags.is_empty())
+    }
+
+    /// The largest number of noncurrent versions that a rule keeps.
+    pub(super) fn kept_max(&self) -> usize {
+        self.rules.iter().filter_map(|rule| Some(rule.noncurrent?.kept)).max().unwrap_or(0)
     }
 
     /// The first moment at which a current version expires, and the ID of that rule.
@@ -134,19 +146,20 @@ impl Schedule {
     }
 
     /// The same for `versions[at]`, given the versions from the newest to the one after it.
+    /// With `listed`, only some of the newer versions are given.
     pub(super) fn removing_rule_among(
         &self,
         versions: &[VersionFacts<'_>],
         at: usize,
+        listed: Option<Neighbours>,
         now: u64,
     ) -> Option<&str> {
         let version = versions.get(at)?;
-        let place = VersionPlace {
-            current: versions[0],
-            newer: at,
+        let Neighbours { successor_micros, is_oldest } = listed.unwrap_or(Neighbours {
             successor_micros: versions[at.saturating_sub(1)].modified_micros,
             is_oldest: at + 1 == versions.len(),
-        };
+        });
+        let place = VersionPlace { current: versions[0], newer: at, successor_micros, is_oldest };
         self.removing_rule(version, &place, now)
     }
 

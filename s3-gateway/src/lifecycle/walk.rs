@@ -333,8 +333,9 @@ impl Walking {
         store: &dyn ObjectStore,
         bucket: &str,
         schedule: &Schedule,
-        DueDeletion { key, version, rule }: &DueDeletion<'_>,
+        DueDeletion { key, version, anchor, rule }: &DueDeletion<'_>,
     ) -> Result<bool, StoreError> {
+        let (anchor, listed) = anchor.unzip();
         let is_expired = |meta: &ObjectMeta| {
             schedule.expiring_rule(&VersionFacts::of(key, meta), self.now).is_some()
         };
@@ -343,10 +344,12 @@ impl Walking {
                 is_marker: version.is_delete_marker,
                 ..VersionFacts::of(key, &version.meta)
             });
-            schedule.removing_rule_among(&facts.collect::<Vec<_>>(), at, self.now).is_some()
+            schedule.removing_rule_among(&facts.collect::<Vec<_>>(), at, listed, self.now).is_some()
         };
         let deleted = match *version {
-            Some(version) => store.expire_version(bucket, key, version, &is_removable).await?,
+            Some(version) => {
+                store.expire_version(bucket, key, version, anchor, &is_removable).await?
+            }
             None => store.expire_object(bucket, key, &is_expired).await?,
         };
         if let Some(deleted) = &deleted {
@@ -445,7 +448,7 @@ mod tests {
     use holdfast_engine::{api::DeleteKey, settings::VERSIONING, testing::memory_store};
     use holdfast_types::{ClusterLevel, seam::ManualClock};
 
-    use super::*;
+    use super::{super::schedule::Neighbours, *};
 
     /// Goal: a version that became current after the listing stays. Method: two delete markers as
     /// versions; the older one's deletion is carried out with and without the newer one.
@@ -470,13 +473,18 @@ mod tests {
             walk: 0,
             now: 9_000_000,
         };
-        for (key, is_restored) in [("a", false), ("b", true)] {
+        let cases =
+            [("a", false, false), ("b", true, false), ("c", false, true), ("d", true, true)];
+        for (key, is_restored, is_anchored) in cases {
             let delete = async |version| {
                 let key = DeleteKey { key: key.into(), version, ..DeleteKey::default() };
                 store.delete_object("bkt", key).await.expect("a deletion").version
             };
-            let due = DueDeletion { key: key.into(), version: delete(None).await, rule: "" };
+            let version = delete(None).await;
             let newer = delete(None).await;
+            let listed = Neighbours { successor_micros: 1_000_000, is_oldest: true };
+            let anchor = newer.filter(|_| is_anchored).map(|newer| (newer, listed));
+            let due = DueDeletion { key: key.into(), version, anchor, rule: "" };
             if is_restored {
                 delete(newer).await;
             }

@@ -80,6 +80,7 @@ impl Objects {
         bucket: &str,
         key: &Bytes,
         version: VersionId,
+        anchor: Option<VersionId>,
         is_due: &IsVersionDue<'_>,
     ) -> Result<Option<Deleted>, StoreError> {
         let client = self.buckets.client_of(bucket);
@@ -96,7 +97,7 @@ impl Objects {
         };
         let work = |stamp: BucketStamp| {
             let key = RegisterKey::object(stamp.id, key.clone());
-            self.sets.of(&key).update_among_versions(stamp, key, version, decide)
+            self.sets.of(&key).update_among_versions(stamp, key, version, anchor, decide)
         };
         self.buckets.with_bucket(bucket, work).await
     }

@@ -207,10 +207,11 @@ impl ObjectStore for Store {
         bucket: &str,
         key: &Bytes,
         version: VersionId,
+        anchor: Option<VersionId>,
         is_due: &IsVersionDue<'_>,
     ) -> Result<Option<Deleted>, StoreError> {
         let _under_way = self.admission.operation();
-        self.objects.expire_version(bucket, key, version, is_due).await
+        self.objects.expire_version(bucket, key, version, anchor, is_due).await
     }
 
     async fn copy_object(&self, copy: CopyObject) -> Result<Copied<ObjectInfo>, StoreError> {

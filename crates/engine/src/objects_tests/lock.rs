@@ -96,7 +96,9 @@ async fn nothing_removes_a_locked_version() {
         // A newer version and a delete marker leave it alone, so they are allowed.
         put_object(&engine, "k", pattern(2, 10), None).await.unwrap();
         assert!(engine.store.expire_object("b", &"k".into(), &|_| true).await.unwrap().is_some());
-        assert_locked(engine.store.expire_version("b", &"k".into(), version, &|_, _| true).await);
+        assert_locked(
+            engine.store.expire_version("b", &"k".into(), version, None, &|_, _| true).await,
+        );
         let (stamp, key) = register(&engine).await;
         let blind = Draft::tombstone(engine.sets().draw_operation());
         assert_locked(engine.sets().of(&key).write(stamp, key, version, blind).await);
@@ -186,6 +188,31 @@ async fn revisions_copy_no_bytes_with_a_drive_offline_and_are_healed() {
         let chunks = engine.store.get_object(get).await.unwrap().body;
         assert!(chunks.map(Result::unwrap).collect::<Vec<_>>().await.concat() == bytes);
     }
+}
+
+/// The object names one stored part 1,100 times, so that the test does not need its size in memory.
+#[tokio::test(start_paused = true)]
+async fn an_object_above_5_gib_is_revised_with_a_drive_offline() {
+    let (engine, node) = with_lock().await;
+    let upload = create(&engine, "k").await;
+    let named = vec![part(&engine, &upload, 1, pattern(1, 5 << 20)).await.unwrap()];
+    let small = engine.store.complete_upload(completion(&upload, named)).await.unwrap().version;
+    let small = stored(&engine, small).await.unwrap();
+    let numbered = |number| holdfast_types::PartRef { number, ..small.entry.parts[0].clone() };
+    let size = 1_100 * (5 << 20);
+    let meta = ObjectMeta { size, ..ObjectMeta::of(Some(&small)).unwrap().unwrap() };
+    let draft = crate::set::draft::Draft::record(engine.sets().draw_operation(), meta.to_bytes());
+    let draft = draft.with_parts((1..=1_100).map(numbered).collect());
+    let (stamp, key) = register(&engine).await;
+    let to = holdfast_register::Destination::NewVersion;
+    let version = engine.sets().of(&key).write(stamp, key.clone(), to, draft).await.unwrap();
+    let before = stored(&engine, version).await.unwrap().entry;
+    assert!(before.body_len() > holdfast_types::limits::STORED_BODY_BYTES_MAX);
+
+    set_offline(&engine, &node, 0, true).await;
+    let revised = revise(&engine, version, Revision::LegalHold(true)).await;
+    assert_eq!(revised.meta, ObjectMeta { lock: HOLD, ..meta });
+    assert_eq!(stored(&engine, version).await.unwrap().entry.parts, before.parts);
 }
 
 #[tokio::test(start_paused = true)]

@@ -317,13 +317,38 @@ async fn expiry_is_decided_on_the_versions_at_the_moment_of_the_write() {
             assert!(index == position && shown[0].is_delete_marker);
             false
         };
-        assert_eq!(store.expire_version("b", &KEY, *version, &is_due).await, Ok(None));
+        assert_eq!(store.expire_version("b", &KEY, *version, None, &is_due).await, Ok(None));
     }
     delete(&engine, marked.version).await;
     let is_noncurrent = |_: &[KeyVersion], index: usize| index > 0;
     for version in &all {
-        let expired = store.expire_version("b", &KEY, *version, &is_noncurrent).await.unwrap();
+        let expired =
+            store.expire_version("b", &KEY, *version, None, &is_noncurrent).await.unwrap();
         assert_eq!(expired.is_some(), all[2..].contains(version));
     }
     assert_eq!(listed(&engine).await, [all[1]], "the restored version stays");
+}
+
+/// INV-VERSION-7.
+#[tokio::test(start_paused = true)]
+async fn expiry_behind_an_anchor_skips_the_versions_in_between_and_needs_the_anchor() {
+    let (engine, _nodes) = enabled().await;
+    for _ in 0..6 {
+        put(&engine, "v").await;
+    }
+    let all = listed(&engine).await;
+    let expire = async |at: usize| {
+        let is_due = |shown: &[KeyVersion], index: usize| {
+            let shown: Vec<_> = shown.iter().map(|shown| shown.version).collect();
+            assert_eq!((shown, index), (vec![all[0], all[1], all[at]], 2));
+            true
+        };
+        let expired = engine.store.expire_version("b", &KEY, all[at], Some(all[1]), &is_due).await;
+        expired.unwrap().is_some()
+    };
+    assert!(expire(4).await && expire(2).await);
+    assert!(!expire(4).await, "it is gone already");
+    delete(&engine, Some(all[1])).await;
+    assert!(!expire(5).await, "the anchor is gone");
+    assert_eq!(listed(&engine).await, [all[0], all[3], all[5]]);
 }

@@ -250,17 +250,18 @@ impl Set {
     }
 
     /// As [`Self::update`], but decided on the key's live versions, from the newest down to the
-    /// first that is older than `version`.
+    /// first that is older than `version`. With an `anchor`, see [`Subject::Behind`].
     pub(crate) async fn update_among_versions<T: Send>(
         &self,
         scope: BucketStamp,
         key: RegisterKey,
         version: VersionId,
+        anchor: Option<VersionId>,
         mut decide: impl FnMut(&[Candidate]) -> Result<DraftDecision<T>, StoreError> + Send,
     ) -> Result<T, StoreError> {
         let decide = |_: Option<&Candidate>, versions: &[Candidate]| decide(versions);
         let destination = version.into();
-        let subject = Subject::Versions;
+        let subject = anchor.map_or(Subject::Versions, Subject::Behind);
         Ok(Updating { set: self, scope, key: &key, destination, subject, decide }.run().await?.0)
     }
 

@@ -2,12 +2,12 @@
 
 use holdfast_types::Ballot;
 
-use super::{Conditional, ConditionalPhase, DecideOutcome, Decided, Subject, Then};
+use super::{Conditional, ConditionalPhase, DecideOutcome, Decided, Subject, Then, behind};
 use crate::{
     adopting::{Adopting, AdoptionProgress, TooFew},
     command::{Failure, Machine, Reply, Round, Settlement, Step},
     front::KeyExtent,
-    round::{AcceptRound, Tail, ViewRound, prepare},
+    round::{AcceptRound, Tail},
 };
 
 impl Machine for Conditional {
@@ -25,11 +25,8 @@ impl Machine for Conditional {
         if !matches!(self.phase, ConditionalPhase::Ballot) {
             return Step::Wait;
         }
-        let first = *self.first.get_or_insert(ballot);
-        let round = ViewRound::new(self.drives.quorum, self.drives.up);
-        self.round.0 += 1;
-        self.phase = ConditionalPhase::Asking { round, ballot };
-        Step::Send { round: self.round, commands: prepare(self.drives, ballot, first.time) }
+        self.successors = None;
+        self.send_prepare(ballot)
     }
 
     fn on_reply(&mut self, round: Round, drive: u8, reply: Reply) -> Step<DecideOutcome> {
@@ -51,8 +48,11 @@ impl Machine for Conditional {
     }
 
     fn extent(&self) -> KeyExtent {
+        if let Some(anchor) = self.pending_anchor() {
+            return KeyExtent::through(behind::before(anchor));
+        }
         match self.subject {
-            Subject::Register => KeyExtent::Only(self.version),
+            Subject::Register | Subject::Behind(_) => KeyExtent::Only(self.version),
             Subject::Latest | Subject::Versions => {
                 KeyExtent::through(self.through.max(self.version))
             }

@@ -207,11 +207,38 @@ fn planner_agrees_with_a_naive_walk() {
                 let seen = &facts[..facts.len().min(at + 2)];
                 let is_due = expected.contains(&Some(version.object.version));
                 let may_go = at > 0 || versions.len() == 1;
-                let rule = schedule.removing_rule_among(seen, at, now);
+                let rule = schedule.removing_rule_among(seen, at, None, now);
                 assert_eq!(rule.is_some(), is_due && may_go, "seed {seed}, {key}, {at}");
             }
             expected.iter().for_each(|due| deletions[usize::from(due.is_some())] += 1);
         }
     }
     assert!(deletions.iter().all(|count| *count > 100), "too few were due: {deletions:?}");
+}
+
+/// Goal: the write that deletes a version reads only as many newer ones as the rule keeps, and
+/// finds it due by those. Method: 50 versions, of which the newest or the third may be `null`.
+#[test]
+fn deletions_are_anchored_at_the_last_version_that_is_kept() {
+    let xml = "<LifecycleConfiguration><Rule><Status>Enabled</Status><NoncurrentVersionExpiration>\
+        <NewerNoncurrentVersions>2</NewerNoncurrentVersions></NoncurrentVersionExpiration></Rule>\
+        </LifecycleConfiguration>";
+    let schedule = Schedule::read(xml, Duration::from_micros(DAY)).expect("rules");
+    let now = 100 * DAY;
+    let template = random_versions(&mut Dice(1), "k", now).remove(0);
+    for (null_at, expected) in [(0, Some(VersionId(12))), (2, None)] {
+        let mut versions = vec![template.clone(); 50];
+        for (at, version) in (0..).zip(&mut versions) {
+            version.object.version = VersionId(if at == null_at { 0 } else { 10 + at });
+        }
+        let planned = ExpiryPlanner::new(&schedule, now).plan(versions, true);
+        assert_eq!(planned.len(), 47);
+        for due in planned {
+            let (anchor, listed) = due.anchor.unzip();
+            assert_eq!(anchor, expected);
+            let shown = [VersionFacts::listed(&template); 4];
+            assert!(schedule.removing_rule_among(&shown, 3, listed, now).is_some());
+            assert!(schedule.removing_rule_among(&shown[1..], 2, listed, now).is_none());
+        }
+    }
 }
