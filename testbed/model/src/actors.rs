@@ -66,6 +66,15 @@ impl World {
             Plan::Get => Ask::Get,
             Plan::DeleteVersion => Ask::DeleteVersion(some(self, &result)?),
             Plan::Expire => Ask::Expire(some(self, &result)?),
+            Plan::ExpireBehind => {
+                let gone = some(self, &result)?;
+                let is_newer = |id: &Id| {
+                    let version = self.version_of(*id);
+                    !version.is_null() && version < self.version_of(gone)
+                };
+                let newer: Vec<Id> = result.iter().copied().filter(is_newer).collect();
+                Ask::ExpireBehind(gone, some(self, &newer)?)
+            }
             Plan::Replace => Ask::Replace(some(self, &writes)?),
             Plan::GetVersion => Ask::GetVersion(some(self, &result)?),
         })
@@ -107,10 +116,15 @@ impl World {
                     self.config.last_writer_wins && !is_old && Bug::allows_overwrite_rule(self.bug);
                 AnyMachine::Blind(if has_rule { machine.last_writer_wins() } else { machine })
             }
-            Ask::Create | Ask::Replace(_) | Ask::DeleteVersion(_) | Ask::Expire(_) => {
+            Ask::Create
+            | Ask::Replace(_)
+            | Ask::DeleteVersion(_)
+            | Ask::Expire(_)
+            | Ask::ExpireBehind(..) => {
                 let subject = match ask {
                     Ask::DeleteVersion(_) => Subject::Register,
                     Ask::Expire(_) => Subject::Versions,
+                    Ask::ExpireBehind(_, anchor) => Subject::Behind(self.version_of(anchor)),
                     _ => Subject::Latest,
                 };
                 let to = self.destination(id, ask);
@@ -184,7 +198,9 @@ impl World {
     /// Where an operation writes.
     fn destination(&self, id: Id, ask: Ask) -> Destination {
         match ask {
-            Ask::DeleteVersion(gone) | Ask::Expire(gone) => self.version_of(gone).into(),
+            Ask::DeleteVersion(gone) | Ask::Expire(gone) | Ask::ExpireBehind(gone, _) => {
+                self.version_of(gone).into()
+            }
             _ if self.config.versioned => versions::destination(self, id),
             _ => VersionId::NULL.into(),
         }
@@ -197,7 +213,10 @@ impl World {
         let tiny = self.config.drawn && self.rng.chance(30);
         let k =
             if tiny { self.quorum.data_shards_tiny(down) } else { self.quorum.data_shards(down) };
-        let removes = matches!(ask, Ask::Delete | Ask::DeleteVersion(_) | Ask::Expire(_));
+        let removes = matches!(
+            ask,
+            Ask::Delete | Ask::DeleteVersion(_) | Ask::Expire(_) | Ask::ExpireBehind(..)
+        );
         let kind = if removes { EntryKind::Tombstone } else { EntryKind::Put };
         // A version without a body stands for a delete marker, too.
         let is_empty = removes || self.config.versioned && versions::is_every(self, id, 5);

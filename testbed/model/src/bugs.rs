@@ -19,6 +19,8 @@ pub enum Part {
     Purged,
     /// The same, begun with several versions, of which a drive may have missed some.
     Versions,
+    /// The same, with versions that expire behind an anchor while others are deleted.
+    Expiry,
     /// Bucket epochs.
     Buckets,
     /// Settings of buckets that change under requests.
@@ -27,6 +29,8 @@ pub enum Part {
     Locks,
     /// Multipart uploads.
     Uploads,
+    /// Multipart uploads that complete as a new version.
+    Completions,
 }
 
 /// A rule undone.
@@ -138,11 +142,17 @@ pub enum Bug {
     NoCommonBound,
     /// A front that ends at a settled version leaves out `null`.
     NullLeftOut,
+    /// An expiry reads the versions down to its anchor without a promise.
+    AnchorUnpromised,
+    /// A write that was decided before versioning was enabled goes on to `null` afterwards.
+    KeepsDestination,
+    /// A completion does not store which version it writes.
+    DestinationUnrecorded,
 }
 
 impl Bug {
     /// All of them, with the name on the command line and what it breaks.
-    pub const ALL: [(Self, &'static str, &'static str); 52] = [
+    pub const ALL: [(Self, &'static str, &'static str); 55] = [
         (Self::EarlyAck, "early-ack", "success answered at W - 1 accepts"),
         (Self::ThinAck, "thin-ack", "success answered at A_v - 1 holders"),
         (Self::VolatilePromises, "volatile-promises", "promises are lost in a restart"),
@@ -199,6 +209,13 @@ impl Bug {
         (Self::EndAsAbsence, "end-as-absence", "versions behind a front count as absent"),
         (Self::NoCommonBound, "no-common-bound", "replies of different times are combined"),
         (Self::NullLeftOut, "null-left-out", "a front omits the version null"),
+        (Self::AnchorUnpromised, "anchor-unpromised", "an expiry's anchor is read, not promised"),
+        (
+            Self::KeepsDestination,
+            "keeps-destination",
+            "a write goes to null after versioning is on",
+        ),
+        (Self::DestinationUnrecorded, "destination-unrecorded", "an upload forgets its version"),
     ];
 
     /// Whether the last writer wins (INV-REG-9) in a run with this planted bug. Bugs in other rules
@@ -239,6 +256,7 @@ impl Bug {
             Self::RebuildByHeads => 460,
             Self::RebuiltUntold => 9_300,
             Self::NoRollBackSeal => 4_060,
+            Self::AnchorUnpromised => 500,
             Self::UnfrozenHeard => 1_055_160,
             _ => 1,
         }
@@ -262,7 +280,11 @@ impl Bug {
             | Self::AdoptionReorders
             | Self::WriterReorders => Part::Versions,
             Self::BucketEpochIgnored | Self::NoSecondList | Self::OpenIsEmpty => Part::Buckets,
-            Self::GoesOnUndecided | Self::SettingsByEpoch => Part::Settings,
+            Self::AnchorUnpromised => Part::Expiry,
+            Self::DestinationUnrecorded => Part::Completions,
+            Self::GoesOnUndecided | Self::SettingsByEpoch | Self::KeepsDestination => {
+                Part::Settings
+            }
             Self::DrivesJudgeLock | Self::LockReadEarly | Self::MarkOnlyIfLocked => Part::Locks,
             Self::PartGuardIgnored
             | Self::NoFreeze

@@ -26,6 +26,7 @@ pub enum Plan {
     Delete,
     DeleteVersion,
     Expire,
+    ExpireBehind,
     Create,
     Replace,
     Get,

@@ -102,6 +102,7 @@ impl World {
         };
         for (drive, command) in commands {
             self.tasks[at].calls.push((round, drive));
+            let command = versions::unpromised(self, at, command);
             let request = self.request(&self.tasks[at], command);
             if let Some(request) = request {
                 self.post(drive, epoch, request, Some((id, generation, round)));
@@ -123,7 +124,9 @@ impl World {
             Ask::Create => value.is_none(),
             Ask::Replace(wanted) => value == Some(wanted),
             Ask::DeleteVersion(_) => value.is_some(),
-            Ask::Expire(_) => versions::is_noncurrent(&self.tasks[at].machine),
+            Ask::Expire(_) | Ask::ExpireBehind(..) => {
+                versions::is_noncurrent(&self.tasks[at].machine)
+            }
             _ => false,
         };
         if !holds {
@@ -306,7 +309,9 @@ impl World {
 
     fn note_acknowledged(&mut self, id: Id, operation: OperationId, result: ClientResult) {
         let version = match self.history.ops[id].ask {
-            Ask::DeleteVersion(gone) | Ask::Expire(gone) => self.version_of(gone),
+            Ask::DeleteVersion(gone) | Ask::Expire(gone) | Ask::ExpireBehind(gone, _) => {
+                self.version_of(gone)
+            }
             Ask::Delete => holdfast_types::VersionId::NULL,
             _ => self.version_of(id),
         };

@@ -23,6 +23,8 @@ pub enum Ask {
     DeleteVersion(Id),
     /// Remove one version, unless it is the latest.
     Expire(Id),
+    /// Remove the first version, if the second and newer one exists.
+    ExpireBehind(Id, Id),
     /// Write if there is nothing.
     Create,
     /// Write if this is current.
@@ -160,6 +162,14 @@ impl History {
             (Ask::GetVersion(name), ClientResult::Value(value)) => same(value == find(name), stack),
             (Ask::DeleteVersion(name), ClientResult::Kept(_)) => same(find(name).is_none(), stack),
             (Ask::Expire(name), ClientResult::Kept(_)) => same(!is_noncurrent(name), stack),
+            (Ask::ExpireBehind(name, anchor), ClientResult::Kept(_)) => {
+                same(find(name).and(find(anchor)).is_none(), stack)
+            }
+            (Ask::ExpireBehind(name, anchor), _)
+                if open || find(name).and(find(anchor)).is_some() =>
+            {
+                vec![without(name)]
+            }
             (_, ClientResult::Kept(current)) => {
                 let fails = match op.ask {
                     Ask::Create => top.is_some(),

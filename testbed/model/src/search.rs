@@ -49,8 +49,9 @@ pub fn run(part: Part, seed: u64, bug: Option<Bug>, traced: bool) -> Report {
         | Part::Ahead
         | Part::Replaced
         | Part::Purged
-        | Part::Versions => walk::run(part, seed, bug, traced),
-        Part::Buckets | Part::Settings | Part::Locks | Part::Uploads => {
+        | Part::Versions
+        | Part::Expiry => walk::run(part, seed, bug, traced),
+        Part::Buckets | Part::Settings | Part::Locks | Part::Uploads | Part::Completions => {
             scopes::run(part, seed, bug, traced)
         }
     }
@@ -64,10 +65,12 @@ fn config_name(part: Part, seed: u64) -> String {
         | Part::Ahead
         | Part::Replaced
         | Part::Purged
-        | Part::Versions => config::name(walk::config_of(part, seed)),
+        | Part::Versions
+        | Part::Expiry => config::name(walk::config_of(part, seed)),
         Part::Buckets => format!("n{}-buckets", scopes::drives(seed)),
         Part::Locks => format!("n{}-locks", scopes::drives(seed)),
         Part::Settings => format!("n{}-settings", scopes::drives(seed)),
+        Part::Completions => format!("n{}-completions", scopes::drives(seed)),
         Part::Uploads => format!("n{}-uploads", scopes::drives(seed)),
     }
 }

@@ -18,10 +18,12 @@ fn a_short_walk_breaks_nothing() {
         (Part::Replaced, 6_000),
         (Part::Purged, 6_000),
         (Part::Versions, 4_000),
+        (Part::Expiry, 3_000),
         (Part::Buckets, 12_000),
         (Part::Settings, 8_000),
         (Part::Locks, 5_000),
         (Part::Uploads, 8_000),
+        (Part::Completions, 3_000),
     ];
     for (part, walks) in parts {
         for seed in 1..=walks {

@@ -3,7 +3,7 @@
 //! Fronts end early only behind settled versions, which the other walks seldom have. These begin
 //! with a few, and with a drive that missed some of what happened to them.
 
-use holdfast_register::{Blind, Command, Destination, KeyView, entries_mut};
+use holdfast_register::{Blind, Command, Destination, KeyExtent, KeyView, entries_mut};
 use holdfast_types::{Ballot, EntryKind, HybridTime, VersionId, WriterId};
 
 use super::{
@@ -11,7 +11,7 @@ use super::{
     config::{Config, Plan},
     drive::Message,
     finale::Finale,
-    history::Id,
+    history::{Ask, Id},
     ids::{SHAPES_MAX, is_clients},
     replaced::drive_of,
     rng::Rng,
@@ -46,6 +46,21 @@ pub fn prepare(config: &mut Config, rng: &mut Rng) {
     for _ in 0..2 + rng.below(3) {
         let steps = 1 + rng.below(2);
         config.scripts.push((0..steps).map(|_| PLANS[rng.below(12) as usize]).collect());
+    }
+}
+
+/// A few versions, and clients that expire, delete and read them at the same time.
+pub(crate) fn prepare_expiry(config: &mut Config, rng: &mut Rng) {
+    use Plan::{DeleteVersion, ExpireBehind, Get, GetVersion, Put};
+    config.scripts = vec![
+        vec![Put; 2 + rng.below(2) as usize],
+        vec![Get; 1 + rng.below(3) as usize],
+        vec![ExpireBehind; 2],
+        vec![DeleteVersion, Get],
+    ];
+    for _ in 0..rng.below(3) {
+        let plans = [Put, DeleteVersion, ExpireBehind, GetVersion];
+        config.scripts.push(vec![plans[rng.below(4) as usize]]);
     }
 }
 
@@ -182,6 +197,16 @@ pub(crate) fn skips_seal(world: &mut World, at: usize, commands: &[(u8, Command)
 pub(crate) fn is_noncurrent(machine: &AnyMachine) -> bool {
     let AnyMachine::Conditional(machine) = machine else { return false };
     machine.versions().iter().skip(1).any(|live| live.version == machine.version())
+}
+
+/// The command that a task sends, after [`Bug::AnchorUnpromised`] has had its say.
+pub(crate) fn unpromised(world: &World, at: usize, command: Command) -> Command {
+    let task = &world.tasks[at];
+    let is_affected = world.bug == Some(Bug::AnchorUnpromised)
+        && matches!(task.work, Work::Client { id, .. }
+            if matches!(world.history.ops[id].ask, Ask::ExpireBehind(..)))
+        && matches!(task.machine.extent(), KeyExtent::Through(_));
+    if is_affected && matches!(command, Command::Prepare { .. }) { Command::Read } else { command }
 }
 
 /// What planted bugs make of a front.

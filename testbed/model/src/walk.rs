@@ -40,6 +40,9 @@ pub fn run(part: Part, seed: u64, bug: Option<Bug>, traced: bool) -> Report {
     if part == Part::Versions {
         versions::prepare(&mut config, &mut rng);
     }
+    if part == Part::Expiry {
+        versions::prepare_expiry(&mut config, &mut rng);
+    }
     let mut world = World::new(config, bug, rng);
     world.trace = traced.then(Vec::new);
     if part == Part::Replaced {
@@ -48,7 +51,7 @@ pub fn run(part: Part, seed: u64, bug: Option<Bug>, traced: bool) -> Report {
     if part == Part::Purged {
         purged::begin(&mut world);
     }
-    if part == Part::Versions {
+    if matches!(part, Part::Versions | Part::Expiry) {
         versions::begin(&mut world);
     }
     let mut events = 0;
@@ -85,7 +88,7 @@ pub(crate) fn config_of(part: Part, seed: u64) -> u64 {
         Part::Rot => config::COUNT + seed % config::ROTTEN,
         Part::Replaced => config::REPLACED + seed % 3,
         // The versioned half of each kind of faults.
-        Part::Versions => seed / 3 % 6 * 6 + 3 + seed % 3,
+        Part::Versions | Part::Expiry => seed / 3 % 6 * 6 + 3 + seed % 3,
         Part::Ahead => config::COUNT + config::ROTTEN + seed % config::AHEAD,
         _ => seed % config::COUNT,
     }

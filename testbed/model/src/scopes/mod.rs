@@ -14,8 +14,10 @@
 //! | [`settings`] | settings of buckets, which say what clients may do |
 //! | [`locks`] | revisions and object lock |
 //! | [`uploads`], [`upload_checks`] | multipart uploads |
+//! | [`completions`] | the same in a bucket with versions |
 
 mod buckets;
+mod completions;
 mod coordinator;
 mod drive;
 mod locks;
@@ -40,6 +42,7 @@ pub fn run(part: Part, seed: u64, bug: Option<Bug>, traced: bool) -> Report {
     let mut sim = sim::Sim::new(drives(seed), bug, rng, traced);
     let events = match part {
         Part::Uploads => upload_checks::run(&mut sim, scripts),
+        Part::Completions => completions::run(&mut sim, scripts),
         Part::Locks => locks::run(&mut sim, scripts),
         Part::Settings => settings::run(&mut sim, scripts),
         _ => buckets::run(&mut sim, scripts),

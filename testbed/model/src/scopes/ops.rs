@@ -1,9 +1,10 @@
 //! Reads, writes, conditional writes and seals as the engine's `set` composes them from the machines.
 
 use bytes::Bytes;
+use futures::future::LocalBoxFuture;
 use holdfast_register::{
-    Blind, Candidate, Command, Conditional, DecidedAnswers, Decision, Drives, Failure, HolderMask,
-    KeyExtent, Machine, QuorumRead, Refusal, Reply, Resolve, Round, Seen, Source, Step, Subject,
+    Blind, Candidate, Command, Conditional, DecidedAnswers, Decision, Destination, Drives, Failure,
+    HolderMask, Machine, QuorumRead, Refusal, Reply, Resolve, Round, Seen, Source, Step, Subject,
     Target, WRITE_ATTEMPTS_MAX, bucket::FollowedBucket, resolve::Reach,
 };
 use holdfast_types::{
@@ -107,6 +108,9 @@ pub(crate) fn is_put(candidate: &Candidate) -> bool {
     candidate.entry.kind == EntryKind::Put
 }
 
+/// Stores the version that a write is about to be sent to.
+pub type RecordVersion<'a> = &'a dyn Fn(VersionId) -> LocalBoxFuture<'a, Result<(), Fail>>;
+
 /// One machine and its exchange with the drives.
 struct Talk<'a, M: Machine> {
     of: &'a Coordinator,
@@ -119,6 +123,7 @@ struct Talk<'a, M: Machine> {
     asks: bool,
     /// Whether it has asked what there is: a blind write adopts, or writes again, only then.
     prepared: bool,
+    record: Option<RecordVersion<'a>>,
 }
 
 /// Which key, under which stamp, and until when ballots are drawn.
@@ -143,6 +148,7 @@ impl<M: Machine> Talk<'_, M> {
                 }
                 Step::Send { round, commands } => {
                     self.follow_bucket().await;
+                    self.record_destination(&commands).await;
                     self.send(round, commands);
                     Step::Wait
                 }
@@ -172,6 +178,18 @@ impl<M: Machine> Talk<'_, M> {
         }
     }
 
+    /// Before a first write. If it fails, nothing more is sent.
+    async fn record_destination(&mut self, commands: &[(u8, Command)]) {
+        if let Some(record) = self.record.filter(|_| self.bucket.refused().is_none())
+            && let Some((_, Command::Accept { version, entry, .. })) = commands.first()
+            && entry.kind == EntryKind::Put
+            && entry.order == entry.ballot
+            && record(*version).await.is_err()
+        {
+            self.bucket.decided(Err(()));
+        }
+    }
+
     fn send(&mut self, round: Round, commands: Vec<(u8, Command)>) {
         for (drive, command) in commands {
             let call = (self.exchange, round, drive);
@@ -186,11 +204,11 @@ impl<M: Machine> Talk<'_, M> {
                     Request::Prepare {
                         ballot,
                         since,
-                        extent: KeyExtent::Front,
+                        extent: self.machine.extent(),
                         ahead_of_clock: false,
                     }
                 }
-                Command::Read => Request::Read(KeyExtent::Front),
+                Command::Read => Request::Read(self.machine.extent()),
                 Command::Accept { version, entry, source } => {
                     let have = self.of.shared.borrow().holders(entry.operation);
                     if source == Source::Restore && have < entry.data_shards() {
@@ -265,7 +283,7 @@ impl Coordinator {
     fn talk<M: Machine>(&self, at: At, guard: Option<Guard>, machine: M) -> Talk<'_, M> {
         let exchange = self.exchange();
         let (bucket, asks, prepared) = (FollowedBucket::new(at.stamp), false, false);
-        Talk { of: self, at, machine, guard, exchange, bucket, asks, prepared }
+        Talk { of: self, at, machine, guard, exchange, bucket, asks, prepared, record: None }
     }
 
     /// The set as it knows it: a drive that is down is mostly known to be.
@@ -297,6 +315,31 @@ impl Coordinator {
         talk.asks = draft.is_clients;
         let first = talk.machine.start();
         talk.finish(first).await
+    }
+
+    /// A blind write of a new version. When it is overtaken, it is retried as a new operation.
+    pub async fn write_version<'a>(
+        &'a self,
+        at: At,
+        mut draft: Draft,
+        record: Option<RecordVersion<'a>>,
+    ) -> Result<Entry, Fail> {
+        for _ in 0..WRITE_ATTEMPTS_MAX {
+            let drives = self.drives();
+            let machine =
+                Blind::new(drives, Destination::NewVersion, draft.entry(drives), drives.up);
+            let mut talk = Talk { record, ..self.talk(at, draft.guard.clone(), machine) };
+            let first = talk.machine.start();
+            let outcome = talk.run(first).await;
+            talk.settle();
+            match outcome {
+                Pause::Done(Ok(written)) => return Ok(written.entry),
+                Pause::Done(Err(Failure::Overtaken)) => draft.operation = self.operation(),
+                Pause::Done(Err(failure)) => return Err(talk.explain(failure)),
+                Pause::Late | Pause::Evaluate(_) => return Err(Fail::Unknown),
+            }
+        }
+        Err(Fail::Unavailable)
     }
 
     /// A conditional write. One of unknown effect is begun again most often: what uploads decide on has
@@ -366,9 +409,9 @@ impl Coordinator {
     }
 
     /// The settled value, brought under a fresh ballot.
-    pub async fn seal(&self, at: At) -> Result<Option<Candidate>, Fail> {
+    pub async fn seal(&self, at: At, version: VersionId) -> Result<Option<Candidate>, Fail> {
         let (drives, seal) = (self.drives(), self.operation());
-        let machine = Conditional::new(drives, VersionId::NULL, Subject::Register, seal).sealing();
+        let machine = Conditional::new(drives, version, Subject::Register, seal).sealing();
         let mut talk = self.talk(at, None, machine);
         let mut shown = None;
         let mut step = talk.machine.start();
@@ -399,6 +442,25 @@ impl Coordinator {
         guard: Option<Guard>,
         heard: HolderMask,
     ) -> Result<Option<Candidate>, Fail> {
+        self.read_among(at, Target::Version(VersionId::NULL), guard, heard).await
+    }
+
+    /// As [`Self::read`], of a key with versions.
+    pub(crate) async fn read_target(
+        &self,
+        at: At,
+        target: Target,
+    ) -> Result<Option<Candidate>, Fail> {
+        self.read_among(at, target, None, EVERYONE).await
+    }
+
+    async fn read_among(
+        &self,
+        at: At,
+        target: Target,
+        guard: Option<Guard>,
+        heard: HolderMask,
+    ) -> Result<Option<Candidate>, Fail> {
         let mut drives = self.drives();
         drives.up = drives.up.intersection(heard);
         if drives.up.is_empty() {
@@ -407,7 +469,6 @@ impl Coordinator {
         let mut order: Vec<u8> = drives.up.iter().collect();
         let by = self.shared.borrow_mut().rng.below(order.len() as u64) as usize;
         order.rotate_left(by);
-        let target = Target::Version(VersionId::NULL);
         let mut talk = self.talk(at, None, QuorumRead::new(drives, target, &order));
         let first = talk.machine.start();
         match talk.run(first).await {

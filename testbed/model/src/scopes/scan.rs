@@ -2,9 +2,9 @@
 
 use holdfast_register::{
     Answer, Basis, Candidate, HolderMask, Judgement, KeyExtent, KeyView, Refusal, Reply, Round,
-    Verdict, judge_latest,
+    Verdict, judge, judge_latest,
 };
-use holdfast_types::BucketStamp;
+use holdfast_types::{BucketStamp, VersionId};
 
 use super::{
     super::drive::Request,
@@ -125,14 +125,34 @@ impl Coordinator {
 
     /// What all drives together say of a key, nothing resolved.
     pub async fn judged_by_all(&self, stamp: BucketStamp, key: Key) -> Result<Judgement, Fail> {
+        let answers = self.answers_of_all(stamp, key, KeyExtent::Front).await?;
+        Ok(judge_latest(Basis::Reads, self.shared.borrow().quorum, &answers))
+    }
+
+    /// The same of one version.
+    pub async fn version_judged_by_all(
+        &self,
+        at: At,
+        version: VersionId,
+    ) -> Result<Judgement, Fail> {
+        let answers = self.answers_of_all(at.stamp, at.key, KeyExtent::Only(version)).await?;
+        Ok(judge(Basis::Reads, self.shared.borrow().quorum, &answers, version))
+    }
+
+    async fn answers_of_all(
+        &self,
+        stamp: BucketStamp,
+        key: Key,
+        extent: KeyExtent,
+    ) -> Result<Vec<Answer>, Fail> {
         let quorum = self.shared.borrow().quorum;
-        let ask = Ask::Of { key, request: Request::Read(KeyExtent::Front), guard: None };
+        let ask = Ask::Of { key, request: Request::Read(extent), guard: None };
         let mut answers = vec![Answer::None; usize::from(quorum.n())];
         for (drive, answered) in self.ask(stamp, (0..quorum.n()).collect(), &ask).await? {
             if let Answered::Reply(Reply::View(view)) = answered {
                 answers[usize::from(drive)] = Answer::View(view);
             }
         }
-        Ok(judge_latest(Basis::Reads, quorum, &answers))
+        Ok(answers)
     }
 }

@@ -3,6 +3,9 @@
 //!
 //! Properties: once the closing is answered, no request that begins later reads or writes anything, whatever its client
 //! remembers and whatever restarts; what a change was told to have set stands at the end (INV-BUCKET-5).
+//!
+//! Another setting enables versioning, and writes then go to another register. Once that is
+//! answered, no write that begins later succeeds in the old one (INV-VERSION-5).
 
 use std::{cell::RefCell, rc::Rc};
 
@@ -10,7 +13,7 @@ use holdfast_register::bucket::{BucketChange, BucketOutcome, BucketRequest};
 use holdfast_types::BucketStamp;
 
 use super::{
-    super::rng::Rng,
+    super::{bugs::Bug, rng::Rng},
     buckets::{BucketClient, Record, Settings},
     coordinator::{Coordinator, Reconsider},
     drive::Key,
@@ -20,6 +23,9 @@ use super::{
 
 /// The setting that closes the bucket.
 const CLOSED: usize = 0;
+
+/// The setting that enables versioning.
+const VERSIONED: usize = 1;
 
 /// What clients were told.
 #[derive(Debug, Default)]
@@ -33,13 +39,20 @@ type Log = Rc<RefCell<History>>;
 
 /// The stamp under which a client's request goes on that met a changed bucket; `None` when the settings do not allow it any
 /// more, or nobody can tell.
-async fn decided_anew(of: Coordinator, changed: BucketStamp) -> Option<BucketStamp> {
+async fn decided_anew(
+    of: Coordinator,
+    changed: BucketStamp,
+    was_versioned: bool,
+) -> Option<BucketStamp> {
+    let keeps_destination = of.has(Bug::KeepsDestination);
     let Record { registration, settings } = BucketClient(of).live().await.ok()?;
     let is_same = registration.stamp.id == changed.id;
-    (is_same && settings[CLOSED] == 0).then_some(registration.stamp)
+    let writes_alike = keeps_destination || was_versioned == (settings[VERSIONED] != 0);
+    (is_same && writes_alike && settings[CLOSED] == 0).then_some(registration.stamp)
 }
 
 /// One request of a client that remembers the bucket: what was decided holds for one epoch.
+/// `known` ends as the record by which it was decided.
 async fn request(of: &BucketClient, known: &mut Option<Record>, writes: bool) -> Result<(), Fail> {
     let mut request = BucketRequest::default();
     let operation = of.operation();
@@ -53,9 +66,15 @@ async fn request(of: &BucketClient, known: &mut Option<Record>, writes: bool) ->
             return Err(Fail::Mismatch);
         }
         let stamp = record.registration.stamp;
-        let at = At { stamp, key: Key::Object(stamp.id.0, 0), until: None };
+        let is_versioned = record.settings[VERSIONED] != 0;
+        let at = At { stamp, key: Key::Object(stamp.id.0, is_versioned.into()), until: None };
+        let reconsider: Reconsider = match is_versioned {
+            true => |of, changed| Box::pin(decided_anew(of, changed, true)),
+            false => |of, changed| Box::pin(decided_anew(of, changed, false)),
+        };
+        let writer = Coordinator { reconsider, ..of.0.clone() };
         let outcome = match writes {
-            true => of.write(at, Draft::body(operation).of_client()).await,
+            true => writer.write(at, Draft::body(operation).of_client()).await,
             false => of.read(at).await.map(|_| ()),
         };
         match outcome {
@@ -70,10 +89,16 @@ async fn client(of: BucketClient, log: Log, known: Record, writes: bool) {
     for _ in 0..2 {
         of.pause().await;
         let was_closed = log.borrow().is_closed;
+        let was_versioned = log.borrow().set[VERSIONED] != 0;
         let outcome = request(&of, &mut known, writes).await;
         of.say(|| format!("request (writes: {writes}, begun closed: {was_closed}): {outcome:?}"));
         if was_closed && outcome.is_ok() {
             let what = "a request that began after the bucket was closed was carried out";
+            of.shared.borrow_mut().violate(what.to_owned());
+        }
+        let is_null = known.is_some_and(|record| record.settings[VERSIONED] == 0);
+        if writes && was_versioned && is_null && outcome.is_ok() {
+            let what = "a write that began after versioning was enabled replaced null";
             of.shared.borrow_mut().violate(what.to_owned());
         }
     }
@@ -108,10 +133,7 @@ pub fn run(sim: &mut Sim, mut rng: Rng) -> u32 {
     let log = Log::default();
     for _ in 0..1 + rng.below(3) {
         let (log, writes) = (log.clone(), rng.chance(70));
-        let reconsider: Reconsider = |of, changed| Box::pin(decided_anew(of, changed));
-        sim.spawn(true, move |of| {
-            client(BucketClient(Coordinator { reconsider, ..of }), log, known, writes)
-        });
+        sim.spawn(true, move |of| client(BucketClient(of), log, known, writes));
     }
     for place in 0..1 + rng.below(4) as usize {
         let log = log.clone();

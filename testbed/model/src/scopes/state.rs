@@ -79,6 +79,8 @@ pub struct State {
     pub tasks: u32,
     /// Nothing goes wrong any more.
     pub quiet: bool,
+    /// Whether uploads complete as new versions.
+    pub is_versioned: bool,
 }
 
 /// Shared by the programs and the executor, which never run at once.
@@ -126,6 +128,7 @@ impl State {
             next: 0,
             tasks: 0,
             quiet: false,
+            is_versioned: false,
         }
     }
 

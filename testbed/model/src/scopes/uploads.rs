@@ -10,6 +10,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use futures::FutureExt as _;
 use holdfast_register::{
     Candidate, Drives, HolderMask, Judgement,
     upload::{
@@ -20,7 +21,7 @@ use holdfast_register::{
     },
 };
 use holdfast_types::{
-    BucketStamp, Entry, OperationId, PartRef,
+    BucketStamp, Entry, OperationId, PartRef, VersionId,
     codec::{Reader, Writer},
 };
 
@@ -83,6 +84,12 @@ fn status_of(candidate: Option<&Candidate>) -> Option<Status> {
     })
 }
 
+/// The version that a completion has recorded. It follows the status until that changes.
+fn destination_of(candidate: Option<&Candidate>) -> Option<VersionId> {
+    let recorded = &candidate?.entry.metadata[to_bytes(&status_of(candidate)?).len()..];
+    Some(VersionId(u128::from_be_bytes(recorded.try_into().ok()?)))
+}
+
 fn guard(phase: UploadPhase) -> Guard {
     Guard { key: UPLOAD.key, prefix: phase.prefix() }
 }
@@ -140,10 +147,21 @@ impl UploadClient {
         Ok(match (command, content) {
             (UploadCommand::Read, _) => UploadReply::Status(self.status().await?),
             (UploadCommand::Change(transition), _) => self.change_status(transition).await?,
+            (UploadCommand::Seal(operation), _) if self.shared.borrow().is_versioned => {
+                let upload = self.read(UPLOAD).await?;
+                let phase = status_of(upload.as_ref()).map(|status| status.phase());
+                let version = destination_of(upload.as_ref());
+                let version = version.filter(|_| phase == Some(UploadPhase::Completing(operation)));
+                let current = self.seal(OBJECT, version.unwrap_or_default()).await?;
+                UploadReply::Sealed(current.filter(is_put).map(|found| found.entry))
+            }
             (UploadCommand::Seal(operation), _) => {
                 let sealed = !self.has(Bug::NoRollBackSeal);
-                let current =
-                    if sealed { self.seal(OBJECT).await? } else { self.read(OBJECT).await? };
+                let current = if sealed {
+                    self.seal(OBJECT, VersionId::NULL).await?
+                } else {
+                    self.read(OBJECT).await?
+                };
                 UploadReply::Sealed(written_by(current, operation).map(|found| found.entry))
             }
             (UploadCommand::Wait, _) => {
@@ -300,6 +318,11 @@ impl UploadClient {
         let draft = Draft { parts, guard, ..Draft::record(operation, Bytes::new()) };
         let entry = draft.entry(Drives::all_up(self.shared.borrow().quorum.n()));
         let at = At { until: Some(until_micros), ..OBJECT };
+        if self.shared.borrow().is_versioned {
+            let record =
+                |version| self.record_destination(operation, until_micros, version).boxed_local();
+            return self.write_version(at, draft, Some(&record)).await;
+        }
         if !if_absent {
             self.write(at, draft).await?;
             return Ok(entry);
@@ -317,14 +340,39 @@ impl UploadClient {
         Ok(entry)
     }
 
+    async fn record_destination(
+        &self,
+        completion: OperationId,
+        until_micros: u64,
+        version: VersionId,
+    ) -> Result<(), Fail> {
+        if self.has(Bug::DestinationUnrecorded) {
+            return Ok(());
+        }
+        let decide = |current: Option<&Candidate>| {
+            let is_frozen = |status: &Status| status.phase() == UploadPhase::Completing(completion);
+            let status = status_of(current).filter(is_frozen).ok_or(Fail::UploadNotOpen)?;
+            let metadata = [&to_bytes(&status)[..], &version.0.to_be_bytes()[..]].concat();
+            Ok(Ruling::Write(Draft::record(self.operation(), metadata.into()), ()))
+        };
+        self.update(At { until: Some(until_micros), ..UPLOAD }, decide).await
+    }
+
     /// Frees the parts of an upload that is completed or gone, those that may go.
     pub async fn sweep(&self) -> Result<Swept, Fail> {
         let n = self.shared.borrow().quorum.n();
         let mut sweep = UploadSweep::new(n);
+        let mut version = VersionId::NULL;
         loop {
             let reply = match sweep.command() {
                 SweepCommand::Read => {
-                    SweepReply::Phase(self.status().await?.map(|status| status.phase()))
+                    let status = self.status().await?;
+                    if let Some(UploadStatus::Completed { answer, .. }) = &status
+                        && self.shared.borrow().is_versioned
+                    {
+                        version = VersionId::of(answer.order);
+                    }
+                    SweepReply::Phase(status.map(|status| status.phase()))
                 }
                 SweepCommand::List => {
                     let held = self.parts_held().await?;
@@ -333,6 +381,9 @@ impl UploadClient {
                 }
                 SweepCommand::AskObject if self.has(Bug::FreeNamedParts) => {
                     SweepReply::Object(Judgement::Absent)
+                }
+                SweepCommand::AskObject if !version.is_null() => {
+                    SweepReply::Object(self.version_judged_by_all(OBJECT, version).await?)
                 }
                 SweepCommand::AskObject => {
                     SweepReply::Object(self.judged_by_all(STAMP, OBJECT.key).await?)
