@@ -40,7 +40,8 @@ struct QuotaMeter {
 
 #[derive(Default)]
 struct Sum {
-    bytes: u64,
+    /// `None` until a query has succeeded.
+    bytes: Option<u64>,
     /// When it has to be renewed, on the monotonic clock.
     expires: u64,
 }
@@ -137,8 +138,14 @@ impl QuotaMeter {
             let written = self.written.load(SeqCst);
             match usage_of(sets, &[bucket]).await {
                 Ok(usage) => {
-                    sum.bytes = usage[0].bytes;
+                    sum.bytes = Some(usage[0].bytes);
                     self.written.fetch_sub(written, SeqCst);
+                }
+                Err(StoreError::Overloaded { message }) if sum.bytes.is_none() => {
+                    let message = format!(
+                        "cannot check the quota: {message}; retry later, or clear the quota"
+                    );
+                    return Err(StoreError::Overloaded { message });
                 }
                 // Writes continue against the last sum while the drives are counting.
                 Err(error) => {
@@ -155,6 +162,6 @@ impl QuotaMeter {
     }
 
     fn used(&self, sum: &Sum) -> u64 {
-        sum.bytes + self.writing.load(SeqCst) + self.written.load(SeqCst)
+        sum.bytes.unwrap_or(0) + self.writing.load(SeqCst) + self.written.load(SeqCst)
     }
 }

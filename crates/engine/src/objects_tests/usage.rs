@@ -99,3 +99,24 @@ async fn usage_needs_one_drive_of_this_release() {
     }
     assert!(engine.store.usage().await.is_err());
 }
+
+/// Goal: a node that has never seen a bucket's usage does not take it for 0.
+#[tokio::test(start_paused = true)]
+async fn writes_under_a_quota_are_refused_until_the_usage_is_known() {
+    let (engine, nodes) = with_bucket().await;
+    put(&engine, "k", 8).await.unwrap();
+    set_quota(&engine, 10).await;
+    let set_unknown = |is_unknown| {
+        for node in &nodes {
+            node.with_drive(node.drives()[0], |drive| drive.is_old_release = is_unknown);
+        }
+    };
+    set_unknown(true);
+    let refused = put(&engine, "other", 5).await;
+    assert!(matches!(refused, Err(StoreError::Overloaded { .. })), "{refused:?}");
+    set_unknown(false);
+    assert_refused(put(&engine, "other", 5).await);
+    set_unknown(true);
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    put(&engine, "other", 2).await.expect("the last sum still serves");
+}
