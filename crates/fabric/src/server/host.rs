@@ -309,6 +309,12 @@ impl Host {
         check_cluster(here.cluster, asked)?;
         let peer = SessionPeer { name: asked.name.clone(), protocol };
         self.check_level(&peer)?;
+        // The peer may send what only its level allows. This node has forgotten a raise if all its
+        // drives were offline then, and it has restarted since (INV-LEVEL-1).
+        let is_member = here.cluster.is_some() && !asked.cluster.is_empty();
+        if is_member && asked.protocol_min >= protocol_min(ClusterLevel::VERSIONS) {
+            self.level.raise(ClusterLevel::VERSIONS);
+        }
         let answer = self.config.random.next_u128().to_be_bytes();
         let session = self.config.random.next_u128();
         let key = self.config.key.of_session(&nonce, &answer);

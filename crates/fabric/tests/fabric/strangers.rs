@@ -193,6 +193,19 @@ async fn older_peers_are_reported_and_then_refused() {
     assert!(restarted.client().peer().await.is_ok());
 }
 
+/// INV-LEVEL-1: a node that has missed the raise learns of it before the first call of a peer.
+#[tokio::test]
+async fn a_handshake_passes_the_level_on() {
+    let server = Server::start().await;
+    for (seed, level) in [(7, ClusterLevel::FIRST), (8, ClusterLevel::VERSIONS)] {
+        let peer = client(server.address, seed, |config| {
+            config.here.borrow().level.raise(level);
+        });
+        peer.peer().await.expect("a session");
+        assert_eq!(server.level.get(), level);
+    }
+}
+
 /// Goal: the cluster secret alone opens no call or stream: they need a session, and so cannot be
 /// carried from one node (or one life of it) to another. Method: well-signed calls without one.
 #[tokio::test]
