@@ -232,8 +232,18 @@ impl GatewayService {
         let answering = async move { service.answered(parts, body, &of, span).await };
         let late =
             |begun| response::finish(&request_info, begun).map(|b| GatewayBody::new(b, None));
-        let answer = early_response::respond_in_time(Box::pin(answering)).await;
+        let has_versions = Box::pin(self.has_versions(&request_info));
+        let answer = early_response::respond_in_time(Box::pin(answering), has_versions).await;
         cross_origin::tell_browser(self, script, &request_info, answer.unwrap_or_else(late)).await
+    }
+
+    /// Whether versioning was ever enabled for the bucket of a request in progress.
+    async fn has_versions(&self, request_info: &RequestInfo) -> bool {
+        let Some(bucket) = request_info.resource.get().and_then(|named| named.bucket()) else {
+            return false;
+        };
+        let settings = self.inner.authorizer.store.known_settings(bucket).await;
+        settings.is_ok_and(|settings| settings.versioning().status().is_some())
     }
 
     async fn answered(

@@ -78,7 +78,8 @@ impl fmt::Debug for VersionId {
 impl FromStr for VersionId {
     type Err = ParseVersionError;
 
-    /// Reads `null`, or 32 hex digits with or without a UUID's dashes.
+    /// Reads `null`, or 32 hex digits with or without a UUID's dashes. The nil UUID is rejected,
+    /// because a client that sends it as a placeholder does not mean the version `null`.
     fn from_str(text: &str) -> Result<Self, ParseVersionError> {
         if text == "null" {
             return Ok(Self::NULL);
@@ -86,7 +87,7 @@ impl FromStr for VersionId {
         let is_grouped = text.split('-').map(str::len).eq(GROUPS);
         let digits = if is_grouped { text.replace('-', "") } else { text.to_owned() };
         let id: crate::OperationId = digits.parse().map_err(|_| ParseVersionError)?;
-        Ok(Self(id.0))
+        Some(Self(id.0)).filter(|id| !id.is_null()).ok_or(ParseVersionError)
     }
 }
 
@@ -124,6 +125,7 @@ mod tests {
         assert_eq!(id.to_string().parse(), Ok(id));
         assert_eq!("0123456789ab8cdebc00000000000042".parse(), Ok(id));
         assert_eq!("null".parse(), Ok(VersionId::NULL));
+        assert_eq!("0".repeat(32).parse::<VersionId>(), Err(ParseVersionError));
         for bad in ["", "NULL", "12", "0123456-789ab-8cde-bc00-000000000042", &"z".repeat(32)] {
             assert_eq!(bad.parse::<VersionId>(), Err(ParseVersionError), "{bad}");
         }

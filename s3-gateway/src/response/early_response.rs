@@ -5,11 +5,18 @@
 //! result or the error in the body (the API's pages on CopyObject, UploadPartCopy and CompleteMultipartUpload). SDKs
 //! look for an error there. This gateway does so only when an operation takes longer than [`QUIET`]. All other
 //! responses have the status of their outcome.
+//!
+//! A version's ID is known only when it is written, and is sent in a header. In a bucket with
+//! versions, the response is therefore held back for as long as clients allow.
 
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::{StreamExt, future::BoxFuture, stream};
+use futures::{
+    StreamExt,
+    future::{self, BoxFuture, Either},
+    stream,
+};
 use http::{Method, Response, header, request::Parts};
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
@@ -19,6 +26,10 @@ use crate::response::GatewayBody;
 
 /// The longest silence, well below the 30 s after which impatient clients and proxies leave.
 const QUIET: Duration = Duration::from_secs(10);
+
+/// The longest wait for a version ID. It covers the 20 s within which a completion writes its
+/// object, and is still below those 30 s.
+const QUIET_FOR_VERSION: Duration = Duration::from_secs(25);
 
 /// The declaration comes first in XML. It is sent before the white space, and removed from the XML that follows.
 const DECLARATION: &[u8] = br#"<?xml version="1.0" encoding="UTF-8"?>"#;
@@ -30,14 +41,22 @@ pub(crate) fn may_take_long(parts: &Parts) -> bool {
         || (parts.method == Method::POST && query.split('&').any(|p| p.starts_with("uploadId=")))
 }
 
-/// The response, or the beginning of an early one.
+/// The response, or the beginning of an early one. `has_versions` is polled only after [`QUIET`].
 ///
 /// # Errors
 /// The early response. Its body continues when the operation ends.
 pub(crate) async fn respond_in_time(
     mut answering: BoxFuture<'static, Response<GatewayBody>>,
+    has_versions: BoxFuture<'_, bool>,
 ) -> Result<Response<GatewayBody>, Response<s3s::Body>> {
-    if let Ok(answer) = tokio::time::timeout(QUIET, &mut answering).await {
+    let timeout = async {
+        tokio::time::sleep(QUIET).await;
+        if has_versions.await {
+            future::pending::<()>().await;
+        }
+    };
+    let timeout = Box::pin(tokio::time::timeout(QUIET_FOR_VERSION, timeout));
+    if let Either::Left((answer, _)) = future::select(&mut answering, timeout).await {
         return Ok(answer);
     }
     let waiting = stream::unfold(Some(answering), |answering| async {
@@ -71,14 +90,25 @@ mod tests {
         Response::new(GatewayBody::new(xml.into(), None))
     }
 
+    async fn respond(seconds: u64, has_versions: bool) -> Option<Response<s3s::Body>> {
+        respond_in_time(Box::pin(after(seconds)), Box::pin(future::ready(has_versions))).await.err()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_headers_wait_longer_for_a_version_id() {
+        for (seconds, has_versions, is_early) in
+            [(11, false, true), (24, true, false), (26, true, true)]
+        {
+            assert_eq!(respond(seconds, has_versions).await.is_some(), is_early, "{seconds} s");
+        }
+    }
+
     /// The story: copies of some gigabytes timed out in clients, which sent them again, for ever. Goal: no silence is
     /// longer than the bound, and the body is one XML document. Method: responses after a while.
     #[tokio::test(start_paused = true)]
     async fn late_answers_begin_in_time() {
-        assert!(respond_in_time(Box::pin(after(9))).await.is_ok(), "in time, with its own status");
-        let Err(begun) = respond_in_time(Box::pin(after(35))).await else {
-            panic!("it should have begun")
-        };
+        assert!(respond(9, false).await.is_none(), "in time, with its own status");
+        let begun = respond(35, false).await.expect("it should have begun");
         assert_eq!(begun.status(), 200);
         let mut body = begun.into_body();
         let mut text = Vec::new();

@@ -167,7 +167,7 @@ async fn bypassing_governance_needs_the_header_and_the_permission() {
     let actions = "DeleteObject DeleteObjectVersion PutObjectRetention";
     harness.user("clerk", &allow(actions)).await;
     harness.user("chief", &allow(&format!("{actions} BypassGovernanceRetention"))).await;
-    for way in ["delete", "bulk", "shorten", "remove"] {
+    for way in ["delete", "bulk", "shorten", "remove", "empty mode"] {
         let written = governed(Call::new("PUT", "/bkt/k")).send(&harness).await;
         let id = written.ok().header("x-amz-version-id");
         let object = format!("<Object><Key>k</Key><VersionId>{id}</VersionId></Object>");
@@ -175,7 +175,8 @@ async fn bypassing_governance_needs_the_header_and_the_permission() {
             "delete" => Call::new("DELETE", &format!("/bkt/k?versionId={id}")),
             "bulk" => Call::new("POST", "/bkt?delete").body(format!("<Delete>{object}</Delete>")),
             "shorten" => retain("GOVERNANCE", &in_days(1)),
-            _ => Call::new("PUT", "/bkt/k?retention").body("<Retention></Retention>"),
+            "remove" => Call::new("PUT", "/bkt/k?retention").body("<Retention></Retention>"),
+            _ => Call::new("PUT", "/bkt/k?retention").body("<Retention><Mode></Mode></Retention>"),
         };
         let path = format!("/bkt/k?versionId={id}");
         for refused in [call.clone().by("chief"), call.clone().header(BYPASS, "true").by("clerk")] {

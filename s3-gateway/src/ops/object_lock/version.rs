@@ -44,8 +44,9 @@ pub(crate) async fn put_retention(
 ) -> S3Result<S3Response<PutObjectRetentionOutput>> {
     let PutObjectRetentionInput { bucket, key, version_id, retention: body, .. } = request.input;
     let body = body.ok_or_else(|| malformed("the request has no Retention element"))?;
-    let retention = match (body.mode, body.retain_until_date) {
-        // An empty element removes the retention.
+    let mode = body.mode.filter(|mode| !mode.as_str().is_empty());
+    let retention = match (mode, body.retain_until_date) {
+        // An empty element removes the retention. Some clients send an empty Mode in it.
         (None, None) => None,
         (Some(mode), Some(until)) => {
             let mode = RetentionMode::named(mode.as_str())
