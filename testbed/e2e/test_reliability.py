@@ -68,6 +68,13 @@ def test_torture_catches_planted_bugs(bug):
     assert code == 1 and found["violations"], json.dumps(found)
 
 
+@pytest.mark.long("CI runs torture on an unversioned and a locked bucket")
+def test_torture_of_a_suspended_bucket():
+    code, found = report("torture", "--minutes", 0.5, "--suspended")
+    assert (code, found["violations"]) == (0, []), json.dumps(found)
+    assert found["checked"] > 300, json.dumps(found)
+
+
 @pytest.mark.usefixtures("mounts")
 def test_power_cuts_of_a_drive():
     """Goal: what a drive acknowledged survives the power. Method: 6 cuts; and the controls, each caught."""

@@ -1,6 +1,9 @@
 //! Judging a key as a whole: its versions from the newest down, as far as the replies reach.
 
-use holdfast_types::{Ballot, EntryKind, OperationId, Quorum, VersionId};
+use holdfast_types::{
+    Ballot, EntryKind, OperationId, Quorum, VersionId,
+    sabotage::{Bug, planted},
+};
 
 use crate::{
     judge::{
@@ -120,7 +123,9 @@ impl Walk {
         ranked.retain(|(_, version)| !version.is_null());
         match judge_without(basis, quorum, answers, VersionId::NULL, ignored) {
             Judgement::Found(null) => {
-                let rank = VersionId::of(null.entry.order);
+                let order =
+                    if planted(Bug::NullRanksOldest) { Ballot::ZERO } else { null.entry.order };
+                let rank = VersionId::of(order);
                 let at = ranked.partition_point(|(other, _)| *other < rank);
                 ranked.insert(at, (rank, VersionId::NULL));
                 walk.newest = null.entry.ballot;
@@ -141,6 +146,9 @@ impl Walk {
             };
             walk.newest = walk.newest.max(head.entry.ballot);
             if is_gone(&head) {
+                if planted(Bug::TombstoneHidesOlder) {
+                    return Self { reach: rank, ..walk };
+                }
                 continue;
             }
             let is_last = head.verdict == Verdict::Open || rank > walk.through;

@@ -7,7 +7,10 @@
 //! otherwise refuse the version's deletion forever.
 
 use bytes::Bytes;
-use holdfast_types::{Entry, ObjectLock, Retention, RetentionMode, limits};
+use holdfast_types::{
+    Entry, ObjectLock, Retention, RetentionMode, limits,
+    sabotage::{Bug, planted},
+};
 
 use crate::state::RegisterState;
 
@@ -56,7 +59,7 @@ pub fn may_replace(
     let asked = ObjectLock::read(new.metadata);
     let kept = asked.and_then(|lock| lock.retention).filter(|_| new.is_revision);
     let broken = lock.retention.filter(|old| is_active(*old, now_micros) && !extends(kept, *old));
-    match broken.map(|retention| retention.mode) {
+    match broken.filter(|_| !planted(Bug::RetentionIgnored)).map(|retention| retention.mode) {
         Some(RetentionMode::Compliance) => Err(LockViolation::Compliance),
         Some(RetentionMode::Governance) if !new.bypass_governance => Err(LockViolation::Governance),
         _ if asked.is_some() => Ok(new.metadata.clone()),

@@ -21,10 +21,16 @@ pub enum Bug {
     BucketEpochIgnored,
     /// Blocks of a volume are used again before the record that dropped them is durable.
     ExtentReusedEarly,
+    /// A write replaces a version whatever its retention.
+    RetentionIgnored,
+    /// The search for a key's latest version ends at a deleted one.
+    TombstoneHidesOlder,
+    /// The version `null` ranks below all others, whenever it was written.
+    NullRanksOldest,
 }
 
 /// Every bug with its name on command lines and what it does.
-pub const BUGS: [(Bug, &str, &str); 7] = [
+pub const BUGS: [(Bug, &str, &str); 10] = [
     (Bug::AckEarly, "ack-early", "acknowledge a write at one drive fewer than A_v"),
     (Bug::ReadBelowQuorum, "read-below-quorum", "conclude from R - 1 answers"),
     (Bug::HealStaleShard, "heal-stale-shard", "restore a shard from another version's bytes"),
@@ -32,6 +38,9 @@ pub const BUGS: [(Bug, &str, &str); 7] = [
     (Bug::SetEpochIgnored, "set-epoch-ignored", "accept requests of an older set epoch"),
     (Bug::BucketEpochIgnored, "bucket-epoch-ignored", "accept requests of an older bucket epoch"),
     (Bug::ExtentReusedEarly, "extent-reused-early", "reuse blocks before their drop is durable"),
+    (Bug::RetentionIgnored, "retention-ignored", "delete a version during its retention"),
+    (Bug::TombstoneHidesOlder, "tombstone-hides-older", "take a deleted version for the last one"),
+    (Bug::NullRanksOldest, "null-ranks-oldest", "rank the version null below all others"),
 ];
 
 /// The bug called `name`.

@@ -165,10 +165,21 @@ impl Client {
         let xml = "<ServerSideEncryptionConfiguration><Rule><ApplyServerSideEncryptionByDefault>\
                    <SSEAlgorithm>AES256</SSEAlgorithm></ApplyServerSideEncryptionByDefault></Rule>\
                    </ServerSideEncryptionConfiguration>";
-        let digest = base64::engine::general_purpose::STANDARD.encode(Sha256::digest(xml));
+        self.configure("encryption", xml.to_owned()).await
+    }
+
+    /// S3: PutBucketVersioning.
+    pub(crate) async fn set_versioning(&mut self, status: &str) -> Result<(), OpError> {
+        let xml =
+            format!("<VersioningConfiguration><Status>{status}</Status></VersioningConfiguration>");
+        self.configure("versioning", xml).await
+    }
+
+    async fn configure(&mut self, setting: &str, xml: String) -> Result<(), OpError> {
+        let digest = base64::engine::general_purpose::STANDARD.encode(Sha256::digest(&xml));
         let headers = [("x-amz-checksum-sha256", digest)];
         let payload = Payload::Whole(Some(xml.into()));
-        self.whole(Method::PUT, "", &[("encryption", "")], &headers, payload).await.map(drop)
+        self.whole(Method::PUT, "", &[(setting, "")], &headers, payload).await.map(drop)
     }
 
     /// S3: PutObject.

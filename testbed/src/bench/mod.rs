@@ -16,6 +16,7 @@
 //! | [`compare`] | two files of reports as ratios |
 //! | [`encryption`] | what SSE-S3 adds to the cost of the same load |
 //! | [`index`] | one drive by hand: what object entries cost it |
+//! | [`versions`] | the cost of a key with many versions |
 
 use std::{
     io::IsTerminal as _,
@@ -71,6 +72,7 @@ mod tests;
 mod threads;
 mod timeline;
 pub mod units;
+mod versions;
 
 /// From this object size on, the servers' CPU time is compared with that of a plain TCP copy.
 const TCP_COPY_OBJECT_BYTES_MIN: u64 = 1 << 20;
@@ -93,6 +95,8 @@ enum Other {
     Encryption(encryption::Args),
     /// Measure the cost of object entries on a drive, with and without sled.
     Index(index::Args),
+    /// Compare requests for a key with many versions and a key with one.
+    Versions(versions::Args),
 }
 
 /// Runs what was asked for.
@@ -101,6 +105,7 @@ pub fn command(bench: &Bench) -> Result<ExitCode> {
         (Some(Other::Compare(args)), _) => compare::run(args).map(|()| ExitCode::SUCCESS),
         (Some(Other::Encryption(args)), _) => encryption::run(args),
         (Some(Other::Index(args)), _) => index::run(args),
+        (Some(Other::Versions(args)), _) => versions::run(args),
         (None, Some(args)) => run(args),
         (None, None) => bail!("say what to do, as in `testbed bench put --dir D`"),
     }

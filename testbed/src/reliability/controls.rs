@@ -18,7 +18,7 @@ const VIOLATIONS_KEPT: usize = 3;
 const SEEDS: [&str; 5] = ["1", "2", "3", "4", "5"];
 
 /// Every bug, with the faults under which it shows: others only take time.
-const CONTROLS: [Control; 9] = [
+const CONTROLS: [Control; 12] = [
     Control { bug: "skip-log-sync", line: &["powercut", "--runs", "40"] },
     Control { bug: "skip-volume-sync", line: &["powercut", "--runs", "40"] },
     Control { bug: "extent-reused-early", line: &["powercut", "--runs", "60"] },
@@ -39,6 +39,18 @@ const CONTROLS: [Control; 9] = [
     Control {
         bug: "bucket-epoch-ignored",
         line: &["torture", "--minutes", "1", "--faults", "kill,isolate"],
+    },
+    Control {
+        bug: "retention-ignored",
+        line: &["torture", "--minutes", "0.5", "--faults", "kill"],
+    },
+    Control {
+        bug: "tombstone-hides-older",
+        line: &["torture", "--minutes", "0.5", "--faults", "kill"],
+    },
+    Control {
+        bug: "null-ranks-oldest",
+        line: &["torture", "--minutes", "0.5", "--faults", "kill", "--suspended"],
     },
 ];
 

@@ -12,6 +12,7 @@
 //! | [`uploads`], [`left`] | their multipart uploads, completed in the end |
 //! | [`life`] | clients of buckets that come and go |
 //! | [`versions`] | clients of a bucket with versioning and object lock |
+//! | [`suspended`] | older versions below the objects, with `--suspended` |
 //! | [`book`] | what the clients did and saw |
 //! | [`checker`] | whether one copy of the data could have answered so |
 //! | [`settle`] | the end: full width, the same from every node, the check |
@@ -56,6 +57,7 @@ mod plan;
 mod resources;
 pub mod settle;
 mod small_drives;
+mod suspended;
 mod uploads;
 mod versions;
 mod wiping;
@@ -81,6 +83,9 @@ pub struct Args {
     /// Number of clients of a bucket with versioning and object lock. `--lasting full` has none.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u64).range(0..=64))]
     version_clients: u64,
+    /// Give the objects older versions, and suspend the versioning of their bucket.
+    #[arg(long)]
+    suspended: bool,
     /// Kinds of faults, separated by commas; all by default.
     #[arg(long, value_enum, value_delimiter = ',')]
     faults: Option<Vec<Kind>>,
@@ -280,18 +285,23 @@ pub async fn create_bucket(client: &mut Client) -> Result<()> {
     client.create_bucket().await.context("create the bucket")
 }
 
-async fn torture(args: &Args, dir: &Path, drives: Option<Arc<SmallDrives>>) -> Result<Report> {
-    let cluster = Cluster::load(dir)?;
-    let targets = targets(&cluster)?;
-    let mut first = Client::new(targets[0].clone());
-    create_bucket(&mut first).await?;
+/// Creates the objects' bucket, and the state that its clients share.
+async fn prepare(args: &Args, cluster: &Cluster) -> Result<Arc<Shared>> {
+    let targets = targets(cluster)?;
+    create_bucket(&mut Client::new(targets[0].clone())).await?;
     // Leaks of multipart objects show only when many are overwritten.
     let uploads = if args.lasting.is_some() { 10 } else { 0 };
     let shared = Shared::new(args.seed, targets).with_uploads(uploads);
-    let shared = Arc::new(Shared { lasting: args.lasting, ..shared });
+    Ok(Arc::new(Shared { lasting: args.lasting, ..shared }))
+}
+
+async fn torture(args: &Args, dir: &Path, drives: Option<Arc<SmallDrives>>) -> Result<Report> {
+    let cluster = Cluster::load(dir)?;
+    let shared = prepare(args, &cluster).await?;
     // Versions would never free the space that clients of full drives wait for.
     let version_clients = if drives.is_some() { 0 } else { args.version_clients };
     let version_book = VersionBook::create(&shared, version_clients).await?;
+    let older = if args.suspended { suspended::prepare(&shared).await? } else { Vec::new() };
     let length = Duration::from_secs_f64(args.minutes * 60.0);
     let episodes = schedule(args, &cluster, length.as_millis() as u64)?;
     let end = Instant::now() + length;
@@ -321,6 +331,7 @@ async fn torture(args: &Args, dir: &Path, drives: Option<Arc<SmallDrives>>) -> R
     let keys = shared.book.keys().len();
     let events = settle::check_all(&shared);
     let versions = version_book.check_all(args.seed).await;
+    suspended::check(&shared, &older).await?;
     // The checks delete the objects, which explain a violation.
     let resources = match shared.book.violations().is_empty() {
         true => Some(resources::check(dir, &shared, &version_book, args.minutes).await?),

@@ -119,7 +119,7 @@ async fn used_bytes(admin: &mut Admin) -> Result<u64> {
 }
 
 /// Sends a request that must succeed, at the latest when it is retried.
-async fn request(
+pub(super) async fn request(
     client: &mut Worker,
     method: Method,
     key: &str,
