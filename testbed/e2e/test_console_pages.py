@@ -300,9 +300,12 @@ def test_every_page_passes_axe(tabs, cluster, options):
 @pytest.mark.long("CI checks the overview with a drive offline")
 def test_root_can_sign_in_and_see_the_cause_when_the_quorum_is_lost(tabs):
     with shared(3, 1) as cluster:
+        operator = tabs(console_url(cluster.log(1))).sign_in(*add_user(cluster, "operator", allow("admin:*")))
+        operator.open("overview")
         for node in (2, 3):
             cluster.fault("kill-node", node)
         tab = tabs(console_url(cluster.log(1)))
         tab.url += "#/overview"
         tab.sign_in(*root_keys(cluster))
         tab.sees(re.compile("Action required.*Set 0 cannot accept writes.*is unreachable"))
+        operator.sees("only root can see the cluster's state")

@@ -1,6 +1,6 @@
 // Whether the cluster is healthy, how full it is, and its traffic in the last hour.
 
-import { call } from "../api.js";
+import { call, hasCode, session } from "../api.js";
 import { chart } from "../chart.js";
 import { levelOf, percentUsed } from "../cluster.js";
 import { sentence } from "../dialogs.js";
@@ -22,7 +22,7 @@ export default async function render(page) {
   fill(page.main, heading("Overview"), content);
   await poll(page, 5, async () => {
     /** @type {{cluster: ClusterView, releases: string[], problems: Problem[], history: any}} */
-    const { cluster, releases, problems, history } = await call("overview");
+    const { cluster, releases, problems, history } = await call("overview").catch(explain);
     const faults = problems.filter(({ severity }) => severity !== "risk");
     const risks = problems.filter(({ severity }) => severity === "risk");
     refill(
@@ -33,6 +33,16 @@ export default async function render(page) {
       advice(risks),
     );
   });
+}
+
+/**
+ * Without a read quorum, users and policies cannot be read, so only root is authorized.
+ * @param {Error} error @returns {never}
+ */
+function explain(error) {
+  if (!session.is_root && hasCode(error, /^ServiceUnavailable$/))
+    error.message += ". Without a quorum, only root can see the cluster's state.";
+  throw error;
 }
 
 /**
