@@ -15,7 +15,7 @@ PAGES = {
     "object": {"bucket": "docs", "key": "table.csv"},
     "deleted": {"bucket": "docs"},
     "settings": {"bucket": "docs"},
-    **{name: {} for name in ("overview", "drives", "repair", "trace", "users", "groups", "policies", "keys", "kms")},
+    **{name: {} for name in ("overview", "drives", "repair", "trace", "kms", "users", "groups", "policies", "keys")},
 }
 # A button on a page that opens a dialog.
 DIALOGS = {"object": "Share", "settings": "Add policy", "users": "Create user"}
