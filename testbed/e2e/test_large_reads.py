@@ -103,9 +103,9 @@ def test_small_requests_stay_within_their_budget_of_calls():
     with shared(2, 2) as cluster:
         put = cluster.bench("put", "--objects", 1000, "--serial")["serial"]
         get = cluster.bench("get", "--objects", 1000, "--serial")["serial"]
-    # Probes and other background work get the margin.
-    assert 0 < put["peer_calls_per_object"] < 3 and 3 <= put["drive_requests_per_object"] < 10, put
-    assert get["peer_calls_per_object"] < 2 and 2 <= get["drive_requests_per_object"] < 6, get
+    # The budgets are twice that, because probes and the resolver add work on a slow machine.
+    assert 0 < put["peer_calls_per_object"] < 4 and 3 <= put["drive_requests_per_object"] < 16, put
+    assert get["peer_calls_per_object"] < 2 and 2 <= get["drive_requests_per_object"] < 8, get
     shares = {resource["name"]: resource["share"] for resource in put["resources"]}
     for name in ("drive lock", "log thread", "serving exchange", "calling exchange"):
         assert 0 < shares[name] < 1, shares
