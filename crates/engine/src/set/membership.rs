@@ -488,19 +488,17 @@ impl Membership {
         }
     }
 
-    /// How each drive of `node` stands in its set, by its own word; nothing of those that are silent.
-    pub(crate) async fn standings(&self, node: NodeIndex) -> Vec<Stands> {
+    /// How each drive of `node` stands in `set`, by its own word; nothing of those that are silent.
+    pub(crate) async fn standings(set: &Set, node: NodeIndex) -> Vec<Stands> {
         let mut all = Vec::new();
-        for set in self.sets.all() {
-            for slot in set.drives.members.now().of_node(node) {
-                let ask = DriveRequest::Member(MemberRequest::Membership);
-                let answers = set.drives.ask_slots(vec![(slot, ask)]).await;
-                let Some((_, Ok(DriveReply::Member(gathered)))) = answers.into_iter().next() else {
-                    continue;
-                };
-                if let MemberReply::Membership { standing, unfilled, .. } = gathered {
-                    all.push(Stands { set: set.clone(), slot, standing, unfilled });
-                }
+        for slot in set.drives.members.now().of_node(node) {
+            let ask = DriveRequest::Member(MemberRequest::Membership);
+            let answers = set.drives.ask_slots(vec![(slot, ask)]).await;
+            let Some((_, Ok(DriveReply::Member(gathered)))) = answers.into_iter().next() else {
+                continue;
+            };
+            if let MemberReply::Membership { standing, unfilled, .. } = gathered {
+                all.push(Stands { set: set.clone(), slot, standing, unfilled });
             }
         }
         all

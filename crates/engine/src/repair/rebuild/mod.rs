@@ -21,11 +21,12 @@ use std::{
     time::Duration,
 };
 
+use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::{self, StreamExt};
 use holdfast_drive_api::{DriveReply, DriveRequest, DriveResult, Gap, MemberRequest, Standing};
 use holdfast_types::{
-    DriveId, NodeIndex, RegisterKey, SetEpoch,
+    DriveId, NodeIndex, RegisterKey, SetEpoch, SetIndex,
     view::{RebuildView, ShortView},
 };
 use parking_lot::Mutex;
@@ -36,6 +37,7 @@ use crate::{
     multipart::Uploads,
     set::{
         Set,
+        actor::repairs::{NextPass, RepairJob},
         membership::{Membership, Stands},
     },
     task,
@@ -123,19 +125,12 @@ impl Rebuilds {
         Self { membership, uploads, quarantine, throttle, running: Mutex::default() }
     }
 
-    /// Looks after the drives of `node` for as long as the engine lives.
+    /// Has the actor of each set check the drives of `node` regularly, until the engine is gone.
     pub(crate) fn start(self: &Arc<Self>, node: NodeIndex) {
-        let every = self.membership.sets.seams.knobs.pending_every;
-        let rebuilds = Arc::downgrade(self);
-        task::detach(async move {
-            loop {
-                tokio::time::sleep(every).await;
-                let Some(rebuilds) = rebuilds.upgrade() else { return };
-                for stands in rebuilds.membership.standings(node).await {
-                    rebuilds.look_after(&stands).await;
-                }
-            }
-        });
+        for set in self.membership.sets.all() {
+            let check = RebuildCheck { rebuilds: Arc::downgrade(self), node, set: set.index() };
+            set.schedule_repair(Box::new(check));
+        }
     }
 
     /// Starts the rebuild of a drive that needs one, or the filling of its ranges of rot, and completes what a
@@ -200,6 +195,25 @@ impl Rebuilds {
         };
         running.insert(member.drive, view);
         true
+    }
+}
+
+/// Finds the drives of one node and set that need a rebuild, and starts it.
+struct RebuildCheck {
+    rebuilds: Weak<Rebuilds>,
+    node: NodeIndex,
+    set: SetIndex,
+}
+
+#[async_trait]
+impl RepairJob for RebuildCheck {
+    async fn pass(&mut self, _: bool) -> NextPass {
+        let Some(rebuilds) = self.rebuilds.upgrade() else { return NextPass::Never };
+        let set = &rebuilds.membership.sets.all()[self.set.get()];
+        for stands in Membership::standings(set, self.node).await {
+            rebuilds.look_after(&stands).await;
+        }
+        NextPass::Usual
     }
 }
 

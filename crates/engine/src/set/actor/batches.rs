@@ -6,7 +6,7 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-use actix::prelude::*;
+use actix::{Addr, Handler, Message};
 use futures::{
     FutureExt as _,
     future::{BoxFuture, join_all},
@@ -36,8 +36,8 @@ const BATCH_DELETES_MAX: usize = 32;
 #[derive(Default)]
 pub(super) struct Batches {
     settles: Vec<Chosen>,
-    /// The timer that sends the settles.
-    settle_timer: Option<SpawnHandle>,
+    /// Whether a timer will send the settles.
+    has_settle_timer: bool,
     deletes: Vec<BoxFuture<'static, ()>>,
 }
 
@@ -51,25 +51,22 @@ impl Handler<Chosen> for SetActor {
     fn handle(&mut self, chosen: Chosen, ctx: &mut Self::Context) {
         self.batches.settles.push(chosen);
         if self.batches.settles.len() >= BATCH_NOTES_MAX {
-            self.send_settles(ctx);
-        } else if self.batches.settle_timer.is_none() {
+            self.send_settles();
+        } else if !self.batches.has_settle_timer {
             let Some(drives) = self.drives.upgrade() else { return };
-            let timer = ctx.run_later(drives.knobs.settle_every, |actor, ctx| {
-                actor.batches.settle_timer = None;
-                actor.send_settles(ctx);
+            self.batches.has_settle_timer = true;
+            ctx.run_later(drives.knobs.settle_every, |actor, _| {
+                actor.batches.has_settle_timer = false;
+                actor.send_settles();
             });
-            self.batches.settle_timer = Some(timer);
         }
     }
 }
 
 impl SetActor {
-    fn send_settles(&mut self, ctx: &mut Context<Self>) {
-        if let Some(timer) = self.batches.settle_timer.take() {
-            ctx.cancel_future(timer);
-        }
+    fn send_settles(&mut self) {
         let notes = std::mem::take(&mut self.batches.settles);
-        let Some(drives) = self.drives.upgrade() else { return };
+        let Some(drives) = self.drives.upgrade().filter(|_| !notes.is_empty()) else { return };
         task::detach(async move { settle(&drives, notes).await });
     }
 
@@ -86,10 +83,6 @@ impl SetActor {
 #[rtype(result = "()")]
 struct QueueDelete(BoxFuture<'static, ()>);
 
-#[derive(Message)]
-#[rtype(result = "()")]
-struct SendDeletes;
-
 impl Handler<QueueDelete> for SetActor {
     type Result = ();
 
@@ -98,20 +91,8 @@ impl Handler<QueueDelete> for SetActor {
         if self.batches.deletes.len() >= BATCH_DELETES_MAX {
             self.send_deletes();
         } else if self.batches.deletes.len() == 1 {
-            let address = ctx.address();
-            task::detach(async move {
-                tokio::task::yield_now().await;
-                address.do_send(SendDeletes);
-            });
+            ctx.when(tokio::task::yield_now(), |(), actor, _| actor.send_deletes());
         }
-    }
-}
-
-impl Handler<SendDeletes> for SetActor {
-    type Result = ();
-
-    fn handle(&mut self, _: SendDeletes, _: &mut Self::Context) {
-        self.send_deletes();
     }
 }
 

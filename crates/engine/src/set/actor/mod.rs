@@ -11,21 +11,19 @@
 //! |---|---|
 //! | this one | membership and drive health, and when drives are probed |
 //! | `batches` | the settles and deletes that wait for their batch |
-//! | `repairs` | when the set is resolved, healed and purged |
+//! | `repairs` | when the set is resolved, healed, purged and rebuilt |
+//! | `context` | its task, mailbox and timers |
 //!
 //! Handlers only decide in memory. Everything that waits for a drive runs in a task of its own and
-//! sends its result as a message, so a drive that hangs never holds up the mailbox.
+//! hands its result back, so a drive that hangs never holds up the mailbox.
 
 mod batches;
+mod context;
 pub(crate) mod repairs;
 
-use std::{
-    pin::Pin,
-    sync::{Arc, Weak},
-    task::Poll,
-};
+use std::sync::{Arc, Weak};
 
-use actix::{dev::ContextFut, prelude::*};
+use actix::{Actor, Addr, Handler, dev::channel::channel};
 use holdfast_placement::{Layout, SetLayout};
 
 use crate::{
@@ -36,7 +34,7 @@ use crate::{
 
 pub(super) use self::batches::DeleteBatcher;
 
-use self::batches::Batches;
+use self::{batches::Batches, context::TaskContext};
 
 /// After this many probes of drives that stay down, all drives are asked for the membership:
 /// another drive may have taken the slot over.
@@ -61,8 +59,10 @@ impl SetActor {
         set: &SetLayout,
         changes: &MembershipChanges,
     ) -> (Addr<Self>, Arc<SetDrives>) {
-        let mut ctx = Context::<Self>::new();
-        let address = ctx.address();
+        // `do_send` ignores the capacity: admission control bounds what is sent.
+        let (sender, mailbox) = channel(0);
+        let address = Addr::new(sender);
+        let ctx = TaskContext::new();
         let drives = SetDrives::new(seams, layout, set, address.clone().recipient());
         let actor = Self {
             drives: Arc::downgrade(&drives),
@@ -74,40 +74,44 @@ impl SetActor {
         if seams.knobs.background {
             ctx.run_later(seams.knobs.survey_every, Self::survey);
         }
-        task::detach(ActorTask(ctx.into_future(actor)));
+        task::detach(ctx.run(actor, mailbox));
         (address, drives)
     }
 
-    fn survey(&mut self, ctx: &mut Context<Self>) {
+    fn survey(&mut self, ctx: &mut TaskContext<Self>) {
         let Some(drives) = self.drives.upgrade() else { return };
         watch::survey(&drives);
         ctx.run_later(drives.knobs.survey_every, Self::survey);
     }
 
-    fn schedule_probe(&mut self, drives: &SetDrives, ctx: &mut Context<Self>) {
+    fn schedule_probe(&mut self, drives: &SetDrives, ctx: &TaskContext<Self>) {
         if self.state.has_drives_down() && !self.is_probing {
             self.is_probing = true;
             ctx.run_later(drives.knobs.probe_every, Self::probe);
         }
     }
 
-    fn probe(&mut self, ctx: &mut Context<Self>) {
+    fn probe(&mut self, ctx: &mut TaskContext<Self>) {
         let Some(drives) = self.drives.upgrade() else { return };
         self.probes = self.probes.wrapping_add(1);
         let queries_membership = self.probes.is_multiple_of(PROBES_PER_MEMBERSHIP_QUERY);
-        let address = ctx.address();
-        task::detach(async move {
+        let probing = async move {
             watch::probe(&drives).await;
             if queries_membership && drives.health.down_count() > 0 {
                 drives.hear_members().await;
             }
-            address.do_send(ProbeEnded);
+        };
+        ctx.spawn(probing, |(), actor, ctx| {
+            actor.is_probing = false;
+            if let Some(drives) = actor.drives.upgrade() {
+                actor.schedule_probe(&drives, ctx);
+            }
         });
     }
 }
 
 impl Actor for SetActor {
-    type Context = Context<Self>;
+    type Context = TaskContext<Self>;
 }
 
 impl Handler<SetReport> for SetActor {
@@ -117,40 +121,5 @@ impl Handler<SetReport> for SetActor {
         let Some(drives) = self.drives.upgrade() else { return };
         self.state.apply(&drives, report);
         self.schedule_probe(&drives, ctx);
-    }
-}
-
-#[derive(Message)]
-#[rtype(result = "()")]
-struct ProbeEnded;
-
-impl Handler<ProbeEnded> for SetActor {
-    type Result = ();
-
-    fn handle(&mut self, _: ProbeEnded, ctx: &mut Self::Context) {
-        self.is_probing = false;
-        if let Some(drives) = self.drives.upgrade() {
-            self.schedule_probe(&drives, ctx);
-        }
-    }
-}
-
-/// The actor as a task of the runtime that serves the requests. On an arbiter, every settle would
-/// wake another thread, and the actor's timers would not follow the paused clock of tests.
-struct ActorTask(ContextFut<SetActor, Context<SetActor>>);
-
-// SAFETY: actix's context is not `Send` only because it may hold futures that are not. The actor
-// (checked below) and its messages are `Send`. The only futures that this module and its children
-// put into the context are those of `run_later`, whose closures capture only `Send` values.
-#[expect(unsafe_code, reason = "actix has no context that is Send")]
-unsafe impl Send for ActorTask {}
-
-const _: fn(SetActor) -> Box<dyn Send> = |actor| Box::new(actor);
-
-impl Future for ActorTask {
-    type Output = ();
-
-    fn poll(mut self: Pin<&mut Self>, context: &mut std::task::Context<'_>) -> Poll<()> {
-        Pin::new(&mut self.0).poll(context)
     }
 }

@@ -3,10 +3,8 @@
 
 use std::time::Duration;
 
-use actix::prelude::*;
+use actix::{Handler, Message};
 use async_trait::async_trait;
-
-use crate::task;
 
 use super::SetActor;
 
@@ -62,12 +60,12 @@ impl Handler<ScheduleRepair> for SetActor {
             NextPass::Never => return,
         };
         ctx.run_later(wait, move |_, ctx| {
-            let address = ctx.address();
-            task::detach(async move {
+            let pass = async move {
                 let passes = passes + 1;
                 let next = job.pass(passes.is_multiple_of(PASSES_PER_SWEEP)).await;
-                address.do_send(ScheduleRepair { job, passes, last_wait: wait, next });
-            });
+                ScheduleRepair { job, passes, last_wait: wait, next }
+            };
+            ctx.spawn(pass, |schedule, actor, ctx| actor.handle(schedule, ctx));
         });
     }
 }
