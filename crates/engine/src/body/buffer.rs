@@ -28,6 +28,8 @@ struct BufferShared {
     moved: Notify,
     /// The client is gone.
     gone: Notify,
+    /// No open stream keeps the rest of the body on its drives.
+    unheld: Notify,
 }
 
 #[derive(Default)]
@@ -54,7 +56,8 @@ impl BufferState {
 /// A buffer for a body of `size` bytes.
 pub(super) fn buffer(size: u64) -> (Buffer, BufferedBody) {
     let state = Mutex::new(BufferState { size, ..BufferState::default() });
-    let shared = Arc::new(BufferShared { state, moved: Notify::new(), gone: Notify::new() });
+    let [moved, gone, unheld] = Default::default();
+    let shared = Arc::new(BufferShared { state, moved, gone, unheld });
     (Buffer(shared.clone()), BufferedBody(shared))
 }
 
@@ -131,6 +134,16 @@ impl Buffer {
             }
         };
         tokio::time::timeout(timeout, drained).await.is_ok()
+    }
+
+    /// Says that no open stream keeps the rest of the body on its drives.
+    pub(super) fn ask_for_pins(&self) {
+        self.0.unheld.notify_one();
+    }
+
+    /// Returns once [`Self::ask_for_pins`] was called.
+    pub(super) async fn pins_wanted(&self) {
+        self.0.unheld.notified().await;
     }
 
     /// Returns when the client is gone.

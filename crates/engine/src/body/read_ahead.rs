@@ -95,14 +95,17 @@ impl BodyReader {
 
     async fn run(self, buffer: Buffer) {
         let all = pieces(&self.candidate, &self.range);
-        // An open stream keeps its drive's bytes, so that a body of one piece needs pins only when reading it takes
-        // long; the pieces still to come of a body of several are pinned at once.
-        let pin_at = task::after(if all.len() > 1 { Duration::ZERO } else { PIN_AFTER });
+        // An open stream keeps its drive's bytes, so a body of one piece needs pins only when
+        // reading it takes long, or when the cache takes the place of its streams.
+        let mut is_pinned = false;
         let ended = tokio::select! {
             biased;
             () = buffer.abandoned() => Ok(()),
             silent = async {
-                tokio::time::sleep(task::until(pin_at)).await;
+                if all.len() <= 1 {
+                    let _ = tokio::time::timeout(PIN_AFTER, buffer.pins_wanted()).await;
+                }
+                is_pinned = true;
                 self.keep(&all, &buffer).await
             } => Err(silent),
             ended = self.serve(&buffer) => ended,
@@ -110,7 +113,7 @@ impl BodyReader {
         if let Err(error) = ended {
             buffer.fail(error);
         }
-        if task::until(pin_at).is_zero() {
+        if is_pinned {
             self.pin(&all, Duration::ZERO);
         }
     }

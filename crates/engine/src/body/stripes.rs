@@ -81,6 +81,8 @@ struct ShardStream {
     shard: u8,
     /// Opened at the first fetch.
     stream: Option<OpenStream>,
+    /// Ends the wait for each block.
+    timer: ReusedTimer,
 }
 
 /// An open stream of blocks.
@@ -92,8 +94,8 @@ struct OpenStream {
 }
 
 impl ShardStream {
-    const fn of(shard: u8) -> Self {
-        Self { shard, stream: None }
+    fn of(shard: u8) -> Self {
+        Self { shard, stream: None, timer: ReusedTimer::default() }
     }
 }
 
@@ -218,7 +220,8 @@ impl StripeReader {
 
     /// Of a large stripe, delivers the verified blocks that are next in order. That waits until
     /// enough streams are open. They keep their shards, so an overwrite cannot cut the response
-    /// short once it has begun.
+    /// short once it has begun. While a shard or drive is known to be missing, the stripe is read
+    /// whole first, so that a client gets an error status if it cannot be restored.
     fn deliver_early(
         &mut self,
         stripe: u64,
@@ -228,7 +231,8 @@ impl StripeReader {
     ) {
         let Some(delivered) = self.delivered_blocks else { return };
         let needed = self.needed(stripe);
-        if usize::from(opened.load(Relaxed)) < needed.len() {
+        let is_degraded = !self.failures.is_empty() || self.body.drives().health.down_count() > 0;
+        if is_degraded || usize::from(opened.load(Relaxed)) < needed.len() {
             return;
         }
         let first = needed.start + delivered;
@@ -270,6 +274,9 @@ impl StripeReader {
                 // Open streams would only bring blocks that are skipped.
                 self.ready.iter_mut().for_each(|source| source.stream = None);
                 self.after_hit = Some(stripe + 1);
+                if stripe < self.last {
+                    buffer.ask_for_pins();
+                }
                 blocks
             }
             CacheLookup::Miss(ticket) => {
@@ -506,9 +513,12 @@ fn fetch(
         let clock = &body.drives().clock;
         let begun = clock.monotonic_micros();
         let idle = body.drives().deadline(Wait::Stream);
-        let fetched = tokio::time::timeout(idle, fetch_block(&body, source, blocks, &opened)).await;
+        let ShardStream { stream, mut timer, .. } = source;
+        let fetched = timer.timeout(idle, fetch_block(&body, shard, stream, blocks, &opened)).await;
         let took = clock.monotonic_micros().saturating_sub(begun);
-        let fetched = fetched.unwrap_or_else(|_| Err(body.late(shard)));
+        let fetched = fetched.unwrap_or_else(|| Err(body.late(shard)));
+        let fetched = fetched
+            .map(|(stream, block)| (ShardStream { shard, stream: Some(stream), timer }, block));
         (shard, Duration::from_micros(took), fetched)
     };
     BlockFetch { shard, fetched: fetched.boxed() }
@@ -516,23 +526,23 @@ fn fetch(
 
 async fn fetch_block(
     body: &StoredBody,
-    mut source: ShardStream,
+    shard: u8,
+    stream: Option<OpenStream>,
     blocks: RangeInclusive<u64>,
     open_streams: &AtomicU8,
-) -> Result<(ShardStream, Bytes), DriveError> {
+) -> Result<(OpenStream, Bytes), DriveError> {
     let (stripe, last) = blocks.into_inner();
-    let mut opened = match source.stream.take() {
+    let mut opened = match stream {
         Some(opened) if opened.next == stripe && stripe <= opened.last => opened,
         _ => {
-            let blocks = body.open_blocks(source.shard, stripe, last).await?;
+            let blocks = body.open_blocks(shard, stripe, last).await?;
             OpenStream { next: stripe, last, blocks }
         }
     };
     open_streams.fetch_add(1, Relaxed);
-    let block = body.next_block(source.shard, stripe, &mut opened.blocks).await?;
+    let block = body.next_block(shard, stripe, &mut opened.blocks).await?;
     opened.next += 1;
-    source.stream = Some(opened);
-    Ok((source, block))
+    Ok((opened, block))
 }
 
 /// Cuts a stripe's pieces, which begin at `start` of the body, down to what is wanted of it.

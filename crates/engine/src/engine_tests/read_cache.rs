@@ -169,3 +169,24 @@ async fn a_reader_continues_from_the_drives_after_a_cached_beginning() {
     assert!(cached >= 12);
     assert_eq!(cost_of_get(&world, "k", &body).await, 17 * 12 - cached);
 }
+
+/// After a cache hit no stream is open, so only pins keep the stripes that are not cached.
+#[tokio::test(start_paused = true)]
+async fn an_overwrite_does_not_cut_off_a_read_that_began_in_the_cache() {
+    let body = pattern(1, 24 << 20);
+    let (world, _) = with_cache(64 << 20, &body).await;
+    for _ in 0..2 {
+        let beginning = Wanted::Range { first: 0, last: Some((6 << 20) - 1) };
+        get(&world.engine, "k", beginning).await.unwrap();
+    }
+    let read = open(&world.engine, "k", Wanted::Whole).await.unwrap();
+    world.put("k", &pattern(2, 100)).await.unwrap();
+    // The overwrite is settled by then, and a read from the drives would not be pinned yet.
+    tokio::time::sleep(Duration::from_millis(200)).await;
+    let chunks: Vec<_> = read.body.map(Result::unwrap).collect().await;
+    assert!(chunks.concat() == body);
+    world.settle().await;
+    for (node, drive) in world.drives() {
+        assert_eq!(node.with_drive(drive, |drive| drive.pin_count()), 0);
+    }
+}

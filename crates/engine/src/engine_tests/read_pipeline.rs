@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures::StreamExt as _;
 
 use crate::{
-    Knobs,
+    Knobs, StoreError,
     api::Wanted,
     testing::{cluster_with, pattern},
 };
@@ -65,4 +65,24 @@ async fn ranges_of_large_stripes_are_right_with_late_and_corrupt_shards() {
             }
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_degraded_set_reports_a_lost_first_stripe_before_the_response_begins() {
+    let world = world(true);
+    world.put("k", &pattern(1, 1 << 20)).await.unwrap();
+    world.settle().await;
+    let operation = world.operation("k").await;
+    let drives = &world.engine.sets().first().drives;
+    let route = drives.route(&register("k")).unwrap();
+    for shard in 1..4 {
+        let slot = drives.slot(route.slot_of(shard));
+        let node = &world.nodes[slot.node.get()];
+        assert!(node.with_drive(slot.drive, |drive| drive.rot_at(operation, 10)));
+    }
+    delay_shard(&world, 1, 5);
+    drives.take_for_stuck([route.slot_of(3)].into_iter(), "a test says so");
+    drives.flush_reports().await;
+    let opened = open(&world.engine, "k", Wanted::Whole).await;
+    assert!(matches!(opened, Err(StoreError::BelowQuorum { .. })));
 }
