@@ -23,8 +23,24 @@ use tokio::{
 
 use crate::log::commits::Completion;
 
-/// What admits one request to a node: as an operation, and for the bytes that it brings into the log, if any.
-pub type RequestPermits = [Option<OwnedSemaphorePermit>; 2];
+/// What admits a batch to a node. It is split only when the batch is answered in parts, because
+/// the whole node shares the semaphores.
+pub struct BatchPermits {
+    /// One for each request.
+    pub(crate) operations: OwnedSemaphorePermit,
+    /// For the bytes that the requests bring into the log, with those of each; `None` for none.
+    pub(crate) log_bytes: Option<(OwnedSemaphorePermit, Vec<usize>)>,
+}
+
+impl BatchPermits {
+    /// Releases the share of the requests that `part` answers.
+    fn release(&mut self, part: &AnswerPart) {
+        drop(self.operations.split(part.len()));
+        if let Some((permit, by_request)) = &mut self.log_bytes {
+            drop(permit.split(part.iter().map(|(place, _)| by_request[*place]).sum()));
+        }
+    }
+}
 
 /// One drive's share of the node's requests. Nobody waits for it, so a counter is enough.
 pub(crate) struct DriveShare {
@@ -112,9 +128,9 @@ pub struct Gathering {
     complete: oneshot::Receiver<()>,
     /// Whose answer belongs in a place; `None` when it was handed out.
     waiting: Vec<Option<DriveId>>,
-    /// Of each request. They are released when its answer is handed out, or when the caller goes,
+    /// A request's share is released when its answer is handed out, or when the caller goes,
     /// so a hung drive holds no more than its own share (INV-ACTOR-2).
-    permits: Vec<RequestPermits>,
+    permits: Option<BatchPermits>,
     until: Instant,
     /// When to look for answers that need not wait for the others, and how long after that to look again.
     look_at: Instant,
@@ -125,7 +141,7 @@ impl Gathering {
     /// Of one answer from each of `drives`, at most `until` then; and the places to put them.
     pub fn new(
         drives: Vec<DriveId>,
-        permits: Vec<RequestPermits>,
+        permits: Option<BatchPermits>,
         until: Instant,
     ) -> (Self, Arc<Gather>) {
         let (gather, complete) = Gather::new(drives.len());
@@ -163,24 +179,12 @@ impl Gathering {
                 part.extend(late.map(|(place, drive)| (place, Err(unanswered(drive)))));
             }
             if !part.is_empty() {
-                self.release_permits(&part);
-                return Some((part, self));
-            }
-        }
-    }
-
-    /// Releases the permits of all answers at once, because each release locks a semaphore that the
-    /// whole node shares.
-    fn release_permits(&mut self, part: &AnswerPart) {
-        let mut merged = RequestPermits::default();
-        for (place, _) in part {
-            let permits = self.permits.get_mut(*place).map(std::mem::take).unwrap_or_default();
-            for (all, permit) in merged.iter_mut().zip(permits) {
-                match (all, permit) {
-                    (Some(all), Some(permit)) => all.merge(permit),
-                    (all @ None, permit) => *all = permit,
-                    (Some(_), None) => {}
+                if self.waiting.iter().all(Option::is_none) {
+                    self.permits = None;
+                } else if let Some(permits) = &mut self.permits {
+                    permits.release(&part);
                 }
+                return Some((part, self));
             }
         }
     }
@@ -251,7 +255,7 @@ mod tests {
     /// is tokio's.
     #[tokio::test(start_paused = true)]
     async fn answers_do_not_wait_for_a_late_one() {
-        let (gathering, gather) = Gathering::new(DRIVES.to_vec(), Vec::new(), within(1_000));
+        let (gathering, gather) = Gathering::new(DRIVES.to_vec(), None, within(1_000));
         let [first, second, third] = [0, 1, 2].map(|n| gather.reply(n, DRIVES[n]));
         let begun = within(0);
         first.answer(Ok(DriveReply::Done));
@@ -287,7 +291,12 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn permits_come_back_with_answers_or_with_the_caller() {
         let room = Arc::new(Semaphore::new(3));
-        let permits = || (0..2).map(|_| [room.clone().try_acquire_owned().ok(), None]).collect();
+        let bytes = Arc::new(Semaphore::new(30));
+        let permits = || {
+            let operations = room.clone().try_acquire_many_owned(2).unwrap();
+            let log_bytes = Some((bytes.clone().try_acquire_many_owned(30).unwrap(), vec![10, 20]));
+            Some(BatchPermits { operations, log_bytes })
+        };
         let share = DriveShare::new(1);
         let (gathering, gather) = Gathering::new(DRIVES[..2].to_vec(), permits(), within(1_000));
         let completion = gather.reply(1, DRIVES[1]).completion(share.try_acquire().unwrap());
@@ -305,10 +314,12 @@ mod tests {
         gather.reply(1, DRIVES[1]).answer(Ok(DriveReply::Done));
         let (_, rest) = gathering.next().await.expect("the one that does not hang");
         assert_eq!(room.available_permits(), 2, "a hung drive keeps no permit of its sibling");
+        assert_eq!(bytes.available_permits(), 20);
         drop(rest);
+        assert_eq!(bytes.available_permits(), 30);
         assert_eq!(room.available_permits(), 3, "though the drive hangs on to it");
         hung.answer(Ok(DriveReply::Done));
-        let (none, _) = Gathering::new(Vec::new(), Vec::new(), within(1_000));
+        let (none, _) = Gathering::new(Vec::new(), None, within(1_000));
         assert!(none.next().await.is_none());
     }
 }

@@ -10,7 +10,8 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures::{
-    future::BoxFuture,
+    FutureExt as _,
+    future::{self, BoxFuture, Either, Shared},
     stream::{FuturesUnordered, StreamExt},
 };
 use holdfast_drive_api::{
@@ -20,6 +21,7 @@ use holdfast_drive_api::{
 use holdfast_placement::SetLayout;
 use holdfast_register::Refusal;
 use holdfast_types::{DriveId, ErrorClass, SetEpoch, quorum::DRIVES_MAX};
+use tokio::time::Sleep;
 
 use crate::task::{self, ReusedTimer};
 
@@ -202,7 +204,10 @@ impl SetDrives {
             messages[at].recipients.push(Some(to));
             messages[at].batch.push((members.slots[to.slot].drive, request));
         }
-        let send = |message| SentMessage::send(self.clone(), round, message, is_first).hear();
+        let sign_due = tokio::time::sleep(self.deadline(Wait::Sign)).shared();
+        let send = |message| {
+            SentMessage::send(self.clone(), round, message, is_first, sign_due.clone()).hear()
+        };
         messages.into_iter().map(send).collect()
     }
 
@@ -295,13 +300,22 @@ struct SentMessage {
     /// Of answers whose latency is learnt: what it asks of all drives.
     kind: Option<AnswerKind>,
     begun: u64,
+    /// Ends [`Waited::Fresh`]. The messages of a round share it, because starting and cancelling a
+    /// timer each take a lock of the whole runtime.
+    sign_due: Shared<Sleep>,
     waited: Waited,
     /// Whether the last answers were news for the set's actor.
     has_reported: bool,
 }
 
 impl SentMessage {
-    fn send(drives: Arc<SetDrives>, round: u32, message: OutgoingMessage, is_first: bool) -> Self {
+    fn send(
+        drives: Arc<SetDrives>,
+        round: u32,
+        message: OutgoingMessage,
+        is_first: bool,
+        sign_due: Shared<Sleep>,
+    ) -> Self {
         let OutgoingMessage { lane, recipients: asked, batch } = message;
         assert!(!batch.is_empty(), "a message asks something");
         let node = drives.nodes[usize::from(lane.0)].clone();
@@ -315,7 +329,18 @@ impl SentMessage {
         let begun = drives.clock.monotonic_micros();
         let answers = cork::ask(node, lane, drives.deadline(Wait::Call), batch);
         let waited = Waited::Fresh;
-        Self { drives, round, answers, asked, copies, kind, begun, waited, has_reported: false }
+        Self {
+            drives,
+            round,
+            answers,
+            asked,
+            copies,
+            kind,
+            begun,
+            sign_due,
+            waited,
+            has_reported: false,
+        }
     }
 
     /// Waits for the next answers.
@@ -378,8 +403,9 @@ impl SentMessage {
     async fn next(&mut self) -> AnswerPart {
         let drives = self.drives.clone();
         if self.waited == Waited::Fresh {
-            if let Some(part) = self.next_by(drives.deadline(Wait::Sign)).await {
-                return part;
+            let first = future::select(self.answers.next(), &mut self.sign_due).await;
+            if let Either::Left((part, _)) = first {
+                return part.unwrap_or_else(|| self.silence());
             }
             self.waited = Waited::Doubtful;
             // A drive whose siblings have answered is slow itself; its node is there.

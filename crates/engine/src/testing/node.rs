@@ -301,7 +301,7 @@ impl Node for MemoryNode {
     fn ask(&self, deadline: Duration, batch: Vec<(DriveId, DriveRequest)>) -> Answers {
         self.calls.fetch_add(1, SeqCst);
         let drives: Vec<DriveId> = batch.iter().map(|(drive, _)| *drive).collect();
-        let (gathering, gather) = Gathering::new(drives, Vec::new(), task::after(deadline));
+        let (gathering, gather) = Gathering::new(drives, None, task::after(deadline));
         let mut groups: BTreeMap<DriveId, Vec<(AnswerSlot, DriveRequest)>> = BTreeMap::new();
         for (at, (drive, request)) in batch.into_iter().enumerate() {
             groups.entry(drive).or_default().push((gather.reply(at, drive), request));

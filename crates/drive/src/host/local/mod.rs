@@ -25,7 +25,7 @@ use tokio::{
 
 use crate::host::{
     actor::{RequestBatch, Requests},
-    gather::{Gather, Gathering, RequestPermits},
+    gather::{BatchPermits, Gather, Gathering},
     supervisor::{DriveRoute, DriveRoutes, NodeShared},
 };
 
@@ -58,6 +58,10 @@ impl LocalNode {
     ) -> Result<OwnedSemaphorePermit, &'static str> {
         let count =
             u32::try_from(count).map_err(|_| "the request exceeds the node's size limit")?;
+        // This fails while others wait, so it overtakes nobody.
+        if let Ok(permit) = Arc::clone(kind).try_acquire_many_owned(count) {
+            return Ok(permit);
+        }
         let acquired = Arc::clone(kind).acquire_many_owned(count);
         match tokio::time::timeout(PERMIT_WAIT, acquired).await {
             Ok(Ok(permit)) => Ok(permit),
@@ -66,22 +70,22 @@ impl LocalNode {
         }
     }
 
-    /// Permits for a batch, by request: one an operation, and the bytes it brings into the log.
+    /// Permits for a batch: one for each operation, and the bytes that it brings into the log.
     async fn admit_batch(
         &self,
         batch: &[(DriveId, DriveRequest)],
-    ) -> Result<Vec<RequestPermits>, &'static str> {
+    ) -> Result<BatchPermits, &'static str> {
         let bytes: usize = batch.iter().map(|(_, request)| log_bytes(request)).sum();
         if batch.len() > limits::BATCH_REQUESTS_MAX || bytes > self.shared.limits.inline_bytes {
             return Err("the request exceeds the node's size limit");
         }
-        let mut operations = Self::admit(&self.shared.operations, batch.len()).await?;
-        let mut bytes = Self::admit(&self.shared.inline_bytes, bytes).await?;
-        let part = |(_, request): &(DriveId, DriveRequest)| {
-            let brought = Some(log_bytes(request)).filter(|brought| *brought > 0);
-            [operations.split(1), brought.and_then(|brought| bytes.split(brought))]
-        };
-        Ok(batch.iter().map(part).collect())
+        let operations = Self::admit(&self.shared.operations, batch.len()).await?;
+        if bytes == 0 {
+            return Ok(BatchPermits { operations, log_bytes: None });
+        }
+        let permit = Self::admit(&self.shared.inline_bytes, bytes).await?;
+        let by_request = batch.iter().map(|(_, request)| log_bytes(request)).collect();
+        Ok(BatchPermits { operations, log_bytes: Some((permit, by_request)) })
     }
 
     /// Admits a batch and sends it to the drives.
@@ -93,12 +97,12 @@ impl LocalNode {
         let admitted = timeout_at(until, self.admit_batch(&batch)).await;
         match admitted.unwrap_or(Err(CROWDED)) {
             Ok(permits) => {
-                let (gathering, gather) = Gathering::new(drives, permits, until);
+                let (gathering, gather) = Gathering::new(drives, Some(permits), until);
                 self.dispatch(&self.shared.routes(), until_micros, batch, &gather);
                 gathering
             }
             Err(cause) => {
-                let (gathering, gather) = Gathering::new(drives, Vec::new(), until);
+                let (gathering, gather) = Gathering::new(drives, None, until);
                 for (index, (drive, _)) in batch.into_iter().enumerate() {
                     let refused = DriveError::failed(drive, ErrorClass::Overloaded, cause);
                     gather.reply(index, drive).answer(Err(refused));
