@@ -15,6 +15,7 @@
 mod figures;
 mod open;
 mod parts;
+mod replies;
 mod tick;
 
 use std::sync::Arc;
@@ -45,6 +46,7 @@ use crate::{
 };
 
 use self::parts::Parts;
+pub(crate) use self::replies::Replies;
 
 /// One drive.
 pub struct Drive {
@@ -123,6 +125,18 @@ impl Drive {
     /// Reads that wait for the device: run each on an I/O thread.
     pub fn take_read_jobs(&mut self) -> Vec<ReadJob> {
         std::mem::take(&mut self.parts.read_jobs)
+    }
+
+    /// From now on replies wait for [`Self::take_replies`]. For an owner that locks the drive.
+    pub(crate) fn defer_replies(&mut self) {
+        self.parts.deferred.get_or_insert_default();
+    }
+
+    /// The replies that were deferred, if there are any.
+    pub(crate) fn take_replies(&mut self) -> Option<Replies> {
+        let deferred = self.parts.deferred.as_mut().filter(|replies| !replies.is_empty())?;
+        let replies = std::mem::take(deferred);
+        Some(Replies { commits: self.parts.core.commits.clone(), replies })
     }
 
     /// Where shards come in; for bulk I/O threads.

@@ -37,6 +37,8 @@ use crate::{
     },
 };
 
+use super::replies::{DecidedReply, ReplyBody};
+
 /// What a drive says of itself before the others have taken it in.
 const JOINING: &str =
     "it is new and is waiting for the other drives of its set to admit it; bring them back online";
@@ -59,6 +61,8 @@ pub(crate) struct Parts {
     pub scrub: Scrub,
     /// Views that wait for the device.
     pub read_jobs: Vec<ReadJob>,
+    /// Replies that the drive's owner sends; `None` if they are sent as they are decided.
+    pub(super) deferred: Option<Vec<DecidedReply>>,
     /// Tells whether the drive is slow against its siblings; set by who judges them all.
     pub meter: Option<Arc<Meter>>,
     /// The threads that wait for its device.
@@ -95,6 +99,7 @@ impl Parts {
             verification: Verification::default(),
             scrub: Scrub::default(),
             read_jobs: Vec::new(),
+            deferred: None,
             meter: None,
             threads: None,
             core,
@@ -138,6 +143,14 @@ impl Parts {
             DriveRequest::Member(request) => self.membership.decide(core, request, basis),
         };
         reply.map(DecisionReply::Whole)
+    }
+
+    fn reply(&mut self, body: ReplyBody, basis: BasisBatch, done: Completion) {
+        let reply = DecidedReply { body, basis, done, span: tracing::Span::current() };
+        match &mut self.deferred {
+            Some(deferred) => deferred.push(reply),
+            None => self.read_jobs.extend(reply.send(&self.core.commits)),
+        }
     }
 
     /// What an operator sees.
@@ -216,11 +229,9 @@ impl Decider for Parts {
         match self.decide(request, &mut basis) {
             Err(stop) if stop.is_for_now() => return Some((done, stop)),
             Err(stop) => self.core.answer(basis, Err(stop), done),
-            Ok(DecisionReply::View(view)) => {
-                self.read_jobs.extend(view.send(&self.core, basis, done));
-            }
+            Ok(DecisionReply::View(view)) => self.reply(ReplyBody::View(view), basis, done),
             Ok(DecisionReply::Now(reply)) => done(Ok(reply)),
-            Ok(DecisionReply::Whole(reply)) => self.core.answer(basis, Ok(reply), done),
+            Ok(DecisionReply::Whole(reply)) => self.reply(ReplyBody::Whole(reply), basis, done),
             Ok(DecisionReply::Suspected(suspect)) => self.verification.look_at(suspect, done),
         }
         None

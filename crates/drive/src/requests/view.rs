@@ -78,13 +78,24 @@ impl WantedShard {
 
 impl ViewReply {
     /// Answers at once when the inline shards are in memory; else the job that reads them first does.
-    pub fn send(self, core: &Core, basis: BasisBatch, done: Completion) -> Option<ReadJob> {
-        if self.shards.wanted.is_empty() {
+    pub fn send(
+        mut self,
+        commits: &Arc<CommitWaiters>,
+        basis: BasisBatch,
+        done: Completion,
+    ) -> Option<ReadJob> {
+        let InlineShards { ready, wanted } = &mut self.shards;
+        wanted.retain(|WantedShard { reader, operation, shard }| {
+            let Some(bytes) = reader.try_whole() else { return true };
+            ready.push(InlineShard { operation: *operation, shard: *shard, bytes });
+            false
+        });
+        if wanted.is_empty() {
             let reply = DriveReply::View { view: self.view, inline: self.shards.ready };
-            core.answer(basis, Ok(reply), done);
+            commits.answer(basis.batch(), done, Ok(reply));
             return None;
         }
-        Some(ReadJob { commits: core.commits.clone(), basis, reply: self, done })
+        Some(ReadJob { commits: commits.clone(), basis, reply: self, done })
     }
 }
 
@@ -191,10 +202,7 @@ impl InlineShards {
                 continue;
             }
             let Some(reader) = core.reader(operation, &record, geometry) else { continue };
-            match reader.try_whole() {
-                Some(bytes) => shards.ready.push(InlineShard { operation, shard, bytes }),
-                None => shards.wanted.push(WantedShard { reader, operation, shard }),
-            }
+            shards.wanted.push(WantedShard { reader, operation, shard });
         }
         if missing.is_empty() { Ok(shards) } else { Err(Rejection::Waits(Missing::Keys(missing))) }
     }

@@ -68,7 +68,8 @@ fn an_idle_drive_decides_on_the_callers_thread() {
 }
 
 /// Goal: nobody waits for a drive that somebody else works on, and nothing that may take long runs on a caller's thread: these requests come
-/// back untouched, for the actor. Method: ask while an answer is being given, ask for a scan, ask much.
+/// back untouched, for the actor. Method: ask while the drive gives its facts,
+/// ask for a scan, ask much.
 #[test]
 fn what_would_hold_a_caller_up_comes_back() {
     let drive = at_work();
@@ -78,7 +79,8 @@ fn what_would_hold_a_caller_up_comes_back() {
         let came_back = busy.try_handle(vec![heard(read("a")).0], u64::MAX);
         reported.send(came_back.is_err()).unwrap();
     };
-    assert!(drive.try_handle(vec![(read("a"), Box::new(done))], u64::MAX).is_ok());
+    let facts = drive.try_handle(vec![(DriveRequest::Facts, Box::new(done))], u64::MAX);
+    drive.handle(facts.expect_err("it names no key"), u64::MAX);
     assert_eq!(refused.try_recv(), Ok(true));
     let scan = Scan {
         scope: scope(),
@@ -89,6 +91,7 @@ fn what_would_hold_a_caller_up_comes_back() {
         metadata: false,
         skip_deleted: false,
         versions_from: None,
+        digest: false,
     };
     let scan = vec![heard(DriveRequest::Scan(scan)).0];
     assert!(drive.try_handle(scan, u64::MAX).is_err());
@@ -111,4 +114,22 @@ fn who_waits_is_not_overtaken() {
     drive.handle(behind, u64::MAX);
     assert!(answer.try_recv().is_ok());
     assert!(drive.try_handle(vec![heard(read("a")).0], u64::MAX).is_ok(), "nobody waits");
+}
+
+/// Asks the drive again from within a reply, which works only if the drive is not locked then.
+#[test]
+fn replies_and_their_inline_shards_are_sent_after_unlocking() {
+    let drive = at_work();
+    let (reported, answer) = mpsc::channel();
+    let same = drive.clone();
+    let done = move |result| {
+        let (inner, _answer) = heard(read("a"));
+        reported.send((result, same.try_handle(vec![inner], u64::MAX).is_ok())).unwrap();
+    };
+    let DriveRequest::Read(plain) = read("a") else { unreachable!() };
+    let with_shard = DriveRequest::Read(Read { inline: true, ..plain });
+    assert!(drive.try_handle(vec![(with_shard, Box::new(done))], u64::MAX).is_ok());
+    let (result, was_unlocked) = answer.recv_timeout(SOON).unwrap();
+    let Ok(DriveReply::View { inline, .. }) = result else { panic!("{result:?}") };
+    assert_eq!((inline.len(), was_unlocked), (1, true));
 }

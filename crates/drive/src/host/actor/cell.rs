@@ -1,5 +1,6 @@
 //! [`DriveHandle`]: one drive with its threads. Its actor, its own threads and callers that find it
-//! idle take turns on it, and decide only in memory during their turn.
+//! idle take turns on it, and decide only in memory during their turn. Each sends the replies that
+//! it decided after its turn.
 
 use std::{
     io,
@@ -14,14 +15,14 @@ use std::{
 use holdfast_drive_api::{DriveRequest, ShardRead};
 use holdfast_trace::Counter;
 use holdfast_types::{DriveId, seam::Clock};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::{
     device::{
         io_pool::{IoPool, Priority},
         suspect::{Call, Meter},
     },
-    drive::{BackgroundJob, Drive, DriveFigures, ShardDone},
+    drive::{BackgroundJob, Drive, DriveFigures, ReadJob, ShardDone},
     log::writer::{BatchJob, BatchOutcome},
 };
 
@@ -62,6 +63,7 @@ impl DriveParts {
         let log = IoPool::start("hf-log", 1, 1)?;
         let meter = Meter::new(clock);
         drive.judged_by(Arc::clone(&meter), io.clone());
+        drive.defer_replies();
         Ok(Self { drive: Some(drive), id, io, meter, falling: None, log, report })
     }
 
@@ -103,9 +105,48 @@ const IN_PLACE_MAX: usize = 4;
 /// A drive at work, to be shared.
 #[derive(Clone)]
 pub struct DriveHandle {
-    cell: Arc<Mutex<DriveCell>>,
+    shared: Arc<SharedDrive>,
     /// Messages on their way to its actor.
     queued: Arc<AtomicUsize>,
+}
+
+/// A drive behind its lock, and what is needed to send its replies without that lock.
+struct SharedDrive {
+    cell: Mutex<DriveCell>,
+    io: IoPool,
+    meter: Arc<Meter>,
+}
+
+impl SharedDrive {
+    /// Releases the lock, and then sends the replies that were decided under it.
+    fn end_turn(&self, mut cell: MutexGuard<'_, DriveCell>) {
+        let replies = cell.with_drive("its replies", Drive::take_replies).flatten();
+        drop(cell);
+        let Some(replies) = replies else { return };
+        match catch_unwind(AssertUnwindSafe(|| replies.send())) {
+            Ok(reads) => reads.into_iter().for_each(|read| self.send_read(read)),
+            Err(_) => self.cell.lock().die("it panicked in a reply"),
+        }
+    }
+
+    /// Waits for the lock, and has a turn.
+    fn take_turn(&self, turn: impl FnOnce(&mut DriveCell)) {
+        let mut cell = self.cell.lock();
+        turn(&mut cell);
+        self.end_turn(cell);
+    }
+
+    fn send_read(&self, read: ReadJob) {
+        let meter = Arc::clone(&self.meter);
+        let work = move || {
+            let _call = meter.begin();
+            read.run();
+        };
+        // A refused job is dropped, which answers it.
+        if self.io.submit(Priority::Foreground, work).is_err() {
+            tracing::debug!("a read was rejected because the drive's queue is full");
+        }
+    }
 }
 
 /// Requests for a drive's actor. While there are any, no caller decides in place, so that requests
@@ -126,8 +167,14 @@ impl Drop for QueueTurn {
 impl DriveHandle {
     /// The handle of an opened drive that has no actor yet.
     pub fn new(parts: DriveParts) -> Self {
-        let cell = Arc::new_cyclic(|me| Mutex::new(DriveCell::new(parts, me.clone())));
-        Self { cell, queued: Arc::default() }
+        let io = parts.io.clone();
+        let meter = parts.meter.clone();
+        let shared = Arc::new_cyclic(|me| SharedDrive {
+            cell: Mutex::new(DriveCell::new(parts, me.clone())),
+            io,
+            meter,
+        });
+        Self { shared, queued: Arc::default() }
     }
 
     /// Decides requests on the thread of the caller, which saves two thread switches.
@@ -140,48 +187,51 @@ impl DriveHandle {
         let may = requests.len() <= IN_PLACE_MAX
             && requests.iter().all(is_short)
             && self.queued.load(Ordering::Acquire) == 0;
-        let Some(mut cell) = may.then(|| self.cell.try_lock()).flatten() else {
+        let Some(mut cell) = may.then(|| self.shared.cell.try_lock()).flatten() else {
             self.queued.fetch_add(1, Ordering::Relaxed);
             return Err(QueuedRequests { requests, turn: QueueTurn(self.queued.clone()) });
         };
         cell.handle(requests, deadline);
+        self.shared.end_turn(cell);
         Ok(())
     }
 
     /// Decides requests when it is their turn: for the actor, which may wait.
     pub fn handle(&self, QueuedRequests { requests, turn }: QueuedRequests, deadline: u64) {
-        let mut cell = self.cell.lock();
-        drop(turn);
-        cell.handle(requests, deadline);
+        self.shared.take_turn(|cell| {
+            drop(turn);
+            cell.handle(requests, deadline);
+        });
     }
 
     /// Opens a shard on the thread of the caller. Returns `done` when the drive is not idle.
     pub(crate) fn try_open_shard(&self, read: &ShardRead, done: ShardDone) -> Option<ShardDone> {
         let is_idle = self.queued.load(Ordering::Acquire) == 0;
-        let Some(mut cell) = is_idle.then(|| self.cell.try_lock()).flatten() else {
+        let Some(mut cell) = is_idle.then(|| self.shared.cell.try_lock()).flatten() else {
             return Some(done);
         };
         cell.open_shard(read, done);
+        self.shared.end_turn(cell);
         None
     }
 
     pub(crate) fn open_shard(&self, read: &ShardRead, done: ShardDone) {
-        self.cell.lock().open_shard(read, done);
+        self.shared.take_turn(|cell| cell.open_shard(read, done));
     }
 
     /// What is measured of the drive; `None` when there is none any more.
     pub(crate) fn figures(&self) -> Option<DriveFigures> {
-        self.cell.lock().with_drive("its figures", |drive| drive.figures())
+        self.shared.cell.lock().with_drive("its figures", |drive| drive.figures())
     }
 
     /// Lets the drive look after itself.
     pub(crate) fn tick(&self) {
-        self.cell.lock().tick();
+        self.shared.take_turn(DriveCell::tick);
     }
 
     /// Nothing more is begun; `done` gets the parts once the log's thread has no batch of the drive. It must not block.
     pub(crate) fn release(&self, done: Released) {
-        let mut cell = self.cell.lock();
+        let mut cell = self.shared.cell.lock();
         assert!(cell.parts.is_some() && cell.releasing.is_none(), "a drive is released once");
         cell.releasing = Some(done);
         cell.pump();
@@ -193,7 +243,7 @@ struct DriveCell {
     /// Until they are handed out.
     parts: Option<DriveParts>,
     id: DriveId,
-    me: Weak<Mutex<Self>>,
+    me: Weak<SharedDrive>,
     /// The log's thread has a batch, or looks for one.
     is_writing: bool,
     /// Who waits for the parts: nothing is begun any more.
@@ -201,17 +251,18 @@ struct DriveCell {
 }
 
 /// What the drive's own threads have done for it; what that made ready is sent off.
-fn tell(cell: &Weak<Mutex<DriveCell>>, news: impl FnOnce(&mut DriveCell)) {
+fn tell(cell: &Weak<SharedDrive>, news: impl FnOnce(&mut DriveCell)) {
     // Nobody is left to care.
-    let Some(cell) = cell.upgrade() else { return };
-    let mut cell = cell.lock();
-    let _timed = Counter::DriveLock.time();
-    news(&mut cell);
-    cell.pump();
+    let Some(shared) = cell.upgrade() else { return };
+    shared.take_turn(|cell| {
+        let _timed = Counter::DriveLock.time();
+        news(cell);
+        cell.pump();
+    });
 }
 
 /// Writes batches of the log for as long as there are any, on the log's thread.
-fn write_log(cell: &Weak<Mutex<DriveCell>>) {
+fn write_log(cell: &Weak<SharedDrive>) {
     loop {
         // Whoever is about to decide a request may do so first, and it shares the batch: on a busy machine that spares half of
         // the flushes. On one that is not this takes no time.
@@ -226,7 +277,7 @@ fn write_log(cell: &Weak<Mutex<DriveCell>>) {
 }
 
 impl DriveCell {
-    const fn new(parts: DriveParts, me: Weak<Mutex<Self>>) -> Self {
+    const fn new(parts: DriveParts, me: Weak<SharedDrive>) -> Self {
         let id = parts.id;
         Self { id, parts: Some(parts), me, is_writing: false, releasing: None }
     }
@@ -284,14 +335,13 @@ impl DriveCell {
         self.pump();
     }
 
-    /// Sends off what the drive has made ready: its next batch, look-ups and reads that wait for the
+    /// Sends off what the drive has made ready: its next batch, look-ups that wait for the
     /// device, the next segment. One that is being released is only waited for.
     fn pump(&mut self) {
         if self.releasing.is_some() {
             return self.hand_out_if_idle();
         }
         self.send_loads();
-        self.send_reads();
         if let Some(Some(job)) = self.with_drive("its log", Drive::log_jobs) {
             self.send_job(job);
         }
@@ -362,22 +412,6 @@ impl DriveCell {
         }
         for number in refused {
             self.with_drive("a refused look-up", |drive| drive.load_refused(number));
-        }
-    }
-
-    fn send_reads(&mut self) {
-        let Some(reads) = self.with_drive("reads", Drive::take_read_jobs) else { return };
-        let Some(parts) = &self.parts else { return };
-        for read in reads {
-            // A refused job is dropped, which answers it.
-            let meter = Arc::clone(&parts.meter);
-            let work = move || {
-                let _call = meter.begin();
-                read.run();
-            };
-            if parts.io.submit(Priority::Foreground, work).is_err() {
-                tracing::debug!(drive = %self.id, "a read was rejected because the queue is full");
-            }
         }
     }
 

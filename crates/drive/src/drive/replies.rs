@@ -1,0 +1,60 @@
+//! [`Replies`]: what a drive has decided and not sent yet. Sending needs nothing of the drive's
+//! state, so it happens after the drive's lock is released. It includes reading and verifying
+//! inline shards, and waking the callers.
+//!
+//! A reply is fixed when it is decided, together with the log batch that it has to wait for
+//! (INV-DRIVE-GATE). Its shards are held against reuse from then on.
+
+use std::sync::Arc;
+
+use holdfast_drive_api::DriveReply;
+
+use crate::{
+    log::commits::{CommitWaiters, Completion},
+    requests::view::{ReadJob, ViewReply},
+    state::decision::BasisBatch,
+};
+
+/// The content of a reply.
+pub(super) enum ReplyBody {
+    Whole(DriveReply),
+    /// A view whose inline shards may still have to be read.
+    View(ViewReply),
+}
+
+/// One decided request.
+pub(super) struct DecidedReply {
+    pub body: ReplyBody,
+    pub basis: BasisBatch,
+    pub done: Completion,
+    /// The span of the request.
+    pub span: tracing::Span,
+}
+
+impl DecidedReply {
+    /// Sends it as soon as its batch is durable. Returns a job if it has to wait for the device.
+    pub(super) fn send(self, commits: &Arc<CommitWaiters>) -> Option<ReadJob> {
+        let Self { body, basis, done, span } = self;
+        let _within = span.enter();
+        match body {
+            ReplyBody::View(view) => view.send(commits, basis, done),
+            ReplyBody::Whole(reply) => {
+                commits.answer(basis.batch(), done, Ok(reply));
+                None
+            }
+        }
+    }
+}
+
+/// Replies of one drive, in the order of their decisions.
+pub(crate) struct Replies {
+    pub(super) commits: Arc<CommitWaiters>,
+    pub(super) replies: Vec<DecidedReply>,
+}
+
+impl Replies {
+    /// Sends them, and returns jobs for those that have to wait for the device.
+    pub(crate) fn send(self) -> Vec<ReadJob> {
+        self.replies.into_iter().filter_map(|reply| reply.send(&self.commits)).collect()
+    }
+}
