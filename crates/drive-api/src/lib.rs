@@ -7,6 +7,7 @@
 //! |---|---|
 //! | [`request`] | [`DriveRequest`] and its commands |
 //! | [`reply`] | [`DriveReply`] |
+//! | [`digest`] | [`DigestInput`], by which pages of a scan are compared |
 //! | [`error`] | [`DriveError`] |
 //! | [`stream`] | shards as streams of blocks: what is uploaded, what is read |
 //! | [`member`] | how drives join a set, and compare what they hold |
@@ -15,6 +16,7 @@
 //! | [`node`] | [`Node`], one message to all drives of a node |
 //! | [`traced`] | a node whose calls are spans of a trace |
 
+pub mod digest;
 pub mod error;
 pub mod member;
 pub mod node;
@@ -25,6 +27,7 @@ pub mod scrub;
 pub mod stream;
 pub mod traced;
 
+pub use digest::DigestInput;
 pub use error::DriveError;
 pub use member::{
     Begin, Filled, Gap, IndexEntry, IndexLine, IndexPage, Issue, Issued, ListIndex, MemberReply,

@@ -47,6 +47,8 @@ pub struct ScanPage {
     pub next: Option<Bytes>,
     /// The page also covers the versions below this one of the key `next`.
     pub next_version: VersionId,
+    /// Stands for `keys`, which is empty then: the XXH3-128 of their [`crate::DigestInput`].
+    pub digest: Option<[u8; 16]>,
 }
 
 /// One piece of work.
@@ -124,7 +126,7 @@ pub enum DriveReply {
         inline: Vec<InlineShard>,
     },
     /// A page of a scan.
-    Page(ScanPage),
+    Page(Box<ScanPage>),
     /// A page of work.
     Pending(Vec<PendingItem>),
     /// Facts.

@@ -183,6 +183,9 @@ pub struct Scan {
     /// from this one on. `limit` then counts versions, and the page may end within a key; see
     /// [`crate::ScanPage::next_version`]. Older drives have no versions, and ignore it.
     pub versions_from: Option<VersionId>,
+    /// Allows the drive to send [`crate::ScanPage::digest`] instead of the keys. Older drives
+    /// ignore it.
+    pub digest: bool,
 }
 
 /// A reader could not read a shard that the drive says it holds. The drive takes nobody's word: it

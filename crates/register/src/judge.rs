@@ -1,6 +1,6 @@
 //! What a coordinator concludes from the drives' answers about one key.
 
-use std::collections::BTreeMap;
+use std::{borrow::Borrow, collections::BTreeMap};
 
 use holdfast_types::{Ballot, Entry, EntryKind, OperationId, Quorum, VersionId};
 
@@ -147,9 +147,10 @@ pub(crate) fn judge_without(
 /// is settled. `None` where more has to be looked at. Nearly every key of a list is such, and this
 /// costs a tenth.
 #[must_use]
-pub fn judge_plain(quorum: Quorum, views: &[(u8, KeyView)]) -> Option<Judgement> {
+pub fn judge_plain(quorum: Quorum, views: &[(u8, impl Borrow<KeyView>)]) -> Option<Judgement> {
     let mut found: Option<Candidate> = None;
     for (index, view) in views {
+        let view: &KeyView = view.borrow();
         let Some((version, register)) = view.registers.first() else { continue };
         let [held] = &register.entries[..] else { return None };
         if *version != VersionId::NULL || view.registers.len() > 1 || view.more {
@@ -163,7 +164,7 @@ pub fn judge_plain(quorum: Quorum, views: &[(u8, KeyView)]) -> Option<Judgement>
         }
         candidate.note(*index, held);
     }
-    let counting = views.iter().filter(|(_, view)| view.counts).count();
+    let counting = views.iter().filter(|(_, view)| Borrow::<KeyView>::borrow(view).counts).count();
     let found = found.filter(|_| counting >= usize::from(quorum.read()))?;
     let (data, by_one_ballot) = (found.entry.data_shards(), found.holders.count());
     let is_readable = found.shards.count() >= data;

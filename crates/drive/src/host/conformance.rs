@@ -221,7 +221,10 @@ impl Rig {
                 metadata: true,
                 skip_deleted: false,
                 versions_from: None,
+                digest: false,
             };
+            let digest = DriveRequest::Scan(Scan { digest: true, ..scan.clone() });
+            let digest = self.one(drive, digest).await;
             let page = self.one(drive, DriveRequest::Scan(scan)).await;
             let Ok(DriveReply::Page(page)) = page else { panic!("a scan is a page: {page:?}") };
             assert_eq!(page.keys.len(), 1, "a page has at most its limit");
@@ -229,6 +232,15 @@ impl Rig {
             assert_eq!(page.more, at + 1 < samples.len(), "whether more follow");
             assert!(page.counts, "a healthy drive counts");
             start = [&page.keys[0].name[..], b"\0"].concat().into();
+            let input = holdfast_drive_api::DigestInput::of(&page.keys);
+            let expected = Some(xxhash_rust::xxh3::xxh3_128(input.bytes()).to_be_bytes());
+            let expected =
+                holdfast_drive_api::ScanPage { keys: Vec::new(), digest: expected, ..*page };
+            assert_eq!(
+                digest,
+                Ok(DriveReply::Page(Box::new(expected))),
+                "a digest stands for the keys"
+            );
         }
     }
 

@@ -1,13 +1,16 @@
 //! Scan: a page of a bucket's keys in order, each with its front or all its versions.
 
+use std::{ops::Range, sync::Arc};
+
 use bytes::Bytes;
-use holdfast_drive_api::{DriveReply, Gap, Scan, ScanPage, ScannedKey};
-use holdfast_register::{KeyState, KeyView, RegisterState, entries_mut};
+use holdfast_drive_api::{DigestInput, DriveReply, Gap, Scan, ScanPage, ScannedKey};
+use holdfast_register::{Held, KeyState, KeyView, RegisterState, state::Registers};
 use holdfast_types::{
-    Ballot, ErrorClass, RegisterKey, VersionId,
+    Ballot, Entry, ErrorClass, RegisterKey, VersionId,
     codec::{CodecError, Reader},
     limits,
 };
+use xxhash_rust::xxh3::xxh3_128;
 
 use crate::{
     lsm::front::{key_of, version_of},
@@ -45,7 +48,8 @@ const SKIPPED_BYTES_MAX: usize = SCAN_BYTES_MAX / 8;
 struct FoundKey {
     /// One of its registers.
     register: Bytes,
-    state: KeyState,
+    /// Where its versions are in [`FoundKeys::versions`].
+    versions: Range<usize>,
     /// Whether older versions were left out.
     more: bool,
 }
@@ -55,6 +59,8 @@ struct FoundKeys<'a> {
     scan: &'a Scan,
     limit: usize,
     keys: Vec<FoundKey>,
+    /// The registers of all keys. They are copied only if the page carries its keys.
+    versions: Vec<(VersionId, Arc<Value>)>,
     /// Keys, or versions in a scan of all versions. One more than the limit shows that there is
     /// more, and that the last is complete.
     count: usize,
@@ -90,7 +96,7 @@ impl Decide for Scan {
         } else {
             found.read_all(layers, depth, start, end.as_deref(), basis)?;
         }
-        Ok(DriveReply::Page(found.into_page(core.promises.floor, core.counts())?))
+        Ok(DriveReply::Page(Box::new(found.into_page(core.promises.floor, core.counts())?)))
     }
 }
 
@@ -100,6 +106,7 @@ impl<'a> FoundKeys<'a> {
             scan,
             limit: scan.limit.clamp(1, SCAN_KEYS_MAX) as usize,
             keys: Vec::new(),
+            versions: Vec::new(),
             count: 0,
             version_bytes: 0,
             gaps: Vec::new(),
@@ -130,7 +137,7 @@ impl<'a> FoundKeys<'a> {
                 self.count -= before - self.keys.len();
             }
             for (register, value) in page.take_with_cuts() {
-                if !is_hidden(&self.gaps, &register) && !self.add(register, value.as_deref())? {
+                if !is_hidden(&self.gaps, &register) && !self.add(register, value)? {
                     break;
                 }
             }
@@ -185,7 +192,7 @@ impl<'a> FoundKeys<'a> {
                     }
                 };
                 is_skipping = false;
-                if !self.add(register, value.as_deref())? {
+                if !self.add(register, value)? {
                     break;
                 }
             }
@@ -199,12 +206,11 @@ impl<'a> FoundKeys<'a> {
 
     /// Adds a register to its key; without a value, notes that the key's front ends there. False
     /// when the page has no room for it.
-    fn add(&mut self, register: Bytes, value: Option<&Value>) -> Result<bool, Rejection> {
+    fn add(&mut self, register: Bytes, value: Option<Arc<Value>>) -> Result<bool, Rejection> {
         let is_known =
             self.keys.last().is_some_and(|last| key_of(&last.register) == key_of(&register));
         let version = version_of(&register);
-        let state =
-            if let Some(Value::Register(record)) = value { Some(&record.state) } else { None };
+        let state = value.as_deref().and_then(state_of);
         if self.scan.versions_from.is_some() {
             if self.count >= self.limit || self.version_bytes > SCAN_BYTES_MAX {
                 self.next = Some((name_in(&register)?, version));
@@ -218,14 +224,16 @@ impl<'a> FoundKeys<'a> {
             }
             self.count += 1;
         }
+        let is_register = state.is_some();
+        let at = self.versions.len();
         if !is_known {
-            self.keys.push(FoundKey { register, state: KeyState::default(), more: false });
+            self.keys.push(FoundKey { register, versions: at..at, more: false });
         }
         if let Some(key) = self.keys.last_mut().filter(|key| !key.more) {
-            match state {
-                Some(state) => drop(key.state.registers.insert(version, state.clone())),
-                None => key.more = true,
-            }
+            debug_assert_eq!(key.versions.end, at, "the registers of a key come together");
+            self.versions.extend(value.filter(|_| is_register).map(|value| (version, value)));
+            key.versions.end = self.versions.len();
+            key.more = !is_register;
         }
         Ok(true)
     }
@@ -254,21 +262,72 @@ impl<'a> FoundKeys<'a> {
     }
 
     fn into_page(self, floor: Ballot, counts: bool) -> Result<ScanPage, Rejection> {
-        let Self { scan, limit, keys, gaps, skipped, next, .. } = self;
-        debug_assert!(keys.len() <= limit + 1, "one key more than asked for at most");
-        debug_assert!(keys.is_sorted_by(|a, b| key_of(&a.register) < key_of(&b.register)));
-        let fitting = fitting(&keys, scan.metadata).min(limit);
-        let is_cut = keys.len() > fitting;
-        let mut shown = Vec::with_capacity(fitting);
-        for key in keys.into_iter().take(fitting) {
-            shown.push(scanned(key, (floor, counts), scan.metadata)?);
+        debug_assert!(self.keys.len() <= self.limit + 1, "one key more than asked for at most");
+        debug_assert!(self.keys.is_sorted_by(|a, b| key_of(&a.register) < key_of(&b.register)));
+        let fitting = self.fitting().min(self.limit);
+        let is_cut = self.keys.len() > fitting;
+        let shown = self.keys.iter().take(fitting);
+        let mut keys = Vec::new();
+        let mut digest = None;
+        if self.scan.digest {
+            let mut input = DigestInput::default();
+            for key in shown {
+                input.add(&name_in(&key.register)?, key.more, self.registers(key));
+            }
+            digest = Some(xxh3_128(input.bytes()).to_be_bytes());
+        } else {
+            keys.reserve(shown.len());
+            for key in shown {
+                keys.push(self.scanned(key, floor, counts)?);
+            }
         }
-        debug_assert!(!is_cut || !shown.is_empty(), "the next page begins behind a key of this");
+        let Self { gaps, skipped, next, .. } = self;
         let (next, next_version) = next.filter(|_| !is_cut).unzip();
         let next_version = next_version.unwrap_or_default();
         let more = is_cut || next.is_some();
-        Ok(ScanPage { keys: shown, gaps, more, counts, skipped, next, next_version })
+        Ok(ScanPage { keys, gaps, more, counts, skipped, next, next_version, digest })
     }
+
+    fn registers(&self, key: &FoundKey) -> impl Iterator<Item = (VersionId, &RegisterState)> {
+        let versions = self.versions[key.versions.clone()].iter();
+        versions.filter_map(|(version, value)| Some((*version, state_of(value)?)))
+    }
+
+    /// How many keys fit a page: one at least.
+    fn fitting(&self) -> usize {
+        let mut bytes = 0;
+        let fits = |key: &&FoundKey| {
+            let each = self.registers(key).map(|(_, state)| carried(state, self.scan.metadata));
+            bytes += key.register.len() + each.sum::<usize>();
+            bytes <= SCAN_BYTES_MAX
+        };
+        self.keys.iter().take_while(fits).count().max(1)
+    }
+
+    /// One key of a page: part lists are never carried, metadata on demand.
+    fn scanned(
+        &self,
+        key: &FoundKey,
+        floor: Ballot,
+        counts: bool,
+    ) -> Result<ScannedKey, Rejection> {
+        let listed = |held: &Held| {
+            let metadata =
+                if self.scan.metadata { held.entry.metadata.clone() } else { Bytes::new() };
+            Held { entry: Entry { metadata, parts: Vec::new(), ..held.entry }, ..*held }
+        };
+        let mut registers = Registers::with_capacity(key.versions.len());
+        for (version, state) in self.registers(key) {
+            let entries = state.entries.iter().map(listed).collect();
+            registers.insert(version, RegisterState { entries });
+        }
+        let view = KeyState { registers, ..KeyState::default() }.into_view(floor, counts, false);
+        Ok(ScannedKey { name: name_in(&key.register)?, view: KeyView { more: key.more, ..view } })
+    }
+}
+
+const fn state_of(value: &Value) -> Option<&RegisterState> {
+    if let Value::Register(record) = value { Some(&record.state) } else { None }
 }
 
 /// The name in an encoded key, or in anything that begins with one.
@@ -285,18 +344,6 @@ fn name_bound(position: &Bytes) -> Result<Bytes, Rejection> {
 
 fn unreadable(error: CodecError) -> Rejection {
     Rejection::Failed(ErrorClass::Damaged, error.to_string())
-}
-
-/// How many keys fit a page: one at least.
-fn fitting(keys: &[FoundKey], metadata: bool) -> usize {
-    let mut bytes = 0;
-    let fits = |key: &&FoundKey| {
-        let registers = key.state.registers.values();
-        bytes +=
-            key.register.len() + registers.map(|state| carried(state, metadata)).sum::<usize>();
-        bytes <= SCAN_BYTES_MAX
-    };
-    keys.iter().take_while(fits).count().max(1)
 }
 
 /// Bytes of metadata that a page carries for a register.
@@ -325,20 +372,4 @@ fn gap_of_names(scan: &Scan, gap: &Gap) -> Gap {
     let last = gap.end.as_ref().and_then(|end| name(end));
     let end = last.map(|last| [&last[..], &[0]].concat().into());
     Gap { first, end: end.or_else(|| scan.end.clone()) }
-}
-
-/// One key of a page: part lists are never carried, metadata on demand.
-fn scanned(
-    FoundKey { register, mut state, more }: FoundKey,
-    (floor, counts): (Ballot, bool),
-    metadata: bool,
-) -> Result<ScannedKey, Rejection> {
-    let name = name_in(&register)?;
-    for held in entries_mut(&mut state.registers) {
-        held.entry.parts = Vec::new();
-        if !metadata {
-            held.entry.metadata = Bytes::new();
-        }
-    }
-    Ok(ScannedKey { name, view: KeyView { more, ..state.into_view(floor, counts, false) } })
 }

@@ -337,6 +337,7 @@ fn scans_and_pending_items_page_in_order() {
             metadata: false,
             skip_deleted: false,
             versions_from: None,
+            digest: false,
         };
         let Ok(DriveReply::Page(page)) = rig.call(DriveRequest::Scan(scan)) else { panic!() };
         seen.extend(page.keys.iter().map(|k| String::from_utf8(k.name.to_vec()).unwrap()));
@@ -379,6 +380,7 @@ fn pages_end_by_bytes_as_well() {
         metadata,
         skip_deleted: false,
         versions_from: None,
+        digest: false,
     };
     for (metadata, keys, more) in [(true, 2, true), (false, 5, false)] {
         let Ok(DriveReply::Page(page)) = rig.call(DriveRequest::Scan(scan(metadata))) else {

@@ -79,6 +79,7 @@ impl Subject {
             metadata: false,
             skip_deleted: true,
             versions_from: None,
+            digest: false,
         };
         let (sender, receiver) = std::sync::mpsc::channel();
         let drive = &mut self.rig.drive;
@@ -90,7 +91,7 @@ impl Subject {
         drive.flush();
         listed.requests += 1;
         let Ok(Ok(DriveReply::Page(page))) = receiver.try_recv() else { panic!("no page") };
-        page
+        *page
     }
 
     /// Lists the bucket, and checks that the pages name the `deleted` keys, and no live one, as

@@ -165,9 +165,10 @@ impl Subject {
                 metadata: true,
                 skip_deleted,
                 versions_from: all_versions.then_some(from),
+                digest: false,
             };
             match self.call(DriveRequest::Scan(scan)) {
-                Ok(DriveReply::Page(page)) => pages.push(page),
+                Ok(DriveReply::Page(page)) => pages.push(*page),
                 other => panic!("{other:?}"),
             }
         }

@@ -50,6 +50,7 @@ impl Rig {
                 metadata: false,
                 skip_deleted: false,
                 versions_from: None,
+                digest: false,
             };
             let Ok(DriveReply::Page(page)) = self.call(DriveRequest::Scan(scan)) else { panic!() };
             names.extend(page.keys.into_iter().map(|key| key.name));

@@ -56,7 +56,7 @@ impl BufferState {
 /// A buffer for a body of `size` bytes.
 pub(super) fn buffer(size: u64) -> (Buffer, BufferedBody) {
     let state = Mutex::new(BufferState { size, ..BufferState::default() });
-    let [moved, gone, unheld] = Default::default();
+    let [moved, gone, unheld] = <[Notify; 3]>::default();
     let shared = Arc::new(BufferShared { state, moved, gone, unheld });
     (Buffer(shared.clone()), BufferedBody(shared))
 }

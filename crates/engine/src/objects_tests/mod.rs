@@ -15,6 +15,7 @@ mod hot_key;
 mod key_ring;
 mod level;
 mod list;
+mod list_digests;
 mod lock;
 mod long_link;
 mod multipart;

@@ -6,6 +6,7 @@
 //! | `read`, `resolve` | linearizable reads of a key; finishing what a writer left open |
 //! | `write`, `update`, `seal` | blind writes; conditional writes; keeping older writes from coming up |
 //! | `scan`, `version_scan` | ordered pages of a keyspace; of all versions of objects |
+//! | `digests` | comparing the pages of several drives without fetching them all |
 //! | `coordinator`, `explain` | the quorum coordinator, which drives the machines of `holdfast-register` for all of these |
 //! | `draft`, `staged` | what a caller wants written; the same shaped and encoded for its drives |
 //! | `settler` | telling drives what was chosen |
@@ -16,6 +17,7 @@
 
 pub(crate) mod actor;
 pub(crate) mod coordinator;
+pub(crate) mod digests;
 pub(crate) mod draft;
 mod explain;
 pub(crate) mod key_locks;

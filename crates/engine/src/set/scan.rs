@@ -27,10 +27,13 @@ use crate::{
     error::StoreError,
 };
 
-use super::{Set, draft::ScanResult};
+use super::{Set, digests::HeardPages, draft::ScanResult};
 
 /// Skipped names that are read at once: their requests share messages.
 const READS_AT_ONCE: usize = 256;
+
+/// Shorter pages are fetched in full: digests would save less than a second round costs.
+const DIGEST_KEYS_MIN: usize = 64;
 
 /// What a scan does about entries that are open by the word of the drives that showed them.
 #[derive(Clone, Debug)]
@@ -98,7 +101,11 @@ pub(super) struct PageMerge {
 impl Scanning<'_> {
     pub(super) async fn run(self) -> Result<ScanResult, StoreError> {
         let quorum = self.set.quorum();
-        let mut pages = self.merged_pages().await?;
+        let heard = self.pages(true, self.range.takes_digests()).await?;
+        if heard.are_unanimous() && !shows_skipped_name(&heard.pages) {
+            return self.judge_unanimous(&heard.pages).await;
+        }
+        let mut pages = self.merge(heard).await?;
         let longest = pages.rest.iter().map(vec::IntoIter::len).max();
         let mut entries = Vec::with_capacity(longest.unwrap_or(0));
         let mut said = Vec::with_capacity(pages.asked.len());
@@ -118,12 +125,44 @@ impl Scanning<'_> {
         Ok(ScanResult { entries, next: pages.end.map(|end| end.name) })
     }
 
+    /// As [`Self::run`], when every drive holds the keys of the first page.
+    async fn judge_unanimous(&self, pages: &[(usize, ScanPage)]) -> Result<ScanResult, StoreError> {
+        let quorum = self.set.quorum();
+        let ScanRange { space, scope, .. } = self.range;
+        let end = common_end(&pages[..1]);
+        let keys = &pages[0].1.keys;
+        let mut entries = Vec::with_capacity(keys.len());
+        let mut said: Vec<(u8, &KeyView)> = Vec::with_capacity(pages.len());
+        for ScannedKey { name, view } in keys {
+            if end.as_ref().is_some_and(|end| !end.is_behind_start_of(name)) {
+                break;
+            }
+            let key = RegisterKey { space, bucket: scope.id, name: name.clone() };
+            let order = self.set.drives.order(&key)?;
+            said.clear();
+            said.extend(pages.iter().map(|(slot, _)| (shard_in(&order, *slot), view)));
+            let judged = match judge_plain(quorum, &said).filter(|_| !view.more) {
+                Some(Judgement::Found(candidate)) => Some(candidate),
+                Some(_) => None,
+                None => {
+                    let views = said.iter().map(|(shard, _)| (*shard, view.clone())).collect();
+                    self.conclude(&key, None, judge_front(quorum, &self.answers(views))).await?
+                }
+            };
+            entries.extend(judged.map(|candidate| (key, candidate)));
+        }
+        Ok(ScanResult { entries, next: end.map(|end| end.name) })
+    }
+
     /// Pages of at least R drives, with what they skipped and another one shows.
     pub(super) async fn merged_pages(&self) -> Result<PageMerge, StoreError> {
-        assert!(self.range.limit > 0, "a page has room for a name");
-        let mut pages = self.pages(true).await?;
+        self.merge(self.pages(true, false).await?).await
+    }
+
+    async fn merge(&self, heard: HeardPages) -> Result<PageMerge, StoreError> {
+        let mut pages = heard.into_full();
         if !self.read_skipped(&mut pages).await {
-            pages = self.pages(false).await?;
+            pages = self.pages(false, false).await?.into_full();
         }
         Ok(PageMerge::of(pages))
     }
@@ -181,7 +220,10 @@ impl Scanning<'_> {
 
     /// Pages of at least R drives that count, for every name. Nobody waits for one that is late while
     /// others can be asked: as many as are late, for a page costs its drive a thousand keys.
-    async fn pages(&self, skip_deleted: bool) -> Result<Vec<(usize, ScanPage)>, StoreError> {
+    ///
+    /// With `digests`, only the first drive and the spares are asked for their keys.
+    async fn pages(&self, skip_deleted: bool, digests: bool) -> Result<HeardPages, StoreError> {
+        assert!(self.range.limit > 0, "a page has room for a name");
         let drives = &self.set.drives;
         let mut order = preference::for_page(drives);
         if let OpenOnes::Frozen(frozen) = &self.range.open {
@@ -189,29 +231,35 @@ impl Scanning<'_> {
         }
         let need = usize::from(drives.quorum.read());
         let mut spares = order.split_off(order.len().min(need));
-        let request = |slot: usize| (slot, self.range.request(drives, skip_deleted));
+        let request =
+            |slot: usize, digest| (slot, self.range.request(drives, skip_deleted, digest));
+        let in_full = |slot: usize| request(slot, false);
+        let mut by_digest: Vec<usize> = order.iter().skip(1).copied().filter(|_| digests).collect();
         let mut calls = Calls::default();
-        drives.send_slots(order.into_iter().map(request).collect(), &mut calls);
-        let mut pages = Vec::new();
+        let asked = order.into_iter().map(|slot| request(slot, by_digest.contains(&slot)));
+        drives.send_slots(asked.collect(), &mut calls);
+        let mut heard = HeardPages::default();
+        let have = |heard: &HeardPages| fewest(&heard.pages) + heard.unmatched.len();
         let mut failures = Vec::new();
         loop {
-            let heard = match spares[..] {
+            let replies = match spares[..] {
                 [] => calls.next().await,
                 _ => calls.next_within(drives.deadline(Wait::Spare(AnswerKind::Page))).await,
             };
-            let Some((_, results)) = heard else {
+            let Some((_, results)) = replies else {
                 if spares.is_empty() {
                     break;
                 }
-                let missing = need.saturating_sub(fewest(&pages)).clamp(1, spares.len());
-                drives.send_slots(spares.drain(..missing).map(request).collect(), &mut calls);
+                let missing = need.saturating_sub(have(&heard)).clamp(1, spares.len());
+                drives.send_slots(spares.drain(..missing).map(in_full).collect(), &mut calls);
                 continue;
             };
             for (slot, result) in results {
                 let slot = usize::from(slot);
+                let digest = by_digest.contains(&slot);
                 match result {
-                    Ok(DriveReply::Page(page)) if self.range.fits(&page, skip_deleted) => {
-                        pages.push((slot, page));
+                    Ok(DriveReply::Page(page)) if self.range.fits(&page, skip_deleted, digest) => {
+                        heard.add(slot, *page);
                     }
                     Ok(_) => failures.push((slot, "unexpected reply".to_owned())),
                     Err(error) => {
@@ -220,13 +268,16 @@ impl Scanning<'_> {
                     }
                 }
             }
-            if fewest(&pages) >= need {
-                return Ok(pages);
+            let differing = heard.compare();
+            if fewest(&heard.pages) >= need {
+                return Ok(heard);
             }
+            by_digest.retain(|slot| !differing.contains(slot));
+            drives.send_slots(differing.into_iter().map(in_full).collect(), &mut calls);
         }
-        let hidden = pages.iter().filter(|(_, page)| !page.gaps.is_empty());
+        let hidden = heard.pages.iter().filter(|(_, page)| !page.gaps.is_empty());
         failures.extend(hidden.map(|(slot, _)| (*slot, HIDDEN.to_owned())));
-        Err(drives.below_quorum(drives.quorum.read(), fewest(&pages) as u8, &failures))
+        Err(drives.below_quorum(drives.quorum.read(), have(&heard) as u8, &failures))
     }
 
     /// The views of a key as one answer for each drive of the set.
@@ -281,7 +332,13 @@ fn judge_front(quorum: Quorum, answers: &[Answer]) -> Judgement {
 }
 
 impl ScanRange {
-    fn request(&self, drives: &SetDrives, skip_deleted: bool) -> DriveRequest {
+    /// Whether this is a long page of a client's list.
+    const fn takes_digests(&self) -> bool {
+        matches!((self.space, &self.open), (Keyspace::Object, OpenOnes::Resolve))
+            && self.limit >= DIGEST_KEYS_MIN
+    }
+
+    fn request(&self, drives: &SetDrives, skip_deleted: bool, digest: bool) -> DriveRequest {
         DriveRequest::Scan(Scan {
             scope: drives.scope(self.scope),
             space: self.space,
@@ -291,12 +348,14 @@ impl ScanRange {
             metadata: true,
             skip_deleted,
             versions_from: self.versions_from,
+            digest,
         })
     }
 
     /// Whether a page is in order and makes progress, as drives send it: merging rests on that.
-    fn fits(&self, page: &ScanPage, skip_deleted: bool) -> bool {
+    fn fits(&self, page: &ScanPage, skip_deleted: bool, digest: bool) -> bool {
         page.keys.is_sorted_by(|one, next| one.name < next.name)
+            && (digest || page.digest.is_none())
             && page.skipped.is_sorted_by(|one, next| one.first <= next.first)
             && (skip_deleted || page.skipped.is_empty())
             && page.next.as_ref().is_none_or(|next| {
@@ -309,6 +368,12 @@ impl ScanRange {
 fn has_skipped(page: &ScanPage, name: &Bytes) -> bool {
     let begun = page.skipped.partition_point(|range| range.first <= *name);
     page.skipped[..begun].last().is_some_and(|range| range.holds(name))
+}
+
+/// Whether any page may have left out a tombstone of a name that the first one shows.
+fn shows_skipped_name(pages: &[(usize, ScanPage)]) -> bool {
+    let mut skipping = pages.iter().filter(|(_, page)| !page.skipped.is_empty());
+    skipping.any(|(_, page)| pages[0].1.keys.iter().any(|key| has_skipped(page, &key.name)))
 }
 
 /// The first position that not every page covers. A page that has more covers names up to its last

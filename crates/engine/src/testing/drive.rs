@@ -71,6 +71,8 @@ pub struct MemoryDrive {
     pub accepts: u64,
     /// Keys and repair records that it has listed, for tests that count them.
     pub listed: u64,
+    /// Keys that its pages have carried in full.
+    pub keys_sent: u64,
 }
 
 impl MemoryDrive {
@@ -104,6 +106,7 @@ impl MemoryDrive {
             scrubbed: holdfast_drive::value::scrub_book::Book::default(),
             accepts: 0,
             listed: 0,
+            keys_sent: 0,
         }
     }
 
@@ -209,9 +212,15 @@ impl MemoryDrive {
             DriveRequest::Purge(purge) => self.purge(now, purge),
             DriveRequest::Scan(scan) => {
                 self.admit(now, scan.scope, false)?;
-                let page = Lists(self).page(scan);
+                let is_digest = scan.digest && !self.is_old_release;
+                let mut page = Lists(self).page(scan);
                 self.listed += page.keys.len() as u64;
-                Ok(DriveReply::Page(page))
+                if is_digest {
+                    page.digest = Some(crate::set::digests::digest_of(&page.keys));
+                    page.keys.clear();
+                }
+                self.keys_sent += page.keys.len() as u64;
+                Ok(DriveReply::Page(Box::new(page)))
             }
             DriveRequest::ListPending(list) => {
                 let items = Lists(self).items(now, &list);

@@ -75,7 +75,7 @@ fn read_reply(message: v1::DriveReply) -> Result<DriveReply, WireError> {
             view: read_view(seen.view.ok_or(WireError::Missing("view"))?)?,
             inline: seen.inline.into_iter().map(read_inline_shard).collect::<Result<_, _>>()?,
         },
-        Reply::Page(scanned) => DriveReply::Page(read_page(scanned)?),
+        Reply::Page(scanned) => DriveReply::Page(Box::new(read_page(scanned)?)),
         Reply::Pending(list) => {
             DriveReply::Pending(list.items.iter().map(read_pending).collect::<Result<_, _>>()?)
         }
@@ -186,6 +186,7 @@ fn page(page: &ScanPage) -> v1::ScanPage {
         skipped: page.skipped.iter().map(member::gap).collect(),
         next: page.next.clone(),
         next_version: (!page.next_version.is_null()).then(|| value::version(page.next_version)),
+        digest: page.digest.map(value::id),
     }
 }
 
@@ -195,6 +196,7 @@ fn read_page(message: v1::ScanPage) -> Result<ScanPage, WireError> {
     };
     let keys = read_all(message.keys, key)?;
     let next_version = message.next_version.map(|next| value::read_version(&next)).transpose()?;
+    let digest = message.digest.map(|digest| value::read_id(&digest, "digest")).transpose()?;
     Ok(ScanPage {
         keys,
         gaps: message.gaps.into_iter().map(member::read_gap).collect(),
@@ -203,6 +205,7 @@ fn read_page(message: v1::ScanPage) -> Result<ScanPage, WireError> {
         skipped: message.skipped.into_iter().map(member::read_gap).collect(),
         next: message.next,
         next_version: next_version.unwrap_or_default(),
+        digest,
     })
 }
 

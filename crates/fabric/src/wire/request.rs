@@ -253,6 +253,7 @@ fn scanned(scan: &Scan) -> v1::Scan {
         metadata: scan.metadata,
         skip_deleted: scan.skip_deleted,
         versions_from: scan.versions_from.map(value::version),
+        digest: scan.digest,
     }
 }
 
@@ -425,6 +426,7 @@ fn read_scan(message: v1::Scan) -> Result<Scan, WireError> {
         metadata: message.metadata,
         skip_deleted: message.skip_deleted,
         versions_from: message.versions_from.map(|from| value::read_version(&from)).transpose()?,
+        digest: message.digest,
     })
 }
 

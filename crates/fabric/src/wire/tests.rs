@@ -155,6 +155,7 @@ fn requests() -> Vec<DriveRequest> {
             metadata: yes,
             skip_deleted: !yes,
             versions_from: yes.then_some(version),
+            digest: yes,
         }));
     }
     all.extend(members().into_iter().map(DriveRequest::Member));
@@ -353,7 +354,7 @@ fn results() -> Vec<DriveResult> {
             );
             2
         ]))),
-        Ok(DriveReply::Page(ScanPage {
+        Ok(DriveReply::Page(Box::new(ScanPage {
             keys: vec![scanned],
             gaps: gaps(),
             more: true,
@@ -361,8 +362,9 @@ fn results() -> Vec<DriveResult> {
             skipped: gaps(),
             next: Some(Bytes::from_static(b"next")),
             next_version: VersionId(7),
-        })),
-        Ok(DriveReply::Page(ScanPage::default())),
+            digest: Some([9; 16]),
+        }))),
+        Ok(DriveReply::Page(Box::default())),
         Ok(DriveReply::Pending(vec![item])),
         Ok(DriveReply::Done),
     ];

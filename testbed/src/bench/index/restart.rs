@@ -96,6 +96,7 @@ fn list(subject: &mut Subject) -> Result<Timed> {
             metadata: true,
             skip_deleted: false,
             versions_from: None,
+            digest: false,
         };
         let (reply, _) = timer.time(|| subject.answer(DriveRequest::Scan(scan)))?;
         let DriveReply::Page(page) = reply else { bail!("a scan was answered otherwise") };

@@ -1,0 +1,58 @@
+//! [`DigestInput`]: the bytes from which the digest of a page's keys is computed.
+
+use holdfast_register::RegisterState;
+use holdfast_types::VersionId;
+
+use crate::ScannedKey;
+
+/// Everything about the keys of a page that their evaluation depends on (INV-LIST-4). An operation
+/// and a ballot determine the rest of an entry.
+///
+/// Nodes compare digests across the network. If this encoding changes, lists stay correct during an
+/// upgrade, but fetch every page in full.
+#[derive(Default)]
+pub struct DigestInput(Vec<u8>);
+
+impl DigestInput {
+    /// The input for keys that were sent in full.
+    #[must_use]
+    pub fn of(keys: &[ScannedKey]) -> Self {
+        let mut input = Self::default();
+        for ScannedKey { name, view } in keys {
+            input.add(name, view.more, view.registers.iter().map(|(id, state)| (*id, state)));
+        }
+        input
+    }
+
+    /// Adds the next key. `more` says whether older versions were left out.
+    pub fn add<'a>(
+        &mut self,
+        name: &[u8],
+        more: bool,
+        registers: impl Iterator<Item = (VersionId, &'a RegisterState)>,
+    ) {
+        let out = &mut self.0;
+        out.extend((name.len() as u32).to_le_bytes());
+        out.extend_from_slice(name);
+        for (version, state) in registers {
+            out.push(b'r');
+            out.extend(version.0.to_le_bytes());
+            for held in &state.entries {
+                let ballot = held.entry.ballot;
+                out.extend([b'e', held.shard as u8, u8::from(held.settled)]);
+                out.extend(held.holders.0.to_le_bytes());
+                out.extend(held.entry.operation.to_bytes());
+                out.extend(ballot.generation.to_le_bytes());
+                out.extend(ballot.time.0.to_le_bytes());
+                out.extend(ballot.writer.to_bytes());
+            }
+        }
+        out.push(u8::from(more));
+    }
+
+    /// What is hashed.
+    #[must_use]
+    pub fn bytes(&self) -> &[u8] {
+        &self.0
+    }
+}
