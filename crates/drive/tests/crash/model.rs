@@ -8,7 +8,7 @@ use holdfast_register::{
     AcceptVerdict, DriveContext, Held, HolderMask, KeyState, Refusal, Remembered, SettleVerdict,
     ShardStatus, decide_accept, decide_install, decide_prepare, decide_purge, decide_settle,
 };
-use holdfast_types::{Ballot, Entry, HybridTime, OperationId, Quorum, RegisterKey};
+use holdfast_types::{Ballot, Entry, HybridTime, OperationId, Quorum, RegisterKey, VersionId};
 
 /// What a drive holds, after some prefix of the requests.
 #[derive(Clone, Debug, Default)]
@@ -19,6 +19,10 @@ pub struct Model {
     pub bucket_epoch: u64,
     pub floor: Ballot,
     pub since: HybridTime,
+    /// The bound of all keys with versions since the last restart.
+    pub common_bound: Ballot,
+    /// For each key, the highest ballot of a write to an existing version since the last restart.
+    pub bounds: BTreeMap<RegisterKey, Ballot>,
 }
 
 /// What the model answers, and whether its state has changed.
@@ -40,6 +44,37 @@ impl Model {
         self.keys.get(key).cloned().unwrap_or_default()
     }
 
+    pub fn has_versions(&self, key: &RegisterKey) -> bool {
+        self.keys.get(key).is_some_and(|state| state.registers.keys().any(|id| !id.is_null()))
+    }
+
+    /// The state that ballots are checked against. A key with versions counts as promised at the
+    /// highest ballot that its older versions may have (INV-VERSION-4).
+    fn bounded(&self, key: &RegisterKey) -> KeyState {
+        let mut state = self.key(key);
+        if self.has_versions(key) {
+            let bound = self.bounds.get(key).copied().unwrap_or_default();
+            state.promise = state.promise.max(self.common_bound).max(bound);
+        }
+        state
+    }
+
+    fn note_ballot(&mut self, key: &RegisterKey, version: VersionId, ballot: Ballot) {
+        if !version.is_null() && version != VersionId::of(ballot) {
+            let bound = self.bounds.entry(key.clone()).or_default();
+            *bound = ballot.max(*bound);
+        }
+    }
+
+    /// Whether the entry misses a part's shard. Only revisions, and entries that missed one
+    /// before, are checked (INV-REF-2).
+    fn lacks_part(&self, key: &RegisterKey, version: VersionId, entry: &Entry) -> bool {
+        let registers = self.registers_of(key);
+        let held = registers.get(&version).and_then(|held| held.of_operation(entry.operation));
+        held.map_or(entry.is_rewritten(), |held| !held.is_whole())
+            && entry.parts.iter().any(|part| !self.shards.contains_key(&part.operation))
+    }
+
     fn status(&self, entry: &Entry, source: &ShardSource, uploaded: bool) -> ShardStatus {
         if !entry.geometry.has_data() {
             return ShardStatus::NoData;
@@ -56,14 +91,19 @@ impl Model {
     /// `shard` is what an upload or the request brings.
     pub fn accept(&mut self, accept: &Accept, shard: Option<Bytes>, now: HybridTime) -> Predicted {
         let entry = &accept.entry;
-        let status = self.status(entry, &accept.source, shard.is_some());
+        let status = if self.lacks_part(&accept.key, accept.version, entry) {
+            ShardStatus::Missing
+        } else {
+            self.status(entry, &accept.source, shard.is_some())
+        };
         let named = matches!(accept.source, ShardSource::Upload(_) | ShardSource::Held);
         let lost = named && status == ShardStatus::Missing;
         if lost {
             return Err(Refusal::UploadLost);
         }
         let mut state = self.key(&accept.key);
-        let verdict = decide_accept(&state, &self.view(now), accept.version, entry, status)?;
+        let bounded = self.bounded(&accept.key);
+        let verdict = decide_accept(&bounded, &self.view(now), accept.version, entry, status)?;
         if verdict == AcceptVerdict::Already {
             let held = state.registers.get(&accept.version);
             let held = held.and_then(|register| register.of_operation(entry.operation));
@@ -84,13 +124,18 @@ impl Model {
         if state.promise <= entry.ballot {
             state.promise = Ballot::ZERO;
         }
+        self.note_ballot(&accept.key, accept.version, ballot);
         self.put(&accept.key, state, status, entry.operation, shard);
         Ok(Some(status))
     }
 
     pub fn install(&mut self, install: &Install, now: HybridTime) -> Predicted {
         let entry = &install.entry;
-        let status = self.status(entry, &install.source, false);
+        let status = if self.lacks_part(&install.key, install.version, entry) {
+            ShardStatus::Missing
+        } else {
+            self.status(entry, &install.source, false)
+        };
         let mut state = self.key(&install.key);
         let verdict = decide_install(&state, &self.view(now), install.version, entry, status)?;
         let held = |state: &KeyState| {
@@ -107,6 +152,7 @@ impl Model {
             ShardSource::Inline(bytes) => Some(bytes.clone()),
             _ => None,
         };
+        self.note_ballot(&install.key, install.version, entry.ballot);
         self.put(&install.key, state, status, entry.operation, shard);
         Ok(Some(status))
     }
@@ -128,7 +174,7 @@ impl Model {
 
     pub fn prepare(&mut self, prepare: &Prepare, now: HybridTime) -> Result<(), Refusal> {
         let mut state = self.key(&prepare.key);
-        decide_prepare(&state, &self.view(now), prepare.ballot)?;
+        decide_prepare(&self.bounded(&prepare.key), &self.view(now), prepare.ballot)?;
         state.promise = prepare.ballot;
         self.keys.insert(prepare.key.clone(), state);
         Ok(())
@@ -177,6 +223,7 @@ impl Model {
             state.promise = Ballot::ZERO;
             state.memory.clear();
         }
+        self.bounds.clear();
         self.floor = floor;
         self.since = now;
     }

@@ -129,6 +129,13 @@ impl World {
         let view = self.call_read(&RegisterKey::object(BUCKET, &b"untouched"[..]));
         let now = self.now();
         self.states[0].restart(view.expect("the epoch is the drive's").promise, now);
+        // Only a key with versions shows their bound. Without one, no old write may create one.
+        match Self::keys().into_iter().find(|key| self.model().has_versions(key)) {
+            Some(key) => {
+                self.states[0].common_bound = self.call_read(&key).expect("it was read").promise;
+            }
+            None => self.past.retain(|accept| accept.version.is_null()),
+        }
     }
 
     pub fn call_read(&mut self, key: &RegisterKey) -> Result<holdfast_register::KeyView, String> {
