@@ -346,8 +346,10 @@ impl Process {
     }
 
     async fn start_gateway(&self, urls: &[String]) -> Result<Running, FatalError> {
-        self.certs.as_ref().map(|certs| certs.client_config()).transpose()?;
-        self.check_certs(None)?;
+        if let Some(certs) = &self.certs {
+            certs.client_config()?;
+            tls::remind_of(certs);
+        }
         let name = format!("gateway at port {}", self.config.listen.port);
         let here = watch::Sender::new(self.here(&name));
         let listener = listener::bind(self.config.listen).await?;
