@@ -461,7 +461,7 @@ mod tests {
         let with = |more: &[(&'static str, &'static str)]| [&ROOT[..], more].concat();
         let password = |text| vec![ROOT[0], ("HOLDFAST_ROOT_PASSWORD", text)];
         let cluster = "http://n{1...4}/d{1...4}";
-        let vectors: [(&[&str], Vec<(&str, &str)>, &str); 20] = [
+        let vectors: [(&[&str], Vec<(&str, &str)>, &str); 21] = [
             (&[], vec![("MINIO_VOLUMES", "/data/d{1...4}")], "MINIO_VOLUMES"),
             (&["n1:9000/d1"], with(&[]), "no http://"),
             (&["/d{1..4}"], with(&[]), "braces"),
