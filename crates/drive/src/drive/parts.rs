@@ -28,7 +28,7 @@ use crate::{
         Decide,
         membership::DriveMembership,
         parked::{Decider, ShardDone},
-        view::{ReadJob, ViewReply},
+        view::ReadJob,
     },
     state::{
         core::Core,
@@ -72,11 +72,9 @@ pub(crate) struct Parts {
 /// What a decision answers with.
 enum DecisionReply {
     /// This, once what it rests on is durable.
-    Whole(DriveReply),
+    Durable(ReplyBody),
     /// This, at once: it rests on nothing.
     Now(DriveReply),
-    /// A view, and the inline shards that go with it.
-    View(ViewReply),
     /// What a look at this shard finds.
     Suspected(Suspect),
 }
@@ -113,11 +111,14 @@ impl Parts {
     ) -> DriveDecision<DecisionReply> {
         let core = &mut self.core;
         core.check_joined(request)?;
+        let view = |view| DecisionReply::Durable(ReplyBody::View(view));
+        let whole = |reply| DecisionReply::Durable(ReplyBody::Whole(reply));
         let reply = match request {
-            DriveRequest::Prepare(prepare) => {
-                return prepare.decide(core, basis).map(DecisionReply::View);
+            DriveRequest::Prepare(prepare) => return prepare.decide(core, basis).map(view),
+            DriveRequest::Read(read) => return read.decide(core, basis).map(view),
+            DriveRequest::Scan(scan) => {
+                return scan.decide(core, basis).map(ReplyBody::Scan).map(DecisionReply::Durable);
             }
-            DriveRequest::Read(read) => return read.decide(core, basis).map(DecisionReply::View),
             DriveRequest::Facts => return Ok(DecisionReply::Now(DriveReply::Facts(self.facts()))),
             DriveRequest::Usage(buckets) => {
                 let counts = &core.table.bucket_usage;
@@ -129,20 +130,19 @@ impl Parts {
             DriveRequest::Install(install) => install.decide(core, basis),
             DriveRequest::Settle(settle) => settle.decide(core, basis),
             DriveRequest::Purge(purge) => purge.decide(core, basis),
-            DriveRequest::Scan(scan) => scan.decide(core, basis),
             DriveRequest::ListPending(list) => list.decide(core, basis),
             DriveRequest::InstallBucket(scope) => scope.decide(core, basis),
             DriveRequest::Pin(pin) => pin.decide(core, basis),
             DriveRequest::Scrub(order) => self.scrub.order(core, *order, basis),
             DriveRequest::Verify(verify) => {
                 return Ok(match self.verification.complaint(core, verify, basis)? {
-                    ComplaintStatus::Answer(reply) => DecisionReply::Whole(reply),
+                    ComplaintStatus::Answer(reply) => whole(reply),
                     ComplaintStatus::Suspect(suspect) => DecisionReply::Suspected(suspect),
                 });
             }
             DriveRequest::Member(request) => self.membership.decide(core, request, basis),
         };
-        reply.map(DecisionReply::Whole)
+        reply.map(whole)
     }
 
     fn reply(&mut self, body: ReplyBody, basis: BasisBatch, done: Completion) {
@@ -229,9 +229,8 @@ impl Decider for Parts {
         match self.decide(request, &mut basis) {
             Err(stop) if stop.is_for_now() => return Some((done, stop)),
             Err(stop) => self.core.answer(basis, Err(stop), done),
-            Ok(DecisionReply::View(view)) => self.reply(ReplyBody::View(view), basis, done),
             Ok(DecisionReply::Now(reply)) => done(Ok(reply)),
-            Ok(DecisionReply::Whole(reply)) => self.reply(ReplyBody::Whole(reply), basis, done),
+            Ok(DecisionReply::Durable(body)) => self.reply(body, basis, done),
             Ok(DecisionReply::Suspected(suspect)) => self.verification.look_at(suspect, done),
         }
         None

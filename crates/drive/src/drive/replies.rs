@@ -1,6 +1,6 @@
 //! [`Replies`]: what a drive has decided and not sent yet. Sending needs nothing of the drive's
 //! state, so it happens after the drive's lock is released. It includes reading and verifying
-//! inline shards, and waking the callers.
+//! inline shards, building the pages of scans, and waking the callers.
 //!
 //! A reply is fixed when it is decided, together with the log batch that it has to wait for
 //! (INV-DRIVE-GATE). Its shards are held against reuse from then on.
@@ -11,7 +11,10 @@ use holdfast_drive_api::DriveReply;
 
 use crate::{
     log::commits::{CommitWaiters, Completion},
-    requests::view::{ReadJob, ViewReply},
+    requests::{
+        scan::ScanReply,
+        view::{ReadJob, ViewReply},
+    },
     state::decision::BasisBatch,
 };
 
@@ -20,6 +23,7 @@ pub(super) enum ReplyBody {
     Whole(DriveReply),
     /// A view whose inline shards may still have to be read.
     View(ViewReply),
+    Scan(Box<ScanReply>),
 }
 
 /// One decided request.
@@ -36,13 +40,13 @@ impl DecidedReply {
     pub(super) fn send(self, commits: &Arc<CommitWaiters>) -> Option<ReadJob> {
         let Self { body, basis, done, span } = self;
         let _within = span.enter();
-        match body {
-            ReplyBody::View(view) => view.send(commits, basis, done),
-            ReplyBody::Whole(reply) => {
-                commits.answer(basis.batch(), done, Ok(reply));
-                None
-            }
-        }
+        let result = match body {
+            ReplyBody::View(view) => return view.send(commits, basis, done),
+            ReplyBody::Scan(scan) => scan.build(),
+            ReplyBody::Whole(reply) => Ok(reply),
+        };
+        commits.answer(basis.batch(), done, result);
+        None
     }
 }
 

@@ -12,6 +12,7 @@ use crate::{
         rot::RotRanges,
         runs::{ReadMode, RottenRange, RunContent, RunError, RunItem, RunStore, set},
     },
+    value::Value,
 };
 
 /// Old versions of a key that a scan reads past before it seeks the next key, which costs as much.
@@ -83,6 +84,34 @@ pub struct BasePage {
     pub more: bool,
     /// The items that end a front, rising: what their key has behind them is left out.
     pub cuts: Vec<Bytes>,
+}
+
+/// A [`BasePage`] with its values decoded. An I/O thread does that, so that the drive's lock is
+/// not held for it.
+#[derive(Debug, Default)]
+pub(crate) struct DecodedPage {
+    pub items: Vec<(Bytes, Arc<Value>)>,
+    pub more: bool,
+    pub cuts: Vec<Bytes>,
+}
+
+impl TryFrom<BasePage> for DecodedPage {
+    type Error = BaseError;
+
+    fn try_from(BasePage { items: stored, more, cuts }: BasePage) -> Result<Self, BaseError> {
+        let mut items = Vec::with_capacity(stored.len());
+        for (key, bytes) in stored {
+            let value = decode(&key, &bytes)?;
+            items.push((key, value));
+        }
+        Ok(Self { items, more, cuts })
+    }
+}
+
+/// The value that the base stores as `bytes`.
+pub(crate) fn decode(key: &[u8], bytes: &[u8]) -> Result<Arc<Value>, BaseError> {
+    let value = Value::decode(key, bytes);
+    value.map(Arc::new).map_err(|cause| BaseError::Failed { cause: cause.to_string() })
 }
 
 /// What lies under the memtable.

@@ -6,18 +6,18 @@
 //! memtable set aside becomes part of the base (only then does the base's answer for a key change
 //! without the memtable covering the key); what was loaded in an earlier one is dropped.
 
-use std::collections::HashMap;
+use std::{collections::HashMap, sync::Arc};
 
 use bytes::Bytes;
 
-use crate::lsm::base::{Base, BaseError, BasePage, Depth, Missing, VersionSpan};
+use crate::lsm::base::{Base, BaseError, BasePage, DecodedPage, Depth, Missing, VersionSpan};
 
 /// The base's answers that one decision asked for.
 #[derive(Default, Debug)]
 pub(crate) struct Prefetched {
     keys: HashMap<Bytes, Option<Bytes>>,
     spans: HashMap<VersionSpan, BasePage>,
-    pages: HashMap<(Bytes, Option<Bytes>, Depth), BasePage>,
+    pages: HashMap<(Bytes, Option<Bytes>, Depth), Arc<DecodedPage>>,
 }
 
 impl Prefetched {
@@ -43,7 +43,7 @@ impl Prefetched {
                     Depth::All => base.scan(&start, end.as_deref(), limit)?,
                     Depth::Fronts => base.scan_fronts(&start, end.as_deref(), limit)?,
                 };
-                prefetched.pages.insert((start, end, depth), page);
+                prefetched.pages.insert((start, end, depth), Arc::new(page.try_into()?));
             }
         }
         Ok(prefetched)
@@ -76,7 +76,12 @@ impl Prefetched {
 
     /// A page, if it was asked for.
     #[must_use]
-    pub fn page(&self, start: &[u8], end: Option<&[u8]>, depth: Depth) -> Option<&BasePage> {
+    pub fn page(
+        &self,
+        start: &[u8],
+        end: Option<&[u8]>,
+        depth: Depth,
+    ) -> Option<&Arc<DecodedPage>> {
         if self.pages.is_empty() {
             return None;
         }
@@ -87,10 +92,7 @@ impl Prefetched {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::{
-        Arc,
-        atomic::{AtomicBool, AtomicUsize, Ordering},
-    };
+    use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
     use holdfast_types::VersionId;
 

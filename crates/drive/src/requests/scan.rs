@@ -3,10 +3,12 @@
 use std::{ops::Range, sync::Arc};
 
 use bytes::Bytes;
-use holdfast_drive_api::{DigestInput, DriveReply, Gap, Scan, ScanPage, ScannedKey};
+use holdfast_drive_api::{
+    DigestInput, DriveError, DriveReply, DriveResult, Gap, Scan, ScanPage, ScannedKey,
+};
 use holdfast_register::{Held, KeyState, KeyView, RegisterState, state::Registers};
 use holdfast_types::{
-    Ballot, Entry, ErrorClass, RegisterKey, VersionId,
+    Ballot, DriveId, Entry, ErrorClass, RegisterKey, VersionId,
     codec::{CodecError, Reader},
     limits,
 };
@@ -55,8 +57,8 @@ struct FoundKey {
 }
 
 /// The keys of a page: registers come in order, those of a key together.
-struct FoundKeys<'a> {
-    scan: &'a Scan,
+struct FoundKeys {
+    scan: Scan,
     limit: usize,
     keys: Vec<FoundKey>,
     /// The registers of all keys. They are copied only if the page carries its keys.
@@ -73,8 +75,27 @@ struct FoundKeys<'a> {
     next: Option<(Bytes, VersionId)>,
 }
 
-impl Decide for Scan {
-    fn decide(&self, core: &mut Core, basis: &mut BasisBatch) -> DriveDecision {
+/// A decided scan. Its page or digest is built from it after the drive is unlocked.
+pub(crate) struct ScanReply {
+    found: FoundKeys,
+    drive: DriveId,
+    floor: Ballot,
+    counts: bool,
+}
+
+impl ScanReply {
+    pub fn build(self) -> DriveResult {
+        match self.found.into_page(self.floor, self.counts) {
+            Ok(page) => Ok(DriveReply::Page(Box::new(page))),
+            Err(error) => {
+                Err(DriveError::failed(self.drive, ErrorClass::Damaged, error.to_string()))
+            }
+        }
+    }
+}
+
+impl Decide<Box<ScanReply>> for Scan {
+    fn decide(&self, core: &mut Core, basis: &mut BasisBatch) -> DriveDecision<Box<ScanReply>> {
         core.admit(&self.scope, false, basis)?;
         let key =
             |name: Bytes| RegisterKey { space: self.space, bucket: self.scope.bucket.id, name };
@@ -96,14 +117,15 @@ impl Decide for Scan {
         } else {
             found.read_all(layers, depth, start, end.as_deref(), basis)?;
         }
-        Ok(DriveReply::Page(Box::new(found.into_page(core.promises.floor, core.counts())?)))
+        let floor = core.promises.floor;
+        Ok(Box::new(ScanReply { found, drive: core.id(), floor, counts: core.counts() }))
     }
 }
 
-impl<'a> FoundKeys<'a> {
-    fn new(scan: &'a Scan) -> Self {
+impl FoundKeys {
+    fn new(scan: &Scan) -> Self {
         Self {
-            scan,
+            scan: scan.clone(),
             limit: scan.limit.clamp(1, SCAN_KEYS_MAX) as usize,
             keys: Vec::new(),
             versions: Vec::new(),
@@ -130,7 +152,7 @@ impl<'a> FoundKeys<'a> {
             basis.add(page.basis);
             self.keys.reserve(page.items.len());
             if let Some(gap) = &page.gap {
-                self.gaps.push(gap_of_names(self.scan, gap));
+                self.gaps.push(gap_of_names(&self.scan, gap));
                 // Of a key that it cuts some registers are hidden: it is not shown at all.
                 let before = self.keys.len();
                 self.keys.retain(|key| !is_hidden(&self.gaps, &key.register));
@@ -177,6 +199,8 @@ impl<'a> FoundKeys<'a> {
                 step => step?,
             };
             basis.add(batch);
+            self.keys.reserve(step.len());
+            self.versions.reserve(step.len());
             for passed in step {
                 let (register, value) = match passed {
                     WalkItem::Live(register, value) => (register, Some(value)),
@@ -261,7 +285,7 @@ impl<'a> FoundKeys<'a> {
         Ok(())
     }
 
-    fn into_page(self, floor: Ballot, counts: bool) -> Result<ScanPage, Rejection> {
+    fn into_page(self, floor: Ballot, counts: bool) -> Result<ScanPage, CodecError> {
         debug_assert!(self.keys.len() <= self.limit + 1, "one key more than asked for at most");
         debug_assert!(self.keys.is_sorted_by(|a, b| key_of(&a.register) < key_of(&b.register)));
         let fitting = self.fitting().min(self.limit);
@@ -272,7 +296,7 @@ impl<'a> FoundKeys<'a> {
         if self.scan.digest {
             let mut input = DigestInput::default();
             for key in shown {
-                input.add(&name_in(&key.register)?, key.more, self.registers(key));
+                input.add(&RegisterKey::name_in(&key.register)?, key.more, self.registers(key));
             }
             digest = Some(xxh3_128(input.bytes()).to_be_bytes());
         } else {
@@ -310,7 +334,7 @@ impl<'a> FoundKeys<'a> {
         key: &FoundKey,
         floor: Ballot,
         counts: bool,
-    ) -> Result<ScannedKey, Rejection> {
+    ) -> Result<ScannedKey, CodecError> {
         let listed = |held: &Held| {
             let metadata =
                 if self.scan.metadata { held.entry.metadata.clone() } else { Bytes::new() };
@@ -322,7 +346,8 @@ impl<'a> FoundKeys<'a> {
             registers.insert(version, RegisterState { entries });
         }
         let view = KeyState { registers, ..KeyState::default() }.into_view(floor, counts, false);
-        Ok(ScannedKey { name: name_in(&key.register)?, view: KeyView { more: key.more, ..view } })
+        let name = RegisterKey::name_in(&key.register)?;
+        Ok(ScannedKey { name, view: KeyView { more: key.more, ..view } })
     }
 }
 

@@ -72,7 +72,10 @@ impl RegisterRecord {
             return Err(CodecError::Unknown("register format"));
         }
         let count = input.narrow::<usize>()?;
-        let mut record = Self::default();
+        // Most registers have one entry, and a list that grows by itself makes room for four.
+        let room = count.min(2);
+        let state = RegisterState { entries: Vec::with_capacity(room) };
+        let mut record = Self { state, notes: Vec::with_capacity(room) };
         for _ in 0..count {
             let (held, note) = decode_held(&mut input)?;
             record.state.entries.push(held);
@@ -164,12 +167,9 @@ impl RegisterRecord {
             let all = noted.iter().chain(&before);
             all.copied().find(|(other, _)| *other == operation).map(|(_, note)| note)
         };
-        self.notes = self
-            .state
-            .entries
-            .iter()
-            .map(|held| note_of(held.entry.operation).unwrap_or_default())
-            .collect();
+        self.notes.reserve_exact(self.state.entries.len());
+        let entries = self.state.entries.iter();
+        self.notes.extend(entries.map(|held| note_of(held.entry.operation).unwrap_or_default()));
         gone
     }
 
@@ -191,20 +191,24 @@ impl RegisterRecord {
     /// The keys of the pending items this register gives rise to.
     #[must_use]
     pub fn pending(&self, register: &[u8]) -> Vec<Vec<u8>> {
-        let mut keys = Vec::new();
-        let (Some(head), Some(note)) = (self.state.head(), self.notes.first()) else { return keys };
-        if !head.settled {
-            keys.push(timed_item(UNSETTLED_SPACE, note.at, register));
-        } else if head.entry.kind == EntryKind::Tombstone {
-            keys.push(timed_item(TOMBSTONE_SPACE, note.at, register));
-        }
-        if self.missing() != HolderMask::default() {
-            let mut key = Vec::with_capacity(register.len() + 1);
-            key.push(REPAIR_SPACE);
-            key.extend_from_slice(register);
-            keys.push(key);
-        }
-        keys
+        self.pending_prefixes().into_iter().flatten().map(|prefix| prefix.key(register)).collect()
+    }
+
+    /// The same items without their keys: the one that is ordered by age, and the repair.
+    pub(crate) fn pending_prefixes(&self) -> [Option<PendingPrefix>; 2] {
+        let (Some(head), Some(note)) = (self.state.head(), self.notes.first()) else {
+            return [None; 2];
+        };
+        let timed = if head.settled {
+            (head.entry.kind == EntryKind::Tombstone).then_some(TOMBSTONE_SPACE)
+        } else {
+            Some(UNSETTLED_SPACE)
+        };
+        let repair = PendingPrefix { space: REPAIR_SPACE, at: None };
+        [
+            timed.map(|space| PendingPrefix { space, at: Some(note.at) }),
+            (self.missing() != HolderMask::default()).then_some(repair),
+        ]
     }
 }
 
@@ -216,13 +220,20 @@ fn lacks_by_part(held: &Held, operation: OperationId) -> bool {
         && held.entry.parts.iter().any(|part| part.operation == operation)
 }
 
-/// `space u8 | at u64 big-endian | register key`: pending items in the order of their age.
-fn timed_item(space: u8, at: u64, register: &[u8]) -> Vec<u8> {
-    let mut key = Vec::with_capacity(register.len() + 9);
-    key.push(space);
-    key.extend_from_slice(&at.to_be_bytes());
-    key.extend_from_slice(register);
-    key
+/// What the key of a pending item has before its register.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct PendingPrefix {
+    space: u8,
+    /// Set for items that are kept in the order of their age.
+    at: Option<u64>,
+}
+
+impl PendingPrefix {
+    /// `space u8 | at u64 big-endian, if any | register key`.
+    pub fn key(self, register: &[u8]) -> Vec<u8> {
+        let at = self.at.map(u64::to_be_bytes);
+        [&[self.space], at.as_slice().as_flattened(), register].concat()
+    }
 }
 
 /// Appends one entry as the drive keeps it.
@@ -397,9 +408,13 @@ impl PlaceRecord {
     /// The key under which an operation's place is kept.
     #[must_use]
     pub fn key(operation: OperationId) -> Vec<u8> {
-        let mut key = Vec::with_capacity(17);
-        key.push(PLACE_SPACE);
-        key.extend_from_slice(&operation.to_bytes());
+        Self::key_bytes(operation).to_vec()
+    }
+
+    /// As [`Self::key`], without an allocation.
+    pub(crate) fn key_bytes(operation: OperationId) -> [u8; 17] {
+        let mut key = [PLACE_SPACE; 17];
+        key[1..].copy_from_slice(&operation.to_bytes());
         key
     }
 

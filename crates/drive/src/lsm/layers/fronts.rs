@@ -4,7 +4,7 @@
 //! at which it did, the merged front ends there too, before a live version. That is valid, because
 //! a reply says where it ends.
 
-use std::ops::ControlFlow;
+use std::{ops::ControlFlow, sync::Arc};
 
 use bytes::Bytes;
 use holdfast_register::RegisterState;
@@ -17,8 +17,8 @@ use crate::{
 };
 
 use super::{
-    BaseError, BasePage, Depth, Found, Layers, MemtableEntry, Missing, Page, VersionSpan, decode,
-    prefix_end, successor,
+    BaseError, BasePage, DecodedPage, Depth, Found, Layers, MemtableEntry, Missing, Page,
+    VersionSpan, decode, prefix_end, successor,
 };
 
 /// Each further lookup in the base asks for this many times as many versions of a key.
@@ -40,7 +40,17 @@ struct MergedRegister<'a> {
     is_in_memtable: bool,
 }
 
-impl MergedRegister<'_> {
+/// The layer that has the last word on a register. The base holds its value as a `V`.
+enum Newest<'a, V> {
+    Memtable(MergedRegister<'a>),
+    Base(&'a (Bytes, V)),
+}
+
+impl<'a> MergedRegister<'a> {
+    const fn of_base(register: &'a Bytes, value: Arc<Value>) -> Self {
+        Self { register, found: Found { value: Some(value), basis: 0 }, is_in_memtable: false }
+    }
+
     fn state(&self) -> Option<&RegisterState> {
         match self.found.value.as_deref() {
             Some(Value::Register(record)) => Some(&record.state),
@@ -75,8 +85,13 @@ impl Layers {
             let above = above.take_while(|(register, _)| {
                 register.starts_with(key) && last.is_none_or(|last| *register <= last)
             });
-            for merged in merge(above, &below.items) {
-                let merged = merged?;
+            for newest in merge(above, &below.items) {
+                let merged = match newest {
+                    Newest::Memtable(merged) => merged,
+                    Newest::Base((register, bytes)) => {
+                        MergedRegister::of_base(register, decode(register, bytes)?)
+                    }
+                };
                 let version = version_of(merged.register);
                 let state = merged.state().filter(|_| !version.is_null());
                 let ends = state.is_some_and(|state| is_last(version, state));
@@ -128,10 +143,9 @@ impl Layers {
         start: &[u8],
         end: Option<&[u8]>,
         limit: usize,
-        below: &BasePage,
-    ) -> Result<Page, BaseError> {
-        let behind = |(last, _): &(Bytes, Bytes)| successor(last);
-        let base_end = below.items.last().filter(|_| below.more).map(behind);
+        below: &DecodedPage,
+    ) -> Page {
+        let base_end = below.items.last().filter(|_| below.more).map(|(last, _)| successor(last));
         let until = base_end.as_deref().or(end);
         let mut page = Page { items: Vec::with_capacity(below.items.len()), ..Page::default() };
         let mut position = start.to_vec();
@@ -139,12 +153,12 @@ impl Layers {
         loop {
             let rest = below.items.partition_point(|(register, _)| register[..] < position[..]);
             let merged = merge(self.above(&position, until), &below.items[rest..]);
-            match page.add_until_cut(merged, &below.cuts, &mut entries_left)? {
+            match page.add_until_cut(merged, &below.cuts, &mut entries_left) {
                 ControlFlow::Continue(behind) => position = behind,
                 ControlFlow::Break(stopped) => {
                     let next = stopped.or(base_end).map(|next| next.max(position.into()));
                     page.next = next.filter(|next| end.is_none_or(|end| next[..] < *end));
-                    return Ok(page);
+                    return page;
                 }
             }
         }
@@ -170,46 +184,44 @@ impl Page {
     /// Breaks at the end, or with the register for which no entry of a memtable is left.
     fn add_until_cut<'a>(
         &mut self,
-        merged: impl Iterator<Item = Result<MergedRegister<'a>, BaseError>>,
+        merged: impl Iterator<Item = Newest<'a, Arc<Value>>>,
         base_cuts: &[Bytes],
         entries_left: &mut usize,
-    ) -> Result<ControlFlow<Option<Bytes>, Vec<u8>>, BaseError> {
+    ) -> ControlFlow<Option<Bytes>, Vec<u8>> {
         let mut ends = FrontEnds::default();
-        for merged in merged {
-            let merged = merged?;
+        for newest in merged {
+            let merged = match newest {
+                Newest::Memtable(merged) => merged,
+                Newest::Base((register, value)) => MergedRegister::of_base(register, value.clone()),
+            };
             let is_last = merged.state().is_some_and(|state| ends.is_last(merged.register, state));
             let MergedRegister { register, found, is_in_memtable } = merged;
             let Some(left) = entries_left.checked_sub(usize::from(is_in_memtable)) else {
-                return Ok(ControlFlow::Break(Some(register.clone())));
+                return ControlFlow::Break(Some(register.clone()));
             };
             *entries_left = left;
             self.basis = self.basis.max(found.basis);
             self.items.extend(found.value.map(|value| (register.clone(), value)));
             if is_last || base_cuts.binary_search(register).is_ok() {
                 self.cuts.push(register.clone());
-                return Ok(ControlFlow::Continue(behind_key(register)));
+                return ControlFlow::Continue(behind_key(register));
             }
         }
-        Ok(ControlFlow::Break(None))
+        ControlFlow::Break(None)
     }
 }
 
 /// The registers of the memtables and of the base in order.
-fn merge<'a>(
+fn merge<'a, V>(
     above: impl Iterator<Item = (&'a Bytes, &'a MemtableEntry)>,
-    below: &'a [(Bytes, Bytes)],
-) -> impl Iterator<Item = Result<MergedRegister<'a>, BaseError>> {
+    below: &'a [(Bytes, V)],
+) -> impl Iterator<Item = Newest<'a, V>> {
     let both = above.merge_join_by(below, |(register, _), (other, _)| (*register).cmp(other));
-    both.map(|held| {
-        let is_in_memtable = held.has_left();
-        let (register, found) = match held {
-            EitherOrBoth::Right((register, bytes)) => {
-                (register, Found { value: Some(decode(register, bytes)?), basis: 0 })
-            }
-            EitherOrBoth::Left((register, entry)) | EitherOrBoth::Both((register, entry), _) => {
-                (register, entry.found())
-            }
-        };
-        Ok(MergedRegister { register, found, is_in_memtable })
+    both.map(|held| match held {
+        EitherOrBoth::Right(item) => Newest::Base(item),
+        EitherOrBoth::Left((register, entry)) | EitherOrBoth::Both((register, entry), _) => {
+            let found = entry.found();
+            Newest::Memtable(MergedRegister { register, found, is_in_memtable: true })
+        }
     })
 }

@@ -5,7 +5,7 @@
 //! It forgets no key while the decision lasts. What a block in memory answered may be gone from there a moment later, and a
 //! record that is in the log must be applied without waiting.
 
-use std::collections::HashMap;
+use std::{collections::HashMap, ops::Range};
 
 use bytes::Bytes;
 use holdfast_types::VersionId;
@@ -47,15 +47,21 @@ impl SeenRegisters {
 #[derive(Default, Debug)]
 pub(crate) struct LookupCache {
     registers: SeenRegisters,
-    singles: Vec<(Bytes, Found)>,
+    /// Each with the place of its key in `single_keys`, which all decisions reuse.
+    singles: Vec<(Range<usize>, Found)>,
+    single_keys: Vec<u8>,
     /// Keys beyond [`SINGLES_MAX`]: the places of an object's parts.
     more: HashMap<Bytes, Found>,
 }
 
 impl LookupCache {
+    fn single(&self, key: &[u8]) -> Option<usize> {
+        self.singles.iter().position(|(seen, _)| self.single_keys[seen.clone()] == *key)
+    }
+
     /// What is held for a key, if that is known.
     pub(crate) fn get(&self, key: &[u8]) -> Option<Found> {
-        let single = self.singles.iter().find(|(seen, _)| seen == key).map(|(_, found)| found);
+        let single = self.single(key).map(|at| &self.singles[at].1);
         if let Some(found) = single.or_else(|| self.more.get(key)) {
             return Some(found.clone());
         }
@@ -67,11 +73,12 @@ impl LookupCache {
 
     /// Takes note of what is held for a key.
     pub(crate) fn note(&mut self, key: &[u8], found: &Found) {
-        let (key, found) = (Bytes::copy_from_slice(key), found.clone());
         if self.singles.len() < SINGLES_MAX {
-            self.singles.push((key, found));
+            let start = self.single_keys.len();
+            self.single_keys.extend_from_slice(key);
+            self.singles.push((start..self.single_keys.len(), found.clone()));
         } else {
-            self.more.insert(key, found);
+            self.more.insert(Bytes::copy_from_slice(key), found.clone());
         }
     }
 
@@ -95,7 +102,7 @@ impl LookupCache {
 
     /// What is held for a key is this from now on.
     pub(crate) fn put(&mut self, key: &[u8], found: Found) {
-        let single = self.singles.iter_mut().find(|(seen, _)| seen == key).map(|(_, seen)| seen);
+        let single = self.single(key).map(|at| &mut self.singles[at].1);
         if let Some(seen) = single.or_else(|| self.more.get_mut(key)) {
             *seen = found;
             return;
@@ -112,6 +119,7 @@ impl LookupCache {
     pub(crate) fn clear(&mut self) {
         self.registers.clear();
         self.singles.clear();
+        self.single_keys.clear();
         // With its room: few decisions need any.
         if !self.more.is_empty() {
             self.more = HashMap::new();

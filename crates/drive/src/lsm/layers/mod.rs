@@ -21,7 +21,12 @@ pub use crate::lsm::base::{Base, BaseError, BasePage, Depth, Missing, VersionSpa
 
 pub use crate::lsm::key_range::prefix_end;
 use crate::{
-    lsm::{prefetched::Prefetched, rot::RotRanges, runs::RottenRange},
+    lsm::{
+        base::{DecodedPage, decode},
+        prefetched::Prefetched,
+        rot::RotRanges,
+        runs::RottenRange,
+    },
     value::Value,
 };
 
@@ -240,15 +245,15 @@ impl Layers {
         start: &[u8],
         end: Option<&[u8]>,
         limit: usize,
-    ) -> Result<BasePage, BaseError> {
+    ) -> Result<Arc<DecodedPage>, BaseError> {
         if self.replaying {
-            return self.base.scan(start, end, limit);
+            return Ok(Arc::new(self.base.scan(start, end, limit)?.try_into()?));
         }
         if let Some(page) = self.prefetched.page(start, end, depth) {
             return Ok(page.clone());
         }
         if self.base.is_empty() {
-            return Ok(BasePage::default());
+            return Ok(Arc::default());
         }
         let (start, end) = (Bytes::copy_from_slice(start), end.map(Bytes::copy_from_slice));
         Err(BaseError::Waits(Missing::Page { start, end, limit, depth }))
@@ -258,7 +263,7 @@ impl Layers {
     ///
     /// # Errors
     /// [`BaseError::Waits`] naming all that are to be brought up; others as [`Self::get`].
-    pub fn ready(&self, keys: impl IntoIterator<Item = Bytes>) -> Result<(), BaseError> {
+    pub fn ready(&self, keys: impl IntoIterator<Item: AsRef<[u8]>>) -> Result<(), BaseError> {
         Self::ready_by(keys, |key| self.get(key))
     }
 
@@ -274,14 +279,14 @@ impl Layers {
     }
 
     fn ready_by(
-        keys: impl IntoIterator<Item = Bytes>,
+        keys: impl IntoIterator<Item: AsRef<[u8]>>,
         get: impl Fn(&[u8]) -> Result<Found, BaseError>,
     ) -> Result<(), BaseError> {
         let mut missing = Vec::new();
         for key in keys {
-            match get(&key) {
+            match get(key.as_ref()) {
                 Ok(_) => {}
-                Err(BaseError::Waits(_)) => missing.push(key),
+                Err(BaseError::Waits(_)) => missing.push(Bytes::copy_from_slice(key.as_ref())),
                 Err(error) => return Err(error),
             }
         }
@@ -356,10 +361,10 @@ impl Layers {
         let limit = wanted.clamp(1, PAGE_RECORDS);
         let read = |end| {
             let below = self.base_page(depth, start, end, limit)?;
-            match depth {
-                Depth::All => self.merge_page(start, end, limit, below),
+            Ok(match depth {
+                Depth::All => self.merge_page(start, end, limit, &below),
                 Depth::Fronts => self.merge_fronts(start, end, limit, &below),
-            }
+            })
         };
         let Some(hidden) = gap.filter(|_| !self.replaying) else { return read(end) };
         if hidden.holds(start) {
@@ -393,8 +398,8 @@ impl Layers {
                     until = Some(met.start);
                 }
                 below => {
-                    let mut page =
-                        self.merge_page(start, until.as_deref(), PAGE_RECORDS, below?)?;
+                    let below = below?.try_into()?;
+                    let mut page = self.merge_page(start, until.as_deref(), PAGE_RECORDS, &below);
                     if until.as_deref() != end {
                         page.next = page.next.or(until);
                     }
@@ -409,8 +414,8 @@ impl Layers {
         start: &[u8],
         end: Option<&[u8]>,
         limit: usize,
-        below: BasePage,
-    ) -> Result<Page, BaseError> {
+        below: &DecodedPage,
+    ) -> Page {
         // Each layer is looked at up to some key; the page ends at the lowest of them.
         let mut next = below.items.last().filter(|_| below.more).map(|(key, _)| successor(key));
         let flushing = self.flushing.as_deref();
@@ -423,14 +428,11 @@ impl Layers {
         // comparison dear: one for a key of two layers, none where only one is left.
         let above = self.above(start, until);
         let inside = |key: &[u8]| next.as_ref().is_none_or(|next| key < &next[..]);
-        let below = below.items.into_iter().take_while(|(key, _)| inside(key));
+        let below = below.items.iter().take_while(|(key, _)| inside(key));
         let mut page = Page::default();
         for held in above.merge_join_by(below, |(key, _), (at, _)| (*key).cmp(at)) {
             match held {
-                EitherOrBoth::Right((key, bytes)) => {
-                    let value = decode(&key, &bytes)?;
-                    page.items.push((key, value));
-                }
+                EitherOrBoth::Right(item) => page.items.push(item.clone()),
                 EitherOrBoth::Left((key, slot)) | EitherOrBoth::Both((key, slot), _) => {
                     page.basis = page.basis.max(slot.basis);
                     let value = slot.value.clone();
@@ -439,7 +441,7 @@ impl Layers {
             }
         }
         page.next.clone_from(&next);
-        Ok(page)
+        page
     }
 }
 
@@ -448,9 +450,4 @@ fn successor(key: &[u8]) -> Bytes {
     let mut next = key.to_vec();
     next.push(0);
     next.into()
-}
-
-fn decode(key: &[u8], bytes: &[u8]) -> Result<Arc<Value>, BaseError> {
-    let value = Value::decode(key, bytes);
-    value.map(Arc::new).map_err(|cause| BaseError::Failed { cause: cause.to_string() })
 }

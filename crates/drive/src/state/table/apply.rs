@@ -8,7 +8,7 @@ use holdfast_types::{BucketPhase, Keyspace, Lsn, OperationId, ShardIndex};
 use crate::{
     log::record::{NewShard, Record},
     lsm::layers::BaseError,
-    value::{Extent, Note, Place, PlaceRecord, REPAIR_SPACE, RegisterRecord, Value},
+    value::{Extent, Note, PendingPrefix, Place, PlaceRecord, REPAIR_SPACE, RegisterRecord, Value},
 };
 
 use super::{Dropped, KnownBucket, Table, usage::PlaceUsage};
@@ -165,10 +165,9 @@ impl Table {
     ) -> Result<Vec<Dropped>, BaseError> {
         let (known, known_basis) = self.register(register)?;
         let mut record = known.clone();
-        let pending_before = record.pending(register);
         let was_held = !record.notes.is_empty();
         let gone = apply(&mut record);
-        let pending_after = record.pending(register);
+        let pending = (known.pending_prefixes(), record.pending_prefixes());
         self.new_repairs.note(register, &known, &record);
         self.bucket_usage.change(&self.layers, register, (&known.state, &record.state));
         let is_held = !record.notes.is_empty();
@@ -179,7 +178,9 @@ impl Table {
         }
         let value = is_held.then_some(Value::Register(record));
         self.layers.put(register.clone(), value, basis.unwrap_or(known_basis), !was_held);
-        self.change_pending(pending_before, pending_after);
+        for (before, after) in pending.0.into_iter().zip(pending.1) {
+            self.change_pending(register, before, after);
+        }
         let mut dropped = Vec::new();
         for held in gone {
             self.tell_census(register, held.entry.data_operations(), false);
@@ -190,17 +191,21 @@ impl Table {
         Ok(dropped)
     }
 
-    fn change_pending(&mut self, mut before: Vec<Vec<u8>>, mut after: Vec<Vec<u8>>) {
-        before.retain(|key| {
-            let stays = after.iter().position(|other| other == key);
-            stays.map(|at| after.swap_remove(at)).is_none()
-        });
-        for key in before {
+    fn change_pending(
+        &mut self,
+        register: &[u8],
+        before: Option<PendingPrefix>,
+        after: Option<PendingPrefix>,
+    ) {
+        if before == after {
+            return;
+        }
+        if let Some(key) = before.map(|prefix| prefix.key(register)) {
             self.facts.repairs -= u64::from(key[0] == REPAIR_SPACE);
             self.count_pending(&key, false);
             self.layers.put(key.into(), None, 0, false);
         }
-        for key in after {
+        if let Some(key) = after.map(|prefix| prefix.key(register)) {
             self.facts.repairs += u64::from(key[0] == REPAIR_SPACE);
             self.count_pending(&key, true);
             self.put_pending(key.into(), true);
