@@ -22,15 +22,16 @@ pub mod v1 {
 /// The oldest protocol version this build speaks.
 pub const PROTOCOL_MIN: u32 = 3;
 
-/// The newest protocol version this build speaks. Version 4 comes with cluster level 2.
-pub const PROTOCOL_MAX: u32 = 4;
+/// The newest protocol version this build speaks. Versions 4 and 5 come with cluster levels 2 and 3.
+pub const PROTOCOL_MAX: u32 = 5;
 
 /// The oldest protocol version that a cluster at `level` allows (INV-LEVEL-2).
 #[must_use]
 pub const fn protocol_min(level: holdfast_types::ClusterLevel) -> u32 {
     match level.0 {
         ..=1 => PROTOCOL_MIN,
-        _ => 4,
+        2 => 4,
+        _ => 5,
     }
 }
 

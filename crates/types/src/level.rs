@@ -26,8 +26,11 @@ impl ClusterLevel {
     /// Adds versions, object lock, typed metadata, usage counts, quotas and encryption.
     pub const VERSIONS: Self = Self(2);
 
+    /// Adds pool management: layout version 3, and bucket records that name maps.
+    pub const POOLS: Self = Self(3);
+
     /// The highest level that this build supports.
-    pub const NEWEST: Self = Self::VERSIONS;
+    pub const NEWEST: Self = Self::POOLS;
 }
 
 impl Default for ClusterLevel {

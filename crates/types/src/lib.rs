@@ -21,6 +21,7 @@
 //! | [`drive`] | drive states and facts that operators see |
 //! | [`error`] | [`ErrorClass`], what a caller can do about an error |
 //! | [`codec`] | the little byte writer and reader behind all our record formats |
+//! | [`moves`] | the progress of data moves between pools |
 //! | [`mutant`] | harmful bytes, for tests of whatever reads bytes |
 //! | [`level`] | the cluster level, which selects formats and messages |
 //! | [`limits`] | every limit, with its reason |
@@ -41,6 +42,7 @@ pub mod key;
 pub mod level;
 pub mod limits;
 pub mod lock;
+pub mod moves;
 pub mod mutant;
 pub mod node_url;
 pub mod quorum;

@@ -1,0 +1,77 @@
+//! Data moves between pools, as operators see them.
+
+use serde::{Deserialize, Serialize};
+
+/// The state of the move towards the layout's newest map.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct MoveStatus {
+    /// The map that the counters refer to.
+    pub goal: u32,
+    /// Whether an operator has paused the move.
+    pub paused: bool,
+    /// The limit for the whole cluster in bytes per second; 0 means no limit.
+    pub rate_limit: u64,
+    /// When the move began, in microseconds since the Unix epoch.
+    pub started_micros: u64,
+    /// When the move ended; 0 while it is in progress.
+    pub finished_micros: u64,
+    /// Object bytes copied, without parity.
+    pub bytes_moved: u64,
+    /// Object versions and parts copied.
+    pub versions_moved: u64,
+    /// Registers that were found equal in both pools before their hand-over.
+    pub versions_compared: u64,
+    /// Object bytes copied per second, recently.
+    pub bytes_per_second: u64,
+    /// All buckets.
+    pub buckets: u64,
+    /// Buckets that have not reached the goal.
+    pub buckets_left: u64,
+    /// The buckets that nodes are moving now.
+    pub active: Vec<ActiveMove>,
+    /// What holds the move up.
+    pub blockers: Vec<MoveBlocker>,
+    /// The result of the final scan of each pool that is draining or retired.
+    pub proofs: Vec<PoolProof>,
+}
+
+/// A bucket that a node is moving.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ActiveMove {
+    /// The bucket's name.
+    pub bucket: String,
+    /// The node's name.
+    pub node: String,
+    /// The key that the move has reached.
+    pub position: String,
+}
+
+/// Something that holds a move up.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct MoveBlocker {
+    /// The bucket; empty for the registry.
+    pub bucket: String,
+    /// The key; empty if the cause is not a single key.
+    pub key: String,
+    /// The error, which names the drives involved.
+    pub cause: String,
+}
+
+/// The result of scanning a drained pool.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PoolProof {
+    /// The pool's index.
+    pub pool: u16,
+    /// When the scan ended, in microseconds since the Unix epoch.
+    pub scanned_micros: u64,
+    /// [`MoveStatus::versions_compared`] at that time.
+    pub versions_compared: u64,
+    /// Live keys that are still in the pool. The pool retires only if there are none.
+    pub left: u64,
+    /// The first few of them, as `bucket/key`.
+    pub left_keys: Vec<String>,
+}
