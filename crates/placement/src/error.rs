@@ -183,6 +183,22 @@ pub enum PlacementError {
         /// Drives of each.
         drives: usize,
     },
+    /// A range that names the drives of a pool and more.
+    #[error("invalid volume {argument}: it adds drives to pool {pool}, which cannot be widened")]
+    Widened {
+        /// The argument.
+        argument: String,
+        /// The pool.
+        pool: usize,
+    },
+    /// A new pool with a directory that the cluster uses.
+    #[error("cannot add the pool: {endpoint} is already a drive of pool {pool}")]
+    AlreadyMember {
+        /// The directory.
+        endpoint: String,
+        /// Its pool.
+        pool: usize,
+    },
 
     // ---- the document is damaged or not ours -------------------------------------------------
     /// Not a layout document.
@@ -262,6 +278,10 @@ impl PlacementError {
                 "use host and drive counts that divide evenly into sets, for example 4, 8, 12 or \
                  16 hosts, or split the hosts into several pools"
             }
+            Self::Widened { .. } => {
+                "restore that pool's argument, and append the new drives as an argument of their own"
+            }
+            Self::AlreadyMember { .. } => "specify only the new pool's drives",
             Self::MemberRebuilding { .. } => {
                 "wait until the rebuild finishes, or bring the drive back"
             }

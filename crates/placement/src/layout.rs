@@ -2,25 +2,31 @@
 //! `docs/format/layout.md`.
 
 use holdfast_types::{
-    ClusterId, DriveId, Keyspace, NodeIndex, RegisterKey, SetEpoch, SetIndex, codec::CodecError,
-    seam::Random,
+    ClusterId, DriveId, NodeIndex, RegisterKey, SetEpoch, SetIndex, codec::CodecError, seam::Random,
 };
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::{
     endpoint::authority_of, error::PlacementError, hash::KeyHash, sets::plan_sets,
-    volumes::PoolSpec,
+    volumes::{PoolSpec, check_notation},
 };
 
+mod changes;
 mod check;
+mod maps;
 mod membership;
+
+pub use maps::{Map, MapId, MapReason};
 
 /// What the document says it is.
 const FORMAT: &str = "holdfast-layout";
 
-/// The version written.
-const VERSION: u64 = 2;
+/// The version written while the layout uses nothing that the first release lacks.
+const VERSION_FIRST: u64 = 2;
+
+/// The version with maps, pool states and changed addresses.
+const VERSION_POOLS: u64 = 3;
 
 /// Bytes of a document at most: 16,384 drives at under 4 KiB each, path included.
 pub const DOCUMENT_BYTES_MAX: usize = 64 << 20;
@@ -31,12 +37,18 @@ pub const DOCUMENT_BYTES_MAX: usize = 64 << 20;
 pub struct Layout {
     /// The cluster.
     pub cluster: ClusterId,
-    /// Raised by every change of pools; part of every ballot. From 1.
+    /// Raised by every change of pools, maps or the registry's set. From 1.
     pub generation: u32,
     /// Nodes; a node keeps its place for ever.
     pub nodes: Vec<NodeSpec>,
-    /// Pools; a pool keeps its place for ever, a drained one stays with weight 0.
+    /// Pools; a pool keeps its place for ever, also when it is retired.
     pub pools: Vec<Pool>,
+    /// The maps after the first one, which the pools' own weights make up.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub maps: Vec<Map>,
+    /// The set that stores the bucket registry and the cluster's documents.
+    #[serde(default = "first_set_index", skip_serializing_if = "is_first_set")]
+    pub registry: SetIndex,
 }
 
 /// A node.
@@ -46,16 +58,67 @@ pub struct NodeSpec {
     /// `http://host:port` or `https://host:port`. Host and port make it that node; the scheme says how
     /// the cluster spoke when the document was written.
     pub url: String,
+    /// Raised by every change of its address.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub epoch: u32,
+}
+
+impl NodeSpec {
+    /// A node at its first address.
+    #[must_use]
+    pub const fn new(url: String) -> Self {
+        Self { url, epoch: 0 }
+    }
 }
 
 /// A pool: sets that share one weight.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Pool {
-    /// Its share of new keys, relative to the other pools'. Fixed within a generation.
+    /// Its weight in the first map; 0 for a pool that was added later.
     pub weight: u64,
     /// Its sets, never more or fewer than the pool was made with.
     pub sets: Vec<SetLayout>,
+    /// Whether it is in service.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub state: PoolState,
+    /// The volume argument that it was added with; empty for the cluster's first pools.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub argument: String,
+    /// For a retired pool, the versions that were compared while it was emptied.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub compared_versions: u64,
+}
+
+/// The stages of a pool's life.
+///
+/// ```text
+/// Joining --> Active --> Retired
+///    `---------------------^
+/// ```
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum PoolState {
+    /// Its drives are being formatted. No map gives it a weight.
+    Joining,
+    /// In service.
+    #[default]
+    Active,
+    /// It stores nothing, and its nodes may be gone.
+    Retired,
+}
+
+impl Pool {
+    /// An active pool with this weight in the first map.
+    #[must_use]
+    pub const fn new(weight: u64, sets: Vec<SetLayout>) -> Self {
+        Self { weight, sets, state: PoolState::Active, argument: String::new(), compared_versions: 0 }
+    }
+
+    /// The slots of all its sets.
+    pub fn slots(&self) -> impl Iterator<Item = &DriveSlot> {
+        self.sets.iter().flat_map(|set| &set.drives)
+    }
 }
 
 /// An erasure set.
@@ -102,6 +165,12 @@ struct LayoutHeader {
 }
 
 impl Layout {
+    /// A layout of generation 1 with only the first map.
+    #[must_use]
+    pub const fn new(cluster: ClusterId, nodes: Vec<NodeSpec>, pools: Vec<Pool>) -> Self {
+        Self { cluster, generation: 1, nodes, pools, maps: Vec::new(), registry: first_set_index() }
+    }
+
     /// The first layout of a cluster that is formatted now: generation 1, set epochs 0, fresh drive
     /// ids, each pool's weight its number of drives until [`crate::weighted_by_bytes`] is applied.
     /// `local_url` is the node's own URL, for a single
@@ -115,34 +184,59 @@ impl Layout {
         local_url: &str,
         random: &dyn Random,
     ) -> Result<Self, PlacementError> {
-        let mut layout = Self { cluster, generation: 1, nodes: Vec::new(), pools: Vec::new() };
-        let mut index = 0;
+        check_notation(pools)?;
+        let mut layout = Self::new(cluster, Vec::new(), Vec::new());
         for spec in pools {
-            let mut sets = Vec::new();
-            for endpoints in plan_sets(spec)? {
-                let slot = |endpoint: crate::Endpoint| DriveSlot {
-                    drive: DriveId::draw(random),
-                    node: layout.intern(endpoint.node.as_deref().unwrap_or(local_url)),
-                    path: endpoint.path,
-                    rebuilding: false,
-                };
-                let drives = endpoints.into_iter().map(slot).collect();
-                sets.push(SetLayout { index: SetIndex(index), epoch: SetEpoch(0), drives });
-                index += 1;
-            }
-            layout.pools.push(Pool { weight: spec.endpoints.len() as u64, sets });
+            let sets = layout.plan_next_sets(spec, local_url, random)?;
+            layout.pools.push(Pool::new(spec.endpoints.len() as u64, sets));
         }
         layout.check()?;
         Ok(layout)
     }
 
+    /// The sets of a pool that is appended next. Its new nodes join the list.
+    fn plan_next_sets(
+        &mut self,
+        spec: &PoolSpec,
+        local_url: &str,
+        random: &dyn Random,
+    ) -> Result<Vec<SetLayout>, PlacementError> {
+        let mut sets = Vec::new();
+        for (index, endpoints) in (self.sets().count()..).zip(plan_sets(spec)?) {
+            let slot = |endpoint: crate::Endpoint| DriveSlot {
+                drive: DriveId::draw(random),
+                node: self.intern(endpoint.node.as_deref().unwrap_or(local_url)),
+                path: endpoint.path,
+                rebuilding: false,
+            };
+            let drives = endpoints.into_iter().map(slot).collect();
+            sets.push(SetLayout { index: SetIndex(index as u16), epoch: SetEpoch(0), drives });
+        }
+        Ok(sets)
+    }
+
     /// The index of the node with `url`, which joins the list when it is new.
     fn intern(&mut self, url: &str) -> NodeIndex {
-        let place = self.nodes.iter().position(|node| node.url == url).unwrap_or_else(|| {
-            self.nodes.push(NodeSpec { url: url.to_owned() });
-            self.nodes.len() - 1
-        });
-        NodeIndex(place as u16)
+        self.node(url).unwrap_or_else(|| {
+            self.nodes.push(NodeSpec::new(url.to_owned()));
+            NodeIndex((self.nodes.len() - 1) as u16)
+        })
+    }
+
+    /// Whether the layout uses anything that needs the cluster level of pools.
+    #[must_use]
+    pub fn needs_pool_level(&self) -> bool {
+        let is_changed = |pool: &Pool| {
+            pool.state != PoolState::Active || !pool.argument.is_empty() || pool.compared_versions > 0
+        };
+        !self.maps.is_empty()
+            || !is_first_set(&self.registry)
+            || self.nodes.iter().any(|node| node.epoch > 0)
+            || self.pools.iter().any(is_changed)
+    }
+
+    fn version(&self) -> u64 {
+        if self.needs_pool_level() { VERSION_POOLS } else { VERSION_FIRST }
     }
 
     /// The document: JSON with format, version and checksum.
@@ -150,7 +244,7 @@ impl Layout {
     pub fn to_bytes(&self) -> Vec<u8> {
         let document = LayoutEnvelope {
             format: FORMAT.to_owned(),
-            version: VERSION,
+            version: self.version(),
             checksum: self.checksum(),
             layout: self,
         };
@@ -175,13 +269,16 @@ impl Layout {
         if head.format != FORMAT {
             return Err(syntax(format!("format is not {FORMAT}")));
         }
-        if head.version != VERSION {
+        if !(VERSION_FIRST..=VERSION_POOLS).contains(&head.version) {
             return Err(PlacementError::DocumentVersion { found: head.version });
         }
         let document: LayoutEnvelope<Self> =
             serde_json::from_slice(bytes).map_err(|error| syntax(error.to_string()))?;
         if document.checksum != document.layout.checksum() {
             return Err(PlacementError::DocumentChecksum);
+        }
+        if document.version != document.layout.version() {
+            return Err(syntax(format!("its fields are not those of version {}", head.version)));
         }
         document.layout.check()?;
         Ok(document.layout)
@@ -199,10 +296,33 @@ impl Layout {
         self.pools.iter().flat_map(|pool| &pool.sets)
     }
 
+    /// The sets of the active pools.
+    pub fn active_sets(&self) -> impl Iterator<Item = &SetLayout> {
+        let active = self.pools.iter().filter(|pool| pool.state == PoolState::Active);
+        active.flat_map(|pool| &pool.sets)
+    }
+
+    /// The pools that are joining or active.
+    pub fn unretired_pools(&self) -> impl Iterator<Item = &Pool> {
+        self.pools.iter().filter(|pool| pool.state != PoolState::Retired)
+    }
+
+    /// The index of the pool that a set belongs to.
+    #[must_use]
+    pub fn pool_of(&self, set: SetIndex) -> Option<usize> {
+        self.pools.iter().position(|pool| pool.sets.last().is_some_and(|last| set <= last.index))
+    }
+
+    /// The state of the pool that a set belongs to.
+    #[must_use]
+    pub fn state_of(&self, set: SetIndex) -> Option<PoolState> {
+        Some(self.pools[self.pool_of(set)?].state)
+    }
+
     /// The set of the registries.
     #[must_use]
     pub fn first_set(&self) -> &SetLayout {
-        self.sets().next().expect("a checked layout has a set")
+        self.set(self.registry).expect("a checked layout has the registry's set")
     }
 
     /// The set with this index.
@@ -220,23 +340,6 @@ impl Layout {
         Some(NodeIndex(place as u16))
     }
 
-    /// The set of a key: its pool by weighted rendezvous, the set within by keyed hash of bucket id
-    /// and placing name. Registries live in the first set, a set's membership in that set.
-    ///
-    /// # Errors
-    /// [`CodecError`] when the name of an upload or part is malformed.
-    pub fn set_of(&self, key: &RegisterKey) -> Result<&SetLayout, CodecError> {
-        if matches!(key.space, Keyspace::Bucket | Keyspace::Document) {
-            let named = membership::set_of_document(key).and_then(|set| self.set(set));
-            return Ok(named.unwrap_or_else(|| self.first_set()));
-        }
-        let hash = self.hash(key)?;
-        let weights = self.pools.iter().map(|pool| pool.weight);
-        let place = hash.pool(weights).expect("a checked layout has a pool with weight");
-        let sets = &self.pools[place].sets;
-        Ok(&sets[hash.set(place as u16, sets.len())])
-    }
-
     /// Where a key's shards live: shard `i` on `set.drives[order[i]]`. Depends on bucket and placing
     /// name only, so an object, its uploads and their parts share it.
     ///
@@ -249,4 +352,16 @@ impl Layout {
     fn hash(&self, key: &RegisterKey) -> Result<KeyHash, CodecError> {
         Ok(KeyHash::new(self.cluster, key.bucket, &key.placing_name()?))
     }
+}
+
+const fn first_set_index() -> SetIndex {
+    SetIndex(0)
+}
+
+fn is_first_set(set: &SetIndex) -> bool {
+    *set == first_set_index()
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }

@@ -9,7 +9,7 @@
 //! key -> pool (weighted rendezvous) -> set (keyed hash) -> order of drives (permutation)
 //! ```
 //!
-//! INV-PLACE-1: where a key lives is a function of the layout document and the key alone, computed in
+//! INV-PLACE-1: where a key lives is a function of a map of the layout and the key alone, computed in
 //! integers, the same on every machine and for ever. INV-PLACE-2: adding a pool moves keys only into
 //! the new pool. INV-PLACE-3: a set has equally many drives on each of its nodes.
 //!
@@ -22,13 +22,17 @@
 //! | [`sets`] | [`set_size`] and [`plan_sets`] |
 //! | [`layout`] | [`Layout`], the document, its validation |
 //! | `weights` | the weights of a new cluster's pools |
+//! | `plan` | [`PoolChange`]: new weights for a running cluster, and what they cost |
+//! | `named` | [`NamedVolumes`]: a node's volumes compared with the layout |
 //! | `hash` | the arithmetic of pool, set and order |
 
 pub mod endpoint;
 mod error;
 mod hash;
 pub mod layout;
+mod named;
 pub mod notation;
+mod plan;
 pub mod sets;
 pub mod typed;
 pub mod volumes;
@@ -36,7 +40,9 @@ mod weights;
 
 pub use endpoint::{Endpoint, Scheme};
 pub use error::PlacementError;
-pub use layout::{DriveSlot, Layout, NodeSpec, Pool, SetLayout};
+pub use layout::{DriveSlot, Layout, Map, MapId, MapReason, NodeSpec, Pool, PoolState, SetLayout};
+pub use named::NamedVolumes;
+pub use plan::{Plan, PlanError, PoolChange, PoolSpace, needs_rebalance};
 pub use sets::{plan_sets, set_size};
 pub use volumes::{PoolSpec, parse_volumes};
 pub use weights::weighted_by_bytes;

@@ -2,7 +2,7 @@
 //!
 //! An argument with ranges is one pool. Arguments without ranges together form one pool, a node being
 //! host and port: that is how a test cluster puts several nodes on one machine. Paths without hosts
-//! are drives of a single node.
+//! are drives of a single node. Only a cluster that has grown may have arguments of both kinds.
 
 use std::collections::{HashMap, HashSet};
 
@@ -17,9 +17,20 @@ use crate::{
 pub struct PoolSpec {
     /// In the order of the arguments and their expansion.
     pub endpoints: Vec<Endpoint>,
+    /// The argument as it was written; `None` for a list of drives.
+    pub pattern: Option<String>,
 }
 
 impl PoolSpec {
+    /// The arguments that name this pool.
+    #[must_use]
+    pub fn arguments(&self) -> Vec<String> {
+        match &self.pattern {
+            Some(pattern) => vec![pattern.clone()],
+            None => self.endpoints.iter().map(ToString::to_string).collect(),
+        }
+    }
+
     /// The pool's nodes in order of appearance, each with its drives in order of appearance.
     #[must_use]
     pub fn by_node(&self) -> Vec<(Option<&str>, Vec<&Endpoint>)> {
@@ -43,6 +54,10 @@ impl PoolSpec {
             let path = endpoint.path.strip_prefix("./").unwrap_or(&endpoint.path);
             endpoint.path = format!("{base}/{path}");
         }
+        let is_relative = |pattern: &&mut String| !pattern.starts_with('/') && !pattern.contains("://");
+        if let Some(pattern) = self.pattern.as_mut().filter(is_relative) {
+            *pattern = format!("{base}/{}", pattern.strip_prefix("./").unwrap_or(pattern));
+        }
     }
 }
 
@@ -54,26 +69,39 @@ pub fn parse_volumes(args: &[String]) -> Result<Vec<PoolSpec>, PlacementError> {
     if args.is_empty() {
         return Err(PlacementError::NoVolumes);
     }
-    let (patterns, plain): (Vec<&String>, Vec<&String>) =
-        args.iter().partition(|argument| has_range(argument));
-    if let (Some(pattern), Some(plain)) = (patterns.first(), plain.first()) {
-        let (pattern, plain) = ((*pattern).clone(), (*plain).clone());
-        return Err(PlacementError::MixedNotation { pattern, plain });
+    let mut pools: Vec<PoolSpec> = Vec::new();
+    for argument in args {
+        if has_range(argument) {
+            pools.push(parse_pattern(argument)?);
+            continue;
+        }
+        let endpoint = Endpoint::parse(argument)?;
+        match pools.iter_mut().find(|pool| pool.pattern.is_none()) {
+            Some(list) => list.endpoints.push(endpoint),
+            None => pools.push(PoolSpec { endpoints: vec![endpoint], pattern: None }),
+        }
     }
-    let pools = if patterns.is_empty() {
-        let endpoints: Result<_, _> = plain.iter().map(|a| Endpoint::parse(a)).collect();
-        vec![PoolSpec { endpoints: endpoints? }]
-    } else {
-        patterns.iter().map(|pattern| parse_pattern(pattern)).collect::<Result<_, _>>()?
-    };
     check_together(&pools)?;
     Ok(pools)
+}
+
+/// Checks that a new cluster's arguments all have ranges, or that none has. A lone drive beside a
+/// range is more likely a typo than a pool without parity.
+pub(crate) fn check_notation(pools: &[PoolSpec]) -> Result<(), PlacementError> {
+    let pattern = pools.iter().find_map(|pool| pool.pattern.clone());
+    let plain = pools.iter().find(|pool| pool.pattern.is_none());
+    match (pattern, plain.and_then(|pool| pool.endpoints.first())) {
+        (Some(pattern), Some(plain)) => {
+            Err(PlacementError::MixedNotation { pattern, plain: plain.to_string() })
+        }
+        _ => Ok(()),
+    }
 }
 
 /// One argument with ranges.
 fn parse_pattern(pattern: &str) -> Result<PoolSpec, PlacementError> {
     let endpoints: Result<_, _> = expand(pattern)?.iter().map(|a| Endpoint::parse(a)).collect();
-    Ok(PoolSpec { endpoints: endpoints? })
+    Ok(PoolSpec { endpoints: endpoints?, pattern: Some(pattern.to_owned()) })
 }
 
 /// What no argument shows alone: duplicates, hosts for some drives only, too many drives.
@@ -154,13 +182,21 @@ mod tests {
         assert_eq!(parse(&["/one"]).expect("valid")[0].endpoints.len(), 1);
     }
 
+    #[test]
+    fn list_beside_ranges_is_one_pool_but_forms_no_cluster() {
+        let pools = parse(&["/a", "/d{1...2}", "/b"]).expect("valid");
+        assert_eq!(pools[0].arguments(), ["/a", "/b"]);
+        assert_eq!(pools[1].arguments(), ["/d{1...2}"]);
+        assert!(matches!(check_notation(&pools), Err(PlacementError::MixedNotation { .. })));
+        assert_eq!(check_notation(&pools[..1]), Ok(()));
+    }
+
     /// Goal: refusals that concern several arguments. Method: one vector a reason; cause and cure are
     /// single lines.
     #[test]
     fn contradictions_are_refused() {
-        let vectors: [(&[&str], &str); 9] = [
+        let vectors: [(&[&str], &str); 8] = [
             (&[], "NoVolumes"),
-            (&["/d{1...2}", "/e"], "MixedNotation"),
             (&["/d", "http://a/d"], "MixedHosts"),
             (&["/d{1...2}", "http://a/d{1...2}"], "MixedHosts"),
             (&["http://a/d", "https://a/d"], "MixedSchemes"),

@@ -2,10 +2,10 @@
 
 use holdfast_types::Quorum;
 
-use crate::layout::{DriveSlot, Layout, SetLayout};
+use crate::layout::{DriveSlot, Layout, Pool, SetLayout};
 
 /// The unit of a weight: 1 MiB. Weights stay exact in programs that read JSON numbers as floats.
-const WEIGHT_UNIT_BYTES: u64 = 1 << 20;
+pub(crate) const WEIGHT_UNIT_BYTES: u64 = 1 << 20;
 
 /// A layout with each pool weighted by the object bytes that it can hold, so that all pools
 /// fill up at the same time. `None` when `usable_bytes` does not know one of the drives.
@@ -20,17 +20,32 @@ pub fn weighted_by_bytes(
     planned: &Layout,
     usable_bytes: impl Fn(&DriveSlot) -> Option<u64>,
 ) -> Option<Layout> {
-    let data_shards = |set: &SetLayout| u64::from(Quorum::of(set.drives.len() as u8).data());
     let mut layout = planned.clone();
     for pool in &mut layout.pools {
-        let drives = pool.sets.iter().flat_map(|set| &set.drives);
-        let sizes: Vec<u64> = drives.map(&usable_bytes).collect::<Option<_>>()?;
-        let smallest = sizes.into_iter().min()?;
+        let smallest = pool.smallest_drive_bytes(&usable_bytes)?;
         // A pool of weight 0 would get no keys at all.
         let units = (smallest / WEIGHT_UNIT_BYTES).max(1);
-        pool.weight = units.saturating_mul(pool.sets.iter().map(data_shards).sum());
+        pool.weight = units.saturating_mul(pool.data_shards());
     }
     Some(layout)
+}
+
+impl Pool {
+    /// The object bytes that the pool can hold. `None` when one drive's size is unknown.
+    #[must_use]
+    pub fn usable_bytes(&self, of_drive: impl Fn(&DriveSlot) -> Option<u64>) -> Option<u64> {
+        Some(self.smallest_drive_bytes(of_drive)?.saturating_mul(self.data_shards()))
+    }
+
+    fn smallest_drive_bytes(&self, of_drive: impl Fn(&DriveSlot) -> Option<u64>) -> Option<u64> {
+        let sizes: Vec<u64> = self.slots().map(of_drive).collect::<Option<_>>()?;
+        sizes.into_iter().min()
+    }
+
+    fn data_shards(&self) -> u64 {
+        let of_set = |set: &SetLayout| u64::from(Quorum::of(set.drives.len() as u8).data());
+        self.sets.iter().map(of_set).sum()
+    }
 }
 
 #[cfg(test)]

@@ -129,11 +129,12 @@ fn foreign_documents_are_refused() {
     };
     let spacing = read("\n", "\n\n");
     assert_eq!(spacing, Ok(good()), "spacing does not count");
-    let version = read("\"version\": 2", "\"version\": 3");
-    assert_eq!(version, Err(PlacementError::DocumentVersion { found: 3 }));
+    let version = read("\"version\": 2", "\"version\": 4");
+    assert_eq!(version, Err(PlacementError::DocumentVersion { found: 4 }));
     assert_eq!(read("/mnt/d1", "/mnt/d9"), Err(PlacementError::DocumentChecksum));
     for (from, to) in [
         ("holdfast-layout", "another"),
+        ("\"version\": 2", "\"version\": 3"),
         ("\"weight\"", "\"mass\""),
         ("\"weight\": 16", "\"weight\": -16"),
         ("\"generation\": 1", "\"generation\": 1, \"extra\": 1"),

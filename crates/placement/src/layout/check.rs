@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use holdfast_types::{ClusterId, DriveId, quorum::DRIVES_MAX};
 
-use super::{DriveSlot, Layout, SetLayout};
+use super::{DriveSlot, Layout, PoolState, SetLayout};
 use crate::{
     endpoint::{authority_of, is_absolute_path, is_node_url},
     error::PlacementError,
@@ -13,6 +13,9 @@ use crate::{
 
 /// Pools of a cluster at most: each key asks every pool for a score.
 const POOLS_MAX: usize = 256;
+
+/// Maps of a cluster at most. Each pool command adds one, and none is ever removed.
+const MAPS_MAX: usize = 10_000;
 
 impl Layout {
     /// Checks everything that code behind [`Layout::from_bytes`] relies on.
@@ -28,18 +31,46 @@ impl Layout {
                 return invalid(format!("set {} is at position {index}", set.index));
             }
             set.check()?;
+            // The directories of a retired pool may be used again.
+            let is_retired = self.state_of(set.index) == Some(PoolState::Retired);
             for slot in &set.drives {
                 self.check_node(slot)?;
                 if !drives.insert(slot.drive) {
                     return invalid(format!("drive {} has two slots", slot.drive));
                 }
-                if !places.insert((slot.node, &slot.path)) {
+                if !is_retired && !places.insert((slot.node, &slot.path)) {
                     return invalid(format!(
                         "directory {} of node {} appears twice",
                         slot.path, slot.node
                     ));
                 }
             }
+        }
+        self.check_maps()
+    }
+
+    fn check_maps(&self) -> Result<(), PlacementError> {
+        if self.maps.len() > MAPS_MAX {
+            return invalid(format!("it has more than {MAPS_MAX} maps"));
+        }
+        let count = self.pools.len();
+        for (number, map) in (2..).zip(&self.maps) {
+            if map.weights.len() > count || map.weights.iter().all(|weight| *weight == 0) {
+                return invalid(format!("map {number} has no weight, or more than there are pools"));
+            }
+            let stays = |pool: &usize| *pool >= count || map.weight(*pool) > 0;
+            if map.retiring.iter().any(stays) {
+                return invalid(format!("map {number} retires a pool that it cannot"));
+            }
+        }
+        let goal = self.goal_map();
+        for (index, pool) in self.pools.iter().enumerate() {
+            if pool.state != PoolState::Active && goal.weight(index) > 0 {
+                return invalid(format!("pool {index} has a weight, but is not active"));
+            }
+        }
+        if self.state_of(self.registry) != Some(PoolState::Active) {
+            return invalid(format!("the registry's set {} is not active", self.registry));
         }
         Ok(())
     }

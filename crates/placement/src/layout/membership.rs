@@ -163,19 +163,18 @@ impl Layout {
         true
     }
 
-    /// What two documents of one cluster know together: the newer generation, and of each set the
-    /// newer membership.
+    /// What two documents of one cluster know together: the newer generation, of each set the
+    /// newer membership, and of each node the newer address.
     #[must_use]
     pub fn merged(self, other: &Self) -> Self {
         if self.generation < other.generation {
             return other.clone().merged(&self);
         }
         let mut merged = self;
-        if merged.generation == other.generation {
-            for set in other.sets() {
-                merged.absorb(set);
-            }
+        for set in other.sets() {
+            merged.absorb(set);
         }
+        merged.absorb_addresses(other);
         merged
     }
 
@@ -186,10 +185,10 @@ impl Layout {
     }
 
     /// The set and slot that have a place. Their drive may be elsewhere: a drive that moves keeps its slot, and the slot
-    /// its place.
+    /// its place. Retired pools have no places.
     #[must_use]
     pub fn slot_at(&self, node: NodeIndex, path: &str) -> Option<(&SetLayout, usize)> {
-        self.sets().find_map(|set| {
+        self.unretired_pools().flat_map(|pool| &pool.sets).find_map(|set| {
             let here = |slot: &DriveSlot| slot.node == node && slot.path == path;
             Some((set, set.drives.iter().position(here)?))
         })
@@ -250,7 +249,9 @@ mod tests {
         assert_eq!(old.clone().merged(&newer), newer);
         assert_eq!(newer.clone().merged(&old), newer);
         let next = Layout { generation: 2, ..old.clone() };
-        assert_eq!(newer.clone().merged(&next), next);
+        let both = Layout { generation: 2, ..newer.clone() };
+        assert_eq!(newer.clone().merged(&next), both);
+        assert_eq!(next.merged(&newer), both);
         let mut odd = change.with_rebuilt(0);
         odd.drives.pop();
         assert!(!newer.absorb(&odd));

@@ -1,0 +1,121 @@
+//! The changes of a running cluster's layout. Nodes, pools, sets and maps are only appended, so an
+//! index means the same in every generation.
+
+use std::collections::HashSet;
+
+use holdfast_types::{NodeIndex, SetIndex, seam::Random};
+
+use super::{Layout, Map, NodeSpec, Pool, PoolState};
+use crate::{
+    endpoint::{Endpoint, authority_of},
+    error::PlacementError,
+    volumes::PoolSpec,
+};
+
+impl Layout {
+    /// The next generation, with one more pool that is joining. Drives without a host are on the
+    /// first node.
+    ///
+    /// # Errors
+    /// [`PlacementError`] when the pool cannot be divided into sets, or has a drive of another.
+    pub fn with_pool(&self, spec: &PoolSpec, random: &dyn Random) -> Result<Self, PlacementError> {
+        for endpoint in &spec.endpoints {
+            if let Some(pool) = self.pool_at(endpoint) {
+                return Err(PlacementError::AlreadyMember { endpoint: endpoint.to_string(), pool });
+            }
+        }
+        let mut next = self.next_generation();
+        let sets = next.plan_next_sets(spec, &self.nodes[0].url, random)?;
+        let argument = spec.arguments().join(" ");
+        next.pools.push(Pool { state: PoolState::Joining, argument, ..Pool::new(0, sets) });
+        next.checked()
+    }
+
+    /// The next generation, in which a joining pool is active. It has no weight yet.
+    #[must_use]
+    pub fn with_joined(&self, pool: usize) -> Self {
+        let mut next = self.next_generation();
+        assert_eq!(next.pools[pool].state, PoolState::Joining, "only a joining pool joins");
+        next.pools[pool].state = PoolState::Active;
+        next
+    }
+
+    /// The next generation, with `map` as its goal.
+    ///
+    /// # Errors
+    /// [`PlacementError`] when the map has no weight, or one for a pool that is not active.
+    pub fn with_goal(&self, map: Map) -> Result<Self, PlacementError> {
+        let mut next = self.next_generation();
+        next.maps.push(map);
+        next.checked()
+    }
+
+    /// The next generation, with the registry in another set.
+    #[must_use]
+    pub fn with_registry(&self, set: SetIndex) -> Self {
+        assert_eq!(self.state_of(set), Some(PoolState::Active), "the registry's set is active");
+        Self { registry: set, ..self.next_generation() }
+    }
+
+    /// The next generation, in which a pool is retired. The caller has proved that it is empty.
+    ///
+    /// # Errors
+    /// [`PlacementError`] when the pool has a weight in the goal, or stores the registry.
+    pub fn with_retired(&self, pool: usize) -> Result<Self, PlacementError> {
+        let mut next = self.next_generation();
+        next.pools[pool].state = PoolState::Retired;
+        next.checked()
+    }
+
+    /// The same generation with a node at another address. Like a set's membership, an address has
+    /// its own epoch, because nodes that have all moved cannot reach a quorum without it.
+    ///
+    /// # Errors
+    /// [`PlacementError`] when the URL is malformed or belongs to another node.
+    pub fn with_address(&self, node: NodeIndex, url: &str) -> Result<Self, PlacementError> {
+        let mut next = self.clone();
+        let spec = &mut next.nodes[node.get()];
+        *spec = NodeSpec { url: url.to_owned(), epoch: spec.epoch.saturating_add(1) };
+        next.checked()
+    }
+
+    /// Takes in the newer addresses of `other`, unless two nodes would then share one.
+    pub(super) fn absorb_addresses(&mut self, other: &Self) {
+        let mut nodes = self.nodes.clone();
+        for (mine, theirs) in nodes.iter_mut().zip(&other.nodes) {
+            // The URL breaks ties, so that all nodes choose the same.
+            if theirs.epoch > 0 && (theirs.epoch, &theirs.url) > (mine.epoch, &mine.url) {
+                mine.clone_from(theirs);
+            }
+        }
+        let mut seen = HashSet::new();
+        if nodes.iter().all(|node| seen.insert(authority_of(&node.url).to_owned())) {
+            self.nodes = nodes;
+        }
+    }
+
+    /// The node of a drive as an operator names it. A drive without a host is on the only node.
+    #[must_use]
+    pub fn node_of(&self, endpoint: &Endpoint) -> Option<NodeIndex> {
+        match &endpoint.node {
+            Some(url) => self.node(url),
+            None => (self.nodes.len() == 1).then_some(NodeIndex(0)),
+        }
+    }
+
+    /// The joining or active pool that has a slot in this directory.
+    #[must_use]
+    pub fn pool_at(&self, endpoint: &Endpoint) -> Option<usize> {
+        let (set, _) = self.slot_at(self.node_of(endpoint)?, &endpoint.path)?;
+        self.pool_of(set.index)
+    }
+
+    fn next_generation(&self) -> Self {
+        Self { generation: self.generation.saturating_add(1), ..self.clone() }
+    }
+
+    fn checked(self) -> Result<Self, PlacementError> {
+        self.check()?;
+        Ok(self)
+    }
+}

@@ -1,0 +1,180 @@
+//! Maps: numbered lists of pool weights, and the set that each gives a key.
+
+use std::fmt;
+
+use holdfast_types::{BucketId, Keyspace, RegisterKey, SetIndex, codec::CodecError};
+use serde::{Deserialize, Serialize};
+
+use super::{Layout, SetLayout, is_default, membership::set_of_document};
+use crate::hash::KeyHash;
+
+/// The number of a map, from 1.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct MapId(pub u32);
+
+impl MapId {
+    /// The weights that the cluster was formatted with.
+    pub const FIRST: Self = Self(1);
+}
+
+impl Default for MapId {
+    fn default() -> Self {
+        Self::FIRST
+    }
+}
+
+impl fmt::Display for MapId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+/// The weights of the pools. A map never changes once it is in the layout.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Map {
+    /// By pool. Pools that were added after this map have none.
+    pub weights: Vec<u64>,
+    /// The command that created it.
+    pub reason: MapReason,
+    /// The pools that are retired when all keys are placed by this map.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub retiring: Vec<usize>,
+    /// Whether an operator chose the weights, which turns automatic rebalancing off.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_manual: bool,
+    /// The estimate of the object bytes to move, when the map was created.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub planned_bytes: u64,
+}
+
+/// The command that created a map.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum MapReason {
+    /// A pool was added.
+    Add,
+    /// A pool is emptied.
+    Decommission,
+    /// Only the weights changed.
+    #[default]
+    Rebalance,
+    /// The command before was undone.
+    Cancel,
+}
+
+impl MapReason {
+    /// The name of the command.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Add => "add",
+            Self::Decommission => "decommission",
+            Self::Rebalance => "rebalance",
+            Self::Cancel => "cancel",
+        }
+    }
+}
+
+impl Map {
+    /// A map that only sets weights.
+    #[must_use]
+    pub fn new(weights: Vec<u64>) -> Self {
+        Self { weights, ..Self::default() }
+    }
+
+    /// The weight of a pool.
+    #[must_use]
+    pub fn weight(&self, pool: usize) -> u64 {
+        self.weights.get(pool).copied().unwrap_or_default()
+    }
+
+    /// A pool's share of the keys, from 0 to 1.
+    #[must_use]
+    pub fn share(&self, pool: usize) -> f64 {
+        let total: f64 = self.weights.iter().map(|weight| *weight as f64).sum();
+        self.weight(pool) as f64 / total.max(1.0)
+    }
+}
+
+impl Layout {
+    /// The number of the newest map, towards which all keys move.
+    #[must_use]
+    pub fn goal(&self) -> MapId {
+        MapId(self.maps.len() as u32 + 1)
+    }
+
+    /// The newest map.
+    #[must_use]
+    pub fn goal_map(&self) -> Map {
+        self.map(self.goal()).expect("the goal is one of the maps")
+    }
+
+    /// A map with a weight for every pool; `None` if this layout is older than the map.
+    #[must_use]
+    pub fn map(&self, id: MapId) -> Option<Map> {
+        let mut map = match id {
+            MapId::FIRST => Map::new(self.pools.iter().map(|pool| pool.weight).collect()),
+            _ => self.later_map(id)?.clone(),
+        };
+        map.weights.resize(self.pools.len(), 0);
+        Some(map)
+    }
+
+    /// The weight of every pool in a map; `None` for an unknown map.
+    #[must_use]
+    pub fn weights(&self, map: MapId) -> Option<Vec<u64>> {
+        Some(self.map(map)?.weights)
+    }
+
+    /// The sets that a map places keys in; `None` for an unknown map.
+    #[must_use]
+    pub fn sets_in(&self, map: MapId) -> Option<Vec<SetIndex>> {
+        let pools = self.pools.iter().zip(self.weights(map)?).filter(|(_, weight)| *weight > 0);
+        Some(pools.flat_map(|(pool, _)| &pool.sets).map(|set| set.index).collect())
+    }
+
+    /// The set of a key in the first map.
+    ///
+    /// # Errors
+    /// [`CodecError`] when the name of an upload or part is malformed.
+    pub fn set_of(&self, key: &RegisterKey) -> Result<&SetLayout, CodecError> {
+        Ok(self.set_in(MapId::FIRST, key)?.expect("every layout has the first map"))
+    }
+
+    /// The set of a key in a map: its pool by weighted rendezvous, and the set within the pool by a
+    /// keyed hash of bucket id and placing name. `None` for an unknown map.
+    ///
+    /// In every map, registries are in the registry's set, and a set's membership in that set.
+    ///
+    /// # Errors
+    /// [`CodecError`] when the name of an upload or part is malformed.
+    pub fn set_in(&self, map: MapId, key: &RegisterKey) -> Result<Option<&SetLayout>, CodecError> {
+        if matches!(key.space, Keyspace::Bucket | Keyspace::Document) {
+            let named = set_of_document(key).and_then(|set| self.set(set));
+            return Ok(Some(named.unwrap_or_else(|| self.first_set())));
+        }
+        Ok(self.set_of_hash(map, &self.hash(key)?))
+    }
+
+    /// The set of an object key in a map; `None` for an unknown map.
+    #[must_use]
+    pub fn set_for_name(&self, map: MapId, bucket: BucketId, name: &[u8]) -> Option<SetIndex> {
+        Some(self.set_of_hash(map, &KeyHash::new(self.cluster, bucket, name))?.index)
+    }
+
+    fn set_of_hash(&self, map: MapId, hash: &KeyHash) -> Option<&SetLayout> {
+        let pool = match map {
+            MapId::FIRST => hash.pool(self.pools.iter().map(|pool| pool.weight)),
+            _ => hash.pool(self.later_map(map)?.weights.iter().copied()),
+        };
+        let pool = pool.expect("every map of a checked layout has a weight");
+        let sets = &self.pools[pool].sets;
+        Some(&sets[hash.set(pool as u16, sets.len())])
+    }
+
+    fn later_map(&self, id: MapId) -> Option<&Map> {
+        self.maps.get((id.0 as usize).checked_sub(2)?)
+    }
+}

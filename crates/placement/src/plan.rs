@@ -1,0 +1,295 @@
+//! Plans a change of the pools' weights: the new map, the bytes that move, and how full each pool
+//! ends up.
+
+use holdfast_types::Quorum;
+
+use crate::{
+    layout::{Layout, Map, MapId, MapReason, Pool, PoolState, SetLayout},
+    weights::WEIGHT_UNIT_BYTES,
+};
+
+/// A pool that receives data may not end up fuller than this, unless the change is forced.
+const FILL_PERCENT_MAX: u64 = 90;
+
+/// Automatic rebalancing starts when a set is this full...
+const REBALANCE_PERCENT: u64 = 85;
+
+/// ...and another pool is this many points emptier.
+const REBALANCE_GAP_POINTS: u64 = 10;
+
+/// Automatic rebalancing must change a pool's share by this much. Otherwise, a difference that
+/// weights cannot fix, such as a few huge objects, would start one move after another.
+const SHARE_CHANGE_MIN: f64 = 0.02;
+
+/// The largest weight. Programs that read JSON numbers as floats still read it exactly.
+const WEIGHT_MAX: u64 = 1 << 52;
+
+/// The space of a pool in object bytes, which excludes parity.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct PoolSpace {
+    /// What it can hold; 0 when its drives do not respond.
+    pub usable_bytes: u64,
+    /// What it holds.
+    pub used_bytes: u64,
+    /// How full its fullest set is.
+    pub fullest_percent: u64,
+}
+
+/// A change that an operator asks for.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum PoolChange {
+    /// Gives a pool that has just joined its share.
+    Add(usize),
+    /// Empties a pool, which is then retired.
+    Decommission(usize),
+    /// Weights the pools by their usable bytes.
+    Rebalance,
+    /// Sets the weights of these pools. The others keep theirs.
+    Weights(Vec<(usize, u64)>),
+    /// Returns to the map before the goal.
+    Cancel,
+}
+
+/// The outcome of a change.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Plan {
+    /// The new goal.
+    pub map: Map,
+    /// The object bytes of each pool when the goal is reached.
+    pub final_bytes: Vec<u64>,
+}
+
+/// Why a change is refused. Each message says what to do next.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum PlanError {
+    /// The pool does not exist, is joining or is retired.
+    #[error("there is no active pool {0}; `adminctl pool list` shows the pools")]
+    NoSuchPool(usize),
+    /// No pool would have a weight.
+    #[error("no pool would be left to store objects; add a pool, or give one a weight, first")]
+    NoPoolLeft,
+    /// The pool is being emptied.
+    #[error("pool {0} is being decommissioned; `adminctl pool cancel` stops that")]
+    Retiring(usize),
+    /// A weight above the limit.
+    #[error("the weight of pool {0} is too large; use at most {WEIGHT_MAX}")]
+    WeightTooLarge(usize),
+    /// No drive of the pool reports its size.
+    #[error("the size of pool {0} is unknown, because its drives are offline; start its nodes")]
+    UnknownSize(usize),
+    /// There is no command to undo.
+    #[error("there is nothing to cancel; `adminctl pool status` shows the last command")]
+    NothingToCancel,
+    /// A pool would be nearly full.
+    #[error(
+        "pool {pool} would be {percent}% full, and the limit is {FILL_PERCENT_MAX}%; add capacity \
+         or delete objects first, or use --force to allow up to 100%"
+    )]
+    TooFull {
+        /// The pool.
+        pool: usize,
+        /// How full it would be.
+        percent: u64,
+    },
+    /// The new pool survives fewer failures than every pool in use.
+    #[error(
+        "the new pool survives the loss of {new} {what}, but the cluster now survives {now}, and a \
+         cluster is only as safe as its weakest pool; use a wider pool, or --force to accept this"
+    )]
+    Weaker {
+        /// `drives` or `nodes`.
+        what: &'static str,
+        /// What the new pool survives.
+        new: usize,
+        /// What the weakest other pool survives.
+        now: usize,
+    },
+}
+
+impl PoolChange {
+    /// Plans the change. `spaces` has an entry for each pool of `layout`.
+    ///
+    /// # Errors
+    /// [`PlanError`] when the change makes no sense. [`Plan::check`] says whether it is safe.
+    pub fn plan(&self, layout: &Layout, spaces: &[PoolSpace]) -> Result<Plan, PlanError> {
+        assert_eq!(spaces.len(), layout.pools.len(), "each pool has its space");
+        let mut map = layout.goal_map();
+        match self {
+            Self::Add(pool) => add(&mut map, *pool, spaces)?,
+            Self::Decommission(pool) => {
+                check_changeable(layout, *pool)?;
+                map.weights[*pool] = 0;
+                map.retiring.push(*pool);
+                map.reason = MapReason::Decommission;
+            }
+            Self::Rebalance => {
+                let pools = (0..spaces.len()).filter(|pool| check_changeable(layout, *pool).is_ok());
+                for pool in pools {
+                    map.weights[pool] = weight_by_size(pool, spaces)?;
+                }
+                map.is_manual = false;
+                map.reason = MapReason::Rebalance;
+            }
+            Self::Weights(weights) => {
+                for &(pool, weight) in weights {
+                    check_changeable(layout, pool)?;
+                    if weight > WEIGHT_MAX {
+                        return Err(PlanError::WeightTooLarge(pool));
+                    }
+                    map.weights[pool] = weight;
+                }
+                map.is_manual = true;
+                map.reason = MapReason::Rebalance;
+            }
+            Self::Cancel => map = map_before(layout)?,
+        }
+        map.retiring.retain(|pool| layout.pools[*pool].state == PoolState::Active);
+        if map.weights.iter().all(|weight| *weight == 0) {
+            return Err(PlanError::NoPoolLeft);
+        }
+        let stored: f64 = spaces.iter().map(|space| space.used_bytes as f64).sum();
+        let share_of = |pool| (stored * map.share(pool)).round() as u64;
+        let final_bytes: Vec<u64> = (0..spaces.len()).map(share_of).collect();
+        let leaving = |(space, end): (&PoolSpace, &u64)| space.used_bytes.saturating_sub(*end);
+        map.planned_bytes = spaces.iter().zip(&final_bytes).map(leaving).sum();
+        Ok(Plan { map, final_bytes })
+    }
+}
+
+impl Plan {
+    /// Checks that the data fits, and that a new pool does not weaken the cluster.
+    ///
+    /// # Errors
+    /// [`PlanError`] for the first reason not to go on.
+    pub fn check(&self, layout: &Layout, spaces: &[PoolSpace], force: bool) -> Result<(), PlanError> {
+        let before = layout.goal_map();
+        let limit = if force { 100 } else { FILL_PERCENT_MAX };
+        for (pool, (space, bytes)) in spaces.iter().zip(&self.final_bytes).enumerate() {
+            let is_in_use = before.weight(pool) > 0 || self.map.weight(pool) > 0;
+            if is_in_use && space.usable_bytes == 0 {
+                return Err(PlanError::UnknownSize(pool));
+            }
+            let percent = percent(*bytes, space.usable_bytes);
+            if *bytes > space.used_bytes && percent > limit {
+                return Err(PlanError::TooFull { pool, percent });
+            }
+        }
+        if force || self.map.reason != MapReason::Add {
+            return Ok(());
+        }
+        let weakest = |map: &Map, survived: fn(&Pool) -> usize| {
+            let pools = layout.pools.iter().enumerate().filter(|(at, _)| map.weight(*at) > 0);
+            pools.map(|(_, pool)| survived(pool)).min().unwrap_or_default()
+        };
+        let measures: [(&'static str, fn(&Pool) -> usize); 2] =
+            [("drives", Pool::drive_failures), ("nodes", Pool::node_failures)];
+        for (what, survived) in measures {
+            let new = weakest(&self.map, survived);
+            let now = weakest(&before, survived);
+            if new < now {
+                return Err(PlanError::Weaker { what, new, now });
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Whether the cluster should be rebalanced without a command.
+#[must_use]
+pub fn needs_rebalance(layout: &Layout, spaces: &[PoolSpace]) -> bool {
+    let goal = layout.goal_map();
+    let in_use = || spaces.iter().enumerate().filter(|(pool, _)| goal.weight(*pool) > 0);
+    // An active pool without a weight was emptied on purpose.
+    let active = layout.pools.iter().filter(|pool| pool.state == PoolState::Active).count();
+    if goal.is_manual || in_use().count() < active {
+        return false;
+    }
+    let fullest = in_use().map(|(_, space)| space.fullest_percent).max().unwrap_or_default();
+    let is_emptier = |space: &PoolSpace| {
+        percent(space.used_bytes, space.usable_bytes) + REBALANCE_GAP_POINTS <= fullest
+    };
+    if fullest < REBALANCE_PERCENT || !in_use().any(|(_, space)| is_emptier(space)) {
+        return false;
+    }
+    PoolChange::Rebalance.plan(layout, spaces).is_ok_and(|plan| {
+        in_use().any(|(pool, _)| (plan.map.share(pool) - goal.share(pool)).abs() >= SHARE_CHANGE_MIN)
+    })
+}
+
+impl Pool {
+    /// How many drives of one set can be lost without losing data.
+    fn drive_failures(&self) -> usize {
+        self.sets.iter().map(parity).min().unwrap_or_default()
+    }
+
+    /// How many nodes can be lost without losing data.
+    fn node_failures(&self) -> usize {
+        let of_set = |set: &SetLayout| {
+            let on_node = |node| set.drives.iter().filter(|slot| slot.node == node).count();
+            parity(set) / set.drives.iter().map(|slot| on_node(slot.node)).max().unwrap_or(1)
+        };
+        self.sets.iter().map(of_set).min().unwrap_or_default()
+    }
+}
+
+fn parity(set: &SetLayout) -> usize {
+    usize::from(Quorum::of(set.drives.len() as u8).parity())
+}
+
+/// Gives `pool` a weight on the scale of the others. Their ratios stay exactly the same, so keys
+/// move only into the new pool (INV-PLACE-2).
+fn add(map: &mut Map, pool: usize, spaces: &[PoolSpace]) -> Result<(), PlanError> {
+    let mut old_size = 0_u128;
+    for old in (0..spaces.len()).filter(|old| map.weight(*old) > 0) {
+        old_size += u128::from(weight_by_size(old, spaces)?);
+    }
+    let old_weight: u128 = map.weights.iter().copied().map(u128::from).sum();
+    // Small weights, such as numbers of drives, are too coarse for the new pool's share.
+    let factor = (old_size / old_weight).max(1);
+    let limited = |weight: u128| weight.min(WEIGHT_MAX.into()) as u64;
+    for weight in &mut map.weights {
+        *weight = limited(u128::from(*weight) * factor);
+    }
+    let size = u128::from(weight_by_size(pool, spaces)?);
+    map.weights[pool] = limited((old_weight * factor).saturating_mul(size) / old_size).max(1);
+    map.reason = MapReason::Add;
+    Ok(())
+}
+
+/// The map before the goal, as the next goal.
+fn map_before(layout: &Layout) -> Result<Map, PlanError> {
+    let cancelled = layout.goal_map();
+    let before = layout.map(MapId(layout.goal().0 - 1));
+    let before = before.filter(|_| cancelled.reason != MapReason::Cancel);
+    let mut map = before.ok_or(PlanError::NothingToCancel)?;
+    let mut pools = layout.pools.iter().zip(&map.weights);
+    if pools.any(|(pool, weight)| *weight > 0 && pool.state != PoolState::Active) {
+        return Err(PlanError::NothingToCancel);
+    }
+    // Otherwise, the automatic rebalance would start again.
+    map.is_manual |= cancelled.reason == MapReason::Rebalance;
+    map.reason = MapReason::Cancel;
+    Ok(map)
+}
+
+fn check_changeable(layout: &Layout, pool: usize) -> Result<(), PlanError> {
+    if layout.pools.get(pool).is_none_or(|found| found.state != PoolState::Active) {
+        return Err(PlanError::NoSuchPool(pool));
+    }
+    if layout.goal_map().retiring.contains(&pool) {
+        return Err(PlanError::Retiring(pool));
+    }
+    Ok(())
+}
+
+fn weight_by_size(pool: usize, spaces: &[PoolSpace]) -> Result<u64, PlanError> {
+    match spaces[pool].usable_bytes {
+        0 => Err(PlanError::UnknownSize(pool)),
+        bytes => Ok((bytes / WEIGHT_UNIT_BYTES).max(1)),
+    }
+}
+
+fn percent(part: u64, whole: u64) -> u64 {
+    let percent = (u128::from(part) * 100).checked_div(whole.into()).unwrap_or_default();
+    u64::try_from(percent).unwrap_or(u64::MAX)
+}
