@@ -1,12 +1,11 @@
 //! `adminctl level`: shows the cluster level, and raises it after an upgrade.
 
-use std::io::IsTerminal as _;
-
 use clap::Subcommand;
 use holdfast_types::{ClusterLevel, view::LevelView};
 
 use crate::{
     client::{Client, ClientError},
+    confirm::is_confirmed,
     tables::print,
 };
 
@@ -52,15 +51,6 @@ pub(crate) async fn run(
             client.post("/_admin/v1/level/raise", &[("to", &view.newest.to_string())]).await
         }
     }
-}
-
-fn is_confirmed() -> bool {
-    if !std::io::stdin().is_terminal() {
-        return false;
-    }
-    eprint!("Type yes to continue: ");
-    let mut typed = String::new();
-    std::io::stdin().read_line(&mut typed).is_ok() && typed.trim() == "yes"
 }
 
 fn describe(view: &LevelView) -> String {

@@ -7,13 +7,14 @@
 //! |---|---|
 //! | `buckets` | the usage and quotas of buckets |
 //! | `client` | one signed request |
+//! | `confirm` | the question before a command with lasting effects |
 //! | `level` | the cluster level |
 //! | `kms` | the keys for encryption at rest |
 //! | `members` | drives, sets and healing: which nodes are asked |
 //! | `metrics` | figures for Prometheus, and its token |
 //! | `nodes` | whether all nodes of the cluster are fit, and the network between them |
 //! | `perf` | how fast drives, network and objects are |
-//! | `pools` | the list of pools |
+//! | `pools` | adding, rebalancing and decommissioning pools |
 //! | `preflight` | whether this machine is fit for a node |
 //! | `prepare` | file systems and mounts for this machine's data drives |
 //! | `quarantine` | versions that cannot be restored |
@@ -31,6 +32,7 @@
 
 mod buckets;
 mod client;
+mod confirm;
 mod kms;
 mod level;
 mod members;
@@ -135,9 +137,9 @@ enum AdminCommand {
     /// List, prepare and replace drives, or take them offline.
     #[command(subcommand)]
     Drive(DriveCommand),
-    /// Inspect server pools.
+    /// Add, rebalance and decommission server pools.
     #[command(subcommand)]
-    Pool(PoolCommand),
+    Pool(pools::PoolCommand),
     /// Inspect and recover erasure sets.
     #[command(subcommand)]
     Set(SetCommand),
@@ -221,12 +223,6 @@ enum DriveCommand {
         /// Drive ID, or the drive's path if no other drive has the same path.
         drive: String,
     },
-}
-
-#[derive(Subcommand)]
-enum PoolCommand {
-    /// List the pools with their size, usage and share of the objects.
-    List,
 }
 
 #[derive(Subcommand)]
@@ -465,7 +461,7 @@ async fn answer(client: &Client, subject: AdminCommand, json: bool) -> Result<St
         ) => members::drive(client, &command, json).await,
         AdminCommand::Bucket(command) => buckets::run(client, &command, json).await,
         AdminCommand::Level(command) => level::run(client, &command, json).await,
-        AdminCommand::Pool(PoolCommand::List) => pools::list(client, json).await,
+        AdminCommand::Pool(command) => pools::run(client, &command, json).await,
         AdminCommand::Set(command) => members::set(client, command, json).await,
         AdminCommand::Scrub(command) => scrub::scrub(client, &command, json).await,
         AdminCommand::Quarantine(command) => quarantine::quarantine(client, &command, json).await,

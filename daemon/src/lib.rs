@@ -16,6 +16,7 @@
 //! | [`drives`] | the folders of this node's drives, and how they are opened |
 //! | `kms` | the root keys for encryption at rest |
 //! | [`metrics`] | figures for Prometheus |
+//! | `pools` | adding, rebalancing and retiring pools |
 //! | [`reconciler`] | drives that come and go while the node runs |
 //! | [`reports`] | what every node tells operators about itself |
 //! | [`server`] | one listener for S3 and the fabric |
@@ -36,6 +37,7 @@ mod kms;
 pub mod metrics;
 pub mod observe;
 pub mod openid;
+mod pools;
 pub mod reconciler;
 pub mod reports;
 pub mod run;

@@ -16,7 +16,7 @@ use std::{
 };
 
 use futures::future::BoxFuture;
-use holdfast_admin::KnownOrders;
+use holdfast_admin::{KnownOrders, reports::cluster::PeerList};
 use holdfast_drive::host::supervisor::NodeHandle;
 use holdfast_drive_api::{
     node::Node,
@@ -26,12 +26,13 @@ use holdfast_engine::{Engine, EngineConfig, keys::KeySettings};
 use holdfast_fabric::{
     FabricService, Host, HostConfig, LocalNodeInfo, RemoteNode, wire::auth::CallKey,
 };
-use holdfast_placement::{Layout, PoolSpec};
+use holdfast_placement::{Layout, NodeSpec, PlacementError, PoolSpec};
 use holdfast_tls::Certs;
 use holdfast_types::{
     ClusterId, ClusterLevel, NodeIndex, SharedLevel,
     seam::{Clock, Random},
 };
+use parking_lot::Mutex;
 use tokio::{net::TcpListener, runtime::Handle, sync::watch, task::JoinHandle};
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
@@ -39,13 +40,15 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     audit::Audit,
     cluster::{
+        addresses,
         bootstrap::check_volumes,
         layout_discovery::{LocalStartup, StartupNode, fetch_layout, find_layout, my_index},
         layout_document::LayoutDocument,
         level::{LevelKeeper, LevelNodes},
         local_node::{Addresses, find_me, host_and_port, my_paths},
         node_level::NodeLevel,
-        peers::{ClusterNodes, Links, Peers},
+        nodes::{ClusterNodes, others_in},
+        peers::{Links, Peers},
     },
     config::{Config, DEFAULT_DATA, Role, RootKeys, generated_secrets, own_addresses::is_own},
     drives::{
@@ -57,6 +60,7 @@ use crate::{
     failure::FatalError,
     faults::Faults,
     observe::{container, systemd::notify},
+    pools::PoolManager,
     reconciler::{Reconciler, history::History},
     server::{
         console::ConsoleListener, listener, node_admin::NodeAdmin, router::RequestRouter, tls,
@@ -118,7 +122,8 @@ struct Running {
     members: Arc<ClusterNodes>,
     engine: Arc<Engine>,
     level: Arc<LevelKeeper>,
-    reconciler: Option<JoinHandle<()>>,
+    /// The reconciler, or what takes its place on a gateway, and the pools' upkeep.
+    background: [JoinHandle<()>; 2],
     /// Folders of drives that may ask for buckets.
     asking: Vec<String>,
 }
@@ -240,54 +245,43 @@ impl Process {
     ) -> Result<Running, FatalError> {
         let urls = self.config.node_urls();
         let (me, url) = self.identify(&urls).await?;
-        let cluster = ClusterId::draw(self.random.as_ref());
-        let fresh = Layout::plan(cluster, pools, &url, self.random.as_ref())?;
+        let fresh = self.plan_cluster(pools, &url)?;
         let listener = listener::bind(self.config.listen).await?;
         let folders = self.prepare_folders(my_paths(pools, &url), allow_root_disk).await?;
-        let startup = self.startup(&url, folders).await;
-        let incarnations = startup.incarnations.clone();
+        let startup = self.startup(&url, pools, folders).await;
         let sizes = startup.sizes.clone();
         let here = watch::Sender::new(self.here(&url));
         let host = self.host(here.subscribe(), &startup, &sizes.current());
         let router = RequestRouter::new(Some(FabricService::new(host.clone())));
         let (listener, stop_listener) = self.listen(listener, &router);
-        let mut peers = self.peers(&url, here.subscribe());
-        let nodes = startup_nodes(&urls, me, &startup, &mut peers);
-        let others = peers.others(&urls, me);
-        let levels = LevelNodes::new(Some((host.clone(), url.clone())), &others);
+        let peers = self.peers(&url, here.subscribe());
+        let named = peers.others(&urls, me);
+        let others = PeerList::default();
+        others.set(named.clone());
+        let levels = LevelNodes { me: Some((host.clone(), url.clone())), others: others.clone() };
+        let nodes = startup_nodes(&urls, me, &startup, &peers);
         let document = find_layout(me, &nodes, &levels, &fresh, self.clock.as_ref()).await?;
-        check_volumes(&fresh, &document.layout)?;
+        let own = nodes[me].survey().await;
+        let document = addresses::enter_own(document, &urls, &own, &startup, &peers).await?;
+        check_volumes(pools, &document.layout)?;
         let my_index = my_index(&document.layout, &url)?;
         here.send_modify(|here| belong(here, &document));
+        others.set(others_in(&document.layout, &[], Some(my_index), &peers));
         levels.learn_mark(&startup.level, startup.folders.paths(), document.layout.cluster).await;
-        let drives = self.opening(my_index, &others, &sizes).open(&startup, &document).await?;
+        let asked = asked_before_opening(named, &others);
+        let drives = self.opening(my_index, &asked, &sizes).open(&startup, &document).await?;
         let local: Arc<dyn Node> = Traced::new(drives.node(), Side::Local);
         host.serve(local.clone());
-        let local = Some((my_index, local));
-        let members = Arc::new(ClusterNodes::new(&document.layout, local, &mut peers));
-        let engine = self.engine(&document, &members, Some(my_index), &sizes.current());
+        let members = Arc::new(ClusterNodes::new(peers, others, Some((my_index, local))));
+        let engine = self.engine(&document, &members, &sizes.current());
         let level = self.level_keeper(&engine, levels);
-        let (desired_states, seats) = (Arc::default(), Some(drives.clone()));
-        let admin =
-            NodeAdmin::new(&engine, my_index, &drives, &desired_states, &incarnations, &others);
-        let admin = Arc::new(admin);
-        startup.report_by(self.open_s3(&router, &engine, admin, &level, seats, &sizes, &others));
-        let reconciler = Reconciler {
-            folders: startup.folders.clone(),
-            drives: drives.clone(),
-            engine: engine.clone(),
-            me: my_index,
-            random: self.random.clone(),
-            sizes,
-            desired_states,
-            incarnations,
-            peers: others,
-            is_ready: Box::new(takes_writes(members.clone(), engine.clone())),
-            end_orders: self.end_orders.clone(),
-            history: History::default(),
-        };
-        let asking = startup.folders.asking();
-        let (reconciler, drives) = (Some(tokio::spawn(reconciler.run())), Some(drives));
+        let manager = self.pool_manager(&engine, &members, pools, Some(startup.clone()));
+        let reconciler = self.reconciler(&manager, &startup, my_index, &drives);
+        let (desired, known) = (&reconciler.desired_states, &startup.incarnations);
+        let admin = NodeAdmin::new(&engine, my_index, &drives, desired, known, &members.others);
+        let (admin, drives) = (Arc::new(admin), Some(drives));
+        let seats = drives.clone();
+        startup.report_by(self.open_s3(&router, &engine, admin, &level, seats, &sizes, &manager));
         Ok(Running {
             router,
             listener,
@@ -296,18 +290,85 @@ impl Process {
             members,
             engine,
             level,
-            reconciler,
-            asking,
+            background: [tokio::spawn(reconciler.run()), tokio::spawn(manager.run())],
+            asking: startup.folders.asking(),
+        })
+    }
+
+    /// The layout of a new cluster with these volumes, or the reason why they cannot form one. The
+    /// reason is fatal at once, unless the volumes may be a list of drives that has grown since.
+    fn plan_cluster(
+        &self,
+        pools: &[PoolSpec],
+        url: &str,
+    ) -> Result<Result<Layout, PlacementError>, FatalError> {
+        let cluster = ClusterId::draw(self.random.as_ref());
+        let fresh = Layout::plan(cluster, pools, url, self.random.as_ref());
+        let has_drive = |path: &String| Path::new(path).join("identity").exists();
+        let may_exist =
+            self.config.node_urls().len() > 1 || my_paths(pools, url).iter().any(has_drive);
+        if may_exist && pools.iter().any(|pool| pool.pattern.is_none()) {
+            return Ok(fresh);
+        }
+        Ok(Ok(fresh?))
+    }
+
+    fn reconciler(
+        &self,
+        pools: &PoolManager,
+        startup: &LocalStartup,
+        me: NodeIndex,
+        drives: &NodeHandle,
+    ) -> Reconciler {
+        Reconciler {
+            folders: startup.folders.clone(),
+            drives: drives.clone(),
+            engine: pools.engine.clone(),
+            me,
+            random: self.random.clone(),
+            sizes: startup.sizes.clone(),
+            desired_states: Arc::default(),
+            incarnations: startup.incarnations.clone(),
+            peers: pools.nodes.others.clone(),
+            volumes: pools.volumes.clone(),
+            is_ready: Box::new(takes_writes(pools.nodes.clone(), pools.engine.clone())),
+            end_orders: self.end_orders.clone(),
+            history: History::default(),
+        }
+    }
+
+    fn pool_manager(
+        &self,
+        engine: &Arc<Engine>,
+        nodes: &Arc<ClusterNodes>,
+        volumes: &[PoolSpec],
+        local: Option<Arc<LocalStartup>>,
+    ) -> Arc<PoolManager> {
+        Arc::new(PoolManager {
+            engine: engine.clone(),
+            nodes: nodes.clone(),
+            volumes: volumes.to_vec(),
+            local,
+            scheme: self.config.scheme(),
+            level_mark: self.level_mark.clone(),
+            random: self.random.clone(),
+            obstacle: Mutex::default(),
         })
     }
 
     /// This node's drives as its peers see them before there is a layout.
-    async fn startup(&self, url: &str, mut folders: Folders) -> Arc<LocalStartup> {
+    async fn startup(
+        &self,
+        url: &str,
+        pools: &[PoolSpec],
+        mut folders: Folders,
+    ) -> Arc<LocalStartup> {
         let incarnations = Incarnations::load(folders.paths());
         let sizes = NodeSizes::new(&self.config, url, folders.paths()).await;
         folders.limit_segment_bytes(&sizes.current());
         Arc::new(LocalStartup {
             url: url.to_owned(),
+            arguments: pools.iter().flat_map(PoolSpec::arguments).collect(),
             folders: Arc::new(folders),
             incarnations,
             sizes,
@@ -355,18 +416,20 @@ impl Process {
         let listener = listener::bind(self.config.listen).await?;
         let router = RequestRouter::new(None);
         let (listener, stop_listener) = self.listen(listener, &router);
-        let mut peers = self.peers(&name, here.subscribe());
+        let peers = self.peers(&name, here.subscribe());
         let nodes: Vec<_> = urls.iter().map(|url| peers.reach(url)).collect();
         let document = fetch_layout(&nodes, self.clock.as_ref()).await?;
         here.send_modify(|here| belong(here, &document));
-        let members = Arc::new(ClusterNodes::new(&document.layout, None, &mut peers));
+        let members = Arc::new(ClusterNodes::new(peers, PeerList::default(), None));
+        members.follow(&document.layout, &[]);
         let sizes = NodeSizes::new(&self.config, &name, &[]).await;
-        let engine = self.engine(&document, &members, None, &sizes.current());
-        let all = document.layout.nodes.iter();
-        let nodes: Vec<_> = all.map(|node| peers.reach(&node.url)).collect();
-        let level = self.level_keeper(&engine, LevelNodes::new(None, &nodes));
-        self.open_s3(&router, &engine, engine.clone(), &level, None, &sizes, &nodes);
-        let reconciler = Some(tokio::spawn(incarnations::follow(engine.clone(), nodes)));
+        let engine = self.engine(&document, &members, &sizes.current());
+        let others = members.others.clone();
+        let level = self.level_keeper(&engine, LevelNodes { me: None, others: others.clone() });
+        let manager = self.pool_manager(&engine, &members, &[], None);
+        self.open_s3(&router, &engine, engine.clone(), &level, None, &sizes, &manager);
+        let following = tokio::spawn(incarnations::follow(engine.clone(), others));
+        let background = [following, tokio::spawn(manager.run())];
         let (drives, asking) = (None, Vec::new());
         Ok(Running {
             router,
@@ -376,7 +439,7 @@ impl Process {
             members,
             engine,
             level,
-            reconciler,
+            background,
             asking,
         })
     }
@@ -405,8 +468,8 @@ impl Process {
         find_me(urls, self.config.listen, &known)
     }
 
-    fn peers(&self, name: &str, here: watch::Receiver<LocalNodeInfo>) -> Peers {
-        Peers::new(Links {
+    fn peers(&self, name: &str, here: watch::Receiver<LocalNodeInfo>) -> Arc<Peers> {
+        Arc::new(Peers::new(Links {
             key: self.key.clone(),
             here,
             clock: self.clock.clone(),
@@ -415,7 +478,7 @@ impl Process {
             dialer: self.faults.dialer(name, self.certs.clone()),
             read_chunk_bytes: transfer_sizes(&self.config).chunk_bytes,
             other_runtimes: self.other_runtimes.clone(),
-        })
+        }))
     }
 
     /// Checks that the certificates hold for this node at `url`, and for its peers.
@@ -471,13 +534,17 @@ impl Process {
     fn engine(
         &self,
         document: &LayoutDocument,
-        members: &ClusterNodes,
-        local: Option<NodeIndex>,
+        members: &Arc<ClusterNodes>,
         sizes: &Sizes,
     ) -> Arc<Engine> {
+        let local = members.me();
+        let members = members.clone();
+        let connect = move |index: NodeIndex, spec: &NodeSpec| members.connect(index, spec);
+        let nodes = (0..).zip(&document.layout.nodes);
         Engine::new(EngineConfig {
             layout: document.layout.clone(),
-            nodes: members.nodes(),
+            nodes: nodes.map(|(index, spec)| connect(NodeIndex(index), spec)).collect(),
+            connect: Arc::new(connect),
             local,
             clock: self.clock.clone(),
             random: self.random.clone(),
@@ -496,9 +563,7 @@ impl Process {
         if let Err(error) = running.listener.await {
             tracing::warn!("the listener failed while stopping: {error}");
         }
-        if let Some(reconciler) = running.reconciler {
-            reconciler.abort();
-        }
+        running.background.iter().for_each(JoinHandle::abort);
         self.audit.finish().await;
         if let Some(drives) = running.drives
             && !drives.shutdown(CLOSE_TIMEOUT).await
@@ -520,6 +585,18 @@ fn takes_writes(members: Arc<ClusterNodes>, engine: Arc<Engine>) -> impl Fn() ->
     move || members.missing(&engine.membership.nodes_of_sets()).is_none()
 }
 
+/// The nodes that exchange incarnations with this one before its drives open: the layout's, and
+/// those that the volumes name and that respond, because they may be the layout's at new addresses.
+fn asked_before_opening(
+    mut named: Vec<Arc<RemoteNode>>,
+    others: &PeerList,
+) -> Vec<Arc<RemoteNode>> {
+    let mut asked = others.now();
+    named.retain(|peer| peer.is_up() && !asked.iter().any(|known| Arc::ptr_eq(known, peer)));
+    asked.append(&mut named);
+    asked
+}
+
 fn belong(here: &mut LocalNodeInfo, document: &LayoutDocument) {
     here.cluster = Some(document.layout.cluster);
     here.layout_generation = document.layout.generation;
@@ -530,7 +607,7 @@ fn startup_nodes(
     urls: &[String],
     me: usize,
     startup: &Arc<LocalStartup>,
-    peers: &mut Peers,
+    peers: &Peers,
 ) -> Vec<StartupNode> {
     if urls.is_empty() {
         return vec![StartupNode::Me(startup.clone())];

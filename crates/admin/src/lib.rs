@@ -18,6 +18,7 @@
 //! | `operations` | [`Admin`], which both APIs call |
 //! | `cluster` | [`AdminView`] and [`AdminAction`]: drives, healing and scrubs |
 //! | `level` | [`LevelControl`]: the cluster level |
+//! | `pools` | [`PoolControl`]: adding, emptying and rebalancing pools |
 //! | `users` | users, groups, policies and access keys |
 //! | `kms` | the key ring for encryption at rest |
 //! | `quota` | the usage and quotas of buckets |
@@ -36,6 +37,7 @@ mod level;
 mod minio;
 mod operations;
 mod permissions;
+mod pools;
 mod quota;
 mod replay_guard;
 pub mod reports;
@@ -49,5 +51,6 @@ mod users;
 pub use cluster::{AdminAction, AdminView};
 pub use level::LevelControl;
 pub use operations::{Admin, AdminConfig};
+pub use pools::{CommandOptions, MoveControl, PoolCommand, PoolControl};
 pub use replay_guard::{KnownOrders, OrderWitness};
 pub use service::install;

@@ -18,7 +18,8 @@ use crate::{
     cluster::AdminView,
     health::ClusterHealth,
     level::LevelControl,
-    replay_guard::{KnownOrders, OrderWitness, ReplayGuard},
+    pools::PoolControl,
+    replay_guard::{KnownOrders, NodeHosts, OrderWitness, ReplayGuard},
     reports::{self, NodeReport, NodeReports},
     restart::RestartTurn,
     sealed::SealedBodies,
@@ -42,6 +43,8 @@ pub struct AdminConfig {
     pub view: Option<Arc<dyn AdminView>>,
     /// The cluster level. Without it, requests about it get `NotImplemented`.
     pub level: Option<Arc<dyn LevelControl>>,
+    /// The pools. Without it, pool commands get `NotImplemented`.
+    pub pools: Option<Arc<dyn PoolControl>>,
     /// The reports of the nodes. Without it, there are none.
     pub reports: Option<Arc<dyn NodeReports>>,
     /// The key ring. Without it, there is no key management.
@@ -49,7 +52,7 @@ pub struct AdminConfig {
     /// The limits and sizes of this node.
     pub sizes: SizesSource,
     /// Hosts and ports of the other nodes. This node rejects requests that are signed for them.
-    pub other_nodes: Vec<String>,
+    pub other_nodes: NodeHosts,
     /// Requests that were carried out without a ticket. The node's peers add theirs.
     pub known_orders: Arc<KnownOrders>,
     /// The other nodes, which are notified of such requests first.
@@ -67,10 +70,11 @@ impl AdminConfig {
             region: gateway.region.clone(),
             view: None,
             level: None,
+            pools: None,
             reports: None,
             keys: gateway.encryption.keys.clone(),
             sizes: Arc::new(SizesView::default),
-            other_nodes: Vec::new(),
+            other_nodes: Arc::new(Vec::new),
             known_orders: KnownOrders::new(gateway.clock.clone()),
             order_witnesses: Vec::new(),
         }
@@ -86,6 +90,7 @@ pub struct Admin {
     pub(crate) store: Arc<dyn ObjectStore>,
     view: Option<Arc<dyn AdminView>>,
     level: Option<Arc<dyn LevelControl>>,
+    pub(crate) pools: Option<Arc<dyn PoolControl>>,
     pub(crate) reports: Option<Arc<dyn NodeReports>>,
     pub(crate) keys: Option<Arc<KeyRing>>,
     pub(crate) sizes: SizesSource,
@@ -123,6 +128,7 @@ impl Admin {
             store: config.store,
             view: config.view,
             level: config.level,
+            pools: config.pools,
             reports: config.reports,
             keys: config.keys,
             sizes: config.sizes,
@@ -145,6 +151,11 @@ impl Admin {
     /// The cluster level.
     pub(crate) fn level(&self) -> AdminResult<&Arc<dyn LevelControl>> {
         self.level.as_ref().ok_or_else(|| not_implemented("the cluster level on this node"))
+    }
+
+    /// The pools.
+    pub(crate) fn pools(&self) -> AdminResult<&Arc<dyn PoolControl>> {
+        self.pools.as_ref().ok_or_else(|| not_implemented("pool management on this node"))
     }
 
     /// The reports of the nodes.

@@ -108,14 +108,16 @@ pub trait OrderWitness: Send + Sync + 'static {
     async fn knows(&self, order: &str) -> bool;
 }
 
+/// Returns the hosts and ports of the cluster's other nodes, which change when pools do.
+pub(crate) type NodeHosts = Arc<dyn Fn() -> Vec<String> + Send + Sync>;
+
 /// Admits each order once.
 pub(crate) struct ReplayGuard {
     clock: Arc<dyn Clock>,
     random: Arc<dyn Random>,
     /// When the process began, in the form of a request's date.
     began: String,
-    /// Hosts and ports of the cluster's other nodes.
-    others: Vec<String>,
+    others: NodeHosts,
     tickets: ReplayMemory,
     orders: Arc<KnownOrders>,
     witnesses: Vec<Arc<dyn OrderWitness>>,
@@ -125,7 +127,7 @@ impl ReplayGuard {
     pub(crate) fn new(
         clock: Arc<dyn Clock>,
         random: Arc<dyn Random>,
-        others: Vec<String>,
+        others: NodeHosts,
         orders: Arc<KnownOrders>,
         witnesses: Vec<Arc<dyn OrderWitness>>,
     ) -> Self {
@@ -188,7 +190,7 @@ impl ReplayGuard {
                  request a ticket",
             ));
         }
-        if self.others.iter().any(|other| other == host) {
+        if (self.others)().iter().any(|other| other == host) {
             return Err(refused(
                 "AccessDenied",
                 format!("this admin request was signed for {host}; send it there"),
@@ -261,7 +263,7 @@ mod tests {
         let clock: Arc<dyn Clock> = Arc::new(clock.clone());
         let witnesses = others.iter().map(|other| Arc::new(Other(other.orders.clone())) as _);
         let (random, witnesses) = (Arc::new(SeededRandom::new(seed)), witnesses.collect());
-        let others = vec!["node2:9000".to_owned()];
+        let others = Arc::new(|| vec!["node2:9000".to_owned()]);
         ReplayGuard::new(clock.clone(), random, others, KnownOrders::new(clock), witnesses)
     }
 

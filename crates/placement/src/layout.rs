@@ -8,7 +8,10 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::{
-    endpoint::authority_of, error::PlacementError, hash::KeyHash, sets::plan_sets,
+    endpoint::authority_of,
+    error::PlacementError,
+    hash::KeyHash,
+    sets::plan_sets,
     volumes::{PoolSpec, check_notation},
 };
 
@@ -112,7 +115,13 @@ impl Pool {
     /// An active pool with this weight in the first map.
     #[must_use]
     pub const fn new(weight: u64, sets: Vec<SetLayout>) -> Self {
-        Self { weight, sets, state: PoolState::Active, argument: String::new(), compared_versions: 0 }
+        Self {
+            weight,
+            sets,
+            state: PoolState::Active,
+            argument: String::new(),
+            compared_versions: 0,
+        }
     }
 
     /// The slots of all its sets.
@@ -227,7 +236,9 @@ impl Layout {
     #[must_use]
     pub fn needs_pool_level(&self) -> bool {
         let is_changed = |pool: &Pool| {
-            pool.state != PoolState::Active || !pool.argument.is_empty() || pool.compared_versions > 0
+            pool.state != PoolState::Active
+                || !pool.argument.is_empty()
+                || pool.compared_versions > 0
         };
         !self.maps.is_empty()
             || !is_first_set(&self.registry)

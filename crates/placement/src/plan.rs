@@ -123,7 +123,8 @@ impl PoolChange {
                 map.reason = MapReason::Decommission;
             }
             Self::Rebalance => {
-                let pools = (0..spaces.len()).filter(|pool| check_changeable(layout, *pool).is_ok());
+                let pools =
+                    (0..spaces.len()).filter(|pool| check_changeable(layout, *pool).is_ok());
                 for pool in pools {
                     map.weights[pool] = weight_by_size(pool, spaces)?;
                 }
@@ -161,7 +162,12 @@ impl Plan {
     ///
     /// # Errors
     /// [`PlanError`] for the first reason not to go on.
-    pub fn check(&self, layout: &Layout, spaces: &[PoolSpace], force: bool) -> Result<(), PlanError> {
+    pub fn check(
+        &self,
+        layout: &Layout,
+        spaces: &[PoolSpace],
+        force: bool,
+    ) -> Result<(), PlanError> {
         let before = layout.goal_map();
         let limit = if force { 100 } else { FILL_PERCENT_MAX };
         for (pool, (space, bytes)) in spaces.iter().zip(&self.final_bytes).enumerate() {
@@ -212,7 +218,8 @@ pub fn needs_rebalance(layout: &Layout, spaces: &[PoolSpace]) -> bool {
         return false;
     }
     PoolChange::Rebalance.plan(layout, spaces).is_ok_and(|plan| {
-        in_use().any(|(pool, _)| (plan.map.share(pool) - goal.share(pool)).abs() >= SHARE_CHANGE_MIN)
+        in_use()
+            .any(|(pool, _)| (plan.map.share(pool) - goal.share(pool)).abs() >= SHARE_CHANGE_MIN)
     })
 }
 

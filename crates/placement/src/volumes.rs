@@ -54,7 +54,8 @@ impl PoolSpec {
             let path = endpoint.path.strip_prefix("./").unwrap_or(&endpoint.path);
             endpoint.path = format!("{base}/{path}");
         }
-        let is_relative = |pattern: &&mut String| !pattern.starts_with('/') && !pattern.contains("://");
+        let is_relative =
+            |pattern: &&mut String| !pattern.starts_with('/') && !pattern.contains("://");
         if let Some(pattern) = self.pattern.as_mut().filter(is_relative) {
             *pattern = format!("{base}/{}", pattern.strip_prefix("./").unwrap_or(pattern));
         }

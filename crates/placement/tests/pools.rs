@@ -63,7 +63,9 @@ fn retired() -> Layout {
 fn added_pool_takes_its_share_and_nothing_else_moves() {
     let layout = joined(&formatted(&[OLD, "http://mid{1...4}/d{1...8}"]), NEW);
     let sizes = [(30, 100), (60, 100), (0, 50)];
+    assert_eq!(layout.adding(), Some(2));
     let layout = change(&layout, &PoolChange::Add(2), &sizes, false).expect("it fits");
+    assert_eq!(layout.adding(), None);
     assert_eq!(layout.goal_map().planned_bytes / (GIB / 10), 179);
     let mut moved = 0;
     for n in 0..20_000_u32 {
@@ -196,7 +198,8 @@ fn addresses_merge_across_generations() {
 
 #[test]
 fn volumes_are_matched_by_directory() {
-    let compare = |volumes: &[&str], layout: &Layout| NamedVolumes::compare(&specs(volumes), layout);
+    let compare =
+        |volumes: &[&str], layout: &Layout| NamedVolumes::compare(&specs(volumes), layout);
     let one = formatted(&[OLD]);
     assert_eq!(compare(&[OLD], &one), Ok(NamedVolumes::default()));
     assert_eq!(compare(&["http://old{1...4}/e{1...4}"], &one), Ok(NamedVolumes::default()));

@@ -11,6 +11,7 @@ mod filter;
 mod kms;
 mod level;
 mod outage;
+mod pools;
 mod process;
 mod question;
 mod requests;
@@ -29,6 +30,7 @@ pub use self::{
     filter::{RequestFilter, is_status},
     kms::{KmsKeyView, KmsView, NodeKmsView, RewrapView, RootKeyProbe},
     level::LevelView,
+    pools::{PlannedPool, PoolPhase, PoolPlanView, PoolStatus, PoolsView},
     process::{ProcessOrder, ProcessView},
     question::NodeQuestion,
     requests::{DecidedPart, FeedNotice, RefusalSummary, RequestView},

@@ -15,7 +15,7 @@ use holdfast_admin::{
 };
 use holdfast_drive_api::{DriveError, node::Node};
 use holdfast_fabric::{RemoteNode, Startup, wire::auth::SKEW_MARK};
-use holdfast_placement::{DriveSlot, Layout, weighted_by_bytes};
+use holdfast_placement::{DriveSlot, Layout, PlacementError, PoolState, weighted_by_bytes};
 use holdfast_proto::{v1, value};
 use holdfast_types::{
     ClusterId, ClusterLevel, DriveId, ErrorClass, NodeIndex, error::limit_message, seam::Clock,
@@ -23,7 +23,10 @@ use holdfast_types::{
 
 use crate::{
     cluster::{
-        bootstrap::{BEGIN_ANEW, BootstrapStep, NodeSurvey, next_step, proposals, tell_new},
+        bootstrap::{
+            BEGIN_ANEW, BootstrapStep, NodeSurvey, existing_cluster, next_step, proposals,
+            tell_new, with_news,
+        },
         layout_document::LayoutDocument,
         level::LevelNodes,
         node_level::NodeLevel,
@@ -41,6 +44,9 @@ use crate::{
 /// The nodes are surveyed again after this time while something is missing.
 const LOOK_AGAIN: Duration = Duration::from_millis(300);
 
+/// The pause is longer while only an operator can help, which may take days.
+const CALL_AGAIN: Duration = Duration::from_millis(700);
+
 /// The log says this often what the node waits for.
 pub(crate) const REPORT_MICROS: u64 = 10_000_000;
 
@@ -51,6 +57,8 @@ const SURVEY_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) struct LocalStartup {
     /// The node's URL.
     pub url: String,
+    /// The volume arguments that it was started with.
+    pub arguments: Vec<String>,
     /// Its drives' folders.
     pub folders: Arc<Folders>,
     /// The incarnations of all drives.
@@ -95,7 +103,8 @@ pub(crate) fn my_index(layout: &Layout, url: &str) -> Result<NodeIndex, FatalErr
         FatalError::new(
             format!("cannot find node {url} in the cluster's layout"),
             format!(
-                "start the node with the volumes and at the address that the cluster was formatted with; {BEGIN_ANEW}"
+                "start the node at its old address, or give it a new one by replacing the old one \
+                 in the volumes, with most of its drives mounted; {BEGIN_ANEW}"
             ),
         )
         .in_setting("HOLDFAST_VOLUMES")
@@ -123,8 +132,12 @@ impl Startup for LocalStartup {
         known.learn_wire(incarnations);
         let work = move |folders: &Folders| known.keep(folders).map(|()| folders.survey());
         let drives = self.blocking(work).await.map_err(conflict)?;
+        let is_unformatted = |folder: &SurveyedFolder| {
+            matches!(folder.found, FolderContents::Blank | FolderContents::Proposed(_))
+        };
+        let needs_sizes = !self.folders.has_cluster() || drives.iter().any(is_unformatted);
         let mut drives = to_wire(&drives);
-        if !self.folders.has_cluster() {
+        if needs_sizes {
             // Disks may have been mounted since the process started.
             self.sizes.measure().await;
             let sizes = self.sizes.current().drives;
@@ -134,13 +147,20 @@ impl Startup for LocalStartup {
             }
         }
         let incarnations = self.incarnations.to_wire();
-        Ok(v1::SurveyReply { node: self.url.clone(), drives, incarnations })
+        let arguments = self.arguments.clone();
+        Ok(v1::SurveyReply { node: self.url.clone(), drives, incarnations, arguments })
     }
 
     async fn propose(&self, document: Bytes) -> Result<(), DriveError> {
         let document = read_document(document)?;
-        self.node_of(&document)?;
-        self.blocking(move |folders| folders.propose(&document)).await.map_err(conflict)
+        let me = self.node_of(&document)?;
+        let is_joining = |pool: &usize| document.layout.pools[*pool].state == PoolState::Joining;
+        let pool = document.layout.adding().filter(is_joining);
+        let propose = move |folders: &Folders| match pool {
+            Some(pool) => folders.propose_pool(&document, pool, me),
+            None => folders.propose(&document),
+        };
+        self.blocking(propose).await.map_err(conflict)
     }
 
     async fn commit(&self, document: Bytes) -> Result<(), DriveError> {
@@ -250,6 +270,18 @@ fn from_wire(drives: Vec<v1::SurveyedDrive>) -> Vec<SurveyedFolder> {
     drives.into_iter().map(one).collect()
 }
 
+/// Everything that a node reports about its directories.
+pub(crate) struct NodeInventory {
+    /// The URL that it has for itself.
+    pub url: String,
+    /// The contents of its directories.
+    pub folders: Vec<SurveyedFolder>,
+    /// The usable bytes of its drives by path, without those whose size it does not report.
+    pub usable_bytes: HashMap<String, u64>,
+    /// The volume arguments that it was started with.
+    pub arguments: Vec<String>,
+}
+
 /// One node of the cluster as this process reaches it.
 #[derive(Clone)]
 pub(crate) enum StartupNode {
@@ -279,21 +311,27 @@ impl StartupNode {
         }
     }
 
-    /// The usable bytes of the node's drives by path, without those whose size it does not report.
-    async fn usable_bytes(&self) -> Result<HashMap<String, u64>, String> {
+    /// The node's directories with their sizes, and its arguments.
+    ///
+    /// # Errors
+    /// Why the node does not report them.
+    pub async fn inventory(&self) -> Result<NodeInventory, String> {
         let reply = match self {
-            Self::Me(local) => local.survey(Vec::new()).await,
+            Self::Me(local) => local.survey(Vec::new()).await.map_err(|error| error.to_string())?,
             Self::Peer(peer) => {
                 let reply = tokio::time::timeout(SURVEY_TIMEOUT, peer.survey(Vec::new())).await;
-                reply.map_err(|_| format!("no drive sizes from {}", peer.name()))?
+                let reply = reply.map_err(|_| "no response".to_owned())?;
+                reply.map_err(|error| peer.why_down().unwrap_or_else(|| error.to_string()))?
             }
         };
-        let drives = reply.map_err(|error| format!("request drive sizes: {error}"))?.drives;
-        let known = drives.into_iter().filter(|drive| drive.usable_bytes > 0);
-        Ok(known.map(|drive| (drive.path, drive.usable_bytes)).collect())
+        let known = reply.drives.iter().filter(|drive| drive.usable_bytes > 0);
+        let usable_bytes = known.map(|drive| (drive.path.clone(), drive.usable_bytes)).collect();
+        let folders = from_wire(reply.drives);
+        Ok(NodeInventory { url: reply.node, folders, usable_bytes, arguments: reply.arguments })
     }
 
-    async fn propose(&self, document: &LayoutDocument) -> Result<(), String> {
+    /// Step 1 of formatting.
+    pub async fn propose(&self, document: &LayoutDocument) -> Result<(), String> {
         let outcome = match self {
             Self::Me(local) => local.propose(document.bytes.clone()).await,
             Self::Peer(peer) => peer.propose(document.bytes.clone()).await,
@@ -301,7 +339,8 @@ impl StartupNode {
         outcome.map_err(|error| error.to_string())
     }
 
-    async fn commit(&self, document: &LayoutDocument) -> Result<(), String> {
+    /// Step 2 of formatting.
+    pub async fn commit(&self, document: &LayoutDocument) -> Result<(), String> {
         let outcome = match self {
             Self::Me(local) => local.commit(document.bytes.clone()).await,
             Self::Peer(peer) => peer.commit(document.bytes.clone()).await,
@@ -311,7 +350,7 @@ impl StartupNode {
 }
 
 /// Finds the cluster's layout, and forms a new cluster if there is none. `me` is the index of this process in
-/// `members`.
+/// `members`. `fresh` is the layout of a new cluster, or the reason why the volumes cannot form one.
 ///
 /// # Errors
 /// [`FatalError`] when waiting does not help.
@@ -319,18 +358,25 @@ pub(crate) async fn find_layout(
     me: usize,
     members: &[StartupNode],
     levels: &LevelNodes,
-    fresh: &Layout,
+    fresh: &Result<Layout, PlacementError>,
     clock: &dyn Clock,
 ) -> Result<LayoutDocument, FatalError> {
     let mut reports = Reports::new(clock);
     loop {
         let nodes = join_all(members.iter().map(StartupNode::survey)).await;
         check_clocks(nodes.iter().enumerate().filter(|(n, _)| *n != me).map(|(_, node)| node))?;
-        match next_step(me, &nodes, fresh) {
-            BootstrapStep::Open(document) => return Ok(document),
+        let step = match fresh {
+            Ok(fresh) => next_step(me, &nodes, fresh),
+            Err(error) => existing_cluster(me, &nodes).ok_or_else(|| error.clone())?,
+        };
+        match step {
+            BootstrapStep::Open(document) => return Ok(with_news(document, &nodes)),
             BootstrapStep::Refuse(failure) => return Err(failure),
             BootstrapStep::Wait(why) => reports.waiting(&why),
-            BootstrapStep::Call(why) => reports.calling(&why),
+            BootstrapStep::Call(why) => {
+                reports.calling(&why);
+                tokio::time::sleep(CALL_AGAIN).await;
+            }
             BootstrapStep::Form(document) => match form(members, levels, &nodes, document).await {
                 Ok(document) => return Ok(document),
                 Err(why) => reports.waiting(&why),
@@ -348,9 +394,10 @@ async fn weigh_pools(
     document: LayoutDocument,
 ) -> Result<LayoutDocument, String> {
     let mut sizes = HashMap::new();
-    let replies = join_all(members.iter().map(StartupNode::usable_bytes)).await;
+    let replies = join_all(members.iter().map(StartupNode::inventory)).await;
     for (node, reply) in nodes.iter().zip(replies) {
-        sizes.insert(document.layout.node(&node.url), reply?);
+        let reply = reply.map_err(|why| format!("no drive sizes from {}: {why}", node.url))?;
+        sizes.insert(document.layout.node(&node.url), reply.usable_bytes);
     }
     let size_of = |slot: &DriveSlot| sizes.get(&Some(slot.node))?.get(&slot.path).copied();
     if let Some(weighted) = weighted_by_bytes(&document.layout, size_of) {

@@ -11,7 +11,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use futures::future::join_all;
-use holdfast_admin::LevelControl;
+use holdfast_admin::{LevelControl, reports::cluster::PeerList};
 use holdfast_drive_api::node::Node as _;
 use holdfast_engine::{Engine, StoreError};
 use holdfast_fabric::{Host, RemoteNode};
@@ -68,25 +68,29 @@ fn is_unreachable(name: &str) -> String {
 }
 
 /// All nodes that have drives.
-pub(crate) struct LevelNodes(Vec<LevelNode>);
+pub(crate) struct LevelNodes {
+    /// This process and its URL, unless it has no drives.
+    pub me: Option<(Arc<Host>, String)>,
+    /// The other nodes.
+    pub others: PeerList,
+}
 
 impl LevelNodes {
-    /// `me` is this process and its URL, unless it has no drives.
-    pub fn new(me: Option<(Arc<Host>, String)>, peers: &[Arc<RemoteNode>]) -> Self {
-        let me = me.map(|(host, url)| LevelNode::Me(host, url));
-        Self(me.into_iter().chain(peers.iter().cloned().map(LevelNode::Peer)).collect())
+    fn all(&self) -> Vec<LevelNode> {
+        let me = self.me.clone().map(|(host, url)| LevelNode::Me(host, url));
+        me.into_iter().chain(self.others.now().into_iter().map(LevelNode::Peer)).collect()
     }
 
     /// Sets the mark of a starting node to the highest that its drives at `paths` or a peer have.
     pub(crate) async fn learn_mark(&self, mark: &NodeLevel, paths: &[String], cluster: ClusterId) {
         // A single node has no peers to stay compatible with.
-        if self.0.len() == 1 {
+        if self.others.now().is_empty() {
             mark.level.raise(ClusterLevel::NEWEST);
             return;
         }
         mark.read_drives(paths.to_vec(), cluster).await;
         if mark.level.get() < ClusterLevel::NEWEST {
-            for reply in self.query(cluster).await.into_iter().flatten() {
+            for reply in Self::query(&self.all(), cluster).await.into_iter().flatten() {
                 mark.level
                     .raise(ClusterLevel(reply.level.min(ClusterLevel::NEWEST.0.into()) as u8));
             }
@@ -102,7 +106,8 @@ impl LevelNodes {
         if !obstacles.is_empty() {
             return Err(format!("cannot raise the cluster level: {}", obstacles.join(". ")));
         }
-        let calls = self.0.iter().map(|node| node.call(request(cluster, level.0)));
+        let nodes = self.all();
+        let calls = nodes.iter().map(|node| node.call(request(cluster, level.0)));
         let failures: Vec<_> = join_all(calls).await.into_iter().filter_map(Result::err).collect();
         if failures.is_empty() {
             return Ok(());
@@ -113,19 +118,20 @@ impl LevelNodes {
         ))
     }
 
-    async fn query(&self, cluster: ClusterId) -> Vec<Result<v1::LevelReply, String>> {
+    async fn query(nodes: &[LevelNode], cluster: ClusterId) -> Vec<Result<v1::LevelReply, String>> {
         let query = async |node: &LevelNode| {
             let reply = tokio::time::timeout(QUERY_TIMEOUT, node.call(request(cluster, 0))).await;
             reply.unwrap_or_else(|_| Err(is_unreachable(node.name())))
         };
-        let queries: Vec<_> = self.0.iter().map(query).collect();
+        let queries: Vec<_> = nodes.iter().map(query).collect();
         join_all(queries).await
     }
 
     /// One sentence for each node or gateway that does not support `level`, or may not.
     async fn obstacles(&self, cluster: ClusterId, level: ClusterLevel) -> Vec<String> {
         let mut obstacles = BTreeSet::new();
-        for (node, reply) in self.0.iter().zip(self.query(cluster).await) {
+        let nodes = self.all();
+        for (node, reply) in nodes.iter().zip(Self::query(&nodes, cluster).await) {
             match reply {
                 Err(why) => obstacles.extend([why]),
                 Ok(reply) if reply.newest < level.0.into() => {

@@ -7,12 +7,17 @@
 //! | [`layout_discovery`] | from volumes to a layout, with the peers |
 //! | [`layout_document`] | the layout as drives keep it |
 //! | [`level`], [`node_level`] | raising the cluster level; marking this node's drives with it |
-//! | [`peers`] | the other nodes, and whether enough of them are there |
+//! | [`addresses`] | a node that starts at another address |
+//! | [`peers`] | the links to other nodes, by URL |
+//! | [`nodes`], [`node_link`] | the layout's nodes, and whether enough of them are online |
 
+pub mod addresses;
 pub mod bootstrap;
 pub mod layout_discovery;
 pub mod layout_document;
 pub mod level;
 pub mod local_node;
 pub mod node_level;
+pub mod node_link;
+pub mod nodes;
 pub mod peers;

@@ -33,7 +33,7 @@ fn disks(
     counts: impl Fn(NodeIndex) -> bool,
 ) -> SharedDisks {
     let mut disks = SharedDisks::new();
-    for slot in layout.sets().flat_map(|set| &set.drives) {
+    for slot in layout.active_sets().flat_map(|set| &set.drives) {
         let place = incarnations.place_of(layout, slot.drive).filter(|(node, _)| counts(*node));
         if let (Some((node, path)), Some(site)) = (place, incarnations.site_of(slot.drive)) {
             let host = host_of(&layout.nodes[node.get()].url).to_owned();
@@ -49,7 +49,7 @@ fn tell(
     (host, disk): &(String, String),
     drives: &[(NodeIndex, String)],
 ) -> String {
-    let all = layout.sets().map(|set| set.drives.len()).sum::<usize>();
+    let all = layout.active_sets().map(|set| set.drives.len()).sum::<usize>();
     let kind = if disk.contains(':') { "file system" } else { "disk" };
     let (count, first) = (drives.len(), &drives[0].1);
     let lost = if count == all { "everything is" } else { "all of them are" };
@@ -73,7 +73,7 @@ fn in_memory(layout: &Layout, incarnations: &Incarnations) -> Option<String> {
 
 /// Warns of several hosts that are each a pool of their own, for no object is on two of them.
 fn lone_hosts(layout: &Layout) -> Option<String> {
-    let hosts = layout.pools.iter().map(|pool| {
+    let hosts = layout.unretired_pools().map(|pool| {
         let drives = pool.sets.iter().flat_map(|set| &set.drives);
         let hosts = drives.map(|slot| host_of(&layout.nodes[slot.node.get()].url));
         hosts.collect::<BTreeSet<_>>()

@@ -56,6 +56,23 @@ pub struct SurveyedFolder {
     pub found: FolderContents,
 }
 
+impl SurveyedFolder {
+    /// Why the directory cannot be formatted, beginning with its path.
+    pub(crate) fn formatting_obstacle(&self) -> Option<String> {
+        let path = &self.path;
+        match &self.found {
+            FolderContents::Blank | FolderContents::Proposed(_) => None,
+            FolderContents::Unusable(why) | FolderContents::Missing(why) => {
+                Some(format!("{path}: {why}"))
+            }
+            FolderContents::Remains => Some(format!("{path}: {REMAINS}")),
+            FolderContents::Formatted { drive, .. } => {
+                Some(format!("{path} is already formatted as drive {drive}"))
+            }
+        }
+    }
+}
+
 /// Surveys a folder that may be formatted meanwhile.
 #[must_use]
 pub(crate) fn survey_folder(path: &str) -> FolderContents {

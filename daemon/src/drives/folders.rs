@@ -26,7 +26,7 @@ use crate::{
         bucket_folders,
         covering_mounts::{self, KnownLocations},
         file_names::{ASIDE, HARMLESS, LAYOUT, PROPOSED, is_ours},
-        folder_contents::{FolderContents, REMAINS, SurveyedFolder, survey_folder},
+        folder_contents::{FolderContents, SurveyedFolder, survey_folder},
         path_checks::{self, FolderRules, MissingDisk, PreviousDrive, check_distinct},
         permissions,
     },
@@ -219,24 +219,47 @@ impl Folders {
     /// The obstacle. Nothing is formatted then.
     pub fn propose(&self, document: &LayoutDocument) -> Result<(), String> {
         let _alone = self.alone();
-        for surveyed in self.survey() {
-            match surveyed.found {
-                FolderContents::Blank | FolderContents::Proposed(_) => {}
-                FolderContents::Unusable(why) | FolderContents::Missing(why) => {
-                    return Err(format!("{}: {why}", surveyed.path));
-                }
-                FolderContents::Remains => return Err(format!("{}: {REMAINS}", surveyed.path)),
-                FolderContents::Formatted { drive, .. } => {
-                    return Err(format!("{} is already formatted as drive {drive}", surveyed.path));
-                }
+        keep_proposal(&self.survey(), document)
+    }
+
+    /// Step 1 for a joining pool. It concerns only the pool's directories that are not its drives
+    /// yet, and only directories that this node's own volumes name.
+    ///
+    /// # Errors
+    /// The obstacle. Nothing is formatted then.
+    pub(crate) fn propose_pool(
+        &self,
+        document: &LayoutDocument,
+        pool: usize,
+        me: NodeIndex,
+    ) -> Result<(), String> {
+        let _alone = self.alone();
+        let layout = &document.layout;
+        if self.cluster().is_some_and(|ours| ours != layout.cluster) {
+            return Err("it belongs to another cluster".to_owned());
+        }
+        let surveyed = self.survey();
+        // A late message must not give a wiped drive its old identity after the pool has joined.
+        let is_newer = |folder: &SurveyedFolder| match &folder.found {
+            FolderContents::Formatted { document: Some(known), .. } => {
+                known.layout.cluster == layout.cluster
+                    && known.layout.generation > layout.generation
+            }
+            _ => false,
+        };
+        if surveyed.iter().any(is_newer) {
+            return Err("the layout has changed meanwhile; retry".to_owned());
+        }
+        let mut unformatted = Vec::new();
+        for slot in layout.pools[pool].slots().filter(|slot| slot.node == me) {
+            let folder = surveyed.iter().find(|folder| folder.path == slot.path);
+            let folder = folder.ok_or_else(|| format!("{} is not in its volumes", slot.path))?;
+            if !matches!(folder.found, FolderContents::Formatted { drive, .. } if drive == slot.drive)
+            {
+                unformatted.push(folder.clone());
             }
         }
-        for path in &self.paths {
-            make(path).map_err(|error| format!("cannot create {path}: {error}"))?;
-            let disk = RealDisk::new(path).map_err(|error| error.to_string())?;
-            replace_file(&disk, PROPOSED, &document.bytes).map_err(|error| error.to_string())?;
-        }
-        Ok(())
+        keep_proposal(&unformatted, document)
     }
 
     /// Step 2 of formatting: every folder that keeps `document` as proposed becomes the drive that it names. Repeating
@@ -430,11 +453,8 @@ impl Folders {
     /// 2. The layout gets its name.
     fn format(&self, path: &str, document: &LayoutDocument, me: NodeIndex) -> Result<(), String> {
         let layout = &document.layout;
-        let of_this_folder = layout.sets().find_map(|set| {
-            let slot = set.drives.iter().find(|slot| slot.node == me && slot.path == path)?;
-            Some((slot.drive, set.index))
-        });
-        let Some((drive, set)) = of_this_folder else {
+        let slot = layout.slot_at(me, path).map(|(set, at)| (set.drives[at].drive, set.index));
+        let Some((drive, set)) = slot else {
             return Err(format!("cannot format drive {path}: the layout has no drive there"));
         };
         let identity = Identity {
@@ -448,6 +468,19 @@ impl Folders {
         Drive::format(&disk, &identity, &self.options).map_err(|error| error.to_string())?;
         settle_layout(path)
     }
+}
+
+/// Stores `document` as proposed in all of these directories, if all can be formatted.
+fn keep_proposal(folders: &[SurveyedFolder], document: &LayoutDocument) -> Result<(), String> {
+    if let Some(obstacle) = folders.iter().find_map(SurveyedFolder::formatting_obstacle) {
+        return Err(obstacle);
+    }
+    for SurveyedFolder { path, .. } in folders {
+        make(path).map_err(|error| format!("cannot create {path}: {error}"))?;
+        let disk = RealDisk::new(path).map_err(|error| error.to_string())?;
+        replace_file(&disk, PROPOSED, &document.bytes).map_err(|error| error.to_string())?;
+    }
+    Ok(())
 }
 
 /// Takes the wishes for buckets from a drive's root, or from one that has nothing else. Data of others is left alone.

@@ -21,6 +21,7 @@ use std::{
 };
 
 use futures::future::join_all;
+use holdfast_admin::reports::cluster::PeerList;
 use holdfast_drive::device::{read_file, real::RealDisk};
 use holdfast_drive_api::DriveFacts;
 use holdfast_engine::{Engine, Places};
@@ -238,7 +239,7 @@ impl Incarnations {
         node: NodeIndex,
     ) -> BTreeMap<String, DiskLocation> {
         let mut locations: BTreeMap<String, DiskLocation> = BTreeMap::new();
-        for drive in layout.sets().flat_map(|set| &set.drives).map(|slot| slot.drive) {
+        for drive in layout.active_sets().flat_map(|set| &set.drives).map(|slot| slot.drive) {
             let last = self.place_of(layout, drive).filter(|(last, _)| *last == node);
             if let (Some((_, path)), Some(site)) = (last, self.site_of(drive)) {
                 let known = locations.entry(path).or_insert_with(|| site.clone());
@@ -252,7 +253,7 @@ impl Incarnations {
 
     /// The drives of the cluster that were in memory when they were opened last.
     pub(crate) fn drives_in_memory(&self, layout: &Layout) -> impl Iterator<Item = DriveId> {
-        let drives = layout.sets().flat_map(|set| &set.drives).map(|slot| slot.drive);
+        let drives = layout.active_sets().flat_map(|set| &set.drives).map(|slot| slot.drive);
         drives.filter(|drive| self.site_of(*drive).is_some_and(|site| is_memory(&site.disk)))
     }
 
@@ -356,10 +357,10 @@ pub async fn exchange(
 }
 
 /// Keeps a process without drives informed of where they are. Never returns.
-pub async fn follow(engine: Arc<Engine>, peers: Vec<Arc<RemoteNode>>) {
+pub async fn follow(engine: Arc<Engine>, peers: PeerList) {
     let incarnations = Incarnations::default();
     loop {
-        exchange(&incarnations, &peers, &[], TIMEOUT).await;
+        exchange(&incarnations, &peers.now(), &[], TIMEOUT).await;
         let places = incarnations.places(&engine.membership.current_layout());
         engine.membership.locate_drives(places).await;
         tokio::time::sleep(FOLLOW_EVERY).await;

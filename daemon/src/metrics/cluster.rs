@@ -60,8 +60,8 @@ pub fn families(
 }
 
 fn of_peers(sources: &MetricSources) -> Vec<MetricFamily> {
-    let peers =
-        || sources.peers.iter().map(|peer| (labels([("peer", authority_of(peer.name()))]), peer));
+    let all = sources.peers.now();
+    let peers = || all.iter().map(|peer| (labels([("peer", authority_of(peer.name()))]), peer));
     vec![
         MetricFamily::gauge("holdfast_peer_up", "1 if this node is connected to the peer.")
             .with(peers().map(|(of, peer)| (of, peer.is_up()))),

@@ -16,6 +16,7 @@ mod cluster;
 mod drives;
 mod exposition;
 mod minio;
+mod pools;
 mod process;
 mod read_cache;
 mod requests;
@@ -24,11 +25,10 @@ mod upkeep;
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use holdfast_admin::Admin;
+use holdfast_admin::{Admin, reports::cluster::PeerList};
 use holdfast_drive::host::supervisor::{NodeHandle, SeatFigures};
 use holdfast_drive_api::node::Node as _;
 use holdfast_engine::Engine;
-use holdfast_fabric::RemoteNode;
 use holdfast_s3_gateway::{GatewayService, activity::Activity, lifecycle::AbandonedCounter};
 use holdfast_tls::Certs;
 use holdfast_types::{node_url::authority_of, seam::Clock};
@@ -59,7 +59,7 @@ pub struct MetricSources {
     /// Its drives; a gateway has none.
     pub drives: Option<NodeHandle>,
     /// The other nodes.
-    pub peers: Vec<Arc<RemoteNode>>,
+    pub peers: PeerList,
     /// What it takes on at a time.
     pub sizes: Arc<NodeSizes>,
     /// Its certificates; `None` without TLS.
@@ -95,7 +95,7 @@ impl MetricSources {
     /// The counter of abandoned uploads, if this node is the first of the connected nodes. One node
     /// counts for all, because a count lists every bucket.
     pub(crate) fn abandoned_counter(&self) -> Option<&AbandonedCounter> {
-        let mut connected = self.peers.iter().filter(|peer| peer.is_up());
+        let mut connected = self.peers.now().into_iter().filter(|peer| peer.is_up());
         let is_first = connected.all(|peer| authority_of(peer.name()) > self.server.as_str());
         (is_first && self.drives.is_some()).then_some(&self.abandoned)
     }
@@ -214,16 +214,18 @@ impl Metrics {
 
     async fn own(&self, load: &ListenerLoad) -> Vec<MetricFamily> {
         let sources = &self.sources;
-        let (measured, view, uploads, keys) = tokio::join!(
+        let (measured, view, uploads, keys, pools) = tokio::join!(
             sources.measure(),
             self.admin.health.view(),
             upkeep::of_uploads(sources),
-            upkeep::of_keys(sources)
+            upkeep::of_keys(sources),
+            pools::families(sources)
         );
         let mut all = cluster::families(sources, load, view.as_deref(), &measured.seats);
         all.extend(upkeep::of_capacity(view.as_deref()));
         all.extend(uploads);
         all.extend(keys);
+        all.extend(pools);
         all.push(upkeep::of_certificates(sources));
         all.extend(requests::families(sources, load));
         all.extend(read_cache::families(sources.engine.read_cache()));

@@ -30,10 +30,14 @@ impl DriveInventory {
     /// What the nodes of `layout` said.
     #[must_use]
     pub fn new(layout: &Layout, surveys: Vec<NodeSurvey>, is_timed_out: bool) -> Self {
-        let mut folders = vec![None; layout.nodes.len()];
+        // Nodes of retired pools are not waited for.
+        let mut folders = vec![Some(Vec::new()); layout.nodes.len()];
+        for slot in layout.active_sets().flat_map(|set| &set.drives) {
+            folders[slot.node.get()] = None;
+        }
         for NodeSurvey { url, drives } in surveys {
-            if let (Some(node), Ok(drives)) = (layout.node(&url), drives) {
-                folders[node.get()] = Some(drives);
+            if let Some(node) = layout.node(&url) {
+                folders[node.get()] = drives.ok();
             }
         }
         Self { folders, is_timed_out }
@@ -108,7 +112,8 @@ impl DriveInventory {
                 incarnations.place_of(layout, drive).is_some_and(|(last, _)| last == free.0);
             was_here && self.folder_of(drive, free).is_none() && !led_to.contains(&drive)
         };
-        let slots = layout.sets().flat_map(|set| (0..set.drives.len()).map(move |at| (set, at)));
+        let sets = layout.active_sets();
+        let slots = sets.flat_map(|set| (0..set.drives.len()).map(move |at| (set, at)));
         slots.filter(is_missing).nth(rank)
     }
 

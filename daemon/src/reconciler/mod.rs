@@ -8,6 +8,7 @@ pub mod desired_state;
 pub mod drive_inventory;
 pub mod history;
 mod late_disks;
+mod outside;
 
 use std::{
     collections::BTreeSet,
@@ -16,11 +17,11 @@ use std::{
 };
 
 use futures::future::join_all;
+use holdfast_admin::reports::cluster::PeerList;
 use holdfast_drive::host::supervisor::{NodeHandle, SeatReport, Trouble};
 use holdfast_drive_api::{DriveReply, DriveRequest, MemberReply, MemberRequest, Standing};
 use holdfast_engine::{Engine, Holdings};
-use holdfast_fabric::RemoteNode;
-use holdfast_placement::Layout;
+use holdfast_placement::{Layout, PoolSpec};
 use holdfast_types::{DriveId, DriveState, NodeIndex, error::limit_message, seam::Random};
 
 use crate::{
@@ -91,7 +92,9 @@ pub(crate) struct Reconciler {
     /// The incarnations of all drives.
     pub incarnations: Arc<Incarnations>,
     /// The other nodes.
-    pub peers: Vec<Arc<RemoteNode>>,
+    pub peers: PeerList,
+    /// The volumes that this node was started with.
+    pub volumes: Vec<PoolSpec>,
     /// Whether enough nodes answer for every set to work.
     pub is_ready: Box<dyn Fn() -> bool + Send + Sync>,
     /// Takes the order to begin anew.
@@ -219,6 +222,12 @@ impl Reconciler {
                 self.explain(at, &seat, why);
                 continue;
             }
+            if let Some(why) = outside::reason(layout, self.me, &self.volumes, there) {
+                if !seat.serves {
+                    self.explain(at, &seat, &why);
+                }
+                continue;
+            }
             if !seat.is_busy {
                 self.judge_unread(at, &mut seat, layout).await;
             }
@@ -335,7 +344,7 @@ impl Reconciler {
 
     /// Surveys the folders of all nodes.
     async fn survey_all(&self, layout: &Layout, own: &[SurveyedFolder]) -> Vec<NodeSurvey> {
-        let peers = self.peers.iter().cloned().map(StartupNode::Peer);
+        let peers = self.peers.now().into_iter().map(StartupNode::Peer);
         let ask = peers.map(|peer| async move { peer.survey().await });
         let mut all = join_all(ask).await;
         let url = layout.nodes[self.me.get()].url.clone();
@@ -369,7 +378,7 @@ impl Reconciler {
         self.incarnations.learn(own.iter().cloned());
         let (known, seen) = (self.incarnations.clone(), own.clone());
         self.blocking(move |_| known.see(&seen)).await;
-        incarnations::exchange(&self.incarnations, &self.peers, &own, COMPARE_WAIT).await;
+        incarnations::exchange(&self.incarnations, &self.peers.now(), &own, COMPARE_WAIT).await;
         self.incarnations.retain(layout);
         let known = self.incarnations.clone();
         if let Err(why) = self.blocking(move |folders| known.keep(folders)).await {

@@ -51,7 +51,7 @@ impl NodeParts {
     /// How many of the other nodes come before this one, in an order that all nodes share.
     pub(super) fn place(&self) -> usize {
         let MetricSources { peers, server, .. } = &*self.sources;
-        peers.iter().filter(|peer| authority_of(peer.name()) < server.as_str()).count()
+        peers.now().iter().filter(|peer| authority_of(peer.name()) < server.as_str()).count()
     }
 
     /// How the node fares.
@@ -122,7 +122,7 @@ impl NodeParts {
     pub(super) fn machine(&self, node: &str) -> ReportStream {
         let (node, volumes, settings) =
             (node.to_owned(), self.volumes.clone(), self.settings.clone());
-        let unlike = self.sources.peers.iter().filter_map(|peer| peer.unlike()).collect();
+        let unlike = self.sources.peers.now().iter().filter_map(|peer| peer.unlike()).collect();
         let gather = move || {
             let machine = Computer::here();
             let owner = SystemUsers::gather(&machine).name_of(rustix::process::getuid().as_raw());

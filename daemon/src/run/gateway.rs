@@ -8,9 +8,7 @@ use holdfast_admin::{
 };
 use holdfast_console::{ConsoleConfig, LoginProvider};
 use holdfast_drive::host::supervisor::NodeHandle;
-use holdfast_drive_api::node::Node as _;
 use holdfast_engine::{Engine, ObjectStore};
-use holdfast_fabric::RemoteNode;
 use holdfast_placement::endpoint::authority_of;
 use holdfast_s3_gateway::{
     ClusterSecrets, GatewayConfig, GatewayService, RootCredentials,
@@ -22,10 +20,11 @@ use holdfast_s3_gateway::{
 
 use super::Process;
 use crate::{
-    cluster::{level::LevelKeeper, local_node::host_and_port, peers::witnesses},
+    cluster::{level::LevelKeeper, local_node::host_and_port, peers::PeerWitnesses},
     config::redacted,
     metrics::{MetricSources, Metrics},
     openid::{OpenId, login::OpenIdClient},
+    pools::PoolManager,
     reports::{
         LocalReports,
         parts::NodeParts,
@@ -78,7 +77,7 @@ impl Process {
     fn start_lifecycle(&self, store: &Arc<dyn ObjectStore>, config: &GatewayConfig, turns: Turns) {
         let day = config.lifecycle_day;
         let activity = config.activity.clone();
-        lifecycle::keep(store, self.clock.clone(), activity.clone(), day, turns);
+        lifecycle::keep(store, self.clock.clone(), activity.clone(), day, turns.clone());
         if let Some(expiry) = self.config.uploads_expiry {
             lifecycle::expire_uploads(store, self.clock.clone(), activity, day, turns, expiry);
         }
@@ -92,19 +91,19 @@ impl Process {
         reports: &Arc<ClusterReports>,
     ) -> AdminConfig {
         let sizes = here.parts.sources.sizes.clone();
-        let peers = reports.peers.iter();
+        let peers = reports.peers.clone();
         AdminConfig {
             view: Some(here.parts.admin.clone()),
             reports: Some(reports.clone()),
             sizes: Arc::new(move || sizes.view()),
-            other_nodes: peers.map(|node| authority_of(node.name()).to_owned()).collect(),
+            other_nodes: Arc::new(move || peers.hosts()),
             known_orders: self.orders.clone(),
-            order_witnesses: witnesses(&reports.peers),
+            order_witnesses: vec![Arc::new(PeerWitnesses(reports.peers.clone()))],
             ..defaults
         }
     }
 
-    /// Opens S3, and returns what this node tells operators. `others` are the cluster's other nodes.
+    /// Opens S3, and returns what this node tells operators.
     pub(super) fn open_s3(
         &self,
         router: &RequestRouter,
@@ -113,8 +112,9 @@ impl Process {
         level: &Arc<LevelKeeper>,
         drives: Option<NodeHandle>,
         sizes: &Arc<NodeSizes>,
-        others: &[Arc<RemoteNode>],
+        pools: &Arc<PoolManager>,
     ) -> Arc<LocalReports> {
+        let others = &pools.nodes.others;
         let mut config = self.gateway_config();
         config.encryption = self.start_encryption(engine);
         let has_drives = drives.is_some();
@@ -135,7 +135,7 @@ impl Process {
             activity: config.activity.clone(),
             engine: engine.clone(),
             drives,
-            peers: others.to_vec(),
+            peers: others.clone(),
             sizes: sizes.clone(),
             certs: self.certs.clone(),
             abandoned: AbandonedCounter::new(store.clone(), self.clock.clone(), day),
@@ -156,12 +156,13 @@ impl Process {
         let here = Arc::new(LocalReports { node, ending: self.ending.clone(), parts, process });
         let ending = self.ending.clone();
         let reports =
-            Arc::new(ClusterReports { here: here.clone(), ending, peers: others.to_vec() });
+            Arc::new(ClusterReports { here: here.clone(), ending, peers: others.clone() });
         let mut admin =
             self.admin_config(AdminConfig::new(store.clone(), &config), &here, &reports);
         admin.level = Some(level.clone());
+        admin.pools = Some(pools.clone());
         if has_drives {
-            let turns = Turns::new(authority_of(&here.node), &admin.other_nodes);
+            let turns = Turns::following(authority_of(&here.node), admin.other_nodes.clone());
             self.start_lifecycle(&store, &config, turns);
         }
         let gateway = service(store, config);
@@ -188,14 +189,14 @@ impl Process {
         let provider = self.config.openid.as_ref().map(|openid| -> Arc<dyn LoginProvider> {
             Arc::new(OpenIdClient::new(openid, settings, self.clock.clone()))
         });
-        let urls = reports.peers.iter().map(|peer| peer.name().to_owned()).collect();
+        let peers = reports.peers.clone();
         // A single node without a cluster secret signs everybody out when it restarts.
         let random_secret = || (0..2).flat_map(|_| self.random.next_u128().to_le_bytes()).collect();
         let config = ConsoleConfig {
             gateway,
             store: engine.store.clone(),
             reports,
-            peers: Arc::new(PeerS3Ports { urls, certs: self.certs.clone() }),
+            peers: Arc::new(PeerS3Ports { peers, certs: self.certs.clone() }),
             provider,
             clock: self.clock.clone(),
             random: self.random.clone(),

@@ -38,7 +38,7 @@ impl Process {
             reports.waiting(&why);
             tokio::time::sleep(LOOK_AGAIN).await;
         }
-        if running.drives.is_some() && running.members.nodes().len() > 1 {
+        if running.drives.is_some() && !running.members.others.now().is_empty() {
             // An operator who stops the next node now relies on the others knowing that these drives are back.
             tokio::time::sleep(2 * Knobs::default().probe_every).await;
         }

@@ -9,7 +9,9 @@ use std::{
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use holdfast_admin::reports::cluster::PeerList;
 use holdfast_console::{Console, ConsoleConfig, PeerGateways};
+use holdfast_drive_api::node::Node as _;
 use holdfast_tls::{Certs, HTTP_1};
 use http::{Request, StatusCode};
 use parking_lot::Mutex;
@@ -132,7 +134,7 @@ fn bind(listen: Listen) -> io::Result<(TcpListener, u16)> {
 
 /// The other nodes, as an S3 client reaches them.
 pub(crate) struct PeerS3Ports {
-    pub(crate) urls: Vec<String>,
+    pub(crate) peers: PeerList,
     pub(crate) certs: Option<Arc<Certs>>,
 }
 
@@ -156,7 +158,7 @@ impl PeerS3Ports {
 #[async_trait]
 impl PeerGateways for PeerS3Ports {
     fn is_peer(&self, node: &str) -> bool {
-        self.urls.iter().any(|url| url == node)
+        self.peers.now().iter().any(|peer| peer.name() == node)
     }
 
     async fn send(&self, request: Request<Bytes>) -> Result<(StatusCode, Bytes), String> {

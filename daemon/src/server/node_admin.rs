@@ -3,11 +3,10 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use holdfast_admin::{AdminAction, AdminView};
+use holdfast_admin::{AdminAction, AdminView, reports::cluster::PeerList};
 use holdfast_drive::host::supervisor::{NodeHandle, SeatReport};
 use holdfast_drive_api::node::Node as _;
 use holdfast_engine::{Engine, Holdings, StoreError};
-use holdfast_fabric::RemoteNode;
 use holdfast_types::{
     DriveId, NodeIndex, ScrubOrder,
     view::{ClusterView, HealView, ObjectView, QuarantineView, ScrubView},
@@ -31,7 +30,7 @@ pub(crate) struct NodeAdmin {
     /// Where drives were opened last.
     pub incarnations: Arc<Incarnations>,
     /// The other nodes.
-    pub peers: Vec<Arc<RemoteNode>>,
+    pub peers: PeerList,
 }
 
 impl NodeAdmin {
@@ -43,7 +42,7 @@ impl NodeAdmin {
         drives: &NodeHandle,
         desired_states: &Arc<DesiredStates>,
         incarnations: &Arc<Incarnations>,
-        peers: &[Arc<RemoteNode>],
+        peers: &PeerList,
     ) -> Self {
         Self {
             engine: engine.clone(),
@@ -51,7 +50,7 @@ impl NodeAdmin {
             drives: drives.clone(),
             desired_states: desired_states.clone(),
             incarnations: incarnations.clone(),
-            peers: peers.to_vec(),
+            peers: peers.clone(),
         }
     }
 
@@ -97,15 +96,16 @@ impl NodeAdmin {
 impl AdminView for NodeAdmin {
     async fn cluster(&self) -> ClusterView {
         let mut view = self.engine.overview.cluster().await;
+        let peers = self.peers.now();
         for node in view.nodes.iter_mut().filter(|node| !node.answers) {
-            let peer = self.peers.iter().find(|peer| peer.name() == node.node);
+            let peer = peers.iter().find(|peer| peer.name() == node.node);
             node.detail = peer.and_then(|peer| peer.why_down()).unwrap_or_default();
         }
         let mut warnings = failure_domains::of_cluster(
             &self.engine.membership.current_layout(),
             &self.incarnations,
         );
-        warnings.extend(self.peers.iter().filter_map(|peer| peer.unlike()));
+        warnings.extend(peers.iter().filter_map(|peer| peer.unlike()));
         ClusterView { warnings, ..view }
     }
 

@@ -56,23 +56,31 @@ const AT_ONCE: usize = 64;
 const FAILED_MAX: usize = 100;
 
 /// Which buckets are this node's.
-#[derive(Debug, Clone, Copy)]
+#[derive(Clone)]
 pub struct Turns {
-    here: u64,
-    nodes: u64,
+    here: String,
+    others: Arc<dyn Fn() -> Vec<String> + Send + Sync>,
 }
 
 impl Turns {
     /// Those of node `here` beside `others`, by names that all nodes have for each other.
     #[must_use]
     pub fn new(here: &str, others: &[String]) -> Self {
-        let before = others.iter().filter(|other| other.as_str() < here).count();
-        Self { here: before as u64, nodes: others.len() as u64 + 1 }
+        let others = others.to_vec();
+        Self::following(here, Arc::new(move || others.clone()))
     }
 
-    fn is_mine(self, bucket: &str, walk: u64) -> bool {
+    /// Like [`Self::new`], for a cluster that gains and loses nodes while this one runs.
+    #[must_use]
+    pub fn following(here: &str, others: Arc<dyn Fn() -> Vec<String> + Send + Sync>) -> Self {
+        Self { here: here.to_owned(), others }
+    }
+
+    fn is_mine(&self, bucket: &str, walk: u64) -> bool {
+        let others = (self.others)();
+        let before = others.iter().filter(|other| **other < self.here).count();
         let sum: u64 = bucket.bytes().map(u64::from).sum();
-        (sum + walk) % self.nodes == self.here
+        (sum + walk) % (others.len() as u64 + 1) == before as u64
     }
 }
 
@@ -169,6 +177,7 @@ async fn run(
         }
         if let Some((walk, now)) = next.take_if(|_| walking.is_none()) {
             let activity = activity.clone();
+            let turns = turns.clone();
             let new = Walking { store, clock: clock.clone(), activity, day, turns, job, walk, now };
             walking = Some(tokio::spawn(async move { new.all().await }));
         }

@@ -225,38 +225,3 @@ pub(super) fn storage(view: &ClusterView) -> Value {
         },
     })
 }
-
-/// The folders of a pool, as far as a line of a table has room for them.
-fn first_and_last(drives: &[&DriveView]) -> String {
-    let mut folders: Vec<String> =
-        drives.iter().map(|drive| format!("{}{}", drive.node, drive.path)).collect();
-    folders.sort_unstable();
-    match &folders[..] {
-        [] => String::new(),
-        [only] => only.clone(),
-        [first, .., last] => format!("{first} ... {last}"),
-    }
-}
-
-/// `pools/list`. None is ever taken out, but `mc` ends with an error when it is not told how that stands.
-pub(super) async fn pools(admin: &Admin) -> AdminResult<Value> {
-    let (view, now) = (admin.cluster().await?, admin.now());
-    let pools = view.pools.iter().map(|pool| {
-        let in_pool = |drive: &&DriveView| place_of_set(&view, drive.set).0 == pool.index;
-        let drives: Vec<&DriveView> = view.drives.iter().filter(in_pool).collect();
-        let sum = view.capacity_of(|set| set.pool == pool.index);
-        json!({
-            "id": pool.index,
-            "cmdline": first_and_last(&drives),
-            "lastUpdate": now,
-            "decommissionInfo": {
-                "totalSize": sum.usable_bytes,
-                "currentSize": sum.usable_free_bytes,
-                "complete": false,
-                "failed": false,
-                "canceled": false,
-            },
-        })
-    });
-    Ok(pools.collect())
-}

@@ -7,6 +7,7 @@
 //! | module | answers |
 //! |---|---|
 //! | `cluster` | nodes, drives, sets and pools |
+//! | `pools` | decommissioning and rebalancing |
 //! | `usage` | how much is in each bucket |
 //! | `quota` | the quota of a bucket |
 //! | `heal` | what is being healed; heals now |
@@ -27,6 +28,7 @@ mod heal;
 mod identity;
 mod kms;
 mod logs;
+mod pools;
 mod quota;
 mod refusals;
 mod service;
@@ -74,7 +76,7 @@ impl MinioApi {
         let answer = match (request.method.as_str(), name, rest) {
             ("GET", "info", "") => cluster::info(admin).await?,
             ("GET", "storageinfo", "") => cluster::storage(&admin.cluster().await?),
-            ("GET", "pools", "list") => cluster::pools(admin).await?,
+            (_, "pools" | "rebalance", _) => pools::answer(admin, request, call).await?,
             ("GET", "datausageinfo", "") => usage::answer(admin).await?,
             ("POST", "background-heal", "status") => heal::status(admin).await?,
             ("POST", "heal", target) => {
@@ -100,7 +102,6 @@ impl MinioApi {
             }
             ("GET", "tier" | "tier-stats", "") => json!([]),
             ("GET", "site-replication", "info") => json!({ "enabled": false }),
-            ("GET", "rebalance", "status") => return Err(refusals::no_rebalance()),
             ("GET", "export-bucket-metadata", "") => return buckets::export(admin, request).await,
             ("PUT", "import-bucket-metadata", "") => buckets::import(admin, request, body).await?,
             ("GET", "help-config-kv", "") => settings::help(request)?,

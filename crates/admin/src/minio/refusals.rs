@@ -20,7 +20,6 @@ pub(super) const SUBSCRIPTION: &str =
     "MinIO SUBNET is not supported; use adminctl top, perf, trace and support bundle";
 pub(super) const SETTINGS: &str = "settings are flags and environment variables that each node \
                                    reads at startup; see /etc/default/holdfast";
-const POOLS: &str = "adding and removing pools is not supported";
 
 /// Beginnings of calls, with what there is instead. The first that fits counts.
 #[rustfmt::skip]
@@ -49,8 +48,6 @@ const INSTEAD: &[(&str, &str)] = &[
     ("status-job", BATCH),
     ("cancel-job", BATCH),
     ("tier", TIERS),
-    ("pools", POOLS),
-    ("rebalance", POOLS),
     ("del-config-kv", SETTINGS),
     ("clear-config-history-kv", SETTINGS),
     ("restore-config-history-kv", SETTINGS),

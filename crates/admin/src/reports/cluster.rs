@@ -6,7 +6,8 @@ use async_trait::async_trait;
 use futures::{StreamExt, future::join_all};
 use holdfast_drive_api::node::Node as _;
 use holdfast_fabric::RemoteNode;
-use holdfast_types::view::NodeQuestion;
+use holdfast_types::{node_url::authority_of, view::NodeQuestion};
+use parking_lot::RwLock;
 use tokio_util::sync::CancellationToken;
 
 use super::{NodeReport, NodeReports, ReportStream, documents::why, requests};
@@ -23,6 +24,29 @@ pub trait ReportSource: Send + Sync + 'static {
     fn answer(&self, question: &NodeQuestion) -> Result<ReportStream, String>;
 }
 
+/// The cluster's other nodes, which change when pools are added and retired. Clones share the list.
+#[derive(Clone, Default)]
+pub struct PeerList(Arc<RwLock<Vec<Arc<RemoteNode>>>>);
+
+impl PeerList {
+    /// The nodes at this moment.
+    #[must_use]
+    pub fn now(&self) -> Vec<Arc<RemoteNode>> {
+        self.0.read().clone()
+    }
+
+    /// Their hosts and ports.
+    #[must_use]
+    pub fn hosts(&self) -> Vec<String> {
+        self.0.read().iter().map(|peer| authority_of(peer.name()).to_owned()).collect()
+    }
+
+    /// Replaces the nodes.
+    pub fn set(&self, peers: Vec<Arc<RemoteNode>>) {
+        *self.0.write() = peers;
+    }
+}
+
 /// This node's reports and those of its peers.
 pub struct ClusterReports {
     /// This node.
@@ -30,7 +54,7 @@ pub struct ClusterReports {
     /// Cancelled when the process ends: reports that go on would keep their connections open.
     pub ending: CancellationToken,
     /// The other nodes.
-    pub peers: Vec<Arc<RemoteNode>>,
+    pub peers: PeerList,
 }
 
 impl ClusterReports {
@@ -39,7 +63,7 @@ impl ClusterReports {
         let here = [&self.here]
             .into_iter()
             .map(|here| NodeReport { node: here.node().to_owned(), report: here.answer(question) });
-        let peers = self.peers.iter().map(|peer| {
+        let peers = self.peers.now().into_iter().map(|peer| {
             let report = requests::follow_peer(peer.clone(), text.to_owned());
             let report = report.take_until(self.ending.clone().cancelled_owned()).boxed();
             NodeReport { node: peer.name().to_owned(), report: Ok(report) }
@@ -63,8 +87,8 @@ impl NodeReports for ClusterReports {
     }
 
     async fn ask(&self, node: &str, question: &NodeQuestion) -> NodeReport {
-        match self.peers.iter().find(|peer| peer.name() == node) {
-            Some(peer) => Self::ask_peer(peer, text_of(question)).await,
+        match self.peers.now().into_iter().find(|peer| peer.name() == node) {
+            Some(peer) => Self::ask_peer(&peer, text_of(question)).await,
             None => self.ask_here(question).await,
         }
     }
@@ -81,7 +105,8 @@ impl NodeReports for ClusterReports {
             _ => {}
         }
         let mut reports = vec![self.ask_here(question).await];
-        let asked = self.peers.iter().map(|peer| Self::ask_peer(peer, text.clone()));
+        let peers = self.peers.now();
+        let asked = peers.iter().map(|peer| Self::ask_peer(peer, text.clone()));
         reports.extend(join_all(asked).await);
         reports
     }

@@ -34,9 +34,10 @@
 //! (`users`).
 //!
 //! The views are [`holdfast_types::view`], so that adminctl reads what the daemon writes. `questions` has the paths that
-//! ask every node.
+//! ask every node, and `pools` has those of pool management.
 
 pub(crate) mod kms;
+mod pools;
 mod questions;
 pub(crate) mod users;
 
@@ -66,6 +67,7 @@ pub(crate) async fn answer(
 ) -> AdminResult<Response<AdminBody>> {
     match *request.method {
         _ if kms::serves(path) => kms::answer(admin, request, path, &[]).await,
+        _ if pools::serves(path) => pools::answer(admin, request, path).await,
         Method::GET => show(admin, request, path).await,
         Method::POST => change(admin, request, path).await,
         _ => Err(not_implemented("this method on an admin API path")),

@@ -51,7 +51,7 @@ impl Startup for Papers {
         &self,
         incarnations: Vec<v1::DriveIncarnation>,
     ) -> Result<v1::SurveyReply, DriveError> {
-        Ok(v1::SurveyReply { node: "double".to_owned(), drives: Vec::new(), incarnations })
+        Ok(v1::SurveyReply { node: "double".to_owned(), incarnations, ..Default::default() })
     }
 
     async fn propose(&self, document: Bytes) -> Result<(), DriveError> {

@@ -40,6 +40,19 @@ impl Layout {
         next
     }
 
+    /// The pool that is being added: it is joining, or has joined and is not in any map yet.
+    #[must_use]
+    pub fn adding(&self) -> Option<usize> {
+        let last = self.pools.len() - 1;
+        let is_in_map = self.pools[last].weight > 0
+            || self.maps.last().is_some_and(|map| map.weights.len() > last);
+        match self.pools[last].state {
+            PoolState::Joining => Some(last),
+            PoolState::Active => (!is_in_map).then_some(last),
+            PoolState::Retired => None,
+        }
+    }
+
     /// The next generation, with `map` as its goal.
     ///
     /// # Errors

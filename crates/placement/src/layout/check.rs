@@ -56,7 +56,9 @@ impl Layout {
         let count = self.pools.len();
         for (number, map) in (2..).zip(&self.maps) {
             if map.weights.len() > count || map.weights.iter().all(|weight| *weight == 0) {
-                return invalid(format!("map {number} has no weight, or more than there are pools"));
+                return invalid(format!(
+                    "map {number} has no weight, or more than there are pools"
+                ));
             }
             let stays = |pool: &usize| *pool >= count || map.weight(*pool) > 0;
             if map.retiring.iter().any(stays) {

@@ -99,7 +99,12 @@ impl ClusterView {
             by_set.entry(drive.set).or_default().push(drive.space());
         }
         let sets: Vec<&SetView> = self.sets.iter().filter(|set| is_chosen(set)).collect();
-        let weights: f64 = sets.iter().map(|set| self.weight_of(set)).sum();
+        // Older releases report no weights, and weight pools by their number of drives.
+        let is_weighted = sets.iter().any(|set| self.weight_of(set) > 0.0);
+        let weight_of = |set: &SetView| {
+            if is_weighted { self.weight_of(set) } else { set.drives.max(1).into() }
+        };
+        let weights: f64 = sets.iter().map(|set| weight_of(set)).sum();
         let mut sum = Capacity::default();
         let mut fitting = Vec::new();
         for set in sets {
@@ -115,19 +120,20 @@ impl ClusterView {
             let data = u64::from(Quorum::of(set.drives.clamp(1, 16) as u8).data());
             sum.usable_used_bytes = sum.usable_used_bytes.saturating_add(used.saturating_mul(data));
             let free = room.saturating_sub(used).saturating_mul(data);
-            fitting.push((free as f64 * (weights / self.weight_of(set))).round() as u64);
+            // A pool that is being emptied takes no new objects.
+            if weight_of(set) > 0.0 {
+                fitting.push((free as f64 * (weights / weight_of(set))).round() as u64);
+            }
         }
         sum.usable_free_bytes = fitting.into_iter().min().unwrap_or_default();
         sum.usable_bytes = sum.usable_used_bytes.saturating_add(sum.usable_free_bytes);
         sum
     }
 
-    /// A set's relative share of the keys. Older releases weight pools by their number of drives.
+    /// A set's relative share of the keys.
     fn weight_of(&self, set: &SetView) -> f64 {
-        match self.pools.iter().find(|pool| pool.index == set.pool) {
-            Some(pool) if pool.weight > 0 => pool.weight as f64 / f64::from(pool.sets.max(1)),
-            _ => f64::from(set.drives.max(1)),
-        }
+        let pool = self.pools.iter().find(|pool| pool.index == set.pool);
+        pool.map_or(0.0, |pool| pool.weight as f64 / f64::from(pool.sets.max(1)))
     }
 }
 
@@ -180,6 +186,13 @@ mod tests {
         assert_eq!(pools(3).capacity().usable_free_bytes, 800);
         assert_eq!(pools(1).capacity().usable_free_bytes, 400);
         assert_eq!(pools(1).capacity_of(|set| set.pool == 1).usable_free_bytes, 600);
+    }
+
+    #[test]
+    fn pool_without_weight_adds_no_free_space() {
+        let view = cluster(&[(0, [(90, 10); 4]), (1, [(0, 300); 4])]);
+        assert_eq!(view.capacity().usable_free_bytes, 600);
+        assert_eq!(view.capacity_of(|set| set.pool == 0).usable_free_bytes, 20);
     }
 
     #[test]

@@ -27,14 +27,21 @@ pub fn join(me: usize, nodes: &[NodeSurvey], document: LayoutDocument) -> Bootst
     };
     let known: Vec<&str> = nodes.iter().filter(has).map(|node| node.url.as_str()).collect();
     let known = known.join(", ");
-    if document.layout.node(&nodes[me].url).is_none() {
-        return BootstrapStep::Call(format!(
-            "{known} has drives of cluster {cluster}, which this node is not a member of; start \
-             each node with the volumes and nodes of its own cluster; {BEGIN_ANEW}"
-        ));
+    let layout = &document.layout;
+    let index = layout.node(&nodes[me].url);
+    let is_in = |set: &SetLayout| set.drives.iter().any(|slot| Some(slot.node) == index);
+    if !layout.active_sets().any(is_in) {
+        return match layout.adding().filter(|pool| layout.pools[*pool].sets.iter().any(is_in)) {
+            Some(pool) => BootstrapStep::Wait(format!("pool {pool} is being formatted")),
+            None => BootstrapStep::Call(format!(
+                "{known} has drives of cluster {cluster}, which this node is not a member of; to \
+                 join it as a new pool, run `adminctl pool add`; otherwise start each node with \
+                 the volumes and nodes of its own cluster; {BEGIN_ANEW}"
+            )),
+        };
     }
     let sets: Vec<(usize, usize)> =
-        document.layout.sets().map(|set| there(nodes, &document.layout, set)).collect();
+        layout.active_sets().map(|set| there(nodes, layout, set)).collect();
     if is_begun || sets.iter().any(|(have, need)| have >= need) {
         return BootstrapStep::Open(document);
     }
@@ -157,6 +164,24 @@ mod tests {
         }
         let BootstrapStep::Call(why) = next_step(0, &all, &planned(2)) else { panic!("drawn in") };
         assert!(why.contains("not a member of") && !why.contains("wipe"), "{why}");
+    }
+
+    #[test]
+    fn node_of_a_new_pool_waits_until_it_is_formatted() {
+        let spec = parse_volumes(&["http://new:9000/d{1...2}".to_owned()]).expect("valid");
+        let joining = planned(1).with_pool(&spec[0], &SeededRandom::new(5)).expect("it fits");
+        let step = |layout: &Layout| {
+            let mut all = nodes(layout, [Some(true); NODES]);
+            let blank = SurveyedFolder { path: "/d1".to_owned(), found: FolderContents::Blank };
+            all.push(NodeSurvey { url: "http://new:9000".to_owned(), drives: Ok(vec![blank]) });
+            next_step(NODES, &all, &planned(2))
+        };
+        assert!(matches!(step(&joining), BootstrapStep::Wait(_)));
+        for outside in [planned(1), joining.with_retired(1).expect("it has no weight")] {
+            let BootstrapStep::Call(why) = step(&outside) else { panic!("it must wait") };
+            assert!(why.contains("adminctl pool add"), "{why}");
+        }
+        assert!(matches!(step(&joining.with_joined(1)), BootstrapStep::Open(_)));
     }
 
     /// Goal: after `adminctl set recover` the drives that are left are enough. Method: half of the drives given up.

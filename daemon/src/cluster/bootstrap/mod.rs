@@ -15,7 +15,7 @@ pub mod join;
 
 use std::collections::BTreeMap;
 
-use holdfast_placement::Layout;
+use holdfast_placement::{Layout, NamedVolumes, PoolSpec};
 use holdfast_types::ClusterId;
 
 use self::join::join;
@@ -58,16 +58,8 @@ pub enum BootstrapStep {
 /// takes its place.
 #[must_use]
 pub(crate) fn next_step(me: usize, nodes: &[NodeSurvey], fresh: &Layout) -> BootstrapStep {
-    let mine = std::slice::from_ref(&nodes[me]);
-    match (in_force(mine), in_force(nodes)) {
-        (Ok(None), Ok(None)) => {}
-        (Ok(None), Ok(Some(document))) => return join(me, nodes, document),
-        // The clusters of others disagree. This node has nothing to change.
-        (Ok(None), Err(failure)) => return BootstrapStep::Call(failure.line()),
-        (own, _) if is_open(mine) => return ask_others(me, nodes, own.ok().flatten()),
-        // A node's own drives are enough to know the cluster, so that it starts without its peers.
-        (Ok(Some(document)), _) => return BootstrapStep::Open(document),
-        (Err(failure), _) => return BootstrapStep::Refuse(failure),
+    if let Some(step) = existing_cluster(me, nodes) {
+        return step;
     }
     if let Some(failure) = unusable(&nodes[me]) {
         return BootstrapStep::Refuse(failure);
@@ -93,6 +85,33 @@ pub(crate) fn next_step(me: usize, nodes: &[NodeSurvey], fresh: &Layout) -> Boot
     }
     let earlier = proposals(nodes).find(|document| same_drives(&document.layout, fresh));
     BootstrapStep::Form(earlier.cloned().unwrap_or_else(|| LayoutDocument::of(fresh.clone())))
+}
+
+/// The next step of node `me`, if it or another node has formatted drives.
+pub(crate) fn existing_cluster(me: usize, nodes: &[NodeSurvey]) -> Option<BootstrapStep> {
+    let mine = std::slice::from_ref(&nodes[me]);
+    Some(match (in_force(mine), in_force(nodes)) {
+        (Ok(None), Ok(None)) => return None,
+        (Ok(None), Ok(Some(document))) => join(me, nodes, document),
+        // The clusters of others disagree. This node has nothing to change.
+        (Ok(None), Err(failure)) => BootstrapStep::Call(failure.line()),
+        (own, _) if is_open(mine) => ask_others(me, nodes, own.ok().flatten()),
+        // A node's own drives are enough to know the cluster, so that it starts without its peers.
+        (Ok(Some(document)), _) => BootstrapStep::Open(document),
+        (Err(failure), _) => BootstrapStep::Refuse(failure),
+    })
+}
+
+/// `document` with the pools, maps and addresses that the drives of other nodes know.
+pub(crate) fn with_news(document: LayoutDocument, nodes: &[NodeSurvey]) -> LayoutDocument {
+    drives(nodes).fold(document, |known, folder| match &folder.found {
+        FolderContents::Formatted { document: Some(other), .. }
+            if other.layout.cluster == known.layout.cluster && other.layout.needs_pool_level() =>
+        {
+            known.merged(other)
+        }
+        _ => known,
+    })
 }
 
 /// Decides for a node of whose drives too few are there to tell its cluster. One of them may be a used disk of another
@@ -245,32 +264,26 @@ fn other_volumes(nodes: &[NodeSurvey], fresh: &Layout) -> Option<FatalError> {
     ))
 }
 
-/// Checks that the named volumes, which `fresh` is planned for, fit the layout in force. Their paths may differ, for
-/// drives are known by their identity. There may not be more of them than the layout has, for nobody would take the
-/// others in.
+/// Compares the volumes to the layout in force, and logs the differences.
 ///
 /// # Errors
-/// [`FatalError`] when more drives are named than the layout has.
-pub fn check_volumes(fresh: &Layout, in_force: &Layout) -> Result<(), FatalError> {
-    let count = |layout: &Layout| layout.sets().map(|set| set.drives.len()).sum::<usize>();
-    let (named, has) = (count(fresh), count(in_force));
-    if named > has {
-        let failure = FatalError::new(
-            format!("cannot use {named} drives: the cluster was formatted with {has}"),
-            format!(
-                "drives cannot be added yet, so start the node with the volumes that the cluster \
-                 was formatted with, or use separate directories for another cluster; \
-                 {BEGIN_ANEW}"
-            ),
-        );
-        return Err(failure.in_setting("HOLDFAST_VOLUMES"));
-    }
-    if named < has {
+/// [`FatalError`] when an argument widens a pool, because nobody would take the extra drives in.
+pub fn check_volumes(volumes: &[PoolSpec], in_force: &Layout) -> Result<(), FatalError> {
+    let named = NamedVolumes::compare(volumes, in_force)?;
+    if named.unnamed_drives > 0 {
         tracing::warn!(
-            named,
-            has,
-            "the volumes list fewer drives than the cluster has, so the others are offline; list \
-             all drives in the volumes"
+            missing = named.unnamed_drives,
+            "the volumes list fewer drives than the cluster has; those of this node that are not \
+             listed are offline, so list all pools in the volumes"
+        );
+    }
+    for pool in named.retired_pools {
+        tracing::warn!("pool {pool} is retired; remove its argument from the volumes");
+    }
+    for pool in named.new_pools {
+        tracing::info!(
+            "{} is a new pool; it is added when most nodes list it, or by `adminctl pool add`",
+            pool.arguments().join(" ")
         );
     }
     Ok(())
@@ -395,24 +408,25 @@ mod tests {
         assert_eq!(step(0, &all), BootstrapStep::Form(LayoutDocument::of(layout(9))));
     }
 
-    /// Goal: volumes that grew are refused with a message that says so; others are not refused.
+    /// Goal: a widened pool is refused with a message that says so; other volumes are not refused.
     #[test]
-    fn more_drives_than_the_layout_has_are_refused() {
-        let planned = |volumes: &[&str]| {
+    fn widened_pool_is_refused() {
+        let named = |volumes: &[&str]| {
             let volumes: Vec<_> = volumes.iter().map(|&volume| volume.to_owned()).collect();
-            let pools = parse_volumes(&volumes).expect("valid");
-            Layout::plan(ClusterId(5), &pools, "http://me:1", &SeededRandom::new(1))
-                .expect("a layout")
+            parse_volumes(&volumes).expect("valid")
         };
-        let in_force = planned(&["/d{1...4}"]);
-        for grown in [&["/d{1...8}"][..], &["/d{1...5}"], &["/d{1...4}", "/e{1...4}"]] {
-            let failure = check_volumes(&planned(grown), &in_force).expect_err("refused");
-            assert!(failure.cause.contains("formatted with 4"), "{failure}");
-            assert!(failure.cure.contains("start the node with the volumes"), "{failure}");
-            assert!(!failure.cure.contains("wipe"), "nobody looked what is in it: {failure}");
+        let random = SeededRandom::new(1);
+        let in_force = Layout::plan(ClusterId(5), &named(&["/d{1...4}"]), "http://me:1", &random);
+        let in_force = in_force.expect("a layout");
+        for wider in ["/d{1...8}", "/d{1...5}"] {
+            let failure = check_volumes(&named(&[wider]), &in_force).expect_err("refused");
+            assert!(failure.cause.contains("pool 0, which cannot be widened"), "{failure}");
+            assert!(failure.cure.contains("append the new drives"), "{failure}");
         }
-        for fits in ["/d{1...4}", "/e{1...4}", "/d{1...3}"] {
-            assert_eq!(check_volumes(&planned(&[fits]), &in_force), Ok(()));
+        for fits in
+            [&["/d{1...4}"][..], &["/e{1...4}"], &["/d{1...3}"], &["/d{1...4}", "/e{1...4}"]]
+        {
+            assert_eq!(check_volumes(&named(fits), &in_force), Ok(()));
         }
     }
 

@@ -102,7 +102,8 @@ async fn of_peers(
     question: &NodeQuestion,
 ) -> impl Iterator<Item = MetricFamily> + use<> {
     let question = serde_json::to_string(question).expect("it is a plain value");
-    let answers = join_all(sources.peers.iter().map(|peer| of_peer(peer, question.clone())));
+    let peers = sources.peers.now();
+    let answers = join_all(peers.iter().map(|peer| of_peer(peer, question.clone())));
     answers.await.into_iter().flatten()
 }
 

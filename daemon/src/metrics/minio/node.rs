@@ -21,7 +21,8 @@ const HANG_POWER: usize = 22;
 /// Requests, traffic and the process: every node's in the answer for the cluster.
 pub fn families(sources: &MetricSources, measured: &Measured) -> Vec<MetricFamily> {
     let mut all = of_requests(&sources.activity);
-    let traffic = || sources.peers.iter().map(|peer| peer.traffic());
+    let peers = sources.peers.now();
+    let traffic = || peers.iter().map(|peer| peer.traffic());
     let received: u64 = traffic().map(PeerActivity::received_bytes).sum();
     let sent: u64 = traffic().map(PeerActivity::sent_bytes).sum();
     let process = &measured.process;

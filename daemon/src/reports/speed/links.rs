@@ -89,7 +89,7 @@ pub fn measure(parts: &NodeParts, node: &str, bounds: TestBounds) -> ReportStrea
             document(&link)
         }
     };
-    let mut peers = parts.sources.peers.clone();
+    let mut peers = parts.sources.peers.now();
     peers.sort_by(|one, other| authority_of(one.name()).cmp(authority_of(other.name())));
     stream::iter((0..).zip(in_turn(peers, parts.place()))).then(link).boxed()
 }

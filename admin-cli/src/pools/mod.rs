@@ -1,0 +1,178 @@
+//! `adminctl pool`: lists, adds, rebalances and decommissions pools.
+
+mod tables;
+
+use clap::{Args, Subcommand};
+use holdfast_types::{
+    amount::parse_bytes,
+    view::{ClusterView, PoolPlanView, PoolStatus, PoolsView},
+};
+
+use crate::{
+    client::{Client, ClientError},
+    confirm::is_confirmed,
+    tables::print,
+};
+
+#[derive(Subcommand)]
+pub(crate) enum PoolCommand {
+    /// List the pools with their state, size, usage and share of the objects.
+    List,
+    /// Show the progress of the move between pools, and anything that delays it.
+    Status,
+    /// Add a pool, and move its share of the objects to it.
+    ///
+    /// First start the new nodes with the cluster's volumes followed by the new argument. They
+    /// wait, and format nothing until this command runs. The other nodes need no restart.
+    Add {
+        /// The pool's volume argument in quotes, such as 'http://new{1...4}:9000/mnt/d{1...4}'.
+        #[arg(required = true)]
+        volumes: Vec<String>,
+        #[command(flatten)]
+        options: PlanOptions,
+    },
+    /// Move all objects off a pool, verify that it is empty, and retire it.
+    Decommission {
+        /// The pool's number from `pool list`, or its volume argument.
+        pool: String,
+        #[command(flatten)]
+        options: PlanOptions,
+    },
+    /// Weight the pools by their usable size, and move objects to match.
+    Rebalance {
+        /// Set a pool's weight instead. Other pools keep theirs, and automatic rebalancing stops.
+        #[arg(long = "weight", value_name = "POOL=WEIGHT")]
+        weights: Vec<String>,
+        #[command(flatten)]
+        options: PlanOptions,
+    },
+    /// Undo the command in progress. Objects that have moved are moved back.
+    Cancel {
+        #[command(flatten)]
+        options: PlanOptions,
+    },
+    /// Pause moves between pools, also across restarts.
+    Pause,
+    /// Resume paused moves.
+    Resume,
+    /// Limit the throughput of moves in the whole cluster, also across restarts.
+    Rate {
+        /// Object bytes per second, such as 50000000, 50M or 48MiB. Use 0 for no limit.
+        #[arg(value_parser = parse_bytes)]
+        bytes: u64,
+    },
+    /// Give up the unreadable object versions that block the move in progress.
+    AcceptLoss {
+        /// Do not ask for confirmation.
+        #[arg(long)]
+        yes: bool,
+    },
+    /// Retire an emptied pool although its final scan found keys, which are lost.
+    Discard {
+        /// The pool's number.
+        pool: String,
+        /// Do not ask for confirmation.
+        #[arg(long)]
+        yes: bool,
+    },
+}
+
+/// The options of the commands that show a plan first.
+#[derive(Args)]
+pub(crate) struct PlanOptions {
+    /// Show the plan, and change nothing.
+    #[arg(long)]
+    dry_run: bool,
+    /// Allow a pool to end up more than 90% full, or a new pool to survive fewer failures.
+    #[arg(long)]
+    force: bool,
+    /// Do not ask for confirmation.
+    #[arg(long)]
+    yes: bool,
+}
+
+pub(crate) async fn run(
+    client: &Client,
+    command: &PoolCommand,
+    json: bool,
+) -> Result<String, ClientError> {
+    let plan = async |name: &str, query: &[(&str, &str)], options: &PlanOptions| {
+        plan_and_start(client, &format!("/_admin/v1/pool/{name}"), query, options, json).await
+    };
+    match command {
+        PoolCommand::List => list(client, json).await,
+        PoolCommand::Status => {
+            let view: PoolsView = client.view("/_admin/v1/pools").await?;
+            print(json, &view, || tables::status(&view))
+        }
+        PoolCommand::Add { volumes, options } => {
+            plan("add", &[("volumes", &volumes.join("\n"))], options).await
+        }
+        PoolCommand::Decommission { pool, options } => {
+            plan("decommission", &[("pool", pool)], options).await
+        }
+        PoolCommand::Rebalance { weights, options } => {
+            plan("rebalance", &[("weights", &weights.join(","))], options).await
+        }
+        PoolCommand::Cancel { options } => plan("cancel", &[], options).await,
+        PoolCommand::Pause => client.post("/_admin/v1/pool/pause", &[]).await,
+        PoolCommand::Resume => client.post("/_admin/v1/pool/resume", &[]).await,
+        PoolCommand::Rate { bytes } => {
+            client.post("/_admin/v1/pool/rate", &[("bytes", &bytes.to_string())]).await
+        }
+        PoolCommand::AcceptLoss { yes } => {
+            confirm("Object versions that cannot be read now will be lost for good.", *yes)?;
+            client.post("/_admin/v1/pool/accept-loss", &[]).await
+        }
+        PoolCommand::Discard { pool, yes } => {
+            confirm("The keys that `adminctl pool status` names will be lost for good.", *yes)?;
+            client.post("/_admin/v1/pool/discard", &[("pool", pool)]).await
+        }
+    }
+}
+
+async fn list(client: &Client, json: bool) -> Result<String, ClientError> {
+    let pools = match client.view::<PoolsView>("/_admin/v1/pools").await {
+        Ok(view) => view.pools,
+        // A node of an older release.
+        Err(ClientError::Refused { code, .. }) if code == "NotImplemented" => {
+            let view: ClusterView = client.view("/_admin/v1/cluster").await?;
+            view.pools
+                .into_iter()
+                .map(|pool| PoolStatus { pool, ..PoolStatus::default() })
+                .collect()
+        }
+        Err(error) => return Err(error),
+    };
+    print(json, &pools, || tables::pools(&pools))
+}
+
+/// Shows the plan of a command, and starts the command once it is confirmed.
+async fn plan_and_start(
+    client: &Client,
+    path: &str,
+    query: &[(&str, &str)],
+    options: &PlanOptions,
+    json: bool,
+) -> Result<String, ClientError> {
+    let send = async |dry_run: &'static str| -> Result<PoolPlanView, ClientError> {
+        let mut query = query.to_vec();
+        query.extend([
+            ("dry-run", dry_run),
+            ("force", if options.force { "true" } else { "false" }),
+        ]);
+        Ok(serde_json::from_str(&client.post(path, &query).await?)?)
+    };
+    let plan = send("true").await?;
+    if options.dry_run || !plan.has_effect {
+        return print(json, &plan, || tables::plan(&plan));
+    }
+    confirm(&tables::plan(&plan), options.yes)?;
+    let plan = send("false").await?;
+    print(json, &plan, || "started; `adminctl pool status` shows the progress".to_owned())
+}
+
+fn confirm(effect: &str, yes: bool) -> Result<(), ClientError> {
+    eprintln!("{effect}");
+    if yes || is_confirmed() { Ok(()) } else { Err(ClientError::NotConfirmed) }
+}

@@ -1,0 +1,57 @@
+//! [`PoolControl`]: adding, emptying and rebalancing pools.
+
+use async_trait::async_trait;
+use holdfast_engine::StoreError;
+use holdfast_types::view::{PoolPlanView, PoolsView};
+
+/// A command that changes where objects are stored. It replaces the command in progress.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum PoolCommand {
+    /// Adds the pool that these volume arguments name.
+    Add(Vec<String>),
+    /// Empties and retires a pool, which is named by its index or its volume argument.
+    Decommission(String),
+    /// Sets the weights of these pools, or those of all pools by size if there are none.
+    Rebalance(Vec<(usize, u64)>),
+    /// Undoes the command in progress.
+    Cancel,
+}
+
+/// How a [`PoolCommand`] is carried out.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct CommandOptions {
+    /// Only plans the command.
+    pub dry_run: bool,
+    /// Accepts a weaker pool, and pools that end up more than 90% full.
+    pub force: bool,
+}
+
+/// A change to the move that is in progress.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum MoveControl {
+    /// Pauses or resumes moves.
+    Pause(bool),
+    /// Limits moves to this many bytes per second in the whole cluster; 0 removes the limit.
+    Rate(u64),
+    /// Gives up the versions that cannot be read and so cannot be moved.
+    AcceptLoss,
+    /// Retires an emptied pool although its final scan found keys.
+    Discard(String),
+}
+
+/// The pools of a cluster. The daemon implements it, because it formats drives on other nodes.
+#[async_trait]
+pub trait PoolControl: Send + Sync + 'static {
+    /// The pools and the move. This responds however degraded the cluster is.
+    async fn view(&self) -> PoolsView;
+
+    /// Plans a command, and starts it unless it is a dry run.
+    async fn command(
+        &self,
+        command: PoolCommand,
+        options: CommandOptions,
+    ) -> Result<PoolPlanView, StoreError>;
+
+    /// Changes the move, and returns one line on what was done.
+    async fn control(&self, control: MoveControl) -> Result<String, StoreError>;
+}

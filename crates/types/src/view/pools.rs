@@ -1,0 +1,121 @@
+//! The pools of a cluster, the move between them, and the plan of a pool command.
+
+use serde::{Deserialize, Serialize};
+
+use super::PoolView;
+use crate::moves::MoveStatus;
+
+/// All pools, and the last command that changed their weights.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PoolsView {
+    /// The pools in layout order, including retired ones.
+    pub pools: Vec<PoolStatus>,
+    /// `add`, `decommission`, `rebalance` or `cancel`; empty if there never was a command.
+    pub command: String,
+    /// Whether that command has not finished.
+    pub in_progress: bool,
+    /// The estimate of the object bytes that the command moves.
+    pub planned_bytes: u64,
+    /// The time left at the recent rate; `None` while nothing moves.
+    pub seconds_left: Option<u64>,
+    /// The move's counters and settings.
+    pub progress: MoveStatus,
+    /// Everything that delays a command, one sentence each.
+    pub obstacles: Vec<String>,
+}
+
+/// A pool and its part in the current move.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PoolStatus {
+    /// Its size. The space is 0 while it is joining or retired.
+    #[serde(flatten)]
+    pub pool: PoolView,
+    /// What it is doing.
+    pub state: PoolPhase,
+    /// Its volume argument; empty if the node that was asked does not know it.
+    pub argument: String,
+    /// Its share of the stored bytes, from 0 to 1.
+    pub share_now: f64,
+    /// Its share of the keys when the move has finished, from 0 to 1.
+    pub share_goal: f64,
+    /// For a retired pool, the versions that were compared while it was emptied.
+    pub compared_versions: u64,
+}
+
+/// What a pool is doing.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum PoolPhase {
+    /// Its drives are being formatted.
+    Joining,
+    /// It stores its share of the objects.
+    #[default]
+    Active,
+    /// Objects are moving to it.
+    Filling,
+    /// All objects are moving away from it.
+    Draining,
+    /// It has no weight and no objects, but is still part of the cluster.
+    Empty,
+    /// Its nodes may be switched off.
+    Retired,
+}
+
+impl PoolPhase {
+    /// Every phase.
+    pub const ALL: [Self; 6] =
+        [Self::Joining, Self::Active, Self::Filling, Self::Draining, Self::Empty, Self::Retired];
+
+    /// The name in tables, JSON and metrics.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Joining => "joining",
+            Self::Active => "active",
+            Self::Filling => "filling",
+            Self::Draining => "draining",
+            Self::Empty => "empty",
+            Self::Retired => "retired",
+        }
+    }
+}
+
+/// What a pool command does.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PoolPlanView {
+    /// The plan in one line.
+    pub summary: String,
+    /// Whether the command changes anything.
+    pub has_effect: bool,
+    /// The estimate of the object bytes to move.
+    pub planned_bytes: u64,
+    /// The pools that are not retired.
+    pub pools: Vec<PlannedPool>,
+}
+
+/// A pool before and after a command. Bytes exclude parity.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PlannedPool {
+    /// Its index in the layout.
+    pub index: u32,
+    /// The bytes that it can hold.
+    pub usable_bytes: u64,
+    /// The bytes that it holds now.
+    pub stored_bytes: u64,
+    /// The bytes that it will hold.
+    pub final_bytes: u64,
+    /// Its share of the keys afterwards, from 0 to 1.
+    pub share_goal: f64,
+}
+
+impl PoolView {
+    /// The approximate size of the pool's objects and parts, without parity.
+    #[must_use]
+    pub const fn stored_bytes(&self) -> u64 {
+        self.usable_bytes.saturating_sub(self.usable_free_bytes)
+    }
+}

@@ -1,0 +1,125 @@
+//! Lets a node change its address. Its drives show which of the layout's nodes it is.
+//!
+//! A node enters only its own address. The others learn it from the layout on its drives, which
+//! they read through the addresses in their volumes, or from the layout register.
+
+use holdfast_placement::{Layout, endpoint::authority_of};
+use holdfast_types::{ClusterLevel, DriveId, NodeIndex};
+
+use crate::{
+    cluster::{
+        bootstrap::{NodeSurvey, drives},
+        layout_discovery::{LocalStartup, StartupNode},
+        layout_document::LayoutDocument,
+        peers::Peers,
+    },
+    drives::folder_contents::{FolderContents, SurveyedFolder},
+    failure::FatalError,
+};
+
+/// The layout with this node at the address that its volumes give it. `named` are all nodes of the
+/// volumes, and `own` is the survey of this one.
+///
+/// # Errors
+/// [`FatalError`] when the node has moved and must not.
+pub(crate) async fn enter_own(
+    document: LayoutDocument,
+    named: &[String],
+    own: &NodeSurvey,
+    startup: &LocalStartup,
+    peers: &Peers,
+) -> Result<LayoutDocument, FatalError> {
+    let layout = &document.layout;
+    let Some(node) = moved_node(layout, named, own) else { return Ok(document) };
+    let (old, new) = (&layout.nodes[node.get()].url, &own.url);
+    let refused = |cause: &str, cure: &str| {
+        FatalError::new(format!("cannot move this node from {old} to {new}: {cause}"), cure)
+            .in_setting("HOLDFAST_VOLUMES")
+    };
+    // A single node has no peers that could be older, or have a copy of its drives.
+    if layout.nodes.len() > 1 {
+        startup.level.read_drives(startup.folders.paths().to_vec(), layout.cluster).await;
+        if startup.level.level.get() < ClusterLevel::POOLS {
+            return Err(refused(
+                "the cluster level is too low",
+                "start all nodes at their old addresses, and run `adminctl level raise` first",
+            ));
+        }
+        // A machine with several addresses responds at the old one, too, with its new name.
+        let there = StartupNode::Peer(peers.probe(old)).inventory().await;
+        let has_copy = |folder: &SurveyedFolder| {
+            drive_of(folder, layout).is_some_and(|drive| own_drives(layout, own).contains(&drive))
+        };
+        if there.is_ok_and(|there| there.url != *new && there.folders.iter().any(has_copy)) {
+            return Err(refused(
+                "a node with the same drives still runs there",
+                "never use a copy of a drive; stop one of the two nodes",
+            ));
+        }
+    }
+    tracing::info!("this node moved from {old} to {new}");
+    Ok(LayoutDocument::of(layout.with_address(node, new)?))
+}
+
+/// The node that this one was: the volumes no longer name it, and most of its drives are here.
+fn moved_node(layout: &Layout, named: &[String], own: &NodeSurvey) -> Option<NodeIndex> {
+    // Volumes without hosts say nothing about the address.
+    if named.is_empty() || layout.node(&own.url).is_some() {
+        return None;
+    }
+    let here = own_drives(layout, own);
+    let is_named = |url: &str| named.iter().any(|it| authority_of(it) == authority_of(url));
+    let is_mostly_here = |node: &NodeIndex| {
+        let pools = layout.unretired_pools();
+        let slots: Vec<_> = pools.flat_map(|it| it.slots()).filter(|it| it.node == *node).collect();
+        2 * slots.iter().filter(|slot| here.contains(&slot.drive)).count() > slots.len()
+    };
+    let vacated = (0..).zip(&layout.nodes).filter(|(_, node)| !is_named(&node.url));
+    vacated.map(|(index, _)| NodeIndex(index)).find(is_mostly_here)
+}
+
+fn own_drives(layout: &Layout, own: &NodeSurvey) -> Vec<DriveId> {
+    drives(std::slice::from_ref(own)).filter_map(|folder| drive_of(folder, layout)).collect()
+}
+
+fn drive_of(folder: &SurveyedFolder, layout: &Layout) -> Option<DriveId> {
+    match folder.found {
+        FolderContents::Formatted { drive, cluster, .. } if cluster == layout.cluster => {
+            Some(drive)
+        }
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_placement::parse_volumes;
+    use holdfast_types::{ClusterId, seam::SeededRandom};
+
+    use super::*;
+
+    #[test]
+    fn node_is_recognized_by_most_of_its_drives() {
+        let pools = parse_volumes(&["http://n{1...2}/d{1...4}".to_owned()]).expect("valid");
+        let layout = Layout::plan(ClusterId(7), &pools, "", &SeededRandom::new(1)).expect("fits");
+        let moved = |hosts: [&str; 2], drives: usize| {
+            let slots = layout.pools[0].slots().filter(|slot| slot.node == NodeIndex(1));
+            let folders = slots.take(drives).map(|slot| SurveyedFolder {
+                path: slot.path.clone(),
+                found: FolderContents::Formatted {
+                    drive: slot.drive,
+                    cluster: layout.cluster,
+                    document: None,
+                },
+            });
+            let named = hosts.map(|host| format!("http://{host}:9000"));
+            let own = NodeSurvey { url: named[1].clone(), drives: Ok(folders.collect()) };
+            moved_node(&layout, &named, &own)
+        };
+        assert_eq!(moved(["m1", "m2"], 4), Some(NodeIndex(1)));
+        assert_eq!(moved(["n1", "m2"], 3), Some(NodeIndex(1)));
+        assert_eq!(moved(["m1", "m2"], 2), None, "half of its drives are not enough");
+        assert_eq!(moved(["n1", "n2"], 4), None, "it has not moved");
+        assert_eq!(moved(["n2", "m2"], 4), None, "its old address is still named");
+    }
+}

@@ -1,0 +1,139 @@
+//! The nodes of the layout as this process reaches them, and whether enough of them are online.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use holdfast_admin::reports::cluster::PeerList;
+use holdfast_drive_api::{
+    node::Node,
+    traced::{Side, Traced},
+};
+use holdfast_fabric::RemoteNode;
+use holdfast_placement::{Layout, NodeSpec, Pool};
+use holdfast_types::{NodeIndex, Quorum};
+use parking_lot::Mutex;
+
+use crate::cluster::{bootstrap::NodeSurvey, node_link::NodeLink, peers::Peers};
+
+/// The nodes of a layout. They change while the process runs.
+pub(crate) struct ClusterNodes {
+    /// The links by URL.
+    pub peers: Arc<Peers>,
+    /// The other nodes that have drives in a pool that is not retired.
+    pub others: PeerList,
+    local: Option<(NodeIndex, Arc<dyn Node>)>,
+    links: Mutex<BTreeMap<NodeIndex, Arc<NodeLink>>>,
+}
+
+impl ClusterNodes {
+    /// `local` is this process, and the others are reached through `peers`.
+    pub fn new(
+        peers: Arc<Peers>,
+        others: PeerList,
+        local: Option<(NodeIndex, Arc<dyn Node>)>,
+    ) -> Self {
+        Self { peers, others, local, links: Mutex::default() }
+    }
+
+    /// This process's index, unless it has no drives.
+    pub fn me(&self) -> Option<NodeIndex> {
+        self.local.as_ref().map(|(index, _)| *index)
+    }
+
+    /// The drives of a node, wherever it moves later.
+    pub fn connect(&self, index: NodeIndex, spec: &NodeSpec) -> Arc<dyn Node> {
+        if let Some((_, local)) = self.local.as_ref().filter(|(me, _)| *me == index) {
+            return local.clone();
+        }
+        let start = || Arc::new(NodeLink::new(self.peers.reach(&spec.url)));
+        let link = self.links.lock().entry(index).or_insert_with(start).clone();
+        Traced::new(link, Side::Remote)
+    }
+
+    /// Updates the addresses and the list of other nodes. `sets` has the node that each drive is on
+    /// now, which may be a node of a retired pool.
+    pub fn follow(&self, layout: &Layout, sets: &[Vec<NodeIndex>]) {
+        for (index, link) in self.links.lock().iter() {
+            if let Some(spec) = layout.nodes.get(index.get()) {
+                link.switch_to(self.peers.reach(&spec.url));
+            }
+        }
+        self.others.set(others_in(layout, sets, self.me(), &self.peers));
+    }
+
+    /// Whether a node is this process or connected to it.
+    pub fn is_up(&self, node: NodeIndex) -> bool {
+        let is_connected = || self.links.lock().get(&node).is_some_and(|it| it.current().is_up());
+        self.me() == Some(node) || is_connected()
+    }
+
+    /// The other nodes without their drives, and why those that are away are.
+    #[must_use]
+    pub fn reached(&self) -> Vec<NodeSurvey> {
+        let one = |peer: &Arc<RemoteNode>| {
+            let away = || peer.why_down().unwrap_or_else(|| "still connecting".to_owned());
+            let drives = if peer.is_up() { Ok(Vec::new()) } else { Err(away()) };
+            NodeSurvey { url: peer.name().to_owned(), drives }
+        };
+        self.others.now().iter().map(one).collect()
+    }
+
+    /// What the process still waits for; `None` when every set has the drives that a write needs.
+    /// `sets` has the node of each drive, by set.
+    #[must_use]
+    pub fn missing(&self, sets: &[Vec<NodeIndex>]) -> Option<String> {
+        let last = sets.iter().flatten().max()?;
+        let up: Vec<bool> = (0..=last.0).map(|node| self.is_up(NodeIndex(node))).collect();
+        let short = sets_short(sets, &up)?;
+        let away = self.others.now().into_iter().filter(|peer| !peer.is_up());
+        let away: Vec<_> = away
+            .map(|peer| format!("{} ({})", peer.name(), peer.why_down().unwrap_or_default()))
+            .collect();
+        Some(format!("{short}; unreachable: {}", away.join(", ")))
+    }
+}
+
+/// The nodes except `me` that are in `sets` or have a slot in a pool that is not retired.
+pub(crate) fn others_in(
+    layout: &Layout,
+    sets: &[Vec<NodeIndex>],
+    me: Option<NodeIndex>,
+    peers: &Peers,
+) -> Vec<Arc<RemoteNode>> {
+    let planned = layout.unretired_pools().flat_map(Pool::slots).map(|slot| slot.node);
+    let in_use: BTreeSet<_> = planned.chain(sets.iter().flatten().copied()).collect();
+    let others = in_use.into_iter().filter(|node| Some(*node) != me);
+    others.filter_map(|node| layout.nodes.get(node.get())).map(|it| peers.reach(&it.url)).collect()
+}
+
+/// The first set that cannot take writes with the nodes that are `up`.
+fn sets_short(sets: &[Vec<NodeIndex>], up: &[bool]) -> Option<String> {
+    // The sets of joining and retired pools have no drives here.
+    sets.iter().enumerate().filter(|(_, drives)| !drives.is_empty()).find_map(|(index, drives)| {
+        let need = usize::from(Quorum::of(drives.len() as u8).write());
+        let have = drives.iter().filter(|node| up.get(node.get()) == Some(&true)).count();
+        (have < need)
+            .then(|| format!("set {index} has {have} of the {need} drives that writes need"))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Goal: readiness follows the write quorum and the actual places of drives. Method: 4 nodes x 4 drives, one set of
+    /// 16 that writes with 12; then the drives of two nodes in the other two.
+    #[test]
+    fn a_cluster_is_short_when_two_of_four_nodes_are_away() {
+        let planned = vec![(0..16).map(|n| NodeIndex(n % 4)).collect()];
+        assert_eq!(sets_short(&planned, &[true, true, true, true]), None);
+        assert_eq!(sets_short(&planned, &[true, false, true, true]), None);
+        let short = sets_short(&planned, &[true, false, false, true]).expect("short");
+        assert!(short.contains("8 of the 12"), "{short}");
+        let moved = vec![(0..16).map(|n| NodeIndex(3 * (n % 2))).collect()];
+        assert_eq!(sets_short(&moved, &[true, false, false, true]), None);
+        assert_eq!(sets_short(&[Vec::new()], &[false; 4]), None, "a retired set needs no drives");
+    }
+}

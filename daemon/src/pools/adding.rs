@@ -1,0 +1,240 @@
+//! Adds a pool in steps that any node can repeat.
+//!
+//! ```text
+//! 1 every new directory keeps the proposal     crash: nothing is formatted; run the command again
+//! 2 the layout takes the pool as joining       crash: the upkeep goes on from here
+//! 3 its drives are formatted and opened        crash: repeated for the drives that are not
+//! 4 the pool becomes active                    crash: the upkeep goes on from here
+//! 5 a new map gives it a weight by its size
+//! ```
+
+use std::{collections::BTreeMap, time::Duration};
+
+use futures::future::join_all;
+use holdfast_admin::CommandOptions;
+use holdfast_drive_api::{DriveRequest, MemberRequest};
+use holdfast_engine::StoreError;
+use holdfast_placement::{
+    DriveSlot, Layout, NamedVolumes, Pool, PoolChange, PoolSpace, PoolSpec, PoolState, Scheme,
+    parse_volumes,
+};
+use holdfast_types::{NodeIndex, Quorum, amount::show_bytes, view::PoolPlanView};
+
+use super::{PoolManager, invalid, refused, view::plan_view};
+use crate::cluster::{layout_discovery::NodeInventory, layout_document::LayoutDocument};
+
+/// A new drive has this long to show that it is open.
+const SERVING_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A refusal names this many problems, and counts the others.
+const PROBLEMS_SHOWN: usize = 3;
+
+impl PoolManager {
+    /// Checks a new pool, and takes steps 1 and 2 unless it is a dry run.
+    pub(super) async fn add(
+        &self,
+        layout: &Layout,
+        spec: &PoolSpec,
+        options: CommandOptions,
+    ) -> Result<PoolPlanView, StoreError> {
+        self.check_form(spec)?;
+        let joining = layout.with_pool(spec, self.random.as_ref()).map_err(invalid)?;
+        let pool = layout.pools.len();
+        let usable_bytes = self.measure(&joining, pool).await?;
+        let mut spaces = self.spaces(layout).await;
+        spaces.push(PoolSpace { usable_bytes, ..PoolSpace::default() });
+        let joined = joining.with_joined(pool);
+        let plan = PoolChange::Add(pool).plan(&joined, &spaces).map_err(refused)?;
+        plan.check(&joined, &spaces, options.force).map_err(refused)?;
+        let summary = format!(
+            "pool {pool}: {}, {} usable; about {} will move to it",
+            shape(&joined.pools[pool]),
+            show_bytes(usable_bytes),
+            show_bytes(plan.final_bytes[pool])
+        );
+        if !options.dry_run {
+            self.format(&joining, pool, false).await.map_err(cannot_add)?;
+            self.store(layout, &joining).await?;
+            tracing::info!("adding {summary}");
+        }
+        Ok(plan_view(&joined, &spaces, &plan, summary))
+    }
+
+    /// Takes the next of steps 3 to 5.
+    pub(super) async fn continue_adding(
+        &self,
+        layout: &Layout,
+        pool: usize,
+    ) -> Result<(), StoreError> {
+        if layout.pools[pool].state == PoolState::Active {
+            // The plan was checked before step 1. Now the pool is measured like the others.
+            let plan = PoolChange::Add(pool).plan(layout, &self.spaces(layout).await);
+            let next = layout.with_goal(plan.map_err(refused)?.map).map_err(invalid)?;
+            self.store(layout, &next).await?;
+            tracing::info!(pool, map = %next.goal(), "the new pool receives its share of the objects");
+            return Ok(());
+        }
+        // An active pool counts for every node's readiness, so its drives must be open first.
+        if self.closed_drives(layout, pool).await.is_some() {
+            return self.format(layout, pool, true).await.map_err(cannot_add);
+        }
+        self.store(layout, &layout.with_joined(pool)).await
+    }
+
+    /// Adds a pool that was appended to the volumes, once more than half of the nodes list it.
+    /// The first of those nodes does it.
+    pub(super) async fn add_appended(&self, spec: &PoolSpec) -> Result<(), StoreError> {
+        let layout = self.read_layout().await?;
+        let lists_it = |inventory: &NodeInventory| {
+            let volumes = parse_volumes(&inventory.arguments).ok()?;
+            let named = NamedVolumes::compare(&volumes, &layout).ok()?;
+            named.new_pools.into_iter().find(|theirs| theirs.endpoints == spec.endpoints)
+        };
+        let members = by_node(layout.active_sets().flat_map(|set| &set.drives));
+        let inventories = self.inventories(&layout, &members).await;
+        let listing = members.keys().zip(&inventories);
+        let listing = listing.filter(|(_, reply)| reply.as_ref().ok().and_then(lists_it).is_some());
+        let listing: Vec<NodeIndex> = listing.map(|(node, _)| *node).collect();
+        if 2 * listing.len() <= members.len() {
+            return Err(refused(format!(
+                "{} is in the volumes of {} of {} nodes; restart more than half of them with it, \
+                 or run `adminctl pool add`",
+                spec.arguments().join(" "),
+                listing.len(),
+                members.len()
+            )));
+        }
+        let dry_run = listing.first().copied() != self.nodes.me();
+        self.add(&layout, spec, CommandOptions { dry_run, force: false }).await.map(drop)
+    }
+
+    /// The drives of a joining pool that are not open; `None` when all are.
+    pub(super) async fn closed_drives(&self, layout: &Layout, pool: usize) -> Option<String> {
+        let ask = |(node, slots): (NodeIndex, Vec<DriveSlot>)| async move {
+            let spec = &layout.nodes[node.get()];
+            let request = DriveRequest::Member(MemberRequest::Membership);
+            let batch = slots.iter().map(|slot| (slot.drive, request.clone())).collect();
+            let replies = self.nodes.connect(node, spec).call(SERVING_TIMEOUT, batch).await;
+            let closed = slots.iter().zip(replies).filter(|(_, reply)| reply.is_err());
+            closed.map(|(slot, _)| format!("{}{}", spec.url, slot.path)).collect::<Vec<_>>()
+        };
+        let closed = join_all(by_node(layout.pools[pool].slots()).into_iter().map(ask)).await;
+        shorten(closed.concat(), ", ")
+    }
+
+    /// Refuses an argument that does not fit the way in which the cluster's nodes are named.
+    fn check_form(&self, spec: &PoolSpec) -> Result<(), StoreError> {
+        let has_hosts = |spec: &PoolSpec| spec.endpoints.iter().all(|drive| drive.node.is_some());
+        let is_alone = !self.volumes.iter().all(has_hosts);
+        let url = spec.endpoints.first().and_then(|drive| drive.node.as_deref());
+        match url {
+            Some(_) if is_alone => Err(refused(
+                "this node's volumes have no host, so other nodes cannot reach it; restart it with \
+                 a cluster secret and its directories written as http://HOST:PORT/PATH",
+            )),
+            Some(url) if Scheme::of_url(url) != Some(self.scheme) => Err(refused(format!(
+                "the cluster uses {}://, but {url} does not",
+                self.scheme.name()
+            ))),
+            None if !is_alone => Err(refused("write the pool's drives as http://HOST:PORT/PATH")),
+            None if spec.endpoints.iter().any(|drive| !drive.path.starts_with('/')) => {
+                Err(refused("write the pool's directories as absolute paths"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// The usable bytes of a proposed pool, if all its nodes are waiting with empty drives.
+    async fn measure(&self, joining: &Layout, pool: usize) -> Result<u64, StoreError> {
+        let nodes = by_node(joining.pools[pool].slots());
+        let mut problems = Vec::new();
+        let mut sizes = BTreeMap::new();
+        for ((node, slots), reply) in nodes.iter().zip(self.inventories(joining, &nodes).await) {
+            let url = &joining.nodes[node.get()].url;
+            match reply {
+                Ok(inventory) => {
+                    problems.extend(formatting_obstacle(url, slots, &inventory));
+                    sizes.insert(*node, inventory.usable_bytes);
+                }
+                Err(why) => problems.push(format!(
+                    "{url} is unreachable ({why}); start it with the cluster's secret, the \
+                     cluster's volumes and the new argument"
+                )),
+            }
+        }
+        if let Some(problems) = shorten(problems, ". ") {
+            return Err(cannot_add(problems));
+        }
+        let size_of = |slot: &DriveSlot| sizes.get(&slot.node)?.get(&slot.path).copied();
+        let usable = joining.pools[pool].usable_bytes(size_of);
+        usable.ok_or_else(|| cannot_add("not all of its drives report their size".to_owned()))
+    }
+
+    async fn inventories(
+        &self,
+        layout: &Layout,
+        nodes: &BTreeMap<NodeIndex, Vec<DriveSlot>>,
+    ) -> Vec<Result<NodeInventory, String>> {
+        let nodes: Vec<_> = nodes.keys().map(|node| self.reach(layout, *node)).collect();
+        join_all(nodes.iter().map(|node| node.inventory())).await
+    }
+
+    /// Step 1 on all nodes of a pool, and step 3 if the layout `is_stored`.
+    async fn format(&self, layout: &Layout, pool: usize, is_stored: bool) -> Result<(), String> {
+        let document = &LayoutDocument::of(layout.clone());
+        let format = |index: NodeIndex| async move {
+            let node = self.reach(layout, index);
+            let mut done = node.propose(document).await;
+            if is_stored && done.is_ok() {
+                done = node.commit(document).await;
+            }
+            done.err().map(|why| format!("{}: {why}", layout.nodes[index.get()].url))
+        };
+        let failures = join_all(by_node(layout.pools[pool].slots()).into_keys().map(format)).await;
+        shorten(failures.into_iter().flatten().collect(), ". ").map_or(Ok(()), Err)
+    }
+}
+
+fn by_node<'a>(slots: impl Iterator<Item = &'a DriveSlot>) -> BTreeMap<NodeIndex, Vec<DriveSlot>> {
+    let mut nodes = BTreeMap::<NodeIndex, Vec<DriveSlot>>::new();
+    for slot in slots {
+        nodes.entry(slot.node).or_default().push(slot.clone());
+    }
+    nodes
+}
+
+/// The first reason why the node at `url` cannot format these slots.
+fn formatting_obstacle(url: &str, slots: &[DriveSlot], node: &NodeInventory) -> Option<String> {
+    if node.url != url && !node.arguments.iter().all(|argument| argument.starts_with('/')) {
+        return Some(format!("{url} calls itself {}; use the same name everywhere", node.url));
+    }
+    slots.iter().find_map(|DriveSlot { path, .. }| {
+        match node.folders.iter().find(|folder| folder.path == *path) {
+            Some(folder) => Some(format!("{url}{}", folder.formatting_obstacle()?)),
+            None => Some(format!(
+                "{url}{path} is not in that node's volumes; correct the argument, or restart the \
+                 node with it"
+            )),
+        }
+    })
+}
+
+/// For example, `4 sets of 12 + 4 drives`.
+fn shape(pool: &Pool) -> String {
+    let quorum = Quorum::of(pool.sets[0].drives.len() as u8);
+    let sets = if pool.sets.len() == 1 { "set" } else { "sets" };
+    format!("{} {sets} of {} + {} drives", pool.sets.len(), quorum.data(), quorum.parity())
+}
+
+/// The first few items, and the number of the others; `None` if there are no items.
+fn shorten(mut items: Vec<String>, separator: &str) -> Option<String> {
+    if items.len() > PROBLEMS_SHOWN + 1 {
+        let more = items.split_off(PROBLEMS_SHOWN).len();
+        items.push(format!("and {more} more"));
+    }
+    (!items.is_empty()).then(|| items.join(separator))
+}
+
+fn cannot_add(why: String) -> StoreError {
+    refused(format!("cannot add the pool: {why}"))
+}

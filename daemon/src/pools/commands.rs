@@ -1,0 +1,180 @@
+//! Operators' commands. Each is planned on the current layout, and stores a new map.
+
+use async_trait::async_trait;
+use holdfast_admin::{CommandOptions, MoveControl, PoolCommand, PoolControl};
+use holdfast_engine::{ObjectStore as _, StoreError};
+use holdfast_placement::{
+    Layout, Map, Plan, PlanError, PoolChange, PoolSpace, PoolState, parse_volumes,
+};
+use holdfast_types::{
+    ClusterLevel,
+    amount::show_bytes,
+    view::{PoolPlanView, PoolsView},
+};
+
+use super::{
+    PoolManager, invalid, refused,
+    view::{is_in_progress, plan_view},
+};
+
+/// A rebalance that changes no pool's share by this much is not worth scanning all buckets.
+const SHARE_CHANGE_MIN: f64 = 0.001;
+
+#[async_trait]
+impl PoolControl for PoolManager {
+    async fn view(&self) -> PoolsView {
+        self.describe().await
+    }
+
+    async fn command(
+        &self,
+        command: PoolCommand,
+        options: CommandOptions,
+    ) -> Result<PoolPlanView, StoreError> {
+        let layout = self.read_layout().await?;
+        if let Some(pool) = layout.adding() {
+            return match command {
+                PoolCommand::Cancel => self.cancel_adding(&layout, pool, options).await,
+                _ => Err(refused(format!(
+                    "pool {pool} is still being added; wait for it, or run `adminctl pool cancel`"
+                ))),
+            };
+        }
+        let change = match command {
+            PoolCommand::Add(arguments) => {
+                let specs = parse_volumes(&arguments).map_err(invalid)?;
+                let [spec] = &specs[..] else { return Err(refused("add one pool at a time")) };
+                return self.add(&layout, spec, options).await;
+            }
+            PoolCommand::Decommission(name) => PoolChange::Decommission(find_pool(&layout, &name)?),
+            PoolCommand::Rebalance(weights) if weights.is_empty() => PoolChange::Rebalance,
+            PoolCommand::Rebalance(weights) => PoolChange::Weights(weights),
+            PoolCommand::Cancel if is_in_progress(&layout, &self.engine.moves.status().await?) => {
+                PoolChange::Cancel
+            }
+            PoolCommand::Cancel => return Err(refused(PlanError::NothingToCancel)),
+        };
+        self.reweigh(&layout, &change, options).await
+    }
+
+    async fn control(&self, control: MoveControl) -> Result<String, StoreError> {
+        let layout = self.read_layout().await?;
+        let moves = &self.engine.moves;
+        Ok(match control {
+            MoveControl::Pause(paused) => {
+                moves.set_paused(paused).await?;
+                if paused { "moves are paused" } else { "moves are resumed" }.to_owned()
+            }
+            MoveControl::Rate(bytes) => {
+                moves.set_rate(bytes).await?;
+                match bytes {
+                    0 => "moves have no rate limit".to_owned(),
+                    _ => format!("moves are limited to {} per second", show_bytes(bytes)),
+                }
+            }
+            MoveControl::AcceptLoss => {
+                if !is_in_progress(&layout, &moves.status().await?) {
+                    return Err(refused("no move is in progress"));
+                }
+                moves.accept_loss().await?;
+                "this move gives up the versions that cannot be read".to_owned()
+            }
+            MoveControl::Discard(name) => self.discard(&layout, find_pool(&layout, &name)?).await?,
+        })
+    }
+}
+
+impl PoolManager {
+    /// The stored layout of a cluster whose level allows pool commands.
+    pub(super) async fn read_layout(&self) -> Result<Layout, StoreError> {
+        self.engine.store.require_level(ClusterLevel::POOLS, "pool management").await?;
+        self.engine.read_layout().await
+    }
+
+    /// Plans and checks a change of weights, and makes it the goal.
+    pub(super) async fn reweigh(
+        &self,
+        layout: &Layout,
+        change: &PoolChange,
+        options: CommandOptions,
+    ) -> Result<PoolPlanView, StoreError> {
+        let spaces = self.spaces(layout).await;
+        let plan = change.plan(layout, &spaces).map_err(refused)?;
+        plan.check(layout, &spaces, options.force).map_err(refused)?;
+        let is_rebalance = matches!(change, PoolChange::Rebalance | PoolChange::Weights(_));
+        if is_rebalance && is_alike(&plan.map, &layout.goal_map()) {
+            let summary = "the pools already have these weights".to_owned();
+            return Ok(PoolPlanView { summary, ..PoolPlanView::default() });
+        }
+        let view = plan_view(layout, &spaces, &plan, summary(change, &plan, &spaces));
+        let next = layout.with_goal(plan.map).map_err(invalid)?;
+        if !options.dry_run {
+            self.store(layout, &next).await?;
+            tracing::info!(map = %next.goal(), "{}", view.summary);
+        }
+        Ok(view)
+    }
+
+    /// Retires a pool that has no weight yet, and so no objects.
+    async fn cancel_adding(
+        &self,
+        layout: &Layout,
+        pool: usize,
+        options: CommandOptions,
+    ) -> Result<PoolPlanView, StoreError> {
+        let next = layout.with_retired(pool).map_err(invalid)?;
+        if !options.dry_run {
+            self.store(layout, &next).await?;
+        }
+        let summary = format!("pool {pool} is not added; wipe its drives before adding it again");
+        Ok(PoolPlanView { summary, has_effect: true, ..PoolPlanView::default() })
+    }
+
+    /// Retires an emptied pool despite the keys that its scan finds.
+    async fn discard(&self, layout: &Layout, pool: usize) -> Result<String, StoreError> {
+        let is_active = layout.pools.get(pool).is_some_and(|it| it.state == PoolState::Active);
+        if !is_active || !layout.goal_map().retiring.contains(&pool) {
+            return Err(refused(format!("pool {pool} is not being decommissioned")));
+        }
+        // This fails while a bucket or the registry still uses the pool.
+        let proof = self.engine.moves.prove_empty(pool).await?;
+        self.retire(layout, pool, &proof).await?;
+        tracing::warn!(pool, keys = proof.left, "discarded the keys that were left in the pool");
+        Ok(format!("pool {pool} is retired; {} keys were discarded", proof.left))
+    }
+}
+
+/// The pool with this index, or with exactly the drives that these arguments name.
+fn find_pool(layout: &Layout, name: &str) -> Result<usize, StoreError> {
+    let by_drives = || {
+        let arguments: Vec<_> = name.split_whitespace().map(str::to_owned).collect();
+        let specs = parse_volumes(&arguments).ok()?;
+        let drives: Vec<_> = specs.iter().flat_map(|spec| &spec.endpoints).collect();
+        let pool = layout.pool_at(drives.first()?)?;
+        let is_whole = drives.len() == layout.pools[pool].slots().count();
+        (is_whole && drives.iter().all(|drive| layout.pool_at(drive) == Some(pool))).then_some(pool)
+    };
+    name.parse().ok().or_else(by_drives).ok_or_else(|| StoreError::InvalidArgument {
+        message: format!("there is no pool {name}; `adminctl pool list` shows the pools' numbers"),
+    })
+}
+
+fn is_alike(one: &Map, other: &Map) -> bool {
+    let is_alike = |pool| {
+        (one.weight(pool) == 0) == (other.weight(pool) == 0)
+            && (one.share(pool) - other.share(pool)).abs() < SHARE_CHANGE_MIN
+    };
+    one.is_manual == other.is_manual && (0..one.weights.len()).all(is_alike)
+}
+
+fn summary(change: &PoolChange, plan: &Plan, spaces: &[PoolSpace]) -> String {
+    let bytes = show_bytes(plan.map.planned_bytes);
+    match change {
+        PoolChange::Decommission(pool) => format!(
+            "pool {pool} is emptied and then retired; about {} will move off it",
+            show_bytes(spaces[*pool].used_bytes)
+        ),
+        PoolChange::Cancel => format!("the previous weights apply; about {bytes} will move back"),
+        _ => format!("the pools get new weights; about {bytes} will move"),
+    }
+}

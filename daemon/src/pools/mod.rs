@@ -1,0 +1,109 @@
+//! Adds, rebalances and retires pools while the cluster runs. The engine moves the objects.
+//!
+//! Every step is a conditional change of the layout register, so any node may take it, and any
+//! node may repeat it after a crash.
+//!
+//! | module | holds |
+//! |---|---|
+//! | `commands` | operators' commands, which end in a new map |
+//! | `adding` | checking, formatting and activating a new pool |
+//! | `upkeep` | following the layout, and finishing what commands began |
+//! | [`view`] | the pools and the move as operators see them |
+
+mod adding;
+mod commands;
+mod upkeep;
+pub(crate) mod view;
+
+use std::{fmt::Display, sync::Arc};
+
+use holdfast_engine::{Engine, StoreError};
+use holdfast_placement::{Layout, PlacementError, PoolSpace, PoolSpec, Scheme};
+use holdfast_types::{NodeIndex, SharedLevel, seam::Random};
+use parking_lot::Mutex;
+
+use crate::cluster::{
+    layout_discovery::{LocalStartup, StartupNode},
+    nodes::ClusterNodes,
+};
+
+/// The pool management of one process.
+pub(crate) struct PoolManager {
+    /// Stores the layout and moves objects.
+    pub engine: Arc<Engine>,
+    /// The layout's nodes.
+    pub nodes: Arc<ClusterNodes>,
+    /// The volumes that this node was started with; none on a gateway.
+    pub volumes: Vec<PoolSpec>,
+    /// This node's directories, unless it is a gateway.
+    pub local: Option<Arc<LocalStartup>>,
+    /// The scheme that nodes use.
+    pub scheme: Scheme,
+    /// The cluster level that this process knows of.
+    pub level_mark: SharedLevel,
+    /// The source of drive IDs.
+    pub random: Arc<dyn Random>,
+    /// Why this node's last round of upkeep failed.
+    pub obstacle: Mutex<Option<String>>,
+}
+
+impl PoolManager {
+    /// The newest layout that this process knows.
+    fn layout(&self) -> Layout {
+        self.engine.membership.current_layout()
+    }
+
+    /// The space of each pool of `layout`; zeros for a pool that is joining or retired.
+    async fn spaces(&self, layout: &Layout) -> Vec<PoolSpace> {
+        let cluster = self.engine.overview.cluster().await;
+        let space = |index: usize| {
+            let pool = cluster.pools.iter().find(|pool| pool.index as usize == index)?;
+            let sets = cluster.sets.iter().filter(|set| set.pool == pool.index);
+            let fills = sets.map(|set| cluster.capacity_of(|one| one.set == set.set).percent());
+            Some(PoolSpace {
+                usable_bytes: pool.usable_bytes,
+                used_bytes: pool.stored_bytes(),
+                fullest_percent: fills.max()?,
+            })
+        };
+        (0..layout.pools.len()).map(|index| space(index).unwrap_or_default()).collect()
+    }
+
+    /// A node of `layout`, which may be one that is only proposed.
+    fn reach(&self, layout: &Layout, node: NodeIndex) -> StartupNode {
+        let url = &layout.nodes[node.get()].url;
+        match &self.local {
+            Some(local) if self.nodes.me() == Some(node) => StartupNode::Me(local.clone()),
+            _ if self.layout().node(url).is_some() => {
+                StartupNode::Peer(self.nodes.peers.reach(url))
+            }
+            _ => StartupNode::Peer(self.nodes.peers.probe(url)),
+        }
+    }
+
+    /// Stores `next`, unless the layout's generation has changed since `planned_on` was read.
+    async fn store(&self, planned_on: &Layout, next: &Layout) -> Result<(), StoreError> {
+        let change = |now: &Layout| {
+            let merged = next.clone().merged(now);
+            // A write whose reply was lost is found again here.
+            if now.generation == planned_on.generation || is_same(now, next) {
+                return Ok(merged);
+            }
+            Err(refused("the pools were changed at the same time; check them and retry"))
+        };
+        self.engine.change_layout(&change).await.map(drop)
+    }
+}
+
+/// Whether two layouts differ only in memberships and addresses.
+fn is_same(one: &Layout, other: &Layout) -> bool {
+    one.generation == other.generation && one.clone().merged(other) == other.clone().merged(one)
+}
+
+fn refused(why: impl Display) -> StoreError {
+    StoreError::InvalidRequest { message: why.to_string() }
+}
+
+fn invalid(error: PlacementError) -> StoreError {
+    StoreError::InvalidArgument { message: format!("{error}; {}", error.cure()) }
+}

@@ -1,0 +1,186 @@
+//! The background work for pools: every process follows the layout, and one node finishes what
+//! commands began.
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use futures::future::join_all;
+use holdfast_admin::CommandOptions;
+use holdfast_engine::StoreError;
+use holdfast_placement::{Layout, NamedVolumes, PoolChange, PoolSpec, needs_rebalance};
+use holdfast_types::{ClusterLevel, moves::PoolProof};
+
+use super::{
+    PoolManager, invalid, refused,
+    view::{has_moved, pools_to_retire},
+};
+use crate::cluster::{
+    bootstrap::with_news, layout_discovery::StartupNode, layout_document::LayoutDocument,
+};
+
+/// The time between two rounds, unless the layout changes.
+const ROUND: Duration = Duration::from_secs(2);
+
+/// Work that is costly or not urgent is done in one of this many rounds.
+const SLOW_ROUNDS: u64 = 15;
+
+impl PoolManager {
+    /// Runs until it is dropped.
+    pub async fn run(self: Arc<Self>) {
+        tokio::join!(self.follow_nodes(), self.follow_layout(), self.finish_commands());
+    }
+
+    /// Keeps the links and the list of other nodes in line with the layout.
+    async fn follow_nodes(&self) {
+        let mut changes = self.engine.membership.changes();
+        loop {
+            self.nodes.follow(&self.layout(), &self.engine.membership.nodes_of_sets());
+            let _ = tokio::time::timeout(ROUND, changes.changed()).await;
+        }
+    }
+
+    /// Reads the layout register. When that fails or a node is unreachable, the registry or the
+    /// node may have moved, so the layout is also read from the drives of the connected nodes.
+    async fn follow_layout(&self) {
+        let mut has_announced = false;
+        loop {
+            let known = self.layout();
+            if self.level_mark.get() >= ClusterLevel::POOLS || known.needs_pool_level() {
+                let is_read = self.engine.read_layout().await.is_ok();
+                if !is_read || self.nodes.others.now().iter().any(|peer| !peer.is_up()) {
+                    self.learn_from_peers().await;
+                }
+                // Nodes whose volumes do not have this node's new address find it in the register.
+                let has_moved = self.nodes.me().is_some_and(|me| known.nodes[me.get()].epoch > 0);
+                if is_read && has_moved && !has_announced {
+                    let unchanged = |now: &Layout| Ok(now.clone());
+                    has_announced = self.engine.change_layout(&unchanged).await.is_ok();
+                }
+            }
+            tokio::time::sleep(ROUND).await;
+        }
+    }
+
+    async fn learn_from_peers(&self) {
+        let peers: Vec<_> =
+            self.nodes.peers.connected().into_iter().map(StartupNode::Peer).collect();
+        let surveys = join_all(peers.iter().map(|peer| peer.survey())).await;
+        self.engine.adopt_layout(&with_news(LayoutDocument::of(self.layout()), &surveys).layout);
+    }
+
+    async fn finish_commands(&self) {
+        let mut changes = self.engine.membership.changes();
+        for round in 1_u64.. {
+            let _ = tokio::time::timeout(ROUND, changes.changed()).await;
+            let outcome = self.take_next_step(round.is_multiple_of(SLOW_ROUNDS)).await;
+            let obstacle = outcome.err().map(|error| match error {
+                StoreError::InvalidRequest { message } => message,
+                other => other.to_string(),
+            });
+            let mut logged = self.obstacle.lock();
+            if let Some(why) = obstacle.as_ref().filter(|_| *logged != obstacle) {
+                tracing::warn!("pool management is waiting: {why}");
+            }
+            *logged = obstacle;
+        }
+    }
+
+    async fn take_next_step(&self, is_slow_round: bool) -> Result<(), StoreError> {
+        let known = self.layout();
+        let Some(rank) = self.rank(&known) else { return Ok(()) };
+        if let Some(spec) = self.appended_pool(&known).filter(|_| known.adding().is_none()) {
+            let added = self.add_appended(&spec).await;
+            // A pool that cannot be added must not keep another from retiring.
+            return self.finish_command(&known, rank, is_slow_round).await.and(added);
+        }
+        self.finish_command(&known, rank, is_slow_round).await
+    }
+
+    async fn finish_command(
+        &self,
+        known: &Layout,
+        rank: usize,
+        is_slow_round: bool,
+    ) -> Result<(), StoreError> {
+        // The first node may be connected and still unable to work, so the second one helps out.
+        if rank > usize::from(is_slow_round) {
+            return Ok(());
+        }
+        if known.adding().is_some() || !pools_to_retire(known).is_empty() {
+            let layout = self.read_layout().await?;
+            return match layout.adding() {
+                Some(pool) => self.continue_adding(&layout, pool).await,
+                None => self.retire_emptied(&layout, is_slow_round).await,
+            };
+        }
+        let may_rebalance = self.engine.level() >= ClusterLevel::POOLS;
+        if is_slow_round && may_rebalance && known.unretired_pools().count() > 1 {
+            self.rebalance_if_needed(known).await?;
+        }
+        Ok(())
+    }
+
+    /// How many connected nodes of active pools come before this one; `None` if it is not one.
+    fn rank(&self, layout: &Layout) -> Option<usize> {
+        let me = self.nodes.me()?;
+        let slots = layout.active_sets().flat_map(|set| &set.drives);
+        let nodes: BTreeSet<_> = slots.map(|slot| slot.node).collect();
+        nodes.into_iter().filter(|node| self.nodes.is_up(*node)).position(|node| node == me)
+    }
+
+    /// The first pool of this node's volumes that the layout does not have.
+    fn appended_pool(&self, layout: &Layout) -> Option<PoolSpec> {
+        NamedVolumes::compare(&self.volumes, layout).ok()?.new_pools.into_iter().next()
+    }
+
+    /// Once all buckets have moved, moves the registry, and retires a pool that proves to be empty.
+    async fn retire_emptied(&self, layout: &Layout, may_rescan: bool) -> Result<(), StoreError> {
+        let retiring = pools_to_retire(layout);
+        let status = self.engine.moves.status().await?;
+        if retiring.is_empty() || status.paused || !has_moved(layout, &status) {
+            return Ok(());
+        }
+        if layout.pool_of(layout.registry).is_some_and(|pool| retiring.contains(&pool)) {
+            let goal = layout.goal_map();
+            let largest = (0..layout.pools.len()).max_by_key(|pool| goal.weight(*pool));
+            let to = layout.pools[largest.expect("a layout has a pool")].sets[0].index;
+            tracing::info!(from = %layout.registry, %to, "moving the registry to another set");
+            return self.engine.moves.move_registry(to).await;
+        }
+        for pool in retiring {
+            let has_failed = |proof: &PoolProof| usize::from(proof.pool) == pool && proof.left > 0;
+            if may_rescan || !status.proofs.iter().any(has_failed) {
+                let proof = self.engine.moves.prove_empty(pool).await?;
+                if proof.left == 0 {
+                    return self.retire(layout, pool, &proof).await;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Retires a pool, unless a command has changed the layout since `layout` was read.
+    pub(super) async fn retire(
+        &self,
+        layout: &Layout,
+        pool: usize,
+        proof: &PoolProof,
+    ) -> Result<(), StoreError> {
+        let mut next = layout.with_retired(pool).map_err(invalid)?;
+        next.pools[pool].compared_versions = proof.versions_compared;
+        self.store(layout, &next).await?;
+        tracing::info!(pool, "the pool is retired; its nodes may be switched off");
+        Ok(())
+    }
+
+    async fn rebalance_if_needed(&self, layout: &Layout) -> Result<(), StoreError> {
+        if !needs_rebalance(layout, &self.spaces(layout).await)
+            || !has_moved(layout, &self.engine.moves.status().await?)
+        {
+            return Ok(());
+        }
+        // Even pools are better than one full pool, also when all end up above the usual limit.
+        let options = CommandOptions { dry_run: false, force: true };
+        let started = self.reweigh(layout, &PoolChange::Rebalance, options).await;
+        started.map(drop).map_err(|error| refused(format!("cannot rebalance: {error}")))
+    }
+}

@@ -1,0 +1,179 @@
+//! The pools and the move as operators see them.
+
+use std::time::Duration;
+
+use holdfast_placement::{Endpoint, Layout, MapId, Plan, PoolSpace, PoolSpec, PoolState};
+use holdfast_types::{
+    ClusterLevel,
+    moves::{MoveBlocker, MoveStatus},
+    view::{ClusterView, PlannedPool, PoolPhase, PoolPlanView, PoolStatus, PoolView, PoolsView},
+};
+
+use super::PoolManager;
+
+/// The view waits this long for the registry's set, and then shows what this node knows.
+const READ_TIMEOUT: Duration = Duration::from_secs(4);
+
+impl PoolManager {
+    /// The pools, the move, and everything that delays it.
+    pub(super) async fn describe(&self) -> PoolsView {
+        let (cluster, status) = tokio::join!(self.engine.overview.cluster(), self.move_status());
+        let layout = self.layout();
+        let mut obstacles: Vec<String> = self.obstacle.lock().iter().cloned().collect();
+        let progress = status.unwrap_or_else(|why| {
+            obstacles.push(format!("cannot read the move's status: {why}"));
+            MoveStatus::default()
+        });
+        let in_progress = is_in_progress(&layout, &progress);
+        if let Some(pool) = layout.adding()
+            && let Some(closed) = self.closed_drives(&layout, pool).await
+        {
+            obstacles.push(format!("pool {pool} waits for its drives to open: {closed}"));
+        }
+        if in_progress {
+            obstacles.extend(move_obstacles(&layout, &progress));
+        }
+        let goal = layout.goal_map();
+        let command = match layout.goal() {
+            _ if layout.adding().is_some() => "add",
+            MapId::FIRST => "",
+            _ => goal.reason.name(),
+        };
+        let bytes_left = goal.planned_bytes.saturating_sub(progress.bytes_moved);
+        let seconds_left = bytes_left.checked_div(progress.bytes_per_second);
+        let pool = |index| pool_status(&layout, index, &cluster, &self.volumes, in_progress);
+        PoolsView {
+            pools: (0..layout.pools.len()).map(pool).collect(),
+            command: command.to_owned(),
+            in_progress,
+            planned_bytes: if layout.adding().is_some() { 0 } else { goal.planned_bytes },
+            seconds_left: seconds_left.filter(|_| in_progress && !progress.paused),
+            progress,
+            obstacles,
+        }
+    }
+
+    /// Reads the layout first, so that the view includes a command that another node just took.
+    async fn move_status(&self) -> Result<MoveStatus, String> {
+        if self.level_mark.get() < ClusterLevel::POOLS {
+            return Ok(MoveStatus::default());
+        }
+        let read = async {
+            self.engine.read_layout().await?;
+            self.engine.moves.status().await
+        };
+        let status = tokio::time::timeout(READ_TIMEOUT, read).await;
+        status.map_err(|_| "no response".to_owned())?.map_err(|error| error.to_string())
+    }
+}
+
+/// Whether every bucket is placed by the layout's newest map.
+pub(super) fn has_moved(layout: &Layout, status: &MoveStatus) -> bool {
+    layout.goal() == MapId::FIRST || (status.goal == layout.goal().0 && status.is_done())
+}
+
+/// The pools that are being decommissioned.
+pub(super) fn pools_to_retire(layout: &Layout) -> Vec<usize> {
+    let mut retiring = layout.goal_map().retiring;
+    retiring.retain(|pool| layout.pools[*pool].state == PoolState::Active);
+    retiring
+}
+
+/// Whether the last pool command has not finished.
+pub(crate) fn is_in_progress(layout: &Layout, status: &MoveStatus) -> bool {
+    layout.adding().is_some() || !has_moved(layout, status) || !pools_to_retire(layout).is_empty()
+}
+
+/// What a pool is doing.
+pub(crate) fn phase_of(layout: &Layout, pool: usize, in_progress: bool) -> PoolPhase {
+    let goal = layout.goal_map();
+    let before = layout.map(MapId(layout.goal().0 - 1)).unwrap_or_else(|| goal.clone());
+    let is_moving = in_progress && layout.adding().is_none();
+    match layout.pools[pool].state {
+        PoolState::Retired => PoolPhase::Retired,
+        _ if layout.adding() == Some(pool) => PoolPhase::Joining,
+        _ if goal.retiring.contains(&pool) => PoolPhase::Draining,
+        _ if goal.weight(pool) == 0 && is_moving && before.weight(pool) > 0 => PoolPhase::Draining,
+        _ if goal.weight(pool) == 0 => PoolPhase::Empty,
+        _ if is_moving && goal.share(pool) > before.share(pool) => PoolPhase::Filling,
+        _ => PoolPhase::Active,
+    }
+}
+
+/// A plan as operators see it before they confirm it.
+pub(super) fn plan_view(
+    layout: &Layout,
+    spaces: &[PoolSpace],
+    plan: &Plan,
+    summary: String,
+) -> PoolPlanView {
+    let pools = (0..spaces.len()).filter(|pool| layout.pools[*pool].state != PoolState::Retired);
+    let pools = pools.map(|pool| PlannedPool {
+        index: pool as u32,
+        usable_bytes: spaces[pool].usable_bytes,
+        stored_bytes: spaces[pool].used_bytes,
+        final_bytes: plan.final_bytes[pool],
+        share_goal: plan.map.share(pool),
+    });
+    let planned_bytes = plan.map.planned_bytes;
+    PoolPlanView { summary, has_effect: true, planned_bytes, pools: pools.collect() }
+}
+
+fn pool_status(
+    layout: &Layout,
+    index: usize,
+    cluster: &ClusterView,
+    volumes: &[PoolSpec],
+    in_progress: bool,
+) -> PoolStatus {
+    let planned = &layout.pools[index];
+    let measured = cluster.pools.iter().find(|pool| pool.index as usize == index).cloned();
+    let drives = planned.slots().count();
+    let pool = measured.unwrap_or_else(|| PoolView {
+        index: index as u32,
+        sets: planned.sets.len() as u32,
+        drives: drives as u32,
+        ..PoolView::default()
+    });
+    // The volumes have the pool's current addresses, and also name the cluster's first pools.
+    let is_its = |spec: &&PoolSpec| {
+        let is_slot = |drive: &Endpoint| {
+            let node = layout.node_of(drive);
+            planned.slots().any(|slot| Some(slot.node) == node && slot.path == drive.path)
+        };
+        spec.endpoints.len() == drives && spec.endpoints.first().is_some_and(is_slot)
+    };
+    let argument = volumes.iter().find(is_its).map(|spec| spec.arguments().join(" "));
+    let stored: u64 = cluster.pools.iter().map(PoolView::stored_bytes).sum();
+    PoolStatus {
+        state: phase_of(layout, index, in_progress),
+        argument: argument.unwrap_or_else(|| planned.argument.clone()),
+        share_now: pool.stored_bytes() as f64 / stored.max(1) as f64,
+        share_goal: layout.goal_map().share(index),
+        compared_versions: planned.compared_versions,
+        pool,
+    }
+}
+
+fn move_obstacles(layout: &Layout, status: &MoveStatus) -> Vec<String> {
+    let describe = |MoveBlocker { bucket, key, cause }: &MoveBlocker| match (&bucket[..], &key[..])
+    {
+        ("", _) => format!("the registry: {cause}"),
+        (_, "") => format!("bucket {bucket}: {cause}"),
+        _ => format!("{bucket}/{key}: {cause}"),
+    };
+    let mut obstacles: Vec<String> = status.blockers.iter().map(describe).collect();
+    let retiring = pools_to_retire(layout);
+    let failed =
+        status.proofs.iter().filter(|it| it.left > 0 && retiring.contains(&it.pool.into()));
+    obstacles.extend(failed.map(|proof| {
+        format!(
+            "pool {0} still has {1} keys after the move, such as {2}; \
+             `adminctl pool discard {0}` retires it without them",
+            proof.pool,
+            proof.left,
+            proof.left_keys.join(", ")
+        )
+    }));
+    obstacles
+}

@@ -1,0 +1,60 @@
+//! Recognizes directories of pools that are not in service. No drive is replaced or created there.
+
+use holdfast_placement::{Layout, NamedVolumes, PoolSpec, PoolState};
+use holdfast_types::NodeIndex;
+
+use crate::drives::folder_contents::{FolderContents, SurveyedFolder};
+
+/// Why a directory of node `me` is left alone; `None` if it is reconciled as usual.
+pub(super) fn reason(
+    layout: &Layout,
+    me: NodeIndex,
+    volumes: &[PoolSpec],
+    folder: &SurveyedFolder,
+) -> Option<String> {
+    let retired = |pool: usize| format!("pool {pool} is retired; remove it from the volumes");
+    if let FolderContents::Formatted { drive, .. } = folder.found {
+        let pool = layout.pool_of(layout.slot_of(drive)?.0.index)?;
+        return (layout.pools[pool].state == PoolState::Retired).then(|| retired(pool));
+    }
+    if let Some((set, _)) = layout.slot_at(me, &folder.path) {
+        let is_joining = layout.state_of(set.index) == Some(PoolState::Joining);
+        return is_joining.then(|| "its pool is being formatted".to_owned());
+    }
+    let is_here = |node: NodeIndex, path: &str| node == me && path == folder.path;
+    let mut pools = layout.pools.iter();
+    if let Some(pool) = pools.position(|it| it.slots().any(|slot| is_here(slot.node, &slot.path))) {
+        return Some(retired(pool));
+    }
+    let named = NamedVolumes::compare(volumes, layout).ok()?;
+    let mut new = named.new_pools.iter().flat_map(|pool| &pool.endpoints);
+    new.any(|drive| layout.node_of(drive).is_some_and(|node| is_here(node, &drive.path)))
+        .then(|| "its pool has not been added yet; see `adminctl pool status`".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_placement::parse_volumes;
+    use holdfast_types::{ClusterId, seam::SeededRandom};
+
+    use super::*;
+
+    /// An empty directory of a new pool must not take over the slot of a missing drive.
+    #[test]
+    fn empty_directories_outside_active_pools_are_left_alone() {
+        let volumes = parse_volumes(&["/d{1...2}", "/e{1...2}"].map(str::to_owned)).expect("valid");
+        let random = SeededRandom::new(1);
+        let first =
+            Layout::plan(ClusterId(7), &volumes[..1], "http://me:1", &random).expect("fits");
+        let why = |layout: &Layout, path: &str| {
+            let blank = SurveyedFolder { path: path.to_owned(), found: FolderContents::Blank };
+            reason(layout, NodeIndex(0), &volumes, &blank).unwrap_or_default()
+        };
+        let joining = first.with_pool(&volumes[1], &random).expect("fits");
+        assert_eq!(why(&first, "/d1"), "");
+        assert!(why(&first, "/e1").contains("not been added"));
+        assert!(why(&joining, "/e1").contains("being formatted"));
+        assert_eq!(why(&joining.with_joined(1), "/e1"), "");
+        assert!(why(&joining.with_retired(1).expect("no weight"), "/e1").contains("retired"));
+    }
+}
