@@ -111,7 +111,28 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: 'The cluster is {{ $value | humanizePercentage }} full'
-          description: '`adminctl status capacity` shows how many bytes of objects still fit.'
+          description: >-
+            `adminctl status capacity` shows how many bytes of objects still fit, and
+            `adminctl pool add` adds capacity.
+
+      - alert: HoldfastMoveBlocked
+        expr: max by (job) (holdfast_move_blockers) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: A move between pools is blocked
+          description: '`adminctl pool status` names the drives or keys that block it.'
+
+      - alert: HoldfastMoveStalled
+        expr: >-
+          max by (job) (min_over_time(holdfast_move_in_progress[1h])) == 1
+          and max by (job) (changes(holdfast_move_moved_bytes[1h]) + changes(holdfast_move_buckets_left[1h])) == 0
+          and max by (job) (max_over_time(holdfast_move_paused[1h])) == 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: A move between pools has made no progress for an hour
+          description: '`adminctl pool status` shows what it is waiting for.'
 
       - alert: HoldfastDriveLowOnInodes
         expr: holdfast_drive_free_inodes < 1000

@@ -27,6 +27,7 @@ export const PAGES = {
   settings: { title: "Bucket settings", parent: "buckets" },
   overview: { title: "Overview", group: "Cluster", icon: "pulse", action: "admin:ServerInfo" },
   drives: { title: "Drives", group: "Cluster", icon: "drive", action: "admin:ServerInfo" },
+  pools: { title: "Pools", group: "Cluster", icon: "layers", action: "admin:ServerInfo" },
   repair: { title: "Repair", group: "Cluster", icon: "shield", action: "admin:Heal" },
   trace: { title: "Live trace", group: "Cluster", icon: "list", action: "admin:ServerTrace" },
   kms: { title: "Encryption keys", group: "Cluster", icon: "lock", action: "admin:KMSKeyStatus" },

@@ -89,6 +89,15 @@
  * @typedef {{nodes: NodeView[], sets: SetView[], drives: DriveView[],
  *   total: {capacity_bytes: number, usable_used_bytes: number,
  *   usable_free_bytes: number}}} ClusterView
+ * @typedef {{index: number, state: string, argument: string, sets: number, drives: number,
+ *   usable_bytes: number, usable_free_bytes: number, share_now: number, share_goal: number,
+ *   compared_versions: number}} PoolStatus
+ * @typedef {{pools: PoolStatus[], command: string, in_progress: boolean, planned_bytes: number,
+ *   seconds_left: number | null, obstacles: string[], progress: {paused: boolean,
+ *   rate_limit: number, bytes_moved: number, bytes_per_second: number, buckets: number,
+ *   buckets_left: number}}} PoolsView
+ * @typedef {{summary: string, has_effect: boolean, pools: {index: number, usable_bytes: number,
+ *   stored_bytes: number, final_bytes: number, share_goal: number}[]}} PoolPlan
  * @typedef {{node: string, path: string, phase: string, seen: number, registers: number,
  *   bytes: number, rate: number, seconds_left: number | null, short_count: number,
  *   error: string}} RebuildView

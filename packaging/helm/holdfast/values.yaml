@@ -1,5 +1,6 @@
-# The size of the cluster. Each node is a pod, and each drive is a PersistentVolume.
-# A cluster cannot grow: do not change `nodes` or `drives.count` after the first installation.
+# The cluster's first pool. Each node is a pod, and each drive is a PersistentVolume.
+# A pool cannot grow: do not change `nodes` or `drives.count` after the first installation, except
+# to set `nodes` to 0 once the pool is retired. To add capacity, append to `pools`.
 nodes: 4
 drives:
   # Drives per node.
@@ -9,6 +10,12 @@ drives:
   storageClass: ""
   # Accept volumes that are directories on the host's root disk, as in kind and k3s. For tests only.
   allowRootDisk: false
+
+# Further pools, each a StatefulSet named RELEASE-NAME. See docs/pools.md. An entry may also have
+# its own `nodeSelector` and `tolerations`, and inherits what its `drives` leaves out.
+#   - {name: second, nodes: 8, drives: {count: 8, size: 15Ti}}
+# Remove an entry only after `adminctl pool status` shows its pool as retired.
+pools: []
 
 image:
   repository: holdfast

@@ -2,15 +2,12 @@
 
 import { command, getJson } from "../api.js";
 import { commandAll, getNodes, place } from "../cluster.js";
-import { attempt, notify, openDialog, sentence } from "../dialogs.js";
+import { attempt, sentence } from "../dialogs.js";
 import {
   badge,
-  field,
   fill,
   h,
   heading,
-  input,
-  meter,
   mono,
   muted,
   refill,
@@ -18,10 +15,10 @@ import {
   table,
   textButton,
 } from "../dom.js";
-import { bytes, date, duration, plural } from "../format.js";
+import { bytes, date, plural } from "../format.js";
+import { progress, rateButton } from "../progress.js";
 import { poll } from "../router.js";
 
-const MIB = 1 << 20;
 const ROWS_MAX = 200;
 
 /** @type {Record<string, string>} */
@@ -38,38 +35,6 @@ export default async function render(page) {
       getJson("/_admin/v1/scrub", { signal }),
     ]);
     refill(content, rebuilds(nodes), quarantine(nodes), scrubs(scrub.drives));
-  });
-}
-
-/**
- * @param {string} label @param {number} done @param {number} total @param {number | null} seconds
- */
-function progress(label, done, total, seconds) {
-  const percent = Math.min(100, Math.floor((100 * done) / (total || 1)));
-  return h(
-    "div",
-    { class: "joined" },
-    meter(label, percent),
-    `${percent}%`,
-    seconds ? muted(`${duration(seconds)} left`) : "",
-  );
-}
-
-/**
- * @param {string} title @param {string} hint @param {number} current
- * @param {(bytes: number) => Promise<string>} send
- */
-function rateButton(title, hint, current, send) {
-  return textButton(title, () => {
-    const rate = input({
-      type: "number",
-      min: 0,
-      step: "any",
-      required: true,
-      value: current / MIB,
-    });
-    const submit = async () => notify(await send(Math.round(rate.valueAsNumber * MIB)));
-    openDialog(title, field("MiB per second", rate, hint), { label: "Save", submit });
   });
 }
 

@@ -51,10 +51,39 @@ A value of `env` as the user typed it. Takes a list of the name and the value.
 {{- end }}
 {{- end }}
 
-{{/* The pods' topology spread constraints, as a YAML list. */}}
+{{/*
+All pools as a YAML list: the first one from `nodes` and `drives`, and then those of `pools`.
+The first pool has no label of its own, because a StatefulSet's selector cannot be changed.
+*/}}
+{{- define "holdfast.pools" -}}
+{{- $defaults := pick .Values "drives" "nodeSelector" "tolerations" }}
+{{- $all := list }}
+{{- if .Values.nodes }}
+  {{- $all = append $all (merge (dict "statefulSet" .Release.Name "nodes" .Values.nodes "labels" dict) $defaults) }}
+{{- end }}
+{{- $names := list }}
+{{- range .Values.pools }}
+  {{- if has .name $names }}{{ fail (printf "pools has two entries named %s" .name) }}{{ end }}
+  {{- $names = append $names .name }}
+  {{- $pool := deepCopy . }}
+  {{- $_ := set $pool "statefulSet" (printf "%s-%s" $.Release.Name .name) }}
+  {{- $_ = set $pool "labels" (dict "app.kubernetes.io/component" (printf "pool-%s" .name)) }}
+  {{- $_ = set $pool "drives" (mergeOverwrite (deepCopy $defaults.drives) (.drives | default dict)) }}
+  {{- range $key := list "nodeSelector" "tolerations" }}
+    {{- if not (hasKey $pool $key) }}{{ $_ = set $pool $key (get $defaults $key) }}{{ end }}
+  {{- end }}
+  {{- $all = append $all $pool }}
+{{- end }}
+{{- if not $all }}{{ fail "nodes is 0 and pools is empty, so the cluster has no nodes" }}{{ end }}
+{{- toYaml $all }}
+{{- end }}
+
+{{/* A pool's topology spread constraints, as a YAML list. Takes a list of the root and its labels. */}}
 {{- define "holdfast.spread" -}}
+{{- $labels := last . }}
+{{- with first . }}
 {{- $zone := "topology.kubernetes.io/zone" }}
-{{- $defaults := dict "labelSelector" (dict "matchLabels" (include "holdfast.selector" . | fromYaml)) }}
+{{- $defaults := dict "labelSelector" (dict "matchLabels" (merge (include "holdfast.selector" . | fromYaml) $labels)) }}
 {{- $mode := get (dict "preferred" "ScheduleAnyway" "required" "DoNotSchedule") .Values.zoneSpread }}
 {{- $all := list }}
 {{- range .Values.topologySpreadConstraints }}
@@ -65,4 +94,5 @@ A value of `env` as the user typed it. Takes a list of the name and the value.
   {{- $all = append $all (merge (dict "maxSkew" 1 "topologyKey" $zone "whenUnsatisfiable" $mode) $defaults) }}
 {{- end }}
 {{- toYaml $all }}
+{{- end }}
 {{- end }}

@@ -1,19 +1,23 @@
 {{- $probe := dict "port" "s3" "scheme" (include "holdfast.scheme" . | upper) }}
+{{- $pools := include "holdfast.pools" . | fromYamlArray }}
+{{- range $pool := $pools }}
+{{- with $ }}
+---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: {{ .Release.Name }}
+  name: {{ $pool.statefulSet }}
   {{- include "holdfast.metadata" (list .) | nindent 2 }}
 spec:
-  replicas: {{ .Values.nodes }}
+  replicas: {{ $pool.nodes }}
   serviceName: {{ .Release.Name }}-nodes
   # The nodes of a new cluster wait for each other. Updates still replace one pod at a time.
   podManagementPolicy: Parallel
   selector:
-    matchLabels: {{- include "holdfast.selector" . | nindent 6 }}
+    matchLabels: {{- merge (include "holdfast.selector" . | fromYaml) $pool.labels | toYaml | nindent 6 }}
   template:
     metadata:
-      {{- include "holdfast.metadata" (list . .Values.podLabels .Values.podAnnotations) | nindent 6 }}
+      {{- include "holdfast.metadata" (list . (merge (dict) $pool.labels (.Values.podLabels | default dict)) .Values.podAnnotations) | nindent 6 }}
     spec:
       automountServiceAccountToken: false
       # Kubernetes would set variables that begin with HOLDFAST_.
@@ -29,16 +33,16 @@ spec:
       {{- with .Values.priorityClassName }}
       priorityClassName: {{ . | quote }}
       {{- end }}
-      {{- with include "holdfast.spread" . | fromYamlArray }}
+      {{- with include "holdfast.spread" (list . $pool.labels) | fromYamlArray }}
       topologySpreadConstraints: {{- toYaml . | nindent 8 }}
       {{- end }}
       {{- with .Values.imagePullSecrets }}
       imagePullSecrets: {{- toYaml . | nindent 8 }}
       {{- end }}
-      {{- with .Values.nodeSelector }}
+      {{- with $pool.nodeSelector }}
       nodeSelector: {{- toYaml . | nindent 8 }}
       {{- end }}
-      {{- with .Values.tolerations }}
+      {{- with $pool.tolerations }}
       tolerations: {{- toYaml . | nindent 8 }}
       {{- end }}
       affinity:
@@ -63,12 +67,14 @@ spec:
           args:
             - server
             - --console-address={{ ternary ":9001" "off" .Values.console.enabled }}
-            {{- if .Values.drives.allowRootDisk }}
+            {{- if $pool.drives.allowRootDisk }}
             - --allow-root-disk
             {{- end }}
             # A pod recognizes itself by its full name, which is in its /etc/hosts from the start.
-            - {{ include "holdfast.scheme" . }}://{{ .Release.Name }}-{0...{{ sub .Values.nodes 1 }}}.{{ .Release.Name }}-nodes.
-              {{- .Release.Namespace }}.svc.{{ .Values.clusterDomain }}:9000/mnt/holdfast{1...{{ .Values.drives.count }}}
+            {{- range $pools }}
+            - {{ include "holdfast.scheme" $ }}://{{ .statefulSet }}-{0...{{ sub .nodes 1 }}}.{{ $.Release.Name }}-nodes.
+              {{- $.Release.Namespace }}.svc.{{ $.Values.clusterDomain }}:9000/mnt/holdfast{1...{{ .drives.count }}}
+            {{- end }}
           envFrom:
             - secretRef:
                 name: {{ include "holdfast.secret" . }}
@@ -143,7 +149,7 @@ spec:
           securityContext: {{- toYaml . | nindent 12 }}
           {{- end }}
           volumeMounts:
-            {{- range $drive := untilStep 1 (int (add .Values.drives.count 1)) 1 }}
+            {{- range $drive := untilStep 1 (int (add $pool.drives.count 1)) 1 }}
             - name: drive{{ $drive }}
               mountPath: /mnt/holdfast{{ $drive }}
             {{- end }}
@@ -163,15 +169,17 @@ spec:
               - { key: ca.crt, path: CAs/ca.crt }
       {{- end }}
   volumeClaimTemplates:
-    {{- range $drive := untilStep 1 (int (add .Values.drives.count 1)) 1 }}
+    {{- range $drive := untilStep 1 (int (add $pool.drives.count 1)) 1 }}
     - metadata:
         name: drive{{ $drive }}
       spec:
         accessModes: [ReadWriteOnce]
-        {{- with $.Values.drives.storageClass }}
+        {{- with $pool.drives.storageClass }}
         storageClassName: {{ . }}
         {{- end }}
         resources:
           requests:
-            storage: {{ toJson $.Values.drives.size }}
+            storage: {{ toJson $pool.drives.size }}
     {{- end }}
+{{- end }}
+{{- end }}

@@ -1,0 +1,193 @@
+// The pools, the move between them, and the commands that start one.
+
+import { command, getJson, may } from "../api.js";
+import { attempt, errorBox, notify, openDialog, sentence } from "../dialogs.js";
+import {
+  badge,
+  button,
+  choice,
+  facts,
+  field,
+  fill,
+  h,
+  heading,
+  input,
+  meter,
+  mono,
+  muted,
+  refill,
+  section,
+  table,
+  textButton,
+  visible,
+} from "../dom.js";
+import { bytes, number, plural } from "../format.js";
+import { progress, rateButton } from "../progress.js";
+import { poll } from "../router.js";
+
+/** @typedef {{change: boolean, rebalance: boolean}} Permissions */
+
+/** @type {Record<string, "good" | "warn" | "idle">} */
+const LEVELS = { active: "good", joining: "warn", filling: "warn", draining: "warn" };
+
+/** @param {number} part @param {number} whole */
+const percent = (part, whole) => Math.round((100 * part) / (whole || 1));
+
+/** @param {Page} page */
+export default async function render(page) {
+  const { main, signal } = page;
+  const can = await may({ change: ["admin:Decommission"], rebalance: ["admin:Rebalance"] });
+  const content = h("div");
+  const actions = [
+    can.rebalance && button("Rebalance", () => showPlan("Rebalance", "rebalance")),
+    can.change && button("Add pool", addPool, "plus", "primary"),
+  ];
+  fill(main, heading("Pools", ...actions), content);
+  await poll(page, 3, async () => {
+    /** @type {PoolsView} */
+    const view = await getJson("/_admin/v1/pools", { signal });
+    refill(content, poolTable(view, can), moveSection(view, can));
+  });
+}
+
+/** @param {PoolsView} view @param {Permissions} can */
+function poolTable({ pools }, can) {
+  const inUse = pools.filter((pool) => pool.share_goal > 0);
+  const rows = pools.map((pool) => {
+    const { index, state, usable_bytes: usable } = pool;
+    const used = percent(usable - pool.usable_free_bytes, usable);
+    const mayEmpty =
+      can.change &&
+      ["active", "filling", "empty"].includes(state) &&
+      inUse.some((other) => other !== pool);
+    const detail =
+      state === "retired"
+        ? `${plural(pool.compared_versions, "version")} compared, none left`
+        : `${plural(pool.sets, "set")}, ${plural(pool.drives, "drive")}`;
+    const decommission = () =>
+      showPlan(`Decommission pool ${index}`, "decommission", { pool: index });
+    return [
+      index,
+      [mono(shorten(pool.argument)), h("p", {}, muted(detail))],
+      badge(LEVELS[state] ?? "idle", state),
+      usable > 0 &&
+        h(
+          "div",
+          { class: "joined" },
+          meter(`Pool ${index} used`, used),
+          `${used}% of ${bytes(usable)}`,
+        ),
+      `${percent(pool.share_now, 1)}%`,
+      `${percent(pool.share_goal, 1)}%`,
+      mayEmpty && textButton("Decommission", decommission),
+    ];
+  });
+  return table(
+    [
+      ["Pool"],
+      ["Volumes", "grow"],
+      ["State"],
+      ["Used", "wide"],
+      ["Share now", "end wide"],
+      ["Goal", "end wide"],
+      ["Actions", "end unnamed"],
+    ],
+    rows,
+  );
+}
+
+/**
+ * A list of drives is cut to its first one.
+ * @param {string} argument
+ */
+function shorten(argument) {
+  const [first, ...others] = argument.split(" ");
+  return others.length ? `${first} …` : first;
+}
+
+/** @param {PoolsView} view @param {Permissions} can */
+function moveSection(view, can) {
+  const { paused, rate_limit: limit, bytes_moved: moved, ...counters } = view.progress;
+  const [label, name] = paused ? ["Resume moves", "resume"] : ["Pause moves", "pause"];
+  const actions = [
+    can.rebalance && [
+      textButton(label, () => attempt(label, () => command(`/_admin/v1/pool/${name}`))),
+      rateButton("Limit moves", "For the whole cluster. 0 removes the limit.", limit, (bytes) =>
+        command("/_admin/v1/pool/rate", { query: { bytes } }),
+      ),
+    ],
+    can.change &&
+      view.in_progress &&
+      view.command !== "cancel" &&
+      textButton("Undo", () => showPlan(`Undo the ${view.command}`, "cancel")),
+  ];
+  const state = view.in_progress
+    ? facts([
+        ["Command", [sentence(view.command), " ", paused && badge("warn", "paused")]],
+        ["Progress", progress("Move", moved, view.planned_bytes, view.seconds_left)],
+        ["Moved", `${bytes(moved)} of about ${bytes(view.planned_bytes)}`],
+        ["Rate", `${bytes(counters.bytes_per_second)}/s`],
+        ["Buckets left", `${number(counters.buckets_left)} of ${number(counters.buckets)}`],
+      ])
+    : h("p", {}, muted("No move is in progress."));
+  const obstacles = view.obstacles.map((it) => h("p", { class: "callout warn" }, visible(it)));
+  return section("Move", actions, state, obstacles);
+}
+
+function addPool() {
+  const volumes = input({ class: "mono", required: true });
+  const force = input({ type: "checkbox" });
+  const content = [
+    field(
+      "Volumes",
+      volumes,
+      "For example http://new{1...4}:9000/mnt/d{1...4}. Start the new nodes first, with the " +
+        "cluster's volumes followed by this argument.",
+    ),
+    choice("Accept a pool that survives fewer failures, or ends up over 90% full", force),
+  ];
+  async function submit() {
+    const query = {
+      volumes: volumes.value.trim().replace(/\s+/g, "\n"),
+      force: String(force.checked),
+    };
+    confirmPlan("Add pool", "add", query, await getPlan("add", query));
+  }
+  openDialog("New pool", content, { label: "Show plan", submit });
+}
+
+/** @param {string} name @param {Query} query @returns {Promise<PoolPlan>} */
+async function getPlan(name, query) {
+  const options = { query: { ...query, "dry-run": "true" } };
+  return JSON.parse(await command(`/_admin/v1/pool/${name}`, options));
+}
+
+/** @param {string} title @param {string} name @param {Query} query */
+async function showPlan(title, name, query = {}) {
+  try {
+    confirmPlan(title, name, query, await getPlan(name, query));
+  } catch (error) {
+    openDialog(title, errorBox(`${title} is not possible`, error));
+  }
+}
+
+/** @param {string} title @param {string} name @param {Query} query @param {PoolPlan} plan */
+function confirmPlan(title, name, query, plan) {
+  const rows = plan.pools.map((pool) => [
+    pool.index,
+    bytes(pool.usable_bytes),
+    `${percent(pool.stored_bytes, pool.usable_bytes)}%`,
+    `${percent(pool.final_bytes, pool.usable_bytes)}%`,
+  ]);
+  const content = [
+    h("p", {}, `${sentence(plan.summary)}.`),
+    rows.length > 0 &&
+      table([["Pool"], ["Usable", "end"], ["Full now", "end"], ["Full after", "end"]], rows),
+  ];
+  async function submit() {
+    await command(`/_admin/v1/pool/${name}`, { query });
+    notify("Started");
+  }
+  const isDangerous = name === "decommission";
+  openDialog(title, content, plan.has_effect ? { label: "Start", submit, isDangerous } : {});
+}
