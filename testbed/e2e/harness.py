@@ -110,6 +110,12 @@ class Cluster:
         run(BIN / "testbed", "fault", "--dir", self.dir, *args, timeout=3 * TIMEOUT)
         self.facts = self.read_facts()
 
+    def start_pool(self, nodes: int, drives: int, *options: str) -> list[str]:
+        """Starts the waiting nodes of one more pool, and returns its volumes."""
+        done = run(BIN / "testbed", "pool", "--dir", self.dir, "--nodes", nodes, "--drives", drives, *options)
+        self.facts = self.read_facts()
+        return done.stdout.split()
+
     @property
     def login(self) -> dict[str, str]:
         """Root's keys, and the CA if there is one, as `adminctl` takes them from its environment."""

@@ -29,6 +29,7 @@ PAGES: dict[str, dict[str, str]] = {
     "deleted": {"bucket": "backups"},
     "settings": {"bucket": "models"},
     "settings.locked": {"bucket": "backups"},
+    "pools": {},
     **{name: {} for name in ("overview", "drives", "repair", "trace", "users", "groups", "policies", "keys", "kms")},
 }
 DIALOGS = {

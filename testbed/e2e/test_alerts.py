@@ -93,6 +93,7 @@ def test_the_dashboard_counts_only_holdfast_nodes(check):
         ("kms_rewrap_pending", "HoldfastKeyRingNeedsRewrap", 0, 1),
         ("drive_free_inodes", "HoldfastDriveLowOnInodes", 5000, 0),
         ("cluster_usable_free_bytes", "HoldfastClusterAlmostFull", 20, 10),
+        ("move_blockers", "HoldfastMoveBlocked", 0, 1),
         ("abandoned_upload_bytes", "HoldfastAbandonedUploads", 1, 6),
     ],
 )
@@ -113,3 +114,11 @@ def test_the_dashboard_counts_the_capacity_of_a_cluster_once(check):
         series["holdfast_cluster_usable_bytes" + labels] = "100x30"
         series["holdfast_cluster_usable_free_bytes" + labels] = f"{free}x30"
     check(series, panel["targets"][0]["expr"].replace("$job", ".*"), {"{}": 0.75})
+
+
+def test_a_move_is_stalled_only_if_it_is_neither_moving_nor_paused(check):
+    series = {}
+    for job, moved, paused in (("moving", "0+1x30", 0), ("paused", "5x30", 1), ("stalled", "5x30", 0)):
+        values = {"in_progress": ALWAYS, "moved_bytes": moved, "buckets_left": ALWAYS, "paused": f"{paused}x30"}
+        series |= {f'holdfast_move_{name}{{job="{job}"}}': samples for name, samples in values.items()}
+    check(series, firing("HoldfastMoveStalled"), {'{job="stalled"}': 1})

@@ -59,6 +59,9 @@ FULL = {
 SLIPS = [
     ({"drive": {"count": 4}}, "drive"),
     ({"nodes": "four"}, "nodes"),
+    ({"nodes": 0}, "no nodes"),
+    ({"pools": [{"name": "b"}]}, "nodes"),
+    ({"pools": [{"name": "b", "nodes": 4}] * 2}, "two entries"),
     ({"drives": {"size": "1 TB"}}, "size"),
     ({"service": {"type": "Ingress"}}, "type"),
     ({"env": {"HOLDFAST-LOG": "info"}}, "HOLDFAST-LOG"),
@@ -234,3 +237,30 @@ def test_a_pod_waits_until_it_may_stop(helm):
         run(*shell, script)
         server.shutdown()
     assert paths == ["/_health/may-stop"] * 3
+
+
+def test_each_pool_is_a_stateful_set_and_all_nodes_list_all_pools(helm):
+    def stateful_sets(values):
+        parts = yaml.safe_load_all(helm("template", "store", values=values).stdout)
+        found = {part["metadata"]["name"]: part for part in parts if part and part["kind"] == "StatefulSet"}
+        assert [fault for part in found.values() if (fault := find_fault(part))] == []
+        return {name: part["spec"] for name, part in found.items()}
+
+    def volumes(spec):
+        return [arg for arg in spec["template"]["spec"]["containers"][0]["args"] if "://" in arg]
+
+    second = {"name": "b", "nodes": 8, "drives": {"count": 2}, "nodeSelector": {"rack": "2"}}
+    alone = stateful_sets({"nodeSelector": {"old": "yes"}})["store"]
+    grown = stateful_sets({"nodeSelector": {"old": "yes"}, "pools": [second]})
+    first, added = grown["store"], grown["store-b"]
+    for immutable in ("selector", "serviceName", "volumeClaimTemplates"):
+        assert first[immutable] == alone[immutable]
+    argument = "http://store-b-{0...7}.store-nodes.default.svc.cluster.local:9000/mnt/holdfast{1...2}"
+    assert volumes(first) == volumes(added) == [*volumes(alone), argument]
+    assert (added["replicas"], added["template"]["spec"]["nodeSelector"]) == (8, {"rack": "2"})
+    assert [claim["spec"]["resources"]["requests"]["storage"] for claim in added["volumeClaimTemplates"]] == ["1Ti"] * 2
+    selector = added["selector"]["matchLabels"].items()
+    assert selector <= added["template"]["metadata"]["labels"].items()
+    assert not selector <= first["template"]["metadata"]["labels"].items()
+    retired = stateful_sets({"nodes": 0, "pools": [second]})
+    assert {name: volumes(spec) for name, spec in retired.items()} == {"store-b": [argument]}

@@ -15,6 +15,7 @@ PAGES = {
     "object": {"bucket": "docs", "key": "table.csv"},
     "deleted": {"bucket": "docs"},
     "settings": {"bucket": "docs"},
+    "pools": {},
     **{name: {} for name in ("overview", "drives", "repair", "trace", "kms", "users", "groups", "policies", "keys")},
 }
 # A button on a page that opens a dialog.

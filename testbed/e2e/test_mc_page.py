@@ -26,9 +26,11 @@ admin replicate status store                                      | mc mirror
 admin replicate remove store --all --force                        | mc mirror
 event add store/docs arn:minio:sqs::_:webhook                     | list the bucket periodically
 admin update store -y                                             | install the new package
-admin rebalance start store                                       | adding and removing pools is not supported
+admin decommission start store 0                                  | no pool would be left
+admin decommission cancel store 0                                 | not being decommissioned
+admin rebalance start store                                       | already have these weights
 admin rebalance status store                                      | no rebalance is running
-admin rebalance stop store                                        | adding and removing pools is not supported
+admin rebalance stop store                                        | no rebalance is running
 admin scanner status store --json                                 | Unable to fetch
 admin scanner trace store                                         | OpenTelemetry
 batch generate store replicate                                    | batch jobs are not supported

@@ -46,7 +46,7 @@ def test_a_client_that_is_still_sending_hears_the_refusal(checked, size):
 
 
 def test_volumes_that_cannot_be_are_refused_in_one_line(start, folder):
-    """Two names of one folder; more drives than the cluster was formatted with; a log filter that is none."""
+    """Two names of one folder; a pool with more drives than it was formatted with; a log filter that is none."""
     (folder / "real").mkdir()
     (folder / "link").symlink_to(folder / "real")
     port = free_port()
@@ -63,8 +63,7 @@ def test_volumes_that_cannot_be_are_refused_in_one_line(start, folder):
     daemon = start(*options, f"{folder}/d{{1...4}}", env=ENV)
     wait_ready(daemon, port)
     daemon.stop()
-    refused(f"{folder}/d{{1...8}}", why="formatted with 4")
-    refused(f"{folder}/d{{1...4}}", f"{folder}/e{{1...4}}", why="formatted with 4")
+    refused(f"{folder}/d{{1...8}}", why="cannot be widened")
     refused(f"{folder}/d{{1...4}}", env=ENV | {"HOLDFAST_LOG": "###"}, why="HOLDFAST_LOG")
 
 

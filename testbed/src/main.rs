@@ -7,6 +7,7 @@
 //! | module | command |
 //! |---|---|
 //! | [`up`], [`down`] | `testbed up`, `testbed down`: a cluster on free loopback ports |
+//! | [`pool`] | `testbed pool`: the nodes of one more pool |
 //! | [`certs`] | `testbed certs`: a certificates folder for test clusters with TLS |
 //! | [`fault`] | `testbed fault`: what may happen to nodes, drives and links |
 //! | [`torture`] | `testbed torture`: clients and faults, and a checker of all that was seen |
@@ -43,6 +44,7 @@ mod fault;
 mod health;
 mod matrix;
 mod model;
+mod pool;
 mod ports;
 mod powercut;
 mod process;
@@ -69,6 +71,8 @@ enum Command {
     Up(up::Args),
     /// Stop a cluster with SIGTERM, then SIGKILL.
     Down(down::Args),
+    /// Start the nodes of one more pool, which wait for `adminctl pool add`, and print its volumes.
+    Pool(pool::Args),
     /// Create a certificate directory for tests, with a new CA and one certificate for all nodes.
     Certs(certs::Args),
     /// Inject or undo a fault, and wait until the change has taken effect.
@@ -98,6 +102,7 @@ fn main() -> ExitCode {
     let done = match Cli::parse().command {
         Command::Up(args) => up::run(&args).map(|()| ExitCode::SUCCESS),
         Command::Down(args) => down::run(&args).map(|()| ExitCode::SUCCESS),
+        Command::Pool(args) => pool::run(&args).map(|()| ExitCode::SUCCESS),
         Command::Certs(args) => certs::run(&args).map(|()| ExitCode::SUCCESS),
         Command::Fault(args) => fault::run(&args).map(|()| ExitCode::SUCCESS),
         Command::Torture(args) => torture::run(&args),

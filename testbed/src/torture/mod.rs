@@ -6,6 +6,7 @@
 //! | [`plan`] | which faults, drawn from the seed |
 //! | [`faults`] | brings them into effect |
 //! | [`lasting`], [`small_drives`] | faults that last for the whole run instead |
+//! | [`moves`] | pool commands during the run |
 //! | [`wiping`] | waits for what a wiped drive needs before and after |
 //! | [`epochs`] | whether drives still listen to who has missed that |
 //! | [`client`] | clients of objects |
@@ -28,6 +29,7 @@ use std::{
 use anyhow::{Context as _, Result, bail};
 use holdfast_types::{Quorum, sabotage};
 use serde::Serialize;
+use tokio::task::JoinHandle;
 
 pub use self::client::{Shared, Worker};
 pub(crate) use self::{book::key_name, faults::start_all};
@@ -52,6 +54,7 @@ mod faults;
 mod lasting;
 mod left;
 mod life;
+mod moves;
 mod outcome;
 mod plan;
 mod resources;
@@ -92,6 +95,9 @@ pub struct Args {
     /// Keep one fault up for the whole run, instead of many short ones.
     #[arg(long, value_enum, conflicts_with = "faults")]
     lasting: Option<Lasting>,
+    /// Add a second pool, then cancel, rebalance and decommission the first pool during the faults.
+    #[arg(long, conflicts_with = "lasting")]
+    moves: bool,
     /// Directory for the cluster. Defaults to a temporary directory.
     #[arg(long)]
     dir: Option<PathBuf>,
@@ -140,6 +146,8 @@ pub struct Report {
     pub strangers: u64,
     /// Faults brought about, by kind.
     pub faults: faults::Done,
+    /// The pool commands that took effect, in order.
+    pub pool_commands: Vec<&'static str>,
     /// The fault that lasted for the whole run, if any.
     pub lasting: Option<Lasting>,
     /// What the cluster used at the end; not measured after another violation.
@@ -225,6 +233,9 @@ fn show(args: &Args, report: &Report) -> Result<()> {
     );
     let VersionCounts { keys, written, deleted, refused } = report.versions;
     say!("{written} versions of {keys} keys; {deleted} deletes by ID, {refused} refused by locks");
+    if !report.pool_commands.is_empty() {
+        say!("pool commands: {}", report.pool_commands.join(", "));
+    }
     if let Some(used) = &report.resources {
         say!(
             "{} bytes on the drives for {} bytes of objects, {} without them; idle CPU {} %, peak \
@@ -262,17 +273,53 @@ pub fn targets(cluster: &Cluster) -> Result<Vec<Target>> {
     cluster.endpoints.iter().map(target).collect()
 }
 
-fn schedule(args: &Args, cluster: &Cluster, millis: u64) -> Result<Vec<Episode>> {
+fn shape_of(cluster: &Cluster) -> Result<Shape> {
     let drives = cluster.nodes.iter().map(|node| node.drives.len()).max().unwrap_or(0);
     let nodes = cluster.nodes.len();
     let set = u8::try_from(nodes * drives).ok().filter(|n| (2..=16).contains(n));
     let Some(set) = set else { bail!("the schedule is made for one set of up to 16 drives") };
-    let shape = Shape { nodes, drives, away: Quorum::of(set).away().into() };
+    Ok(Shape { nodes, drives, away: Quorum::of(set).away().into() })
+}
+
+fn schedule(args: &Args, shape: Shape, length: Duration) -> Vec<Episode> {
     if args.lasting.is_some() {
-        return Ok(Vec::new());
+        return Vec::new();
     }
-    let kinds = args.faults.clone().unwrap_or_else(|| plan::DEFAULT.to_vec());
-    Ok(plan::plan(args.seed, millis, shape, &kinds))
+    let mut kinds = args.faults.clone().unwrap_or_else(|| plan::DEFAULT.to_vec());
+    // A wiped drive of a pool that retires meanwhile is never rebuilt.
+    kinds.retain(|kind| !args.moves || *kind != Kind::Wipe);
+    let mut episodes = plan::plan(args.seed, length.as_millis() as u64, shape, &kinds);
+    if args.moves {
+        moves::spread(&mut episodes, shape);
+    }
+    episodes
+}
+
+/// Starts the faults and the pool commands. The task ends after both, with what they did.
+async fn disturb(
+    args: &Args,
+    dir: &Path,
+    shared: &Arc<Shared>,
+) -> Result<(Instant, JoinHandle<(faults::Done, Vec<&'static str>)>)> {
+    let shape = shape_of(&Cluster::load(dir)?)?;
+    if args.moves {
+        moves::add_pool(dir, shared, shape).await?;
+    }
+    let length = Duration::from_secs_f64(args.minutes * 60.0);
+    let nodes = Cluster::load(dir)?.nodes.len();
+    let end = Instant::now() + length;
+    let episodes = schedule(args, shape, length);
+    let faults = faults::run(dir.to_owned(), episodes, nodes, shared.clone(), end);
+    let (shared, has_moves) = (shared.clone(), args.moves);
+    let both = async move {
+        if !has_moves {
+            return (faults.await, Vec::new());
+        }
+        let done = tokio::join!(faults, moves::run(shared.clone(), end));
+        moves::finish(&shared).await;
+        done
+    };
+    Ok((end, tokio::spawn(both)))
 }
 
 /// Creates the bucket of the objects. Nodes that have only just found each other may refuse for a moment.
@@ -304,11 +351,7 @@ async fn torture(args: &Args, dir: &Path, drives: Option<Arc<SmallDrives>>) -> R
     let version_clients = if drives.is_some() { 0 } else { args.version_clients };
     let version_book = VersionBook::create(&shared, version_clients).await?;
     let older = if args.suspended { suspended::prepare(&shared).await? } else { Vec::new() };
-    let length = Duration::from_secs_f64(args.minutes * 60.0);
-    let episodes = schedule(args, &cluster, length.as_millis() as u64)?;
-    let end = Instant::now() + length;
-    let nodes = cluster.nodes.len();
-    let faults = tokio::spawn(faults::run(dir.to_owned(), episodes, nodes, shared.clone(), end));
+    let (end, disturbances) = disturb(args, dir, &shared).await?;
     let degraded =
         Degraded { dir: dir.to_owned(), shared: shared.clone(), seed: args.seed, drives };
     let lasting = args.lasting.map(|fault| tokio::spawn(degraded.run(fault, end)));
@@ -322,7 +365,8 @@ async fn torture(args: &Args, dir: &Path, drives: Option<Arc<SmallDrives>>) -> R
     for worker in workers {
         worker.await.context("a client")?;
     }
-    let (faults, bucket_lives, strangers) = (faults.await?, lives.await?, strangers.await?);
+    let (faults, pool_commands) = disturbances.await?;
+    let (bucket_lives, strangers) = (lives.await?, strangers.await?);
     if let Some(lasting) = lasting {
         lasting.await?;
     }
@@ -355,6 +399,7 @@ async fn torture(args: &Args, dir: &Path, drives: Option<Arc<SmallDrives>>) -> R
         versions,
         strangers: strangers.values().sum(),
         faults,
+        pool_commands,
         lasting: args.lasting,
         resources,
         full_width_seconds: scrub.seconds,

@@ -1,0 +1,342 @@
+"""Pools are added, rebalanced and retired while the cluster serves, and nodes change their addresses."""
+
+import json
+import os
+import random
+import shutil
+import signal
+import threading
+from contextlib import contextmanager
+
+import pytest
+from harness import BIN, Cluster, client, free_port, is_ready, run, until, wait_ready
+from test_minio_admin import find_mc
+
+ROOT = {"HOLDFAST_ROOT_USER": "root-user", "HOLDFAST_ROOT_PASSWORD": "root-password"}
+SECRET = {"HOLDFAST_CLUSTER_SECRET": "0123456789abcdef0123456789abcdef"}
+MOVE_TIMEOUT = 300
+
+
+@pytest.fixture
+def make(folder):
+    made = []
+
+    def make_cluster(nodes, drives, **options):
+        made.append(Cluster(folder / "cluster", nodes, drives, **options))
+        return made[-1]
+
+    yield make_cluster
+    for cluster in made:
+        cluster.down()
+
+
+class Operator:
+    """Runs `adminctl` against one node."""
+
+    def __init__(self, endpoint, login):
+        self.endpoint, self.login = endpoint, login
+
+    def __call__(self, *args, check=True):
+        return run(BIN / "adminctl", "--endpoint", self.endpoint, *args, env=os.environ | self.login, check=check)
+
+    def status(self):
+        return json.loads(self("--json", "pool", "status").stdout)
+
+    def states(self):
+        return [pool["state"] for pool in self.status()["pools"]]
+
+    def wait_for(self, *states):
+        def is_reached():
+            status = self.status()
+            return [pool["state"] for pool in status["pools"]] == list(states) and status
+
+        return until(f"the pools should be {states}", is_reached, MOVE_TIMEOUT, details=self.status)
+
+    def refusal(self, *args):
+        done = self("pool", *args, check=False)
+        assert done.returncode != 0, done.stdout
+        return done.stderr
+
+
+def operator(cluster, node=1):
+    return Operator(cluster.endpoints[node - 1], cluster.login)
+
+
+def fill(s3, count=40):
+    s3.create_bucket(Bucket="data")
+    objects = {f"key/{n}": random.Random(n).randbytes(300_000 if n % 10 == 0 else 20_000) for n in range(count)}
+    for key, body in objects.items():
+        s3.put_object(Bucket="data", Key=key, Body=body)
+    return objects
+
+
+def stored(s3, bucket="data"):
+    pages = s3.get_paginator("list_objects_v2").paginate(Bucket=bucket)
+    keys = [one["Key"] for page in pages for one in page.get("Contents", [])]
+    assert len(keys) == len(set(keys))
+    return {key: s3.get_object(Bucket=bucket, Key=key)["Body"].read() for key in keys}
+
+
+def history(s3):
+    """Everything about the versions in the bucket `locked` that a move must keep."""
+    page = s3.list_object_versions(Bucket="locked")
+    details = []
+    for version in page["Versions"]:
+        where = {"Bucket": "locked", "Key": version["Key"], "VersionId": version["VersionId"]}
+        got = s3.get_object(**where)
+        lock = got.get("ObjectLockLegalHoldStatus")
+        details.append((got["Body"].read(), got["Metadata"], lock, s3.get_object_tagging(**where)["TagSet"]))
+    return page["Versions"], page["DeleteMarkers"], details
+
+
+def write_history(s3):
+    s3.create_bucket(Bucket="locked", ObjectLockEnabledForBucket=True)
+    for n in range(6):
+        where = {"Bucket": "locked", "Key": f"doc{n}"}
+        s3.put_object(**where, Body=b"held", ObjectLockLegalHoldStatus="ON", Tagging="a=b", Metadata={"n": str(n)})
+        s3.put_object(**where, Body=b"secret", ServerSideEncryption="AES256")
+        s3.delete_object(**where)
+
+
+@contextmanager
+def load(s3):
+    """Overwrites keys and reads each back, and yields what the bucket `load` must contain."""
+    s3.create_bucket(Bucket="load")
+    latest, failures, stop = {}, [], threading.Event()
+
+    def work():
+        try:
+            while not stop.wait(0.05):
+                key, body = str(random.randrange(20)), os.urandom(1000)
+                s3.put_object(Bucket="load", Key=key, Body=body)
+                latest[key] = body
+                assert s3.get_object(Bucket="load", Key=key)["Body"].read() == body
+        except Exception as error:
+            failures.append(error)
+
+    thread = threading.Thread(target=work)
+    thread.start()
+    try:
+        yield latest
+    finally:
+        stop.set()
+        thread.join()
+    assert failures == []
+
+
+def add_user(admin, folder):
+    (folder / "password").write_text("alice-password")
+    admin("user", "add", "alice", "--password-file", folder / "password", "--policy", "readonly")
+
+
+def is_formatted(cluster, node):
+    return (cluster.drive(node, 1) / "identity").exists()
+
+
+def test_a_cluster_gets_a_second_pool_and_retires_its_first(make, folder):
+    cluster = make(2, 2)
+    s3, admin = cluster.s3(1), operator(cluster)
+    objects = fill(s3)
+    write_history(s3)
+    before = history(s3)
+    add_user(admin, folder)
+    upload = {"Bucket": "data", "Key": "upload"}
+    upload["UploadId"] = s3.create_multipart_upload(**upload)["UploadId"]
+    etag = s3.upload_part(**upload, PartNumber=1, Body=b"part" * 50_000)["ETag"]
+    pids = [node["pid"] for node in cluster.facts["nodes"]]
+
+    volumes = cluster.start_pool(2, 3)
+    with load(s3) as latest:
+        assert "will move to it" in admin("pool", "add", *volumes, "--yes").stderr
+        status = admin.wait_for("active", "active")
+        assert all(pool["share_now"] > 0.1 for pool in status["pools"]), status
+        assert stored(cluster.s3(3)) == objects
+        assert len(cluster.ask("cluster", "info")["nodes"]) == 4
+        admin("pool", "decommission", 0, "--yes")
+        admin.wait_for("retired", "active")
+    assert [node["pid"] for node in cluster.read_facts()["nodes"][:2]] == pids
+    admin = operator(cluster, 3)
+    admin.wait_for("retired", "active")
+    assert "pool 0 is retired" in admin("pool", "status").stdout
+
+    for node in (1, 2, 3):
+        cluster.fault("kill-node", node)
+    for node in (1, 2):
+        shutil.rmtree(cluster.drive(node, 1).parent)
+    cluster.fault("start-node", 3)
+    s3 = cluster.s3(3)
+    assert (stored(s3), stored(s3, "load"), history(s3)) == (objects, latest, before)
+    s3.complete_multipart_upload(**upload, MultipartUpload={"Parts": [{"PartNumber": 1, "ETag": etag}]})
+    alice = client(cluster.endpoints[3], "alice", "alice-password")
+    assert alice.get_object(Bucket="data", Key="upload")["Body"].read() == b"part" * 50_000
+    cluster.s3(4).create_bucket(Bucket="later")
+    cluster.s3(4).put_object(Bucket="later", Key="k", Body=b"v")
+    assert stored(s3, "later") == {"k": b"v"}
+    assert {drive["state"] for drive in cluster.ask("cluster", "info", node=3)["drives"]} == {"healthy"}
+
+
+def test_bad_commands_are_refused_and_format_nothing(make):
+    cluster = make(2, 2)
+    admin = operator(cluster)
+    volumes = cluster.start_pool(1, 2)
+    old = f"{cluster.endpoints[0]}{cluster.drive(1, 1)}"
+    for args, cause in [
+        (["add", *volumes, "--yes"], "survives the loss of 1 drives"),
+        (["add", *volumes, "--force"], "not confirmed"),
+        (["add", f"{volumes[0]}x", f"{volumes[1]}x", "--yes"], "not in that node's volumes"),
+        (["add", f"http://127.0.0.1:{free_port()}/d{{1...4}}", "--yes"], "is unreachable"),
+        (["add", f"{cluster.endpoints[2]}/d{{1..4}}", "--yes"], "three dots"),
+        (["add", "/mnt/d{1...4}", "--yes"], "http://HOST:PORT/PATH"),
+        (["add", old, "--yes"], "already a drive of pool 0"),
+        (["decommission", "0", "--yes"], "no pool would be left"),
+        (["decommission", "7", "--yes"], "no active pool 7"),
+        (["rebalance", "--weight", "0=heavy", "--yes"], "POOL=WEIGHT"),
+        (["cancel", "--yes"], "nothing to cancel"),
+        (["discard", "0", "--yes"], "not being decommissioned"),
+    ]:
+        assert cause in admin.refusal(*args), args
+    assert "1 set of 1 + 1 drives" in admin("pool", "add", *volumes, "--force", "--dry-run").stdout
+    (cluster.drive(3, 2) / "photo.jpg").write_text("precious")
+    assert "photo.jpg" in admin.refusal("add", *volumes, "--force", "--yes")
+    assert [os.listdir(cluster.drive(3, drive)) for drive in (1, 2)] == [[], ["photo.jpg"]]
+    assert admin.states() == ["active"]
+
+
+def test_appending_the_argument_adds_the_pool_once_most_nodes_list_it(make):
+    cluster = make(2, 2)
+    objects = fill(cluster.s3(1), 20)
+    admin = operator(cluster)
+    cluster.start_pool(2, 2, "--append")
+    cluster.fault("stop-node", 1)
+    cluster.fault("start-node", 1)
+    until("node 1 should wait for the majority", lambda: "1 of 2 nodes" in admin("pool", "status").stdout)
+    assert not is_formatted(cluster, 3)
+    cluster.fault("stop-node", 2)
+    cluster.fault("start-node", 2)
+    admin.wait_for("active", "active")
+    assert stored(cluster.s3(4)) == objects
+
+
+def test_a_paused_move_outlasts_a_restart_and_mc_controls_moves(make, folder):
+    cluster = make(1, 4)
+    objects = fill(cluster.s3(1), 20)
+    admin = operator(cluster)
+    program = [find_mc(), "--config-dir", folder / "mc", "--no-color"]
+    run(*program, "alias", "set", "store", cluster.endpoints[0], *cluster.login.values())
+
+    def mc(*args):
+        return run(*program, "admin", *args).stdout
+
+    admin("pool", "pause")
+    admin("pool", "rate", "1GiB")
+    admin("pool", "add", *cluster.start_pool(1, 4), "--yes")
+    admin.wait_for("active", "filling")
+    cluster.fault("kill-node", 1)
+    cluster.fault("start-node", 1)
+    progress = admin.status()["progress"]
+    assert (progress["paused"], progress["rate_limit"], progress["bytes_moved"]) == (True, 1 << 30, 0)
+    assert json.loads(mc("rebalance", "status", "store", "--json"))["pools"][0]["status"] == "Stopped"
+    mc("rebalance", "start", "store")
+    admin.wait_for("active", "active")
+
+    admin("pool", "pause")
+    admin("pool", "decommission", 1, "--yes")
+    name = json.loads(mc("decommission", "status", "store", "--json"))[1]["cmdline"]
+    assert "Draining" in mc("decommission", "status", "store")
+    mc("decommission", "cancel", "store", name)
+    admin.wait_for("active", "active")
+    mc("decommission", "start", "store", name)
+    admin.wait_for("active", "retired")
+    assert "complete" in mc("decommission", "status", "store", name)
+    assert stored(cluster.s3(1)) == objects
+
+
+def test_a_single_drive_grows_into_a_cluster(start, folder):
+    ports = [free_port() for _ in range(3)]
+    urls = [f"http://127.0.0.1:{port}" for port in ports]
+
+    def serve(node, *volumes, env):
+        return start("--address", f"127.0.0.1:{ports[node]}", "--allow-root-disk", *volumes, env=env)
+
+    first = serve(0, folder / "only", env=ROOT)
+    wait_ready(first, ports[0])
+    s3, admin = client(urls[0], *ROOT.values()), Operator(urls[0], ROOT)
+    objects = fill(s3, 20)
+    s3.put_object(Bucket="data", Key="sealed", Body=b"text", ServerSideEncryption="AES256")
+    add_user(admin, folder)
+    pool = [f"{urls[node]}{folder}/n{node}d{drive}" for node in (1, 2) for drive in (1, 2)]
+    assert "restart it with a cluster secret" in admin.refusal("add", *pool, "--yes")
+    first.stop()
+
+    own = f"http://localhost:{ports[0]}{folder}/only"
+    first = serve(0, own, env=ROOT | SECRET)
+    wait_ready(first, ports[0])
+    new = [serve(node, own, *pool, env=ROOT | SECRET) for node in (1, 2)]
+    until("the new nodes should wait", lambda: admin("pool", "add", *pool, "--dry-run", check=False).returncode == 0)
+    admin("pool", "add", *pool, "--yes")
+    until("the pool should join", lambda: admin.states()[1] != "joining", details=admin.status)
+    admin("pool", "decommission", 0, "--yes")
+    Operator(urls[1], ROOT).wait_for("retired", "active")
+    for daemon in (first, *new):
+        daemon.stop(signal.SIGKILL)
+    shutil.rmtree(folder / "only")
+    for node, daemon in [(node, serve(node, *pool, env=ROOT | SECRET)) for node in (1, 2)]:
+        wait_ready(daemon, ports[node])
+    assert stored(client(urls[2], *ROOT.values())) == objects | {"sealed": b"text"}
+    alice = client(urls[1], "alice", "alice-password")
+    assert alice.get_object(Bucket="data", Key="key/1")["Body"].read() == objects["key/1"]
+
+
+def test_new_drives_in_a_node_replace_its_old_ones(start, folder):
+    port = free_port()
+    url, old, new = f"http://127.0.0.1:{port}", f"{folder}/old{{1...4}}", f"{folder}/new{{1...6}}"
+
+    def serve(*volumes):
+        daemon = start("--address", f"127.0.0.1:{port}", "--allow-root-disk", *volumes, env=ROOT)
+        wait_ready(daemon, port)
+        return daemon
+
+    daemon = serve(old)
+    objects = fill(client(url, *ROOT.values()), 20)
+    daemon.stop()
+    daemon = serve(old, new)
+    admin = Operator(url, ROOT)
+    admin.wait_for("active", "active")
+    admin("pool", "decommission", old, "--yes")
+    admin.wait_for("retired", "active")
+    daemon.stop()
+    serve(new)
+    assert stored(client(url, *ROOT.values())) == objects
+
+
+def test_nodes_follow_new_addresses(start, folder):
+    def serve(node, ports):
+        volumes = [f"http://127.0.0.1:{port}{folder}/n{n}d{drive}" for n, port in enumerate(ports) for drive in (1, 2)]
+        return start("--address", f"127.0.0.1:{ports[node]}", "--allow-root-disk", *volumes, env=ROOT | SECRET)
+
+    def online(port):
+        info = Operator(f"http://127.0.0.1:{port}", ROOT)("--json", "cluster", "info").stdout
+        drives = json.loads(info)["drives"]
+        return sorted({int(drive["node"].rpartition(":")[2]) for drive in drives if drive["state"] == "healthy"})
+
+    def wait_for(ports):
+        def see_each_other():
+            return all(is_ready(port) and online(port) == sorted(ports) for port in ports)
+
+        until("the nodes should see each other", see_each_other, details=lambda: daemons[0].output()[-4000:])
+
+    ports = [free_port() for _ in range(3)]
+    daemons = [serve(node, ports) for node in range(3)]
+    wait_for(ports)
+    objects = fill(client(f"http://127.0.0.1:{ports[0]}", *ROOT.values()), 10)
+    for daemon in daemons:
+        daemon.stop()
+    ports = [free_port() for _ in range(3)]
+    daemons = [serve(node, ports) for node in range(3)]
+    wait_for(ports)
+    # One node moves while the others keep running with its old address in their volumes.
+    daemons[2].stop()
+    ports[2] = free_port()
+    serve(2, ports)
+    wait_for(ports)
+    assert stored(client(f"http://127.0.0.1:{ports[2]}", *ROOT.values())) == objects
