@@ -281,3 +281,30 @@ def test_new_pools_are_weighted_by_bytes_and_keep_their_weights(node):
     node.serve("1...4", "5...8", env=SCALED)
     assert [pool["weight"] for pool in json.loads(node.adminctl("--json", "pool", "list"))] == [100, 900]
     assert all(node.get(key) == key.encode() * 1000 for key in keys)
+
+
+@needs_mounts
+def test_a_full_node_takes_a_pool_and_both_end_up_equally_full(node):
+    for drive in range(1, 11):
+        node.mount_memory(drive, 40 if drive <= 4 else 120)
+    node.serve("1...4", env=SCALED)
+    node.s3.create_bucket(Bucket="data")
+    body = os.urandom(100_000)
+    keys = node.fill(body)
+    node.daemon.stop()
+    node.serve("1...4", "5...10", env=SCALED)
+
+    def status() -> dict[str, Any]:
+        return json.loads(node.adminctl("--json", "pool", "status"))
+
+    until("the pool should be added", lambda: 0 < status()["pools"][-1]["share_goal"] < 1, details=status)
+    later = [f"later-{n}" for n in range(50)]
+    assert all(node.put(key, body) for key in later)
+    until("the move should finish", lambda: not status()["in_progress"], 300, details=status)
+
+    def are_even() -> bool:
+        old, new = (pool["usable_free_bytes"] / pool["usable_bytes"] for pool in status()["pools"])
+        return abs(old - new) < 0.1
+
+    until("the pools should be equally full", are_even, details=status)
+    assert sorted(node.keys()) == sorted(keys + later)

@@ -133,7 +133,7 @@ def is_formatted(cluster, node):
     return (cluster.drive(node, 1) / "identity").exists()
 
 
-def test_a_cluster_gets_a_second_pool_and_retires_its_first(make, folder):
+def test_a_cluster_gets_a_second_pool_and_retires_its_first(make, folder, start):
     cluster = make(2, 2)
     s3, admin = cluster.s3(1), operator(cluster)
     objects = fill(s3)
@@ -143,6 +143,9 @@ def test_a_cluster_gets_a_second_pool_and_retires_its_first(make, folder):
     upload = {"Bucket": "data", "Key": "upload"}
     upload["UploadId"] = s3.create_multipart_upload(**upload)["UploadId"]
     etag = s3.upload_part(**upload, PartNumber=1, Body=b"part" * 50_000)["ETag"]
+    port = free_port()
+    options = ("--address", f"127.0.0.1:{port}", "--nodes", cluster.endpoints[0])
+    wait_ready(start("gateway", *options, env=cluster.facts["env"]), port)
     pids = [node["pid"] for node in cluster.facts["nodes"]]
 
     volumes = cluster.start_pool(2, 3)
@@ -171,7 +174,8 @@ def test_a_cluster_gets_a_second_pool_and_retires_its_first(make, folder):
     assert alice.get_object(Bucket="data", Key="upload")["Body"].read() == b"part" * 50_000
     cluster.s3(4).create_bucket(Bucket="later")
     cluster.s3(4).put_object(Bucket="later", Key="k", Body=b"v")
-    assert stored(s3, "later") == {"k": b"v"}
+    # This gateway was told only of a node that is gone now.
+    assert stored(client(f"http://127.0.0.1:{port}", *cluster.login.values()), "later") == {"k": b"v"}
     assert {drive["state"] for drive in cluster.ask("cluster", "info", node=3)["drives"]} == {"healthy"}
 
 
@@ -249,6 +253,20 @@ def test_a_paused_move_outlasts_a_restart_and_mc_controls_moves(make, folder):
     admin.wait_for("active", "retired")
     assert "complete" in mc("decommission", "status", "store", name)
     assert stored(cluster.s3(1)) == objects
+
+
+@pytest.mark.long("the tests of placement check the share that a new pool gets")
+def test_only_the_new_pools_share_moves_and_at_the_given_rate(make):
+    cluster = make(1, 4)
+    count, size, rate = 8000, 10 << 10, 1 << 20
+    cluster.bench("put", "--size", size, "--objects", count)
+    admin = operator(cluster)
+    admin("pool", "rate", rate)
+    admin("pool", "add", *cluster.start_pool(1, 4), "--yes")
+    status = admin.wait_for("active", "active")
+    progress = status["progress"]
+    assert progress["bytes_moved"] == pytest.approx(status["pools"][1]["share_goal"] * count * size, rel=0.05)
+    assert progress["bytes_moved"] / (progress["finished_micros"] - progress["started_micros"]) * 1e6 < 1.1 * rate
 
 
 def test_a_single_drive_grows_into_a_cluster(start, folder):

@@ -60,6 +60,13 @@ def test_a_cluster_keeps_serving_under_a_lasting_fault(fault):
     assert found["checked"] > 50 and found["resources"]["live_bytes"] > 0, json.dumps(found)
 
 
+@pytest.mark.long("CI moves objects between pools under a light load, without faults")
+def test_histories_stay_linearizable_while_pools_change():
+    code, found = report("torture", "--minutes", 1.5, "--moves", "--clients", 4)
+    assert (code, found["violations"]) == (0, []), json.dumps(found)
+    assert found["checked"] > 100 and "decommission" in found["pool_commands"], json.dumps(found)
+
+
 @pytest.mark.parametrize("bug", ["read-below-quorum", "heal-stale-shard"])
 def test_torture_catches_planted_bugs(bug):
     """Goal: torture can fail. Method: two of the planted bugs; docs/reliability.md has all."""

@@ -123,8 +123,8 @@ fn sets_short(sets: &[Vec<NodeIndex>], up: &[bool]) -> Option<String> {
 mod tests {
     use super::*;
 
-    /// Goal: readiness follows the write quorum and the actual places of drives. Method: 4 nodes x 4 drives, one set of
-    /// 16 that writes with 12; then the drives of two nodes in the other two.
+    /// Goal: readiness follows the write quorum and the actual places of drives. Method: 4 nodes
+    /// x 4 drives, one set of 16 that writes with 12; then the drives of two nodes in the others.
     #[test]
     fn a_cluster_is_short_when_two_of_four_nodes_are_away() {
         let planned = vec![(0..16).map(|n| NodeIndex(n % 4)).collect()];

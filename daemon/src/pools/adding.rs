@@ -71,7 +71,7 @@ impl PoolManager {
             let plan = PoolChange::Add(pool).plan(layout, &self.spaces(layout).await);
             let next = layout.with_goal(plan.map_err(refused)?.map).map_err(invalid)?;
             self.store(layout, &next).await?;
-            tracing::info!(pool, map = %next.goal(), "the new pool receives its share of the objects");
+            tracing::info!(pool, map = %next.goal(), "the new pool is filling");
             return Ok(());
         }
         // An active pool counts for every node's readiness, so its drives must be open first.
