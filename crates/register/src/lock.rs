@@ -67,6 +67,15 @@ pub fn may_replace(
     }
 }
 
+/// The metadata with which a move between pools replaces `current`, if `metadata` lacks the mark
+/// that drives insist on. The version itself stays protected in the set that owns its key.
+#[must_use]
+pub fn marked_over(current: &Entry, metadata: &[u8]) -> Option<Bytes> {
+    let needs_mark =
+        ObjectLock::read(&current.metadata).is_some() && ObjectLock::read(metadata).is_none();
+    needs_mark.then(|| ObjectLock::default().prepend_to(metadata))
+}
+
 /// A retention ends late by the largest clock difference that nodes tolerate, so that a single fast
 /// clock cannot end it early.
 fn is_active(retention: Retention, now_micros: u64) -> bool {

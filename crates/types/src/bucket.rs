@@ -54,9 +54,13 @@ pub struct BucketStamp {
 }
 
 impl BucketStamp {
-    /// The stamp of the registries, which are always live.
+    /// The stamp of the registries, which are always live, until they first move to another set.
     pub const REGISTRY: Self =
         Self { id: BucketId::NIL, epoch: BucketEpoch(0), phase: BucketPhase::Live };
+
+    /// A stamp that no drive ever stores or refuses: for the registers that stay in their set when
+    /// the registries move, and for requests that span buckets. Scans cannot use it.
+    pub const UNFENCED: Self = Self { id: BucketId(u128::MAX), ..Self::REGISTRY };
 
     /// The stamp of an incarnation that the registry does not know any more: nothing comes after it.
     #[must_use]

@@ -32,8 +32,16 @@ pub struct MoveStatus {
     pub active: Vec<ActiveMove>,
     /// What holds the move up.
     pub blockers: Vec<MoveBlocker>,
-    /// The result of the final scan of each pool that is draining or retired.
+    /// The result of the final scan of each pool that was emptied.
     pub proofs: Vec<PoolProof>,
+}
+
+impl MoveStatus {
+    /// Whether every bucket has reached the goal.
+    #[must_use]
+    pub const fn is_done(&self) -> bool {
+        self.buckets_left == 0
+    }
 }
 
 /// A bucket that a node is moving.

@@ -31,6 +31,8 @@ pub enum Part {
     Uploads,
     /// Multipart uploads that complete as a new version.
     Completions,
+    /// Moves of a key between pools.
+    Moves,
 }
 
 /// A rule undone.
@@ -148,11 +150,37 @@ pub enum Bug {
     KeepsDestination,
     /// A completion does not store which version it writes.
     DestinationUnrecorded,
+    /// Writes go on at the source of a frozen window.
+    WritesInFreeze,
+    /// Reads go on at the source of a frozen window.
+    ReadsInFreeze,
+    /// A mover does not install its stamp on W drives.
+    NoFence,
+    /// The copies made before the freeze are trusted.
+    NoFinalCompare,
+    /// A hand-over does not name the epoch of its comparison.
+    HandOverAnyEpoch,
+    /// Copies are blind writes.
+    BlindCopy,
+    /// A tombstone is not copied where the target shows nothing.
+    TombstonesNotCopied,
+    /// Tombstones are purged in an open window.
+    PurgeInWindow,
+    /// A mover's write follows newer stamps.
+    MoverGoesOn,
+    /// A client's write follows newer stamps without looking up its key's set.
+    WriterGoesOn,
+    /// A write that left traces is repeated in the key's new set.
+    WriteRepeated,
+    /// A list takes a key from the first set that shows it.
+    ListUnfiltered,
+    /// The set that lost a key is not cleared.
+    NoClear,
 }
 
 impl Bug {
     /// All of them, with the name on the command line and what it breaks.
-    pub const ALL: [(Self, &'static str, &'static str); 55] = [
+    pub const ALL: [(Self, &'static str, &'static str); 68] = [
         (Self::EarlyAck, "early-ack", "success answered at W - 1 accepts"),
         (Self::ThinAck, "thin-ack", "success answered at A_v - 1 holders"),
         (Self::VolatilePromises, "volatile-promises", "promises are lost in a restart"),
@@ -216,6 +244,19 @@ impl Bug {
             "a write goes to null after versioning is on",
         ),
         (Self::DestinationUnrecorded, "destination-unrecorded", "an upload forgets its version"),
+        (Self::WritesInFreeze, "writes-in-freeze", "writes go on in a frozen window"),
+        (Self::ReadsInFreeze, "reads-in-freeze", "reads go on in a frozen window"),
+        (Self::NoFence, "no-fence", "a mover's stamp is not installed"),
+        (Self::NoFinalCompare, "no-final-compare", "nothing is compared in the freeze"),
+        (Self::HandOverAnyEpoch, "hand-over-any-epoch", "a thawed window is handed over"),
+        (Self::BlindCopy, "blind-copy", "copies are blind writes"),
+        (Self::TombstonesNotCopied, "tombstones-not-copied", "a mover skips tombstones"),
+        (Self::PurgeInWindow, "purge-in-window", "tombstones are purged in a window"),
+        (Self::MoverGoesOn, "mover-goes-on", "a mover follows newer stamps"),
+        (Self::WriterGoesOn, "writer-goes-on", "a write ignores that its key moved"),
+        (Self::WriteRepeated, "write-repeated", "a write is repeated in the new set"),
+        (Self::ListUnfiltered, "list-unfiltered", "a list shows keys of any set"),
+        (Self::NoClear, "no-clear", "the old set is not cleared"),
     ];
 
     /// Whether the last writer wins (INV-REG-9) in a run with this planted bug. Bugs in other rules
@@ -293,6 +334,19 @@ impl Bug {
             | Self::AdoptionUnguarded
             | Self::UnfrozenHeard
             | Self::SilentUploadGone => Part::Uploads,
+            Self::WritesInFreeze
+            | Self::ReadsInFreeze
+            | Self::NoFence
+            | Self::NoFinalCompare
+            | Self::HandOverAnyEpoch
+            | Self::BlindCopy
+            | Self::TombstonesNotCopied
+            | Self::PurgeInWindow
+            | Self::MoverGoesOn
+            | Self::WriterGoesOn
+            | Self::WriteRepeated
+            | Self::ListUnfiltered
+            | Self::NoClear => Part::Moves,
             _ => Part::Register,
         }
     }

@@ -51,9 +51,12 @@ pub fn run(part: Part, seed: u64, bug: Option<Bug>, traced: bool) -> Report {
         | Part::Purged
         | Part::Versions
         | Part::Expiry => walk::run(part, seed, bug, traced),
-        Part::Buckets | Part::Settings | Part::Locks | Part::Uploads | Part::Completions => {
-            scopes::run(part, seed, bug, traced)
-        }
+        Part::Buckets
+        | Part::Settings
+        | Part::Locks
+        | Part::Uploads
+        | Part::Completions
+        | Part::Moves => scopes::run(part, seed, bug, traced),
     }
 }
 
@@ -69,6 +72,7 @@ fn config_name(part: Part, seed: u64) -> String {
         | Part::Expiry => config::name(walk::config_of(part, seed)),
         Part::Buckets => format!("n{}-buckets", scopes::drives(seed)),
         Part::Locks => format!("n{}-locks", scopes::drives(seed)),
+        Part::Moves => format!("n{}-moves", scopes::drives(seed)),
         Part::Settings => format!("n{}-settings", scopes::drives(seed)),
         Part::Completions => format!("n{}-completions", scopes::drives(seed)),
         Part::Uploads => format!("n{}-uploads", scopes::drives(seed)),

@@ -24,6 +24,7 @@ fn a_short_walk_breaks_nothing() {
         (Part::Locks, 5_000),
         (Part::Uploads, 8_000),
         (Part::Completions, 3_000),
+        (Part::Moves, 3_000),
     ];
     for (part, walks) in parts {
         for seed in 1..=walks {
@@ -92,7 +93,7 @@ fn a_seed_replays() {
             (run(Part::Register, seed, None, false), run(Part::Register, seed, None, true));
         assert_eq!((first.events, first.excused), (second.events, second.excused));
         assert!(!second.trace.is_empty());
-        for part in [Part::Buckets, Part::Settings, Part::Locks, Part::Uploads] {
+        for part in [Part::Buckets, Part::Settings, Part::Locks, Part::Uploads, Part::Moves] {
             let (first, second) = (run(part, seed, None, false), run(part, seed, None, true));
             assert_eq!(first.events, second.events);
             assert!(!second.trace.is_empty());

@@ -9,16 +9,19 @@
 //! | [`change`] | [`BucketChange`], which creates, deletes, and completes what others left half-way |
 //! | [`contents`] | whether a bucket is empty |
 //! | [`follow`] | [`FollowedBucket`], the stamp under which a request goes on whose bucket changes |
+//! | [`ownership`] | [`Ownership`], which map places each key, and the steps of a move between pools |
 //! | [`request`] | [`BucketRequest`], which begins again under a newer stamp; whose remains are erased |
 
 pub mod change;
 pub mod contents;
 pub mod follow;
+pub mod ownership;
 pub mod registration;
 pub mod request;
 
 pub use change::{BucketChange, BucketCommand, BucketOutcome, BucketReply};
 pub use contents::{Presence, is_there};
 pub use follow::FollowedBucket;
+pub use ownership::{KeyRange, Ownership, Window, WindowState};
 pub use registration::{Registration, Replacement, Ruling};
 pub use request::{BucketRequest, is_deleted};

@@ -1,7 +1,7 @@
 //! What spans keys: bucket epochs and multipart uploads, walked at random over several keys of one set.
 //!
 //! The machines, the drives' decisions, judging and the rules of stamps are the product's; what is written here
-//! carries their messages and time, as the engine's async code does. Left out: several sets, wiped drives, the healer,
+//! carries their messages and time, as the engine's async code does. Left out: wiped drives, the healer,
 //! part lists beyond one page.
 //!
 //! | module | holds |
@@ -13,6 +13,7 @@
 //! | [`buckets`] | bucket epochs |
 //! | [`settings`] | settings of buckets, which say what clients may do |
 //! | [`locks`] | revisions and object lock |
+//! | [`moves`], [`mover`] | the hand-over of a key between two sets |
 //! | [`uploads`], [`upload_checks`] | multipart uploads |
 //! | [`completions`] | the same in a bucket with versions |
 
@@ -21,6 +22,8 @@ mod completions;
 mod coordinator;
 mod drive;
 mod locks;
+mod mover;
+mod moves;
 mod ops;
 mod scan;
 mod settings;
@@ -44,6 +47,7 @@ pub fn run(part: Part, seed: u64, bug: Option<Bug>, traced: bool) -> Report {
         Part::Uploads => upload_checks::run(&mut sim, scripts),
         Part::Completions => completions::run(&mut sim, scripts),
         Part::Locks => locks::run(&mut sim, scripts),
+        Part::Moves => moves::run(&mut sim, scripts),
         Part::Settings => settings::run(&mut sim, scripts),
         _ => buckets::run(&mut sim, scripts),
     };

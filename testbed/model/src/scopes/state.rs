@@ -6,7 +6,7 @@ use std::{
     rc::Rc,
 };
 
-use holdfast_register::{Reply, Round};
+use holdfast_register::{Reply, Round, bucket::Ownership};
 use holdfast_types::{BucketStamp, HybridTime, OperationId, Quorum};
 
 use super::{
@@ -62,6 +62,13 @@ pub(crate) struct Budgets {
     pub salt: u64,
 }
 
+/// The record of the bucket whose key is moved.
+#[derive(Clone, Debug)]
+pub struct MoveRecord {
+    pub epoch: u64,
+    pub ownership: Ownership,
+}
+
 /// All but the programs.
 #[derive(Debug)]
 pub struct State {
@@ -81,6 +88,7 @@ pub struct State {
     pub quiet: bool,
     /// Whether uploads complete as new versions.
     pub is_versioned: bool,
+    pub record: MoveRecord,
 }
 
 /// Shared by the programs and the executor, which never run at once.
@@ -129,6 +137,7 @@ impl State {
             tasks: 0,
             quiet: false,
             is_versioned: false,
+            record: MoveRecord { epoch: 1, ownership: Ownership::uniform(1) },
         }
     }
 

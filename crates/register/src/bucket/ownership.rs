@@ -1,0 +1,386 @@
+//! [`Ownership`]: which map places each key of a bucket, and the one range that is being moved.
+//!
+//! ```text
+//!  no window --open--> Copying --freeze--> Frozen --hand over--> Clearing --close--> no window
+//!                       |  ^-----thaw-------' |                     ^
+//!                       `------give up--------+---------------------'
+//! ```
+//!
+//! Every step is a conditional write of the bucket's record that raises its epoch, so a key has
+//! exactly one owner under each stamp (INV-MOVE-1). The registry moves by the same steps, with set
+//! indexes in the place of maps.
+
+use bytes::Bytes;
+use holdfast_types::{
+    OperationId,
+    codec::{CodecError, Reader, Writer},
+    limits,
+};
+
+/// A hand-over leaves no keys behind if the record would then have more ranges than this.
+const RANGES_MAX: usize = 64;
+
+/// The object keys from `start` up to, not including, `end`. The default is all keys.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct KeyRange {
+    /// The first key.
+    pub start: Bytes,
+    /// `None` if the range has no end.
+    pub end: Option<Bytes>,
+}
+
+impl KeyRange {
+    /// The range of one key.
+    #[must_use]
+    pub fn single(key: &[u8]) -> Self {
+        Self { start: Bytes::copy_from_slice(key), end: Some([key, &[0]].concat().into()) }
+    }
+
+    /// Whether `key` is in the range.
+    #[must_use]
+    pub fn contains(&self, key: &[u8]) -> bool {
+        *self.start <= *key && self.ends_after(key)
+    }
+
+    /// Whether some key is in both ranges.
+    #[must_use]
+    pub fn overlaps(&self, other: &Self) -> bool {
+        self.ends_after(&other.start) && other.ends_after(&self.start)
+    }
+
+    fn ends_after(&self, key: &[u8]) -> bool {
+        self.end.as_deref().is_none_or(|end| key < end)
+    }
+}
+
+/// How far the move of a range has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WindowState {
+    /// Clients use the source while the mover copies.
+    Copying = 1,
+    /// Requests for the keys that move wait while the mover copies the rest.
+    Frozen = 2,
+    /// The owners are decided, and the mover deletes the copies in the other sets.
+    Clearing = 3,
+}
+
+/// The range that is being moved. It concerns only keys whose set differs between its two maps.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Window {
+    /// The keys.
+    pub range: KeyRange,
+    /// The map that placed them when the window was opened.
+    pub from: u32,
+    /// The map that they move to.
+    pub to: u32,
+    /// The current step.
+    pub state: WindowState,
+    /// The only mover that may write copies and tombstones (INV-MOVE-2).
+    pub mover: OperationId,
+    /// How often a freeze lasted too long.
+    pub thaws: u8,
+}
+
+/// The maps of a bucket's keys.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Ownership {
+    /// The first key of each range and its map. The first range starts at the empty key, and
+    /// neighbours have different maps.
+    ranges: Vec<(Bytes, u32)>,
+    window: Option<Window>,
+}
+
+impl Ownership {
+    /// All keys are placed by `map`.
+    #[must_use]
+    pub fn uniform(map: u32) -> Self {
+        Self { ranges: vec![(Bytes::new(), map)], window: None }
+    }
+
+    /// The map that places `key`.
+    #[must_use]
+    pub fn map_of(&self, key: &[u8]) -> u32 {
+        self.ranges[self.index_of(key)].1
+    }
+
+    /// The map of each range.
+    pub fn maps(&self) -> impl Iterator<Item = u32> {
+        self.ranges.iter().map(|(_, map)| *map)
+    }
+
+    /// The highest map that is named, also by the window.
+    #[must_use]
+    pub fn newest_map(&self) -> u32 {
+        self.maps().fold(self.window.as_ref().map_or(0, |window| window.to), u32::max)
+    }
+
+    /// The range that is being moved.
+    #[must_use]
+    pub const fn window(&self) -> Option<&Window> {
+        self.window.as_ref()
+    }
+
+    /// The window, if requests for its keys must wait.
+    #[must_use]
+    pub fn frozen_window(&self) -> Option<&Window> {
+        self.window().filter(|window| window.state == WindowState::Frozen)
+    }
+
+    /// Whether both place every key by the same map.
+    #[must_use]
+    pub fn has_ranges_of(&self, other: &Self) -> bool {
+        self.ranges == other.ranges
+    }
+
+    /// Whether nothing is left to do for `goal`.
+    #[must_use]
+    pub fn has_reached(&self, goal: u32) -> bool {
+        self.window.is_none() && self.maps().all(|map| map >= goal)
+    }
+
+    /// The first keys from `cursor` on that an older map than `goal` places, and that map. A key's
+    /// map only rises, so a mover with an old goal cannot undo a newer move (INV-MOVE-6).
+    #[must_use]
+    pub fn next_range(&self, goal: u32, cursor: &Bytes) -> Option<(KeyRange, u32)> {
+        let at = (self.index_of(cursor)..self.ranges.len()).find(|at| self.ranges[*at].1 < goal)?;
+        let (start, map) = &self.ranges[at];
+        let end = self.ranges.get(at + 1).map(|(next, _)| next.clone());
+        Some((KeyRange { start: start.max(cursor).clone(), end }, *map))
+    }
+
+    /// Opens a window over `range`, unless one is open or the range has several maps.
+    #[must_use]
+    pub fn opened(&self, range: KeyRange, to: u32, mover: OperationId) -> Option<Self> {
+        let at = self.index_of(&range.start);
+        let next = self.ranges.get(at + 1);
+        if self.window.is_some() || next.is_some_and(|(next, _)| range.ends_after(next)) {
+            return None;
+        }
+        let from = self.ranges[at].1;
+        let window = Window { range, from, to, state: WindowState::Copying, mover, thaws: 0 };
+        Some(Self { ranges: self.ranges.clone(), window: Some(window) })
+    }
+
+    /// Gives `range` a map that places every key where it already is.
+    #[must_use]
+    pub fn relabelled(&self, range: &KeyRange, to: u32) -> Option<Self> {
+        self.window.is_none().then(|| self.clone().assigned(range, to))
+    }
+
+    /// Makes the window another mover's. A freeze ends, because that mover has to copy first.
+    #[must_use]
+    pub fn taken_over(&self, mover: OperationId) -> Option<Self> {
+        let mut next = self.unfrozen().unwrap_or_else(|| self.clone());
+        next.window.as_mut()?.mover = mover;
+        Some(next)
+    }
+
+    /// Makes requests for the window's keys wait.
+    #[must_use]
+    pub fn frozen(&self) -> Option<Self> {
+        self.stepped(WindowState::Copying, WindowState::Frozen)
+    }
+
+    /// Lets requests go on at the source.
+    #[must_use]
+    pub fn unfrozen(&self) -> Option<Self> {
+        self.stepped(WindowState::Frozen, WindowState::Copying)
+    }
+
+    /// As [`Self::unfrozen`], because the freeze lasted too long.
+    #[must_use]
+    pub fn thawed(&self) -> Option<Self> {
+        let mut next = self.unfrozen()?;
+        let window = next.window.as_mut()?;
+        window.thaws = window.thaws.saturating_add(1);
+        Some(next)
+    }
+
+    /// Gives the frozen keys their new map, except those in `behind`. `None` if these are too many.
+    #[must_use]
+    pub fn handed_over<'k>(&self, behind: impl IntoIterator<Item = &'k Bytes>) -> Option<Self> {
+        let window = self.window()?;
+        let next = self.stepped(WindowState::Frozen, WindowState::Clearing)?;
+        let whole = next.assigned(&window.range, window.to);
+        let ranges_max = RANGES_MAX.max(whole.ranges.len());
+        let keep = |next: Self, key: &Bytes| next.assigned(&KeyRange::single(key), window.from);
+        let next = behind.into_iter().filter(|key| window.range.contains(key)).fold(whole, keep);
+        (next.ranges.len() <= ranges_max).then_some(next)
+    }
+
+    /// Leaves the window's keys where they are.
+    #[must_use]
+    pub fn given_up(&self) -> Option<Self> {
+        self.stepped(WindowState::Copying, WindowState::Clearing)
+            .or_else(|| self.stepped(WindowState::Frozen, WindowState::Clearing))
+    }
+
+    /// Removes a window that was cleared.
+    #[must_use]
+    pub fn closed(&self) -> Option<Self> {
+        let is_clearing = self.window()?.state == WindowState::Clearing;
+        is_clearing.then(|| Self { ranges: self.ranges.clone(), window: None })
+    }
+
+    fn stepped(&self, from: WindowState, to: WindowState) -> Option<Self> {
+        let mut next = self.clone();
+        next.window.as_mut().filter(|window| window.state == from)?.state = to;
+        Some(next)
+    }
+
+    fn index_of(&self, key: &[u8]) -> usize {
+        self.ranges.partition_point(|(start, _)| **start <= *key) - 1
+    }
+
+    fn assigned(mut self, range: &KeyRange, map: u32) -> Self {
+        let after = range.end.as_ref().map(|end| (end.clone(), self.map_of(end)));
+        self.ranges
+            .retain(|(start, _)| !range.contains(start) && range.end.as_ref() != Some(start));
+        self.ranges.push((range.start.clone(), map));
+        self.ranges.extend(after);
+        self.ranges.sort();
+        self.ranges.dedup_by_key(|(_, map)| *map);
+        self
+    }
+
+    /// The stored form (docs/format/object.md).
+    #[must_use]
+    pub fn to_bytes(&self) -> Bytes {
+        let mut out = Writer::new();
+        out.varint(self.ranges.len() as u64);
+        for (start, map) in &self.ranges {
+            out.blob(start);
+            out.varint((*map).into());
+        }
+        if let Some(window) = &self.window {
+            out.u8(window.state as u8);
+            out.blob(&window.range.start);
+            // No range ends at the empty key.
+            out.blob(window.range.end.as_deref().unwrap_or_default());
+            out.varint(window.from.into());
+            out.varint(window.to.into());
+            out.id(window.mover.to_bytes());
+            out.u8(window.thaws);
+        }
+        out.into_bytes().into()
+    }
+
+    /// The inverse of [`Self::to_bytes`].
+    ///
+    /// # Errors
+    /// [`CodecError`] when the bytes are not such a form, or the ranges are out of order.
+    pub fn from_bytes(bytes: &[u8]) -> Result<Self, CodecError> {
+        let mut input = Reader::new(bytes);
+        let mut ranges: Vec<(Bytes, u32)> = Vec::new();
+        for _ in 0..input.varint()? {
+            ranges.push((read_bound(&mut input)?, input.narrow()?));
+        }
+        let covers_all = ranges.first().is_some_and(|(start, _)| start.is_empty());
+        if !covers_all || !ranges.is_sorted_by(|one, next| one.0 < next.0) {
+            return Err(CodecError::Unknown("key ranges"));
+        }
+        let window = if input.remaining() > 0 { Some(read_window(&mut input)?) } else { None };
+        input.finish()?;
+        Ok(Self { ranges, window })
+    }
+}
+
+fn read_window(input: &mut Reader<'_>) -> Result<Window, CodecError> {
+    let state = match input.u8()? {
+        1 => WindowState::Copying,
+        2 => WindowState::Frozen,
+        3 => WindowState::Clearing,
+        _ => return Err(CodecError::Unknown("window state")),
+    };
+    let start = read_bound(input)?;
+    let end = Some(read_bound(input)?).filter(|end| !end.is_empty());
+    let range = KeyRange { start, end };
+    if !range.contains(&range.start) {
+        return Err(CodecError::Unknown("window range"));
+    }
+    Ok(Window {
+        range,
+        state,
+        from: input.narrow()?,
+        to: input.narrow()?,
+        mover: OperationId::from_bytes(input.array()?),
+        thaws: input.u8()?,
+    })
+}
+
+/// A key, or the position just behind one.
+fn read_bound(input: &mut Reader<'_>) -> Result<Bytes, CodecError> {
+    let bound = input.blob_bytes()?;
+    if bound.len() > limits::KEY_BYTES_MAX + 1 {
+        return Err(CodecError::TooLong("key range"));
+    }
+    Ok(bound)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MOVER: OperationId = OperationId(7);
+
+    fn range(start: &'static str, end: Option<&'static str>) -> KeyRange {
+        KeyRange { start: start.into(), end: end.map(Bytes::from) }
+    }
+
+    fn frozen(range: KeyRange) -> Ownership {
+        Ownership::uniform(1).opened(range, 2, MOVER).and_then(|open| open.frozen()).unwrap()
+    }
+
+    #[test]
+    fn only_the_drawn_steps_are_legal() {
+        let idle = Ownership::uniform(1);
+        let copying = idle.opened(KeyRange::default(), 2, MOVER).unwrap();
+        let states =
+            [idle, copying.clone(), copying.frozen().unwrap(), copying.given_up().unwrap()];
+        let legal = |step: &dyn Fn(&Ownership) -> Option<Ownership>| {
+            states.each_ref().map(|state| u8::from(step(state).is_some()))
+        };
+        assert_eq!(legal(&|it| it.opened(KeyRange::default(), 2, MOVER)), [1, 0, 0, 0]);
+        assert_eq!(legal(&|it| it.relabelled(&KeyRange::default(), 2)), [1, 0, 0, 0]);
+        assert_eq!(legal(&|it| it.taken_over(OperationId(8))), [0, 1, 1, 1]);
+        assert_eq!(legal(&Ownership::frozen), [0, 1, 0, 0]);
+        assert_eq!(legal(&Ownership::thawed), [0, 0, 1, 0]);
+        assert_eq!(legal(&|it| it.handed_over([])), [0, 0, 1, 0]);
+        assert_eq!(legal(&Ownership::given_up), [0, 1, 1, 0]);
+        assert_eq!(legal(&Ownership::closed), [0, 0, 0, 1]);
+        assert!(states[2].taken_over(OperationId(8)).unwrap().frozen_window().is_none());
+    }
+
+    #[test]
+    fn a_hand_over_changes_the_window_except_the_keys_left_behind() {
+        let handed = frozen(range("b", Some("e"))).handed_over(&[Bytes::from("c")]).unwrap();
+        let maps = ["", "a", "b", "c", "c\0", "d", "e"].map(|key| handed.map_of(key.as_bytes()));
+        assert_eq!(maps, [1, 1, 2, 1, 2, 2, 1]);
+        let closed = handed.closed().unwrap();
+        assert_eq!(closed.next_range(2, &"b".into()), Some((KeyRange::single(b"c"), 1)));
+        assert_eq!(closed.next_range(2, &"f".into()), Some((range("f", None), 1)));
+        assert_eq!(closed.next_range(1, &Bytes::new()), None, "an older goal moves nothing");
+        assert_eq!(closed.opened(range("a", Some("c")), 2, MOVER), None, "two maps");
+        assert_eq!(closed.relabelled(&KeyRange::default(), 2), Some(Ownership::uniform(2)));
+    }
+
+    #[test]
+    fn too_many_keys_cannot_be_left_behind() {
+        let keys: Vec<Bytes> = (0..32).map(|at| format!("k{at:02}").into()).collect();
+        assert!(frozen(KeyRange::default()).handed_over(&keys[..31]).is_some());
+        assert!(frozen(KeyRange::default()).handed_over(&keys).is_none());
+    }
+
+    #[test]
+    fn the_stored_form_round_trips_and_damage_is_an_error() {
+        let handed = frozen(range("b", None)).handed_over(&[Bytes::from("c")]).unwrap();
+        let bytes = handed.to_bytes();
+        assert_eq!(Ownership::from_bytes(&bytes).as_ref(), Ok(&handed));
+        let without_window = handed.closed().unwrap().to_bytes().len();
+        for cut in (0..bytes.len()).filter(|cut| *cut != without_window) {
+            assert!(Ownership::from_bytes(&bytes[..cut]).is_err(), "cut at {cut}");
+        }
+        assert!(Ownership::from_bytes(&[0]).is_err(), "no range");
+        assert!(Ownership::from_bytes(&[1, 1, b'a', 1]).is_err(), "keys before the first range");
+    }
+}
