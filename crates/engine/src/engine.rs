@@ -15,6 +15,7 @@ use crate::{
     error::StoreError,
     keys::KeyRing,
     knobs::Knobs,
+    moves::Moves,
     multipart::Uploads,
     object::{Objects, store::Store},
     overview::Overview,
@@ -22,8 +23,8 @@ use crate::{
         quarantine::Quarantine, rebuild::Rebuilds, scrub::Scrubs, throttle::Throttle,
         workers::Workers,
     },
-    seams::Seams,
-    set::{membership::Membership, sets::Sets},
+    seams::{Connect, Nodes, Seams},
+    set::{layout::LayoutChange, membership::Membership, sets::Sets},
 };
 
 /// What an engine is made of.
@@ -32,6 +33,8 @@ pub struct EngineConfig {
     pub layout: Arc<Layout>,
     /// The way to each node, by its index in the layout.
     pub nodes: Vec<Arc<dyn Node>>,
+    /// Called once for each node that a later layout adds.
+    pub connect: Arc<Connect>,
     /// The node this process is, if it has drives: asked first.
     pub local: Option<NodeIndex>,
     /// Time.
@@ -60,6 +63,8 @@ pub struct Engine {
     pub quarantine: Arc<Quarantine>,
     /// The scrub of every drive.
     pub scrubs: Scrubs,
+    /// Moves between pools.
+    pub moves: Arc<Moves>,
     /// What operators see.
     pub overview: Overview,
 }
@@ -68,14 +73,14 @@ impl Engine {
     /// The metrics of the read cache, which all sets share.
     #[must_use]
     pub fn read_cache(&self) -> ReadCacheStats {
-        self.membership.sets.first().bodies.cache.stats()
+        self.membership.sets.cache.stats()
     }
 
     /// Builds the components and, when the knobs say so, starts the background. Must be called
     /// within a tokio runtime.
     #[must_use]
     pub fn new(config: EngineConfig) -> Arc<Self> {
-        let EngineConfig { layout, nodes, local, clock, random, knobs, level } = config;
+        let EngineConfig { layout, nodes, connect, local, clock, random, knobs, level } = config;
         assert_eq!(nodes.len(), layout.nodes.len(), "there is a way to each node of the layout");
         assert!(local.is_none_or(|node| node.get() < nodes.len()), "this node is one of them");
         knobs.check();
@@ -83,9 +88,9 @@ impl Engine {
         let keys = Arc::new(KeyRing::new(clock.clone()));
         let admission = Arc::new(Admission::new(&knobs));
         let level = SharedLevel::new(level);
-        let seams =
-            Seams { nodes: nodes.into(), local, clock, random, knobs: knobs.clone(), level };
-        let sets = Arc::new(Sets::new(seams, layout, &admission));
+        let nodes = Nodes::new(nodes);
+        let seams = Seams { nodes, local, clock, random, knobs: knobs.clone(), level };
+        let sets = Arc::new(Sets::new(seams, layout, admission.clone(), connect));
         let membership = Arc::new(Membership::new(sets.clone()));
         let buckets = Arc::new(Buckets::new(sets.clone()));
         let uploads =
@@ -100,7 +105,13 @@ impl Engine {
             quarantine.clone(),
             throttle.clone(),
         ));
-        let workers = Arc::new(Workers::new(sets.clone(), quarantine.clone(), throttle));
+        let pace = Throttle::new(&sets, admission.clone());
+        let moves = Arc::new(Moves::new(uploads.clone(), throttle.clone(), pace));
+        let workers =
+            Arc::new(Workers::new(sets.clone(), buckets.clone(), quarantine.clone(), throttle));
+        if knobs.background {
+            moves.start();
+        }
         if let Some(node) = local.filter(|_| knobs.background) {
             workers.start(node);
             rebuilds.start(node);
@@ -111,7 +122,41 @@ impl Engine {
         let overview = Overview::new(sets, buckets.clone(), workers.clone(), rebuilds.clone());
         let store = Arc::new(Store::new(admission, buckets, objects, uploads));
         keys.attach(store.clone());
-        Arc::new(Self { store, keys, membership, workers, rebuilds, quarantine, scrubs, overview })
+        Arc::new(Self {
+            store,
+            keys,
+            membership,
+            workers,
+            rebuilds,
+            quarantine,
+            scrubs,
+            moves,
+            overview,
+        })
+    }
+
+    /// Takes in a layout from a peer or a file. Its new nodes and sets can be used at once, and an
+    /// older layout changes nothing. Must be called within a tokio runtime.
+    pub fn adopt_layout(&self, layout: &Layout) {
+        self.membership.sets.adopt(layout);
+    }
+
+    /// Reads the stored layout and adopts it. Returns the newest known layout.
+    ///
+    /// # Errors
+    /// When the registry's set has no read quorum.
+    pub async fn read_layout(&self) -> Result<Layout, StoreError> {
+        self.membership.sets.read_layout().await?;
+        Ok(self.membership.current_layout())
+    }
+
+    /// Stores and adopts what `change` makes of the newest layout, by a conditional write. A new
+    /// map starts a move. The caller checks the cluster level.
+    ///
+    /// # Errors
+    /// The error of `change`; when the registry's set has no write quorum.
+    pub async fn change_layout(&self, change: &LayoutChange<'_>) -> Result<Layout, StoreError> {
+        self.membership.sets.change_layout(change).await
     }
 
     /// The highest cluster level that was read or stored.
@@ -123,7 +168,7 @@ impl Engine {
     /// Reads the stored cluster level.
     ///
     /// # Errors
-    /// When the first set has no read quorum.
+    /// When the registry's set has no read quorum.
     pub async fn read_level(&self) -> Result<ClusterLevel, StoreError> {
         self.membership.sets.read_level().await
     }
@@ -132,7 +177,7 @@ impl Engine {
     /// with that level first (INV-LEVEL-1).
     ///
     /// # Errors
-    /// When the first set has no write quorum.
+    /// When the registry's set has no write quorum.
     pub async fn store_level(&self, level: ClusterLevel) -> Result<(), StoreError> {
         self.membership.sets.store_level(level).await
     }

@@ -68,7 +68,11 @@ pub struct Knobs {
     pub stragglers_max: usize,
     /// Bytes of shards on their way to such drives.
     pub straggler_bytes_max: usize,
-    /// Whether the healer, the resolver and the purger run.
+    /// Registers that one window of a move between pools scans, over all source sets.
+    pub window_registers: usize,
+    /// The shortest time between two windows of a bucket.
+    pub window_every: Duration,
+    /// Whether the healer, the resolver, the purger and the mover run.
     pub background: bool,
 }
 
@@ -102,6 +106,7 @@ impl Knobs {
             self.tombstone_age >= Duration::from_micros(limits::TOMBSTONE_MICROS),
             "a tombstone outlives the writes that are older than it"
         );
+        assert!(self.window_registers > 0, "a window has a key");
         assert!(self.rebuilt_at_once > 0, "a rebuild works on something");
         assert!(self.pin_lease < limits::READER_IDLE, "pins are renewed while their client pauses");
     }
@@ -137,6 +142,8 @@ impl Default for Knobs {
             rebuilt_at_once: 16,
             stragglers_max: 4096,
             straggler_bytes_max: 128 << 20,
+            window_registers: 20_000,
+            window_every: Duration::from_secs(2),
             background: true,
         }
     }

@@ -11,7 +11,7 @@
 //! | [`settings`], `object_store` | settings of buckets, and the terms that requests go by; the trait [`ObjectStore`] |
 //! | [`attributes`], [`bucket_lock`] | what clients set on an object; a bucket's object lock |
 //! | [`wait_queue`], `knobs` | a bound, and the line of those that wait for it; what can be tuned |
-//! | `seams`, `task` | time, chance and nodes; where tasks are started |
+//! | `latest`, `seams`, `task` | values that are rarely replaced; time, chance and nodes; where tasks are started |
 //! | [`keys`] | the key ring and its root keys |
 //! | [`waits`] | how long a request waits for drives |
 //! | `drives` | the drives of one set: who they are, how they fare, and the way to them |
@@ -22,6 +22,7 @@
 //! | `multipart` | uploads, their completion, clean-up |
 //! | `object` | put, get, copy, delete, list |
 //! | `repair` | healer, rebuild, quarantine, scrub orders |
+//! | `moves` | moving data between pools |
 //! | `overview` | what operators see |
 //! | `testing` | a cluster of in-memory drives, behind the feature `testing` |
 //!
@@ -41,7 +42,9 @@ pub mod engine;
 pub mod error;
 pub mod keys;
 mod knobs;
+mod latest;
 pub mod meta;
+mod moves;
 mod multipart;
 mod object;
 mod object_store;
@@ -70,5 +73,7 @@ pub use engine::{Engine, EngineConfig};
 pub use error::StoreError;
 pub use knobs::Knobs;
 pub use meta::ObjectMeta;
+pub use moves::Moves;
 pub use object_store::ObjectStore;
-pub use set::membership::Holdings;
+pub use seams::Connect;
+pub use set::{layout::LayoutChange, membership::Holdings};

@@ -1,20 +1,50 @@
 //! The ways by which every part of an engine reaches the world, and what can be tuned.
 
-use std::sync::Arc;
+use std::{ops::Deref, sync::Arc};
 
 use holdfast_drive_api::node::Node;
+use holdfast_placement::NodeSpec;
 use holdfast_types::{
     NodeIndex, SharedLevel,
     seam::{Clock, Random},
 };
 
-use crate::knobs::Knobs;
+use crate::{knobs::Knobs, latest::Latest};
+
+/// Opens the way to a node that a newer layout has added.
+pub type Connect = dyn Fn(NodeIndex, &NodeSpec) -> Arc<dyn Node> + Send + Sync;
+
+/// The way to each node, by its index in the layout. Clones see the nodes that are added later.
+#[derive(Clone)]
+pub(crate) struct Nodes(Arc<Latest<Vec<Arc<dyn Node>>>>);
+
+impl Nodes {
+    pub(crate) fn new(nodes: Vec<Arc<dyn Node>>) -> Self {
+        Self(Arc::new(Latest::new(nodes)))
+    }
+
+    /// Adds those of a layout's nodes that are new.
+    pub(crate) fn extend_to(&self, specs: &[NodeSpec], connect: &Connect) {
+        if specs.len() > self.len() {
+            let added = specs.iter().enumerate().skip(self.len());
+            let added = added.map(|(index, spec)| connect(NodeIndex(index as u16), spec));
+            self.0.replace(self.iter().cloned().chain(added).collect());
+        }
+    }
+}
+
+impl Deref for Nodes {
+    type Target = [Arc<dyn Node>];
+
+    fn deref(&self) -> &Self::Target {
+        Latest::get(&self.0)
+    }
+}
 
 /// What all parts of an engine share.
 #[derive(Clone)]
 pub(crate) struct Seams {
-    /// The way to each node, by its index in the layout.
-    pub(crate) nodes: Arc<[Arc<dyn Node>]>,
+    pub(crate) nodes: Nodes,
     /// The node that this process is, if it has drives.
     pub(crate) local: Option<NodeIndex>,
     pub(crate) clock: Arc<dyn Clock>,

@@ -9,7 +9,7 @@ use std::{collections::BTreeMap, fmt::Debug};
 use bytes::Bytes;
 // The sources below find them here.
 use holdfast_engine::{api, checksum, error, meta, settings};
-use holdfast_register::upload::UploadStatus;
+use holdfast_register::{bucket::Ownership, upload::UploadStatus};
 use holdfast_types::{
     BucketId, ObjectLock, OperationId,
     mutant::{Mutants, rounds},
@@ -108,10 +108,12 @@ fn buckets() {
     let read = |bytes: &[u8]| {
         let record = BucketRecord::from_bytes(bytes).ok()?;
         // Whatever was read can be asked for everything.
-        let _ = (record.settings(), record.info("bucket"), record.is_visible());
+        let _ = (record.settings(), record.info("bucket"), record.is_visible(), record.ownership());
         Some(record)
     };
-    torment("bucket", &[plain.to_bytes(), set.to_bytes()], read, BucketRecord::to_bytes);
+    let moving = Ownership::uniform(1).opened(Default::default(), 2, OperationId(3)).unwrap();
+    let samples = [plain.to_bytes(), set.to_bytes(), set.owned_as(&moving).to_bytes()];
+    torment("bucket", &samples, read, BucketRecord::to_bytes);
 }
 
 #[test]

@@ -10,12 +10,14 @@
 //! `cache` keeps stripes that are read repeatedly.
 //! `reupload` restarts an upload that lost a node, with the bytes from its `source`. `lease` frees
 //! uploads that no entry names.
+//! `hashed` carries stored bytes to another set.
 //! `restore` makes lost shards anew from the others. `admission` bounds the memory of all of it.
 
 pub(crate) mod admission;
 mod buffer;
 pub(crate) mod cache;
 pub(crate) mod data;
+pub(crate) mod hashed;
 mod incoming;
 pub(crate) mod inline;
 mod intake;

@@ -9,8 +9,9 @@ use crate::{api::BoxBody, error::StoreError};
 
 use super::{
     Bodies, DOCUMENT_WIDTH,
-    admission::Length,
+    admission::{Length, Permit},
     data::{Data, Received},
+    hashed::hashed,
     inline_max,
     intake::{BodyRoom, Intake},
     reupload::{UploadPlan, Uploader},
@@ -79,6 +80,30 @@ impl Bodies {
         let permit = intake.into_room().await;
         let size = uploaded.geometry.size;
         Ok(Received { data: Data::Uploaded(uploaded), size, digest: body.digest(), permit })
+    }
+
+    /// The data of a body that `first` has received, for an entry in this set. If the key has moved
+    /// here meanwhile, an uploaded body follows it, and takes memory until it is written.
+    pub(crate) async fn take_over(
+        &self,
+        first: &Self,
+        scope: BucketStamp,
+        key: &RegisterKey,
+        data: Data,
+    ) -> Result<(Data, Option<Permit>), StoreError> {
+        let uploaded = match data {
+            Data::Uploaded(uploaded) if first.drives.index != self.drives.index => uploaded,
+            data => return Ok((data, None)),
+        };
+        let receive = async move {
+            let length = Some(uploaded.geometry.size);
+            let route = first.drives.route(key)?;
+            let bytes = Uploader { bodies: first, scope, route: &route }.read_back(uploaded);
+            let operation = OperationId::draw(self.drives.random.as_ref());
+            self.receive(scope, key, operation, hashed(bytes), length).await
+        };
+        let Received { data, permit, .. } = Box::pin(receive).await?;
+        Ok((data, Some(permit)))
     }
 }
 

@@ -18,18 +18,14 @@ use bytes::Bytes;
 use holdfast_drive_api::{DriveError, DriveReply, DriveRequest, ListPending, PendingKind, Read};
 use holdfast_register::{KeyExtent, Refusal, bucket::is_deleted};
 use holdfast_types::{
-    BucketEpoch, BucketId, BucketPhase, BucketStamp, Keyspace, NodeIndex, RegisterKey, SetIndex,
+    BucketEpoch, BucketId, BucketPhase, BucketStamp, NodeIndex, RegisterKey, SetIndex,
 };
 
-use crate::{
-    drives::SetDrives,
-    error::{StoreError, damaged},
-    task,
-};
+use crate::{drives::SetDrives, error::StoreError, task};
 
-use super::{Buckets, record::BucketRecord};
+use super::Buckets;
 
-/// Buckets asked for in one listing or scan.
+/// Buckets asked for in one listing.
 const PAGE: usize = 1_000;
 
 impl Buckets {
@@ -68,6 +64,8 @@ impl Buckets {
                 }
             }
         }
+        // Drives know a stamp of the registry once it has moved.
+        known.remove(&BucketId::NIL);
         if known.is_empty() {
             return Ok(());
         }
@@ -81,7 +79,7 @@ impl Buckets {
 
     async fn erase_gone(&self, bucket: BucketId, places: Vec<(SetIndex, usize)>) {
         for (index, slot) in places {
-            let drives = &self.sets.all()[index.get()].drives;
+            let drives = &self.sets.every()[index.get()].drives;
             if !is_reported(drives, bucket).await {
                 tracing::info!(%bucket, "bucket is unknown to the registry, and was not deleted");
                 return;
@@ -98,20 +96,12 @@ impl Buckets {
     /// completed.
     async fn registered_buckets(&self) -> Result<BTreeSet<BucketId>, StoreError> {
         let mut buckets = BTreeSet::new();
-        let mut start = Some(Bytes::new());
-        while let Some(from) = start {
-            let (scope, space) = (BucketStamp::REGISTRY, Keyspace::Bucket);
-            let page = self.sets.first().scan(scope, space, from, None, PAGE).await?;
-            for (key, candidate) in page.entries {
-                let record = BucketRecord::of(Some(&candidate)).map_err(|e| damaged(&key, &e))?;
-                let Some(record) = record else { continue };
-                buckets.insert(record.stamp().id);
-                let under_way = record.phase() != BucketPhase::Live;
-                if under_way && record.registration().is_overdue(self.sets.now_micros()) {
-                    self.settled(&String::from_utf8_lossy(&key.name)).await?;
-                }
+        for (name, record) in self.records().await? {
+            buckets.insert(record.stamp().id);
+            let under_way = record.phase() != BucketPhase::Live;
+            if under_way && record.registration().is_overdue(self.sets.now_micros()) {
+                self.settled(&name).await?;
             }
-            start = page.next;
         }
         Ok(buckets)
     }

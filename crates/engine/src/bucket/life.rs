@@ -1,5 +1,5 @@
 //! Creating, configuring, deleting and listing buckets. [`BucketChange`] decides what is done; this carries it out. The
-//! registry entry is a register of the first set.
+//! registry entry is a register of the registry's set.
 
 use std::{collections::BTreeMap, future::ready, ops::ControlFlow, sync::Arc, time::Duration};
 
@@ -8,13 +8,12 @@ use futures::stream::{self, StreamExt, TryStreamExt};
 use holdfast_register::{
     Candidate,
     bucket::{
-        BucketChange, BucketCommand, BucketOutcome, BucketReply, Presence, Registration,
+        BucketChange, BucketCommand, BucketOutcome, BucketReply, Ownership, Presence, Registration,
         Replacement, Ruling, is_there,
     },
 };
 use holdfast_types::{
-    BucketId, BucketPhase, BucketStamp, ClusterLevel, EntryKind, Keyspace, RegisterKey, VersionId,
-    limits,
+    BucketId, BucketPhase, BucketStamp, ClusterLevel, EntryKind, Keyspace, RegisterKey, limits,
 };
 
 use crate::{
@@ -214,7 +213,7 @@ impl Buckets {
                 self.install_stamp(stamp).await?;
                 BucketReply::Installed
             }
-            BucketCommand::List(stamp) => match self.is_empty(stamp).await {
+            BucketCommand::List(stamp) => match self.is_empty(name, stamp).await {
                 Err(StoreError::BucketChanged { .. }) => BucketReply::Outdated,
                 is_empty => BucketReply::Listed { is_empty: is_empty? },
             },
@@ -242,13 +241,22 @@ impl Buckets {
         let operation = self.sets.draw_operation();
         let is_gone = replacement.to.stamp.phase == BucketPhase::Deleted;
         let kind = if is_gone { EntryKind::Tombstone } else { EntryKind::Put };
+        // INV-MOVE-6. A newer goal than this one is stored after the bucket's record exists, so its
+        // movers will find the bucket.
+        let born_as = match from.filter(|from| from.stamp.phase == BucketPhase::Creating) {
+            Some(_) => Some(Ownership::uniform(self.sets.read_layout().await?.goal().0)),
+            None => None,
+        };
         let decide = |current: Option<&Candidate>| {
             let met = BucketRecord::of(current).map_err(|error| damaged(name, error))?;
             let registered = met.as_ref().map(BucketRecord::registration);
             Ok(match replacement.decide(registered) {
                 Ruling::Write => {
                     let record = contents.of(met, &replacement, self.sets.level())?;
-                    let record = record.with(replacement.to);
+                    let mut record = record.with(replacement.to);
+                    if let Some(ownership) = &born_as {
+                        record = record.owned_as(ownership);
+                    }
                     let draft = Draft { kind, ..Draft::record(operation, record.to_bytes()) };
                     DraftDecision::Write(draft, BucketReply::Replaced)
                 }
@@ -256,8 +264,7 @@ impl Buckets {
                 Ruling::Overtaken => DraftDecision::Keep(BucketReply::Registered(registered)),
             })
         };
-        let set = self.sets.first();
-        let reply = set.update(BucketStamp::REGISTRY, key, VersionId::NULL, decide).await?;
+        let reply = self.sets.update_registry(&key, decide).await?;
         if let Some(from) = replacement.from {
             self.remembered.forget(name, from.stamp);
         }
@@ -266,11 +273,23 @@ impl Buckets {
 
     /// Whether a bucket holds nothing but tombstones. Uploads do not count; they go with the bucket
     /// id.
-    async fn is_empty(&self, stamp: BucketStamp) -> Result<bool, StoreError> {
-        for set in self.sets.all() {
+    async fn is_empty(&self, name: &str, stamp: BucketStamp) -> Result<bool, StoreError> {
+        let ownership = match self.record(name).await? {
+            Some(record) if record.stamp() == stamp => record.ownership(),
+            other => {
+                let current = other.map_or(BucketStamp::gone(stamp.id), |other| other.stamp());
+                return Err(StoreError::BucketChanged { current });
+            }
+        };
+        for set in self.sets_in(ownership.maps()) {
+            let owns = |key: &[u8]| {
+                self.set_in(ownership.map_of(key), stamp.id, key).index() == set.index()
+            };
             let mut start = Some(Bytes::new());
             while let Some(from) = start {
-                let page = set.scan(stamp, Keyspace::Object, from, None, EMPTY_SCAN_NAMES).await?;
+                let mut page =
+                    set.scan(stamp, Keyspace::Object, from, None, EMPTY_SCAN_NAMES).await?;
+                page.entries.retain(|(key, _)| owns(&key.name));
                 if page.entries.iter().any(|(_, found)| is_there(stamp.phase, found)) {
                     return Ok(false);
                 }
@@ -337,9 +356,7 @@ impl Buckets {
         let mut buckets = Vec::new();
         while let Some(from) = start.take().filter(|_| buckets.len() <= limit) {
             let wanted = (limit + 1 - buckets.len()).min(limits::PAGE_KEYS_MAX);
-            let scope = BucketStamp::REGISTRY;
-            let page =
-                self.sets.first().scan(scope, Keyspace::Bucket, from, end.clone(), wanted).await?;
+            let page = self.sets.scan_buckets(from, end.clone(), wanted).await?;
             for (key, candidate) in page.entries {
                 let name = String::from_utf8_lossy(&key.name).into_owned();
                 let record = BucketRecord::of(Some(&candidate)).map_err(|e| damaged(&name, e))?;
@@ -360,8 +377,7 @@ impl Buckets {
     pub(crate) async fn names(&self) -> BTreeMap<BucketId, String> {
         let (mut names, mut start) = (BTreeMap::new(), Some(Bytes::new()));
         while let Some(from) = start.take() {
-            let (scope, limit) = (BucketStamp::REGISTRY, limits::PAGE_KEYS_MAX);
-            let scan = self.sets.first().scan(scope, Keyspace::Bucket, from, None, limit);
+            let scan = self.sets.scan_buckets(from, None, limits::PAGE_KEYS_MAX);
             let Ok(page) = scan.await else { return names };
             for (key, candidate) in page.entries {
                 if let Ok(Some(record)) = BucketRecord::of(Some(&candidate)) {

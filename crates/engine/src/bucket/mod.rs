@@ -6,19 +6,23 @@
 //! | `remembered` | what this process remembers of buckets |
 //! | `life` | creating, configuring, deleting and listing buckets |
 //! | `record` | what the registry holds of a bucket |
+//! | `routing` | the set that owns a key; waiting for its hand-over, or for free space |
+//! | `progress` | the document of a move between pools |
 //! | `cleanup` | telling drives that were away of deletions |
 
 mod cleanup;
 pub(crate) mod life;
+pub(crate) mod progress;
 mod quota;
 pub(crate) mod record;
 mod registry;
 mod remembered;
+mod routing;
 mod usage;
 
 pub(crate) use self::{
     quota::{check_quota, reserve_quota},
-    registry::Buckets,
+    registry::{Buckets, install},
     remembered::LiveBucket,
     usage::usage_of_all,
 };

@@ -3,7 +3,10 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use holdfast_register::{Candidate, bucket::Registration};
+use holdfast_register::{
+    Candidate,
+    bucket::{Ownership, Registration},
+};
 use holdfast_types::{
     BucketEpoch, BucketId, BucketPhase, BucketStamp, EntryKind, OperationId, codec::CodecError,
 };
@@ -42,6 +45,9 @@ pub(crate) struct BucketRecord {
     /// The change that the settings are of, 16 bytes; none for a bucket that never had any.
     #[prost(bytes = "bytes", tag = "8")]
     pub(crate) settings_id: Bytes,
+    /// The stored form of an [`Ownership`]; empty if the first map places all keys.
+    #[prost(bytes = "bytes", tag = "9")]
+    pub(crate) ownership: Bytes,
 }
 
 /// Added to the phase that is stored of a bucket with settings. Releases that know none would drop them when they write the
@@ -50,6 +56,13 @@ const WITH_SETTINGS: u32 = 16;
 
 /// Added instead for a bucket with versions, where a release without them would replace `null`.
 const WITH_VERSIONS: u32 = 32;
+
+/// Added on top for a bucket with maps, whose keys a release without them would look for in the
+/// wrong sets.
+const WITH_MAPS: u32 = 64;
+
+/// The map that a cluster is formatted with.
+const FIRST_MAP: u32 = 1;
 
 impl BucketRecord {
     /// A bucket about to be.
@@ -69,6 +82,20 @@ impl BucketRecord {
             settings => Bytes::copy_from_slice(&settings.to_bytes()),
         };
         Self { id, epoch: epoch.0, phase: phase as u32, deadline_micros, settings_id, ..self }
+    }
+
+    /// The same bucket with its keys placed as `ownership` says.
+    pub(crate) fn owned_as(self, ownership: &Ownership) -> Self {
+        let is_plain = *ownership == Ownership::uniform(FIRST_MAP);
+        Self { ownership: if is_plain { Bytes::new() } else { ownership.to_bytes() }, ..self }
+    }
+
+    /// Which maps place its keys.
+    pub(crate) fn ownership(&self) -> Ownership {
+        if self.ownership.is_empty() {
+            return Ownership::uniform(FIRST_MAP);
+        }
+        Ownership::from_bytes(&self.ownership).expect("checked when it was read")
     }
 
     /// Where it is in its life, for the machines that decide on it.
@@ -114,12 +141,20 @@ impl BucketRecord {
         if record.id.len() != 16 {
             return Err(CodecError::Unknown("bucket id"));
         }
+        if !record.ownership.is_empty() {
+            let ownership = Ownership::from_bytes(&record.ownership)?;
+            let windows =
+                ownership.window().into_iter().flat_map(|window| [window.from, window.to]);
+            if ownership.maps().chain(windows).any(|map| map < FIRST_MAP) {
+                return Err(CodecError::Unknown("map"));
+            }
+        }
         Ok(record)
     }
 
     /// The stored form.
     pub(crate) fn to_bytes(&self) -> Bytes {
-        if self.settings.is_empty() {
+        if self.phase_offset() == 0 {
             return self.encode_to_vec().into();
         }
         let phase = self.phase + self.phase_offset();
@@ -127,11 +162,13 @@ impl BucketRecord {
     }
 
     fn phase_offset(&self) -> u32 {
-        match Versioning::of(&self.settings) {
+        let of_maps = if self.ownership.is_empty() { 0 } else { WITH_MAPS };
+        let of_settings = match Versioning::of(&self.settings) {
             Versioning::Unversioned if self.settings.is_empty() => 0,
             Versioning::Unversioned => WITH_SETTINGS,
             Versioning::Enabled | Versioning::Suspended => WITH_VERSIONS,
-        }
+        };
+        of_maps + of_settings
     }
 
     /// Where it is in its life.
@@ -189,6 +226,17 @@ mod tests {
         ] {
             assert!(BucketRecord::from_bytes(&bad.to_bytes()).is_err(), "{bad:?}");
         }
+    }
+
+    #[test]
+    fn only_a_bucket_with_maps_is_unreadable_for_releases_without_pools() {
+        let plain = BucketRecord::creating(BucketId(7), "eu", 10);
+        assert_eq!(plain.clone().owned_as(&Ownership::uniform(1)), plain);
+        let moved = plain.clone().owned_as(&Ownership::uniform(2));
+        assert_eq!(BucketRecord::decode(moved.to_bytes()).expect("protobuf").phase, 65);
+        assert_eq!(BucketRecord::from_bytes(&moved.to_bytes()), Ok(moved));
+        let without_map = plain.owned_as(&Ownership::uniform(0));
+        assert!(BucketRecord::from_bytes(&without_map.to_bytes()).is_err());
     }
 
     /// Goal: no release that knows nothing of settings serves a bucket against them. Method: what is stored with and

@@ -4,20 +4,21 @@
 //! what the registry says. INV-BUCKET-2: that a bucket does not exist is said by the registry's
 //! register alone, never by what this process remembers.
 
-use std::{fmt, sync::Arc};
+use std::{collections::BTreeMap, fmt, sync::Arc};
 
 use async_trait::async_trait;
+use bytes::Bytes;
 use holdfast_drive_api::{DriveError, DriveRequest};
 use holdfast_register::{
     Refusal,
     bucket::{BucketChange, BucketRequest, Registration},
 };
-use holdfast_types::{BucketPhase, BucketStamp, OperationId, RegisterKey, VersionId};
+use holdfast_types::{BucketPhase, BucketStamp, OperationId, RegisterKey, SetIndex, limits};
 
 use crate::{
     api::GetObject,
     drives::{SetDrives, describe, messages::Calls},
-    error::StoreError,
+    error::{self, StoreError},
     meta::ObjectMeta,
     set::{draft::Reconsider, key_locks::KeyLocks, sets::Sets},
     settings::{BucketSettings, Terms},
@@ -27,7 +28,7 @@ use super::{
     life::RegistryWrites,
     quota::QuotaMeters,
     record::{BucketRecord, damaged},
-    remembered::{LiveBucket, RememberedBuckets},
+    remembered::{LiveBucket, RememberedBuckets, Routing},
 };
 
 /// [`Buckets::recent`] trusts a check against the registry for this long.
@@ -205,8 +206,8 @@ impl Buckets {
     /// in moves all of it, so that what is rare takes a pointer.
     pub(crate) async fn live(&self, name: &str) -> Result<LiveBucket, StoreError> {
         match self.remembered.get(name) {
-            Some(bucket) => Ok(bucket),
-            None => Box::pin(self.registered(name)).await,
+            Some(bucket) if bucket.generation == self.sets.layout().generation => Ok(bucket),
+            _ => Box::pin(self.registered(name)).await,
         }
     }
 
@@ -223,32 +224,64 @@ impl Buckets {
         }
     }
 
-    /// Remembers what the registry says of a bucket; `None` when it does not serve.
+    /// Remembers what the registry says of a bucket; `None` when it does not serve, or names a map that
+    /// this process does not know yet.
     pub(super) fn remember(&self, name: &str, record: &BucketRecord) -> Option<LiveBucket> {
         // Settings and stamp are of one record.
         let stamp = BucketRequest::stamp(Some(record.registration()))?;
-        let bucket = LiveBucket { stamp, settings: Arc::new(record.settings()) };
+        let (layout, ownership) = (self.sets.layout(), record.ownership());
+        if ownership.newest_map() > layout.goal().0 {
+            return None;
+        }
+        let routing = (!record.ownership.is_empty()).then(|| {
+            Arc::new(Routing { name: name.to_owned(), ownership, after_freeze: Default::default() })
+        });
+        let settings = Arc::new(record.settings());
+        let bucket = LiveBucket { stamp, settings, routing, generation: layout.generation };
         self.remembered.put(name, bucket.clone());
         Some(bucket)
     }
 
-    /// What the registry says of a bucket, by a linearizable read.
+    /// What the registry says of a bucket, by a linearizable read. Its maps are known afterwards.
     pub(crate) async fn record(&self, name: &str) -> Result<Option<BucketRecord>, StoreError> {
-        let key = RegisterKey::bucket(name);
-        let registry = self.sets.first();
-        let found = registry.read(BucketStamp::REGISTRY, &key, Some(VersionId::NULL)).await?;
-        BucketRecord::of(found.as_ref()).map_err(|error| damaged(name, error))
+        let found = self.sets.read_registry(&RegisterKey::bucket(name)).await?;
+        let record = BucketRecord::of(found.as_ref()).map_err(|error| damaged(name, error))?;
+        let map = record.as_ref().map_or(0, |record| record.ownership().newest_map());
+        if map > self.sets.layout().goal().0 && map > self.sets.read_layout().await?.goal().0 {
+            let message = format!("bucket {name} names map {map}, which the layout does not have");
+            return Err(StoreError::Internal { message });
+        }
+        Ok(record)
+    }
+
+    /// The names and records of all buckets, in whatever phase, without their settings. Their maps
+    /// may be unknown.
+    pub(crate) async fn records(&self) -> Result<Vec<(String, BucketRecord)>, StoreError> {
+        let mut records = Vec::new();
+        let mut start = Some(Bytes::new());
+        while let Some(from) = start {
+            let page = self.sets.scan_buckets(from, None, limits::PAGE_KEYS_MAX).await?;
+            for (key, candidate) in page.entries {
+                let name = String::from_utf8_lossy(&key.name).into_owned();
+                let record = BucketRecord::of(Some(&candidate)).map_err(|e| damaged(&name, e))?;
+                // Settings are the bulk of a record.
+                let bare = |record| BucketRecord { settings: BTreeMap::new(), ..record };
+                records.extend(record.map(|record| (name, bare(record))));
+            }
+            start = page.next;
+        }
+        Ok(records)
     }
 
     /// What the registry says once nothing is under way that another request would have to wait for: a bucket is
     /// live, or being created by somebody who may yet complete it.
-    pub(super) async fn settled(&self, name: &str) -> Result<Option<Registration>, StoreError> {
+    pub(crate) async fn settled(&self, name: &str) -> Result<Option<Registration>, StoreError> {
         self.change(name, BucketChange::settle(), &RegistryWrites::Kept).await
     }
 
     /// Installs a stamp on at least W drives of every set, durably.
     pub(crate) async fn install_stamp(&self, stamp: BucketStamp) -> Result<(), StoreError> {
-        assert!(stamp.id != BucketStamp::REGISTRY.id, "the registry's own stamp never changes");
+        assert!(stamp.id != BucketStamp::REGISTRY.id, "only its move changes the registry's stamp");
         let installs =
             self.sets.all().iter().map(|set| install(&set.drives, stamp, set.quorum().write()));
         futures::future::try_join_all(installs).await.map(|_| ())
@@ -256,7 +289,11 @@ impl Buckets {
 }
 
 /// Installs a stamp on W drives of a set. Fails when fewer than `need` have it.
-async fn install(drives: &Arc<SetDrives>, stamp: BucketStamp, need: u8) -> Result<(), StoreError> {
+pub(crate) async fn install(
+    drives: &Arc<SetDrives>,
+    stamp: BucketStamp,
+    need: u8,
+) -> Result<(), StoreError> {
     let request = DriveRequest::InstallBucket(drives.scope(stamp));
     let requests = (0..usize::from(drives.n())).map(|slot| (slot, request.clone())).collect();
     let mut calls = Calls::default();
@@ -298,17 +335,32 @@ impl fmt::Debug for BucketClient {
 
 #[async_trait]
 impl Reconsider for BucketClient {
-    async fn reconsider(&self, changed: BucketStamp) -> Result<BucketStamp, StoreError> {
+    async fn reconsider(
+        &self,
+        changed: BucketStamp,
+        set: SetIndex,
+        key: &RegisterKey,
+    ) -> Result<BucketStamp, StoreError> {
         let name = &self.bucket;
         if let Some(known) = self.buckets.remembered.get(name)
             && (known.stamp.id != changed.id || known.stamp.epoch < changed.epoch)
         {
             self.buckets.remembered.forget(name, known.stamp);
         }
-        let LiveBucket { stamp, settings } = self.buckets.allowed(name).await?;
+        let object_key = &key.placing_name().map_err(|e| error::damaged(key, &e))?;
+        let owned = |live: LiveBucket| async move {
+            Ok((self.buckets.set_of(&live, object_key).await?.index(), live))
+        };
+        let (owner, LiveBucket { stamp, settings, .. }) =
+            self.buckets.with_live(name, owned).await?;
         if stamp.id != changed.id {
             // The bucket that was written to is gone, and what was written with it.
             return Err(StoreError::NoSuchBucket { bucket: name.clone() });
+        }
+        // INV-MOVE-1. The write may have been handed over with its key.
+        if owner != set {
+            let message = "the key moved to another pool during the write".to_owned();
+            return Err(StoreError::Unknown { message });
         }
         // INV-VERSION-5. The write may have taken effect, so only its client may repeat it.
         if self.decided.as_ref().is_some_and(|decided| !decided.writes_like(&settings)) {

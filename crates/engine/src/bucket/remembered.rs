@@ -2,11 +2,15 @@
 
 use std::{collections::HashMap, sync::Arc};
 
-use holdfast_register::Destination;
+use holdfast_register::{Destination, bucket::Ownership};
 use holdfast_types::{BucketStamp, VersionId};
 use parking_lot::RwLock;
+use tokio::sync::OnceCell;
 
-use crate::settings::{BucketSettings, Versioning};
+use crate::{
+    error::StoreError,
+    settings::{BucketSettings, Versioning},
+};
 
 /// Buckets remembered at most; beyond it all are forgotten, which costs a registry read each.
 const BUCKETS_MAX: usize = 65_536;
@@ -19,9 +23,37 @@ const SETTINGS_BYTES_MAX: usize = 64 << 20;
 pub(crate) struct LiveBucket {
     pub(crate) stamp: BucketStamp,
     pub(crate) settings: Arc<BucketSettings>,
+    /// `None` if the first map places all keys.
+    pub(super) routing: Option<Arc<Routing>>,
+    /// The layout's generation when the record was read. After a later one the record is read
+    /// again: its sets may be retired, and then no drive would refuse its stamp.
+    pub(super) generation: u32,
+}
+
+/// Where the keys of a bucket are under one stamp.
+#[derive(Debug)]
+pub(super) struct Routing {
+    pub(super) name: String,
+    pub(super) ownership: Ownership,
+    /// The stamp that followed this one, for the requests that waited for its frozen window.
+    pub(super) after_freeze: OnceCell<Result<BucketStamp, StoreError>>,
 }
 
 impl LiveBucket {
+    /// The maps of its keys; `None` if they have never moved.
+    pub(crate) fn ownership(&self) -> Option<&Ownership> {
+        self.routing.as_ref().map(|routing| &routing.ownership)
+    }
+
+    /// Whether `other` is the same bucket, with every key in the same set.
+    pub(crate) fn is_placed_like(&self, other: &Self) -> bool {
+        self.stamp.id == other.stamp.id
+            && match (self.ownership(), other.ownership()) {
+                (Some(own), Some(others)) => own.has_ranges_of(others),
+                (own, others) => own.is_none() && others.is_none(),
+            }
+    }
+
     /// Where a PUT, or a DELETE without a version ID, is written.
     pub(crate) fn destination(&self) -> Destination {
         match self.settings.versioning() {
@@ -36,7 +68,7 @@ impl LiveBucket {
 #[cfg(test)]
 impl From<BucketStamp> for LiveBucket {
     fn from(stamp: BucketStamp) -> Self {
-        Self { stamp, settings: Arc::default() }
+        Self { stamp, settings: Arc::default(), routing: None, generation: 1 }
     }
 }
 
@@ -116,7 +148,7 @@ mod tests {
         let (id, epoch) = (BucketId(7), BucketEpoch(epoch));
         let texts = BTreeMap::from([(String::new(), "x".repeat(bytes))]);
         let settings = Arc::new(BucketSettings { id: OperationId(1), texts });
-        LiveBucket { stamp: BucketStamp { id, epoch, phase: BucketPhase::Live }, settings }
+        LiveBucket { settings, ..BucketStamp { id, epoch, phase: BucketPhase::Live }.into() }
     }
 
     /// Goal: what is remembered is the newest, and bounded by its bytes. Method: an older state after a newer one, and

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use bytes::Bytes;
 use futures::future::try_join_all;
 use holdfast_drive_api::{DriveReply, DriveRequest};
-use holdfast_types::{BucketId, BucketStamp, BucketUsage, Keyspace, limits};
+use holdfast_types::{BucketId, BucketUsage, limits};
 
 use crate::{
     api::BucketReport,
@@ -27,10 +27,7 @@ pub(crate) async fn usage_of_all(
     let mut all = BTreeMap::new();
     let mut start = Some(Bytes::new());
     while let Some(from) = start {
-        let registry = buckets.sets.first();
-        let limit = limits::PAGE_KEYS_MAX;
-        let page =
-            registry.scan(BucketStamp::REGISTRY, Keyspace::Bucket, from, None, limit).await?;
+        let page = buckets.sets.scan_buckets(from, None, limits::PAGE_KEYS_MAX).await?;
         let mut ids = Vec::new();
         let mut settings = Vec::new();
         for (key, candidate) in page.entries {

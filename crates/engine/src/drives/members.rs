@@ -18,7 +18,7 @@ use tokio::sync::{Mutex, watch};
 /// meanwhile, which takes seconds.
 pub(crate) const SET_CHANGES_MAX: u32 = 4;
 
-/// Counts the changes of all sets' memberships, for whoever keeps copies.
+/// Counts the changes of the layout and of all sets' memberships, for whoever keeps copies.
 #[derive(Clone)]
 pub(crate) struct MembershipChanges(Arc<watch::Sender<u64>>);
 
@@ -33,7 +33,7 @@ impl MembershipChanges {
         self.0.subscribe()
     }
 
-    pub(super) fn note(&self) {
+    pub(crate) fn note(&self) {
         self.0.send_modify(|count| *count += 1);
     }
 }

@@ -31,7 +31,7 @@ pub(crate) mod watch;
 use std::{
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
     time::Duration,
 };
@@ -47,7 +47,12 @@ use holdfast_types::{
     seam::{Clock, Random},
 };
 
-use crate::{error::StoreError, knobs::Knobs, seams::Seams, task};
+use crate::{
+    error::StoreError,
+    knobs::Knobs,
+    seams::{Nodes, Seams},
+    task,
+};
 
 use self::{
     health::{SetHealth, Wait},
@@ -63,7 +68,7 @@ pub(crate) struct SetDrives {
     pub(crate) quorum: Quorum,
     pub(crate) members: Members,
     pub(crate) health: SetHealth,
-    pub(crate) nodes: Arc<[Arc<dyn Node>]>,
+    pub(crate) nodes: Nodes,
     pub(crate) local: Option<NodeIndex>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) random: Arc<dyn Random>,
@@ -72,6 +77,10 @@ pub(crate) struct SetDrives {
     placement: Placement,
     /// When this process last brought a drive what it lacked, on the monotonic clock; 0: never.
     healed_micros: AtomicU64,
+    /// Whether the set's pool is in service. The drives of other pools are not probed.
+    is_active: AtomicBool,
+    /// Object bytes that writes may still start, or `u64::MAX` while no move makes them wait.
+    room_bytes: AtomicU64,
     reporter: Reporter,
 }
 
@@ -97,6 +106,8 @@ impl SetDrives {
             rot_reports: RotReports::default(),
             placement: Placement::new(layout.clone(), set.index),
             healed_micros: AtomicU64::new(0),
+            is_active: AtomicBool::new(false),
+            room_bytes: AtomicU64::new(u64::MAX),
             reporter: Reporter::new(actor),
         })
     }
@@ -140,6 +151,26 @@ impl SetDrives {
     /// When that was last, on the monotonic clock.
     pub(crate) fn healed_micros(&self) -> Option<u64> {
         Some(self.healed_micros.load(Relaxed)).filter(|micros| *micros > 0)
+    }
+
+    /// Whether the set's pool is neither joining nor retired.
+    pub(crate) fn is_active(&self) -> bool {
+        self.is_active.load(Relaxed)
+    }
+
+    pub(crate) fn set_active(&self, is_active: bool) {
+        self.is_active.store(is_active, Relaxed);
+    }
+
+    /// Limits the writes that may start to `bytes`, until the next call.
+    pub(crate) fn set_room(&self, bytes: Option<u64>) {
+        self.room_bytes.store(bytes.unwrap_or(u64::MAX), Relaxed);
+    }
+
+    /// Whether a write of `bytes` may start. If so, it counts against the limit.
+    pub(crate) fn take_room(&self, bytes: u64) -> bool {
+        let take = |room: u64| room.checked_sub(bytes).filter(|_| room != u64::MAX);
+        matches!(self.room_bytes.fetch_update(Relaxed, Relaxed, take), Ok(_) | Err(u64::MAX))
     }
 
     /// Where the shards of `key` live.

@@ -73,7 +73,9 @@ impl UploadParts<'_> {
         let mut outcome = Ok(());
         while let Some(uploads) = walk.next_page().await? {
             for other in uploads.iter().filter(|other| other.upload != at.upload) {
-                let swept = UploadParts { set, at: other }.clean_up().await;
+                // Not under the walk's newer stamp, under which this set may not own the key.
+                let other = UploadAt { stamp: at.stamp, ..other.clone() };
+                let swept = UploadParts { set, at: &other }.clean_up().await;
                 outcome = outcome.and(swept.map(drop));
             }
         }
@@ -202,7 +204,7 @@ impl<'a> UploadWalk<'a> {
         for (register, _) in page.entries {
             let (key, upload, _) = register.upload_parts().map_err(|e| damaged(&register, &e))?;
             if self.last.replace(upload) != Some(upload) {
-                uploads.push(UploadAt::new(self.stamp, &key, upload));
+                uploads.push(UploadAt::in_set(self.set, self.stamp, &key, upload));
             }
         }
         self.start = page.next;
@@ -248,12 +250,12 @@ impl Uploads {
         let mut outcome = Ok(true);
         let mut start = Some(Bytes::new());
         while let Some(from) = start {
-            let (scope, space) = (BucketStamp::REGISTRY, Keyspace::Bucket);
-            let page = self.sets.first().scan(scope, space, from, None, SWEEP_NAMES).await?;
+            let page = self.sets.scan_buckets(from, None, SWEEP_NAMES).await?;
             for (key, candidate) in page.entries {
                 let swept = match BucketRecord::of(Some(&candidate)) {
                     Ok(Some(record)) if record.phase() == BucketPhase::Live => {
-                        self.sweep_bucket(record.stamp(), due).await
+                        let name = String::from_utf8_lossy(&key.name);
+                        self.sweep_bucket(&name, record.stamp(), due).await
                     }
                     Ok(_) => Ok(true),
                     Err(error) => Err(damaged(&key, &error)),
@@ -265,7 +267,12 @@ impl Uploads {
         outcome
     }
 
-    async fn sweep_bucket(&self, stamp: BucketStamp, due: DueSweep) -> Result<bool, StoreError> {
+    async fn sweep_bucket(
+        &self,
+        name: &str,
+        stamp: BucketStamp,
+        due: DueSweep,
+    ) -> Result<bool, StoreError> {
         let spaces: &[Keyspace] = match due {
             DueSweep::Parts => &[Keyspace::Part],
             DueSweep::All => &[Keyspace::Part, Keyspace::Upload],
@@ -274,17 +281,30 @@ impl Uploads {
         for set in self.sets.all() {
             for space in spaces {
                 let walk = UploadWalk::new(set, stamp, *space, Bytes::new(), None);
-                outcome = both(outcome, self.sweep_range(walk).await);
+                outcome = both(outcome, self.sweep_range(name, walk).await);
             }
         }
         outcome
     }
 
-    async fn sweep_range(&self, mut walk: UploadWalk<'_>) -> Result<bool, StoreError> {
+    async fn sweep_range(&self, name: &str, mut walk: UploadWalk<'_>) -> Result<bool, StoreError> {
         let mut outcome = Ok(true);
         while let Some(uploads) = walk.next_page().await? {
+            if uploads.is_empty() {
+                continue;
+            }
+            let live = self.buckets.newest(name).await?;
+            // The registers of other keys are a mover's copies, which the mover removes itself.
+            let is_owned = |at: &UploadAt| {
+                at.stamp.id == live.stamp.id
+                    && self.buckets.owner(&live, &at.key).index() == at.set
+                    && !self.buckets.is_frozen(&live, &at.key)
+            };
             for at in uploads {
-                outcome = both(outcome, self.sweep_upload(walk.set, &at, walk.space).await);
+                if is_owned(&at) {
+                    let at = UploadAt { stamp: live.stamp, ..at };
+                    outcome = both(outcome, self.sweep_upload(walk.set, &at, walk.space).await);
+                }
             }
         }
         outcome

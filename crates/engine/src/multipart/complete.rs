@@ -14,7 +14,7 @@ use holdfast_types::{OperationId, VersionId, limits};
 
 use crate::{
     api::{CompleteUpload, ObjectInfo},
-    bucket::reserve_quota,
+    bucket::{LiveBucket, reserve_quota},
     bucket_lock::lock_of_new_version,
     conditions::check_write,
     drives::placement::FrozenUpload,
@@ -80,11 +80,12 @@ impl Uploads {
     ) -> Result<ObjectInfo, StoreError> {
         let operation = self.sets.draw_operation();
         let request = request_digest(&complete.parts);
-        let work = |stamp| {
-            let at = UploadAt::new(stamp, &complete.key, complete.upload);
-            self.complete_under(at, &complete, operation, request.clone())
+        let (complete, request) = (&complete, &request);
+        let work = |live: LiveBucket| async move {
+            let at = self.locate(&live, &complete.key, complete.upload).await?;
+            self.complete_under(at, complete, operation, request.clone()).await
         };
-        self.buckets.with_bucket(&complete.bucket, work).await
+        self.buckets.with_live(&complete.bucket, work).await
     }
 
     pub(crate) async fn complete_under(
@@ -111,14 +112,16 @@ impl Uploads {
         mut change: UploadChange<ObjectInfo, StoreError>,
         content: UploadWrites<'_>,
     ) -> Result<UploadOutcome<ObjectInfo, StoreError>, StoreError> {
-        let mut at = at.clone();
+        // Only upkeep follows newer stamps. Under them the key may be frozen, or in another set.
+        let mut followed = at.clone();
         let outcome = loop {
             let command = change.command();
-            let reply = match self.carry_out(&at, command.clone(), &content).await {
+            let under = if is_upkeep(&command) { &followed } else { at };
+            let reply = match self.carry_out(under, command.clone(), &content).await {
                 Err(StoreError::BucketChanged { current })
-                    if is_upkeep(&command) && at.stamp.epoch < current.epoch =>
+                    if is_upkeep(&command) && followed.stamp.epoch < current.epoch =>
                 {
-                    at.stamp = current;
+                    followed.stamp = current;
                     continue;
                 }
                 reply => reply.unwrap_or_else(UploadReply::Failed),
@@ -163,7 +166,7 @@ impl Uploads {
             }
             (UploadCommand::WritePart, UploadWrites::Part(number, draft)) => {
                 let register = at.part(*number);
-                let set = self.sets.of(&register);
+                let set = self.sets.at(at.set)?;
                 let draft = Draft::clone(draft);
                 match set.write(at.stamp, register, VersionId::NULL, draft).await {
                     Err(StoreError::UploadNotOpen) => Ok(UploadReply::NotOpen),
@@ -190,7 +193,7 @@ impl Uploads {
         let recorded = self.state(at).await?.and_then(|state| state.destination(completion));
         let (version, operation) = recorded.unwrap_or((VersionId::NULL, completion));
         let object = at.object();
-        let current = self.sets.of(&object).seal(at.stamp, &object, version).await?;
+        let current = self.sets.at(at.set)?.seal(at.stamp, &object, version).await?;
         // Any object in a version's own register is this one, even if its metadata has changed.
         let written = if version.is_null() { written_by(current, operation) } else { current };
         Ok(ObjectMeta::of(written.as_ref())?.map(|meta| without_parts(version, meta)))
@@ -204,7 +207,7 @@ impl Uploads {
         client: Option<Arc<dyn Reconsider>>,
     ) -> Result<UploadReply<ObjectInfo, StoreError>, StoreError> {
         let register = at.register();
-        let set = self.sets.of(&register);
+        let set = self.sets.at(at.set)?;
         let now = self.sets.now_micros();
         let tombstone = Draft::tombstone(self.sets.draw_operation());
         let tombstone = Draft { client: client.clone(), ..tombstone };
@@ -275,12 +278,7 @@ impl Uploads {
         if live.stamp != at.stamp {
             return Err(StoreError::BucketChanged { current: live.stamp });
         }
-        let set = self.sets.of(&at.register());
-        assert_eq!(
-            self.sets.of(&at.object()).index(),
-            set.index(),
-            "an upload's drives guard its object"
-        );
+        let set = self.sets.at(at.set)?;
         // What is open among the frozen parts is this completion's to resolve, and nobody else's.
         let parts = UploadParts { set, at };
         let (frozen, upload) = parts.frozen(operation).await?;

@@ -9,7 +9,7 @@ use std::{fmt, sync::Arc};
 
 use async_trait::async_trait;
 use holdfast_register::Candidate;
-use holdfast_types::{BucketStamp, OperationId, VersionId};
+use holdfast_types::{BucketStamp, OperationId, RegisterKey, SetIndex, VersionId};
 
 use crate::{
     error::{StoreError, damaged},
@@ -41,8 +41,13 @@ impl fmt::Debug for RecordingClient {
 
 #[async_trait]
 impl Reconsider for RecordingClient {
-    async fn reconsider(&self, changed: BucketStamp) -> Result<BucketStamp, StoreError> {
-        self.client.reconsider(changed).await
+    async fn reconsider(
+        &self,
+        changed: BucketStamp,
+        set: SetIndex,
+        key: &RegisterKey,
+    ) -> Result<BucketStamp, StoreError> {
+        self.client.reconsider(changed, set, key).await
     }
 
     fn records_destination(&self) -> bool {

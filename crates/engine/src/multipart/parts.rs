@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use holdfast_register::{Candidate, upload::RemainingPart};
 use holdfast_types::{
-    BucketStamp, EntryKind, Keyspace, OperationId, RegisterKey, codec::CodecError, limits,
+    BucketStamp, EntryKind, Keyspace, OperationId, RegisterKey, SetIndex, codec::CodecError, limits,
 };
 
 use crate::{
@@ -16,17 +16,24 @@ use crate::{
 
 use super::judge::PartRecord;
 
-/// One upload: the names of its registers under a bucket's stamp.
+/// One upload: the names of its registers, and their set under a bucket's stamp.
 #[derive(Clone, Debug)]
 pub(crate) struct UploadAt {
+    pub(crate) set: SetIndex,
     pub(crate) stamp: BucketStamp,
     pub(crate) key: Bytes,
     pub(crate) upload: OperationId,
 }
 
 impl UploadAt {
+    pub(crate) fn in_set(set: &Set, stamp: BucketStamp, key: &[u8], upload: OperationId) -> Self {
+        Self { set: set.index(), stamp, key: Bytes::copy_from_slice(key), upload }
+    }
+
+    /// An upload in a cluster of one set.
+    #[cfg(test)]
     pub(crate) fn new(stamp: BucketStamp, key: &[u8], upload: OperationId) -> Self {
-        Self { stamp, key: Bytes::copy_from_slice(key), upload }
+        Self { set: SetIndex(0), stamp, key: Bytes::copy_from_slice(key), upload }
     }
 
     /// The upload's register.

@@ -4,11 +4,11 @@
 use bytes::Bytes;
 use holdfast_crypt::{Envelope, Key};
 use holdfast_register::upload::{UploadChange, UploadOutcome};
-use holdfast_types::{BucketStamp, OperationId, VersionId, limits};
+use holdfast_types::{OperationId, VersionId, limits};
 
 use crate::{
     api::{BodyDigest, BoxBody, CreateUpload, PartInfo, PartPage, PutPart, UploadInfo},
-    bucket::check_quota,
+    bucket::{LiveBucket, check_quota},
     checksum::Algorithm,
     encryption::{self, BodyTarget, ObjectKey},
     error::{StoreError, damaged},
@@ -58,19 +58,31 @@ impl Uploads {
         let envelope = object_key.map(|object_key| object_key.envelope);
         let state = UploadState::open(UploadRecord { envelope, ..record });
         let draft = Draft::record(operation, state.to_bytes()).of_client(client);
-        let work = |stamp: BucketStamp| {
-            let register = UploadAt::new(stamp, key, upload).register();
+        let work = |live: LiveBucket| {
             let draft = draft.clone();
             async move {
-                if is_encrypted && stamp.id != id {
+                if is_encrypted && live.stamp.id != id {
                     let message = "the bucket was recreated during the request".to_owned();
                     return Err(StoreError::Overloaded { message });
                 }
-                self.sets.of(&register).write(stamp, register, VersionId::NULL, draft).await
+                let at = self.locate(&live, key, upload).await?;
+                self.sets.at(at.set)?.write(at.stamp, at.register(), VersionId::NULL, draft).await
             }
         };
-        self.buckets.with_bucket(&create.bucket, work).await?;
+        self.buckets.with_live(&create.bucket, work).await?;
         Ok(state.info(create.key, upload))
+    }
+
+    /// Where an upload is under the bucket's stamp; see [`Buckets::set_of`].
+    ///
+    /// [`Buckets::set_of`]: crate::bucket::Buckets::set_of
+    pub(super) async fn locate(
+        &self,
+        live: &LiveBucket,
+        key: &[u8],
+        upload: OperationId,
+    ) -> Result<UploadAt, StoreError> {
+        Ok(UploadAt::in_set(self.buckets.set_of(live, key).await?, live.stamp, key, upload))
     }
 
     /// An upload id: the time in its upper half, so that a key's uploads list in the order of their
@@ -86,8 +98,10 @@ impl Uploads {
         key: &[u8],
         upload: OperationId,
     ) -> Result<UploadInfo, StoreError> {
-        let work = |stamp| self.visible_upload(UploadAt::new(stamp, key, upload));
-        let state = self.buckets.with_bucket(bucket, work).await?;
+        let work = |live: LiveBucket| async move {
+            self.visible_upload(self.locate(&live, key, upload).await?).await
+        };
+        let state = self.buckets.with_live(bucket, work).await?;
         Ok(state.info(Bytes::copy_from_slice(key), upload))
     }
 
@@ -111,7 +125,7 @@ impl Uploads {
     /// What an upload's register says, by a linearizable read.
     pub(crate) async fn state(&self, at: &UploadAt) -> Result<Option<UploadState>, StoreError> {
         let register = at.register();
-        let set = self.sets.of(&register);
+        let set = self.sets.at(at.set)?;
         let found = set.read(at.stamp, &register, Some(VersionId::NULL)).await?;
         UploadState::of(found.as_ref()).map_err(|error| damaged(&register, &error))
     }
@@ -134,26 +148,21 @@ impl Uploads {
         check_number(put.number)?;
         let operation = self.sets.draw_operation();
         let (key, upload) = (&put.key, put.upload);
-        let find = |stamp| async move {
-            let at = UploadAt::new(stamp, key, upload);
+        let live = self.buckets.live(&put.bucket).await?;
+        let live = self.buckets.wait_for_room(&put.bucket, live, (key, put.length)).await?;
+        let find = |live: LiveBucket| async move {
+            let at = self.locate(&live, key, upload).await?;
             self.visible_upload(at.clone()).await.map(|state| (at, state))
         };
-        let (at, state) = self.buckets.with_bucket(&put.bucket, find).await?;
+        let (at, state) = self.buckets.with_live(&put.bucket, find).await?;
         check_kind(state.record(), put.checksum)?;
         let register = at.part(put.number);
-        let set = self.sets.of(&register);
-        let live = self.buckets.live(&put.bucket).await?;
+        let bodies = &self.sets.at(at.set)?.bodies;
         check_quota(&self.buckets, &put.bucket, &live, put.length.unwrap_or(0)).await?;
         let object_key =
             encrypted::key_of(&self.keys, &at, state.record(), put.customer_key.as_ref()).await?;
         let part = put.number.into();
-        let target = BodyTarget {
-            bodies: &set.bodies,
-            stamp: at.stamp,
-            register: &register,
-            operation,
-            part,
-        };
+        let target = BodyTarget { bodies, stamp: at.stamp, register: &register, operation, part };
         let (received, encryption) =
             encryption::receive(target, object_key.as_deref(), body, put.length).await?;
         if put.length.is_none() {
@@ -166,20 +175,29 @@ impl Uploads {
         let client = self.buckets.client_of(&put.bucket);
         let draft = Draft::record(operation, record.to_bytes()).with_data(received.data);
         let draft = draft.of_client(client);
-        let id = at.stamp.id;
-        let work = |stamp: BucketStamp| {
-            let (at, draft) = (UploadAt { stamp, ..at.clone() }, draft.clone());
-            // Another incarnation of the bucket never had this upload.
-            async move {
-                if stamp.id != id {
-                    return Err(StoreError::NoSuchUpload);
-                }
-                let content = UploadWrites::Part(put.number, &draft);
-                self.change(&at, UploadChange::part(), content).await
-            }
-        };
-        self.buckets.with_bucket(&put.bucket, work).await?;
+        let work = |live| self.write_part(live, &at, put.number, draft.clone());
+        self.buckets.with_live(&put.bucket, work).await?;
         Ok(PartInfo { envelope: object_key.map(|key| key.envelope), ..record.info() })
+    }
+
+    /// Writes a part whose body was received where the upload was at `first`.
+    async fn write_part(
+        &self,
+        live: LiveBucket,
+        first: &UploadAt,
+        number: u16,
+        draft: Draft,
+    ) -> Result<(), StoreError> {
+        // Another incarnation of the bucket never had this upload.
+        if live.stamp.id != first.stamp.id {
+            return Err(StoreError::NoSuchUpload);
+        }
+        let at = self.locate(&live, &first.key, first.upload).await?;
+        let (from, to) = (&self.sets.at(first.set)?.bodies, &self.sets.at(at.set)?.bodies);
+        let register = at.part(number);
+        let (data, _room) = to.take_over(from, at.stamp, &register, draft.data.clone()).await?;
+        let draft = draft.with_data(data);
+        self.change(&at, UploadChange::part(), UploadWrites::Part(number, &draft)).await.map(drop)
     }
 
     /// S3: `ListParts`.
@@ -193,9 +211,9 @@ impl Uploads {
         customer_key: Option<Key>,
     ) -> Result<PartPage, StoreError> {
         let limit = limit.min(limits::PAGE_KEYS_MAX);
-        let work = |stamp| async move {
-            let at = UploadAt::new(stamp, key, upload);
-            let set = self.sets.of(&at.register());
+        let work = |live: LiveBucket| async move {
+            let at = self.locate(&live, key, upload).await?;
+            let set = self.sets.at(at.set)?;
             let parts = UploadParts { set, at: &at };
             loop {
                 let state = self.visible_upload(at.clone()).await?;
@@ -206,7 +224,7 @@ impl Uploads {
                 };
             }
         };
-        let (at, state, mut found) = self.buckets.with_bucket(bucket, work).await?;
+        let (at, state, mut found) = self.buckets.with_live(bucket, work).await?;
         let truncated = limit > 0 && found.len() > limit;
         found.truncate(limit);
         let parts =
@@ -224,14 +242,20 @@ impl Uploads {
         key: &[u8],
         upload: OperationId,
     ) -> Result<(), StoreError> {
-        let work = |stamp| self.abort_under(UploadAt::new(stamp, key, upload), bucket);
-        self.buckets.with_bucket(bucket, work).await
+        let work = |live: LiveBucket| async move {
+            self.abort_under(self.locate(&live, key, upload).await?, bucket).await
+        };
+        self.buckets.with_live(bucket, work).await
     }
 
     async fn abort_under(&self, at: UploadAt, bucket: &str) -> Result<(), StoreError> {
         self.change(&at, UploadChange::abort(), UploadWrites::End(bucket)).await?;
-        let parts = UploadParts { set: self.sets.of(&at.register()), at: &at };
-        parts.free(parts.numbers().await?).await;
+        let parts = UploadParts { set: self.sets.at(at.set)?, at: &at };
+        match parts.numbers().await {
+            // A retry would not find the upload any more. The sweep frees its parts.
+            Err(StoreError::BucketChanged { .. }) => {}
+            numbers => parts.free(numbers?).await,
+        }
         Ok(())
     }
 }

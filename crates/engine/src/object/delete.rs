@@ -21,7 +21,10 @@ use crate::{
     drives::cork,
     error::StoreError,
     meta::ObjectMeta,
-    set::draft::{Draft, DraftDecision, Reconsider},
+    set::{
+        Set,
+        draft::{Draft, DraftDecision, Reconsider},
+    },
 };
 
 use super::{Objects, check_key, key_version};
@@ -66,7 +69,7 @@ impl Objects {
                     false => DraftDecision::Keep(false),
                 })
             };
-            let set = self.sets.of(&key);
+            let set = self.buckets.set_of(&live, &key.name).await?;
             let (is_deleted, version) =
                 set.update_latest(live.stamp, key, live.destination(), decide).await?;
             Ok(is_deleted.then(|| marked(&live, version)))
@@ -95,11 +98,12 @@ impl Objects {
                 false => DraftDecision::Keep(None),
             })
         };
-        let work = |stamp: BucketStamp| {
-            let key = RegisterKey::object(stamp.id, key.clone());
-            self.sets.of(&key).update_among_versions(stamp, key, version, anchor, decide)
+        let work = |live: LiveBucket| async move {
+            let set = self.buckets.set_of(&live, key).await?;
+            let key = RegisterKey::object(live.stamp.id, key.clone());
+            set.update_among_versions(live.stamp, key, version, anchor, decide).await
         };
-        self.buckets.with_bucket(bucket, work).await
+        self.buckets.with_live(bucket, work).await
     }
 
     /// S3: `DeleteObjects`. One result a key, in order; keys named twice are deleted once.
@@ -177,13 +181,14 @@ impl Objects {
     ) -> Result<Deleted, StoreError> {
         check_key(&delete.key)?;
         let key = RegisterKey::object(live.stamp.id, delete.key.clone());
+        let set = self.buckets.set_of(live, &delete.key).await?;
         let to = live.destination();
         if let Some(version) = delete.version.filter(|id| to.is_ranked() || !id.is_null()) {
             let draft = Draft::tombstone(operation).of_client(client.clone());
             let draft = Draft { bypass_governance: delete.bypass_governance, ..draft };
-            return Box::pin(self.delete_version(live.stamp, key, version, delete, draft)).await;
+            return Box::pin(Self::delete_version(set, live.stamp, key, version, delete, draft))
+                .await;
         }
-        let set = self.sets.of(&key);
         let draft = self.deletion(live, operation).of_client(client.clone());
         let version = if delete.conditions.is_empty() {
             set.write(live.stamp, key, to, draft).await?
@@ -206,7 +211,7 @@ impl Objects {
 
     /// Permanently deletes one version. Nothing is written if it does not exist.
     async fn delete_version(
-        &self,
+        set: &Set,
         stamp: BucketStamp,
         key: RegisterKey,
         version: VersionId,
@@ -222,7 +227,7 @@ impl Objects {
             check_write(&delete.conditions, Some(&key_version(found)?.meta))?;
             Ok(DraftDecision::Write(tombstone.clone(), removed(found)))
         };
-        self.sets.of(&key).update(stamp, key, version, decide).await
+        set.update(stamp, key, version, decide).await
     }
 
     /// What a delete without a version ID writes.

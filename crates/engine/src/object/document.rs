@@ -1,4 +1,4 @@
-//! Documents of the cluster: registers of the first set that belong to no bucket, each read and written whole.
+//! Documents of the cluster: registers of the registry that belong to no bucket, each read and written whole.
 //!
 //! Every drive stores a whole copy ([`DOCUMENT_WIDTH`]). Older releases erasure-coded documents
 //! like objects. The first node that reads such a document rewrites it in the background.
@@ -17,13 +17,14 @@ use crate::{
     body::DOCUMENT_WIDTH,
     drives::question::Question,
     error::StoreError,
-    set::draft::{Draft, DraftDecision},
+    set::{
+        Set,
+        draft::{Draft, DraftDecision, Fenced},
+    },
     task,
 };
 
 use super::{Objects, digested::digested};
-
-const SCOPE: BucketStamp = BucketStamp::REGISTRY;
 
 /// Times a document is looked for.
 const LOOKS_MAX: u32 = 3;
@@ -43,7 +44,8 @@ impl DocumentUpgrades {
     fn start(&self, objects: &Arc<Objects>, name: &str) {
         let mut next_at = self.next_at.lock();
         let is_early = next_at.get(name).is_some_and(|at| !task::until(*at).is_zero());
-        if is_early || !objects.sets.first().drives.is_writable() {
+        let registry = objects.sets.at(objects.sets.layout().registry);
+        if is_early || !registry.is_ok_and(|set| set.drives.is_writable()) {
             return;
         }
         next_at.insert(name.to_owned(), task::after(REWRITE_EVERY));
@@ -94,14 +96,22 @@ async fn look(
     name: &str,
     known: OperationId,
 ) -> Result<(Document, bool), StoreError> {
+    objects.sets.with_registry(|set, scope| look_in(set, scope, name, known)).await
+}
+
+async fn look_in(
+    set: &Set,
+    scope: BucketStamp,
+    name: &str,
+    known: OperationId,
+) -> Result<(Document, bool), StoreError> {
     let key = RegisterKey::document(name);
-    let set = objects.sets.first();
     let route = set.drives.route(&key)?;
     let version = Some(VersionId::NULL);
-    let question = |inline| Question { scope: SCOPE, route: route.clone(), version, inline };
+    let question = |inline| Question { scope, route: route.clone(), version, inline };
     let there = |candidate: &Candidate| candidate.entry.kind == EntryKind::Put;
     let is_coded = |candidate: &Candidate| candidate.entry.data_shards() > DOCUMENT_WIDTH;
-    match set.read(SCOPE, &key, version).await?.filter(there) {
+    match set.read(scope, &key, version).await?.filter(there) {
         None => return Ok((Document::Absent, false)),
         Some(found) if found.entry.operation == known => {
             return Ok((Document::Unchanged, is_coded(&found)));
@@ -113,7 +123,7 @@ async fn look(
     let Some(found) = found else { return Ok((Document::Absent, false)) };
     let (operation, size) = (found.candidate.entry.operation, found.candidate.entry.body_len());
     let is_erasure_coded = is_coded(&found.candidate);
-    let body = objects.open_found(&question, found, 0..size).await?;
+    let body = set.open_found(&question, found, 0..size).await?;
     let room = BytesMut::with_capacity(size as usize);
     let join = |mut whole: BytesMut, part: Bytes| async move {
         whole.extend_from_slice(&part);
@@ -130,13 +140,23 @@ pub(super) async fn replace(
     from: OperationId,
     bytes: Bytes,
 ) -> Result<bool, StoreError> {
+    objects.sets.with_registry(|set, scope| replace_in(set, scope, name, from, bytes.clone())).await
+}
+
+async fn replace_in(
+    set: &Set,
+    scope: BucketStamp,
+    name: &str,
+    from: OperationId,
+    bytes: Bytes,
+) -> Result<bool, StoreError> {
     let key = RegisterKey::document(name);
-    let set = objects.sets.first();
-    let operation = objects.sets.draw_operation();
+    let operation = OperationId::draw(set.drives.random.as_ref());
     let length = Some(bytes.len() as u64);
     let body = digested(stream::once(async { Ok(bytes) }).boxed(), None);
-    let received = set.bodies.receive(SCOPE, &key, operation, body, length).await?;
+    let received = set.bodies.receive(scope, &key, operation, body, length).await?;
     let draft = Draft::record(operation, Bytes::new()).with_data(received.data);
+    let draft = draft.of_client(Arc::new(Fenced));
     let decide = |current: Option<&Candidate>| {
         let there = current.filter(|found| found.entry.kind == EntryKind::Put);
         let met = there.map_or(OperationId::NIL, |found| found.entry.operation);
@@ -145,5 +165,5 @@ pub(super) async fn replace(
             met => DraftDecision::Keep(met == draft.operation),
         })
     };
-    set.update(SCOPE, key.clone(), VersionId::NULL, decide).await
+    set.update(scope, key.clone(), VersionId::NULL, decide).await
 }

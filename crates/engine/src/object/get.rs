@@ -1,14 +1,10 @@
 //! GetObject and HeadObject: a look at the key, then the body that was found there.
 
-use std::ops::Range;
-
-use bytes::Bytes;
 use futures::{StreamExt, stream};
 use holdfast_types::{EntryKind, RegisterKey, VersionId};
 
 use crate::{
-    api::{ByteStream, GetObject, ObjectInfo, ObjectRead},
-    body::{inline::InlineBody, rides_inline},
+    api::{GetObject, ObjectInfo, ObjectRead},
     bucket::LiveBucket,
     conditions::check_read,
     drives::question::Question,
@@ -61,7 +57,7 @@ impl Objects {
         let stamp = bucket.stamp;
         let has_versions = bucket.destination().is_ranked();
         let key = RegisterKey::object(stamp.id, get.key.clone());
-        let set = self.sets.of(&key);
+        let set = self.buckets.set_of(&bucket, &get.key).await?;
         let route = set.drives.route(&key)?;
         let inline = want == BodyOrHead::Bytes;
         let question = Question { scope: stamp, route, version: get.version, inline };
@@ -82,7 +78,7 @@ impl Objects {
             check_read(&get.conditions, &meta)?;
             let range = resolve_range(get.wanted, &meta)?;
             let version = found.candidate.version;
-            let open = |stored| self.open_found(&question, found, stored);
+            let open = |stored| set.open_found(&question, found, stored);
             let body = match &object_key {
                 _ if !wants_body => Ok(stream::empty().boxed()),
                 None => open(range.clone()).await,
@@ -97,32 +93,6 @@ impl Objects {
         }
         let message = "the object was overwritten repeatedly while it was being read".to_owned();
         Err(failed.map_or(StoreError::Overloaded { message }, |(_, error)| error))
-    }
-
-    /// The bytes `range` of what a question found.
-    pub(super) async fn open_found(
-        &self,
-        question: &Question,
-        found: FoundValue,
-        range: Range<u64>,
-    ) -> Result<ByteStream, StoreError> {
-        let set = self.sets.of(&question.route.key);
-        let entry = &found.candidate.entry;
-        let size = entry.body_len();
-        if range.end > size {
-            let message = format!("record says {} bytes, entry has {size}", range.end);
-            return Err(StoreError::Internal { message });
-        }
-        if range.is_empty() {
-            return Ok(stream::empty().boxed());
-        }
-        if entry.parts.is_empty() && rides_inline(&entry.geometry) {
-            let body = InlineBody::new(&set.drives, question, &found.candidate);
-            let body = body.read(found.inline).await?;
-            let bytes: Bytes = body.slice(range.start as usize..range.end as usize);
-            return Ok(stream::once(async { Ok(bytes) }).boxed());
-        }
-        set.bodies.open(question.scope, &question.route.key, &found.candidate, range).await
     }
 }
 

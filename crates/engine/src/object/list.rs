@@ -1,7 +1,7 @@
 //! LIST over all sets: each set's scan is judged and resolved by the set, and
 //! `list_merge` makes one rolled-up list of them.
 
-use std::sync::Arc;
+use std::{borrow::Cow, sync::Arc};
 
 use bytes::Bytes;
 use holdfast_register::Candidate;
@@ -14,13 +14,12 @@ use crate::{
         ListObjects, ListUploads, ListVersions, ListedObject, ListedVersion, ObjectPage,
         UploadPage, VersionPage,
     },
-    bucket::Buckets,
+    bucket::{Buckets, LiveBucket},
     error::StoreError,
     meta::{ListedMeta, ObjectMeta},
     multipart::record::UploadState,
     set::{
         Set,
-        sets::Sets,
         version_scan::{ScannedVersion, rank_of},
     },
 };
@@ -31,7 +30,6 @@ use super::list_merge::{
 
 /// Lists over all sets.
 pub(super) struct Lists {
-    pub(super) sets: Arc<Sets>,
     pub(super) buckets: Arc<Buckets>,
 }
 
@@ -84,11 +82,12 @@ impl Lists {
         if list.after.len() > limits::KEY_BYTES_MAX {
             return Ok(VersionId::NULL);
         }
-        let read = |stamp: BucketStamp| async move {
-            let key = RegisterKey::object(stamp.id, list.after.clone());
-            self.sets.of(&key).read(stamp, &key, Some(VersionId::NULL)).await
+        let read = |live: LiveBucket| async move {
+            let set = self.buckets.set_of(&live, &list.after).await?;
+            let key = RegisterKey::object(live.stamp.id, list.after.clone());
+            set.read(live.stamp, &key, Some(VersionId::NULL)).await
         };
-        let null = self.buckets.with_bucket(&list.bucket, read).await?;
+        let null = self.buckets.with_live(&list.bucket, read).await?;
         let live = null.filter(|null| null.entry.kind != EntryKind::Tombstone);
         Ok(live.as_ref().map_or(VersionId::NULL, rank_of))
     }
@@ -116,7 +115,7 @@ impl Lists {
         Ok(UploadPage { uploads, prefixes: page.prefixes, truncated: page.truncated })
     }
 
-    /// One page over all sets.
+    /// One page over the sets that own the bucket's keys.
     ///
     /// When the bucket's settings change, the request is authorized again (INV-BUCKET-5) and the
     /// page continues from its last name.
@@ -129,25 +128,44 @@ impl Lists {
     where
         F: Future<Output = Result<FetchedNames<T>, StoreError>> + Send,
     {
-        let sets = self.sets.all();
-        let mut listed_id = self.buckets.scope(bucket).await?.id;
+        let range = query.keys();
+        let mut listed = self.buckets.allowed(bucket).await?;
+        let mut sets = self.buckets.sets_of(&listed);
         let mut merger = Merger::new(query.clone(), sets.len());
         while let MergeStep::Fetch(fetches) = merger.step() {
-            let scan = |stamp: BucketStamp| {
+            let scan = |live: LiveBucket| {
+                let (stamp, range) = (live.stamp, &range);
                 let one =
                     |asked: &ScanFetch| fetch(sets[asked.source].clone(), stamp, asked.clone());
-                let pages = futures::future::try_join_all(fetches.iter().map(one));
-                async move { Ok((stamp.id, pages.await?)) }
+                let pages: Option<Vec<F>> =
+                    live.is_placed_like(&listed).then(|| fetches.iter().map(one).collect());
+                async move {
+                    let Some(pages) = pages else { return Ok((live, None)) };
+                    self.buckets.check_range(&live, range).await?;
+                    Ok((live, Some(futures::future::try_join_all(pages).await?)))
+                }
             };
-            let (id, pages) = self.buckets.with_bucket(bucket, scan).await?;
-            if id != listed_id {
-                // The bucket was deleted and created again. A page shows only one of the two.
-                listed_id = id;
-                merger = Merger::new(query.clone(), sets.len());
+            let (live, pages) = self.buckets.with_live(bucket, scan).await?;
+            let Some(pages) = pages else {
+                sets = self.buckets.sets_of(&live);
+                if live.stamp.id == listed.stamp.id {
+                    // Keys have moved, perhaps from a scan that is behind to one that is ahead.
+                    merger.rewind(sets.len());
+                } else {
+                    // The bucket was deleted and created again. A page shows only one of the two.
+                    merger = Merger::new(query.clone(), sets.len());
+                }
+                listed = live;
                 continue;
-            }
-            for (asked, page) in fetches.into_iter().zip(pages) {
+            };
+            for (asked, mut page) in fetches.into_iter().zip(pages) {
                 check_page(&asked, &page)?;
+                if live.ownership().is_some() {
+                    // INV-MOVE-1: a set also has copies of keys that are coming or have left.
+                    let set = sets[asked.source].index();
+                    let owns = |key: Cow<'_, [u8]>| self.buckets.owner(&live, &key).index() == set;
+                    page.items.retain(|(name, _)| query.names.key(name).is_some_and(owns));
+                }
                 merger.feed(asked.source, page.items, page.next);
             }
         }

@@ -14,6 +14,7 @@
 use std::{borrow::Cow, collections::VecDeque};
 
 use bytes::Bytes;
+use holdfast_register::bucket::KeyRange;
 use holdfast_types::{BucketId, Keyspace, OperationId, RegisterKey, VersionId, limits};
 
 use crate::set::scan::{ScanPosition, prefix_end};
@@ -59,7 +60,7 @@ impl NameMapping {
     }
 
     /// The object key of a scanned name; `None` when the name is malformed.
-    fn key(self, name: &Bytes) -> Option<Cow<'_, [u8]>> {
+    pub(super) fn key(self, name: &Bytes) -> Option<Cow<'_, [u8]>> {
         match self {
             Self::Objects => Some(Cow::Borrowed(name)),
             Self::Uploads | Self::Versions => {
@@ -109,6 +110,12 @@ pub(super) struct Query {
 }
 
 impl Query {
+    /// A range with all keys that a page may show.
+    pub(super) fn keys(&self) -> KeyRange {
+        let start = self.prefix.clone().max(self.after.clone());
+        KeyRange { start, end: prefix_end(&self.prefix).map(Bytes::from) }
+    }
+
     /// The first name to look at; `None` when nothing can follow.
     fn first_position(&self) -> Option<Bytes> {
         let begin = self.names.position(&self.prefix);
@@ -241,6 +248,16 @@ impl<T> Merger<T> {
         slot.next = next.filter(|next| self.end.as_ref().is_none_or(|end| next < end));
     }
 
+    /// Replaces the scans with `sources` new ones, which begin where the slowest one was.
+    pub(super) fn rewind(&mut self, sources: usize) {
+        let position = |source: &SetScan<T>| {
+            source.ready.front().map(|(name, _)| name).or(source.next.as_ref()).cloned()
+        };
+        let next = self.sources.iter().filter_map(position).min();
+        let scan = |_| SetScan { ready: VecDeque::new(), next: next.clone(), empty_fetches: 0 };
+        self.sources = (0..sources).map(scan).collect();
+    }
+
     /// The page, once [`MergeStep::Done`] was said.
     pub(super) fn into_page(self) -> MergedPage<T> {
         self.page
@@ -272,14 +289,10 @@ impl<T> Merger<T> {
 
     /// Emits the smallest name, or the prefix it is rolled up to.
     fn emit(&mut self, name: &Bytes) {
-        let mut found = None;
-        for source in &mut self.sources {
-            if source.ready.front().is_some_and(|(front, _)| front == name) {
-                // With two generations of a layout a key may lie in two sets; the first one hides
-                // the other.
-                found = found.or(source.ready.pop_front());
-            }
-        }
+        let has_it =
+            |source: &&mut SetScan<T>| source.ready.front().is_some_and(|(front, _)| front == name);
+        let found =
+            self.sources.iter_mut().find(has_it).and_then(|source| source.ready.pop_front());
         let (name, value) = found.expect("the smallest name is some source's front");
         let Some(key) = self.query.names.key(&name) else { return };
         if let Some(rolled) = roll_up(&key, &self.query.prefix, &self.query.delimiter) {
@@ -428,6 +441,29 @@ mod tests {
             prop_assert_eq!(lowest >= bound, a >= b);
             prop_assert_eq!(highest >= bound, a >= b);
         }
+    }
+
+    #[test]
+    fn a_rewound_merger_finds_keys_that_moved_to_the_faster_scan() {
+        let names = |names: &[&'static str]| names.iter().map(|n| (Bytes::from(*n), ())).collect();
+        let query = Query {
+            names: NameMapping::Objects,
+            prefix: Bytes::new(),
+            delimiter: Bytes::new(),
+            after: Bytes::new(),
+            after_name: None,
+            limit: 10,
+        };
+        let mut merger = Merger::new(query, 2);
+        merger.feed(0, names(&["a"]), Some("b".into()));
+        merger.feed(1, names(&["d"]), None);
+        assert!(matches!(merger.step(), MergeStep::Fetch(_)));
+        merger.rewind(1);
+        let MergeStep::Fetch(fetches) = merger.step() else { panic!("the scan begins again") };
+        assert_eq!(fetches[0].start, "b");
+        merger.feed(0, names(&["c", "d"]), None);
+        assert_eq!(merger.step(), MergeStep::Done);
+        assert_eq!(merger.into_page().items, names(&["a", "c", "d"]));
     }
 
     /// Goal: a rolled-up prefix costs one fetch, however many keys it has. Method: count fetches.

@@ -37,15 +37,15 @@ impl Objects {
         put: PutObject,
         body: BoxBody,
     ) -> Result<ObjectInfo, StoreError> {
-        let bucket: LiveBucket = bucket.into();
+        let wanted = (&put.key[..], put.length);
+        let bucket = self.buckets.wait_for_room(&put.bucket, bucket.into(), wanted).await?;
         let stamp = bucket.stamp;
         let operation = self.sets.draw_operation();
         let key = RegisterKey::object(stamp.id, put.key.clone());
-        let set = self.sets.of(&key);
         check_quota(&self.buckets, &put.bucket, &bucket, put.length.unwrap_or(0)).await?;
         let sse = put.encryption.as_ref();
         let object_key = ObjectKey::create(&self.keys, sse, (stamp.id, &put.key)).await?;
-        let bodies = &set.bodies;
+        let bodies = &self.buckets.owner(&bucket, &put.key).bodies;
         let target = BodyTarget { bodies, stamp, register: &key, operation, part: WHOLE_OBJECT };
         let (received, encryption) =
             encryption::receive(target, object_key.as_deref(), body, put.length).await?;
@@ -75,6 +75,8 @@ impl Objects {
                 }
                 let texts = &current.settings.texts;
                 meta.lock = lock_of_new_version(texts, meta.lock, meta.modified_micros)?;
+                let set = self.buckets.set_of(&current, &key.name).await?;
+                let (data, _room) = set.bodies.take_over(bodies, current.stamp, &key, data).await?;
                 let draft = Draft::record(operation, meta.to_bytes()).with_data(data);
                 let draft = draft.of_client(client);
                 let _reserved = reserve_quota(&self.buckets, name, &current, size).await?;

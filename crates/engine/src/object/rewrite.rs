@@ -125,7 +125,7 @@ impl Rewriting<'_> {
         let stamp = known.stamp;
         let (bucket, key) = self.object;
         let key = RegisterKey::object(stamp.id, key.clone());
-        let set = self.objects.sets.of(&key);
+        let set = self.objects.buckets.set_of(&known, &key.name).await?;
         let route = set.drives.route(&key)?;
         let question = Question { scope: stamp, route, version: self.version, inline: true };
         let client = self.objects.buckets.writer_of(bucket, &known);
@@ -185,7 +185,7 @@ impl Rewriting<'_> {
             Sums::Stay => None,
             Sums::Fresh(kind) => kind.or_else(|| algorithm_of(old)),
         };
-        let body = self.objects.open_found(question, found, 0..size).await?;
+        let body = set.open_found(question, found, 0..size).await?;
         let (key, body) = (&question.route.key, digested(body, kind));
         let received = set.bodies.receive(question.scope, key, operation, body, Some(size)).await?;
         assert_eq!(received.size, size, "what is written anew is as long as before");

@@ -60,7 +60,7 @@ impl Store {
         uploads: Arc<Uploads>,
     ) -> Self {
         let copies = Copies { objects: objects.clone(), uploads: uploads.clone() };
-        let lists = Lists { sets: objects.sets.clone(), buckets: buckets.clone() };
+        let lists = Lists { buckets: buckets.clone() };
         Self { admission, buckets, objects, uploads, copies, lists, document_upgrades }
     }
 }

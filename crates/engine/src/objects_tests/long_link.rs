@@ -66,6 +66,7 @@ async fn a_multipart_object_takes_no_more_round_trips_than_a_single_upload() {
     let engine = Engine::new(EngineConfig {
         layout: cluster.layout.clone(),
         nodes: cluster.nodes.iter().map(|node| Arc::new(LongLink(node.clone())) as _).collect(),
+        connect: cluster.connect(),
         local: None,
         clock: cluster.clock.clone(),
         random: Arc::new(SeededRandom::new(1)),

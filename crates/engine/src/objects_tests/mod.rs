@@ -18,6 +18,8 @@ mod list;
 mod list_digests;
 mod lock;
 mod long_link;
+mod move_faults;
+mod moves;
 mod multipart;
 mod overwritten_uploads;
 mod sets;
@@ -37,6 +39,7 @@ use crate::{
     Engine, Knobs, ObjectMeta, ObjectStore, StoreError,
     api::{Body, BodyDigest, BoxBody, GetObject, ObjectAttributes, ObjectInfo, PutObject},
     body::data::Data,
+    bucket::LiveBucket,
     checksum::Digester,
     set::draft::Draft,
     testing::{Cluster, MemoryNode, cluster, pattern},
@@ -86,21 +89,22 @@ async fn remove(engine: &Engine, bucket: &str, key: &str) -> Result<(), StoreErr
 }
 
 async fn write(engine: &Engine, bucket: &str, key: &str, draft: Draft) -> Result<(), StoreError> {
-    let work = |stamp: holdfast_types::BucketStamp| {
-        let key = RegisterKey::object(stamp.id, key.as_bytes().to_vec());
-        let draft = draft.clone();
-        async move { engine.sets().of(&key).write(stamp, key, VersionId::NULL, draft).await }
+    let work = |live: LiveBucket| {
+        let set = engine.store.buckets.owner(&live, key.as_bytes());
+        let key = RegisterKey::object(live.stamp.id, key.as_bytes().to_vec());
+        set.write(live.stamp, key, VersionId::NULL, draft.clone())
     };
-    engine.store.buckets.with_bucket(bucket, work).await.map(|_| ())
+    engine.store.buckets.with_live(bucket, work).await.map(|_| ())
 }
 
 /// Whether an object is there.
 async fn exists(engine: &Engine, bucket: &str, key: &str) -> bool {
-    let work = |stamp: holdfast_types::BucketStamp| {
-        let key = RegisterKey::object(stamp.id, key.as_bytes().to_vec());
-        async move { engine.sets().of(&key).read(stamp, &key, None).await }
+    let work = |live: LiveBucket| {
+        let set = engine.store.buckets.owner(&live, key.as_bytes());
+        let key = RegisterKey::object(live.stamp.id, key.as_bytes().to_vec());
+        async move { set.read(live.stamp, &key, None).await }
     };
-    let found = engine.store.buckets.with_bucket(bucket, work).await.expect("the set answers");
+    let found = engine.store.buckets.with_live(bucket, work).await.expect("the set answers");
     found.is_some_and(|found| found.entry.kind == EntryKind::Put)
 }
 

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use holdfast_drive_api::{DriveFacts, DriveReply, node::Node};
-use holdfast_placement::DriveSlot;
+use holdfast_placement::{DriveSlot, PoolState};
 use holdfast_types::{
     DriveId, DriveState, NodeIndex,
     view::{ClusterView, DriveView, NodeView, PoolView, SetView},
@@ -29,20 +29,24 @@ pub(super) fn view(sets: &Sets, answers: DriveResults, shares: &mut DriveShares)
     explain_displaced(&mut drives);
     shares.assign(&mut drives, &facts.values().flatten().collect::<Vec<_>>());
     let (mut set_views, mut pools) = (Vec::new(), Vec::new());
-    for (index, pool) in sets.layout.pools.iter().enumerate() {
-        let mut view = PoolView { index: index as u32, weight: pool.weight, ..PoolView::default() };
+    let layout = sets.layout();
+    let goal = layout.goal_map();
+    let in_service = layout.pools.iter().enumerate();
+    for (index, pool) in in_service.filter(|(_, pool)| pool.state == PoolState::Active) {
+        let weight = goal.weight(index);
+        let mut view = PoolView { index: index as u32, weight, ..PoolView::default() };
         for set in &pool.sets {
             let mine = drives.iter().filter(|drive| drive.set == u32::from(set.index.0));
             let mine: Vec<&DriveView> = mine.collect();
             view.sets += 1;
             view.drives += set.drives.len() as u32;
-            set_views.push(set_view(&sets.all()[set.index.get()], index as u32, &mine));
+            set_views.push(set_view(&sets.every()[set.index.get()], index as u32, &mine));
         }
         pools.push(view);
     }
     let mut view = ClusterView {
-        cluster: sets.layout.cluster.to_string(),
-        layout_generation: sets.layout.generation,
+        cluster: layout.cluster.to_string(),
+        layout_generation: layout.generation,
         level: sets.level(),
         nodes: node_views(sets, &facts),
         pools,
@@ -75,7 +79,11 @@ fn node_views(sets: &Sets, facts: &FactsByDrive) -> Vec<NodeView> {
         let (node, drives) = (spec.url.clone(), mine.len() as u32);
         NodeView { index: index as u32, node, answers, drives, detail: String::new() }
     };
-    sets.layout.nodes.iter().enumerate().map(view).collect()
+    let is_in_service = |node: &NodeView| {
+        let mut homes = rolls.iter().flat_map(|roll| &roll.set.drives);
+        node.drives > 0 || homes.any(|home| u32::from(home.node.0) == node.index)
+    };
+    sets.layout().nodes.iter().enumerate().map(view).filter(is_in_service).collect()
 }
 
 fn facts_of(answer: Result<DriveReply, String>) -> Result<DriveFacts, String> {

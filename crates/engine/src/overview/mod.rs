@@ -12,7 +12,7 @@ use holdfast_types::view::{ClusterView, HealView, ObjectView, WorkerView};
 use parking_lot::Mutex;
 
 use crate::{
-    bucket::Buckets,
+    bucket::{Buckets, LiveBucket},
     error::StoreError,
     object::check_key,
     repair::{
@@ -83,7 +83,9 @@ impl Overview {
     /// [`StoreError::NoSuchBucket`], [`StoreError::NoSuchKey`], [`StoreError::BelowQuorum`].
     pub async fn locate(&self, bucket: &str, key: &[u8]) -> Result<ObjectView, StoreError> {
         check_key(key)?;
-        let work = |stamp| object::locate(&self.sets, stamp, bucket, key);
-        self.buckets.with_bucket(bucket, work).await
+        let work = |live: LiveBucket| async move {
+            object::locate(self.buckets.set_of(&live, key).await?, live.stamp, bucket, key).await
+        };
+        self.buckets.with_live(bucket, work).await
     }
 }

@@ -21,7 +21,7 @@ use crate::{
         rot_reports::tells_of_rot,
     },
     error::StoreError,
-    set::sets::Sets,
+    set::Set,
 };
 
 /// An operator waits this long for a block; a healthy drive answers in milliseconds.
@@ -35,13 +35,12 @@ const PROBES: usize = 16;
 
 /// Where the shards of an object's current version are.
 pub(super) async fn locate(
-    sets: &Sets,
+    set: &Set,
     stamp: BucketStamp,
     bucket: &str,
     name: &[u8],
 ) -> Result<ObjectView, StoreError> {
     let key = RegisterKey::object(stamp.id, name.to_vec());
-    let set = sets.of(&key);
     let found = set.read(stamp, &key, None).await?;
     let live = found.filter(|c| c.entry.kind == EntryKind::Put);
     let candidate = live.ok_or(StoreError::NoSuchKey { delete_marker: None })?;

@@ -6,7 +6,7 @@
 use futures::{StreamExt, stream};
 use holdfast_drive_api::{DriveReply, ShardSource};
 use holdfast_register::{HolderMask, ShardStatus};
-use holdfast_types::{BucketStamp, Entry, OperationId, RegisterKey, VersionId};
+use holdfast_types::{BucketStamp, Entry, OperationId, RegisterKey, SetIndex, VersionId};
 
 use crate::{
     body::stored::RegisterAt,
@@ -21,6 +21,7 @@ const PARTS_AT_ONCE: usize = 16;
 /// What all drives of a set say of a version.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Census {
+    pub(crate) set: SetIndex,
     /// Shards of drives that hold all they should of it.
     pub(crate) whole: HolderMask,
     /// Drives that hold its entry.
@@ -54,7 +55,7 @@ impl Census {
     ///
     /// # Errors
     /// [`StoreError::BucketChanged`] and [`StoreError::SetChanged`]: to be asked again.
-    pub(super) async fn take(
+    pub(crate) async fn take(
         set: &Set,
         scope: BucketStamp,
         (key, version): (&RegisterKey, VersionId),
@@ -83,7 +84,8 @@ impl Census {
             "a drive that has its shard holds the entry"
         );
         assert!(holders.count() + silent <= drives.n(), "a drive that is silent shows nothing");
-        let mut census = Self { whole: full, held: holders.count(), silent, good: 0, need: 0 };
+        let mut census =
+            Self { set: set.index(), whole: full, held: holders.count(), silent, good: 0, need: 0 };
         let Some(entry) = entry else {
             return Ok(Self { whole: HolderMask::default(), ..census });
         };

@@ -168,7 +168,7 @@ impl Comparison {
         let empty = self.sources.iter().filter(|s| s.lines.is_empty() && s.next.is_some());
         let request = |source: &IndexStream| {
             let start = source.next.clone().unwrap_or_default();
-            let scope = shared.scope(BucketStamp::REGISTRY);
+            let scope = shared.scope(BucketStamp::UNFENCED);
             let list = ListIndex { scope, start, end: self.over.end.clone(), limit: LINES };
             (source.slot, DriveRequest::Member(MemberRequest::ListIndex(list)))
         };

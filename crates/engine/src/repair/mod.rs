@@ -12,7 +12,7 @@
 //! | `stamps` | under which stamps the requests of the background go out |
 
 mod backlog;
-mod census;
+pub(crate) mod census;
 mod compare;
 mod healer;
 mod part_repair;

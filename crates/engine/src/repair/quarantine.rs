@@ -19,7 +19,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use holdfast_register::{Candidate, HolderMask};
 use holdfast_types::{
-    BucketId, BucketPhase, BucketStamp, OperationId, RegisterKey, VersionId,
+    BucketId, BucketPhase, BucketStamp, OperationId, RegisterKey, SetIndex, VersionId,
     view::{QuarantineRow, QuarantineView},
 };
 use parking_lot::Mutex;
@@ -68,6 +68,7 @@ struct QuarantineRecords {
 /// A version on record.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct QuarantinedVersion {
+    pub(crate) set: SetIndex,
     pub(crate) operation: OperationId,
     pub(crate) since_micros: u64,
     pub(crate) good: u8,
@@ -83,7 +84,7 @@ impl QuarantinedVersion {
         census: &Census,
         why: String,
     ) -> Self {
-        Self { operation, since_micros, good: census.good, need: census.need, why }
+        Self { set: census.set, operation, since_micros, good: census.good, need: census.need, why }
     }
 }
 
@@ -171,7 +172,9 @@ impl Quarantine {
         for row in rows {
             let Some((key, version)) = self.register(&row.register) else { continue };
             let Ok(operation) = row.operation.parse() else { continue };
+            let Ok(set) = row.set.try_into().map(SetIndex) else { continue };
             let entry = QuarantinedVersion {
+                set,
                 operation,
                 since_micros: row.since.saturating_mul(MICROS),
                 good: row.good.try_into().unwrap_or(u8::MAX),
@@ -198,7 +201,7 @@ impl Quarantine {
     /// The register that a row names, if there can be such a one.
     fn register(&self, text: &str) -> Option<(RegisterKey, VersionId)> {
         let (key, version) = RegisterKey::decode_register(&hex::decode(text).ok()?).ok()?;
-        self.sets.layout.set_of(&key).is_ok().then_some((key, version))
+        key.placing_name().is_ok().then_some((key, version))
     }
 
     fn row(
@@ -219,7 +222,7 @@ impl Quarantine {
             part: part.map(u32::from),
             version: version.to_string(),
             operation: entry.operation.to_string(),
-            set: self.sets.of(key).index().0.into(),
+            set: entry.set.0.into(),
             good: entry.good.into(),
             need: entry.need.into(),
             since: entry.since_micros / MICROS,
@@ -278,7 +281,11 @@ impl Quarantine {
         version: VersionId,
         entry: QuarantinedVersion,
     ) -> Retried {
-        let set = &self.sets.of(key).for_repair();
+        let Some(set) = self.sets.all().iter().find(|set| set.index() == entry.set) else {
+            self.records.lock().leave(key, version, &Retried::Gone);
+            return Retried::Gone;
+        };
+        let set = &set.for_repair();
         let stamps = Stamps::default();
         let mut retried = Err(StoreError::Internal { message: "not tried".to_owned() });
         for _ in 0..ROUNDS {
@@ -357,7 +364,8 @@ mod tests {
 
     fn entry(operation: u128, since_micros: u64, why: &str) -> QuarantinedVersion {
         let operation = OperationId(operation);
-        QuarantinedVersion { operation, since_micros, good: 3, need: 12, why: why.to_owned() }
+        let set = SetIndex(0);
+        QuarantinedVersion { set, operation, since_micros, good: 3, need: 12, why: why.to_owned() }
     }
 
     /// Goal: what is known longest stays so, another write of the key begins anew, and there is a bound. Method: enter

@@ -16,9 +16,6 @@ impl Stamps {
     /// The stamp for a key: one below every epoch as long as none is known, for drives that know the bucket name the
     /// current one.
     pub(crate) fn of(&self, key: &RegisterKey) -> BucketStamp {
-        if key.bucket == BucketId::NIL {
-            return BucketStamp::REGISTRY;
-        }
         let (epoch, phase) = (BucketEpoch(0), BucketPhase::Live);
         let unknown = BucketStamp { id: key.bucket, epoch, phase };
         self.0.lock().get(&key.bucket).copied().unwrap_or(unknown)

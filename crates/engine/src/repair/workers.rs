@@ -29,6 +29,7 @@ use parking_lot::Mutex;
 use serde::Serialize;
 
 use crate::{
+    bucket::Buckets,
     drives::cork,
     error::StoreError,
     set::{
@@ -36,6 +37,7 @@ use crate::{
         actor::repairs::{NextPass, RepairJob},
         sets::Sets,
     },
+    task,
 };
 
 use super::{
@@ -106,6 +108,7 @@ impl WorkerStatus {
 /// The workers of a node.
 pub struct Workers {
     sets: Arc<Sets>,
+    buckets: Arc<Buckets>,
     quarantine: Arc<Quarantine>,
     throttle: Arc<Throttle>,
     statuses: Mutex<BTreeMap<(&'static str, SetIndex), WorkerStatus>>,
@@ -171,10 +174,12 @@ struct SetPass<'a> {
 impl Workers {
     pub(crate) fn new(
         sets: Arc<Sets>,
+        buckets: Arc<Buckets>,
         quarantine: Arc<Quarantine>,
         throttle: Arc<Throttle>,
     ) -> Self {
-        Self { sets, quarantine, throttle, statuses: Mutex::default(), turns: Default::default() }
+        let statuses = Mutex::default();
+        Self { sets, buckets, quarantine, throttle, statuses, turns: Default::default() }
     }
 
     /// What they are doing.
@@ -190,9 +195,24 @@ impl Workers {
         all
     }
 
-    /// Starts them for a node with drives. They end with the engine.
+    /// Starts them for a node with drives, also in sets that are added later. They end with the
+    /// engine.
     pub(crate) fn start(self: &Arc<Self>, node: NodeIndex) {
-        for set in self.sets.all() {
+        let mut changes = self.sets.changes.subscribe();
+        let mut started = self.start_from(0, node);
+        let workers = Arc::downgrade(self);
+        task::detach(async move {
+            while changes.changed().await.is_ok() {
+                let Some(workers) = workers.upgrade() else { return };
+                started = workers.start_from(started, node);
+            }
+        });
+    }
+
+    /// Starts them in the sets from index `first` on, and returns the number of sets.
+    fn start_from(self: &Arc<Self>, first: usize, node: NodeIndex) -> usize {
+        let sets = self.sets.every();
+        for set in &sets[first..] {
             for kind in WorkerKind::ALL {
                 set.schedule_repair(Box::new(SetWorker {
                     workers: Arc::downgrade(self),
@@ -204,6 +224,7 @@ impl Workers {
                 }));
             }
         }
+        sets.len()
     }
 
     /// One pass of every worker over this node's drives, now.
@@ -296,8 +317,11 @@ impl SetPass<'_> {
         let mut after = None;
         // A purge takes the word of every drive.
         while !(is_purger && drives.health.down_count() > 0) {
-            let Some(page) = self.list(slot, self.job.kind(), after).await else { return };
+            let Some(mut page) = self.list(slot, self.job.kind(), after).await else { return };
             after = cursor_behind(&page);
+            if is_purger && !page.is_empty() {
+                self.drop_moving(&mut page).await;
+            }
             let begun = drives.clock.monotonic_micros();
             self.do_all(slot, page).await;
             if is_purger {
@@ -309,6 +333,24 @@ impl SetPass<'_> {
                 return;
             }
         }
+    }
+
+    /// Leaves the tombstones in open windows for later, because a mover needs them to find the
+    /// traces of earlier copies (INV-MOVE-4). The windows are read after the tombstones were listed.
+    async fn drop_moving(&mut self, page: &mut Vec<PendingItem>) {
+        let listed = page.len();
+        match self.workers.buckets.open_windows().await {
+            Ok(windows) => page.retain(|item| {
+                let window = windows.get(&item.key.bucket);
+                window
+                    .is_none_or(|keys| item.key.placing_name().is_ok_and(|it| !keys.contains(&it)))
+            }),
+            Err(error) => {
+                self.sum.error = error.to_string();
+                page.clear();
+            }
+        }
+        self.sum.left += (listed - page.len()) as u64;
     }
 
     /// Heals from the repair records of one drive, as far as its [`Backlog`] says.
@@ -491,10 +533,12 @@ impl RepairJob for SetWorker {
     async fn pass(&mut self, is_sweep: bool) -> NextPass {
         let Some(workers) = self.workers.upgrade() else { return NextPass::Never };
         let _turn = workers.turns[self.kind as usize].lock().await;
-        let set = &workers.sets.all()[self.set.get()];
+        let set = &workers.sets.every()[self.set.get()];
         let mut pass = WorkerPass::default();
         self.publish(&workers, WorkerState::Busy, &pass);
-        workers.pass(self.kind, set, self.node, is_sweep, &mut self.backlogs, &mut pass).await;
+        if set.drives.is_active() {
+            workers.pass(self.kind, set, self.node, is_sweep, &mut self.backlogs, &mut pass).await;
+        }
         // The quarantine covers all sets, so one of them retries it.
         if self.kind == WorkerKind::Heal && is_sweep && self.set.get() == 0 {
             workers.quarantine.retry_all().await;

@@ -71,6 +71,8 @@ pub(crate) struct QuorumCoordinator<M: Machine> {
     /// How far ahead of the clock the next ballot is drawn, so that it is still the newest after
     /// its destination was recorded.
     lead_micros: u64,
+    /// Every ballot is drawn above this time.
+    pub(super) floor: HybridTime,
     /// Whether a ballot was led ahead of the clock, now or before: the drives' memory is asked with more care
     /// then.
     ahead_of_clock: bool,
@@ -108,6 +110,7 @@ impl<M: Machine> QuorumCoordinator<M> {
             outdated: None,
             drawn_at: 0,
             lead_micros: 0,
+            floor: HybridTime(0),
             ahead_of_clock: false,
             route: route.clone(),
             wants_inline: false,
@@ -229,7 +232,8 @@ impl<M: Machine> QuorumCoordinator<M> {
             0 => HybridTime(0),
             lead => HybridTime::from_micros(self.drives().clock.wall_micros() + lead),
         };
-        let Drawn { ballot, ahead_of_clock } = self.set.draw_above(above.time.max(lead));
+        let floor = above.time.max(lead).max(self.floor);
+        let Drawn { ballot, ahead_of_clock } = self.set.draw_above(floor);
         self.ahead_of_clock |= ahead_of_clock;
         assert!(ballot > above, "a ballot drawn above another is above it");
         ballot
@@ -274,7 +278,8 @@ impl<M: Machine> QuorumCoordinator<M> {
         let Some(current) = self.bucket.advance() else { return };
         let client = self.staged.as_ref().and_then(|staged| staged.draft.client.clone());
         if let Some(client) = client {
-            self.bucket.decided(client.reconsider(current).await);
+            self.bucket
+                .decided(client.reconsider(current, self.set.index(), &self.route.key).await);
         }
     }
 

@@ -9,7 +9,10 @@ use holdfast_register::{
     Candidate,
     lock::{Successor, may_replace},
 };
-use holdfast_types::{BucketStamp, Entry, EntryKind, OperationId, PartRef, RegisterKey, VersionId};
+use holdfast_types::{
+    Ballot, BucketStamp, Entry, EntryKind, HybridTime, OperationId, PartRef, RegisterKey, SetIndex,
+    VersionId,
+};
 
 use crate::{body::data::Data, error::StoreError};
 
@@ -41,8 +44,14 @@ pub(crate) struct Draft {
 /// Decides anew whether a client's write may go on.
 #[async_trait]
 pub(crate) trait Reconsider: fmt::Debug + Send + Sync {
-    /// The stamp to go on under, now that drives have named `changed`.
-    async fn reconsider(&self, changed: BucketStamp) -> Result<BucketStamp, StoreError>;
+    /// The stamp under which the write of `key` in `set` goes on, now that drives have named
+    /// `changed`.
+    async fn reconsider(
+        &self,
+        changed: BucketStamp,
+        set: SetIndex,
+        key: &RegisterKey,
+    ) -> Result<BucketStamp, StoreError>;
 
     /// Whether [`Self::record_destination`] must precede the write.
     fn records_destination(&self) -> bool {
@@ -53,6 +62,32 @@ pub(crate) trait Reconsider: fmt::Debug + Send + Sync {
     async fn record_destination(&self, _: VersionId, _: OperationId) -> Result<(), StoreError> {
         Ok(())
     }
+}
+
+/// A writer that never goes on under a newer stamp.
+#[derive(Debug)]
+pub(crate) struct Fenced;
+
+#[async_trait]
+impl Reconsider for Fenced {
+    async fn reconsider(
+        &self,
+        _: BucketStamp,
+        _: SetIndex,
+        _: &RegisterKey,
+    ) -> Result<BucketStamp, StoreError> {
+        let message = "a move between pools went on during the write".to_owned();
+        Err(StoreError::Unknown { message })
+    }
+}
+
+/// What a mover's copy keeps of the entry that it is made of.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Original {
+    /// The copy's ballot is above this time, so that later writes rank above its order.
+    pub(crate) ballot_time: HybridTime,
+    /// The rank of an object's version among those of its key.
+    pub(crate) order: Option<Ballot>,
 }
 
 impl Draft {
@@ -103,11 +138,16 @@ impl Draft {
         let new = Successor { metadata: &self.metadata, is_revision, bypass_governance };
         let metadata = may_replace(current, new, now_micros)
             .map_err(|violation| StoreError::ObjectLocked { reason: violation.to_string() })?;
+        Ok(self.marked(metadata))
+    }
+
+    /// The same with `metadata`, which is its own with or without the mark of a lock.
+    pub(super) fn marked(self, metadata: Bytes) -> Self {
         // A delete may be decided twice, before and after its version got a lock. An operation has
         // one content, so the marked tombstone is another one.
         let is_other = self.kind == EntryKind::Tombstone && metadata != self.metadata;
         let operation = OperationId(self.operation.0 ^ u128::from(is_other));
-        Ok(Self { metadata, operation, ..self })
+        Self { metadata, operation, ..self }
     }
 
     /// The same, made up of parts.

@@ -1,11 +1,11 @@
-//! The cluster level: one register of the first set, which holds the level as a single byte.
+//! The cluster level: one register of the registry, which holds the level as a single byte.
 //!
 //! A cluster without that register is at the first level. Because the level only rises, a cached
 //! value that is high enough needs no check.
 
 use bytes::Bytes;
 use holdfast_register::Candidate;
-use holdfast_types::{BucketStamp, ClusterLevel, RegisterKey, VersionId};
+use holdfast_types::{ClusterLevel, RegisterKey};
 
 use crate::error::StoreError;
 
@@ -40,7 +40,7 @@ impl Sets {
     /// Reads the stored level from a quorum.
     pub(crate) async fn read_level(&self) -> Result<ClusterLevel, StoreError> {
         let key = RegisterKey::document(DOCUMENT);
-        let found = self.first().read(BucketStamp::REGISTRY, &key, Some(VersionId::NULL)).await?;
+        let found = self.read_registry(&key).await?;
         self.seams.level.raise(level_of(found.as_ref()));
         Ok(self.level())
     }
@@ -53,7 +53,7 @@ impl Sets {
             false => Ok(DraftDecision::Write(draft.clone(), ())),
         };
         let key = RegisterKey::document(DOCUMENT);
-        self.first().update(BucketStamp::REGISTRY, key, VersionId::NULL, decide).await?;
+        self.update_registry(&key, decide).await?;
         self.seams.level.raise(level);
         Ok(())
     }

@@ -16,11 +16,10 @@ use std::sync::Arc;
 use holdfast_drive_api::{
     Begin, DriveReply, DriveRequest, Issue, Issued, MemberReply, MemberRequest, Standing,
 };
-use holdfast_placement::{Layout, SetLayout, layout::DOCUMENT_BYTES_MAX};
+use holdfast_placement::{Layout, SetLayout};
 use holdfast_register::Candidate;
 use holdfast_types::{
-    BucketStamp, DriveId, EntryKind, NodeIndex, OperationId, RegisterKey, SetEpoch, SetIndex,
-    VersionId, limits,
+    BucketStamp, DriveId, EntryKind, NodeIndex, OperationId, SetEpoch, SetIndex, VersionId,
 };
 
 use crate::{
@@ -137,7 +136,7 @@ impl MembersOf<'_> {
             Ok(DraftDecision::Write(draft, next))
         };
         let key = SetLayout::register(self.0.index());
-        self.0.update(BucketStamp::REGISTRY, key, VersionId::NULL, decide).await
+        self.0.update(BucketStamp::UNFENCED, key, VersionId::NULL, decide).await
     }
 
     /// The newer of what the register holds and what drives have adopted.
@@ -192,11 +191,7 @@ impl Membership {
     /// The layout with every set's newest membership.
     #[must_use]
     pub fn current_layout(&self) -> Layout {
-        let mut layout = Layout::clone(&self.sets.layout);
-        for set in self.sets.all() {
-            layout.absorb(&set.drives.members.now().set);
-        }
-        layout
+        self.sets.current_layout()
     }
 
     /// A set with fewer drives than a write needs. Asks them: a link that is up, or no bad news, does not
@@ -230,7 +225,7 @@ impl Membership {
         Some(format!("set {} has {have} of the {need} drives that writes need", set.index))
     }
 
-    /// Told whenever a membership changed.
+    /// Notified whenever a membership or the layout has changed.
     #[must_use]
     pub fn changes(&self) -> tokio::sync::watch::Receiver<u64> {
         self.sets.changes.subscribe()
@@ -429,24 +424,7 @@ impl Membership {
     /// Writes the layout register, so that a node that finds no file finds it there. A failure costs a try
     /// with the next change: the sets' own registers rule.
     async fn publish_layout(&self) {
-        let decide = |current: Option<&Candidate>| {
-            let mut layout = self.current_layout();
-            if let Some(stored) = current.and_then(|c| Layout::from_bytes(&c.entry.metadata).ok()) {
-                layout = layout.merged(&stored);
-                if layout == stored {
-                    return Ok(DraftDecision::Keep(()));
-                }
-            }
-            let bytes = layout.to_bytes();
-            if bytes.len() > limits::METADATA_BYTES_MAX.min(DOCUMENT_BYTES_MAX) {
-                return Ok(DraftDecision::Keep(()));
-            }
-            Ok(DraftDecision::Write(Draft::record(self.sets.draw_operation(), bytes.into()), ()))
-        };
-        let key = RegisterKey::document("layout");
-        let first = self.sets.first();
-        if let Err(error) = first.update(BucketStamp::REGISTRY, key, VersionId::NULL, decide).await
-        {
+        if let Err(error) = self.sets.change_layout(&|newest| Ok(newest.clone())).await {
             tracing::warn!(%error, "cannot write the layout register");
         }
     }
@@ -460,11 +438,14 @@ impl Membership {
         }
     }
 
-    /// The node of each drive, set by set.
+    /// The node of each drive, by set index. The sets of joining and retired pools have none.
     #[must_use]
     pub fn nodes_of_sets(&self) -> Vec<Vec<NodeIndex>> {
-        let of = |set: &Set| set.drives.members.now().slots.iter().map(|slot| slot.node).collect();
-        self.sets.all().iter().map(of).collect()
+        let of = |set: &Set| match set.drives.is_active() {
+            true => set.drives.members.now().slots.iter().map(|slot| slot.node).collect(),
+            false => Vec::new(),
+        };
+        self.sets.every().iter().map(of).collect()
     }
 
     /// Learns the newest memberships from the drives that are there: at the start, when files may be old.
@@ -476,7 +457,7 @@ impl Membership {
     pub async fn learn(&self) {
         for set in self.sets.all() {
             let key = SetLayout::register(set.index());
-            match set.read(BucketStamp::REGISTRY, &key, Some(VersionId::NULL)).await {
+            match set.read(BucketStamp::UNFENCED, &key, Some(VersionId::NULL)).await {
                 Ok(found) => match MembersOf(set).newest(found.as_ref()) {
                     Ok(newest) => set.drives.learn_membership(&newest).await,
                     Err(error) => tracing::error!(%error, "cannot load the set's membership"),

@@ -11,7 +11,9 @@
 //! | `draft`, `staged` | what a caller wants written; the same shaped and encoded for its drives |
 //! | `settler` | telling drives what was chosen |
 //! | `sets` | all sets of a layout |
-//! | `level` | the stored cluster level |
+//! | `registry` | the set of the buckets' records and the cluster's documents |
+//! | `layout`, `level` | the stored layout; the stored cluster level |
+//! | `transfer` | the scans and writes of a move between pools |
 //! | `membership` | how the drives of a set change |
 //! | `key_locks` | writers of one key go one after the other |
 
@@ -22,23 +24,27 @@ pub(crate) mod draft;
 mod explain;
 pub(crate) mod key_locks;
 mod lacking;
+pub(crate) mod layout;
 mod level;
 pub mod membership;
 pub(crate) mod read;
+pub(crate) mod registry;
 mod resolve;
 pub(crate) mod scan;
 mod seal;
 pub(crate) mod sets;
 pub(crate) mod settler;
 mod staged;
+pub(crate) mod transfer;
 mod update;
 pub(crate) mod version_scan;
 mod write;
 
-use std::sync::Arc;
+use std::{ops::Range, sync::Arc};
 
 use actix::Addr;
 use bytes::Bytes;
+use futures::{StreamExt, stream};
 use holdfast_placement::SetLayout;
 use holdfast_register::{Candidate, Destination, Judgement, Reach, Subject, Target};
 use holdfast_types::{
@@ -47,10 +53,13 @@ use holdfast_types::{
 };
 
 use crate::{
+    api::ByteStream,
     body::{
         Bodies,
         admission::{Admission, RestorePurpose},
         cache::ReadCache,
+        inline::InlineBody,
+        rides_inline,
     },
     drives::{SetDrives, cork, placement::Route, question::Question},
     error::StoreError,
@@ -72,6 +81,10 @@ use self::{
     write::Writing,
 };
 
+/// Ballots do not follow the layout's generation. A drive's floor covers all its keys, so a process
+/// with an older layout could never outbid it.
+const BALLOT_GENERATION: u32 = 1;
+
 /// The handle of one set's actor and of its view. Any number of requests share it.
 #[derive(Clone)]
 pub(crate) struct Set {
@@ -83,7 +96,6 @@ pub(crate) struct Set {
 /// What all coordinators of a set at this node share.
 struct Coordination {
     ballots: Arc<BallotClock>,
-    generation: u32,
     actor: Addr<SetActor>,
     deletes: DeleteBatcher,
     locks: KeyLocks,
@@ -97,11 +109,10 @@ impl Set {
         admission: Arc<Admission>,
         cache: Arc<ReadCache>,
         ballots: Arc<BallotClock>,
-        generation: u32,
     ) -> Self {
         let deletes = DeleteBatcher::default();
         let locks = KeyLocks::default();
-        let coordination = Arc::new(Coordination { ballots, generation, actor, deletes, locks });
+        let coordination = Arc::new(Coordination { ballots, actor, deletes, locks });
         let bodies =
             Bodies { drives: drives.clone(), admission, cache, purpose: RestorePurpose::Adoption };
         Self { drives, bodies, coordination }
@@ -162,6 +173,31 @@ impl Set {
         has_versions: bool,
     ) -> Result<Option<FoundValue>, StoreError> {
         KeyLookup { set: self, question, has_versions }.run().await
+    }
+
+    /// The bytes `range` of what a question found.
+    pub(crate) async fn open_found(
+        &self,
+        question: &Question,
+        found: FoundValue,
+        range: Range<u64>,
+    ) -> Result<ByteStream, StoreError> {
+        let entry = &found.candidate.entry;
+        let size = entry.body_len();
+        if range.end > size {
+            let message = format!("record says {} bytes, entry has {size}", range.end);
+            return Err(StoreError::Internal { message });
+        }
+        if range.is_empty() {
+            return Ok(stream::empty().boxed());
+        }
+        if entry.parts.is_empty() && rides_inline(&entry.geometry) {
+            let body = InlineBody::new(&self.drives, question, &found.candidate);
+            let body = body.read(found.inline).await?;
+            let bytes: Bytes = body.slice(range.start as usize..range.end as usize);
+            return Ok(stream::once(async { Ok(bytes) }).boxed());
+        }
+        self.bodies.open(question.scope, &question.route.key, &found.candidate, range).await
     }
 
     /// Brings an open register to a conclusion and answers its value.
@@ -248,7 +284,9 @@ impl Set {
     ) -> Result<(T, VersionId), StoreError> {
         let subject = if destination.is_ranked() { Subject::Latest } else { Subject::Register };
         let decide = |current: Option<&Candidate>, _: &[Candidate]| decide(current);
-        Updating { set: self, scope, key: &key, destination, subject, decide }.run().await
+        Updating { set: self, scope, key: &key, destination, subject, original: None, decide }
+            .run()
+            .await
     }
 
     /// As [`Self::update`], but decided on the key's live versions, from the newest down to the
@@ -264,7 +302,10 @@ impl Set {
         let decide = |_: Option<&Candidate>, versions: &[Candidate]| decide(versions);
         let destination = version.into();
         let subject = anchor.map_or(Subject::Versions, Subject::Behind);
-        Ok(Updating { set: self, scope, key: &key, destination, subject, decide }.run().await?.0)
+        Ok(Updating { set: self, scope, key: &key, destination, subject, original: None, decide }
+            .run()
+            .await?
+            .0)
     }
 
     /// One page of a keyspace of this set, in key order: names from `start` up to, not including,
@@ -340,7 +381,7 @@ impl Set {
 
     /// A ballot above all this process drew or was shown, and above `floor`.
     fn draw_above(&self, floor: HybridTime) -> Drawn {
-        self.coordination.ballots.draw_above(self.coordination.generation, floor)
+        self.coordination.ballots.draw_above(BALLOT_GENERATION, floor)
     }
 
     /// Has the drives told what was chosen, with the next batch.

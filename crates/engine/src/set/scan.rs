@@ -167,6 +167,11 @@ impl Scanning<'_> {
         Ok(PageMerge::of(pages))
     }
 
+    /// Pages of at least R drives that leave no tombstone out.
+    pub(super) async fn pages_with_tombstones(&self) -> Result<PageMerge, StoreError> {
+        Ok(PageMerge::of(self.pages(false).await?))
+    }
+
     /// Adds to each page what its drive holds of the names that it skipped and some page shows.
     /// False when a drive does not answer: the pages cannot be judged then.
     async fn read_skipped(&self, pages: &mut [(usize, ScanPage)]) -> bool {

@@ -1,19 +1,22 @@
-//! All sets of a layout, and which of them a key lives in.
+//! All sets of the newest known layout. Sets and nodes are added while the engine runs.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures::future::join_all;
 use holdfast_drive_api::{DriveReply, DriveRequest, DriveResult};
-use holdfast_placement::Layout;
+use holdfast_placement::{Layout, PoolState};
+use holdfast_register::bucket::Ownership;
 use holdfast_types::{
-    BallotClock, DriveId, NodeIndex, OperationId, RegisterKey, SetIndex, WriterId,
+    BallotClock, BucketEpoch, BucketStamp, DriveId, NodeIndex, OperationId, SetIndex, WriterId,
 };
+use parking_lot::{Mutex, RwLock};
 
 use crate::{
     body::{admission::Admission, cache::ReadCache},
     drives::{describe, members::MembershipChanges},
     error::StoreError,
-    seams::Seams,
+    latest::Latest,
+    seams::{Connect, Seams},
 };
 
 use super::{Set, actor::SetActor};
@@ -24,59 +27,150 @@ pub(crate) const FACTS_WAIT: Duration = Duration::from_secs(3);
 /// What each drive answered, or why it did not.
 pub(crate) type DriveResults = BTreeMap<DriveId, Result<DriveReply, String>>;
 
+/// Where the registry is.
+#[derive(Clone, Debug)]
+pub(crate) struct RegistryHome {
+    /// The set that stores this record.
+    pub(crate) record_at: SetIndex,
+    /// The epoch of the registry's stamp.
+    pub(crate) epoch: u64,
+    /// One range, whose map is the index of the registry's set.
+    pub(crate) ownership: Ownership,
+}
+
+impl RegistryHome {
+    /// The registry in `set`, as if it had never moved. If it has, that set's drives refuse the
+    /// stamp.
+    pub(super) fn assumed(set: SetIndex) -> Self {
+        Self { record_at: set, epoch: 0, ownership: Ownership::uniform(set.0.into()) }
+    }
+
+    pub(crate) fn set(&self) -> SetIndex {
+        SetIndex(self.ownership.map_of(b"") as u16)
+    }
+
+    pub(crate) const fn stamp(&self) -> BucketStamp {
+        BucketStamp { epoch: BucketEpoch(self.epoch), ..BucketStamp::REGISTRY }
+    }
+}
+
 /// All sets of a layout.
 pub(crate) struct Sets {
     pub(crate) seams: Seams,
-    pub(crate) layout: Arc<Layout>,
     pub(crate) changes: MembershipChanges,
-    all: Vec<Set>,
+    pub(crate) cache: Arc<ReadCache>,
+    /// It may be outdated; drives that know a newer stamp say so.
+    pub(super) home: RwLock<RegistryHome>,
+    known: Latest<KnownSets>,
+    /// Locked while a layout is adopted.
+    connect: Mutex<Arc<Connect>>,
+    admission: Arc<Admission>,
+    ballots: Arc<BallotClock>,
+}
+
+/// A layout and its sets.
+struct KnownSets {
+    layout: Arc<Layout>,
+    every: Vec<Set>,
+    active: Vec<Set>,
 }
 
 impl Sets {
     /// The sets of `layout`, with ballots of a writer of their own. Must be called within a tokio runtime.
-    pub(crate) fn new(seams: Seams, layout: Arc<Layout>, admission: &Arc<Admission>) -> Self {
+    pub(crate) fn new(
+        seams: Seams,
+        layout: Arc<Layout>,
+        admission: Arc<Admission>,
+        connect: Arc<Connect>,
+    ) -> Self {
         let writer = WriterId::draw(seams.random.as_ref());
-        let ballots = Arc::new(BallotClock::new(writer, seams.clock.clone()));
-        let changes = MembershipChanges::default();
-        let cache = Arc::new(ReadCache::new(seams.knobs.read_cache_bytes));
-        let make = |set| {
-            let (actor, drives) = SetActor::launch(&seams, &layout, set, &changes);
-            let generation = layout.generation;
-            Set::new(actor, drives, admission.clone(), cache.clone(), ballots.clone(), generation)
+        let none = KnownSets { layout: layout.clone(), every: Vec::new(), active: Vec::new() };
+        let mut sets = Self {
+            changes: MembershipChanges::default(),
+            cache: Arc::new(ReadCache::new(seams.knobs.read_cache_bytes)),
+            home: RwLock::new(RegistryHome::assumed(layout.registry)),
+            known: Latest::new(none),
+            connect: Mutex::new(connect),
+            admission,
+            ballots: Arc::new(BallotClock::new(writer, seams.clock.clone())),
+            seams,
         };
-        let all: Vec<Set> = layout.sets().map(make).collect();
-        assert!(
-            all.iter().enumerate().all(|(at, set)| set.index().get() == at),
-            "sets are numbered in layout order"
-        );
-        Self { seams, layout, changes, all }
+        sets.known = Latest::new(sets.launch(layout));
+        sets
     }
 
-    /// All of them, by index.
+    /// Takes in what `other` knows beyond this process: pools, maps and nodes. Must be called
+    /// within a tokio runtime.
+    pub(crate) fn adopt(&self, other: &Layout) {
+        let connect = self.connect.lock();
+        let known = self.layout();
+        let is_of_cluster = other.cluster == known.cluster;
+        let merged = known.clone().merged(other);
+        // The sets' actors keep track of memberships.
+        let is_newer = merged.generation > known.generation;
+        if !is_of_cluster || (!is_newer && merged.nodes == known.nodes) {
+            return;
+        }
+        let registry = merged.registry;
+        self.seams.nodes.extend_to(&merged.nodes, &**connect);
+        self.known.replace(self.launch(Arc::new(merged)));
+        if is_newer {
+            // The remembered set may be retired, and then no drive would refuse its stamp.
+            *self.home.write() = RegistryHome::assumed(registry);
+            tracing::info!(generation = other.generation, "adopted a new layout");
+        }
+        self.changes.note();
+    }
+
+    /// Starts the actors of the sets that are new in `layout`.
+    fn launch(&self, layout: Arc<Layout>) -> KnownSets {
+        let mut every = self.every().to_vec();
+        for set in layout.sets().skip(every.len()) {
+            assert_eq!(set.index.get(), every.len(), "sets are numbered in layout order");
+            let (actor, drives) = SetActor::launch(&self.seams, &layout, set, &self.changes);
+            let (admission, cache) = (self.admission.clone(), self.cache.clone());
+            every.push(Set::new(actor, drives, admission, cache, self.ballots.clone()));
+        }
+        for set in &every {
+            set.drives.set_active(layout.state_of(set.index()) == Some(PoolState::Active));
+        }
+        let active = every.iter().filter(|set| set.drives.is_active()).cloned().collect();
+        KnownSets { layout, every, active }
+    }
+
+    /// The newest known layout. Its memberships may be outdated.
+    pub(crate) fn layout(&self) -> &Layout {
+        &self.known.get().layout
+    }
+
+    /// The sets that are in service. Their positions are not their indexes.
     pub(crate) fn all(&self) -> &[Set] {
-        &self.all
+        &self.known.get().active
     }
 
-    /// The set that a key lives in.
-    ///
-    /// # Panics
-    /// When the key's name is malformed: keys are made by [`RegisterKey`]'s constructors, and what
-    /// comes from drives is checked where it comes in.
-    pub(crate) fn of(&self, key: &RegisterKey) -> &Set {
-        let set = self.layout.set_of(key).expect("keys are made by RegisterKey's constructors");
-        &self.all[set.index.get()]
+    /// The sets by index, including those of joining and retired pools.
+    pub(crate) fn every(&self) -> &[Set] {
+        &self.known.get().every
     }
 
-    /// The set of the registries.
+    /// The set of a key that has never moved.
+    #[cfg(test)]
+    pub(crate) fn of(&self, key: &holdfast_types::RegisterKey) -> &Set {
+        let set = self.layout().set_of(key).expect("keys are made by RegisterKey's constructors");
+        &self.every()[set.index.get()]
+    }
+
+    /// The set in which the registry begins.
+    #[cfg(test)]
     pub(crate) fn first(&self) -> &Set {
-        &self.all[self.layout.first_set().index.get()]
+        &self.every()[0]
     }
 
     /// The set that somebody named.
     pub(crate) fn at(&self, index: SetIndex) -> Result<&Set, StoreError> {
         let unknown =
             || StoreError::InvalidArgument { message: format!("there is no set {index}") };
-        self.all.get(index.get()).ok_or_else(unknown)
+        self.every().get(index.get()).ok_or_else(unknown)
     }
 
     /// A fresh operation id.
@@ -97,13 +191,13 @@ impl Sets {
 
     /// Learns the newest memberships from the drives that are there.
     pub(crate) async fn hear_memberships(&self) {
-        join_all(self.all.iter().map(|set| set.drives.hear_members())).await;
+        join_all(self.all().iter().map(|set| set.drives.hear_members())).await;
     }
 
     /// Asks every drive, one message a node, however ill it is thought to be.
     pub(crate) async fn ask_every_drive(&self, request: &DriveRequest) -> DriveResults {
         let mut by_node: BTreeMap<NodeIndex, Vec<DriveId>> = BTreeMap::new();
-        for set in &self.all {
+        for set in self.all() {
             for slot in &set.drives.members.now().slots {
                 by_node.entry(slot.node).or_default().push(slot.drive);
             }

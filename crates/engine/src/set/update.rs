@@ -18,7 +18,7 @@ use crate::{
 use super::{
     Set,
     coordinator::{Pause, QuorumCoordinator},
-    draft::{Draft, DraftDecision},
+    draft::{Draft, DraftDecision, Original},
     explain::after_overtaken,
     staged::Staged,
     write::{back_off, pause},
@@ -31,6 +31,8 @@ pub(super) struct Updating<'a, D> {
     pub(super) key: &'a RegisterKey,
     pub(super) destination: Destination,
     pub(super) subject: Subject,
+    /// Set for a mover's write, which neither locks nor the phase of an upload bind.
+    pub(super) original: Option<Original>,
     /// Decides on the current value, and on the versions if they are the subject.
     pub(super) decide: D,
 }
@@ -47,6 +49,7 @@ impl<D> Updating<'_, D> {
         let lock = self.set.coordination.locks.take(self.key, drives.knobs.call).await;
         let _lock = lock.ok_or(StoreError::ConditionalConflict)?;
         let route = drives.route(self.key)?;
+        let route = if self.original.is_some() { route.unguarded() } else { route };
         let mut changes = 0;
         loop {
             let seen = drives.seen(&route);
@@ -114,6 +117,7 @@ impl<D> Updating<'_, D> {
     {
         let decided = (self.decide)(current, versions)?;
         let register = match self.destination {
+            _ if self.original.is_some() => return Ok(decided),
             Destination::Register(version) => version,
             Destination::NullVersion => VersionId::NULL,
             Destination::NewVersion => return Ok(decided),
@@ -144,7 +148,13 @@ impl<D> Updating<'_, D> {
         let mut seen = drives.seen(route);
         let seal = OperationId::draw(drives.random.as_ref());
         let machine = Conditional::new(seen, self.destination, self.subject, seal);
-        let mut coordinator = QuorumCoordinator::new(set, scope, route, machine);
+        let original = self.original.unwrap_or_default();
+        let coordinate = |machine| {
+            let mut coordinator = QuorumCoordinator::new(set, scope, route, machine);
+            coordinator.floor = original.ballot_time;
+            coordinator
+        };
+        let mut coordinator = coordinate(machine);
         let mut attempt = 1;
         let mut step = coordinator.machine.start();
         loop {
@@ -165,7 +175,7 @@ impl<D> Updating<'_, D> {
                     seen = drives.seen(route);
                     let (entry, own) = (staged.entry(Ballot::ZERO), staged.own(seen.up));
                     let machine = coordinator.machine.clone().again(seen, entry, own);
-                    coordinator = QuorumCoordinator::new(set, scope, route, machine);
+                    coordinator = coordinate(machine);
                     coordinator.stage(staged, attempt < WRITE_ATTEMPTS_MAX);
                     step = coordinator.machine.start();
                     continue;
@@ -182,6 +192,7 @@ impl<D> Updating<'_, D> {
                 Ok(DraftDecision::Keep(answer)) => drafts.answers.keep(Ok(answer)),
                 Ok(DraftDecision::Write(draft, answer)) => {
                     let kept = current.filter(|_| draft.is_revision).map(|it| it.entry.order);
+                    let kept = original.order.or(kept);
                     let staged = drafts.stage(draft, answer).await?;
                     let entry = staged.entry(kept.unwrap_or(Ballot::ZERO));
                     let own = staged.own(seen.up);

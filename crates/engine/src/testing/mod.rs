@@ -24,6 +24,7 @@ use crate::{
     error::StoreError,
     knobs::Knobs,
     object_store::ObjectStore,
+    seams::Connect,
     task,
 };
 
@@ -144,16 +145,35 @@ impl Cluster {
             epoch: SetEpoch(1),
             drives: slots(index).map(slot).collect(),
         };
-        let layout = Layout {
-            cluster: ClusterId(1),
-            generation: 1,
-            nodes: (0..nodes)
-                .map(|node| NodeSpec { url: format!("http://node{}:9000", node + 1) })
-                .collect(),
-            pools: vec![Pool { weight: 1, sets: (0..sets).map(set).collect() }],
-        };
+        let specs = (0..nodes).map(|node| NodeSpec::new(format!("http://node{}:9000", node + 1)));
+        let pools = vec![Pool::new(1, (0..sets).map(set).collect())];
+        let layout = Layout::new(ClusterId(1), specs.collect(), pools);
         let nodes = (0..nodes).map(memory).collect();
         Self { nodes, layout: Arc::new(layout), clock, level: ClusterLevel::NEWEST }
+    }
+
+    /// The way to the nodes, also to those that the layout does not have yet.
+    #[must_use]
+    pub fn connect(&self) -> Arc<Connect> {
+        let nodes = self.nodes.clone();
+        Arc::new(move |index, _| nodes[index.get()].clone() as _)
+    }
+
+    /// Adds `nodes` nodes of one drive each, and returns them as a pool of one set with this index.
+    /// The layout stays as it is.
+    pub(crate) fn add_nodes(&mut self, nodes: usize, index: SetIndex) -> (Vec<NodeSpec>, Pool) {
+        let mut specs = Vec::new();
+        let mut drives = Vec::new();
+        for node in self.nodes.len()..self.nodes.len() + nodes {
+            let drive = DriveId((node as u128 + 1) * 100 + 1);
+            let path = "/mnt/drive1".to_owned();
+            let name = format!("http://node{}:9000", node + 1);
+            let memory = MemoryDrive::new(drive, path.clone(), nodes as u8, SetEpoch(1));
+            specs.push(NodeSpec::new(name.clone()));
+            self.nodes.push(Arc::new(MemoryNode::new(name, self.clock.clone(), vec![memory])));
+            drives.push(DriveSlot { drive, node: NodeIndex(node as u16), path, rebuilding: false });
+        }
+        (specs, Pool::new(0, vec![SetLayout { index, epoch: SetEpoch(1), drives }]))
     }
 
     /// An engine of its own over the nodes; engines of one cluster need different seeds.
@@ -161,7 +181,11 @@ impl Cluster {
     pub fn engine(&self, local: Option<NodeIndex>, seed: u64, knobs: Knobs) -> Arc<Engine> {
         Engine::new(EngineConfig {
             layout: self.layout.clone(),
-            nodes: self.nodes.iter().map(|node| node.clone() as _).collect(),
+            nodes: self.nodes[..self.layout.nodes.len()]
+                .iter()
+                .map(|node| node.clone() as _)
+                .collect(),
+            connect: self.connect(),
             local,
             clock: self.clock.clone(),
             random: Arc::new(SeededRandom::new(seed)),

@@ -70,7 +70,7 @@ impl Rebuild {
             _ => return Ok(PartFate::Else),
         }
         let (name, upload, _) = part.upload_parts().map_err(|e| damaged(part, &e))?;
-        let at = UploadAt::new(stamp, &name, upload);
+        let at = UploadAt::in_set(&self.set, stamp, &name, upload);
         let phase = self.all.uploads.settled(&at).await?;
         if phase == Some(UploadPhase::Open) {
             return Ok(PartFate::Open);

@@ -80,7 +80,9 @@ impl SetActor {
 
     fn survey(&mut self, ctx: &mut TaskContext<Self>) {
         let Some(drives) = self.drives.upgrade() else { return };
-        watch::survey(&drives);
+        if drives.is_active() {
+            watch::survey(&drives);
+        }
         ctx.run_later(drives.knobs.survey_every, Self::survey);
     }
 
@@ -96,6 +98,9 @@ impl SetActor {
         self.probes = self.probes.wrapping_add(1);
         let queries_membership = self.probes.is_multiple_of(PROBES_PER_MEMBERSHIP_QUERY);
         let probing = async move {
+            if !drives.is_active() {
+                return;
+            }
             watch::probe(&drives).await;
             if queries_membership && drives.health.down_count() > 0 {
                 drives.hear_members().await;

@@ -1,0 +1,50 @@
+//! Stored bytes on their way to another set, with a fast hash to compare the copy by.
+
+use std::{
+    pin::Pin,
+    task::{Context, Poll},
+};
+
+use bytes::Bytes;
+use futures::{Stream, StreamExt};
+use xxhash_rust::xxh3::Xxh3;
+
+use crate::{
+    api::{Body, BodyDigest, BoxBody, ByteStream},
+    error::StoreError,
+};
+
+/// A body whose digest has the XXH3-128 of its bytes in the place of an ETag.
+pub(crate) fn hashed(chunks: ByteStream) -> BoxBody {
+    Box::pin(Hashed { chunks, hasher: Xxh3::new() })
+}
+
+/// The digest that [`hashed`] gives these bytes.
+pub(crate) async fn hash_of(chunks: ByteStream) -> Result<BodyDigest, StoreError> {
+    let mut body = hashed(chunks);
+    while body.next().await.transpose()?.is_some() {}
+    Ok(body.digest())
+}
+
+struct Hashed {
+    chunks: ByteStream,
+    hasher: Xxh3,
+}
+
+impl Stream for Hashed {
+    type Item = Result<Bytes, StoreError>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let polled = self.chunks.as_mut().poll_next(cx);
+        if let Poll::Ready(Some(Ok(chunk))) = &polled {
+            self.hasher.update(chunk);
+        }
+        polled
+    }
+}
+
+impl Body for Hashed {
+    fn digest(&mut self) -> BodyDigest {
+        BodyDigest { etag: format!("{:032x}", self.hasher.digest128()), checksum: None }
+    }
+}

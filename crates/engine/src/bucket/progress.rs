@@ -1,0 +1,178 @@
+//! The document `move`: an operator's settings, the counters of the move, and the buckets in work.
+//!
+//! A bucket has a lease here from before its first copy until its last window is closed, even if
+//! the lease has expired. That is how the purger finds the open windows (INV-MOVE-4).
+
+use std::collections::BTreeMap;
+
+use holdfast_register::{Candidate, bucket::KeyRange};
+use holdfast_types::{BucketId, EntryKind, RegisterKey, codec::CodecError};
+use prost::Message;
+
+use crate::{
+    error::{StoreError, damaged},
+    set::draft::{Draft, DraftDecision},
+};
+
+use super::Buckets;
+
+const DOCUMENT: &str = "move";
+
+/// The stored document. Never reuse a field number. Times are microseconds since the Unix epoch.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub(crate) struct Progress {
+    /// The map that everything but the settings and leases refers to.
+    #[prost(uint32, tag = "1")]
+    pub(crate) goal: u32,
+    #[prost(bool, tag = "2")]
+    pub(crate) paused: bool,
+    /// Bytes per second for the whole cluster; 0 for no limit.
+    #[prost(uint64, tag = "3")]
+    pub(crate) rate_limit: u64,
+    #[prost(uint64, tag = "4")]
+    pub(crate) started_micros: u64,
+    /// 0 until every bucket has reached the goal.
+    #[prost(uint64, tag = "5")]
+    pub(crate) finished_micros: u64,
+    #[prost(message, required, tag = "6")]
+    pub(crate) counts: MoveCounts,
+    /// Whether versions that cannot be restored are given up.
+    #[prost(bool, tag = "7")]
+    pub(crate) accepts_loss: bool,
+    #[prost(message, repeated, tag = "8")]
+    pub(crate) leases: Vec<Lease>,
+    #[prost(message, repeated, tag = "9")]
+    pub(crate) blockers: Vec<Blocker>,
+    #[prost(message, repeated, tag = "10")]
+    pub(crate) proofs: Vec<Proof>,
+}
+
+/// What movers have done.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub(crate) struct MoveCounts {
+    #[prost(uint64, tag = "1")]
+    pub(crate) bytes: u64,
+    #[prost(uint64, tag = "2")]
+    pub(crate) versions: u64,
+    #[prost(uint64, tag = "3")]
+    pub(crate) compared: u64,
+}
+
+/// A mover's claim on a bucket. It only saves work: the bucket's record decides who may write.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub(crate) struct Lease {
+    /// Empty for the registry.
+    #[prost(string, tag = "1")]
+    pub(crate) bucket: String,
+    #[prost(uint64, tag = "2")]
+    pub(crate) mover: u64,
+    #[prost(string, tag = "3")]
+    pub(crate) node: String,
+    #[prost(uint64, tag = "4")]
+    pub(crate) until_micros: u64,
+    /// The key that the mover has reached.
+    #[prost(string, tag = "5")]
+    pub(crate) position: String,
+    /// What this mover has already added to the document's counters.
+    #[prost(message, required, tag = "6")]
+    pub(crate) counts: MoveCounts,
+    #[prost(uint64, tag = "7")]
+    pub(crate) bytes_per_second: u64,
+}
+
+/// Why a bucket has not reached the goal.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub(crate) struct Blocker {
+    #[prost(string, tag = "1")]
+    pub(crate) bucket: String,
+    #[prost(string, tag = "2")]
+    pub(crate) key: String,
+    #[prost(string, tag = "3")]
+    pub(crate) cause: String,
+    /// The bucket is not tried again before this time.
+    #[prost(uint64, tag = "4")]
+    pub(crate) retry_micros: u64,
+}
+
+/// The result of scanning a drained pool.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub(crate) struct Proof {
+    #[prost(uint32, tag = "1")]
+    pub(crate) pool: u32,
+    #[prost(uint64, tag = "2")]
+    pub(crate) scanned_micros: u64,
+    #[prost(uint64, tag = "3")]
+    pub(crate) compared: u64,
+    #[prost(uint64, tag = "4")]
+    pub(crate) left: u64,
+    #[prost(string, repeated, tag = "5")]
+    pub(crate) left_keys: Vec<String>,
+}
+
+impl Progress {
+    /// Restarts the counters if `goal` is newer than the one that they refer to.
+    pub(crate) fn aim_at(&mut self, goal: u32, now_micros: u64) {
+        if self.goal < goal {
+            self.goal = goal;
+            self.started_micros = now_micros;
+            self.finished_micros = 0;
+            self.counts = MoveCounts::default();
+            self.accepts_loss = false;
+            self.blockers.clear();
+        }
+    }
+
+    /// Whether every bucket has reached `goal`.
+    pub(crate) const fn has_finished(&self, goal: u32) -> bool {
+        self.goal >= goal && self.finished_micros > 0
+    }
+
+    fn of(register: Option<&Candidate>) -> Result<Self, StoreError> {
+        let live = register.filter(|found| found.entry.kind == EntryKind::Put);
+        let decoded = live.map(|found| Self::decode(&found.entry.metadata[..])).transpose();
+        decoded.map(Option::unwrap_or_default).map_err(|_| {
+            damaged(&RegisterKey::document(DOCUMENT), &CodecError::Unknown("move document"))
+        })
+    }
+}
+
+impl Buckets {
+    /// The document, by a linearizable read.
+    pub(crate) async fn progress(&self) -> Result<Progress, StoreError> {
+        Progress::of(self.sets.read_registry(&RegisterKey::document(DOCUMENT)).await?.as_ref())
+    }
+
+    /// Changes the document, and returns the result. `edit` may be called several times.
+    pub(crate) async fn edit_progress(
+        &self,
+        edit: impl Fn(&mut Progress) + Send + Sync,
+    ) -> Result<Progress, StoreError> {
+        let decide = |current: Option<&Candidate>| {
+            let stored = Progress::of(current)?;
+            let mut next = stored.clone();
+            edit(&mut next);
+            if next == stored {
+                return Ok(DraftDecision::Keep(next));
+            }
+            let draft = Draft::record(self.sets.draw_operation(), next.encode_to_vec().into());
+            Ok(DraftDecision::Write(draft, next))
+        };
+        self.sets.update_registry(&RegisterKey::document(DOCUMENT), decide).await
+    }
+
+    /// The ranges that are being moved, by bucket. The registry's is under the nil id.
+    pub(crate) async fn open_windows(&self) -> Result<BTreeMap<BucketId, KeyRange>, StoreError> {
+        let mut windows = BTreeMap::new();
+        for lease in self.progress().await?.leases {
+            let (id, ownership) = match lease.bucket.as_str() {
+                "" => (BucketId::NIL, self.sets.find_registry().await?.ownership),
+                name => match self.record(name).await? {
+                    Some(record) => (record.stamp().id, record.ownership()),
+                    None => continue,
+                },
+            };
+            windows.extend(ownership.window().map(|window| (id, window.range.clone())));
+        }
+        Ok(windows)
+    }
+}

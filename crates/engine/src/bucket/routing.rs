@@ -1,0 +1,171 @@
+//! Which set owns a key, and what a request does while the key is being handed over.
+
+use std::time::Duration;
+
+use holdfast_placement::MapId;
+use holdfast_register::{
+    Candidate,
+    bucket::{KeyRange, Ownership, Window},
+};
+use holdfast_types::{BucketId, BucketPhase, BucketStamp, RegisterKey, SetIndex, limits};
+
+use crate::{
+    error::StoreError,
+    set::{
+        Set,
+        draft::{Draft, DraftDecision},
+        registry::{FREEZE_POLL, freeze_limit},
+    },
+    task,
+};
+
+use super::{
+    Buckets,
+    record::{BucketRecord, damaged},
+    remembered::{LiveBucket, Routing},
+};
+
+/// How often a write that waits for free space checks for it.
+const ROOM_POLL: Duration = Duration::from_millis(500);
+
+impl Buckets {
+    /// The set in which `map` places an object key.
+    pub(crate) fn set_in(&self, map: u32, bucket: BucketId, key: &[u8]) -> &Set {
+        let index = self.sets.layout().set_for_name(MapId(map), bucket, key);
+        let index = index.expect("a record is used only once its maps are known");
+        &self.sets.every()[index.get()]
+    }
+
+    /// The set that owns an object key under the bucket's stamp. Only a body may be sent there
+    /// without [`Self::set_of`].
+    pub(crate) fn owner(&self, live: &LiveBucket, key: &[u8]) -> &Set {
+        let map = live.ownership().map_or(MapId::FIRST.0, |ownership| ownership.map_of(key));
+        self.set_in(map, live.stamp.id, key)
+    }
+
+    /// The set to which a request for an object key, its uploads or their parts is sent.
+    ///
+    /// # Errors
+    /// [`StoreError::BucketChanged`] after it has waited for the key's hand-over (INV-MOVE-1).
+    pub(crate) async fn set_of(&self, live: &LiveBucket, key: &[u8]) -> Result<&Set, StoreError> {
+        match &live.routing {
+            Some(routing) if self.is_frozen(live, key) => {
+                Err(Box::pin(self.outlast_freeze(live.stamp, routing)).await)
+            }
+            _ => Ok(self.owner(live, key)),
+        }
+    }
+
+    /// As [`Self::set_of`], for a request that reads a range of keys.
+    pub(crate) async fn check_range(
+        &self,
+        live: &LiveBucket,
+        range: &KeyRange,
+    ) -> Result<(), StoreError> {
+        let window = live.ownership().and_then(Ownership::frozen_window);
+        match &live.routing {
+            Some(routing) if window.is_some_and(|window| window.range.overlaps(range)) => {
+                Err(Box::pin(self.outlast_freeze(live.stamp, routing)).await)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether requests for an object key must wait.
+    pub(crate) fn is_frozen(&self, live: &LiveBucket, key: &[u8]) -> bool {
+        let moves = |window: &Window| {
+            let set_in = |map| self.set_in(map, live.stamp.id, key).index();
+            window.range.contains(key) && set_in(window.from) != set_in(window.to)
+        };
+        live.ownership().and_then(Ownership::frozen_window).is_some_and(moves)
+    }
+
+    /// The sets in which these maps place keys, by index.
+    pub(crate) fn sets_in(&self, maps: impl IntoIterator<Item = u32>) -> Vec<&Set> {
+        let layout = self.sets.layout();
+        let of_map = |map| layout.sets_in(MapId(map)).expect("the maps of a record are known");
+        let mut indexes: Vec<SetIndex> = maps.into_iter().flat_map(of_map).collect();
+        indexes.sort_unstable();
+        indexes.dedup();
+        indexes.into_iter().map(|index| &self.sets.every()[index.get()]).collect()
+    }
+
+    /// The sets that own keys of a bucket, by index.
+    pub(crate) fn sets_of(&self, live: &LiveBucket) -> Vec<&Set> {
+        match live.ownership() {
+            Some(ownership) => self.sets_in(ownership.maps()),
+            None => self.sets_in([MapId::FIRST.0]),
+        }
+    }
+
+    /// Waits until the frozen record has changed, and returns the error that restarts the request.
+    /// One request polls the registry for all that wait.
+    async fn outlast_freeze(&self, frozen: BucketStamp, routing: &Routing) -> StoreError {
+        let Routing { name, ownership, .. } = routing;
+        let limit = ownership.frozen_window().map(freeze_limit).unwrap_or_default();
+        let poll = async {
+            let overdue = task::after(limit);
+            loop {
+                let record = self.record(name).await?;
+                let current = record.map_or(BucketStamp::gone(frozen.id), |it| it.stamp());
+                if current != frozen {
+                    return Ok(current);
+                }
+                match ownership.thawed().filter(|_| task::until(overdue).is_zero()) {
+                    Some(thawed) => self.change_ownership(name, frozen, &thawed).await?,
+                    None => tokio::time::sleep(FREEZE_POLL).await,
+                }
+            }
+        };
+        let outcome = routing.after_freeze.get_or_init(|| poll).await.clone();
+        self.remembered.forget(name, frozen);
+        outcome.map_or_else(|error| error, |current| StoreError::BucketChanged { current })
+    }
+
+    /// Takes the next step of a live bucket's move, unless its record has changed since `seen`.
+    pub(crate) async fn change_ownership(
+        &self,
+        name: &str,
+        seen: BucketStamp,
+        ownership: &Ownership,
+    ) -> Result<(), StoreError> {
+        assert_eq!(seen.phase, BucketPhase::Live, "only live buckets are moved");
+        let operation = self.sets.draw_operation();
+        let decide = |current: Option<&Candidate>| {
+            let met = BucketRecord::of(current).map_err(|error| damaged(name, error))?;
+            Ok(match met.filter(|met| met.stamp() == seen) {
+                Some(met) => {
+                    let next = BucketRecord { epoch: met.epoch + 1, ..met }.owned_as(ownership);
+                    DraftDecision::Write(Draft::record(operation, next.to_bytes()), ())
+                }
+                None => DraftDecision::Keep(()),
+            })
+        };
+        self.sets.update_registry(&RegisterKey::bucket(name), decide).await?;
+        self.remembered.forget(name, seen);
+        Ok(())
+    }
+
+    /// Holds a write back while its key's set is full and a move is freeing space. Returns the
+    /// bucket to go on in.
+    pub(crate) async fn wait_for_room(
+        &self,
+        name: &str,
+        mut live: LiveBucket,
+        (key, bytes): (&[u8], Option<u64>),
+    ) -> Result<LiveBucket, StoreError> {
+        let mut waited = Duration::ZERO;
+        while !self.owner(&live, key).drives.take_room(bytes.unwrap_or(0).max(1)) {
+            if waited >= limits::ADMISSION_WAIT {
+                let set = self.owner(&live, key).index();
+                let message = format!("set {set} is full until more data has left it; retry");
+                return Err(StoreError::Overloaded { message });
+            }
+            Box::pin(tokio::time::sleep(ROOM_POLL)).await;
+            waited += ROOM_POLL;
+            Box::pin(self.newest(name)).await?;
+            live = Box::pin(self.allowed(name)).await?;
+        }
+        Ok(live)
+    }
+}

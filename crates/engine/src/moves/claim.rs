@@ -1,0 +1,248 @@
+//! [`Claim`]: a mover's lease in the document `move`, through which it reports its progress and
+//! learns of the operator's commands.
+
+use std::time::Duration;
+
+use holdfast_types::limits;
+use parking_lot::Mutex;
+
+use crate::{
+    bucket::progress::{Blocker, Lease, MoveCounts, Progress},
+    error::StoreError,
+};
+
+use super::{Moves, subject::Subject};
+
+/// How often a lease is renewed.
+const RENEW_EVERY: Duration = Duration::from_secs(2);
+
+/// How long a lease lasts: several renewals beyond the largest clock difference.
+const LEASE_MICROS: u64 = 2 * limits::CLOCK_SKEW_MICROS_MAX;
+
+/// How long a bucket rests after a mover could not finish it.
+const RETRY_MICROS: u64 = 15_000_000;
+
+/// Blockers that the document keeps, and those of one bucket.
+const BLOCKERS_MAX: usize = 128;
+const BLOCKERS_OF_BUCKET_MAX: usize = 32;
+
+/// Characters of a blocker's cause that are kept.
+const CAUSE_CHARS: usize = 1_000;
+
+/// How often a mover checks whether it has to stop.
+const STOP_POLL: Duration = Duration::from_millis(200);
+
+/// The lease of one mover.
+pub(super) struct Claim<'a> {
+    moves: &'a Moves,
+    bucket: String,
+    /// The map that the bucket moves to; `None` for the registry, which no command interrupts.
+    goal: Option<u32>,
+    mover: u64,
+    state: Mutex<ClaimState>,
+    /// Renewals go one at a time, so that the stored counters only rise.
+    renewing: tokio::sync::Mutex<()>,
+}
+
+#[derive(Default)]
+struct ClaimState {
+    counts: MoveCounts,
+    position: String,
+    /// The keys that were left behind, and why.
+    blockers: Vec<(String, String)>,
+    bytes_per_second: u64,
+    is_paused: bool,
+    accepts_loss: bool,
+    /// This bucket's share of the rate limit; 0 for none.
+    rate_limit: u64,
+    is_lost: bool,
+}
+
+/// Whether a mover on `node` may take the lease of `bucket`. A node does not move a bucket twice at
+/// once, so a lease in its own name is left over from before its restart.
+pub(super) fn is_available(
+    progress: &Progress,
+    bucket: &str,
+    node: &str,
+    goal: u32,
+    now_micros: u64,
+) -> bool {
+    let lease = progress.leases.iter().find(|lease| lease.bucket == bucket);
+    let is_foreign = |lease: &Lease| lease.node != node || node.is_empty();
+    if lease.is_some_and(|lease| lease.until_micros > now_micros && is_foreign(lease)) {
+        return false;
+    }
+    let rests = |blocker: &Blocker| blocker.bucket == bucket && blocker.retry_micros > now_micros;
+    let is_resting = progress.goal == goal && progress.blockers.iter().any(rests);
+    // A pause leaves only the windows of dead movers to be closed.
+    let is_wanted = progress.goal <= goal && (!progress.paused || lease.is_some());
+    bucket.is_empty() || (is_wanted && !is_resting)
+}
+
+impl<'a> Claim<'a> {
+    /// Takes the lease of `subject`, if it is available.
+    pub(super) async fn take(
+        moves: &'a Moves,
+        subject: &Subject,
+        goal: u32,
+    ) -> Result<Option<Self>, StoreError> {
+        let claim = Self {
+            moves,
+            bucket: subject.name().to_owned(),
+            goal: matches!(subject, Subject::Bucket { .. }).then_some(goal),
+            mover: moves.sets.seams.random.next_u64(),
+            state: Mutex::default(),
+            renewing: tokio::sync::Mutex::default(),
+        };
+        let now = moves.sets.now_micros();
+        let lease = Lease {
+            bucket: claim.bucket.clone(),
+            mover: claim.mover,
+            node: moves.sets.local_name(),
+            until_micros: now + LEASE_MICROS,
+            ..Lease::default()
+        };
+        let take = |progress: &mut Progress| {
+            if is_available(progress, &lease.bucket, &lease.node, goal, now) {
+                progress.aim_at(claim.goal.unwrap_or_default(), now);
+                progress.leases.retain(|other| other.bucket != lease.bucket);
+                progress.leases.push(lease.clone());
+            }
+        };
+        let progress = moves.buckets.edit_progress(take).await?;
+        Ok(claim.learn(&progress).is_ok().then_some(claim))
+    }
+
+    /// Renews the lease regularly. Returns only when another mover has taken it.
+    pub(super) async fn keep(&self) -> StoreError {
+        let clock = &self.moves.sets.seams.clock;
+        loop {
+            let (began, before) = (clock.monotonic_micros(), self.state.lock().counts.bytes);
+            tokio::time::sleep(RENEW_EVERY).await;
+            let millis = (clock.monotonic_micros().saturating_sub(began) / 1_000).max(1);
+            {
+                let mut state = self.state.lock();
+                let recent = (state.counts.bytes - before) * 1_000 / millis;
+                state.bytes_per_second = (3 * state.bytes_per_second + recent) / 4;
+            }
+            match self.renew().await {
+                Err(error) if self.state.lock().is_lost => return error,
+                Err(error) => tracing::debug!(bucket = self.bucket, %error, "lease not renewed"),
+                Ok(()) => {}
+            }
+        }
+    }
+
+    /// Extends the lease and stores the counters. Fails if the lease is not this mover's any more.
+    pub(super) async fn renew(&self) -> Result<(), StoreError> {
+        let _turn = self.renewing.lock().await;
+        let until_micros = self.moves.sets.now_micros() + LEASE_MICROS;
+        let renew = |progress: &mut Progress| self.report(progress, until_micros);
+        self.learn(&self.moves.buckets.edit_progress(renew).await?)
+    }
+
+    /// Ends the lease. After an `error` a window may be open, so the lease stays in the document
+    /// and only expires.
+    pub(super) async fn release(&self, error: Option<&StoreError>) -> Result<(), StoreError> {
+        if let Some(error) = error {
+            self.leave_behind(b"", error.to_string());
+        }
+        let release = |progress: &mut Progress| {
+            self.report(progress, 0);
+            progress.leases.retain(|lease| lease.mover != self.mover || error.is_some());
+        };
+        self.moves.buckets.edit_progress(release).await.map(drop)
+    }
+
+    fn report(&self, progress: &mut Progress, until_micros: u64) {
+        let state = self.state.lock();
+        let own = progress.leases.iter_mut().find(|lease| lease.mover == self.mover);
+        let Some(lease) = own else { return };
+        let reported = std::mem::replace(&mut lease.counts, state.counts);
+        lease.until_micros = until_micros;
+        lease.position.clone_from(&state.position);
+        lease.bytes_per_second = state.bytes_per_second;
+        if self.goal.is_some_and(|goal| goal != progress.goal) {
+            return;
+        }
+        if self.goal.is_some() {
+            progress.counts.bytes += state.counts.bytes.saturating_sub(reported.bytes);
+            progress.counts.versions += state.counts.versions.saturating_sub(reported.versions);
+            progress.counts.compared += state.counts.compared.saturating_sub(reported.compared);
+        }
+        // The blockers of the last attempt stay visible until this one has its own, or has ended.
+        if until_micros > 0 && state.blockers.is_empty() {
+            return;
+        }
+        let retry_micros = self.moves.sets.now_micros() + RETRY_MICROS;
+        let blocker = |(key, cause): &(String, String)| {
+            let (key, cause) = (key.clone(), cause.clone());
+            Blocker { bucket: self.bucket.clone(), key, cause, retry_micros }
+        };
+        progress.blockers.retain(|blocker| blocker.bucket != self.bucket);
+        progress.blockers.splice(..0, state.blockers.iter().map(blocker));
+        progress.blockers.truncate(BLOCKERS_MAX);
+    }
+
+    fn learn(&self, progress: &Progress) -> Result<(), StoreError> {
+        let mut state = self.state.lock();
+        state.is_lost = !progress.leases.iter().any(|lease| lease.mover == self.mover);
+        if state.is_lost {
+            let message = "another node has taken over the move".to_owned();
+            return Err(StoreError::Overloaded { message });
+        }
+        let (now, node) = (self.moves.sets.now_micros(), self.moves.sets.local_name());
+        let live = || progress.leases.iter().filter(|lease| lease.until_micros > now);
+        state.is_paused = progress.paused;
+        state.accepts_loss = progress.accepts_loss && self.goal == Some(progress.goal);
+        state.rate_limit = progress.rate_limit.div_ceil(live().count().max(1) as u64);
+        let own = live().filter(|lease| lease.node == node).count().max(1) as u64;
+        self.moves.pace.adjust(state.rate_limit.saturating_mul(own));
+        Ok(())
+    }
+
+    /// Whether the move was paused, or the layout has a newer goal.
+    pub(super) fn must_stop(&self) -> bool {
+        self.is_outdated() || (self.goal.is_some() && self.state.lock().is_paused)
+    }
+
+    /// Whether the layout has a newer goal.
+    pub(super) fn is_outdated(&self) -> bool {
+        self.goal.is_some_and(|goal| goal != self.moves.sets.layout().goal().0)
+    }
+
+    /// Returns once [`Self::must_stop`] holds.
+    pub(super) async fn stopped(&self) {
+        while !self.must_stop() {
+            tokio::time::sleep(STOP_POLL).await;
+        }
+    }
+
+    pub(super) fn accepts_loss(&self) -> bool {
+        self.state.lock().accepts_loss
+    }
+
+    /// The bytes per second that this mover is limited to, and those that it has copied recently.
+    pub(super) fn rates(&self) -> (u64, u64) {
+        let state = self.state.lock();
+        (state.rate_limit, state.bytes_per_second)
+    }
+
+    /// Adds to the counters.
+    pub(super) fn count(&self, add: impl FnOnce(&mut MoveCounts)) {
+        add(&mut self.state.lock().counts);
+    }
+
+    pub(super) fn reach(&self, key: &[u8]) {
+        self.state.lock().position = String::from_utf8_lossy(key).into_owned();
+    }
+
+    /// Reports a key that could not be moved.
+    pub(super) fn leave_behind(&self, key: &[u8], cause: String) {
+        let mut state = self.state.lock();
+        if state.blockers.len() < BLOCKERS_OF_BUCKET_MAX {
+            let cause = cause.chars().take(CAUSE_CHARS).collect();
+            state.blockers.push((String::from_utf8_lossy(key).into_owned(), cause));
+        }
+    }
+}

@@ -1,0 +1,284 @@
+//! Moves between pools: every bucket is brought to the layout's newest map, one window of keys at a
+//! time (`docs/protocol.md`, "Moves between pools").
+//!
+//! | module | holds |
+//! |---|---|
+//! | this one | what operators ask for, and each node's rounds over the buckets |
+//! | `claim` | a mover's lease, counters and orders |
+//! | `subject` | what is moved: a bucket, or the registry |
+//! | `mover` | the steps of a window |
+//! | `plan` | how many keys the next window gets |
+//! | `pass` | comparing a window's registers in both sets; copying and clearing them |
+//! | `copy` | one version with its body, written and verified |
+//! | `space` | the free space of the sets during a move |
+//! | `proof` | the scan of a drained pool |
+
+mod claim;
+mod copy;
+mod mover;
+mod pass;
+mod plan;
+mod proof;
+mod space;
+mod subject;
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU32, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use futures::{StreamExt, stream};
+use holdfast_placement::{Layout, MapId, PoolState};
+use holdfast_register::bucket::Ownership;
+use holdfast_types::{
+    BucketId, SetIndex,
+    moves::{ActiveMove, MoveBlocker, MoveStatus},
+};
+use tokio::sync::{Mutex, Semaphore};
+
+use crate::{
+    bucket::{
+        Buckets,
+        progress::{Blocker, Lease, Progress},
+    },
+    error::StoreError,
+    multipart::Uploads,
+    repair::throttle::Throttle,
+    set::sets::Sets,
+    task,
+};
+
+use self::{claim::Claim, mover::Mover, subject::Subject};
+
+/// Buckets that one node moves at once.
+const BUCKETS_AT_ONCE: usize = 4;
+
+/// Large bodies that one node copies at once. Each takes several stripes of memory.
+const LARGE_BODIES_AT_ONCE: usize = 4;
+
+/// How often each process measures the sets' free space during a move.
+const SPACE_EVERY: Duration = Duration::from_secs(1);
+
+/// This process' part in moving data between pools.
+pub struct Moves {
+    sets: Arc<Sets>,
+    buckets: Arc<Buckets>,
+    uploads: Arc<Uploads>,
+    /// Shared with healing and rebuilding: it limits the registers in work while clients are busy.
+    turns: Arc<Throttle>,
+    /// This node's share of the operator's rate limit.
+    pace: Throttle,
+    large_bodies: Semaphore,
+    /// Whether a set is so full that the rate limit is ignored.
+    is_urgent: AtomicBool,
+    /// The newest goal that is known to be reached.
+    reached: AtomicU32,
+    moving_registry: Mutex<()>,
+}
+
+impl Moves {
+    pub(crate) fn new(uploads: Arc<Uploads>, turns: Arc<Throttle>, pace: Throttle) -> Self {
+        Self {
+            sets: uploads.sets.clone(),
+            buckets: uploads.buckets.clone(),
+            uploads,
+            turns,
+            pace,
+            large_bodies: Semaphore::new(LARGE_BODIES_AT_ONCE),
+            is_urgent: AtomicBool::new(false),
+            reached: AtomicU32::new(MapId::FIRST.0),
+            moving_registry: Mutex::default(),
+        }
+    }
+
+    /// Starts the background tasks. Only nodes with drives move data, and neither task sends a
+    /// request while there is no move.
+    pub(crate) fn start(self: &Arc<Self>) {
+        let moves = Arc::downgrade(self);
+        task::detach(async move {
+            loop {
+                tokio::time::sleep(SPACE_EVERY).await;
+                let Some(moves) = moves.upgrade() else { return };
+                moves.measure_space().await;
+            }
+        });
+        if self.sets.seams.local.is_none() {
+            return;
+        }
+        let every = self.sets.seams.knobs.pending_every;
+        let moves = Arc::downgrade(self);
+        task::detach(async move {
+            loop {
+                tokio::time::sleep(every).await;
+                let Some(moves) = moves.upgrade() else { return };
+                if let Err(error) = moves.round().await {
+                    tracing::debug!(%error, "the move between pools is deferred");
+                }
+            }
+        });
+    }
+
+    /// Moves the buckets that no other node is moving. Returns whether all had reached the goal.
+    pub(crate) async fn round(&self) -> Result<bool, StoreError> {
+        let goal = self.sets.layout().goal().0;
+        let Some(progress) = self.unfinished(goal).await? else { return Ok(true) };
+        if progress.paused && progress.leases.is_empty() {
+            return Ok(false);
+        }
+        let (_, mut left) = self.buckets_left(goal).await?;
+        let now = self.sets.now_micros();
+        if left.is_empty() {
+            let finish = |progress: &mut Progress| {
+                progress.aim_at(goal, now);
+                if progress.goal == goal {
+                    progress.finished_micros = now;
+                    progress.blockers.clear();
+                    progress.leases.retain(|it| it.bucket.is_empty() || it.until_micros > now);
+                }
+            };
+            return self.buckets.edit_progress(finish).await.map(|_| true);
+        }
+        // Nodes begin at different buckets, so that they rarely compete for a lease.
+        let first = self.sets.seams.random.next_u64() as usize % left.len();
+        left.rotate_left(first);
+        let node = self.sets.local_name();
+        left.retain(|(name, _)| claim::is_available(&progress, name, &node, goal, now));
+        let move_bucket = |(name, id): (String, BucketId)| async move {
+            if let Err(error) = self.carry(Subject::Bucket { name: name.clone(), id }, goal).await {
+                tracing::warn!(bucket = name, %error, "cannot move the bucket now");
+            }
+        };
+        stream::iter(left).for_each_concurrent(BUCKETS_AT_ONCE, move_bucket).await;
+        Ok(false)
+    }
+
+    /// The document of the move, unless `goal` has been reached.
+    async fn unfinished(&self, goal: u32) -> Result<Option<Progress>, StoreError> {
+        if goal <= self.reached.load(Relaxed) {
+            return Ok(None);
+        }
+        let progress = self.buckets.progress().await?;
+        if progress.has_finished(goal) {
+            self.reached.fetch_max(goal, Relaxed);
+            return Ok(None);
+        }
+        Ok(Some(progress))
+    }
+
+    /// The number of buckets, and those that have not reached `goal`.
+    async fn buckets_left(&self, goal: u32) -> Result<(u64, Vec<(String, BucketId)>), StoreError> {
+        let records = self.buckets.records().await?;
+        let count = records.len() as u64;
+        let left = records.into_iter().filter(|(_, record)| !record.ownership().has_reached(goal));
+        Ok((count, left.map(|(name, record)| (name, record.stamp().id)).collect()))
+    }
+
+    /// Takes the lease of `subject` and moves it. Returns whether the lease was available.
+    async fn carry(&self, subject: Subject, goal: u32) -> Result<bool, StoreError> {
+        let Some(claim) = Claim::take(self, &subject, goal).await? else { return Ok(false) };
+        let outcome = tokio::select! {
+            outcome = Box::pin(Mover::new(self, &subject, &claim, goal).run()) => outcome,
+            lost = claim.keep() => Err(lost),
+        };
+        claim.release(outcome.as_ref().err()).await?;
+        outcome.map(|()| true)
+    }
+
+    /// The progress towards the stored layout's newest map.
+    ///
+    /// # Errors
+    /// When the registry's set has no read quorum.
+    pub async fn status(&self) -> Result<MoveStatus, StoreError> {
+        let goal = self.sets.read_layout().await?.goal().0;
+        let mut progress = self.buckets.progress().await?;
+        let now = self.sets.now_micros();
+        progress.aim_at(goal, now);
+        let (buckets, left) = self.buckets_left(goal).await?;
+        progress.leases.retain(|lease| lease.until_micros > now);
+        let bytes_per_second = progress.leases.iter().map(|lease| lease.bytes_per_second).sum();
+        let active = |Lease { bucket, node, position, .. }| ActiveMove { bucket, node, position };
+        let blocker = |Blocker { bucket, key, cause, .. }| MoveBlocker { bucket, key, cause };
+        Ok(MoveStatus {
+            goal,
+            paused: progress.paused,
+            rate_limit: progress.rate_limit,
+            started_micros: progress.started_micros,
+            finished_micros: progress.finished_micros,
+            bytes_moved: progress.counts.bytes,
+            versions_moved: progress.counts.versions,
+            versions_compared: progress.counts.compared,
+            bytes_per_second,
+            buckets,
+            buckets_left: left.len() as u64,
+            active: progress.leases.into_iter().map(active).collect(),
+            blockers: progress.blockers.into_iter().map(blocker).collect(),
+            proofs: progress.proofs.into_iter().map(proof::shown).collect(),
+        })
+    }
+
+    /// Pauses or resumes the move. Movers give their windows up within a few seconds.
+    ///
+    /// # Errors
+    /// When the registry's set has no write quorum.
+    pub async fn set_paused(&self, paused: bool) -> Result<(), StoreError> {
+        self.buckets.edit_progress(|progress| progress.paused = paused).await.map(drop)
+    }
+
+    /// Limits the object bytes that the whole cluster copies per second; 0 removes the limit.
+    ///
+    /// # Errors
+    /// When the registry's set has no write quorum.
+    pub async fn set_rate(&self, rate_limit: u64) -> Result<(), StoreError> {
+        self.buckets.edit_progress(|progress| progress.rate_limit = rate_limit).await.map(drop)
+    }
+
+    /// Lets the move to the present goal delete versions that all drives together cannot restore,
+    /// instead of leaving their keys behind.
+    ///
+    /// # Errors
+    /// When the registry's set has no write quorum.
+    pub async fn accept_loss(&self) -> Result<(), StoreError> {
+        let goal = self.sets.read_layout().await?.goal().0;
+        let now = self.sets.now_micros();
+        let accept = |progress: &mut Progress| {
+            progress.aim_at(goal, now);
+            if progress.goal == goal {
+                progress.accepts_loss = true;
+                progress.blockers.clear();
+            }
+        };
+        self.buckets.edit_progress(accept).await.map(drop)
+    }
+
+    /// Moves the records of buckets and the cluster's documents to the set `to`, and stores that in
+    /// the layout. It can be repeated, and it finishes what an earlier call left undone.
+    ///
+    /// # Errors
+    /// When a set lacks drives, `to` is not in service, or another node is moving the registry.
+    pub async fn move_registry(&self, to: SetIndex) -> Result<(), StoreError> {
+        let _only = self.moving_registry.lock().await;
+        check_active(self.sets.read_layout().await?, to)?;
+        let arrived = Ownership::uniform(to.0.into());
+        while Subject::Registry.read(self).await?.is_some_and(|it| it.ownership != arrived) {
+            if !self.carry(Subject::Registry, to.0.into()).await? {
+                let message = "another node is moving the cluster's records; retry".to_owned();
+                return Err(StoreError::Overloaded { message });
+            }
+        }
+        let name_set = |layout: &Layout| {
+            check_active(layout, to)?;
+            Ok(if layout.registry == to { layout.clone() } else { layout.with_registry(to) })
+        };
+        self.sets.change_layout(&name_set).await.map(drop)
+    }
+}
+
+fn check_active(layout: &Layout, set: SetIndex) -> Result<(), StoreError> {
+    if layout.state_of(set) == Some(PoolState::Active) {
+        return Ok(());
+    }
+    Err(StoreError::InvalidArgument { message: format!("set {set} is not in an active pool") })
+}

@@ -1,0 +1,85 @@
+//! The size of a window. It bounds the mover's memory, the length of the freeze, and the work that
+//! a crash repeats.
+
+use bytes::Bytes;
+use futures::future::try_join_all;
+use holdfast_register::bucket::KeyRange;
+use holdfast_types::{BucketStamp, Keyspace};
+
+use crate::{error::StoreError, meta::ListedMeta, set::Set};
+
+use super::{Moves, claim::Claim, subject::bounds_in};
+
+/// A window holds about as many bytes as its mover copies in this many seconds.
+const WINDOW_SECONDS: u64 = 20;
+
+/// The bytes of a window while the mover's speed is not limited, or not known yet.
+const WINDOW_BYTES_MIN: u64 = 512 << 20;
+
+/// Registers of one set in a window, however many sets share its budget.
+const REGISTERS_MIN: usize = 500;
+
+/// What one source set may contribute to a window.
+#[derive(Clone, Copy)]
+struct Budget {
+    /// Registers, whether they move or not: the freeze scans them all.
+    registers: usize,
+    /// Bytes of the objects that move.
+    bytes: u64,
+}
+
+/// The first keys of `range` that fit in one window, and at least one key.
+pub(super) async fn next_window(
+    moves: &Moves,
+    claim: &Claim<'_>,
+    stamp: BucketStamp,
+    range: KeyRange,
+    (from, to): (u32, u32),
+) -> Result<KeyRange, StoreError> {
+    let sources = moves.buckets.sets_in([from]);
+    let bytes = match claim.rates() {
+        (0, recent) => recent.saturating_mul(WINDOW_SECONDS).max(WINDOW_BYTES_MIN),
+        (limit, recent) => {
+            let expected = recent.saturating_mul(WINDOW_SECONDS).max(WINDOW_BYTES_MIN);
+            limit.saturating_mul(WINDOW_SECONDS).min(expected)
+        }
+    };
+    let registers = moves.sets.seams.knobs.window_registers;
+    let budget = Budget {
+        registers: (registers / sources.len()).max(registers.min(REGISTERS_MIN)),
+        bytes: bytes.div_ceil(sources.len() as u64),
+    };
+    let mut ends = Vec::new();
+    for set in sources {
+        ends.push(end_in(moves, set, stamp, (&range, to), budget));
+    }
+    let end = try_join_all(ends).await?.into_iter().flatten().min();
+    Ok(KeyRange { end: end.or(range.end), start: range.start })
+}
+
+/// The position behind the key that uses up a set's budget; `None` if the whole range fits.
+async fn end_in(
+    moves: &Moves,
+    set: &Set,
+    stamp: BucketStamp,
+    (range, to): (&KeyRange, u32),
+    mut left: Budget,
+) -> Result<Option<Bytes>, StoreError> {
+    let (start, end) = bounds_in(Keyspace::Object, range);
+    let mut next = Some(start);
+    while let Some(start) = next {
+        let page = set.scan_registers(stamp, Keyspace::Object, start, end.clone()).await?;
+        for (key, found) in page.registers {
+            if moves.buckets.set_in(to, stamp.id, &key.name).index() != set.index() {
+                let size = ListedMeta::from_bytes(&found.entry.metadata).map_or(0, |it| it.size);
+                left.bytes = left.bytes.saturating_sub(size);
+            }
+            left.registers -= 1;
+            if left.registers == 0 || left.bytes == 0 {
+                return Ok(KeyRange::single(&key.name).end);
+            }
+        }
+        next = page.next;
+    }
+    Ok(None)
+}

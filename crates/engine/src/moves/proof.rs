@@ -1,0 +1,118 @@
+//! The proof that a pool is empty: no record names a map with it, and a fresh scan of its sets
+//! finds nothing live.
+
+use bytes::Bytes;
+use holdfast_placement::Layout;
+use holdfast_register::Verdict;
+use holdfast_types::{BucketPhase, BucketStamp, EntryKind, Keyspace, moves::PoolProof};
+
+use crate::{
+    bucket::progress::{Progress, Proof},
+    error::StoreError,
+    set::{Set, registry::PINNED_PREFIX, scan::ScanPosition},
+};
+
+use super::{Moves, subject::Subject};
+
+/// Keys that a proof names.
+const NAMED_KEYS_MAX: usize = 20;
+
+impl Moves {
+    /// Scans a pool that the move has emptied, and keeps the result for [`Self::status`]. A write
+    /// that was never acknowledged can come up there late; the result then names its key.
+    ///
+    /// # Errors
+    /// When a bucket or the registry may still use the pool, or one of its sets lacks drives.
+    pub async fn prove_empty(&self, pool: usize) -> Result<PoolProof, StoreError> {
+        let layout = self.sets.read_layout().await?;
+        let goal = layout.goal().0;
+        check_unused(layout, pool)?;
+        let home = self.sets.find_registry().await?;
+        if home.ownership.window().is_some() || layout.pool_of(home.record_at) == Some(pool) {
+            return Err(in_use(pool, "the cluster's records have not left it"));
+        }
+        let records = self.buckets.records().await?;
+        if let Some((name, _)) = records.iter().find(|(_, it)| !it.ownership().has_reached(goal)) {
+            return Err(in_use(pool, &format!("bucket {name} has not been moved completely")));
+        }
+        let mut proof = Proof { pool: pool as u32, ..Proof::default() };
+        for set in &layout.pools[pool].sets {
+            let set = self.sets.at(set.index)?;
+            scan(set, &Subject::Registry, home.stamp(), &mut proof).await?;
+            for (name, record) in &records {
+                let subject = Subject::Bucket { name: name.clone(), id: record.stamp().id };
+                scan(set, &subject, record.stamp(), &mut proof).await?;
+            }
+        }
+        proof.scanned_micros = self.sets.now_micros();
+        let keep = |progress: &mut Progress| {
+            progress.proofs.retain(|other| other.pool != proof.pool);
+            progress.proofs.push(Proof { compared: progress.counts.compared, ..proof.clone() });
+        };
+        let compared = self.buckets.edit_progress(keep).await?.counts.compared;
+        Ok(shown(Proof { compared, ..proof }))
+    }
+}
+
+/// A stored proof as operators see it.
+pub(super) fn shown(proof: Proof) -> PoolProof {
+    let Proof { pool, scanned_micros, compared, left, left_keys } = proof;
+    PoolProof { pool: pool as u16, scanned_micros, versions_compared: compared, left, left_keys }
+}
+
+fn check_unused(layout: &Layout, pool: usize) -> Result<(), StoreError> {
+    if pool >= layout.pools.len() {
+        return Err(StoreError::InvalidArgument { message: format!("there is no pool {pool}") });
+    }
+    if layout.goal_map().weight(pool) > 0 {
+        return Err(in_use(pool, "it has a weight; decommission it first"));
+    }
+    Ok(())
+}
+
+fn in_use(pool: usize, why: &str) -> StoreError {
+    StoreError::InvalidRequest { message: format!("pool {pool} is still in use: {why}") }
+}
+
+/// Counts the subject's keys that have a live or unresolved register in `set`.
+async fn scan(
+    set: &Set,
+    subject: &Subject,
+    mut stamp: BucketStamp,
+    proof: &mut Proof,
+) -> Result<(), StoreError> {
+    for space in subject.spaces() {
+        let mut next = Some(ScanPosition::default());
+        let mut last: Option<Bytes> = None;
+        while let Some(start) = next.clone() {
+            let page = match set.scan_registers(stamp, *space, start, None).await {
+                Err(StoreError::BucketChanged { current })
+                    if current.phase == BucketPhase::Deleted =>
+                {
+                    return Ok(());
+                }
+                Err(StoreError::BucketChanged { current }) if current.epoch > stamp.epoch => {
+                    stamp = current;
+                    continue;
+                }
+                page => page?,
+            };
+            for (key, found) in page.registers {
+                let is_gone =
+                    found.verdict == Verdict::Settled && found.entry.kind == EntryKind::Tombstone;
+                let is_pinned = *space == Keyspace::Document && key.name.starts_with(PINNED_PREFIX);
+                let name = key.placing_name().unwrap_or_else(|_| key.name.clone());
+                if is_gone || is_pinned || last.replace(name.clone()).as_ref() == Some(&name) {
+                    continue;
+                }
+                proof.left += 1;
+                if proof.left_keys.len() < NAMED_KEYS_MAX {
+                    let name = String::from_utf8_lossy(&name);
+                    proof.left_keys.push(format!("{}/{name}", subject.name()));
+                }
+            }
+            next = page.next;
+        }
+    }
+    Ok(())
+}

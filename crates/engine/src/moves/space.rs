@@ -1,0 +1,58 @@
+//! The free space of the sets during a move. Writes to a full set wait for the space that the move
+//! frees, and a nearly full source lifts the rate limit.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use holdfast_drive_api::{DriveFacts, DriveReply, DriveRequest};
+use holdfast_placement::{Layout, MapId};
+
+use crate::set::{Set, sets::DriveResults};
+
+use super::Moves;
+
+/// The rate limit is ignored while a source has less than one part in this many of its space free.
+const URGENT_FREE_DIVISOR: u64 = 20;
+
+impl Moves {
+    /// Tells each set how many bytes it can take until the next call, if data is leaving it.
+    pub(crate) async fn measure_space(&self) {
+        let layout = self.sets.layout();
+        let progress = self.unfinished(layout.goal().0).await;
+        let answers = match progress {
+            Ok(Some(progress)) if !progress.paused => {
+                self.sets.ask_every_drive(&DriveRequest::Facts).await
+            }
+            _ => DriveResults::new(),
+        };
+        let mut is_urgent = false;
+        for set in self.sets.all() {
+            let limiting = limiting_drive(set, &answers).filter(|_| loses_keys(layout, set));
+            let data_shards = u64::from(set.quorum().data());
+            set.drives.set_room(limiting.map(|facts| facts.free_bytes * data_shards));
+            is_urgent |= limiting
+                .is_some_and(|facts| facts.free_bytes < facts.capacity_bytes / URGENT_FREE_DIVISOR);
+        }
+        self.is_urgent.store(is_urgent, Relaxed);
+    }
+}
+
+/// Whether the goal gives the set's pool a smaller share than some earlier map did.
+fn loses_keys(layout: &Layout, set: &Set) -> bool {
+    let Some(pool) = layout.pool_of(set.index()) else { return false };
+    let share = |map| layout.map(MapId(map)).map_or(0.0, |map| map.share(pool));
+    let goal = layout.goal().0;
+    (MapId::FIRST.0..goal).any(|map| share(map) > share(goal))
+}
+
+/// The fullest drive that a write needs; `None` if too few have replied.
+fn limiting_drive<'a>(set: &Set, answers: &'a DriveResults) -> Option<&'a DriveFacts> {
+    let members = set.drives.members.now();
+    let replies = members.slots.iter().filter_map(|slot| match answers.get(&slot.drive) {
+        Some(Ok(DriveReply::Facts(facts))) if facts.state.serves() => Some(facts),
+        _ => None,
+    });
+    let mut drives: Vec<&DriveFacts> = replies.collect();
+    drives.sort_by_key(|facts| std::cmp::Reverse(facts.free_bytes));
+    let needed = set.quorum().acknowledged(set.quorum().data());
+    drives.get(usize::from(needed) - 1).copied()
+}

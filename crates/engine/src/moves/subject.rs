@@ -1,0 +1,147 @@
+//! [`Subject`]: what a mover moves. A bucket's keys are placed by maps. The registry is in one set,
+//! whose index takes the place of a map.
+
+use bytes::Bytes;
+use holdfast_placement::MapId;
+use holdfast_register::bucket::{KeyRange, Ownership};
+use holdfast_types::{
+    BucketId, BucketPhase, BucketStamp, Keyspace, OperationId, RegisterKey, SetIndex,
+};
+
+use crate::{
+    error::StoreError,
+    set::{Set, registry::PINNED_PREFIX, scan::ScanPosition, sets::RegistryHome},
+};
+
+use super::Moves;
+
+/// A bucket, or the registry.
+pub(super) enum Subject {
+    Bucket { name: String, id: BucketId },
+    Registry,
+}
+
+/// What a subject's record says.
+pub(super) struct Placed {
+    pub(super) stamp: BucketStamp,
+    pub(super) ownership: Ownership,
+}
+
+impl Subject {
+    /// The bucket's name; empty for the registry.
+    pub(super) fn name(&self) -> &str {
+        match self {
+            Self::Bucket { name, .. } => name,
+            Self::Registry => "",
+        }
+    }
+
+    /// Its keyspaces, in the order in which they are compared. Uploads come first, because only
+    /// the parts of open ones are copied. Parts come last, because copies of objects leave some.
+    pub(super) const fn spaces(&self) -> &'static [Keyspace] {
+        match self {
+            Self::Bucket { .. } => &[Keyspace::Upload, Keyspace::Object, Keyspace::Part],
+            Self::Registry => &[Keyspace::Bucket, Keyspace::Document],
+        }
+    }
+
+    /// Its record; `None` for a bucket that is gone or still being created. Without a window, the
+    /// registry's record is in the registry's own set afterwards.
+    pub(super) async fn read(&self, moves: &Moves) -> Result<Option<Placed>, StoreError> {
+        let Self::Bucket { name, id } = self else {
+            let home = moves.sets.find_registry().await?;
+            if home.ownership.window().is_none() && home.record_at != home.set() {
+                moves.sets.forward_registry(&home).await?;
+            }
+            return Ok(Some(Placed { stamp: home.stamp(), ownership: home.ownership }));
+        };
+        loop {
+            let record = moves.buckets.record(name).await?;
+            let Some(record) = record.filter(|it| it.stamp().id == *id) else { return Ok(None) };
+            if record.phase() == BucketPhase::Live {
+                return Ok(Some(Placed { stamp: record.stamp(), ownership: record.ownership() }));
+            }
+            let settled = moves.buckets.settled(name).await?;
+            if settled.is_some_and(|settled| settled.stamp.phase == BucketPhase::Creating) {
+                return Ok(None);
+            }
+        }
+    }
+
+    /// Writes its record, unless that has changed since `seen`.
+    pub(super) async fn change(
+        &self,
+        moves: &Moves,
+        seen: &Placed,
+        next: Ownership,
+    ) -> Result<(), StoreError> {
+        if let Self::Bucket { name, .. } = self {
+            return moves.buckets.change_ownership(name, seen.stamp, &next).await;
+        }
+        let ownership = seen.ownership.clone();
+        let source = ownership.window().map_or_else(|| ownership.map_of(b""), |it| it.from);
+        let record_at = SetIndex(source as u16);
+        let seen = RegistryHome { record_at, epoch: seen.stamp.epoch.0, ownership };
+        moves.sets.change_registry(&seen, next).await
+    }
+
+    /// The first keys from `cursor` on that have to move, and their map.
+    pub(super) fn next_range(
+        &self,
+        ownership: &Ownership,
+        goal: u32,
+        cursor: &Bytes,
+    ) -> Option<(KeyRange, u32)> {
+        match self {
+            Self::Bucket { .. } => ownership.next_range(goal, cursor),
+            Self::Registry => {
+                Some((KeyRange::default(), ownership.map_of(b""))).filter(|(_, set)| *set != goal)
+            }
+        }
+    }
+
+    /// Whether two maps place every key in the same set.
+    pub(super) fn places_alike(&self, moves: &Moves, one: u32, other: u32) -> bool {
+        let weights = |map| moves.sets.layout().weights(MapId(map));
+        matches!(self, Self::Bucket { .. }) && weights(one) == weights(other)
+    }
+
+    /// The sets in which these maps place its keys.
+    pub(super) fn sets_in<'m>(
+        &self,
+        moves: &'m Moves,
+        maps: &[u32],
+    ) -> Result<Vec<&'m Set>, StoreError> {
+        match self {
+            Self::Bucket { .. } => Ok(moves.buckets.sets_in(maps.iter().copied())),
+            Self::Registry => maps.iter().map(|set| moves.sets.at(SetIndex(*set as u16))).collect(),
+        }
+    }
+
+    /// The set in which `map` places the registers of `space` with this placing name. `None` for
+    /// the documents that never leave their set.
+    pub(super) fn set_in(
+        &self,
+        moves: &Moves,
+        map: u32,
+        (space, name): (Keyspace, &[u8]),
+    ) -> Option<SetIndex> {
+        match self {
+            Self::Bucket { id, .. } => Some(moves.buckets.set_in(map, *id, name).index()),
+            Self::Registry if space == Keyspace::Document && name.starts_with(PINNED_PREFIX) => {
+                None
+            }
+            Self::Registry => Some(SetIndex(map as u16)),
+        }
+    }
+}
+
+/// Where the registers of a range of object keys begin and end in a keyspace.
+pub(super) fn bounds_in(space: Keyspace, range: &KeyRange) -> (ScanPosition, Option<Bytes>) {
+    let position = |key: &Bytes| match space {
+        Keyspace::Upload | Keyspace::Part => RegisterKey::upload_name(key, OperationId::NIL),
+        Keyspace::Object | Keyspace::Bucket | Keyspace::Document => key.clone(),
+    };
+    let start = ScanPosition { name: position(&range.start), ..ScanPosition::default() };
+    (start, range.end.as_ref().map(position))
+}

@@ -1,0 +1,81 @@
+//! The layout register, which decides the cluster's pools and maps.
+
+use holdfast_placement::Layout;
+use holdfast_register::Candidate;
+use holdfast_types::{EntryKind, RegisterKey, limits};
+
+use crate::error::StoreError;
+
+use super::{
+    draft::{Draft, DraftDecision},
+    sets::Sets,
+};
+
+const DOCUMENT: &str = "layout";
+
+/// Makes the next layout from the newest one. It may be called several times.
+pub type LayoutChange<'a> = dyn Fn(&Layout) -> Result<Layout, StoreError> + Sync + 'a;
+
+impl Sets {
+    /// The newest known layout, with every set's newest membership.
+    pub(crate) fn current_layout(&self) -> Layout {
+        let mut layout = self.layout().clone();
+        for set in self.every() {
+            layout.absorb(&set.drives.members.now().set);
+        }
+        layout
+    }
+
+    /// Reads the stored layout from a quorum, and adopts it.
+    pub(crate) async fn read_layout(&self) -> Result<&Layout, StoreError> {
+        let found = self.read_registry(&RegisterKey::document(DOCUMENT)).await?;
+        if let Some(stored) = layout_of(found.as_ref())? {
+            self.adopt(&stored);
+        }
+        Ok(self.layout())
+    }
+
+    /// Stores what `change` makes of the newest layout, and adopts it.
+    pub(crate) async fn change_layout(
+        &self,
+        change: &LayoutChange<'_>,
+    ) -> Result<Layout, StoreError> {
+        let decide = |current: Option<&Candidate>| {
+            let stored = layout_of(current)?;
+            let known = self.current_layout();
+            let newest = match &stored {
+                Some(stored) => stored.clone().merged(&known),
+                None => known,
+            };
+            let next = change(&newest)?;
+            assert!(next.generation >= newest.generation, "a layout's generation only rises");
+            if stored.as_ref() == Some(&next) {
+                return Ok(DraftDecision::Keep(next));
+            }
+            let bytes = next.to_bytes();
+            if bytes.len() > limits::PLAIN_METADATA_BYTES_MAX {
+                return Err(too_large(bytes.len()));
+            }
+            Ok(DraftDecision::Write(Draft::record(self.draw_operation(), bytes.into()), next))
+        };
+        let next = self.update_registry(&RegisterKey::document(DOCUMENT), decide).await?;
+        self.adopt(&next);
+        Ok(next)
+    }
+}
+
+fn layout_of(register: Option<&Candidate>) -> Result<Option<Layout>, StoreError> {
+    let live = register.filter(|found| found.entry.kind == EntryKind::Put);
+    live.map(|found| Layout::from_bytes(&found.entry.metadata)).transpose().map_err(|error| {
+        StoreError::Internal { message: format!("cannot read the stored layout: {error}") }
+    })
+}
+
+fn too_large(bytes: usize) -> StoreError {
+    let message = format!(
+        "the layout would take {bytes} bytes, but the limit is {}; use fewer drives or shorter \
+         paths",
+        limits::PLAIN_METADATA_BYTES_MAX
+    );
+    StoreError::InvalidArgument { message }
+}

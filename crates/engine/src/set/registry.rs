@@ -1,0 +1,226 @@
+//! The registry: the records of buckets and the cluster's documents, which are all in one set.
+//!
+//! The registry moves to another set as one window, and its stamp then gets real epochs. The record
+//! of that move stays in the set that it leaves, and names the new one (INV-MOVE-7).
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use holdfast_register::{
+    Candidate,
+    bucket::{BucketRequest, Ownership, Window},
+};
+use holdfast_types::{
+    BucketStamp, EntryKind, Keyspace, RegisterKey, SetIndex, VersionId,
+    codec::{CodecError, Reader, Writer},
+};
+
+use crate::{
+    error::{StoreError, damaged},
+    task,
+};
+
+use super::{
+    Set,
+    draft::{Draft, DraftDecision, Fenced, ScanResult},
+    sets::{RegistryHome, Sets},
+};
+
+/// Documents whose names begin with this belong to their set, and never move.
+pub(crate) const PINNED_PREFIX: &[u8] = b"set/";
+
+/// The document that says where the registry went from this set.
+const RECORD: &str = "set/registry";
+
+/// How often a request that waits for a frozen window reads its record.
+pub(crate) const FREEZE_POLL: Duration = Duration::from_millis(20);
+
+/// How long a freeze may last before a waiting request ends it: 2 s, and up to 32 s for a window
+/// whose earlier freezes were too short.
+pub(crate) fn freeze_limit(window: &Window) -> Duration {
+    Duration::from_secs(2 << window.thaws.min(4))
+}
+
+impl Sets {
+    /// Runs `work` on the registry's set, and again if the registry has moved meanwhile.
+    pub(crate) async fn with_registry<'a, T, F>(
+        &'a self,
+        mut work: impl FnMut(&'a Set, BucketStamp) -> F + Send,
+    ) -> Result<T, StoreError>
+    where
+        F: Future<Output = Result<T, StoreError>> + Send,
+    {
+        let mut request = BucketRequest::default();
+        loop {
+            let (set, stamp) = self.registry().await?;
+            let error = match work(set, stamp).await {
+                Ok(done) => return Ok(done),
+                Err(error) => error,
+            };
+            self.before_retry(error, &mut request).await?;
+        }
+    }
+
+    /// A linearizable read of one of the registry's registers.
+    pub(crate) async fn read_registry(
+        &self,
+        key: &RegisterKey,
+    ) -> Result<Option<Candidate>, StoreError> {
+        self.with_registry(|set, stamp| set.read(stamp, key, Some(VersionId::NULL))).await
+    }
+
+    /// One page of the buckets' records.
+    pub(crate) async fn scan_buckets(
+        &self,
+        start: Bytes,
+        end: Option<Bytes>,
+        limit: usize,
+    ) -> Result<ScanResult, StoreError> {
+        self.with_registry(|set, stamp| {
+            set.scan(stamp, Keyspace::Bucket, start.clone(), end.clone(), limit)
+        })
+        .await
+    }
+
+    /// A conditional write of one of the registry's registers; see [`Set::update`].
+    pub(crate) async fn update_registry<T: Send>(
+        &self,
+        key: &RegisterKey,
+        mut decide: impl FnMut(Option<&Candidate>) -> Result<DraftDecision<T>, StoreError> + Send,
+    ) -> Result<T, StoreError> {
+        let mut request = BucketRequest::default();
+        loop {
+            let (set, stamp) = self.registry().await?;
+            let fenced = |current: Option<&Candidate>| {
+                Ok(match decide(current)? {
+                    DraftDecision::Write(draft, answer) => {
+                        DraftDecision::Write(draft.of_client(Arc::new(Fenced)), answer)
+                    }
+                    keep => keep,
+                })
+            };
+            let error = match set.update(stamp, key.clone(), VersionId::NULL, fenced).await {
+                Ok(done) => return Ok(done),
+                Err(error) => error,
+            };
+            self.before_retry(error, &mut request).await?;
+        }
+    }
+
+    /// Learns what a failed request needs for its next attempt, or returns its error.
+    async fn before_retry(
+        &self,
+        error: StoreError,
+        request: &mut BucketRequest,
+    ) -> Result<(), StoreError> {
+        match error {
+            StoreError::SetChanged { .. } if request.begins_again() => Ok(()),
+            StoreError::BucketChanged { .. } if request.begins_again() => {
+                Box::pin(self.find_registry()).await.map(drop)
+            }
+            StoreError::BucketChanged { .. } => {
+                let message = "the cluster's records are being moved to another pool".to_owned();
+                Err(StoreError::Overloaded { message })
+            }
+            error => Err(error),
+        }
+    }
+
+    /// The registry's set and stamp as they are remembered, once no freeze is in the way.
+    async fn registry(&self) -> Result<(&Set, BucketStamp), StoreError> {
+        let mut home = self.home.read().clone();
+        while let Some(limit) = home.ownership.frozen_window().map(freeze_limit) {
+            home = Box::pin(self.outlast_freeze(home, limit)).await?;
+        }
+        Ok((self.at(home.set())?, home.stamp()))
+    }
+
+    async fn outlast_freeze(
+        &self,
+        frozen: RegistryHome,
+        limit: Duration,
+    ) -> Result<RegistryHome, StoreError> {
+        let overdue = task::after(limit);
+        loop {
+            let home = self.find_registry().await?;
+            if home.epoch != frozen.epoch {
+                return Ok(home);
+            }
+            match frozen.ownership.thawed().filter(|_| task::until(overdue).is_zero()) {
+                Some(thawed) => self.change_registry(&frozen, thawed).await?,
+                None => tokio::time::sleep(FREEZE_POLL).await,
+            }
+        }
+    }
+
+    /// Follows the records of the registry's moves to the newest one.
+    pub(crate) async fn find_registry(&self) -> Result<RegistryHome, StoreError> {
+        let key = RegisterKey::document(RECORD);
+        let mut at = self.home.read().record_at;
+        let mut home = RegistryHome::assumed(at);
+        loop {
+            let read = self.at(at)?.read(BucketStamp::UNFENCED, &key, Some(VersionId::NULL));
+            let found = home_of(at, read.await?.as_ref()).map_err(|error| damaged(&key, &error))?;
+            let Some(found) = found.filter(|found| found.epoch >= home.epoch) else { break };
+            home = found;
+            if home.set() == at || home.ownership.window().is_some() {
+                break;
+            }
+            at = home.set();
+        }
+        let mut remembered = self.home.write();
+        if remembered.epoch <= home.epoch {
+            remembered.clone_from(&home);
+        }
+        Ok(home)
+    }
+
+    /// Takes the next step of the registry's move, unless its record has changed since `seen`.
+    pub(crate) async fn change_registry(
+        &self,
+        seen: &RegistryHome,
+        ownership: Ownership,
+    ) -> Result<(), StoreError> {
+        let next = RegistryHome { record_at: seen.record_at, epoch: seen.epoch + 1, ownership };
+        self.write_home(&next, |epoch| epoch == seen.epoch).await
+    }
+
+    /// Copies the record of a finished move to the new set, so that the old one is not needed.
+    pub(crate) async fn forward_registry(&self, home: &RegistryHome) -> Result<(), StoreError> {
+        assert!(home.ownership.window().is_none(), "the move has ended");
+        let forwarded = RegistryHome { record_at: home.set(), ..home.clone() };
+        self.write_home(&forwarded, |epoch| epoch < home.epoch).await
+    }
+
+    async fn write_home(
+        &self,
+        home: &RegistryHome,
+        replaces: impl Fn(u64) -> bool + Send + Sync,
+    ) -> Result<(), StoreError> {
+        let key = RegisterKey::document(RECORD);
+        let mut out = Writer::new();
+        out.varint(home.epoch);
+        out.blob(&home.ownership.to_bytes());
+        let draft = Draft::record(self.draw_operation(), out.into_bytes().into());
+        let decide = |current: Option<&Candidate>| {
+            let stored = home_of(home.record_at, current).map_err(|error| damaged(&key, &error))?;
+            Ok(match replaces(stored.map_or(0, |stored| stored.epoch)) {
+                true => DraftDecision::Write(draft.clone(), ()),
+                false => DraftDecision::Keep(()),
+            })
+        };
+        let set = self.at(home.record_at)?;
+        set.update(BucketStamp::UNFENCED, key.clone(), VersionId::NULL, decide).await
+    }
+}
+
+fn home_of(at: SetIndex, found: Option<&Candidate>) -> Result<Option<RegistryHome>, CodecError> {
+    let Some(found) = found.filter(|found| found.entry.kind == EntryKind::Put) else {
+        return Ok(None);
+    };
+    let mut input = Reader::new(&found.entry.metadata);
+    let epoch = input.varint()?;
+    let ownership = Ownership::from_bytes(input.blob()?)?;
+    input.finish()?;
+    Ok(Some(RegistryHome { record_at: at, epoch, ownership }))
+}

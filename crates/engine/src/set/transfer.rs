@@ -1,0 +1,99 @@
+//! What a move between pools needs of a set: all registers of a range, and writes of copies.
+
+use std::{mem, sync::Arc};
+
+use bytes::Bytes;
+use holdfast_register::{
+    Basis, Candidate, Judgement, Subject, judge, judge::versions_held, lock::marked_over,
+};
+use holdfast_types::{BucketStamp, Keyspace, OperationId, RegisterKey, VersionId, limits};
+
+use crate::error::StoreError;
+
+use super::{
+    Set,
+    draft::{Draft, DraftDecision, Fenced, Original},
+    scan::{OpenOnes, ScanPosition, ScanRange, Scanning},
+    update::Updating,
+};
+
+/// A page of registers.
+pub(crate) struct RegisterPage {
+    /// The value of each register, by key and version ID. Tombstones are included, open entries
+    /// are not resolved, and entries have no part lists.
+    pub(crate) registers: Vec<(RegisterKey, Candidate)>,
+    /// Where the next page starts; `None` when the range is exhausted.
+    pub(crate) next: Option<ScanPosition>,
+}
+
+impl Set {
+    /// One page of the registers from `start` up to, not including, the name `end`.
+    pub(crate) async fn scan_registers(
+        &self,
+        scope: BucketStamp,
+        space: Keyspace,
+        start: ScanPosition,
+        end: Option<Bytes>,
+    ) -> Result<RegisterPage, StoreError> {
+        let range = ScanRange {
+            scope,
+            space,
+            start: start.name.clone(),
+            versions_from: Some(start.version),
+            end,
+            limit: limits::PAGE_KEYS_MAX,
+            open: OpenOnes::Leave,
+        };
+        let scanning = Scanning { set: self, range };
+        let mut pages = scanning.pages_with_tombstones().await?;
+        let mut registers = Vec::new();
+        let mut said = Vec::new();
+        while let Some(key) = pages.next_key(&scanning, &mut said)? {
+            let until =
+                pages.end.as_ref().filter(|end| end.name == key.name).map(|end| end.version);
+            let answers = scanning.answers(mem::take(&mut said));
+            let covered = |version: &VersionId| until.is_none_or(|until| *version < until);
+            for version in versions_held(&answers).into_iter().filter(covered) {
+                match judge(Basis::Reads, self.quorum(), &answers, version) {
+                    Judgement::Found(candidate) => registers.push((key.clone(), candidate)),
+                    Judgement::Absent => {}
+                    Judgement::Unknown { have, need } => {
+                        return Err(self.drives.below_quorum(need, have, &[]));
+                    }
+                }
+            }
+        }
+        Ok(RegisterPage { registers, next: pages.end })
+    }
+
+    /// Replaces a register of a key that this set does not own with a mover's copy or tombstone.
+    /// Returns the operation that was decided on, which a body may still change.
+    ///
+    /// This is the only write that replaces a version whatever its lock. It is conditional, so that
+    /// it is above every earlier copy, and it ends when the bucket's epoch rises (INV-MOVE-2).
+    pub(crate) async fn write_copy(
+        &self,
+        scope: BucketStamp,
+        (key, version): (&RegisterKey, VersionId),
+        draft: Draft,
+        original: Original,
+    ) -> Result<OperationId, StoreError> {
+        let draft = draft.of_client(Arc::new(Fenced));
+        let decide = |current: Option<&Candidate>, _: &[Candidate]| {
+            let marked = current.and_then(|found| marked_over(&found.entry, &draft.metadata));
+            let draft = marked.map_or_else(|| draft.clone(), |marked| draft.clone().marked(marked));
+            let operation = draft.operation;
+            Ok(DraftDecision::Write(draft, operation))
+        };
+        let updating = Updating {
+            set: self,
+            scope,
+            key,
+            destination: version.into(),
+            subject: Subject::Register,
+            original: Some(original),
+            decide,
+        };
+        Ok(updating.run().await?.0)
+    }
+}
