@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::try_join_all;
 use holdfast_register::bucket::{KeyRange, Ownership, Window, WindowState};
-use holdfast_types::OperationId;
+use holdfast_types::{BucketStamp, HybridTime, OperationId};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -45,8 +45,12 @@ pub(super) struct Mover<'a> {
     ledger: Mutex<Ledger>,
     /// The next window begins here or later; `None` behind the last key.
     cursor: Option<Bytes>,
-    /// The range of the last window that this mover has opened itself.
+    /// The last window that this mover has opened at its cursor.
     opened: Option<KeyRange>,
+    /// When this mover began.
+    since: HybridTime,
+    /// Before this key, no client appends rising keys at the source any more.
+    bounded_until: Bytes,
     /// No window is opened before this, because each step makes every gateway read the record.
     next_window_at: Instant,
     /// Steps that have failed since the last window was cleared.
@@ -69,6 +73,8 @@ impl<'a> Mover<'a> {
             ledger: Mutex::default(),
             cursor: Some(Bytes::new()),
             opened: None,
+            since: HybridTime::from_micros(moves.sets.now_micros()),
+            bounded_until: Bytes::new(),
             next_window_at: task::after(Duration::ZERO),
             failures: 0,
         }
@@ -124,15 +130,35 @@ impl<'a> Mover<'a> {
         let range = match subject {
             Subject::Bucket { .. } => {
                 tokio::time::sleep_until(self.next_window_at).await;
-                plan::next_window(moves, claim, placed.stamp, range, (from, goal)).await?
+                self.plan(placed.stamp, range, from).await?
             }
             Subject::Registry => range,
         };
         self.next_window_at = task::after(moves.sets.seams.knobs.window_every);
         self.ledger = Mutex::default();
-        self.opened = Some(range.clone());
-        claim.reach(&range.start);
         Ok(placed.ownership.opened(range, goal, self.id))
+    }
+
+    /// The keys of the next window, within a `range` that has to move.
+    async fn plan(
+        &mut self,
+        stamp: BucketStamp,
+        range: KeyRange,
+        from: u32,
+    ) -> Result<KeyRange, StoreError> {
+        let Self { moves, claim, goal, since, .. } = *self;
+        claim.reach(&range.start);
+        let window = plan::next_window(moves, claim, stamp, range.clone(), (from, goal)).await?;
+        self.opened = Some(window.clone());
+        let is_unbounded = |end: &Bytes| range.contains(end) && *end >= self.bounded_until;
+        let Some(start) = window.end.clone().filter(is_unbounded) else { return Ok(window) };
+        let source = moves.buckets.sets_in([from])[0];
+        let rest = KeyRange { start, end: range.end };
+        let Some(ahead) = plan::range_ahead(source, stamp, rest, since).await? else {
+            return Ok(window);
+        };
+        self.bounded_until = ahead.start.clone();
+        Ok(if ahead.contains(&ahead.start) { ahead } else { window })
     }
 
     async fn take_over(&mut self, ownership: &Ownership) -> Result<Ownership, StoreError> {

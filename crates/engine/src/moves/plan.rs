@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use futures::future::try_join_all;
 use holdfast_register::bucket::KeyRange;
-use holdfast_types::{BucketStamp, Keyspace};
+use holdfast_types::{BucketStamp, HybridTime, Keyspace};
 
 use crate::{error::StoreError, meta::ListedMeta, set::Set};
 
@@ -18,6 +18,9 @@ const WINDOW_BYTES_MIN: u64 = 512 << 20;
 
 /// Registers of one set in a window, however many sets share its budget.
 const REGISTERS_MIN: usize = 500;
+
+/// So many new keys in a row are taken for the work of a client that appends rising keys.
+const RISING_RUN_MIN: usize = 32;
 
 /// What one source set may contribute to a window.
 #[derive(Clone, Copy)]
@@ -82,4 +85,33 @@ async fn end_in(
         next = page.next;
     }
     Ok(None)
+}
+
+/// The empty range ahead of clients that append rising keys, if `rest` begins with a run of keys
+/// that were written after `since`. Handing it over first sends their next keys to the target, so
+/// they cannot outrun the mover. The range may have no key at all.
+pub(super) async fn range_ahead(
+    set: &Set,
+    stamp: BucketStamp,
+    rest: KeyRange,
+    since: HybridTime,
+) -> Result<Option<KeyRange>, StoreError> {
+    let (start, end) = bounds_in(Keyspace::Object, &rest);
+    let mut next = Some(start);
+    let mut ahead = rest;
+    let mut run = 0;
+    while let Some(start) = next {
+        let page = set.scan_registers(stamp, Keyspace::Object, start, end.clone()).await?;
+        next = page.next;
+        for (key, found) in page.registers {
+            if found.entry.order.time < since {
+                ahead.end = Some(key.name);
+                next = None;
+                break;
+            }
+            ahead.start = [&key.name[..], &[0]].concat().into();
+            run += 1;
+        }
+    }
+    Ok((run >= RISING_RUN_MIN).then_some(ahead))
 }

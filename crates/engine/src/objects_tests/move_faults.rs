@@ -317,3 +317,28 @@ async fn a_drive_is_replaced_after_the_registry_has_moved_there_and_back() {
     assert!(cluster.nodes[2].with_drive(fresh, has_record));
     check(&cluster.engine(None, 8, quiet()), &objects).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_client_that_appends_faster_than_the_rate_limit_does_not_keep_the_move_from_ending() {
+    let pools = Pools::new(4).await;
+    let Pools { mover, gateway, .. } = &pools;
+    let mut objects = fill(gateway, 30).await;
+    gateway.moves.set_rate(1_000).await.unwrap();
+    pools.aim([0, 1]).await;
+    let is_over = Cell::new(false);
+    let appender = async {
+        for at in (0..2_000).take_while(|_| !is_over.get()) {
+            let (key, bytes) = (format!("d1/log/{at:04}"), pattern(at, 1_000));
+            put_object(gateway, &key, bytes.clone(), None).await.unwrap();
+            objects.insert(key, bytes);
+            sleep(Duration::from_millis(330)).await;
+        }
+        assert!(is_over.get(), "the mover is still behind the client");
+    };
+    let moving = async {
+        finish(mover).await;
+        is_over.set(true);
+    };
+    tokio::join!(appender, moving);
+    assert!(keys(gateway, 1_000).await.iter().eq(objects.keys()));
+}
