@@ -7,7 +7,7 @@ use futures::future::join_all;
 use holdfast_admin::CommandOptions;
 use holdfast_engine::StoreError;
 use holdfast_placement::{Layout, NamedVolumes, PoolChange, PoolSpec, needs_rebalance};
-use holdfast_types::{ClusterLevel, moves::PoolProof};
+use holdfast_types::{ClusterLevel, SetIndex, moves::PoolProof};
 
 use super::{
     PoolManager, invalid, refused,
@@ -139,12 +139,12 @@ impl PoolManager {
         if retiring.is_empty() || status.paused || !has_moved(layout, &status) {
             return Ok(());
         }
-        if layout.pool_of(layout.registry).is_some_and(|pool| retiring.contains(&pool)) {
-            let goal = layout.goal_map();
-            let largest = (0..layout.pools.len()).max_by_key(|pool| goal.weight(*pool));
-            let to = layout.pools[largest.expect("a layout has a pool")].sets[0].index;
-            tracing::info!(from = %layout.registry, %to, "moving the registry to another set");
-            return self.engine.moves.move_registry(to).await;
+        let to = registry_goal(layout, &retiring);
+        // This also undoes a move of the registry that was interrupted and then cancelled.
+        self.engine.moves.move_registry(to).await?;
+        if to != layout.registry {
+            tracing::info!(from = %layout.registry, %to, "moved the registry to another set");
+            return Ok(());
         }
         for pool in retiring {
             let has_failed = |proof: &PoolProof| usize::from(proof.pool) == pool && proof.left > 0;
@@ -183,4 +183,14 @@ impl PoolManager {
         let started = self.reweigh(layout, &PoolChange::Rebalance, options).await;
         started.map(drop).map_err(|error| refused(format!("cannot rebalance: {error}")))
     }
+}
+
+/// The registry's set, or the first set of the largest pool if its own pool is retiring.
+fn registry_goal(layout: &Layout, retiring: &[usize]) -> SetIndex {
+    if layout.pool_of(layout.registry).is_some_and(|pool| !retiring.contains(&pool)) {
+        return layout.registry;
+    }
+    let goal = layout.goal_map();
+    let largest = (0..layout.pools.len()).max_by_key(|pool| goal.weight(*pool));
+    layout.pools[largest.expect("a layout has a pool")].sets[0].index
 }
