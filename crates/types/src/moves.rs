@@ -24,7 +24,7 @@ pub struct MoveStatus {
     pub versions_compared: u64,
     /// Object bytes copied per second, recently.
     pub bytes_per_second: u64,
-    /// All buckets.
+    /// All buckets; after the move, those that it has covered.
     pub buckets: u64,
     /// Buckets that have not reached the goal.
     pub buckets_left: u64,

@@ -45,6 +45,9 @@ pub(crate) struct Progress {
     pub(crate) blockers: Vec<Blocker>,
     #[prost(message, repeated, tag = "10")]
     pub(crate) proofs: Vec<Proof>,
+    /// The number of buckets when the move ended.
+    #[prost(uint64, tag = "11")]
+    pub(crate) buckets: u64,
 }
 
 /// What movers have done.

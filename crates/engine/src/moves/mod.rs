@@ -128,13 +128,14 @@ impl Moves {
         if progress.paused && progress.leases.is_empty() {
             return Ok(false);
         }
-        let (_, mut left) = self.buckets_left(goal).await?;
+        let (buckets, mut left) = self.buckets_left(goal).await?;
         let now = self.sets.now_micros();
         if left.is_empty() {
             let finish = |progress: &mut Progress| {
                 progress.aim_at(goal, now);
                 if progress.goal == goal {
                     progress.finished_micros = now;
+                    progress.buckets = buckets;
                     progress.blockers.clear();
                     progress.leases.retain(|it| it.bucket.is_empty() || it.until_micros > now);
                 }
@@ -196,7 +197,10 @@ impl Moves {
         let mut progress = self.buckets.progress().await?;
         let now = self.sets.now_micros();
         progress.aim_at(goal, now);
-        let (buckets, left) = self.buckets_left(goal).await?;
+        let (buckets, left) = match progress.has_finished(goal) {
+            true => (progress.buckets, Vec::new()),
+            false => self.buckets_left(goal).await?,
+        };
         progress.leases.retain(|lease| lease.until_micros > now);
         let bytes_per_second = progress.leases.iter().map(|lease| lease.bytes_per_second).sum();
         let active = |Lease { bucket, node, position, .. }| ActiveMove { bucket, node, position };
