@@ -37,7 +37,7 @@ impl Deref for Nodes {
     type Target = [Arc<dyn Node>];
 
     fn deref(&self) -> &Self::Target {
-        Latest::get(&self.0)
+        self.0.get().as_slice()
     }
 }
 

@@ -24,10 +24,10 @@ fn layout(pools: &[(u64, usize)]) -> Layout {
     };
     let pools = pools
         .iter()
-        .map(|(weight, sets)| Pool { weight: *weight, sets: (0..*sets).map(|_| set()).collect() })
+        .map(|(weight, sets)| Pool::new(*weight, (0..*sets).map(|_| set()).collect()))
         .collect();
-    let nodes = (0..4).map(|i| NodeSpec { url: format!("http://n{i}:9000") }).collect();
-    let layout = Layout { cluster: ClusterId(7), generation: 1, nodes, pools };
+    let nodes = (0..4).map(|i| NodeSpec::new(format!("http://n{i}:9000"))).collect();
+    let layout = Layout::new(ClusterId(7), nodes, pools);
     Layout::from_bytes(&layout.to_bytes()).expect("the layout is valid")
 }
 

@@ -60,7 +60,7 @@ impl ReportSource for LocalReports {
             NodeQuestion::Metrics => return Ok(metrics::report(sources.clone(), false)),
             NodeQuestion::BucketMetrics => return Ok(metrics::report(sources.clone(), true)),
             NodeQuestion::Counters => {
-                counters::report(node, &*parts.clock, &sources.activity, &sources.peers)
+                counters::report(node, &*parts.clock, &sources.activity, &sources.peers.now())
             }
             NodeQuestion::Remembered(id) => requests::remembered(&sources.activity, id.as_deref()),
             NodeQuestion::Condition => parts.condition(node),

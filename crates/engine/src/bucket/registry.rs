@@ -95,18 +95,6 @@ impl Buckets {
     }
 
     /// Runs `work` under the bucket's current stamp; again when a drive knows a newer one.
-    pub(crate) fn with_bucket<T, F>(
-        &self,
-        bucket: &str,
-        mut work: impl FnMut(BucketStamp) -> F + Send,
-    ) -> impl Future<Output = Result<T, StoreError>>
-    where
-        F: Future<Output = Result<T, StoreError>> + Send,
-    {
-        self.with_live(bucket, move |live| work(live.stamp))
-    }
-
-    /// As [`Self::with_bucket`], with the settings that belong to the stamp.
     pub(crate) async fn with_live<T, F>(
         &self,
         bucket: &str,

@@ -112,8 +112,11 @@ impl Uploads {
         key: &[u8],
         upload: OperationId,
     ) -> Result<Option<Envelope>, StoreError> {
-        let work = |stamp| async move { self.state(&UploadAt::new(stamp, key, upload)).await };
-        let state = self.buckets.with_bucket(bucket, work).await?;
+        let work = |live: LiveBucket| async move {
+            let at = self.locate(&live, key, upload).await?;
+            self.state(&at).await
+        };
+        let state = self.buckets.with_live(bucket, work).await?;
         Ok(state.and_then(|state| state.record().envelope.clone()))
     }
 

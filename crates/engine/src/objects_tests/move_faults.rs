@@ -125,7 +125,8 @@ async fn movers_that_die_at_any_step_lose_nothing() {
         mover.adopt_layout(&pools.mover.membership.current_layout());
         let moving = mover.moves.move_registry(SetIndex(1));
         if let Ok(outcome) = timeout(Duration::from_millis(millis), moving).await {
-            break outcome.unwrap();
+            outcome.unwrap();
+            break;
         }
         let name = format!("bucket-{}", millis % 2);
         pools.gateway.store.buckets.create(&name, "").await.unwrap();

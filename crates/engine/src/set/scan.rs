@@ -169,7 +169,7 @@ impl Scanning<'_> {
 
     /// Pages of at least R drives that leave no tombstone out.
     pub(super) async fn pages_with_tombstones(&self) -> Result<PageMerge, StoreError> {
-        Ok(PageMerge::of(self.pages(false).await?))
+        Ok(PageMerge::of(self.pages(false, false).await?.into_full()))
     }
 
     /// Adds to each page what its drive holds of the names that it skipped and some page shows.
