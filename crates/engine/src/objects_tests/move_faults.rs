@@ -343,3 +343,27 @@ async fn a_client_that_appends_faster_than_the_rate_limit_does_not_keep_the_move
     tokio::join!(appender, moving);
     assert!(keys(gateway, 1_000).await.iter().eq(objects.keys()));
 }
+
+/// Rebuilds were once scheduled only for the sets that were in service when a node started.
+#[tokio::test(start_paused = true)]
+async fn a_replaced_drive_is_rebuilt_in_a_pool_that_was_added_later() {
+    let pools = Pools::new(4).await;
+    let Pools { mover, gateway, cluster, .. } = &pools;
+    fill(gateway, 5).await;
+    let node = cluster.engine(Some(NodeIndex(1)), 9, Knobs::default());
+    pools.move_to([0, 1]).await;
+    node.read_layout().await.unwrap();
+    let old = cluster.nodes[4].drives()[0];
+    let fresh = DriveId(0xf5e5);
+    cluster.nodes[4].wipe(old, fresh);
+    mover.membership.replace_drive(SetIndex(1), old, fresh).await.unwrap();
+    mover.membership.take_in(SetIndex(1), fresh).await.unwrap();
+    node.membership.hear().await;
+    // Only the first pool's nodes can be started before the layout has the second pool.
+    cluster.nodes[4].carry(fresh, &cluster.nodes[1]);
+    let places = BTreeMap::from([(fresh, (NodeIndex(1), Arc::from("/mnt/drive2")))]);
+    node.membership.locate_drives(places).await;
+    sleep(Duration::from_secs(120)).await;
+    let rebuilds = node.rebuilds.views();
+    assert!(rebuilds.iter().any(|it| it.set == 1 && it.phase == "done"), "{rebuilds:?}");
+}

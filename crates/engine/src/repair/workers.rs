@@ -37,7 +37,6 @@ use crate::{
         actor::repairs::{NextPass, RepairJob},
         sets::Sets,
     },
-    task,
 };
 
 use super::{
@@ -198,24 +197,11 @@ impl Workers {
     /// Starts them for a node with drives, also in sets that are added later. They end with the
     /// engine.
     pub(crate) fn start(self: &Arc<Self>, node: NodeIndex) {
-        let mut changes = self.sets.changes.subscribe();
-        let mut started = self.start_from(0, node);
         let workers = Arc::downgrade(self);
-        task::detach(async move {
-            while changes.changed().await.is_ok() {
-                let Some(workers) = workers.upgrade() else { return };
-                started = workers.start_from(started, node);
-            }
-        });
-    }
-
-    /// Starts them in the sets from index `first` on, and returns the number of sets.
-    fn start_from(self: &Arc<Self>, first: usize, node: NodeIndex) -> usize {
-        let sets = self.sets.every();
-        for set in &sets[first..] {
+        self.sets.start_in_every_set(move |set| {
             for kind in WorkerKind::ALL {
                 set.schedule_repair(Box::new(SetWorker {
-                    workers: Arc::downgrade(self),
+                    workers: workers.clone(),
                     kind,
                     node,
                     set: set.index(),
@@ -223,8 +209,7 @@ impl Workers {
                     backlogs: Backlogs::new(),
                 }));
             }
-        }
-        sets.len()
+        });
     }
 
     /// One pass of every worker over this node's drives, now.

@@ -17,6 +17,7 @@ use crate::{
     error::StoreError,
     latest::Latest,
     seams::{Connect, Seams},
+    task,
 };
 
 use super::{Set, actor::SetActor};
@@ -151,6 +152,24 @@ impl Sets {
     /// The sets by index, including those of joining and retired pools.
     pub(crate) fn every(&self) -> &[Set] {
         &self.known.get().every
+    }
+
+    /// Calls `start` once for each set: now for the known ones, and later for those that a newer
+    /// layout adds. Must be called within a tokio runtime.
+    pub(crate) fn start_in_every_set(self: &Arc<Self>, start: impl Fn(&Set) + Send + 'static) {
+        let mut changes = self.changes.subscribe();
+        let known = self.every();
+        known.iter().for_each(&start);
+        let mut started = known.len();
+        let sets = Arc::downgrade(self);
+        task::detach(async move {
+            while changes.changed().await.is_ok() {
+                let Some(sets) = sets.upgrade() else { return };
+                let known = sets.every();
+                known[started..].iter().for_each(&start);
+                started = known.len();
+            }
+        });
     }
 
     /// The set of a key that has never moved.

@@ -127,10 +127,11 @@ impl Rebuilds {
 
     /// Has the actor of each set check the drives of `node` regularly, until the engine is gone.
     pub(crate) fn start(self: &Arc<Self>, node: NodeIndex) {
-        for set in self.membership.sets.all() {
-            let check = RebuildCheck { rebuilds: Arc::downgrade(self), node, set: set.index() };
+        let rebuilds = Arc::downgrade(self);
+        self.membership.sets.start_in_every_set(move |set| {
+            let check = RebuildCheck { rebuilds: rebuilds.clone(), node, set: set.index() };
             set.schedule_repair(Box::new(check));
-        }
+        });
     }
 
     /// Starts the rebuild of a drive that needs one, or the filling of its ranges of rot, and completes what a
@@ -209,7 +210,10 @@ struct RebuildCheck {
 impl RepairJob for RebuildCheck {
     async fn pass(&mut self, _: bool) -> NextPass {
         let Some(rebuilds) = self.rebuilds.upgrade() else { return NextPass::Never };
-        let set = &rebuilds.membership.sets.all()[self.set.get()];
+        let set = &rebuilds.membership.sets.every()[self.set.get()];
+        if !set.drives.is_active() {
+            return NextPass::Usual;
+        }
         for stands in Membership::standings(set, self.node).await {
             rebuilds.look_after(&stands).await;
         }
@@ -217,7 +221,7 @@ impl RepairJob for RebuildCheck {
     }
 }
 
-/// Works until the drive has what it lacks, or is no member any more.
+/// Works until the drive has what it lacks, is replaced, or its pool is retired.
 async fn run(rebuilds: Weak<Rebuilds>, set: Set, slot: usize, lack: Lack) {
     let drive = set.drives.slot(slot).drive;
     match lack {
@@ -227,7 +231,7 @@ async fn run(rebuilds: Weak<Rebuilds>, set: Set, slot: usize, lack: Lack) {
     let mut wait = AGAIN;
     loop {
         let Some(rebuilds) = rebuilds.upgrade() else { return };
-        if set.drives.slot(slot).drive != drive {
+        if set.drives.slot(slot).drive != drive || !set.drives.is_active() {
             rebuilds.running.lock().remove(&drive);
             return;
         }
