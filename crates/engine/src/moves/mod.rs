@@ -261,10 +261,11 @@ impl Moves {
     /// the layout. It can be repeated, and it finishes what an earlier call left undone.
     ///
     /// # Errors
-    /// When a set lacks drives, `to` is not in service, or another node is moving the registry.
+    /// When a set lacks drives, the pool of `to` is not active or is being decommissioned, or
+    /// another node is moving the registry.
     pub async fn move_registry(&self, to: SetIndex) -> Result<(), StoreError> {
         let _only = self.moving_registry.lock().await;
-        check_active(self.sets.read_layout().await?, to)?;
+        check_stays(self.sets.read_layout().await?, to)?;
         let arrived = Ownership::uniform(to.0.into());
         while Subject::Registry.read(self).await?.is_some_and(|it| it.ownership != arrived) {
             if !self.carry(Subject::Registry, to.0.into()).await? {
@@ -273,16 +274,21 @@ impl Moves {
             }
         }
         let name_set = |layout: &Layout| {
-            check_active(layout, to)?;
+            check_stays(layout, to)?;
             Ok(if layout.registry == to { layout.clone() } else { layout.with_registry(to) })
         };
         self.sets.change_layout(&name_set).await.map(drop)
     }
 }
 
-fn check_active(layout: &Layout, set: SetIndex) -> Result<(), StoreError> {
-    if layout.state_of(set) == Some(PoolState::Active) {
+/// A caller with an outdated layout must not bring the registry back to a pool that was just proved
+/// empty.
+fn check_stays(layout: &Layout, set: SetIndex) -> Result<(), StoreError> {
+    let retiring = layout.goal_map().retiring;
+    let is_retiring = layout.pool_of(set).is_some_and(|pool| retiring.contains(&pool));
+    if layout.state_of(set) == Some(PoolState::Active) && !is_retiring {
         return Ok(());
     }
-    Err(StoreError::InvalidArgument { message: format!("set {set} is not in an active pool") })
+    let message = format!("the pool of set {set} is not active, or is being decommissioned");
+    Err(StoreError::InvalidArgument { message })
 }
