@@ -139,7 +139,7 @@ enum AdminCommand {
     Drive(DriveCommand),
     /// Add, rebalance and decommission server pools.
     #[command(subcommand)]
-    Pool(pools::PoolCommand),
+    Pool(pools::PoolSubcommand),
     /// Inspect and recover erasure sets.
     #[command(subcommand)]
     Set(SetCommand),

@@ -15,7 +15,7 @@ use crate::{
 };
 
 #[derive(Subcommand)]
-pub(crate) enum PoolCommand {
+pub(crate) enum PoolSubcommand {
     /// List the pools with their state, size, usage and share of the objects.
     List,
     /// Show the progress of the move between pools, and anything that delays it.
@@ -93,38 +93,38 @@ pub(crate) struct PlanOptions {
 
 pub(crate) async fn run(
     client: &Client,
-    command: &PoolCommand,
+    command: &PoolSubcommand,
     json: bool,
 ) -> Result<String, ClientError> {
     let plan = async |name: &str, query: &[(&str, &str)], options: &PlanOptions| {
         plan_and_start(client, &format!("/_admin/v1/pool/{name}"), query, options, json).await
     };
     match command {
-        PoolCommand::List => list(client, json).await,
-        PoolCommand::Status => {
+        PoolSubcommand::List => list(client, json).await,
+        PoolSubcommand::Status => {
             let view: PoolsView = client.view("/_admin/v1/pools").await?;
             print(json, &view, || tables::status(&view))
         }
-        PoolCommand::Add { volumes, options } => {
+        PoolSubcommand::Add { volumes, options } => {
             plan("add", &[("volumes", &volumes.join("\n"))], options).await
         }
-        PoolCommand::Decommission { pool, options } => {
+        PoolSubcommand::Decommission { pool, options } => {
             plan("decommission", &[("pool", pool)], options).await
         }
-        PoolCommand::Rebalance { weights, options } => {
+        PoolSubcommand::Rebalance { weights, options } => {
             plan("rebalance", &[("weights", &weights.join(","))], options).await
         }
-        PoolCommand::Cancel { options } => plan("cancel", &[], options).await,
-        PoolCommand::Pause => client.post("/_admin/v1/pool/pause", &[]).await,
-        PoolCommand::Resume => client.post("/_admin/v1/pool/resume", &[]).await,
-        PoolCommand::Rate { bytes } => {
+        PoolSubcommand::Cancel { options } => plan("cancel", &[], options).await,
+        PoolSubcommand::Pause => client.post("/_admin/v1/pool/pause", &[]).await,
+        PoolSubcommand::Resume => client.post("/_admin/v1/pool/resume", &[]).await,
+        PoolSubcommand::Rate { bytes } => {
             client.post("/_admin/v1/pool/rate", &[("bytes", &bytes.to_string())]).await
         }
-        PoolCommand::AcceptLoss { yes } => {
+        PoolSubcommand::AcceptLoss { yes } => {
             confirm("Object versions that cannot be read now will be lost for good.", *yes)?;
             client.post("/_admin/v1/pool/accept-loss", &[]).await
         }
-        PoolCommand::Discard { pool, yes } => {
+        PoolSubcommand::Discard { pool, yes } => {
             confirm("The keys that `adminctl pool status` names will be lost for good.", *yes)?;
             client.post("/_admin/v1/pool/discard", &[("pool", pool)]).await
         }

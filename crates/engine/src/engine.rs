@@ -23,7 +23,7 @@ use crate::{
         quarantine::Quarantine, rebuild::Rebuilds, scrub::Scrubs, throttle::Throttle,
         workers::Workers,
     },
-    seams::{Connect, Nodes, Seams},
+    seams::{Connect, NodeTable, Seams},
     set::{layout::LayoutChange, membership::Membership, sets::Sets},
 };
 
@@ -88,7 +88,7 @@ impl Engine {
         let keys = Arc::new(KeyRing::new(clock.clone()));
         let admission = Arc::new(Admission::new(&knobs));
         let level = SharedLevel::new(level);
-        let nodes = Nodes::new(nodes);
+        let nodes = NodeTable::new(nodes);
         let seams = Seams { nodes, local, clock, random, knobs: knobs.clone(), level };
         let sets = Arc::new(Sets::new(seams, layout, admission.clone(), connect));
         let membership = Arc::new(Membership::new(sets.clone()));

@@ -16,9 +16,9 @@ pub type Connect = dyn Fn(NodeIndex, &NodeSpec) -> Arc<dyn Node> + Send + Sync;
 
 /// The way to each node, by its index in the layout. Clones see the nodes that are added later.
 #[derive(Clone)]
-pub(crate) struct Nodes(Arc<Latest<Vec<Arc<dyn Node>>>>);
+pub(crate) struct NodeTable(Arc<Latest<Vec<Arc<dyn Node>>>>);
 
-impl Nodes {
+impl NodeTable {
     pub(crate) fn new(nodes: Vec<Arc<dyn Node>>) -> Self {
         Self(Arc::new(Latest::new(nodes)))
     }
@@ -33,7 +33,7 @@ impl Nodes {
     }
 }
 
-impl Deref for Nodes {
+impl Deref for NodeTable {
     type Target = [Arc<dyn Node>];
 
     fn deref(&self) -> &Self::Target {
@@ -44,7 +44,7 @@ impl Deref for Nodes {
 /// What all parts of an engine share.
 #[derive(Clone)]
 pub(crate) struct Seams {
-    pub(crate) nodes: Nodes,
+    pub(crate) nodes: NodeTable,
     /// The node that this process is, if it has drives.
     pub(crate) local: Option<NodeIndex>,
     pub(crate) clock: Arc<dyn Clock>,

@@ -20,7 +20,7 @@ mod check;
 mod maps;
 mod membership;
 
-pub use maps::{Map, MapId, MapReason};
+pub use maps::{MapId, MapReason, PoolMap};
 
 /// What the document says it is.
 const FORMAT: &str = "holdfast-layout";
@@ -48,7 +48,7 @@ pub struct Layout {
     pub pools: Vec<Pool>,
     /// The maps after the first one, which the pools' own weights make up.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub maps: Vec<Map>,
+    pub maps: Vec<PoolMap>,
     /// The set that stores the bucket registry and the cluster's documents.
     #[serde(default = "first_set_index", skip_serializing_if = "is_first_set")]
     pub registry: SetIndex,

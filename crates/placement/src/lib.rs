@@ -40,9 +40,11 @@ mod weights;
 
 pub use endpoint::{Endpoint, Scheme};
 pub use error::PlacementError;
-pub use layout::{DriveSlot, Layout, Map, MapId, MapReason, NodeSpec, Pool, PoolState, SetLayout};
+pub use layout::{
+    DriveSlot, Layout, MapId, MapReason, NodeSpec, Pool, PoolMap, PoolState, SetLayout,
+};
 pub use named::NamedVolumes;
-pub use plan::{Plan, PlanError, PoolChange, PoolSpace, needs_rebalance};
+pub use plan::{PlanError, PoolChange, PoolPlan, PoolSpace, needs_rebalance};
 pub use sets::{plan_sets, set_size};
 pub use volumes::{PoolSpec, parse_volumes};
 pub use weights::weighted_by_bytes;

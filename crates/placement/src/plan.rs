@@ -4,7 +4,7 @@
 use holdfast_types::Quorum;
 
 use crate::{
-    layout::{Layout, Map, MapId, MapReason, Pool, PoolState, SetLayout},
+    layout::{Layout, MapId, MapReason, Pool, PoolMap, PoolState, SetLayout},
     weights::WEIGHT_UNIT_BYTES,
 };
 
@@ -52,9 +52,9 @@ pub enum PoolChange {
 
 /// The outcome of a change.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Plan {
+pub struct PoolPlan {
     /// The new goal.
-    pub map: Map,
+    pub map: PoolMap,
     /// The object bytes of each pool when the goal is reached.
     pub final_bytes: Vec<u64>,
 }
@@ -110,8 +110,8 @@ impl PoolChange {
     /// Plans the change. `spaces` has an entry for each pool of `layout`.
     ///
     /// # Errors
-    /// [`PlanError`] when the change makes no sense. [`Plan::check`] says whether it is safe.
-    pub fn plan(&self, layout: &Layout, spaces: &[PoolSpace]) -> Result<Plan, PlanError> {
+    /// [`PlanError`] when the change makes no sense. [`PoolPlan::check`] says whether it is safe.
+    pub fn plan(&self, layout: &Layout, spaces: &[PoolSpace]) -> Result<PoolPlan, PlanError> {
         assert_eq!(spaces.len(), layout.pools.len(), "each pool has its space");
         let mut map = layout.goal_map();
         match self {
@@ -153,11 +153,11 @@ impl PoolChange {
         let final_bytes: Vec<u64> = (0..spaces.len()).map(share_of).collect();
         let leaving = |(space, end): (&PoolSpace, &u64)| space.used_bytes.saturating_sub(*end);
         map.planned_bytes = spaces.iter().zip(&final_bytes).map(leaving).sum();
-        Ok(Plan { map, final_bytes })
+        Ok(PoolPlan { map, final_bytes })
     }
 }
 
-impl Plan {
+impl PoolPlan {
     /// Checks that the data fits, and that a new pool does not weaken the cluster.
     ///
     /// # Errors
@@ -183,7 +183,7 @@ impl Plan {
         if force || self.map.reason != MapReason::Add {
             return Ok(());
         }
-        let weakest = |map: &Map, survived: fn(&Pool) -> usize| {
+        let weakest = |map: &PoolMap, survived: fn(&Pool) -> usize| {
             let pools = layout.pools.iter().enumerate().filter(|(at, _)| map.weight(*at) > 0);
             pools.map(|(_, pool)| survived(pool)).min().unwrap_or_default()
         };
@@ -245,7 +245,7 @@ fn parity(set: &SetLayout) -> usize {
 
 /// Gives `pool` a weight on the scale of the others. Their ratios stay exactly the same, so keys
 /// move only into the new pool (INV-PLACE-2).
-fn add(map: &mut Map, pool: usize, spaces: &[PoolSpace]) -> Result<(), PlanError> {
+fn add(map: &mut PoolMap, pool: usize, spaces: &[PoolSpace]) -> Result<(), PlanError> {
     let mut old_size = 0_u128;
     for old in (0..spaces.len()).filter(|old| map.weight(*old) > 0) {
         old_size += u128::from(weight_by_size(old, spaces)?);
@@ -264,7 +264,7 @@ fn add(map: &mut Map, pool: usize, spaces: &[PoolSpace]) -> Result<(), PlanError
 }
 
 /// The map before the goal, as the next goal.
-fn map_before(layout: &Layout) -> Result<Map, PlanError> {
+fn map_before(layout: &Layout) -> Result<PoolMap, PlanError> {
     let cancelled = layout.goal_map();
     let before = layout.map(MapId(layout.goal().0 - 1));
     let before = before.filter(|_| cancelled.reason != MapReason::Cancel);

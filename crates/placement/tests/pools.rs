@@ -1,8 +1,8 @@
 //! A cluster that grows and shrinks: maps, plans, addresses, and volumes compared with the layout.
 
 use holdfast_placement::{
-    Layout, Map, MapId, NamedVolumes, PlacementError, PlanError, PoolChange, PoolSpace, PoolSpec,
-    PoolState, needs_rebalance, parse_volumes,
+    Layout, MapId, NamedVolumes, PlacementError, PlanError, PoolChange, PoolMap, PoolSpace,
+    PoolSpec, PoolState, needs_rebalance, parse_volumes,
 };
 use holdfast_types::{BucketId, ClusterId, NodeIndex, RegisterKey, SetIndex, seam::SeededRandom};
 
@@ -113,7 +113,7 @@ fn contradicting_changes_are_refused() {
     assert!(draining().with_retired(0).is_err(), "it stores the registry");
     assert!(draining().with_retired(1).is_err(), "it has a weight");
     for weights in [vec![1, 1], vec![0, 0], vec![0, 1, 1]] {
-        assert!(retired().with_goal(Map::new(weights)).is_err());
+        assert!(retired().with_goal(PoolMap::new(weights)).is_err());
     }
     let again = draining().with_pool(&specs(&[OLD])[0], &SeededRandom::new(9));
     assert!(matches!(again, Err(PlacementError::AlreadyMember { pool: 0, .. })));

@@ -1,4 +1,4 @@
-//! [`NodeLink`]: the way to a node whose address can change while this process runs.
+//! [`MovableNode`]: the way to a node whose address can change while this process runs.
 
 use std::{
     sync::{Arc, OnceLock},
@@ -15,12 +15,12 @@ use holdfast_types::DriveId;
 
 /// A node at its newest address. Addresses form a list that only grows, so a request finds the
 /// current one without a lock.
-pub(crate) struct NodeLink {
+pub(crate) struct MovableNode {
     remote: Arc<RemoteNode>,
     next: OnceLock<Box<Self>>,
 }
 
-impl NodeLink {
+impl MovableNode {
     pub fn new(remote: Arc<RemoteNode>) -> Self {
         Self { remote, next: OnceLock::new() }
     }
@@ -45,7 +45,7 @@ impl NodeLink {
 }
 
 #[async_trait]
-impl Node for NodeLink {
+impl Node for MovableNode {
     fn name(&self) -> &str {
         self.current().name()
     }

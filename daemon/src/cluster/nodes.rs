@@ -15,7 +15,7 @@ use holdfast_placement::{Layout, NodeSpec, Pool};
 use holdfast_types::{NodeIndex, Quorum};
 use parking_lot::Mutex;
 
-use crate::cluster::{bootstrap::NodeSurvey, node_link::NodeLink, peers::Peers};
+use crate::cluster::{bootstrap::NodeSurvey, node_link::MovableNode, peers::Peers};
 
 /// The nodes of a layout. They change while the process runs.
 pub(crate) struct ClusterNodes {
@@ -24,7 +24,7 @@ pub(crate) struct ClusterNodes {
     /// The other nodes that have drives in a pool that is not retired.
     pub others: PeerList,
     local: Option<(NodeIndex, Arc<dyn Node>)>,
-    links: Mutex<BTreeMap<NodeIndex, Arc<NodeLink>>>,
+    links: Mutex<BTreeMap<NodeIndex, Arc<MovableNode>>>,
 }
 
 impl ClusterNodes {
@@ -47,7 +47,7 @@ impl ClusterNodes {
         if let Some((_, local)) = self.local.as_ref().filter(|(me, _)| *me == index) {
             return local.clone();
         }
-        let start = || Arc::new(NodeLink::new(self.peers.reach(&spec.url)));
+        let start = || Arc::new(MovableNode::new(self.peers.reach(&spec.url)));
         let link = self.links.lock().entry(index).or_insert_with(start).clone();
         Traced::new(link, Side::Remote)
     }

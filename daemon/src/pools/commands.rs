@@ -4,7 +4,7 @@ use async_trait::async_trait;
 use holdfast_admin::{CommandOptions, MoveControl, PoolCommand, PoolControl};
 use holdfast_engine::{ObjectStore as _, StoreError};
 use holdfast_placement::{
-    Layout, Map, Plan, PlanError, PoolChange, PoolSpace, PoolState, parse_volumes,
+    Layout, PlanError, PoolChange, PoolMap, PoolPlan, PoolSpace, PoolState, parse_volumes,
 };
 use holdfast_types::{
     ClusterLevel,
@@ -159,7 +159,7 @@ fn find_pool(layout: &Layout, name: &str) -> Result<usize, StoreError> {
     })
 }
 
-fn is_alike(one: &Map, other: &Map) -> bool {
+fn is_alike(one: &PoolMap, other: &PoolMap) -> bool {
     let is_alike = |pool| {
         (one.weight(pool) == 0) == (other.weight(pool) == 0)
             && (one.share(pool) - other.share(pool)).abs() < SHARE_CHANGE_MIN
@@ -167,7 +167,7 @@ fn is_alike(one: &Map, other: &Map) -> bool {
     one.is_manual == other.is_manual && (0..one.weights.len()).all(is_alike)
 }
 
-fn summary(change: &PoolChange, plan: &Plan, spaces: &[PoolSpace]) -> String {
+fn summary(change: &PoolChange, plan: &PoolPlan, spaces: &[PoolSpace]) -> String {
     let bytes = show_bytes(plan.map.planned_bytes);
     match change {
         PoolChange::Decommission(pool) => format!(

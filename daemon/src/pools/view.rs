@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use holdfast_placement::{Endpoint, Layout, MapId, Plan, PoolSpace, PoolSpec, PoolState};
+use holdfast_placement::{Endpoint, Layout, MapId, PoolPlan, PoolSpace, PoolSpec, PoolState};
 use holdfast_types::{
     ClusterLevel,
     moves::{MoveBlocker, MoveStatus},
@@ -104,7 +104,7 @@ pub(crate) fn phase_of(layout: &Layout, pool: usize, in_progress: bool) -> PoolP
 pub(super) fn plan_view(
     layout: &Layout,
     spaces: &[PoolSpace],
-    plan: &Plan,
+    plan: &PoolPlan,
     summary: String,
 ) -> PoolPlanView {
     let pools = (0..spaces.len()).filter(|pool| layout.pools[*pool].state != PoolState::Retired);

@@ -40,7 +40,7 @@ pub(crate) struct Progress {
     #[prost(bool, tag = "7")]
     pub(crate) accepts_loss: bool,
     #[prost(message, repeated, tag = "8")]
-    pub(crate) leases: Vec<Lease>,
+    pub(crate) leases: Vec<MoverLease>,
     #[prost(message, repeated, tag = "9")]
     pub(crate) blockers: Vec<Blocker>,
     #[prost(message, repeated, tag = "10")]
@@ -63,7 +63,7 @@ pub(crate) struct MoveCounts {
 
 /// A mover's claim on a bucket. It only saves work: the bucket's record decides who may write.
 #[derive(Clone, PartialEq, Eq, Message)]
-pub(crate) struct Lease {
+pub(crate) struct MoverLease {
     /// Empty for the registry.
     #[prost(string, tag = "1")]
     pub(crate) bucket: String,

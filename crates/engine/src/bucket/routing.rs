@@ -5,7 +5,7 @@ use std::time::Duration;
 use holdfast_placement::MapId;
 use holdfast_register::{
     Candidate,
-    bucket::{KeyRange, Ownership, Window},
+    bucket::{KeyRange, MoveWindow, Ownership},
 };
 use holdfast_types::{BucketId, BucketPhase, BucketStamp, RegisterKey, SetIndex, limits};
 
@@ -73,7 +73,7 @@ impl Buckets {
 
     /// Whether requests for an object key must wait.
     pub(crate) fn is_frozen(&self, live: &LiveBucket, key: &[u8]) -> bool {
-        let moves = |window: &Window| {
+        let moves = |window: &MoveWindow| {
             let set_in = |map| self.set_in(map, live.stamp.id, key).index();
             window.range.contains(key) && set_in(window.from) != set_in(window.to)
         };

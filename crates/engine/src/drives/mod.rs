@@ -50,7 +50,7 @@ use holdfast_types::{
 use crate::{
     error::StoreError,
     knobs::Knobs,
-    seams::{Nodes, Seams},
+    seams::{NodeTable, Seams},
     task,
 };
 
@@ -68,7 +68,7 @@ pub(crate) struct SetDrives {
     pub(crate) quorum: Quorum,
     pub(crate) members: Members,
     pub(crate) health: SetHealth,
-    pub(crate) nodes: Nodes,
+    pub(crate) nodes: NodeTable,
     pub(crate) local: Option<NodeIndex>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) random: Arc<dyn Random>,

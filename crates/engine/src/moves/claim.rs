@@ -1,4 +1,4 @@
-//! [`Claim`]: a mover's lease in the document `move`, through which it reports its progress and
+//! [`MoveClaim`]: a mover's lease in the document `move`, through which it reports its progress and
 //! learns of the operator's commands.
 
 use std::time::Duration;
@@ -7,11 +7,11 @@ use holdfast_types::limits;
 use parking_lot::Mutex;
 
 use crate::{
-    bucket::progress::{Blocker, Lease, MoveCounts, Progress},
+    bucket::progress::{Blocker, MoveCounts, MoverLease, Progress},
     error::StoreError,
 };
 
-use super::{Moves, subject::Subject};
+use super::{Moves, subject::MoveSubject};
 
 /// How often a lease is renewed.
 const RENEW_EVERY: Duration = Duration::from_secs(2);
@@ -33,7 +33,7 @@ const CAUSE_CHARS: usize = 1_000;
 const STOP_POLL: Duration = Duration::from_millis(200);
 
 /// The lease of one mover.
-pub(super) struct Claim<'a> {
+pub(super) struct MoveClaim<'a> {
     moves: &'a Moves,
     bucket: String,
     /// The map that the bucket moves to; `None` for the registry, which no command interrupts.
@@ -68,7 +68,7 @@ pub(super) fn is_available(
     now_micros: u64,
 ) -> bool {
     let lease = progress.leases.iter().find(|lease| lease.bucket == bucket);
-    let is_foreign = |lease: &Lease| lease.node != node || node.is_empty();
+    let is_foreign = |lease: &MoverLease| lease.node != node || node.is_empty();
     if lease.is_some_and(|lease| lease.until_micros > now_micros && is_foreign(lease)) {
         return false;
     }
@@ -79,28 +79,28 @@ pub(super) fn is_available(
     bucket.is_empty() || (is_wanted && !is_resting)
 }
 
-impl<'a> Claim<'a> {
+impl<'a> MoveClaim<'a> {
     /// Takes the lease of `subject`, if it is available.
     pub(super) async fn take(
         moves: &'a Moves,
-        subject: &Subject,
+        subject: &MoveSubject,
         goal: u32,
     ) -> Result<Option<Self>, StoreError> {
         let claim = Self {
             moves,
             bucket: subject.name().to_owned(),
-            goal: matches!(subject, Subject::Bucket { .. }).then_some(goal),
+            goal: matches!(subject, MoveSubject::Bucket { .. }).then_some(goal),
             mover: moves.sets.seams.random.next_u64(),
             state: Mutex::default(),
             renewing: tokio::sync::Mutex::default(),
         };
         let now = moves.sets.now_micros();
-        let lease = Lease {
+        let lease = MoverLease {
             bucket: claim.bucket.clone(),
             mover: claim.mover,
             node: moves.sets.local_name(),
             until_micros: now + LEASE_MICROS,
-            ..Lease::default()
+            ..MoverLease::default()
         };
         let take = |progress: &mut Progress| {
             if is_available(progress, &lease.bucket, &lease.node, goal, now) {

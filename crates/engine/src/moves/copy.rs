@@ -22,7 +22,7 @@ use crate::{
     },
 };
 
-use super::{Moves, claim::Claim};
+use super::{Moves, claim::MoveClaim};
 
 /// A body from this size on needs one of the node's few permits for large bodies.
 const LARGE_BODY_BYTES: u64 = 1 << 20;
@@ -30,7 +30,7 @@ const LARGE_BODY_BYTES: u64 = 1 << 20;
 /// Copies the registers of one key.
 pub(super) struct Copier<'a> {
     pub(super) moves: &'a Moves,
-    pub(super) claim: &'a Claim<'a>,
+    pub(super) claim: &'a MoveClaim<'a>,
     pub(super) stamp: BucketStamp,
     pub(super) source: &'a Set,
     pub(super) target: &'a Set,

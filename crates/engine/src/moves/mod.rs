@@ -42,7 +42,7 @@ use tokio::sync::{Mutex, Semaphore};
 use crate::{
     bucket::{
         Buckets,
-        progress::{Blocker, Lease, Progress},
+        progress::{Blocker, MoverLease, Progress},
     },
     error::StoreError,
     multipart::Uploads,
@@ -51,7 +51,7 @@ use crate::{
     task,
 };
 
-use self::{claim::Claim, mover::Mover, subject::Subject};
+use self::{claim::MoveClaim, mover::Mover, subject::MoveSubject};
 
 /// Buckets that one node moves at once.
 const BUCKETS_AT_ONCE: usize = 4;
@@ -148,7 +148,9 @@ impl Moves {
         let node = self.sets.local_name();
         left.retain(|(name, _)| claim::is_available(&progress, name, &node, goal, now));
         let move_bucket = |(name, id): (String, BucketId)| async move {
-            if let Err(error) = self.carry(Subject::Bucket { name: name.clone(), id }, goal).await {
+            if let Err(error) =
+                self.carry(MoveSubject::Bucket { name: name.clone(), id }, goal).await
+            {
                 tracing::warn!(bucket = name, %error, "cannot move the bucket now");
             }
         };
@@ -178,8 +180,8 @@ impl Moves {
     }
 
     /// Takes the lease of `subject` and moves it. Returns whether the lease was available.
-    async fn carry(&self, subject: Subject, goal: u32) -> Result<bool, StoreError> {
-        let Some(claim) = Claim::take(self, &subject, goal).await? else { return Ok(false) };
+    async fn carry(&self, subject: MoveSubject, goal: u32) -> Result<bool, StoreError> {
+        let Some(claim) = MoveClaim::take(self, &subject, goal).await? else { return Ok(false) };
         let outcome = tokio::select! {
             outcome = Box::pin(Mover::new(self, &subject, &claim, goal).run()) => outcome,
             lost = claim.keep() => Err(lost),
@@ -203,7 +205,8 @@ impl Moves {
         };
         progress.leases.retain(|lease| lease.until_micros > now);
         let bytes_per_second = progress.leases.iter().map(|lease| lease.bytes_per_second).sum();
-        let active = |Lease { bucket, node, position, .. }| ActiveMove { bucket, node, position };
+        let active =
+            |MoverLease { bucket, node, position, .. }| ActiveMove { bucket, node, position };
         let blocker = |Blocker { bucket, key, cause, .. }| MoveBlocker { bucket, key, cause };
         Ok(MoveStatus {
             goal,
@@ -267,8 +270,8 @@ impl Moves {
         let _only = self.moving_registry.lock().await;
         check_stays(self.sets.read_layout().await?, to)?;
         let arrived = Ownership::uniform(to.0.into());
-        while Subject::Registry.read(self).await?.is_some_and(|it| it.ownership != arrived) {
-            if !self.carry(Subject::Registry, to.0.into()).await? {
+        while MoveSubject::Registry.read(self).await?.is_some_and(|it| it.ownership != arrived) {
+            if !self.carry(MoveSubject::Registry, to.0.into()).await? {
                 let message = "another node is moving the cluster's records; retry".to_owned();
                 return Err(StoreError::Overloaded { message });
             }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::try_join_all;
-use holdfast_register::bucket::{KeyRange, Ownership, Window, WindowState};
+use holdfast_register::bucket::{KeyRange, MoveWindow, Ownership, WindowState};
 use holdfast_types::{BucketStamp, HybridTime, OperationId};
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -17,10 +17,10 @@ use crate::{bucket::install, error::StoreError, set::registry::freeze_limit, tas
 
 use super::{
     Moves,
-    claim::Claim,
-    pass::{Ledger, Pass, PassKind},
+    claim::MoveClaim,
+    pass::{CopyLedger, Pass, PassKind},
     plan,
-    subject::{Placed, Subject},
+    subject::{MoveSubject, Placed},
 };
 
 /// Passes over a window before it is frozen, however much the last one had to copy.
@@ -38,11 +38,11 @@ const FAILURE_PAUSE: Duration = Duration::from_secs(1);
 /// The mover of one bucket, or of the registry.
 pub(super) struct Mover<'a> {
     moves: &'a Moves,
-    subject: &'a Subject,
-    claim: &'a Claim<'a>,
+    subject: &'a MoveSubject,
+    claim: &'a MoveClaim<'a>,
     goal: u32,
     id: OperationId,
-    ledger: Mutex<Ledger>,
+    ledger: Mutex<CopyLedger>,
     /// The next window begins here or later; `None` behind the last key.
     cursor: Option<Bytes>,
     /// The last window that this mover has opened at its cursor.
@@ -60,8 +60,8 @@ pub(super) struct Mover<'a> {
 impl<'a> Mover<'a> {
     pub(super) fn new(
         moves: &'a Moves,
-        subject: &'a Subject,
-        claim: &'a Claim<'a>,
+        subject: &'a MoveSubject,
+        claim: &'a MoveClaim<'a>,
         goal: u32,
     ) -> Self {
         Self {
@@ -128,11 +128,11 @@ impl<'a> Mover<'a> {
             return Ok(placed.ownership.relabelled(&range, goal));
         }
         let range = match subject {
-            Subject::Bucket { .. } => {
+            MoveSubject::Bucket { .. } => {
                 tokio::time::sleep_until(self.next_window_at).await;
                 self.plan(placed.stamp, range, from).await?
             }
-            Subject::Registry => range,
+            MoveSubject::Registry => range,
         };
         self.next_window_at = task::after(moves.sets.seams.knobs.window_every);
         self.ledger = Mutex::default();
@@ -172,7 +172,7 @@ impl<'a> Mover<'a> {
     }
 
     /// Copies until little is left, then freezes the window. Gives it up if the move has to stop.
-    async fn copy(&self, placed: &Placed, window: &Window) -> Result<Ownership, StoreError> {
+    async fn copy(&self, placed: &Placed, window: &MoveWindow) -> Result<Ownership, StoreError> {
         // INV-MOVE-4: the lease is confirmed after the window was opened and before any copy.
         self.claim.renew().await?;
         let given_up = || placed.ownership.given_up().expect("the window is being copied");
@@ -200,7 +200,11 @@ impl<'a> Mover<'a> {
 
     /// Compares the frozen window and copies the rest. Requests wait meanwhile, so every failure
     /// ends the freeze.
-    async fn hand_over(&self, placed: &Placed, window: &Window) -> Result<Ownership, StoreError> {
+    async fn hand_over(
+        &self,
+        placed: &Placed,
+        window: &MoveWindow,
+    ) -> Result<Ownership, StoreError> {
         let ownership = &placed.ownership;
         let last_pass = async {
             self.fence(placed, window).await?;
@@ -218,7 +222,7 @@ impl<'a> Mover<'a> {
             Ok(Err(error)) => error,
             Ok(Ok(outcome)) => {
                 // The registry has no ranges, so it moves whole or not at all.
-                let may_split = matches!(self.subject, Subject::Bucket { .. });
+                let may_split = matches!(self.subject, MoveSubject::Bucket { .. });
                 let handed = ownership.handed_over(outcome.behind.keys());
                 if let Some(handed) = handed.filter(|_| may_split || outcome.behind.is_empty()) {
                     self.ledger.lock().outcome = outcome;
@@ -231,7 +235,11 @@ impl<'a> Mover<'a> {
         Err(error)
     }
 
-    async fn clear(&mut self, placed: &Placed, window: &Window) -> Result<Ownership, StoreError> {
+    async fn clear(
+        &mut self,
+        placed: &Placed,
+        window: &MoveWindow,
+    ) -> Result<Ownership, StoreError> {
         if self.opened.as_ref() == Some(&window.range) {
             self.cursor.clone_from(&window.range.end);
         }
@@ -250,7 +258,7 @@ impl<'a> Mover<'a> {
 
     /// Installs the stamp on W drives of the window's sets, so that no request or mover with an
     /// older one finds a quorum.
-    async fn fence(&self, placed: &Placed, window: &Window) -> Result<(), StoreError> {
+    async fn fence(&self, placed: &Placed, window: &MoveWindow) -> Result<(), StoreError> {
         let sets = self.subject.sets_in(self.moves, &[window.from, window.to])?;
         let mut installs = Vec::new();
         for set in sets {
@@ -259,7 +267,7 @@ impl<'a> Mover<'a> {
         try_join_all(installs).await.map(drop)
     }
 
-    fn pass<'p>(&'p self, placed: &'p Placed, window: &'p Window, kind: PassKind) -> Pass<'p> {
+    fn pass<'p>(&'p self, placed: &'p Placed, window: &'p MoveWindow, kind: PassKind) -> Pass<'p> {
         let Self { moves, subject, claim, .. } = *self;
         Pass { moves, subject, claim, placed, window, ledger: &self.ledger, kind }
     }

@@ -1,14 +1,14 @@
 //! [`Pass`]: one comparison of a window's registers in their source and target sets, and the writes
 //! that follow from it.
 //!
-//! A register is in sync when the [`Ledger`] has the very operations that both sets show. Only the
+//! A register is in sync when the [`CopyLedger`] has the very operations that both sets show. Only the
 //! window's mover writes at the target, so its own memory is enough to tell (INV-MOVE-3).
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, future::try_join_all, stream};
-use holdfast_register::{Candidate, Verdict, bucket::Window, upload::UploadPhase};
+use holdfast_register::{Candidate, Verdict, bucket::MoveWindow, upload::UploadPhase};
 use holdfast_types::{
     EntryKind, Keyspace, OperationId, RegisterKey, SetIndex, VersionId, codec::Reader,
 };
@@ -23,9 +23,9 @@ use crate::{
 
 use super::{
     Moves,
-    claim::Claim,
+    claim::MoveClaim,
     copy::Copier,
-    subject::{Placed, Subject, bounds_in},
+    subject::{MoveSubject, Placed, bounds_in},
 };
 
 /// Keys that a pass works on at once, as far as the node's throttle allows.
@@ -36,7 +36,7 @@ const FAILED_KEYS_MAX: usize = 31;
 
 /// What a mover knows of its window.
 #[derive(Default)]
-pub(super) struct Ledger {
+pub(super) struct CopyLedger {
     /// By register: the source's operation, and that of its verified copy.
     synced: HashMap<(RegisterKey, VersionId), (Option<OperationId>, OperationId)>,
     /// The names of the uploads that were copied while they were open.
@@ -50,7 +50,7 @@ pub(super) struct Ledger {
     pub(super) outcome: PassOutcome,
 }
 
-impl Ledger {
+impl CopyLedger {
     /// Notes that a pass begins, and returns whether it is the window's first.
     pub(super) const fn begin_pass(&mut self) -> bool {
         !std::mem::replace(&mut self.has_begun, true)
@@ -97,7 +97,7 @@ struct Shown {
 }
 
 /// One register that either set shows.
-struct Pair {
+struct RegisterPair {
     key: RegisterKey,
     version: VersionId,
     source: Option<Shown>,
@@ -109,17 +109,17 @@ struct KeyPairs {
     name: Bytes,
     from: SetIndex,
     to: SetIndex,
-    pairs: Vec<Pair>,
+    pairs: Vec<RegisterPair>,
 }
 
 /// One pass over a window, under one stamp.
 pub(super) struct Pass<'a> {
     pub(super) moves: &'a Moves,
-    pub(super) subject: &'a Subject,
-    pub(super) claim: &'a Claim<'a>,
+    pub(super) subject: &'a MoveSubject,
+    pub(super) claim: &'a MoveClaim<'a>,
     pub(super) placed: &'a Placed,
-    pub(super) window: &'a Window,
-    pub(super) ledger: &'a Mutex<Ledger>,
+    pub(super) window: &'a MoveWindow,
+    pub(super) ledger: &'a Mutex<CopyLedger>,
     pub(super) kind: PassKind,
 }
 
@@ -204,7 +204,8 @@ impl Pass<'_> {
                 let shown_by = |index| (set.index() == index).then(|| shown(&candidate));
                 let (source, target) = (shown_by(from), shown_by(to));
                 if source.is_some() || target.is_some() {
-                    let pairs = vec![Pair { key, version: candidate.version, source, target }];
+                    let pairs =
+                        vec![RegisterPair { key, version: candidate.version, source, target }];
                     found.push(KeyPairs { name, from, to, pairs });
                 }
             }
@@ -245,7 +246,7 @@ impl Pass<'_> {
         key.space != Keyspace::Part || self.ledger.lock().open_uploads.contains(upload)
     }
 
-    fn is_in_sync(&self, pair: &Pair, source: Option<OperationId>) -> bool {
+    fn is_in_sync(&self, pair: &RegisterPair, source: Option<OperationId>) -> bool {
         let synced = self.ledger.lock().synced.get(&(pair.key.clone(), pair.version)).copied();
         pair.target.is_some_and(|target| synced == Some((source, target.operation)))
     }
@@ -254,7 +255,7 @@ impl Pass<'_> {
     async fn sync(
         &self,
         copier: &Copier<'_>,
-        pair: &Pair,
+        pair: &RegisterPair,
         is_wanted: bool,
     ) -> Result<bool, StoreError> {
         let route = copier.source.drives.route(&pair.key)?;
@@ -331,7 +332,7 @@ fn note(
 ) -> Result<(), StoreError> {
     match synced {
         Ok(true) => {
-            let is_live = |pair: &&Pair| {
+            let is_live = |pair: &&RegisterPair| {
                 pair.key.space == Keyspace::Object && pair.source.is_some_and(|it| !it.is_gone)
             };
             outcome.compared += key.pairs.iter().filter(is_live).count() as u64;

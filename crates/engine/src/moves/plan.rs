@@ -8,7 +8,7 @@ use holdfast_types::{BucketStamp, HybridTime, Keyspace};
 
 use crate::{error::StoreError, meta::ListedMeta, set::Set};
 
-use super::{Moves, claim::Claim, subject::bounds_in};
+use super::{Moves, claim::MoveClaim, subject::bounds_in};
 
 /// A window holds about as many bytes as its mover copies in this many seconds.
 const WINDOW_SECONDS: u64 = 20;
@@ -24,7 +24,7 @@ const RISING_RUN_MIN: usize = 32;
 
 /// What one source set may contribute to a window.
 #[derive(Clone, Copy)]
-struct Budget {
+struct WindowBudget {
     /// Registers, whether they move or not: the freeze scans them all.
     registers: usize,
     /// Bytes of the objects that move.
@@ -34,7 +34,7 @@ struct Budget {
 /// The first keys of `range` that fit in one window, and at least one key.
 pub(super) async fn next_window(
     moves: &Moves,
-    claim: &Claim<'_>,
+    claim: &MoveClaim<'_>,
     stamp: BucketStamp,
     range: KeyRange,
     (from, to): (u32, u32),
@@ -48,7 +48,7 @@ pub(super) async fn next_window(
         }
     };
     let registers = moves.sets.seams.knobs.window_registers;
-    let budget = Budget {
+    let budget = WindowBudget {
         registers: (registers / sources.len()).max(registers.min(REGISTERS_MIN)),
         bytes: bytes.div_ceil(sources.len() as u64),
     };
@@ -66,7 +66,7 @@ async fn end_in(
     set: &Set,
     stamp: BucketStamp,
     (range, to): (&KeyRange, u32),
-    mut left: Budget,
+    mut left: WindowBudget,
 ) -> Result<Option<Bytes>, StoreError> {
     let (start, end) = bounds_in(Keyspace::Object, range);
     let mut next = Some(start);

@@ -12,7 +12,7 @@ use crate::{
     set::{Set, registry::PINNED_PREFIX, scan::ScanPosition},
 };
 
-use super::{Moves, subject::Subject};
+use super::{Moves, subject::MoveSubject};
 
 /// Keys that a proof names.
 const NAMED_KEYS_MAX: usize = 20;
@@ -38,9 +38,9 @@ impl Moves {
         let mut proof = Proof { pool: pool as u32, ..Proof::default() };
         for set in &layout.pools[pool].sets {
             let set = self.sets.at(set.index)?;
-            scan(set, &Subject::Registry, home.stamp(), &mut proof).await?;
+            scan(set, &MoveSubject::Registry, home.stamp(), &mut proof).await?;
             for (name, record) in &records {
-                let subject = Subject::Bucket { name: name.clone(), id: record.stamp().id };
+                let subject = MoveSubject::Bucket { name: name.clone(), id: record.stamp().id };
                 scan(set, &subject, record.stamp(), &mut proof).await?;
             }
         }
@@ -77,7 +77,7 @@ fn in_use(pool: usize, why: &str) -> StoreError {
 /// Counts the subject's keys that have a live or unresolved register in `set`.
 async fn scan(
     set: &Set,
-    subject: &Subject,
+    subject: &MoveSubject,
     mut stamp: BucketStamp,
     proof: &mut Proof,
 ) -> Result<(), StoreError> {

@@ -1,4 +1,4 @@
-//! [`Subject`]: what a mover moves. A bucket's keys are placed by maps. The registry is in one set,
+//! [`MoveSubject`]: what a mover moves. A bucket's keys are placed by maps. The registry is in one set,
 //! whose index takes the place of a map.
 
 use bytes::Bytes;
@@ -16,7 +16,7 @@ use crate::{
 use super::Moves;
 
 /// A bucket, or the registry.
-pub(super) enum Subject {
+pub(super) enum MoveSubject {
     Bucket { name: String, id: BucketId },
     Registry,
 }
@@ -27,7 +27,7 @@ pub(super) struct Placed {
     pub(super) ownership: Ownership,
 }
 
-impl Subject {
+impl MoveSubject {
     /// The bucket's name; empty for the registry.
     pub(super) fn name(&self) -> &str {
         match self {

@@ -2,7 +2,7 @@
 
 use std::{cell::Cell, collections::BTreeMap, time::Duration};
 
-use holdfast_placement::Map;
+use holdfast_placement::PoolMap;
 use holdfast_register::bucket::{KeyRange, Ownership};
 use holdfast_types::{
     DriveId, NodeIndex, OperationId, SetIndex,
@@ -373,7 +373,7 @@ async fn a_replaced_drive_is_rebuilt_in_a_pool_that_was_added_later() {
 async fn the_registry_does_not_move_to_a_pool_that_is_being_decommissioned() {
     let pools = Pools::new(4).await;
     pools.move_to([1, 1]).await;
-    let goal = Map { retiring: vec![1], ..Map::new(vec![1, 0]) };
+    let goal = PoolMap { retiring: vec![1], ..PoolMap::new(vec![1, 0]) };
     pools.mover.change_layout(&|now| Ok(now.with_goal(goal.clone()).unwrap())).await.unwrap();
     let refused = pools.gateway.moves.move_registry(SetIndex(1)).await;
     assert!(matches!(refused, Err(StoreError::InvalidArgument { .. })), "{refused:?}");

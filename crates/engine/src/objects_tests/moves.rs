@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use futures::{TryStreamExt, stream};
-use holdfast_placement::{Layout, Map, NodeSpec, Pool};
+use holdfast_placement::{Layout, NodeSpec, Pool, PoolMap};
 use holdfast_types::{NodeIndex, ObjectLock, OperationId, SetIndex};
 use tokio::time::{Instant, sleep};
 
@@ -52,7 +52,7 @@ impl Pools {
                 next.nodes.extend(self.added.0.clone());
                 next.pools.push(self.added.1.clone());
             }
-            Ok(next.with_goal(Map::new(weights.to_vec())).unwrap())
+            Ok(next.with_goal(PoolMap::new(weights.to_vec())).unwrap())
         };
         self.mover.change_layout(&change).await.unwrap();
     }

@@ -8,7 +8,7 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use holdfast_register::{
     Candidate,
-    bucket::{BucketRequest, Ownership, Window},
+    bucket::{BucketRequest, MoveWindow, Ownership},
 };
 use holdfast_types::{
     BucketStamp, EntryKind, Keyspace, RegisterKey, SetIndex, VersionId,
@@ -37,7 +37,7 @@ pub(crate) const FREEZE_POLL: Duration = Duration::from_millis(20);
 
 /// How long a freeze may last before a waiting request ends it: 2 s, and up to 32 s for a window
 /// whose earlier freezes were too short.
-pub(crate) fn freeze_limit(window: &Window) -> Duration {
+pub(crate) fn freeze_limit(window: &MoveWindow) -> Duration {
     Duration::from_secs(2 << window.thaws.min(4))
 }
 

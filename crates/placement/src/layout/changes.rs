@@ -5,7 +5,7 @@ use std::collections::HashSet;
 
 use holdfast_types::{NodeIndex, SetIndex, seam::Random};
 
-use super::{Layout, Map, NodeSpec, Pool, PoolState};
+use super::{Layout, NodeSpec, Pool, PoolMap, PoolState};
 use crate::{
     endpoint::{Endpoint, authority_of},
     error::PlacementError,
@@ -57,7 +57,7 @@ impl Layout {
     ///
     /// # Errors
     /// [`PlacementError`] when the map has no weight, or one for a pool that is not active.
-    pub fn with_goal(&self, map: Map) -> Result<Self, PlacementError> {
+    pub fn with_goal(&self, map: PoolMap) -> Result<Self, PlacementError> {
         let mut next = self.next_generation();
         next.maps.push(map);
         next.checked()

@@ -33,7 +33,7 @@ impl fmt::Display for MapId {
 /// The weights of the pools. A map never changes once it is in the layout.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Map {
+pub struct PoolMap {
     /// By pool. Pools that were added after this map have none.
     pub weights: Vec<u64>,
     /// The command that created it.
@@ -77,7 +77,7 @@ impl MapReason {
     }
 }
 
-impl Map {
+impl PoolMap {
     /// A map that only sets weights.
     #[must_use]
     pub fn new(weights: Vec<u64>) -> Self {
@@ -107,15 +107,15 @@ impl Layout {
 
     /// The newest map.
     #[must_use]
-    pub fn goal_map(&self) -> Map {
+    pub fn goal_map(&self) -> PoolMap {
         self.map(self.goal()).expect("the goal is one of the maps")
     }
 
     /// A map with a weight for every pool; `None` if this layout is older than the map.
     #[must_use]
-    pub fn map(&self, id: MapId) -> Option<Map> {
+    pub fn map(&self, id: MapId) -> Option<PoolMap> {
         let mut map = match id {
-            MapId::FIRST => Map::new(self.pools.iter().map(|pool| pool.weight).collect()),
+            MapId::FIRST => PoolMap::new(self.pools.iter().map(|pool| pool.weight).collect()),
             _ => self.later_map(id)?.clone(),
         };
         map.weights.resize(self.pools.len(), 0);
@@ -174,7 +174,7 @@ impl Layout {
         Some(&sets[hash.set(pool as u16, sets.len())])
     }
 
-    fn later_map(&self, id: MapId) -> Option<&Map> {
+    fn later_map(&self, id: MapId) -> Option<&PoolMap> {
         self.maps.get((id.0 as usize).checked_sub(2)?)
     }
 }

@@ -66,7 +66,7 @@ pub enum WindowState {
 
 /// The range that is being moved. It concerns only keys whose set differs between its two maps.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Window {
+pub struct MoveWindow {
     /// The keys.
     pub range: KeyRange,
     /// The map that placed them when the window was opened.
@@ -87,7 +87,7 @@ pub struct Ownership {
     /// The first key of each range and its map. The first range starts at the empty key, and
     /// neighbours have different maps.
     ranges: Vec<(Bytes, u32)>,
-    window: Option<Window>,
+    window: Option<MoveWindow>,
 }
 
 impl Ownership {
@@ -116,13 +116,13 @@ impl Ownership {
 
     /// The range that is being moved.
     #[must_use]
-    pub const fn window(&self) -> Option<&Window> {
+    pub const fn window(&self) -> Option<&MoveWindow> {
         self.window.as_ref()
     }
 
     /// The window, if requests for its keys must wait.
     #[must_use]
-    pub fn frozen_window(&self) -> Option<&Window> {
+    pub fn frozen_window(&self) -> Option<&MoveWindow> {
         self.window().filter(|window| window.state == WindowState::Frozen)
     }
 
@@ -157,7 +157,7 @@ impl Ownership {
             return None;
         }
         let from = self.ranges[at].1;
-        let window = Window { range, from, to, state: WindowState::Copying, mover, thaws: 0 };
+        let window = MoveWindow { range, from, to, state: WindowState::Copying, mover, thaws: 0 };
         Some(Self { ranges: self.ranges.clone(), window: Some(window) })
     }
 
@@ -285,7 +285,7 @@ impl Ownership {
     }
 }
 
-fn read_window(input: &mut Reader<'_>) -> Result<Window, CodecError> {
+fn read_window(input: &mut Reader<'_>) -> Result<MoveWindow, CodecError> {
     let state = match input.u8()? {
         1 => WindowState::Copying,
         2 => WindowState::Frozen,
@@ -298,7 +298,7 @@ fn read_window(input: &mut Reader<'_>) -> Result<Window, CodecError> {
     if !range.contains(&range.start) {
         return Err(CodecError::Unknown("window range"));
     }
-    Ok(Window {
+    Ok(MoveWindow {
         range,
         state,
         from: input.narrow()?,

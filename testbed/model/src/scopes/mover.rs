@@ -6,7 +6,7 @@
 
 use holdfast_register::{
     Candidate, KeyState,
-    bucket::{Ownership, Window, WindowState},
+    bucket::{MoveWindow, Ownership, WindowState},
 };
 use holdfast_types::{BucketEpoch, BucketId, BucketPhase, BucketStamp, OperationId, VersionId};
 
@@ -123,7 +123,7 @@ impl Mover {
     }
 
     fn is_handing_over_blindly(&self, compared: &MoveRecord, now: &MoveRecord) -> bool {
-        let is_own = |window: &Window| window.mover == self.id;
+        let is_own = |window: &MoveWindow| window.mover == self.id;
         self.of.has(Bug::HandOverAnyEpoch)
             && compared.ownership.frozen_window().is_some_and(is_own)
             && now.ownership.window().is_some_and(is_own)
@@ -179,7 +179,7 @@ impl Mover {
     }
 
     /// Brings the target's register up to the source's (INV-MOVE-3).
-    async fn copy(&mut self, window: &Window, epoch: u64) -> Result<(), Fail> {
+    async fn copy(&mut self, window: &MoveWindow, epoch: u64) -> Result<(), Fail> {
         let target = register(set_in(window.to), epoch);
         let source = self.of.read(register(set_in(window.from), epoch)).await?;
         let shown = self.of.read(target).await?;
