@@ -60,7 +60,7 @@ use crate::{
     failure::FatalError,
     faults::Faults,
     observe::{container, systemd::notify},
-    pools::PoolManager,
+    pools::{PoolManager, upkeep::PoolUpkeep},
     reconciler::{Reconciler, history::History},
     server::{
         console::ConsoleListener, listener, node_admin::NodeAdmin, router::RequestRouter, tls,
@@ -290,7 +290,10 @@ impl Process {
             members,
             engine,
             level,
-            background: [tokio::spawn(reconciler.run()), tokio::spawn(manager.run())],
+            background: [
+                tokio::spawn(reconciler.run()),
+                tokio::spawn(PoolUpkeep { manager }.run()),
+            ],
             asking: startup.folders.asking(),
         })
     }
@@ -429,7 +432,7 @@ impl Process {
         let manager = self.pool_manager(&engine, &members, &[], None);
         self.open_s3(&router, &engine, engine.clone(), &level, None, &sizes, &manager);
         let following = tokio::spawn(incarnations::follow(engine.clone(), others));
-        let background = [following, tokio::spawn(manager.run())];
+        let background = [following, tokio::spawn(PoolUpkeep { manager }.run())];
         let (drives, asking) = (None, Vec::new());
         Ok(Running {
             router,

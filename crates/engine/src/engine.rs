@@ -11,7 +11,7 @@ use holdfast_types::{
 
 use crate::{
     body::{admission::Admission, cache::ReadCacheStats},
-    bucket::Buckets,
+    bucket::{Buckets, cleanup},
     error::StoreError,
     keys::KeyRing,
     knobs::Knobs,
@@ -24,7 +24,7 @@ use crate::{
         workers::Workers,
     },
     seams::{Connect, NodeTable, Seams},
-    set::{layout::LayoutChange, membership::Membership, sets::Sets},
+    set::{documents::LayoutChange, membership::Membership, sets::Sets},
 };
 
 /// What an engine is made of.
@@ -115,7 +115,7 @@ impl Engine {
         if let Some(node) = local.filter(|_| knobs.background) {
             workers.start(node);
             rebuilds.start(node);
-            buckets.start(node);
+            cleanup::start(&buckets, node);
             uploads.start(node);
         }
         let scrubs = Scrubs::new(sets.clone());

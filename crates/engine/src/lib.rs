@@ -76,4 +76,4 @@ pub use meta::ObjectMeta;
 pub use moves::Moves;
 pub use object_store::ObjectStore;
 pub use seams::Connect;
-pub use set::{layout::LayoutChange, membership::Holdings};
+pub use set::{documents::LayoutChange, membership::Holdings};

@@ -20,6 +20,7 @@ mod check;
 mod maps;
 mod membership;
 
+use check::check_layout;
 pub use maps::{MapId, MapReason, PoolMap};
 
 /// What the document says it is.
@@ -199,7 +200,7 @@ impl Layout {
             let sets = layout.plan_next_sets(spec, local_url, random)?;
             layout.pools.push(Pool::new(spec.endpoints.len() as u64, sets));
         }
-        layout.check()?;
+        check_layout(&layout)?;
         Ok(layout)
     }
 
@@ -291,7 +292,7 @@ impl Layout {
         if document.version != document.layout.version() {
             return Err(syntax(format!("its fields are not those of version {}", head.version)));
         }
-        document.layout.check()?;
+        check_layout(&document.layout)?;
         Ok(document.layout)
     }
 

@@ -31,7 +31,7 @@ impl MovableNode {
     }
 
     /// Sends all further requests through `remote`.
-    pub fn switch_to(&self, remote: Arc<RemoteNode>) {
+    pub(crate) fn switch_to(&self, remote: Arc<RemoteNode>) {
         let last = self.last();
         if !Arc::ptr_eq(&last.remote, &remote) {
             tracing::info!("node {} moved to {}", last.remote.name(), remote.name());

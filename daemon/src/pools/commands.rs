@@ -9,12 +9,13 @@ use holdfast_placement::{
 use holdfast_types::{
     ClusterLevel,
     amount::show_bytes,
+    moves::PoolProof,
     view::{PoolPlanView, PoolsView},
 };
 
 use super::{
     PoolManager, invalid, refused,
-    view::{is_in_progress, plan_view},
+    view::{describe, is_in_progress, plan_view},
 };
 
 /// A rebalance that changes no pool's share by this much is not worth scanning all buckets.
@@ -23,7 +24,7 @@ const SHARE_CHANGE_MIN: f64 = 0.001;
 #[async_trait]
 impl PoolControl for PoolManager {
     async fn view(&self) -> PoolsView {
-        self.describe().await
+        describe(self).await
     }
 
     async fn command(
@@ -128,6 +129,20 @@ impl PoolManager {
         }
         let summary = format!("pool {pool} is not added; wipe its drives before adding it again");
         Ok(PoolPlanView { summary, has_effect: true, ..PoolPlanView::default() })
+    }
+
+    /// Retires a pool, unless a command has changed the layout since `layout` was read.
+    pub(super) async fn retire(
+        &self,
+        layout: &Layout,
+        pool: usize,
+        proof: &PoolProof,
+    ) -> Result<(), StoreError> {
+        let mut next = layout.with_retired(pool).map_err(invalid)?;
+        next.pools[pool].compared_versions = proof.versions_compared;
+        self.store(layout, &next).await?;
+        tracing::info!(pool, "the pool is retired; its nodes may be switched off");
+        Ok(())
     }
 
     /// Retires an emptied pool despite the keys that its scan finds.

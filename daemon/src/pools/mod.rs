@@ -12,7 +12,7 @@
 
 mod adding;
 mod commands;
-mod upkeep;
+pub(crate) mod upkeep;
 pub(crate) mod view;
 
 use std::{fmt::Display, sync::Arc};

@@ -10,7 +10,7 @@ use holdfast_placement::{Layout, NamedVolumes, PoolChange, PoolSpec, needs_rebal
 use holdfast_types::{ClusterLevel, SetIndex, moves::PoolProof};
 
 use super::{
-    PoolManager, invalid, refused,
+    PoolManager, refused,
     view::{has_moved, pools_to_retire},
 };
 use crate::cluster::{
@@ -23,17 +23,24 @@ const ROUND: Duration = Duration::from_secs(2);
 /// Work that is costly or not urgent is done in one of this many rounds.
 const SLOW_ROUNDS: u64 = 15;
 
-impl PoolManager {
+/// The background work of one process.
+pub(crate) struct PoolUpkeep {
+    pub manager: Arc<PoolManager>,
+}
+
+impl PoolUpkeep {
     /// Runs until it is dropped.
-    pub async fn run(self: Arc<Self>) {
+    pub async fn run(self) {
         tokio::join!(self.follow_nodes(), self.follow_layout(), self.finish_commands());
     }
 
     /// Keeps the links and the list of other nodes in line with the layout.
     async fn follow_nodes(&self) {
-        let mut changes = self.engine.membership.changes();
+        let mut changes = self.manager.engine.membership.changes();
         loop {
-            self.nodes.follow(&self.layout(), &self.engine.membership.nodes_of_sets());
+            self.manager
+                .nodes
+                .follow(&self.manager.layout(), &self.manager.engine.membership.nodes_of_sets());
             let _ = tokio::time::timeout(ROUND, changes.changed()).await;
         }
     }
@@ -43,17 +50,18 @@ impl PoolManager {
     async fn follow_layout(&self) {
         let mut has_announced = false;
         loop {
-            let known = self.layout();
-            if self.level_mark.get() >= ClusterLevel::POOLS || known.needs_pool_level() {
-                let is_read = self.engine.read_layout().await.is_ok();
-                if !is_read || self.nodes.others.now().iter().any(|peer| !peer.is_up()) {
+            let known = self.manager.layout();
+            if self.manager.level_mark.get() >= ClusterLevel::POOLS || known.needs_pool_level() {
+                let is_read = self.manager.engine.read_layout().await.is_ok();
+                if !is_read || self.manager.nodes.others.now().iter().any(|peer| !peer.is_up()) {
                     self.learn_from_peers().await;
                 }
                 // Nodes whose volumes do not have this node's new address find it in the register.
-                let has_moved = self.nodes.me().is_some_and(|me| known.nodes[me.get()].epoch > 0);
+                let has_moved =
+                    self.manager.nodes.me().is_some_and(|me| known.nodes[me.get()].epoch > 0);
                 if is_read && has_moved && !has_announced {
                     let unchanged = |now: &Layout| Ok(now.clone());
-                    has_announced = self.engine.change_layout(&unchanged).await.is_ok();
+                    has_announced = self.manager.engine.change_layout(&unchanged).await.is_ok();
                 }
             }
             tokio::time::sleep(ROUND).await;
@@ -62,13 +70,15 @@ impl PoolManager {
 
     async fn learn_from_peers(&self) {
         let peers: Vec<_> =
-            self.nodes.peers.connected().into_iter().map(StartupNode::Peer).collect();
+            self.manager.nodes.peers.connected().into_iter().map(StartupNode::Peer).collect();
         let surveys = join_all(peers.iter().map(|peer| peer.survey())).await;
-        self.engine.adopt_layout(&with_news(LayoutDocument::of(self.layout()), &surveys).layout);
+        self.manager
+            .engine
+            .adopt_layout(&with_news(LayoutDocument::of(self.manager.layout()), &surveys).layout);
     }
 
     async fn finish_commands(&self) {
-        let mut changes = self.engine.membership.changes();
+        let mut changes = self.manager.engine.membership.changes();
         for round in 1_u64.. {
             let _ = tokio::time::timeout(ROUND, changes.changed()).await;
             let outcome = self.take_next_step(round.is_multiple_of(SLOW_ROUNDS)).await;
@@ -76,7 +86,7 @@ impl PoolManager {
                 StoreError::InvalidRequest { message } => message,
                 other => other.to_string(),
             });
-            let mut logged = self.obstacle.lock();
+            let mut logged = self.manager.obstacle.lock();
             if let Some(why) = obstacle.as_ref().filter(|_| *logged != obstacle) {
                 tracing::warn!("pool management is waiting: {why}");
             }
@@ -85,10 +95,10 @@ impl PoolManager {
     }
 
     async fn take_next_step(&self, is_slow_round: bool) -> Result<(), StoreError> {
-        let known = self.layout();
+        let known = self.manager.layout();
         let Some(rank) = self.rank(&known) else { return Ok(()) };
         if let Some(spec) = self.appended_pool(&known).filter(|_| known.adding().is_none()) {
-            let added = self.add_appended(&spec).await;
+            let added = self.manager.add_appended(&spec).await;
             // A pool that cannot be added must not keep another from retiring.
             return self.finish_command(&known, rank, is_slow_round).await.and(added);
         }
@@ -106,13 +116,13 @@ impl PoolManager {
             return Ok(());
         }
         if known.adding().is_some() || !pools_to_retire(known).is_empty() {
-            let layout = self.read_layout().await?;
+            let layout = self.manager.read_layout().await?;
             return match layout.adding() {
-                Some(pool) => self.continue_adding(&layout, pool).await,
+                Some(pool) => self.manager.continue_adding(&layout, pool).await,
                 None => self.retire_emptied(&layout, is_slow_round).await,
             };
         }
-        let may_rebalance = self.engine.level() >= ClusterLevel::POOLS;
+        let may_rebalance = self.manager.engine.level() >= ClusterLevel::POOLS;
         if is_slow_round && may_rebalance && known.unretired_pools().count() > 1 {
             self.rebalance_if_needed(known).await?;
         }
@@ -121,27 +131,27 @@ impl PoolManager {
 
     /// How many connected nodes of active pools come before this one; `None` if it is not one.
     fn rank(&self, layout: &Layout) -> Option<usize> {
-        let me = self.nodes.me()?;
+        let me = self.manager.nodes.me()?;
         let slots = layout.active_sets().flat_map(|set| &set.drives);
         let nodes: BTreeSet<_> = slots.map(|slot| slot.node).collect();
-        nodes.into_iter().filter(|node| self.nodes.is_up(*node)).position(|node| node == me)
+        nodes.into_iter().filter(|node| self.manager.nodes.is_up(*node)).position(|node| node == me)
     }
 
     /// The first pool of this node's volumes that the layout does not have.
     fn appended_pool(&self, layout: &Layout) -> Option<PoolSpec> {
-        NamedVolumes::compare(&self.volumes, layout).ok()?.new_pools.into_iter().next()
+        NamedVolumes::compare(&self.manager.volumes, layout).ok()?.new_pools.into_iter().next()
     }
 
     /// Once all buckets have moved, moves the registry, and retires a pool that proves to be empty.
     async fn retire_emptied(&self, layout: &Layout, may_rescan: bool) -> Result<(), StoreError> {
         let retiring = pools_to_retire(layout);
-        let status = self.engine.moves.status().await?;
+        let status = self.manager.engine.moves.status().await?;
         if retiring.is_empty() || status.paused || !has_moved(layout, &status) {
             return Ok(());
         }
         let to = registry_goal(layout, &retiring);
         // This also undoes a move of the registry that was interrupted and then cancelled.
-        self.engine.moves.move_registry(to).await?;
+        self.manager.engine.moves.move_registry(to).await?;
         if to != layout.registry {
             tracing::info!(from = %layout.registry, %to, "moved the registry to another set");
             return Ok(());
@@ -149,38 +159,24 @@ impl PoolManager {
         for pool in retiring {
             let has_failed = |proof: &PoolProof| usize::from(proof.pool) == pool && proof.left > 0;
             if may_rescan || !status.proofs.iter().any(has_failed) {
-                let proof = self.engine.moves.prove_empty(pool).await?;
+                let proof = self.manager.engine.moves.prove_empty(pool).await?;
                 if proof.left == 0 {
-                    return self.retire(layout, pool, &proof).await;
+                    return self.manager.retire(layout, pool, &proof).await;
                 }
             }
         }
         Ok(())
     }
 
-    /// Retires a pool, unless a command has changed the layout since `layout` was read.
-    pub(super) async fn retire(
-        &self,
-        layout: &Layout,
-        pool: usize,
-        proof: &PoolProof,
-    ) -> Result<(), StoreError> {
-        let mut next = layout.with_retired(pool).map_err(invalid)?;
-        next.pools[pool].compared_versions = proof.versions_compared;
-        self.store(layout, &next).await?;
-        tracing::info!(pool, "the pool is retired; its nodes may be switched off");
-        Ok(())
-    }
-
     async fn rebalance_if_needed(&self, layout: &Layout) -> Result<(), StoreError> {
-        if !needs_rebalance(layout, &self.spaces(layout).await)
-            || !has_moved(layout, &self.engine.moves.status().await?)
+        if !needs_rebalance(layout, &self.manager.spaces(layout).await)
+            || !has_moved(layout, &self.manager.engine.moves.status().await?)
         {
             return Ok(());
         }
         // Even pools are better than one full pool, also when all end up above the usual limit.
         let options = CommandOptions { dry_run: false, force: true };
-        let started = self.reweigh(layout, &PoolChange::Rebalance, options).await;
+        let started = self.manager.reweigh(layout, &PoolChange::Rebalance, options).await;
         started.map(drop).map_err(|error| refused(format!("cannot rebalance: {error}")))
     }
 }

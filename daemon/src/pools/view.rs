@@ -14,57 +14,55 @@ use super::PoolManager;
 /// The view waits this long for the registry's set, and then shows what this node knows.
 const READ_TIMEOUT: Duration = Duration::from_secs(4);
 
-impl PoolManager {
-    /// The pools, the move, and everything that delays it.
-    pub(super) async fn describe(&self) -> PoolsView {
-        let (cluster, status) = tokio::join!(self.engine.overview.cluster(), self.move_status());
-        let layout = self.layout();
-        let mut obstacles: Vec<String> = self.obstacle.lock().iter().cloned().collect();
-        let progress = status.unwrap_or_else(|why| {
-            obstacles.push(format!("cannot read the move's status: {why}"));
-            MoveStatus::default()
-        });
-        let in_progress = is_in_progress(&layout, &progress);
-        if let Some(pool) = layout.adding()
-            && let Some(closed) = self.closed_drives(&layout, pool).await
-        {
-            obstacles.push(format!("pool {pool} waits for its drives to open: {closed}"));
-        }
-        if in_progress {
-            obstacles.extend(move_obstacles(&layout, &progress));
-        }
-        let goal = layout.goal_map();
-        let command = match layout.goal() {
-            _ if layout.adding().is_some() => "add",
-            MapId::FIRST => "",
-            _ => goal.reason.name(),
-        };
-        let bytes_left = goal.planned_bytes.saturating_sub(progress.bytes_moved);
-        let seconds_left = bytes_left.checked_div(progress.bytes_per_second);
-        let pool = |index| pool_status(&layout, index, &cluster, &self.volumes, in_progress);
-        PoolsView {
-            pools: (0..layout.pools.len()).map(pool).collect(),
-            command: command.to_owned(),
-            in_progress,
-            planned_bytes: if layout.adding().is_some() { 0 } else { goal.planned_bytes },
-            seconds_left: seconds_left.filter(|_| in_progress && !progress.paused),
-            progress,
-            obstacles,
-        }
+/// The pools, the move, and everything that delays it.
+pub(super) async fn describe(manager: &PoolManager) -> PoolsView {
+    let (cluster, status) = tokio::join!(manager.engine.overview.cluster(), move_status(manager));
+    let layout = manager.layout();
+    let mut obstacles: Vec<String> = manager.obstacle.lock().iter().cloned().collect();
+    let progress = status.unwrap_or_else(|why| {
+        obstacles.push(format!("cannot read the move's status: {why}"));
+        MoveStatus::default()
+    });
+    let in_progress = is_in_progress(&layout, &progress);
+    if let Some(pool) = layout.adding()
+        && let Some(closed) = manager.closed_drives(&layout, pool).await
+    {
+        obstacles.push(format!("pool {pool} waits for its drives to open: {closed}"));
     }
+    if in_progress {
+        obstacles.extend(move_obstacles(&layout, &progress));
+    }
+    let goal = layout.goal_map();
+    let command = match layout.goal() {
+        _ if layout.adding().is_some() => "add",
+        MapId::FIRST => "",
+        _ => goal.reason.name(),
+    };
+    let bytes_left = goal.planned_bytes.saturating_sub(progress.bytes_moved);
+    let seconds_left = bytes_left.checked_div(progress.bytes_per_second);
+    let pool = |index| pool_status(&layout, index, &cluster, &manager.volumes, in_progress);
+    PoolsView {
+        pools: (0..layout.pools.len()).map(pool).collect(),
+        command: command.to_owned(),
+        in_progress,
+        planned_bytes: if layout.adding().is_some() { 0 } else { goal.planned_bytes },
+        seconds_left: seconds_left.filter(|_| in_progress && !progress.paused),
+        progress,
+        obstacles,
+    }
+}
 
-    /// Reads the layout first, so that the view includes a command that another node just took.
-    async fn move_status(&self) -> Result<MoveStatus, String> {
-        if self.level_mark.get() < ClusterLevel::POOLS {
-            return Ok(MoveStatus::default());
-        }
-        let read = async {
-            self.engine.read_layout().await?;
-            self.engine.moves.status().await
-        };
-        let status = tokio::time::timeout(READ_TIMEOUT, read).await;
-        status.map_err(|_| "no response".to_owned())?.map_err(|error| error.to_string())
+/// Reads the layout first, so that the view includes a command that another node just took.
+async fn move_status(manager: &PoolManager) -> Result<MoveStatus, String> {
+    if manager.level_mark.get() < ClusterLevel::POOLS {
+        return Ok(MoveStatus::default());
     }
+    let read = async {
+        manager.engine.read_layout().await?;
+        manager.engine.moves.status().await
+    };
+    let status = tokio::time::timeout(READ_TIMEOUT, read).await;
+    status.map_err(|_| "no response".to_owned())?.map_err(|error| error.to_string())
 }
 
 /// Whether every bucket is placed by the layout's newest map.

@@ -28,83 +28,81 @@ use super::Buckets;
 /// Buckets asked for in one listing.
 const PAGE: usize = 1_000;
 
-impl Buckets {
-    /// Tells this node's drives, now and then, which buckets are gone.
-    pub(crate) fn start(self: &Arc<Self>, node: NodeIndex) {
-        let every = self.sets.seams.knobs.buckets_every;
-        let buckets = Arc::downgrade(self);
-        task::detach(async move {
-            loop {
-                tokio::time::sleep(every).await;
-                let Some(buckets) = buckets.upgrade() else { return };
-                if let Err(error) = buckets.clean_up(node).await {
-                    tracing::info!(%error, "cleanup of deleted buckets is deferred");
-                }
+/// Tells this node's drives, now and then, which buckets are gone.
+pub(crate) fn start(buckets: &Arc<Buckets>, node: NodeIndex) {
+    let every = buckets.sets.seams.knobs.buckets_every;
+    let buckets = Arc::downgrade(buckets);
+    task::detach(async move {
+        loop {
+            tokio::time::sleep(every).await;
+            let Some(buckets) = buckets.upgrade() else { return };
+            if let Err(error) = clean_up(&buckets, node).await {
+                tracing::info!(%error, "cleanup of deleted buckets is deferred");
             }
-        });
-    }
+        }
+    });
+}
 
-    /// Tells the drives of `node` which of the buckets that they hold something of are gone: a drive
-    /// that was away when a bucket was deleted erases what it holds of it (INV-BUCKET-4).
-    ///
-    /// The registry had a bucket before any drive heard of it, under a name that never changes, and has
-    /// no incarnation twice. So an id that drives know, and that a scan of the registry begun after they
-    /// were asked does not show, is not coming back.
-    ///
-    /// # Errors
-    /// [`StoreError`] when the registry's set cannot answer.
-    pub(crate) async fn clean_up(&self, node: NodeIndex) -> Result<(), StoreError> {
-        let mut known: BTreeMap<BucketId, Vec<(SetIndex, usize)>> = BTreeMap::new();
-        for set in self.sets.all() {
-            let members = set.drives.members.now();
-            let slots = &members.slots;
-            for slot in (0..slots.len()).filter(|slot| slots[*slot].node == node) {
-                for bucket in known_buckets(&set.drives, slot).await {
-                    known.entry(bucket).or_default().push((set.index(), slot));
-                }
+/// Tells the drives of `node` which of the buckets that they hold something of are gone: a drive
+/// that was away when a bucket was deleted erases what it holds of it (INV-BUCKET-4).
+///
+/// The registry had a bucket before any drive heard of it, under a name that never changes, and has
+/// no incarnation twice. So an id that drives know, and that a scan of the registry begun after they
+/// were asked does not show, is not coming back.
+///
+/// # Errors
+/// [`StoreError`] when the registry's set cannot answer.
+pub(crate) async fn clean_up(buckets: &Buckets, node: NodeIndex) -> Result<(), StoreError> {
+    let mut known: BTreeMap<BucketId, Vec<(SetIndex, usize)>> = BTreeMap::new();
+    for set in buckets.sets.all() {
+        let members = set.drives.members.now();
+        let slots = &members.slots;
+        for slot in (0..slots.len()).filter(|slot| slots[*slot].node == node) {
+            for bucket in known_buckets(&set.drives, slot).await {
+                known.entry(bucket).or_default().push((set.index(), slot));
             }
         }
-        // Drives know a stamp of the registry once it has moved.
-        known.remove(&BucketId::NIL);
-        if known.is_empty() {
-            return Ok(());
-        }
-        let registered = self.registered_buckets().await?;
-        known.retain(|bucket, _| !registered.contains(bucket));
-        for (bucket, places) in known {
-            self.erase_gone(bucket, places).await;
-        }
-        Ok(())
     }
+    // Drives know a stamp of the registry once it has moved.
+    known.remove(&BucketId::NIL);
+    if known.is_empty() {
+        return Ok(());
+    }
+    let registered = registered_buckets(buckets).await?;
+    known.retain(|bucket, _| !registered.contains(bucket));
+    for (bucket, places) in known {
+        erase_gone(buckets, bucket, places).await;
+    }
+    Ok(())
+}
 
-    async fn erase_gone(&self, bucket: BucketId, places: Vec<(SetIndex, usize)>) {
-        for (index, slot) in places {
-            let drives = &self.sets.every()[index.get()].drives;
-            if !is_reported(drives, bucket).await {
-                tracing::info!(%bucket, "bucket is unknown to the registry, and was not deleted");
-                return;
-            }
-            tracing::info!(%bucket, drive = %drives.place(slot), "notified a drive of a bucket \
-                 deletion");
-            let gone = DriveRequest::InstallBucket(drives.scope(BucketStamp::gone(bucket)));
-            // What fails is told again by the next sweep.
-            drives.ask_slots(vec![(slot, gone)]).await;
+async fn erase_gone(buckets: &Buckets, bucket: BucketId, places: Vec<(SetIndex, usize)>) {
+    for (index, slot) in places {
+        let drives = &buckets.sets.every()[index.get()].drives;
+        if !is_reported(drives, bucket).await {
+            tracing::info!(%bucket, "bucket is unknown to the registry, and was not deleted");
+            return;
         }
+        tracing::info!(%bucket, drive = %drives.place(slot), "notified a drive of a bucket \
+             deletion");
+        let gone = DriveRequest::InstallBucket(drives.scope(BucketStamp::gone(bucket)));
+        // What fails is told again by the next sweep.
+        drives.ask_slots(vec![(slot, gone)]).await;
     }
+}
 
-    /// The incarnations that the registry knows, in whatever phase. Overdue deletions and creations are
-    /// completed.
-    async fn registered_buckets(&self) -> Result<BTreeSet<BucketId>, StoreError> {
-        let mut buckets = BTreeSet::new();
-        for (name, record) in self.records().await? {
-            buckets.insert(record.stamp().id);
-            let under_way = record.phase() != BucketPhase::Live;
-            if under_way && record.registration().is_overdue(self.sets.now_micros()) {
-                self.settled(&name).await?;
-            }
+/// The incarnations that the registry knows, in whatever phase. Overdue deletions and creations are
+/// completed.
+async fn registered_buckets(buckets: &Buckets) -> Result<BTreeSet<BucketId>, StoreError> {
+    let mut ids = BTreeSet::new();
+    for (name, record) in buckets.records().await? {
+        ids.insert(record.stamp().id);
+        let under_way = record.phase() != BucketPhase::Live;
+        if under_way && record.registration().is_overdue(buckets.sets.now_micros()) {
+            buckets.settled(&name).await?;
         }
-        Ok(buckets)
     }
+    Ok(ids)
 }
 
 /// Buckets that one drive does not know to be deleted; none when it does not answer.

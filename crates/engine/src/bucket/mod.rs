@@ -10,7 +10,7 @@
 //! | `progress` | the document of a move between pools |
 //! | `cleanup` | telling drives that were away of deletions |
 
-mod cleanup;
+pub(crate) mod cleanup;
 pub(crate) mod life;
 pub(crate) mod progress;
 mod quota;

@@ -139,43 +139,43 @@ impl Progress {
     }
 }
 
-impl Buckets {
-    /// The document, by a linearizable read.
-    pub(crate) async fn progress(&self) -> Result<Progress, StoreError> {
-        Progress::of(self.sets.read_registry(&RegisterKey::document(DOCUMENT)).await?.as_ref())
-    }
+/// The document, by a linearizable read.
+pub(crate) async fn read_progress(buckets: &Buckets) -> Result<Progress, StoreError> {
+    Progress::of(buckets.sets.read_registry(&RegisterKey::document(DOCUMENT)).await?.as_ref())
+}
 
-    /// Changes the document, and returns the result. `edit` may be called several times.
-    pub(crate) async fn edit_progress(
-        &self,
-        edit: impl Fn(&mut Progress) + Send + Sync,
-    ) -> Result<Progress, StoreError> {
-        let decide = |current: Option<&Candidate>| {
-            let stored = Progress::of(current)?;
-            let mut next = stored.clone();
-            edit(&mut next);
-            if next == stored {
-                return Ok(DraftDecision::Keep(next));
-            }
-            let draft = Draft::record(self.sets.draw_operation(), next.encode_to_vec().into());
-            Ok(DraftDecision::Write(draft, next))
-        };
-        self.sets.update_registry(&RegisterKey::document(DOCUMENT), decide).await
-    }
-
-    /// The ranges that are being moved, by bucket. The registry's is under the nil id.
-    pub(crate) async fn open_windows(&self) -> Result<BTreeMap<BucketId, KeyRange>, StoreError> {
-        let mut windows = BTreeMap::new();
-        for lease in self.progress().await?.leases {
-            let (id, ownership) = match lease.bucket.as_str() {
-                "" => (BucketId::NIL, self.sets.find_registry().await?.ownership),
-                name => match self.record(name).await? {
-                    Some(record) => (record.stamp().id, record.ownership()),
-                    None => continue,
-                },
-            };
-            windows.extend(ownership.window().map(|window| (id, window.range.clone())));
+/// Changes the document, and returns the result. `edit` may be called several times.
+pub(crate) async fn edit_progress(
+    buckets: &Buckets,
+    edit: impl Fn(&mut Progress) + Send + Sync,
+) -> Result<Progress, StoreError> {
+    let decide = |current: Option<&Candidate>| {
+        let stored = Progress::of(current)?;
+        let mut next = stored.clone();
+        edit(&mut next);
+        if next == stored {
+            return Ok(DraftDecision::Keep(next));
         }
-        Ok(windows)
+        let draft = Draft::record(buckets.sets.draw_operation(), next.encode_to_vec().into());
+        Ok(DraftDecision::Write(draft, next))
+    };
+    buckets.sets.update_registry(&RegisterKey::document(DOCUMENT), decide).await
+}
+
+/// The ranges that are being moved, by bucket. The registry's is under the nil id.
+pub(crate) async fn open_windows(
+    buckets: &Buckets,
+) -> Result<BTreeMap<BucketId, KeyRange>, StoreError> {
+    let mut windows = BTreeMap::new();
+    for lease in read_progress(buckets).await?.leases {
+        let (id, ownership) = match lease.bucket.as_str() {
+            "" => (BucketId::NIL, buckets.sets.find_registry().await?.ownership),
+            name => match buckets.record(name).await? {
+                Some(record) => (record.stamp().id, record.ownership()),
+                None => continue,
+            },
+        };
+        windows.extend(ownership.window().map(|window| (id, window.range.clone())));
     }
+    Ok(windows)
 }

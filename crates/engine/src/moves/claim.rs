@@ -7,7 +7,7 @@ use holdfast_types::limits;
 use parking_lot::Mutex;
 
 use crate::{
-    bucket::progress::{Blocker, MoveCounts, MoverLease, Progress},
+    bucket::progress::{Blocker, MoveCounts, MoverLease, Progress, edit_progress},
     error::StoreError,
 };
 
@@ -109,7 +109,7 @@ impl<'a> MoveClaim<'a> {
                 progress.leases.push(lease.clone());
             }
         };
-        let progress = moves.buckets.edit_progress(take).await?;
+        let progress = edit_progress(&moves.buckets, take).await?;
         Ok(claim.learn(&progress).is_ok().then_some(claim))
     }
 
@@ -138,7 +138,7 @@ impl<'a> MoveClaim<'a> {
         let _turn = self.renewing.lock().await;
         let until_micros = self.moves.sets.now_micros() + LEASE_MICROS;
         let renew = |progress: &mut Progress| self.report(progress, until_micros);
-        self.learn(&self.moves.buckets.edit_progress(renew).await?)
+        self.learn(&edit_progress(&self.moves.buckets, renew).await?)
     }
 
     /// Ends the lease. After an `error` a window may be open, so the lease stays in the document
@@ -151,7 +151,7 @@ impl<'a> MoveClaim<'a> {
             self.report(progress, 0);
             progress.leases.retain(|lease| lease.mover != self.mover || error.is_some());
         };
-        self.moves.buckets.edit_progress(release).await.map(drop)
+        edit_progress(&self.moves.buckets, release).await.map(drop)
     }
 
     fn report(&self, progress: &mut Progress, until_micros: u64) {

@@ -42,7 +42,7 @@ use tokio::sync::{Mutex, Semaphore};
 use crate::{
     bucket::{
         Buckets,
-        progress::{Blocker, MoverLease, Progress},
+        progress::{Blocker, MoverLease, Progress, edit_progress, read_progress},
     },
     error::StoreError,
     multipart::Uploads,
@@ -140,7 +140,7 @@ impl Moves {
                     progress.leases.retain(|it| it.bucket.is_empty() || it.until_micros > now);
                 }
             };
-            return self.buckets.edit_progress(finish).await.map(|_| true);
+            return edit_progress(&self.buckets, finish).await.map(|_| true);
         }
         // Nodes begin at different buckets, so that they rarely compete for a lease.
         let first = self.sets.seams.random.next_u64() as usize % left.len();
@@ -163,7 +163,7 @@ impl Moves {
         if goal <= self.reached.load(Relaxed) {
             return Ok(None);
         }
-        let progress = self.buckets.progress().await?;
+        let progress = read_progress(&self.buckets).await?;
         if progress.has_finished(goal) {
             self.reached.fetch_max(goal, Relaxed);
             return Ok(None);
@@ -196,7 +196,7 @@ impl Moves {
     /// When the registry's set has no read quorum.
     pub async fn status(&self) -> Result<MoveStatus, StoreError> {
         let goal = self.sets.read_layout().await?.goal().0;
-        let mut progress = self.buckets.progress().await?;
+        let mut progress = read_progress(&self.buckets).await?;
         let now = self.sets.now_micros();
         progress.aim_at(goal, now);
         let (buckets, left) = match progress.has_finished(goal) {
@@ -231,7 +231,7 @@ impl Moves {
     /// # Errors
     /// When the registry's set has no write quorum.
     pub async fn set_paused(&self, paused: bool) -> Result<(), StoreError> {
-        self.buckets.edit_progress(|progress| progress.paused = paused).await.map(drop)
+        edit_progress(&self.buckets, |progress| progress.paused = paused).await.map(drop)
     }
 
     /// Limits the object bytes that the whole cluster copies per second; 0 removes the limit.
@@ -239,7 +239,7 @@ impl Moves {
     /// # Errors
     /// When the registry's set has no write quorum.
     pub async fn set_rate(&self, rate_limit: u64) -> Result<(), StoreError> {
-        self.buckets.edit_progress(|progress| progress.rate_limit = rate_limit).await.map(drop)
+        edit_progress(&self.buckets, |progress| progress.rate_limit = rate_limit).await.map(drop)
     }
 
     /// Lets the move to the present goal delete versions that all drives together cannot restore,
@@ -257,7 +257,7 @@ impl Moves {
                 progress.blockers.clear();
             }
         };
-        self.buckets.edit_progress(accept).await.map(drop)
+        edit_progress(&self.buckets, accept).await.map(drop)
     }
 
     /// Moves the records of buckets and the cluster's documents to the set `to`, and stores that in

@@ -7,7 +7,7 @@ use holdfast_register::Verdict;
 use holdfast_types::{BucketPhase, BucketStamp, EntryKind, Keyspace, moves::PoolProof};
 
 use crate::{
-    bucket::progress::{Progress, Proof},
+    bucket::progress::{Progress, Proof, edit_progress},
     error::StoreError,
     set::{Set, registry::PINNED_PREFIX, scan::ScanPosition},
 };
@@ -49,7 +49,7 @@ impl Moves {
             progress.proofs.retain(|other| other.pool != proof.pool);
             progress.proofs.push(Proof { compared: progress.counts.compared, ..proof.clone() });
         };
-        let compared = self.buckets.edit_progress(keep).await?.counts.compared;
+        let compared = edit_progress(&self.buckets, keep).await?.counts.compared;
         Ok(shown(Proof { compared, ..proof }))
     }
 }

@@ -257,7 +257,9 @@ async fn nothing_of_a_deleted_bucket_stays_on_a_drive_that_was_away() {
     put(&engine, "b", "k", b"new").await.unwrap();
     tokio::time::sleep(std::time::Duration::from_secs(1)).await;
     assert_eq!(held(3), (3, 4), "nobody has told it");
-    keep.store.buckets.clean_up(holdfast_types::NodeIndex(3)).await.unwrap();
+    crate::bucket::cleanup::clean_up(&keep.store.buckets, holdfast_types::NodeIndex(3))
+        .await
+        .unwrap();
     assert_eq!(held(3), (0, 2));
     assert!(exists(&engine, "b", "k").await && exists(&engine, "other", "k").await);
     // A registry that is lost deletes nothing.
@@ -265,7 +267,9 @@ async fn nothing_of_a_deleted_bucket_stays_on_a_drive_that_was_away() {
     let key = RegisterKey::bucket("other");
     let set = engine.sets().first();
     set.write(BucketStamp::REGISTRY, key, VersionId::NULL, gone).await.unwrap();
-    keep.store.buckets.clean_up(holdfast_types::NodeIndex(3)).await.unwrap();
+    crate::bucket::cleanup::clean_up(&keep.store.buckets, holdfast_types::NodeIndex(3))
+        .await
+        .unwrap();
     assert_eq!(held(3).1, 2);
 }
 

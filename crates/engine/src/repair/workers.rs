@@ -29,7 +29,7 @@ use parking_lot::Mutex;
 use serde::Serialize;
 
 use crate::{
-    bucket::Buckets,
+    bucket::{Buckets, progress::open_windows},
     drives::cork,
     error::StoreError,
     set::{
@@ -324,7 +324,7 @@ impl SetPass<'_> {
     /// traces of earlier copies (INV-MOVE-4). The windows are read after the tombstones were listed.
     async fn drop_moving(&mut self, page: &mut Vec<PendingItem>) {
         let listed = page.len();
-        match self.workers.buckets.open_windows().await {
+        match open_windows(&self.workers.buckets).await {
             Ok(windows) => page.retain(|item| {
                 let window = windows.get(&item.key.bucket);
                 window

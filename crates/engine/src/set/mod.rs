@@ -12,7 +12,7 @@
 //! | `settler` | telling drives what was chosen |
 //! | `sets` | all sets of a layout |
 //! | `registry` | the set of the buckets' records and the cluster's documents |
-//! | `layout`, `level` | the stored layout; the stored cluster level |
+//! | `documents` | the stored layout; the stored cluster level |
 //! | `transfer` | the scans and writes of a move between pools |
 //! | `membership` | how the drives of a set change |
 //! | `key_locks` | writers of one key go one after the other |
@@ -20,12 +20,11 @@
 pub(crate) mod actor;
 pub(crate) mod coordinator;
 pub(crate) mod digests;
+pub(crate) mod documents;
 pub(crate) mod draft;
 mod explain;
 pub(crate) mod key_locks;
 mod lacking;
-pub(crate) mod layout;
-mod level;
 pub mod membership;
 pub(crate) mod read;
 pub(crate) mod registry;

@@ -3,9 +3,11 @@
 
 use std::collections::HashSet;
 
-use holdfast_types::{NodeIndex, SetIndex, seam::Random};
+use holdfast_types::{DriveId, NodeIndex, SetIndex, seam::Random};
 
-use super::{Layout, NodeSpec, Pool, PoolMap, PoolState};
+use super::{
+    DriveSlot, Layout, NodeSpec, Pool, PoolMap, PoolState, SetLayout, check::check_layout,
+};
 use crate::{
     endpoint::{Endpoint, authority_of},
     error::PlacementError,
@@ -92,8 +94,53 @@ impl Layout {
         next.checked()
     }
 
+    /// Takes in a newer membership of a set. True when it was one, and fits the layout.
+    pub fn absorb(&mut self, newer: &SetLayout) -> bool {
+        let nodes = self.nodes.len();
+        let mine = self.pools.iter_mut().flat_map(|pool| &mut pool.sets);
+        let Some(set) = mine.into_iter().find(|set| set.index == newer.index) else { return false };
+        let fits = newer.drives.len() == set.drives.len()
+            && newer.drives.iter().all(|slot| slot.node.get() < nodes);
+        if newer.epoch <= set.epoch || !fits {
+            return false;
+        }
+        *set = newer.clone();
+        true
+    }
+
+    /// What two documents of one cluster know together: the newer generation, of each set the
+    /// newer membership, and of each node the newer address.
+    #[must_use]
+    pub fn merged(self, other: &Self) -> Self {
+        if self.generation < other.generation {
+            return other.clone().merged(&self);
+        }
+        let mut merged = self;
+        for set in other.sets() {
+            merged.absorb(set);
+        }
+        merged.absorb_addresses(other);
+        merged
+    }
+
+    /// The set and slot of a drive.
+    #[must_use]
+    pub fn slot_of(&self, drive: DriveId) -> Option<(&SetLayout, usize)> {
+        self.sets().find_map(|set| Some((set, set.slot_of(drive)?)))
+    }
+
+    /// The set and slot that have a place. Their drive may be elsewhere: a drive that moves keeps its slot, and the slot
+    /// its place. Retired pools have no places.
+    #[must_use]
+    pub fn slot_at(&self, node: NodeIndex, path: &str) -> Option<(&SetLayout, usize)> {
+        self.unretired_pools().flat_map(|pool| &pool.sets).find_map(|set| {
+            let here = |slot: &DriveSlot| slot.node == node && slot.path == path;
+            Some((set, set.drives.iter().position(here)?))
+        })
+    }
+
     /// Takes in the newer addresses of `other`, unless two nodes would then share one.
-    pub(super) fn absorb_addresses(&mut self, other: &Self) {
+    fn absorb_addresses(&mut self, other: &Self) {
         let mut nodes = self.nodes.clone();
         for (mine, theirs) in nodes.iter_mut().zip(&other.nodes) {
             // The URL breaks ties, so that all nodes choose the same.
@@ -128,7 +175,7 @@ impl Layout {
     }
 
     fn checked(self) -> Result<Self, PlacementError> {
-        self.check()?;
+        check_layout(&self)?;
         Ok(self)
     }
 }

@@ -17,101 +17,97 @@ const POOLS_MAX: usize = 256;
 /// Maps of a cluster at most. Each pool command adds one, and none is ever removed.
 const MAPS_MAX: usize = 10_000;
 
-impl Layout {
-    /// Checks everything that code behind [`Layout::from_bytes`] relies on.
-    ///
-    /// # Errors
-    /// [`PlacementError::DocumentInvalid`] naming what is wrong.
-    pub(super) fn check(&self) -> Result<(), PlacementError> {
-        self.check_outline()?;
-        let mut drives = HashSet::new();
-        let mut places = HashSet::new();
-        for (index, set) in self.sets().enumerate() {
-            if set.index.get() != index {
-                return invalid(format!("set {} is at position {index}", set.index));
-            }
-            set.check()?;
-            // The directories of a retired pool may be used again.
-            let is_retired = self.state_of(set.index) == Some(PoolState::Retired);
-            for slot in &set.drives {
-                self.check_node(slot)?;
-                if !drives.insert(slot.drive) {
-                    return invalid(format!("drive {} has two slots", slot.drive));
-                }
-                if !is_retired && !places.insert((slot.node, &slot.path)) {
-                    return invalid(format!(
-                        "directory {} of node {} appears twice",
-                        slot.path, slot.node
-                    ));
-                }
-            }
+/// Checks everything that code behind [`Layout::from_bytes`] relies on.
+///
+/// # Errors
+/// [`PlacementError::DocumentInvalid`] naming what is wrong.
+pub(super) fn check_layout(layout: &Layout) -> Result<(), PlacementError> {
+    check_outline(layout)?;
+    let mut drives = HashSet::new();
+    let mut places = HashSet::new();
+    for (index, set) in layout.sets().enumerate() {
+        if set.index.get() != index {
+            return invalid(format!("set {} is at position {index}", set.index));
         }
-        self.check_maps()
-    }
-
-    fn check_maps(&self) -> Result<(), PlacementError> {
-        if self.maps.len() > MAPS_MAX {
-            return invalid(format!("it has more than {MAPS_MAX} maps"));
-        }
-        let count = self.pools.len();
-        for (number, map) in (2..).zip(&self.maps) {
-            if map.weights.len() > count || map.weights.iter().all(|weight| *weight == 0) {
+        set.check()?;
+        // The directories of a retired pool may be used again.
+        let is_retired = layout.state_of(set.index) == Some(PoolState::Retired);
+        for slot in &set.drives {
+            check_node(layout, slot)?;
+            if !drives.insert(slot.drive) {
+                return invalid(format!("drive {} has two slots", slot.drive));
+            }
+            if !is_retired && !places.insert((slot.node, &slot.path)) {
                 return invalid(format!(
-                    "map {number} has no weight, or more than there are pools"
+                    "directory {} of node {} appears twice",
+                    slot.path, slot.node
                 ));
             }
-            let stays = |pool: &usize| *pool >= count || map.weight(*pool) > 0;
-            if map.retiring.iter().any(stays) {
-                return invalid(format!("map {number} retires a pool that it cannot"));
-            }
         }
-        let goal = self.goal_map();
-        for (index, pool) in self.pools.iter().enumerate() {
-            if pool.state != PoolState::Active && goal.weight(index) > 0 {
-                return invalid(format!("pool {index} has a weight, but is not active"));
-            }
-        }
-        if self.state_of(self.registry) != Some(PoolState::Active) {
-            return invalid(format!("the registry's set {} is not active", self.registry));
-        }
-        Ok(())
     }
+    check_maps(layout)
+}
 
-    fn check_outline(&self) -> Result<(), PlacementError> {
-        if self.cluster == ClusterId::NIL || self.generation == 0 {
-            return invalid("cluster id or generation is zero".to_owned());
-        }
-        if self.nodes.is_empty() || self.nodes.len() > ENDPOINTS_MAX {
-            return invalid(format!("it names {} nodes", self.nodes.len()));
-        }
-        let mut known = HashSet::new();
-        let mut odd = |url: &str| !is_node_url(url) || !known.insert(authority_of(url).to_owned());
-        if let Some(node) = self.nodes.iter().find(|node| odd(&node.url)) {
-            return invalid(format!("node URL {:?} is malformed or repeated", node.url));
-        }
-        if self.pools.is_empty() || self.pools.len() > POOLS_MAX {
-            return invalid(format!("it has {} pools", self.pools.len()));
-        }
-        if self.pools.iter().all(|pool| pool.weight == 0) {
-            return invalid("no pool has weight".to_owned());
-        }
-        if self.pools.iter().any(|pool| pool.sets.is_empty()) {
-            return invalid("a pool has no sets".to_owned());
-        }
-        let drives = self.sets().map(|set| set.drives.len()).sum::<usize>();
-        if drives > ENDPOINTS_MAX {
-            return invalid(format!("it has {drives} drives"));
-        }
-        Ok(())
+fn check_maps(layout: &Layout) -> Result<(), PlacementError> {
+    if layout.maps.len() > MAPS_MAX {
+        return invalid(format!("it has more than {MAPS_MAX} maps"));
     }
+    let count = layout.pools.len();
+    for (number, map) in (2..).zip(&layout.maps) {
+        if map.weights.len() > count || map.weights.iter().all(|weight| *weight == 0) {
+            return invalid(format!("map {number} has no weight, or more than there are pools"));
+        }
+        let stays = |pool: &usize| *pool >= count || map.weight(*pool) > 0;
+        if map.retiring.iter().any(stays) {
+            return invalid(format!("map {number} retires a pool that it cannot"));
+        }
+    }
+    let goal = layout.goal_map();
+    for (index, pool) in layout.pools.iter().enumerate() {
+        if pool.state != PoolState::Active && goal.weight(index) > 0 {
+            return invalid(format!("pool {index} has a weight, but is not active"));
+        }
+    }
+    if layout.state_of(layout.registry) != Some(PoolState::Active) {
+        return invalid(format!("the registry's set {} is not active", layout.registry));
+    }
+    Ok(())
+}
 
-    fn check_node(&self, slot: &DriveSlot) -> Result<(), PlacementError> {
-        let DriveSlot { drive, node, .. } = slot;
-        if node.get() >= self.nodes.len() {
-            return invalid(format!("drive {drive} is on node {node}, which does not exist"));
-        }
-        Ok(())
+fn check_outline(layout: &Layout) -> Result<(), PlacementError> {
+    if layout.cluster == ClusterId::NIL || layout.generation == 0 {
+        return invalid("cluster id or generation is zero".to_owned());
     }
+    if layout.nodes.is_empty() || layout.nodes.len() > ENDPOINTS_MAX {
+        return invalid(format!("it names {} nodes", layout.nodes.len()));
+    }
+    let mut known = HashSet::new();
+    let mut odd = |url: &str| !is_node_url(url) || !known.insert(authority_of(url).to_owned());
+    if let Some(node) = layout.nodes.iter().find(|node| odd(&node.url)) {
+        return invalid(format!("node URL {:?} is malformed or repeated", node.url));
+    }
+    if layout.pools.is_empty() || layout.pools.len() > POOLS_MAX {
+        return invalid(format!("it has {} pools", layout.pools.len()));
+    }
+    if layout.pools.iter().all(|pool| pool.weight == 0) {
+        return invalid("no pool has weight".to_owned());
+    }
+    if layout.pools.iter().any(|pool| pool.sets.is_empty()) {
+        return invalid("a pool has no sets".to_owned());
+    }
+    let drives = layout.sets().map(|set| set.drives.len()).sum::<usize>();
+    if drives > ENDPOINTS_MAX {
+        return invalid(format!("it has {drives} drives"));
+    }
+    Ok(())
+}
+
+fn check_node(layout: &Layout, slot: &DriveSlot) -> Result<(), PlacementError> {
+    let DriveSlot { drive, node, .. } = slot;
+    if node.get() >= layout.nodes.len() {
+        return invalid(format!("drive {drive} is on node {node}, which does not exist"));
+    }
+    Ok(())
 }
 
 impl SetLayout {

@@ -1,11 +1,11 @@
 //! A set's membership as a document of its own: the value of a register in that set, and what each of
 //! its drives keeps of it (docs/format/layout.md).
 
-use holdfast_types::{DriveId, Keyspace, NodeIndex, RegisterKey, SetEpoch, SetIndex};
+use holdfast_types::{DriveId, Keyspace, RegisterKey, SetEpoch, SetIndex};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::{DriveSlot, Layout, SetLayout};
+use super::{DriveSlot, SetLayout};
 use crate::error::PlacementError;
 
 /// What the document says it is.
@@ -148,59 +148,12 @@ impl SetLayout {
     }
 }
 
-impl Layout {
-    /// Takes in a newer membership of a set. True when it was one, and fits the layout.
-    pub fn absorb(&mut self, newer: &SetLayout) -> bool {
-        let nodes = self.nodes.len();
-        let mine = self.pools.iter_mut().flat_map(|pool| &mut pool.sets);
-        let Some(set) = mine.into_iter().find(|set| set.index == newer.index) else { return false };
-        let fits = newer.drives.len() == set.drives.len()
-            && newer.drives.iter().all(|slot| slot.node.get() < nodes);
-        if newer.epoch <= set.epoch || !fits {
-            return false;
-        }
-        *set = newer.clone();
-        true
-    }
-
-    /// What two documents of one cluster know together: the newer generation, of each set the
-    /// newer membership, and of each node the newer address.
-    #[must_use]
-    pub fn merged(self, other: &Self) -> Self {
-        if self.generation < other.generation {
-            return other.clone().merged(&self);
-        }
-        let mut merged = self;
-        for set in other.sets() {
-            merged.absorb(set);
-        }
-        merged.absorb_addresses(other);
-        merged
-    }
-
-    /// The set and slot of a drive.
-    #[must_use]
-    pub fn slot_of(&self, drive: DriveId) -> Option<(&SetLayout, usize)> {
-        self.sets().find_map(|set| Some((set, set.slot_of(drive)?)))
-    }
-
-    /// The set and slot that have a place. Their drive may be elsewhere: a drive that moves keeps its slot, and the slot
-    /// its place. Retired pools have no places.
-    #[must_use]
-    pub fn slot_at(&self, node: NodeIndex, path: &str) -> Option<(&SetLayout, usize)> {
-        self.unretired_pools().flat_map(|pool| &pool.sets).find_map(|set| {
-            let here = |slot: &DriveSlot| slot.node == node && slot.path == path;
-            Some((set, set.drives.iter().position(here)?))
-        })
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use holdfast_types::{ClusterId, seam::SeededRandom};
 
     use super::*;
-    use crate::volumes::parse_volumes;
+    use crate::{Layout, volumes::parse_volumes};
 
     fn layout() -> Layout {
         let pools = parse_volumes(&["http://n{1...2}/d{1...2}".to_owned()]).unwrap();

@@ -37,47 +37,42 @@ impl MoveRecord {
     }
 }
 
-impl Coordinator {
-    /// The record, after the time that reading it takes.
-    pub async fn read_record(&self) -> MoveRecord {
-        self.pause().await;
-        self.shared.borrow().record.clone()
-    }
+/// The record, after the time that reading it takes.
+pub(crate) async fn read_record(of: &Coordinator) -> MoveRecord {
+    of.pause().await;
+    of.shared.borrow().record.clone()
+}
 
-    /// Writes the record, if it is still as it was `seen`.
-    pub fn change_record(&self, seen: &MoveRecord, next: Option<Ownership>) {
-        let mut state = self.shared.borrow_mut();
-        if let Some(ownership) = next.filter(|_| state.record.epoch == seen.epoch) {
-            state.say(|| format!("record {}: {ownership:?}", seen.epoch + 1));
-            state.record = MoveRecord { epoch: seen.epoch + 1, ownership };
-        }
+/// Writes the record, if it is still as it was `seen`.
+pub(crate) fn change_record(of: &Coordinator, seen: &MoveRecord, next: Option<Ownership>) {
+    let mut state = of.shared.borrow_mut();
+    if let Some(ownership) = next.filter(|_| state.record.epoch == seen.epoch) {
+        state.say(|| format!("record {}: {ownership:?}", seen.epoch + 1));
+        state.record = MoveRecord { epoch: seen.epoch + 1, ownership };
     }
+}
 
-    /// True in `percent` of the draws.
-    pub fn chance(&self, percent: u64) -> bool {
-        self.shared.borrow_mut().rng.chance(percent)
-    }
+/// True in `percent` of the draws.
+pub(crate) fn chance(of: &Coordinator, percent: u64) -> bool {
+    of.shared.borrow_mut().rng.chance(percent)
+}
 
-    /// Purges the key's tombstone in `set` if every drive holds it and no window is open
-    /// (INV-MOVE-4).
-    pub async fn purge_moved(&self, set: u128) {
-        let key = register(set, 0).key;
-        let tombstone_on = |drive: &Drive| {
-            let state: &KeyState = &drive.keys.get(&key)?.state;
-            let head = state.registers.get(&VersionId::NULL)?.head()?;
-            let is_tombstone = head.settled && head.entry.metadata.is_empty();
-            is_tombstone.then_some((head.entry.operation, head.entry.ballot))
-        };
-        let held: Option<Vec<_>> = self.shared.borrow().drives.iter().map(tombstone_on).collect();
-        let Some(held) = held.filter(|held| held.iter().all(|one| *one == held[0])) else { return };
-        let record = self.read_record().await;
-        if record.ownership.window().is_none() || self.has(Bug::PurgeInWindow) {
-            let request = Request::Purge { version: VersionId::NULL, ballot: held[0].1 };
-            self.tell_all(
-                register(set, record.epoch).stamp,
-                &Ask::Of { key, request, guard: None },
-            );
-        }
+/// Purges the key's tombstone in `set` if every drive holds it and no window is open
+/// (INV-MOVE-4).
+pub(crate) async fn purge_moved(of: &Coordinator, set: u128) {
+    let key = register(set, 0).key;
+    let tombstone_on = |drive: &Drive| {
+        let state: &KeyState = &drive.keys.get(&key)?.state;
+        let head = state.registers.get(&VersionId::NULL)?.head()?;
+        let is_tombstone = head.settled && head.entry.metadata.is_empty();
+        is_tombstone.then_some((head.entry.operation, head.entry.ballot))
+    };
+    let held: Option<Vec<_>> = of.shared.borrow().drives.iter().map(tombstone_on).collect();
+    let Some(held) = held.filter(|held| held.iter().all(|one| *one == held[0])) else { return };
+    let record = read_record(of).await;
+    if record.ownership.window().is_none() || of.has(Bug::PurgeInWindow) {
+        let request = Request::Purge { version: VersionId::NULL, ballot: held[0].1 };
+        of.tell_all(register(set, record.epoch).stamp, &Ask::Of { key, request, guard: None });
     }
 }
 
@@ -103,7 +98,7 @@ impl Mover {
     /// Moves the key to `goal`, in at most `steps` steps. Returns whether it is there.
     pub async fn run(&mut self, goal: u32, steps: u32) -> bool {
         for _ in 0..steps {
-            let record = self.of.read_record().await;
+            let record = read_record(&self.of).await;
             if record.ownership.has_reached(goal) {
                 return true;
             }
@@ -113,9 +108,9 @@ impl Mover {
             match next {
                 Ok(_) if self.is_handing_over_blindly(&record, &now) => {
                     let frozen = now.ownership.frozen().unwrap_or_else(|| now.ownership.clone());
-                    self.of.change_record(&now, frozen.handed_over([]));
+                    change_record(&self.of, &now, frozen.handed_over([]));
                 }
-                Ok(next) => self.of.change_record(&record, next),
+                Ok(next) => change_record(&self.of, &record, next),
                 Err(error) => self.of.say(|| format!("mover: {error:?}")),
             }
         }
@@ -140,7 +135,7 @@ impl Mover {
             };
             return Ok(ownership.taken_over(self.id).or_else(opened));
         };
-        if window.state != WindowState::Clearing && self.of.chance(self.gives_up) {
+        if window.state != WindowState::Clearing && chance(&self.of, self.gives_up) {
             return Ok(ownership.given_up());
         }
         self.fence(record.epoch).await?;

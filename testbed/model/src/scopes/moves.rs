@@ -21,7 +21,7 @@ use super::{
     },
     coordinator::Coordinator,
     drive::Ask,
-    mover::{Mover, register},
+    mover::{Mover, chance, change_record, purge_moved, read_record, register},
     ops::{At, Draft, Fail, Ruling, is_put},
     sim::Sim,
     state::MoveRecord,
@@ -48,12 +48,12 @@ struct Client {
 /// The record once the key is not frozen. A client that has waited for long thaws the window.
 async fn unfrozen_record(of: &Coordinator) -> MoveRecord {
     loop {
-        let record = of.read_record().await;
+        let record = read_record(of).await;
         if record.ownership.frozen_window().is_none() {
             return record;
         }
-        if of.chance(8) {
-            of.change_record(&record, record.ownership.thawed());
+        if chance(of, 8) {
+            change_record(of, &record, record.ownership.thawed());
         }
     }
 }
@@ -100,7 +100,7 @@ impl Client {
             if outcome != Err(Fail::Changed) && !is_repeated {
                 break;
             }
-            self.known = self.of.read_record().await;
+            self.known = read_record(&self.of).await;
         }
         self.of.say(|| format!("{plan:?} {id}: {outcome:?}"));
         let result = match outcome {
@@ -165,7 +165,7 @@ pub fn run(sim: &mut Sim, mut rng: Rng) -> u32 {
             let mut client = Client::new(of, log, known);
             for (pauses, refreshes, plan) in script {
                 if refreshes {
-                    client.known = client.of.read_record().await;
+                    client.known = read_record(&client.of).await;
                 }
                 for _ in 0..pauses {
                     client.of.pause().await;
@@ -189,7 +189,7 @@ pub fn run(sim: &mut Sim, mut rng: Rng) -> u32 {
     sim.spawn(true, |of| async move {
         for _ in 0..30 {
             of.pause().await;
-            of.purge_moved(purged).await;
+            purge_moved(&of, purged).await;
         }
     });
     let events = sim.walk(3_000);
@@ -214,12 +214,12 @@ fn begin(sim: &mut Sim, rng: &mut Rng, log: &Log) {
     }
     sim.spawn(false, |of| async move {
         let first = of.shared.borrow().record.clone();
-        of.change_record(&first, first.ownership.opened(KeyRange::default(), 2, of.operation()));
+        change_record(&of, &first, first.ownership.opened(KeyRange::default(), 2, of.operation()));
     });
     let is_promised = sim.shared.borrow().bug != Some(Bug::BlindCopy);
     leave_trace(sim, register(1, first.epoch + 1), 0, is_promised);
     perform_quietly(sim, log, &first, if opening == 3 { Plan::Put } else { Plan::Delete });
-    sim.spawn(false, |of| async move { of.purge_moved(0).await });
+    sim.spawn(false, |of| async move { purge_moved(&of, 0).await });
     sim.quietly();
 }
 
@@ -271,7 +271,7 @@ fn finish(sim: &mut Sim, goal: u32, first: &MoveRecord, log: &Log) {
     }
     let log = log.clone();
     sim.spawn(false, |of| async move {
-        let record = of.read_record().await;
+        let record = read_record(&of).await;
         let left = of.read(register(1 - record.owner(), record.epoch)).await.ok().flatten();
         if value_of(left.as_ref()).is_some_and(|value| log.borrow().is_known(value)) {
             of.shared.borrow_mut().violate("a value that clients know is left behind".to_owned());

@@ -1,8 +1,13 @@
-//! The layout register, which decides the cluster's pools and maps.
+//! Two documents of the registry: the layout, which decides the cluster's pools and maps, and the
+//! cluster level, which is stored as a single byte.
+//!
+//! A cluster without the level's register is at the first level. Because the level only rises, a
+//! cached value that is high enough needs no check.
 
+use bytes::Bytes;
 use holdfast_placement::Layout;
 use holdfast_register::Candidate;
-use holdfast_types::{EntryKind, RegisterKey, limits};
+use holdfast_types::{ClusterLevel, EntryKind, RegisterKey, limits};
 
 use crate::error::StoreError;
 
@@ -11,12 +16,55 @@ use super::{
     sets::Sets,
 };
 
-const DOCUMENT: &str = "layout";
+const LEVEL_DOCUMENT: &str = "level";
+
+const LAYOUT_DOCUMENT: &str = "layout";
 
 /// Makes the next layout from the newest one. It may be called several times.
 pub type LayoutChange<'a> = dyn Fn(&Layout) -> Result<Layout, StoreError> + Sync + 'a;
 
 impl Sets {
+    /// The highest level that this engine has seen. It may lag behind the stored one.
+    pub(crate) fn level(&self) -> ClusterLevel {
+        self.seams.level.get()
+    }
+
+    /// Fails unless the cluster has reached `level`. Only a failure costs a read.
+    pub(crate) async fn require_level(
+        &self,
+        level: ClusterLevel,
+        feature: &'static str,
+    ) -> Result<(), StoreError> {
+        if self.level() >= level {
+            return Ok(());
+        }
+        match self.read_level().await? {
+            current if current >= level => Ok(()),
+            current => Err(StoreError::LevelTooLow { feature, needed: level, current }),
+        }
+    }
+
+    /// Reads the stored level from a quorum.
+    pub(crate) async fn read_level(&self) -> Result<ClusterLevel, StoreError> {
+        let key = RegisterKey::document(LEVEL_DOCUMENT);
+        let found = self.read_registry(&key).await?;
+        self.seams.level.raise(level_of(found.as_ref()));
+        Ok(self.level())
+    }
+
+    /// Stores `level`, unless the stored one is at least as high.
+    pub(crate) async fn store_level(&self, level: ClusterLevel) -> Result<(), StoreError> {
+        let draft = Draft::record(self.draw_operation(), Bytes::from(vec![level.0]));
+        let decide = |current: Option<&Candidate>| match level_of(current) >= level {
+            true => Ok(DraftDecision::Keep(())),
+            false => Ok(DraftDecision::Write(draft.clone(), ())),
+        };
+        let key = RegisterKey::document(LEVEL_DOCUMENT);
+        self.update_registry(&key, decide).await?;
+        self.seams.level.raise(level);
+        Ok(())
+    }
+
     /// The newest known layout, with every set's newest membership.
     pub(crate) fn current_layout(&self) -> Layout {
         let mut layout = self.layout().clone();
@@ -28,7 +76,7 @@ impl Sets {
 
     /// Reads the stored layout from a quorum, and adopts it.
     pub(crate) async fn read_layout(&self) -> Result<&Layout, StoreError> {
-        let found = self.read_registry(&RegisterKey::document(DOCUMENT)).await?;
+        let found = self.read_registry(&RegisterKey::document(LAYOUT_DOCUMENT)).await?;
         if let Some(stored) = layout_of(found.as_ref())? {
             self.adopt(&stored);
         }
@@ -58,10 +106,15 @@ impl Sets {
             }
             Ok(DraftDecision::Write(Draft::record(self.draw_operation(), bytes.into()), next))
         };
-        let next = self.update_registry(&RegisterKey::document(DOCUMENT), decide).await?;
+        let next = self.update_registry(&RegisterKey::document(LAYOUT_DOCUMENT), decide).await?;
         self.adopt(&next);
         Ok(next)
     }
+}
+
+fn level_of(register: Option<&Candidate>) -> ClusterLevel {
+    let byte = register.and_then(|found| found.entry.metadata.first());
+    byte.map_or(ClusterLevel::FIRST, |byte| ClusterLevel(*byte))
 }
 
 fn layout_of(register: Option<&Candidate>) -> Result<Option<Layout>, StoreError> {
