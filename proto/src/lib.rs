@@ -22,7 +22,8 @@ pub mod v1 {
 /// The oldest protocol version this build speaks.
 pub const PROTOCOL_MIN: u32 = 3;
 
-/// The newest protocol version this build speaks. Versions 4 and 5 come with cluster levels 2 and 3.
+/// The newest protocol version this build speaks. Versions 4 and 5 come with cluster levels 2 and
+/// 3.
 pub const PROTOCOL_MAX: u32 = 5;
 
 /// The oldest protocol version that a cluster at `level` allows (INV-LEVEL-2).

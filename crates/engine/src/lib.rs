@@ -11,7 +11,8 @@
 //! | [`settings`], `object_store` | settings of buckets, and the terms that requests go by; the trait [`ObjectStore`] |
 //! | [`attributes`], [`bucket_lock`] | what clients set on an object; a bucket's object lock |
 //! | [`wait_queue`], `knobs` | a bound, and the line of those that wait for it; what can be tuned |
-//! | `latest`, `seams`, `task` | values that are rarely replaced; time, chance and nodes; where tasks are started |
+//! | `latest` | values that are rarely replaced |
+//! | `seams`, `task` | time, chance and nodes; where tasks are started |
 //! | [`keys`] | the key ring and its root keys |
 //! | [`waits`] | how long a request waits for drives |
 //! | `drives` | the drives of one set: who they are, how they fare, and the way to them |

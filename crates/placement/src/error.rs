@@ -279,7 +279,7 @@ impl PlacementError {
                  16 hosts, or split the hosts into several pools"
             }
             Self::Widened { .. } => {
-                "restore that pool's argument, and append the new drives as an argument of their own"
+                "restore that pool's argument, and append the new drives as a separate argument"
             }
             Self::AlreadyMember { .. } => "specify only the new pool's drives",
             Self::MemberRebuilding { .. } => {

@@ -9,9 +9,9 @@
 //! key -> pool (weighted rendezvous) -> set (keyed hash) -> order of drives (permutation)
 //! ```
 //!
-//! INV-PLACE-1: where a key lives is a function of a map of the layout and the key alone, computed in
-//! integers, the same on every machine and for ever. INV-PLACE-2: adding a pool moves keys only into
-//! the new pool. INV-PLACE-3: a set has equally many drives on each of its nodes.
+//! INV-PLACE-1: where a key lives is a function of a map of the layout and the key alone, computed
+//! in integers, the same on every machine and for ever. INV-PLACE-2: adding a pool moves keys only
+//! into the new pool. INV-PLACE-3: a set has equally many drives on each of its nodes.
 //!
 //! | module | holds |
 //! |---|---|

@@ -31,7 +31,8 @@ pub(crate) async fn enter_own(
 ) -> Result<LayoutDocument, FatalError> {
     let layout = &document.layout;
     let Some(node) = moved_node(layout, named, own) else { return Ok(document) };
-    let (old, new) = (&layout.nodes[node.get()].url, &own.url);
+    let old = &layout.nodes[node.get()].url;
+    let new = &own.url;
     let refused = |cause: &str, cure: &str| {
         FatalError::new(format!("cannot move this node from {old} to {new}: {cause}"), cure)
             .in_setting("HOLDFAST_VOLUMES")

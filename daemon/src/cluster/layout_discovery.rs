@@ -350,7 +350,8 @@ impl StartupNode {
 }
 
 /// Finds the cluster's layout, and forms a new cluster if there is none. `me` is the index of this process in
-/// `members`. `fresh` is the layout of a new cluster, or the reason why the volumes cannot form one.
+/// `members`. `fresh` is the layout of a new cluster, or the reason why the volumes cannot form
+/// one.
 ///
 /// # Errors
 /// [`FatalError`] when waiting does not help.

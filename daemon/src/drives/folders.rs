@@ -254,9 +254,9 @@ impl Folders {
         for slot in layout.pools[pool].slots().filter(|slot| slot.node == me) {
             let folder = surveyed.iter().find(|folder| folder.path == slot.path);
             let folder = folder.ok_or_else(|| format!("{} is not in its volumes", slot.path))?;
-            if !matches!(folder.found, FolderContents::Formatted { drive, .. } if drive == slot.drive)
-            {
-                unformatted.push(folder.clone());
+            match folder.found {
+                FolderContents::Formatted { drive, .. } if drive == slot.drive => {}
+                _ => unformatted.push(folder.clone()),
             }
         }
         keep_proposal(&unformatted, document)

@@ -202,6 +202,30 @@ impl Reconciler {
         self.blocking(move |_| late_disks::covered(were)).await
     }
 
+    /// Whether a directory belongs to no pool in service. If so, its seat shows the reason.
+    fn is_outside(
+        &self,
+        at: usize,
+        seat: &SeatReport,
+        layout: &Layout,
+        folder: &SurveyedFolder,
+    ) -> bool {
+        let reason = outside::reason(layout, self.me, &self.volumes, folder);
+        if let Some(why) = reason.as_ref().filter(|_| !seat.serves) {
+            self.explain(at, seat, why);
+        }
+        reason.is_some()
+    }
+
+    /// The state that an operator wants for a seat's drive, if it can be carried out now.
+    async fn desired_now(&self, layout: &Layout, seat: &SeatReport) -> Option<DesiredState> {
+        match seat.drive.and_then(|drive| self.desired_states.of(drive)) {
+            // The drives of a set are replaced one after the other, and each serves until then.
+            Some(DesiredState::Replace) if !self.is_dispensable(layout, seat).await => None,
+            desired => desired,
+        }
+    }
+
     async fn look(&mut self, layout: &Layout) {
         let (surveyed, closed) = self.blocking(Folders::survey_rights).await;
         let covered = self.covered().await;
@@ -222,10 +246,7 @@ impl Reconciler {
                 self.explain(at, &seat, why);
                 continue;
             }
-            if let Some(why) = outside::reason(layout, self.me, &self.volumes, there) {
-                if !seat.serves {
-                    self.explain(at, &seat, &why);
-                }
+            if self.is_outside(at, &seat, layout, there) {
                 continue;
             }
             if !seat.is_busy {
@@ -235,11 +256,7 @@ impl Reconciler {
                 Some(drive) => self.standing(drive).await,
                 None => None,
             };
-            let desired = match seat.drive.and_then(|drive| self.desired_states.of(drive)) {
-                // The drive serves until its turn comes: the drives of a set are replaced one after the other.
-                Some(DesiredState::Replace) if !self.is_dispensable(layout, &seat).await => None,
-                desired => desired,
-            };
+            let desired = self.desired_now(layout, &seat).await;
             let incarnations = self.incarnations.clone();
             let decide = |inventory: Option<&DriveInventory>| {
                 let (me, is_covered) = (self.me, covered.contains(&seat.path));

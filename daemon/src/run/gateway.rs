@@ -4,7 +4,10 @@ use std::sync::Arc;
 
 use holdfast_admin::{
     AdminConfig, AdminView,
-    reports::{cluster::ClusterReports, documents::Secrets},
+    reports::{
+        cluster::{ClusterReports, PeerList},
+        documents::Secrets,
+    },
 };
 use holdfast_console::{ConsoleConfig, LoginProvider};
 use holdfast_drive::host::supervisor::NodeHandle;
@@ -103,6 +106,10 @@ impl Process {
         }
     }
 
+    fn cluster_reports(&self, here: &Arc<LocalReports>, peers: PeerList) -> Arc<ClusterReports> {
+        Arc::new(ClusterReports { here: here.clone(), ending: self.ending.clone(), peers })
+    }
+
     /// Opens S3, and returns what this node tells operators.
     pub(super) fn open_s3(
         &self,
@@ -154,9 +161,7 @@ impl Process {
         let (clock, orders) = (self.clock.clone(), self.end_orders.clone());
         let process = ProcessReports::new(clock, router.readiness(), orders);
         let here = Arc::new(LocalReports { node, ending: self.ending.clone(), parts, process });
-        let ending = self.ending.clone();
-        let reports =
-            Arc::new(ClusterReports { here: here.clone(), ending, peers: others.clone() });
+        let reports = self.cluster_reports(&here, others.clone());
         let mut admin =
             self.admin_config(AdminConfig::new(store.clone(), &config), &here, &reports);
         admin.level = Some(level.clone());

@@ -310,7 +310,8 @@ async fn disturb(
     let end = Instant::now() + length;
     let episodes = schedule(args, shape, length);
     let faults = faults::run(dir.to_owned(), episodes, nodes, shared.clone(), end);
-    let (shared, has_moves) = (shared.clone(), args.moves);
+    let shared = shared.clone();
+    let has_moves = args.moves;
     let both = async move {
         if !has_moves {
             return (faults.await, Vec::new());
@@ -366,7 +367,8 @@ async fn torture(args: &Args, dir: &Path, drives: Option<Arc<SmallDrives>>) -> R
         worker.await.context("a client")?;
     }
     let (faults, pool_commands) = disturbances.await?;
-    let (bucket_lives, strangers) = (lives.await?, strangers.await?);
+    let bucket_lives = lives.await?;
+    let strangers = strangers.await?;
     if let Some(lasting) = lasting {
         lasting.await?;
     }

@@ -212,12 +212,13 @@ impl Buckets {
         }
     }
 
-    /// Remembers what the registry says of a bucket; `None` when it does not serve, or names a map that
-    /// this process does not know yet.
+    /// Remembers what the registry says of a bucket; `None` when it does not serve, or names a map
+    /// that this process does not know yet.
     pub(super) fn remember(&self, name: &str, record: &BucketRecord) -> Option<LiveBucket> {
         // Settings and stamp are of one record.
         let stamp = BucketRequest::stamp(Some(record.registration()))?;
-        let (layout, ownership) = (self.sets.layout(), record.ownership());
+        let layout = self.sets.layout();
+        let ownership = record.ownership();
         if ownership.newest_map() > layout.goal().0 {
             return None;
         }

@@ -117,7 +117,8 @@ impl<'a> MoveClaim<'a> {
     pub(super) async fn keep(&self) -> StoreError {
         let clock = &self.moves.sets.seams.clock;
         loop {
-            let (began, before) = (clock.monotonic_micros(), self.state.lock().counts.bytes);
+            let began = clock.monotonic_micros();
+            let before = self.state.lock().counts.bytes;
             tokio::time::sleep(RENEW_EVERY).await;
             let millis = (clock.monotonic_micros().saturating_sub(began) / 1_000).max(1);
             {
@@ -176,7 +177,8 @@ impl<'a> MoveClaim<'a> {
         }
         let retry_micros = self.moves.sets.now_micros() + RETRY_MICROS;
         let blocker = |(key, cause): &(String, String)| {
-            let (key, cause) = (key.clone(), cause.clone());
+            let key = key.clone();
+            let cause = cause.clone();
             Blocker { bucket: self.bucket.clone(), key, cause, retry_micros }
         };
         progress.blockers.retain(|blocker| blocker.bucket != self.bucket);
@@ -191,7 +193,8 @@ impl<'a> MoveClaim<'a> {
             let message = "another node has taken over the move".to_owned();
             return Err(StoreError::Overloaded { message });
         }
-        let (now, node) = (self.moves.sets.now_micros(), self.moves.sets.local_name());
+        let now = self.moves.sets.now_micros();
+        let node = self.moves.sets.local_name();
         let live = || progress.leases.iter().filter(|lease| lease.until_micros > now);
         state.is_paused = progress.paused;
         state.accepts_loss = progress.accepts_loss && self.goal == Some(progress.goal);

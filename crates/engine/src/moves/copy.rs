@@ -74,7 +74,7 @@ impl Copier<'_> {
                     return Err(error);
                 }
                 let (key, version) = register;
-                tracing::error!(?key, %version, %error, "gave up a version that cannot be restored");
+                tracing::error!(?key, %version, %error, "gave up an unreadable version");
                 self.remove(self.target, register).await
             }
             Err(error) => Err(error),
@@ -160,7 +160,9 @@ impl Copier<'_> {
         };
         let _turn = moves.turns.turn().await;
         let (key, version) = register;
-        let (metadata, kind, parts) = (draft.metadata.clone(), draft.kind, draft.parts.clone());
+        let metadata = draft.metadata.clone();
+        let kind = draft.kind;
+        let parts = draft.parts.clone();
         let mut sent = None;
         if size > 0 {
             let body = hashed(source.open_found(question, found, range).await?);

@@ -1,8 +1,8 @@
 //! [`Pass`]: one comparison of a window's registers in their source and target sets, and the writes
 //! that follow from it.
 //!
-//! A register is in sync when the [`CopyLedger`] has the very operations that both sets show. Only the
-//! window's mover writes at the target, so its own memory is enough to tell (INV-MOVE-3).
+//! A register is in sync when the [`CopyLedger`] has the very operations that both sets show. Only
+//! the window's mover writes at the target, so its own memory is enough to tell (INV-MOVE-3).
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -202,7 +202,8 @@ impl Pass<'_> {
                 let sets = set_in(self.window.from).zip(set_in(self.window.to));
                 let Some((from, to)) = sets.filter(|(from, to)| from != to) else { continue };
                 let shown_by = |index| (set.index() == index).then(|| shown(&candidate));
-                let (source, target) = (shown_by(from), shown_by(to));
+                let source = shown_by(from);
+                let target = shown_by(to);
                 if source.is_some() || target.is_some() {
                     let pairs =
                         vec![RegisterPair { key, version: candidate.version, source, target }];
@@ -259,7 +260,8 @@ impl Pass<'_> {
         is_wanted: bool,
     ) -> Result<bool, StoreError> {
         let route = copier.source.drives.route(&pair.key)?;
-        let (scope, version) = (self.placed.stamp, Some(pair.version));
+        let scope = self.placed.stamp;
+        let version = Some(pair.version);
         let question = Question { scope, route, version, inline: true };
         let mut found = if is_wanted { copier.source.look(&question).await? } else { None };
         let is_completing = |found: &Option<FoundValue>| {

@@ -1,5 +1,5 @@
-//! [`MoveSubject`]: what a mover moves. A bucket's keys are placed by maps. The registry is in one set,
-//! whose index takes the place of a map.
+//! [`MoveSubject`]: what a mover moves. A bucket's keys are placed by maps. The registry is in one
+//! set, whose index takes the place of a map.
 
 use bytes::Bytes;
 use holdfast_placement::MapId;

@@ -80,7 +80,8 @@ impl Uploads {
     ) -> Result<ObjectInfo, StoreError> {
         let operation = self.sets.draw_operation();
         let request = request_digest(&complete.parts);
-        let (complete, request) = (&complete, &request);
+        let complete = &complete;
+        let request = &request;
         let work = |live: LiveBucket| async move {
             let at = self.locate(&live, &complete.key, complete.upload).await?;
             self.complete_under(at, complete, operation, request.clone()).await

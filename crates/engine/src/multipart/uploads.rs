@@ -196,7 +196,8 @@ impl Uploads {
             return Err(StoreError::NoSuchUpload);
         }
         let at = self.locate(&live, &first.key, first.upload).await?;
-        let (from, to) = (&self.sets.at(first.set)?.bodies, &self.sets.at(at.set)?.bodies);
+        let from = &self.sets.at(first.set)?.bodies;
+        let to = &self.sets.at(at.set)?.bodies;
         let register = at.part(number);
         let (data, _room) = to.take_over(from, at.stamp, &register, draft.data.clone()).await?;
         let draft = draft.with_data(data);

@@ -1,4 +1,5 @@
-//! Documents of the cluster: registers of the registry that belong to no bucket, each read and written whole.
+//! Documents of the cluster: registers of the registry that belong to no bucket, each read and
+//! written whole.
 //!
 //! Every drive stores a whole copy ([`DOCUMENT_WIDTH`]). Older releases erasure-coded documents
 //! like objects. The first node that reads such a document rewrites it in the background.

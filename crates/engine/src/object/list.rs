@@ -134,7 +134,8 @@ impl Lists {
         let mut merger = Merger::new(query.clone(), sets.len());
         while let MergeStep::Fetch(fetches) = merger.step() {
             let scan = |live: LiveBucket| {
-                let (stamp, range) = (live.stamp, &range);
+                let stamp = live.stamp;
+                let range = &range;
                 let one =
                     |asked: &ScanFetch| fetch(sets[asked.source].clone(), stamp, asked.clone());
                 let pages: Option<Vec<F>> =

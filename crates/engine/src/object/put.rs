@@ -49,7 +49,7 @@ impl Objects {
         let target = BodyTarget { bodies, stamp, register: &key, operation, part: WHOLE_OBJECT };
         let (received, encryption) =
             encryption::receive(target, object_key.as_deref(), body, put.length).await?;
-        let Received { data, size, digest, permit } = received;
+        let Received { data, size, digest, permit: _permit } = received;
         debug_assert!(put.length.is_none_or(|length| length == size), "a body has its length");
         self.buckets.look_again(&put.bucket).await?;
         let meta = ObjectMeta {
@@ -94,13 +94,11 @@ impl Objects {
             }
         };
         // The stamp is remembered: this costs nothing when it still holds.
-        let written = match write(bucket).await {
+        match write(bucket).await {
             Err(StoreError::BucketChanged { .. }) => {
                 Box::pin(self.buckets.with_live(&put.bucket, write)).await
             }
             outcome => outcome,
-        };
-        drop(permit);
-        written
+        }
     }
 }

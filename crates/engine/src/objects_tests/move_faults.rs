@@ -38,7 +38,8 @@ async fn value(engine: &Engine, key: &str) -> Option<Bytes> {
 }
 
 async fn exists(engine: &Engine, key: &str) -> bool {
-    let (bucket, key) = ("b".to_owned(), key.to_owned().into());
+    let bucket = "b".to_owned();
+    let key = key.to_owned().into();
     match engine.store.head_object(GetObject { bucket, key, ..GetObject::default() }).await {
         Err(StoreError::NoSuchKey { .. }) => false,
         found => found.map(|_| true).unwrap(),
@@ -116,7 +117,8 @@ async fn movers_that_die_at_any_step_lose_nothing() {
         }
         let (gone, _) = objects.pop_first().unwrap();
         delete(&pools.gateway, &gone).await.unwrap();
-        let (key, bytes) = (format!("e{millis:05}"), pattern(millis, 500));
+        let key = format!("e{millis:05}");
+        let bytes = pattern(millis, 500);
         put_object(&pools.gateway, &key, bytes.clone(), None).await.unwrap();
         objects.insert(key, bytes);
         check(&pools.gateway, &objects).await;
@@ -252,7 +254,8 @@ async fn a_completion_that_its_gateway_left_half_done_is_settled_before_the_move
     let engine = &pools.gateway;
     let upload = create(engine, "k").await;
     let parts = vec![part(engine, &upload, 1, pattern(1, 100)).await.unwrap()];
-    let (request, complete) = (request_digest(&parts), completion(&upload, parts));
+    let request = request_digest(&parts);
+    let complete = completion(&upload, parts);
     let at = at(engine, &upload).await;
     engine.store.uploads.freeze_for_tests(&at, OperationId(9), &request, Some(&complete)).await;
     pools.move_to([0, 1]).await;
@@ -289,7 +292,8 @@ async fn a_copy_ranks_below_later_writes_even_if_its_order_is_ahead_of_the_clock
     let stamp = engine.store.buckets.scope("b").await.unwrap();
     let ahead = holdfast_types::HybridTime::from_micros(engine.sets().now_micros() + 5_000_000);
     let original = crate::set::draft::Original { ballot_time: ahead, order: None };
-    let (key, tombstone) = (RegisterKey::object(stamp.id, "k"), Draft::tombstone(OperationId(3)));
+    let key = RegisterKey::object(stamp.id, "k");
+    let tombstone = Draft::tombstone(OperationId(3));
     let set = engine.sets().first();
     set.write_copy(stamp, (&key, VersionId::NULL), tombstone, original).await.unwrap();
     let first = versions::put(engine, "first").await;
@@ -330,7 +334,8 @@ async fn a_client_that_appends_faster_than_the_rate_limit_does_not_keep_the_move
     let is_over = Cell::new(false);
     let appender = async {
         for at in (0..2_000).take_while(|_| !is_over.get()) {
-            let (key, bytes) = (format!("d1/log/{at:04}"), pattern(at, 1_000));
+            let key = format!("d1/log/{at:04}");
+            let bytes = pattern(at, 1_000);
             put_object(gateway, &key, bytes.clone(), None).await.unwrap();
             objects.insert(key, bytes);
             sleep(Duration::from_millis(330)).await;

@@ -90,7 +90,8 @@ pub(super) async fn finish(engine: &Engine) {
 pub(super) async fn fill(engine: &Engine, count: usize) -> BTreeMap<String, Bytes> {
     let mut objects = BTreeMap::new();
     for at in 0..count {
-        let (key, bytes) = (format!("d{}/{at:03}", at % 5), pattern(at as u64, 1_000));
+        let key = format!("d{}/{at:03}", at % 5);
+        let bytes = pattern(at as u64, 1_000);
         put_object(engine, &key, bytes.clone(), None).await.unwrap();
         objects.insert(key, bytes);
     }
@@ -151,7 +152,8 @@ async fn bodies_of_every_shape_move_to_narrower_and_wider_sets() {
         let pools = Pools::new(width).await;
         let mut objects = BTreeMap::new();
         for size in [0, 1, 16 << 10, 100_000, 500_000, 2_500_000] {
-            let (key, bytes) = (format!("k{size}"), pattern(size as u64, size));
+            let key = format!("k{size}");
+            let bytes = pattern(size as u64, size);
             put_object(&pools.gateway, &key, bytes.clone(), None).await.unwrap();
             objects.insert(key, bytes);
         }
@@ -209,7 +211,8 @@ async fn versions_markers_tags_and_locks_are_unchanged() {
 #[tokio::test(start_paused = true)]
 async fn an_encrypted_object_moves_without_its_key() {
     let pools = Pools::new(6).await;
-    let (bytes, key) = (pattern(1, 300_000), Key::from_slice(&[7; 32]));
+    let bytes = pattern(1, 300_000);
+    let key = Key::from_slice(&[7; 32]);
     let put = PutObject {
         bucket: "b".to_owned(),
         key: "k".into(),
@@ -264,7 +267,8 @@ async fn a_body_that_is_streamed_during_the_hand_over_follows_its_key() {
     let pools = Pools::new(6).await;
     let bytes = pattern(1, 9 << 20);
     let (go_on, moved) = tokio::sync::oneshot::channel();
-    let (head, tail) = (bytes.slice(..4 << 20), bytes.slice(4 << 20..));
+    let head = bytes.slice(..4 << 20);
+    let tail = bytes.slice(4 << 20..);
     let rest = async move { moved.await.map(|()| tail).map_err(|_| StoreError::NoSuchUpload) };
     let chunks = stream::iter([Ok(head)]).chain(stream::once(rest));
     let put = PutObject { bucket: "b".to_owned(), key: "k".into(), ..PutObject::default() };
@@ -416,7 +420,8 @@ async fn nodes_move_buckets_and_heal_the_new_pool_by_themselves() {
     check(&pools.gateway, &objects).await;
 
     // A drive that moves to an old node is healed by that node's workers.
-    let (from, to) = (&pools.cluster.nodes[4], &pools.cluster.nodes[1]);
+    let from = &pools.cluster.nodes[4];
+    let to = &pools.cluster.nodes[1];
     let drive = from.drives()[0];
     from.carry(drive, to);
     let places = BTreeMap::from([(drive, (NodeIndex(1), Arc::from("/mnt/drive2")))]);

@@ -321,7 +321,8 @@ impl SetPass<'_> {
     }
 
     /// Leaves the tombstones in open windows for later, because a mover needs them to find the
-    /// traces of earlier copies (INV-MOVE-4). The windows are read after the tombstones were listed.
+    /// traces of earlier copies (INV-MOVE-4). The windows are read after the tombstones were
+    /// listed.
     async fn drop_moving(&mut self, page: &mut Vec<PendingItem>) {
         let listed = page.len();
         match open_windows(&self.workers.buckets).await {

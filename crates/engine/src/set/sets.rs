@@ -129,7 +129,8 @@ impl Sets {
         for set in layout.sets().skip(every.len()) {
             assert_eq!(set.index.get(), every.len(), "sets are numbered in layout order");
             let (actor, drives) = SetActor::launch(&self.seams, &layout, set, &self.changes);
-            let (admission, cache) = (self.admission.clone(), self.cache.clone());
+            let admission = self.admission.clone();
+            let cache = self.cache.clone();
             every.push(Set::new(actor, drives, admission, cache, self.ballots.clone()));
         }
         for set in &every {

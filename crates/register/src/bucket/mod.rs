@@ -9,7 +9,7 @@
 //! | [`change`] | [`BucketChange`], which creates, deletes, and completes what others left half-way |
 //! | [`contents`] | whether a bucket is empty |
 //! | [`follow`] | [`FollowedBucket`], the stamp under which a request goes on whose bucket changes |
-//! | [`ownership`] | [`Ownership`], which map places each key, and the steps of a move between pools |
+//! | [`ownership`] | [`Ownership`], the map of each key, and the steps of a move between pools |
 //! | [`request`] | [`BucketRequest`], which begins again under a newer stamp; whose remains are erased |
 
 pub mod change;

@@ -1,8 +1,8 @@
 //! What spans keys: bucket epochs and multipart uploads, walked at random over several keys of one set.
 //!
 //! The machines, the drives' decisions, judging and the rules of stamps are the product's; what is written here
-//! carries their messages and time, as the engine's async code does. Left out: wiped drives, the healer,
-//! part lists beyond one page.
+//! carries their messages and time, as the engine's async code does. Left out: wiped drives, the
+//! healer, part lists beyond one page.
 //!
 //! | module | holds |
 //! |---|---|

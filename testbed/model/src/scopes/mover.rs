@@ -25,7 +25,8 @@ pub(crate) const fn set_in(map: u32) -> u128 {
 
 /// The key's register in `set`, under the stamp of `epoch`.
 pub(crate) const fn register(set: u128, epoch: u64) -> At {
-    let (id, epoch) = (BucketId(set + 1), BucketEpoch(epoch));
+    let id = BucketId(set + 1);
+    let epoch = BucketEpoch(epoch);
     let stamp = BucketStamp { id, epoch, phase: BucketPhase::Live };
     At { stamp, key: Key::Object(id.0, 0), until: None }
 }

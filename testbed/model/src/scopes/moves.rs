@@ -160,7 +160,8 @@ pub fn run(sim: &mut Sim, mut rng: Rng) -> u32 {
     for _ in 0..1 + rng.below(3) {
         let step = |_| (rng.below(12), rng.chance(40), mix[rng.below(mix.len() as u64) as usize]);
         let script: Vec<(u64, bool, Plan)> = (0..4).map(step).collect();
-        let (log, known) = (log.clone(), first.clone());
+        let log = log.clone();
+        let known = first.clone();
         sim.spawn(true, |of| async move {
             let mut client = Client::new(of, log, known);
             for (pauses, refreshes, plan) in script {
@@ -230,23 +231,27 @@ fn leave_trace(sim: &mut Sim, at: At, value: Id, is_promised: bool) {
         let ballot = of.draw(Ballot::ZERO);
         let draft = Draft::record(of.operation(), stored(value));
         let mut state = of.shared.borrow_mut();
-        let (now, quorum) = (HybridTime::from_micros(state.now), state.quorum);
+        let now = HybridTime::from_micros(state.now);
+        let quorum = state.quorum;
         let entry = Entry { ballot, order: ballot, ..draft.entry(Drives::all_up(quorum.n())) };
         let mut send = |drive: u8, request| {
             let ask = Ask::Of { key: at.key, request, guard: None };
             state.drives[usize::from(drive)].handle(at.stamp, ask, now, quorum, None);
         };
         for drive in (0..quorum.read()).filter(|_| is_promised) {
-            let (since, extent) = (ballot.time, KeyExtent::Front);
+            let since = ballot.time;
+            let extent = KeyExtent::Front;
             send(drive, Request::Prepare { ballot, since, extent, ahead_of_clock: false });
         }
-        let (version, source) = (VersionId::NULL, Source::NoData);
+        let version = VersionId::NULL;
+        let source = Source::NoData;
         send(0, Request::Accept { version, entry, source, ahead_of_clock: false });
     });
 }
 
 fn perform_quietly(sim: &mut Sim, log: &Log, known: &MoveRecord, plan: Plan) {
-    let (log, known) = (log.clone(), known.clone());
+    let log = log.clone();
+    let known = known.clone();
     sim.spawn(false, |of| async move { Client::new(of, log, known).perform(plan).await });
     sim.quietly();
 }
