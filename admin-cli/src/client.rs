@@ -1,5 +1,7 @@
 //! Signed requests, each on a connection of its own. An order is sent with a ticket.
 
+pub(crate) mod pool;
+
 use std::{
     future::Future,
     path::{Path, PathBuf},
@@ -10,9 +12,12 @@ use bytes::Bytes;
 use holdfast_sigv4::{date, sign};
 use holdfast_tls::{HTTP_1, TlsError, peer::explain, roots};
 use holdfast_types::view::TicketView;
-use http::{Method, Request, Response, StatusCode, Uri, header};
+use http::{Method, Request, Response, StatusCode, Uri, header, request};
 use http_body_util::{BodyExt, Full, Limited};
-use hyper::{body::Incoming, client::conn::http1};
+use hyper::{
+    body::{Body, Incoming},
+    client::conn::http1,
+};
 use hyper_util::rt::TokioIo;
 use serde::{Deserialize, de::DeserializeOwned};
 use time::OffsetDateTime;
@@ -27,6 +32,9 @@ const ANSWER_SECONDS_MAX: u64 = 30;
 
 /// The longest response. A cluster of 1,000 drives is described in under a megabyte.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
+
+/// Holdfast accepts any region, because it is only part of what is signed.
+pub(crate) const REGION: &str = "us-east-1";
 
 /// Gives a ticket for one order.
 const TICKET_PATH: &str = "/_admin/v1/ticket";
@@ -70,6 +78,8 @@ pub(crate) enum ClientError {
     Nobody(String),
     #[error("the command failed on some nodes:\n{0}")]
     Some(String),
+    #[error("{0}")]
+    Import(String),
 }
 
 /// What a node answers is JSON by agreement.
@@ -135,6 +145,7 @@ impl ClientError {
                  `adminctl status problems` to list current problems"
             }
             Self::LevelBlocked(_) => "nothing was changed; fix that and run the command again",
+            Self::Import(_) => "fix that and run the command again; nothing is copied twice",
             Self::NotConfirmed => "pass --yes to confirm",
             Self::Wrong(_) => "see --help for the expected arguments",
             Self::NotWritten { .. } => "choose another file with --out FILE",
@@ -349,42 +360,61 @@ impl Client {
         query: &[(&str, &str)],
         body: Bytes,
     ) -> Result<Response<Incoming>, ClientError> {
-        let (query, hash) = (sign::canonical_query(query), sign::sha256_hex(&body));
-        let date = date::text(OffsetDateTime::now_utc().unix_timestamp());
-        let credentials = sign::Credentials {
-            access_key: self.user.clone(),
-            secret_key: self.password.clone(),
-            // Any region will do, for it is only part of what is signed.
-            region: "us-east-1".to_owned(),
-        };
-        let authorization = credentials.authorization(&sign::Request {
-            method: method.as_str(),
-            path,
-            query: &query,
-            headers: &[
-                ("host", &self.host),
-                ("x-amz-content-sha256", &hash),
-                ("x-amz-date", &date),
-            ],
-            payload_hash: &hash,
-            date: &date,
-        });
-        let target = if query.is_empty() { path.to_owned() } else { format!("{path}?{query}") };
-        let request = Request::builder()
-            .method(method)
-            .uri(target)
-            .header(header::HOST, &self.host)
-            .header(header::AUTHORIZATION, authorization)
-            .header("x-amz-date", date)
-            .header("x-amz-content-sha256", &hash)
+        let request = self
+            .signed(REGION, &method, (path, query), &[], &sign::sha256_hex(&body))
             .body(Full::new(body))
             .map_err(|error| ClientError::Strange { detail: error.to_string() })?;
         connection.ready().await.map_err(|error| self.unreachable(error))?;
         connection.send_request(request).await.map_err(|error| self.unreachable(error))
     }
 
-    async fn connect(&self) -> Result<HttpSender, ClientError> {
+    /// The head of a request. `path` is escaped, and the names of `headers` are in lower case.
+    fn signed(
+        &self,
+        region: &str,
+        method: &Method,
+        (path, query): (&str, &[(&str, &str)]),
+        headers: &[(&str, &str)],
+        payload_hash: &str,
+    ) -> request::Builder {
+        let query = sign::canonical_query(query);
+        let date = date::text(OffsetDateTime::now_utc().unix_timestamp());
+        let credentials = sign::Credentials {
+            access_key: self.user.clone(),
+            secret_key: self.password.clone(),
+            region: region.to_owned(),
+        };
+        let own =
+            [("host", &*self.host), ("x-amz-content-sha256", payload_hash), ("x-amz-date", &*date)];
+        let headers = [&own[..], headers].concat();
+        // Values are signed with single spaces, and sent as they are.
+        let fold = |value: &str| value.split_ascii_whitespace().collect::<Vec<_>>().join(" ");
+        let folded: Vec<_> = headers.iter().map(|(name, value)| (*name, fold(value))).collect();
+        let folded: Vec<_> = folded.iter().map(|(name, value)| (*name, value.as_str())).collect();
+        let authorization = credentials.authorization(&sign::Request {
+            method: method.as_str(),
+            path,
+            query: &query,
+            headers: &folded,
+            payload_hash,
+            date: &date,
+        });
+        let target = if query.is_empty() { path.to_owned() } else { format!("{path}?{query}") };
+        let request = Request::builder()
+            .method(method)
+            .uri(target)
+            .header(header::AUTHORIZATION, authorization);
+        headers
+            .iter()
+            .fold(request, |request, (name, value)| request.header(*name, value.as_bytes()))
+    }
+
+    async fn connect<B>(&self) -> Result<http1::SendRequest<B>, ClientError>
+    where
+        B: Body<Data = Bytes, Error: std::error::Error + Send + Sync> + Send + 'static,
+    {
         let stream = TcpStream::connect(&self.address).await.map_err(|e| self.unreachable(e))?;
+        stream.set_nodelay(true).map_err(|error| self.unreachable(error))?;
         let Some(tls) = &self.tls else { return self.talk(stream).await };
         let name = roots::server_name(&self.host)?;
         let stream = tls
@@ -394,8 +424,9 @@ impl Client {
         self.talk(stream).await
     }
 
-    async fn talk<S>(&self, stream: S) -> Result<HttpSender, ClientError>
+    async fn talk<S, B>(&self, stream: S) -> Result<http1::SendRequest<B>, ClientError>
     where
+        B: Body<Data = Bytes, Error: std::error::Error + Send + Sync> + Send + 'static,
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
         let handshake = http1::handshake(TokioIo::new(stream)).await;

@@ -8,6 +8,7 @@
 //! | `buckets` | the usage and quotas of buckets |
 //! | `client` | one signed request |
 //! | `confirm` | the question before a command with lasting effects |
+//! | `import` | copies objects, settings and users from MinIO or another S3 server |
 //! | `level` | the cluster level |
 //! | `kms` | the keys for encryption at rest |
 //! | `members` | drives, sets and healing: which nodes are asked |
@@ -33,6 +34,7 @@
 mod buckets;
 mod client;
 mod confirm;
+mod import;
 mod kms;
 mod level;
 mod members;
@@ -75,7 +77,7 @@ use serde::{Serialize, de::DeserializeOwned};
 /// Inspect and manage a Holdfast cluster.
 ///
 /// Exit code 0 means that the command ran, even if it reports an unhealthy cluster. The checks
-/// `health`, `status stop`, `preflight` and `perf` exit with code 1 when they fail.
+/// `health`, `status stop`, `preflight`, `perf` and `import` exit with code 1 when they fail.
 #[derive(Parser)]
 #[command(name = "adminctl", version)]
 struct Arguments {
@@ -157,6 +159,13 @@ enum AdminCommand {
     /// Show how much each bucket contains, and set quotas.
     #[command(subcommand)]
     Bucket(buckets::BucketSubcommand),
+    /// Move buckets and users from MinIO or another S3 server into this cluster.
+    ///
+    /// Keeps versions with their IDs, times, ETags, tags and locks, and never writes to the source.
+    /// Run `plan`, repeat `run` until it finds little to copy, stop the writes to the source, then
+    /// `run --last-pass` and `finish`.
+    #[command(subcommand)]
+    Import(import::ImportCommand),
     /// Show where an object is stored.
     #[command(subcommand)]
     Object(ObjectCommand),
@@ -428,6 +437,7 @@ async fn run(arguments: Arguments) -> Result<(String, ExitCode), ClientError> {
     let (text, is_good) = match arguments.subject {
         AdminCommand::Status(asked) => status::run(&client, &asked, json).await?,
         AdminCommand::Kms(command) => kms::run(&client, &command, json).await?,
+        AdminCommand::Import(command) => Box::pin(import::run(client, &command, json)).await?,
         AdminCommand::Perf(test) => perf::run(client, &test, json).await?,
         AdminCommand::Trace(asked) => match trace::run(&client, &asked, json).await? {},
         AdminCommand::Preflight(asked) => {
@@ -447,6 +457,7 @@ async fn answer(client: &Client, subject: AdminCommand, json: bool) -> Result<St
         }
         AdminCommand::Top(what) => top::run(client, &what, json).await,
         AdminCommand::Status(_)
+        | AdminCommand::Import(_)
         | AdminCommand::Kms(_)
         | AdminCommand::Perf(_)
         | AdminCommand::Preflight(_)

@@ -100,7 +100,7 @@ def test_data_of_minio_is_left_alone(container):
     address = f"127.0.0.1:{free_port()}"
     daemon = container.start("minio", "server", "/data", "--address", address, volume="old", env=env)
     assert daemon.ended() == 1
-    assert "contains MinIO data" in daemon.output() and "`mc mirror old new`" in daemon.output(), daemon.output()
+    assert "contains MinIO data" in daemon.output() and "`adminctl import`" in daemon.output(), daemon.output()
     assert sorted(os.listdir(kept)) == [".minio.sys", "bucket"]
 
 

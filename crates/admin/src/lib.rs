@@ -22,6 +22,7 @@
 //! | `users` | users, groups, policies and access keys |
 //! | `kms` | the key ring for encryption at rest |
 //! | `quota` | the usage and quotas of buckets |
+//! | `import` | the marks and versions of buckets that are imported |
 //! | `restart` | restarting and stopping all nodes |
 //! | [`reports`] | what each node reports about itself |
 //! | [`health`] | the cached health of the cluster, for load balancers |
@@ -31,6 +32,7 @@
 mod archive;
 mod cluster;
 pub mod health;
+mod import;
 mod incoming;
 mod kms;
 mod level;

@@ -6,7 +6,7 @@ use std::{ops::Range, pin::Pin};
 use bytes::Bytes;
 use futures::Stream;
 use holdfast_crypt::{Envelope, Key};
-use holdfast_types::{BucketUsage, OperationId, Retention, VersionId};
+use holdfast_types::{BucketUsage, HybridTime, OperationId, Retention, VersionId};
 
 use crate::{
     attributes::{Acl, Tags},
@@ -149,6 +149,21 @@ pub struct KeyAccess {
     pub wants_checksums: bool,
 }
 
+/// What a replica write keeps of a version that another store has. The write fails with
+/// [`StoreError::PreconditionFailed`] if the version is there. Only `null` gives way to a later
+/// one.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Replica {
+    /// Its ID, which may be foreign.
+    pub version: VersionId,
+    /// Ranks it among the versions of its key, unless its ID has an order of its own.
+    pub order: HybridTime,
+    /// Its Last-Modified.
+    pub modified_micros: u64,
+    /// Its ETag; `None` for the one that its body gives.
+    pub etag: Option<String>,
+}
+
 /// PutObject.
 #[derive(Debug, Clone, Default)]
 pub struct PutObject {
@@ -164,6 +179,8 @@ pub struct PutObject {
     pub length: Option<u64>,
     /// How the object is encrypted.
     pub encryption: Option<Sse>,
+    /// Makes it a replica write, which has no `conditions`.
+    pub replica: Option<Box<Replica>>,
 }
 
 /// What part of an object a GET wants.
@@ -286,6 +303,8 @@ pub enum Revision {
     },
     /// Turns the legal hold on or off.
     LegalHold(bool),
+    /// Replaces all attributes of a replica with those at its source. It bypasses governance mode.
+    Replica(Box<ObjectAttributes>),
     /// Replaces the envelope of an encrypted object, if it is still `old`.
     Envelope {
         /// The envelope that was unwrapped.
@@ -547,6 +566,8 @@ pub struct CompleteUpload {
     pub conditions: Conditions,
     /// What the client thinks it makes.
     pub announced: AnnouncedObject,
+    /// Makes it a replica write, which has no `conditions`.
+    pub replica: Option<Box<Replica>>,
     /// The key of an upload with SSE-C.
     pub customer_key: Option<Key>,
 }

@@ -20,6 +20,7 @@
 //! | `set` | the registers on a set: reading, writing, scanning, membership |
 //! | `encryption` | encrypting and decrypting bodies and checksums |
 //! | `bucket` | the registry, the life of a bucket, clean-up |
+//! | `replica` | versions that are stored as another store had them, and their foreign IDs |
 //! | `multipart` | uploads, their completion, clean-up |
 //! | `object` | put, get, copy, delete, list |
 //! | `repair` | healer, rebuild, quarantine, scrub orders |
@@ -51,6 +52,7 @@ mod object;
 mod object_store;
 mod overview;
 mod repair;
+mod replica;
 mod seams;
 mod set;
 pub mod settings;

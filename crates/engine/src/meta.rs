@@ -8,7 +8,7 @@ use bytes::Bytes;
 pub use holdfast_crypt::{Envelope, Mode};
 use holdfast_register::Candidate;
 use holdfast_types::{
-    EntryKind, ObjectLock, codec::CodecError, limits::PLAIN_METADATA_BYTES_MAX, lock,
+    EntryKind, ObjectLock, VersionId, codec::CodecError, limits::PLAIN_METADATA_BYTES_MAX, lock,
 };
 use prost::Message;
 
@@ -65,6 +65,22 @@ pub struct Encryption {
     pub(crate) part_checksums: Bytes,
 }
 
+/// What marks a version as a replica. No copy inherits it.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct ReplicaOrigin {
+    /// The version ID that clients see, big-endian; empty if it is that of the register.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub(crate) foreign_id: Bytes,
+    /// The time of its order, in microseconds since the Unix epoch.
+    #[prost(uint64, tag = "2")]
+    pub order_micros: u64,
+}
+
+fn shown_id(origin: Option<&ReplicaOrigin>, register: VersionId) -> VersionId {
+    let foreign = origin.and_then(|origin| origin.foreign_id.as_ref().try_into().ok());
+    foreign.map_or(register, |id| VersionId(u128::from_be_bytes(id)))
+}
+
 /// The header that says where an object redirects to when its bucket is a website.
 pub const REDIRECT: &str = "x-amz-website-redirect-location";
 
@@ -99,6 +115,8 @@ pub struct ObjectMeta {
     /// Set if the body is encrypted. Sizes are those of the plaintext then, and checksums have
     /// values only after a request has unwrapped the key.
     pub encryption: Option<Box<Encryption>>,
+    /// Set if a replica write stored it.
+    pub origin: Option<Box<ReplicaOrigin>>,
 }
 
 /// The stored form of an [`ObjectMeta`].
@@ -121,6 +139,8 @@ struct StoredMeta {
     parts: Vec<PartMeta>,
     #[prost(message, optional, boxed, tag = "20")]
     encryption: Option<Box<Encryption>>,
+    #[prost(message, optional, boxed, tag = "30")]
+    origin: Option<Box<ReplicaOrigin>>,
     // Number 8 belongs to `PackedChecksums`, and 19 to the record of an `ObjectLock`.
 }
 
@@ -170,9 +190,17 @@ pub struct ListedMeta {
     /// As [`ObjectMeta::checksum`].
     #[prost(message, optional, tag = "6")]
     pub checksum: Option<Checksum>,
+    /// As [`ObjectMeta::origin`].
+    #[prost(message, optional, boxed, tag = "30")]
+    pub origin: Option<Box<ReplicaOrigin>>,
 }
 
 impl ListedMeta {
+    /// As [`ObjectMeta::version_id`].
+    pub(crate) fn version_id(&self, register: VersionId) -> VersionId {
+        shown_id(self.origin.as_deref(), register)
+    }
+
     /// Reads the stored form of an [`ObjectMeta`].
     ///
     /// # Errors
@@ -184,8 +212,8 @@ impl ListedMeta {
 
 impl From<ObjectMeta> for ListedMeta {
     fn from(meta: ObjectMeta) -> Self {
-        let ObjectMeta { size, etag, modified_micros, checksum, .. } = meta;
-        Self { size, etag, modified_micros, checksum }
+        let ObjectMeta { size, etag, modified_micros, checksum, origin, .. } = meta;
+        Self { size, etag, modified_micros, checksum, origin }
     }
 }
 
@@ -197,6 +225,11 @@ impl ObjectMeta {
             message: format!("cannot read the object's metadata: {error}"),
         };
         live.map(|found| Self::from_bytes(&found.entry.metadata).map_err(damaged)).transpose()
+    }
+
+    /// The ID that clients know this version by, given the register that it is stored in.
+    pub(crate) fn version_id(&self, register: VersionId) -> VersionId {
+        shown_id(self.origin.as_deref(), register)
     }
 
     /// The wrapped key, if the object is encrypted.
@@ -244,6 +277,7 @@ impl ObjectMeta {
             checksum: self.checksum.clone(),
             parts: self.parts.clone(),
             encryption: self.encryption.clone(),
+            origin: self.origin.clone(),
         };
         let bytes = stored.into_bytes();
         if self.lock.is_empty() { bytes.into() } else { self.lock.prepend_to(&bytes) }
@@ -263,6 +297,7 @@ impl ObjectMeta {
             checksum: stored.checksum,
             parts: stored.parts,
             encryption: stored.encryption,
+            origin: stored.origin,
             ..ObjectAttributes::from_stored(stored.headers, stored.user, lock).into()
         })
     }

@@ -15,7 +15,7 @@ use crate::{
         BoxBody, BucketInfo, BucketPage, BucketReport, CompleteUpload, Copied, CopyObject,
         CreateUpload, DeleteKey, Deleted, Document, GetObject, IsDue, IsVersionDue, ListObjects,
         ListUploads, ListVersions, ObjectInfo, ObjectPage, ObjectRead, PartInfo, PartPage,
-        PutObject, PutPart, Revision, UploadInfo, UploadPage, VersionPage,
+        PutObject, PutPart, Replica, Revision, UploadInfo, UploadPage, VersionPage,
     },
     error::StoreError,
     settings::{BucketSettings, Edit, Terms},
@@ -102,6 +102,14 @@ pub trait ObjectStore: Send + Sync + 'static {
 
     /// S3: PutObject.
     async fn put_object(&self, put: PutObject, body: BoxBody) -> Result<ObjectInfo, StoreError>;
+
+    /// Stores a delete marker as another store had it.
+    async fn put_replica_marker(
+        &self,
+        bucket: &str,
+        key: &Bytes,
+        replica: &Replica,
+    ) -> Result<(), StoreError>;
 
     /// S3: HeadObject, GetObjectAttributes. `wanted` is resolved to a range as GET would.
     async fn head_object(&self, get: GetObject) -> Result<ObjectRead, StoreError>;

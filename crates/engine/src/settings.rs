@@ -19,6 +19,10 @@ pub const OBJECT_LOCK: &str = "object-lock";
 /// The name of the setting that holds a bucket's quota: a decimal number of bytes.
 pub const QUOTA: &str = "quota";
 
+/// The name of the setting that marks a bucket while it is imported. Only replica writes change
+/// its objects then, and its quota and lifecycle rules do not apply.
+pub const IMPORTING: &str = "importing";
+
 /// The settings that determine whether a write is stored, how, and where.
 const WRITE_SETTINGS: [&str; 3] = [VERSIONING, OBJECT_LOCK, QUOTA];
 
@@ -87,6 +91,12 @@ impl BucketSettings {
     #[must_use]
     pub fn quota(&self) -> Option<u64> {
         self.get(QUOTA)?.parse().ok()
+    }
+
+    /// Whether the bucket has the mark [`IMPORTING`].
+    #[must_use]
+    pub fn is_importing(&self) -> bool {
+        self.texts.contains_key(IMPORTING)
     }
 
     /// The bytes that they take.

@@ -90,6 +90,13 @@ impl Entry {
         self.ballot != self.order
     }
 
+    /// Whether its order came with a replica instead of being drawn here. Layout generations count
+    /// from 1.
+    #[must_use]
+    pub const fn has_replica_order(&self) -> bool {
+        self.order.generation == 0 && self.ballot.generation > 0
+    }
+
     /// Data shards needed to read this entry's own data (0 when it has none): `k_v`.
     #[must_use]
     pub const fn data_shards(&self) -> u8 {

@@ -17,6 +17,7 @@
 //! | [`geometry`] | how a body is cut into shards and blocks |
 //! | [`node_url`] | URLs of nodes, and what people call nodes by |
 //! | [`quorum`] | the quorum table of docs/protocol.md, "Quorums" |
+//! | [`replica`] | the headers of a replica write |
 //! | [`bucket`] | bucket states and the stamp every request carries |
 //! | [`drive`] | drive states and facts that operators see |
 //! | [`error`] | [`ErrorClass`], what a caller can do about an error |
@@ -46,6 +47,7 @@ pub mod moves;
 pub mod mutant;
 pub mod node_url;
 pub mod quorum;
+pub mod replica;
 pub mod sabotage;
 pub mod seam;
 pub mod usage;

@@ -8,12 +8,18 @@
 
 use std::{fmt, str::FromStr};
 
-use crate::ballot::Ballot;
+use crate::{
+    ballot::{Ballot, HybridTime},
+    id::WriterId,
+};
 
 const WRITER_BITS: u32 = 58;
 
 /// The version and variant bits of a UUID of version 8.
 const UUID_BITS: u128 = 0x8 << 76 | 0b10 << 62;
+
+/// Where those bits are.
+const UUID_MASK: u128 = 0xf << 76 | 0b11 << 62;
 
 /// The digits of each group in the text form.
 const GROUPS: [usize; 5] = [8, 4, 4, 4, 12];
@@ -36,6 +42,25 @@ impl VersionId {
         let writer = !order.writer.0 & ((1 << WRITER_BITS) - 1);
         let spread = (time >> 16) << 80 | (time >> 4 & 0xfff) << 64 | (time & 0xf) << WRITER_BITS;
         Self(spread | UUID_BITS | writer)
+    }
+
+    /// The order that this ID stands for, without its generation. `None` for `null`, and for a
+    /// *foreign* ID, which another store gave to a version that was imported.
+    #[must_use]
+    pub const fn order(self) -> Option<Ballot> {
+        let id = self.0;
+        if id & UUID_MASK != UUID_BITS {
+            return None;
+        }
+        let time = (id >> 80) << 16 | (id >> 64 & 0xfff) << 4 | id >> WRITER_BITS & 0xf;
+        let writer = WriterId(!id & ((1 << WRITER_BITS) - 1));
+        Some(Ballot { generation: 0, time: HybridTime(!(time as u64)), writer })
+    }
+
+    /// Whether this is neither `null` nor an ID of Holdfast's own form.
+    #[must_use]
+    pub const fn is_foreign(self) -> bool {
+        !self.is_null() && self.order().is_none()
     }
 
     /// The position of this version among those of its key, smallest for the newest. `null` ranks
@@ -94,7 +119,6 @@ impl FromStr for VersionId {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{HybridTime, WriterId};
 
     fn ballot(time: u64, writer: u128) -> Ballot {
         Ballot { generation: 1, time: HybridTime(time), writer: WriterId(writer) }
@@ -109,6 +133,16 @@ mod tests {
             assert!(!newer.is_null() && older < VersionId::LAST);
         }
         assert_ne!(VersionId::of(ballot(5, 1)), VersionId::of(ballot(5, 2)));
+    }
+
+    #[test]
+    fn only_ids_of_version_8_have_an_order() {
+        for bit in 0..64 {
+            let order = Ballot { generation: 0, ..ballot(1 << bit, 1 << (bit % WRITER_BITS)) };
+            assert_eq!(VersionId::of(order).order(), Some(order));
+        }
+        let of_minio: VersionId = "8ad9a33a-0360-450a-b04e-0e6ad025d570".parse().unwrap();
+        assert!(of_minio.is_foreign() && !VersionId::NULL.is_foreign());
     }
 
     #[test]

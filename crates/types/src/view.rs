@@ -8,6 +8,7 @@ mod capacity;
 mod condition;
 mod counters;
 mod filter;
+mod import;
 mod kms;
 mod level;
 mod outage;
@@ -28,6 +29,7 @@ pub use self::{
     condition::{AbandonedUploads, LogView, NodeConditionView},
     counters::{CountersView, OperationCounters, PeerCounters},
     filter::{RequestFilter, is_status},
+    import::{ImportMarkView, ImportedPage, ImportedVersion, VersionDetails},
     kms::{KmsKeyView, KmsView, NodeKmsView, RewrapView, RootKeyProbe},
     level::LevelView,
     pools::{PlannedPool, PoolPhase, PoolPlanView, PoolStatus, PoolsView},

@@ -116,8 +116,8 @@ fn look(path: &str) -> FolderContents {
                     Some(_) if names.iter().any(|name| name == MINIO) => FolderContents::Unusable(
                         "it contains MinIO data (.minio.sys), which Holdfast does not read or \
                          change; give this drive an empty directory or volume, keep MinIO \
-                         running on the old one, and copy the objects with `mc mirror old new` \
-                         (docs/minio.md)"
+                         running on the old one, and copy the objects with `adminctl import` \
+                         (docs/import.md)"
                             .to_owned(),
                     ),
                     Some(name) => FolderContents::Unusable(format!(

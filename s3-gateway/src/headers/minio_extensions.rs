@@ -1,6 +1,7 @@
 //! What MinIO's clients ask of S3 beyond S3. Reads may have any parameter with a value, so that those which ask for
 //! something else than what the rest of the request says are named here, and refused.
 
+use holdfast_types::replica;
 use http::{HeaderMap, Uri};
 use s3s::S3Result;
 
@@ -42,6 +43,11 @@ pub(crate) fn check(reads: bool, query: &[Pair<'_>], headers: &HeaderMap) -> S3R
 pub(crate) fn wants_attributes(uri: &Uri) -> bool {
     let query = query::pairs(uri.query().unwrap_or_default());
     value(&query, "metadata") == Some("true")
+}
+
+/// Whether a request stores a version as another store had it.
+pub(crate) fn is_replica_write(headers: &HeaderMap) -> bool {
+    headers.get(replica::REQUEST).is_some_and(|sent| sent.as_bytes() == b"true")
 }
 
 /// Whether everything is to go with what is deleted.

@@ -61,6 +61,16 @@ impl AskedAction {
         }
     }
 
+    /// Whether it is a replica write.
+    pub(crate) fn replicates(&self) -> bool {
+        matches!(self.action, "s3:ReplicateObject" | "s3:ReplicateDelete")
+    }
+
+    /// Whether it is a client's write or deletion of an object, or of its tags, ACL or lock.
+    pub(crate) fn changes_object(&self) -> bool {
+        self.action.starts_with("s3:PutObject") || self.action.starts_with("s3:DeleteObject")
+    }
+
     /// Whether it only reads an object, which the object's own access control list may allow.
     pub(crate) fn reads_object(&self) -> bool {
         matches!(self.action, "s3:GetObject" | "s3:GetObjectVersion")
@@ -98,6 +108,14 @@ pub(crate) fn of(
 ) -> Vec<AskedAction> {
     let (bucket, key) = (resource.bucket().unwrap_or_default(), resource.key().unwrap_or_default());
     let version = value(query, "versionId").unwrap_or_default();
+    if let Some(action) = of_replica(action, headers) {
+        // It covers the version's tags and lock, but not an ACL.
+        let list = gives_list(headers).then(|| AskedAction::new("s3:PutObjectAcl", bucket, key));
+        return [AskedAction::on_version(action, bucket, key, version)]
+            .into_iter()
+            .chain(list)
+            .collect();
+    }
     let mut asked = vec![AskedAction::on_version(action, bucket, key, version)];
     if action == "s3:PutObject" {
         asked.extend(of_new_object(headers, bucket, key));
@@ -128,6 +146,16 @@ pub(crate) fn of(
     }
     asked.extend(copied(headers).filter(|_| action == "s3:PutObject"));
     asked
+}
+
+/// The action that takes the place of `action` if the request is a replica write.
+fn of_replica(action: &str, headers: &HeaderMap) -> Option<&'static str> {
+    let replica = match action {
+        "s3:PutObject" => "s3:ReplicateObject",
+        "s3:DeleteObject" => "s3:ReplicateDelete",
+        _ => return None,
+    };
+    minio_extensions::is_replica_write(headers).then_some(replica)
 }
 
 /// What headers of a new object ask for beside the object.

@@ -267,7 +267,8 @@ impl Walking {
 
     async fn bucket(&self, bucket: &str, done: &mut Done) -> Result<(), StoreError> {
         let settings = self.store.known_settings(bucket).await?;
-        let Some(text) = settings.get(names::LIFECYCLE) else { return Ok(()) };
+        let text = settings.get(names::LIFECYCLE).filter(|_| !settings.is_importing());
+        let Some(text) = text else { return Ok(()) };
         let read = Schedule::read(text, self.day);
         let schedule = read.map_err(|error| {
             let message = format!("cannot read the rules: {}", error.message().unwrap_or_default());
@@ -440,7 +441,7 @@ struct Unchanged(String);
 #[async_trait]
 impl Terms for Unchanged {
     async fn check(&self, _: &str, settings: &Arc<BucketSettings>) -> Result<(), StoreError> {
-        if settings.get(names::LIFECYCLE) == Some(&self.0) {
+        if settings.get(names::LIFECYCLE) == Some(&self.0) && !settings.is_importing() {
             return Ok(());
         }
         let message = "the rules have changed; the next scan uses the new ones".to_owned();

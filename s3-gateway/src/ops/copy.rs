@@ -14,9 +14,9 @@ use crate::{
     convert::{checksum_type, etag, set_checksum, version, version_header},
     dates::timestamp,
     error::{denied, invalid, not_implemented, s3_error},
-    headers::{conditions, original_headers::OriginalHeaders},
+    headers::{conditions, minio_extensions::is_replica_write, original_headers::OriginalHeaders},
     identity::asks::AskedAction,
-    ops::{Gateway, acl, encryption::Encrypting, object_lock, object_metadata, tagging},
+    ops::{Gateway, acl, encryption::Encrypting, object_lock, object_metadata, replica, tagging},
     sse::OF_SOURCE,
 };
 
@@ -24,6 +24,9 @@ pub(crate) async fn copy(
     gateway: &Gateway,
     request: S3Request<CopyObjectInput>,
 ) -> S3Result<S3Response<CopyObjectOutput>> {
+    if is_replica_write(&request.headers) {
+        return Box::pin(replica::revise(gateway, request)).await;
+    }
     let original = OriginalHeaders::of(&request);
     let (of_source, of_target) =
         (conditions::of_source(&original)?, conditions::of_write(&original)?);

@@ -11,13 +11,16 @@ use crate::{
     error::{invalid, messages, not_implemented, s3_error},
     headers::{conditions, minio_extensions, original_headers::OriginalHeaders},
     identity::{Authority, asks::AskedAction},
-    ops::{Gateway, object_lock, terms::DecidedTerms},
+    ops::{Gateway, object_lock, replica, terms::DecidedTerms},
 };
 
 pub(crate) async fn one(
     gateway: &Gateway,
     request: S3Request<DeleteObjectInput>,
 ) -> S3Result<S3Response<DeleteObjectOutput>> {
+    if minio_extensions::is_replica_write(&request.headers) {
+        return Box::pin(replica::delete(gateway, request)).await;
+    }
     let conditions = conditions::of_write(&OriginalHeaders::of(&request))?;
     let input = request.input;
     if input.if_match_size.is_some() || input.if_match_last_modified_time.is_some() {

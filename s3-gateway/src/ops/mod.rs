@@ -19,6 +19,7 @@ mod policy;
 mod public_access;
 mod put;
 mod read;
+mod replica;
 mod settings;
 mod tagging;
 mod terms;

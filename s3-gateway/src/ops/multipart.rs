@@ -22,7 +22,7 @@ use crate::{
     },
     dates::timestamp,
     error::{invalid, s3_error},
-    headers::{conditions, original_headers::OriginalHeaders},
+    headers::{conditions, original_headers::OriginalHeaders, replica},
     identity::authority::authorship,
     ops::{
         Gateway,
@@ -135,6 +135,7 @@ pub(crate) async fn complete(
         parts,
         conditions,
         announced,
+        replica: replica::of(&request.uri, &request.headers)?,
         customer_key: Encrypting(gateway).upload(&input.bucket).await?,
     };
     let gateway = as_begun(gateway, &complete).await?;

@@ -14,7 +14,7 @@ use crate::{
     },
     convert::{checksum_type, etag, set_checksum, version_header},
     error::{coded, s3_error},
-    headers::{conditions, original_headers::OriginalHeaders},
+    headers::{conditions, original_headers::OriginalHeaders, replica},
     ops::{Gateway, acl, encryption::Encrypting, object_lock, object_metadata, tagging},
 };
 
@@ -30,6 +30,7 @@ pub(crate) async fn put(
     }
     let original = OriginalHeaders::of(&request);
     let conditions = conditions::of_write(&original)?;
+    let replica = replica::of(&request.uri, &request.headers)?;
     let (bucket, metadata) = (&request.input.bucket, request.input.metadata.clone());
     let attributes = attributes(gateway, bucket, (&request.headers, &original), metadata).await?;
     let input = request.input;
@@ -41,6 +42,7 @@ pub(crate) async fn put(
         conditions,
         length: announced.length,
         encryption,
+        replica,
     };
     let body = UploadBody::new(sent, announced);
     let info = gateway.store.put_object(put, Box::pin(body)).await.map_err(s3_error)?;

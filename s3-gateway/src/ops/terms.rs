@@ -39,6 +39,7 @@ pub(crate) struct DecidedTerms {
 impl Terms for RequestTerms {
     async fn check(&self, bucket: &str, settings: &Arc<BucketSettings>) -> Result<(), StoreError> {
         self.authority.check(bucket, settings).await?;
+        self.check_import(bucket, settings)?;
         if let Some(decided) = &self.decided {
             return decided.check(&self.authority, settings).await;
         }
@@ -62,6 +63,24 @@ impl Terms for RequestTerms {
 }
 
 impl RequestTerms {
+    /// A bucket takes replica writes while it is imported, and other writes otherwise
+    /// (INV-REPLICA-2).
+    fn check_import(&self, bucket: &str, settings: &BucketSettings) -> Result<(), StoreError> {
+        let decided = self.decided.iter().flat_map(|decided| &decided.allowed);
+        let mut asked = self.authority.asked.iter().chain(decided);
+        let message = if settings.is_importing() {
+            let changes = asked.any(|one| one.changes_object() && one.bucket == bucket);
+            changes.then_some("is being imported, and is read-only until `adminctl import finish`")
+        } else {
+            // A replica write names one bucket, and asks for its own action first.
+            let replicates = asked.next().is_some_and(AskedAction::replicates);
+            replicates.then_some("accepts replica writes only while it is being imported")
+        };
+        message.map_or(Ok(()), |message| {
+            Err(StoreError::InvalidBucketState { message: format!("bucket {bucket} {message}") })
+        })
+    }
+
     /// Fails when the body was encrypted, or left unencrypted, by a default that has changed since.
     fn check_default_encryption(
         &self,

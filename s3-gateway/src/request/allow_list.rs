@@ -17,6 +17,7 @@
 //! that is ignored must not seem fulfilled. GET and HEAD change nothing; [`crate::request::validation`] refuses those
 //! of their headers that would change the response.
 
+use holdfast_types::replica;
 use http::{HeaderMap, Method};
 use s3s::{S3Result, access::S3AccessContext};
 
@@ -170,6 +171,43 @@ const LIST_UPLOADS: &[&str] = &[
 ];
 const LIST_BUCKETS: &[&str] = &["bucket-region", "continuation-token", "max-buckets", "prefix"];
 const LIST_PARTS: &[&str] = &["encoding-type", "max-parts", "part-number-marker", "uploadId"];
+
+/// The headers that name and date a replica.
+const REPLICA: &[&str] = &[replica::REQUEST, replica::ORDER, replica::MODIFIED, replica::ETAG];
+
+/// What operations take as replica writes, instead of their usual names. None takes conditions.
+const REPLICA_OPERATIONS: &[AllowedNames] = &[
+    AllowedNames {
+        operation: "PutObject",
+        query: &["versionId"],
+        headers: &[CHECKSUM, OBJECT, REPLICA],
+    },
+    AllowedNames {
+        operation: "CopyObject",
+        query: &["versionId"],
+        headers: &[OBJECT, &[replica::REQUEST, "x-amz-copy-source"]],
+    },
+    AllowedNames {
+        operation: "DeleteObject",
+        query: &["versionId"],
+        headers: &[REPLICA, &[replica::DELETE_MARKER]],
+    },
+    AllowedNames {
+        operation: "CreateMultipartUpload",
+        query: &["uploads"],
+        headers: &[ALGORITHM, OBJECT, &[replica::REQUEST]],
+    },
+    AllowedNames {
+        operation: "UploadPart",
+        query: PART,
+        headers: &[CHECKSUM, &[replica::REQUEST]],
+    },
+    AllowedNames {
+        operation: "CompleteMultipartUpload",
+        query: &["uploadId", "versionId"],
+        headers: &[CHECKSUM, WHOLE, REPLICA],
+    },
+];
 
 /// The operations of [`crate::ops`]. s3s's names are S3's.
 #[rustfmt::skip]
@@ -326,7 +364,9 @@ fn judge(
     query: &[Pair<'_>],
     headers: &HeaderMap,
 ) -> S3Result<()> {
-    let takes = OPERATIONS.iter().find(|takes| takes.operation == operation);
+    let is_replica = minio_extensions::is_replica_write(headers);
+    let of_replica = if is_replica { REPLICA_OPERATIONS } else { &[] };
+    let takes = of_replica.iter().chain(OPERATIONS).find(|takes| takes.operation == operation);
     let takes = takes.ok_or_else(|| unserved::refused(operation))?;
     let reads = *method == Method::GET || *method == Method::HEAD;
     minio_extensions::check(reads, query, headers)?;

@@ -36,6 +36,7 @@
 //! The views are [`holdfast_types::view`], so that adminctl reads what the daemon writes. `questions` has the paths that
 //! ask every node, and `pools` has those of pool management.
 
+mod import;
 pub(crate) mod kms;
 mod pools;
 mod questions;
@@ -68,6 +69,7 @@ pub(crate) async fn answer(
     match *request.method {
         _ if kms::serves(path) => kms::answer(admin, request, path, &[]).await,
         _ if pools::serves(path) => pools::answer(admin, request, path).await,
+        _ if path.starts_with("import") => import::answer(admin, request, path).await,
         Method::GET => show(admin, request, path).await,
         Method::POST => change(admin, request, path).await,
         _ => Err(not_implemented("this method on an admin API path")),

@@ -11,6 +11,7 @@
 //! |---|---|
 //! | `users` | carries out a [`UserOrder`] |
 //! | `users/import?root=NAME` | takes in an archive; answers [`ImportedView`](holdfast_types::view::ImportedView)s |
+//! | `users/import?since=MICROS&prune=&dry-run=` | repeats an import; see [`ImportUpdate`] |
 //! | `decision` | asks a [`DecisionQuestion`], and changes nothing; answers a [`DecisionView`](holdfast_types::view::DecisionView) |
 //!
 //! Orders take `ticket=`, as others do.
@@ -18,11 +19,11 @@
 use bytes::Bytes;
 use holdfast_iam::{
     Dialect,
-    directory::{Change, Holder, KeyUpdate, Secret},
+    directory::{Change, Holder, KeyUpdate, Secret, exchange::ImportUpdate},
 };
 use holdfast_s3_gateway::admin::{
     AdminBody, AdminRequest,
-    error::{AdminResult, not_implemented},
+    error::{AdminResult, invalid, not_implemented},
 };
 use holdfast_types::view::{MadeKeyView, NewAccessKey, PolicyHolder, SecretText, UserOrder};
 use http::{Method, Response};
@@ -33,6 +34,7 @@ use crate::{
     users::{
         KeyRequest, UserAdmin,
         decision::decide,
+        import::ImportOptions,
         order::{DirectoryOrder, OrderPrecondition},
         parsed,
         rights::{self, Touch},
@@ -56,9 +58,7 @@ pub(crate) async fn answer(
         (&Method::GET, _) => list(users, request, path).await,
         (&Method::POST, "users") => order(users, request, parsed(&body, "InvalidArgument")?).await,
         (&Method::POST, "users/import") => {
-            let roots = request.query.iter().filter(|(name, _)| name == "root");
-            let roots = roots.map(|(_, root)| root.to_string()).collect();
-            let imported = users.import(request, body, roots).await?;
+            let imported = users.import(request, body, import_options(request)?).await?;
             Ok(json(&imported.into_iter().map(views::imported).collect::<Vec<_>>()))
         }
         (&Method::POST, "decision") => {
@@ -66,6 +66,18 @@ pub(crate) async fn answer(
         }
         _ => Err(not_implemented("this admin API path")),
     }
+}
+
+fn import_options(request: &AdminRequest<'_>) -> AdminResult<ImportOptions> {
+    let roots = request.query.iter().filter(|(name, _)| name == "root");
+    let since = request.parameter("since").map(str::parse::<u64>).transpose();
+    let since = since.map_err(|_| invalid("InvalidArgument", "since is not a number"))?;
+    let prunes = request.is_true("prune");
+    Ok(ImportOptions {
+        roots: roots.map(|(_, root)| root.to_string()).collect(),
+        update: since.map(|since_micros| ImportUpdate { since_micros, prunes }),
+        is_dry_run: request.is_true("dry-run"),
+    })
 }
 
 async fn list(

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use holdfast_iam::directory::{
     ChangeError, Directory, Import, Imported, Parent,
-    exchange::{self, EntryOutcome, ExportFiles, ImportedKind},
+    exchange::{self, EntryOutcome, ExportFiles, ImportUpdate, ImportedKind},
 };
 use holdfast_s3_gateway::admin::{
     AdminRequest,
@@ -15,6 +15,17 @@ use crate::archive;
 
 /// Bytes of an archive: a full directory, deflated.
 pub(crate) const ARCHIVE_BYTES_MAX: usize = 32 << 20;
+
+/// How an archive is imported.
+#[derive(Default)]
+pub(crate) struct ImportOptions {
+    /// The names that the other cluster's root user had.
+    pub(crate) roots: Vec<String>,
+    /// Set if the import is repeated, and follows changes.
+    pub(crate) update: Option<ImportUpdate>,
+    /// Whether it only reports what it would do.
+    pub(crate) is_dry_run: bool,
+}
 
 impl UserAdmin {
     /// All users, groups, policies and keys, with their secrets, as an archive. Keys of root are for root alone: whoever had
@@ -33,12 +44,12 @@ impl UserAdmin {
         archive::in_background(make).await
     }
 
-    /// Takes in what another cluster exported, when whoever asks may. `roots` are the names that its root had.
+    /// Takes in what another cluster exported, when whoever asks may.
     pub(crate) async fn import(
         &self,
         request: &AdminRequest<'_>,
         archive: Bytes,
-        roots: Vec<String>,
+        ImportOptions { roots, update, is_dry_run }: ImportOptions,
     ) -> AdminResult<Vec<Imported>> {
         let permissions = &request.permissions;
         let directory = self.directory().await?;
@@ -51,12 +62,25 @@ impl UserAdmin {
             let why = "only root can assign imported access keys to root";
             return Err(denied(why));
         }
+        if !is_root && update.is_some() {
+            return Err(denied("only root can update imported users; pass --skip-users"));
+        }
         let left_out = if is_root { Vec::new() } else { take_roots(&mut import, &directory) };
-        self.admit(request).await?;
         let change = |directory: &mut Directory, now: u64| -> Result<_, ChangeError> {
             // What comes in may deny something to those who are here.
-            directory.import(&import, now).map(|imported| (imported, true))
+            let imported = match update {
+                Some(update) => directory.import_again(&import, update, now),
+                None => directory.import(&import, now),
+            };
+            imported.map(|imported| (imported, true))
         };
+        if is_dry_run {
+            let tried = change(&mut Directory::clone(&directory), self.clock.wall_micros());
+            let (mut imported, _) = tried.map_err(|error| refusal(error.into()))?;
+            imported.extend(left_out);
+            return Ok(imported);
+        }
+        self.admit(request).await?;
         let mut imported = self.users.change(change).await.map_err(refusal)?;
         let by = self.name_of(permissions, &directory);
         tracing::info!(by, "users imported: {} entries", imported.len());

@@ -97,6 +97,8 @@ pub(crate) fn imported(entry: Imported) -> ImportedView {
     };
     let (outcome, why) = match entry.outcome {
         EntryOutcome::Added => ("added", String::new()),
+        EntryOutcome::Updated => ("updated", String::new()),
+        EntryOutcome::Removed => ("removed", String::new()),
         EntryOutcome::Skipped(why) => ("skipped", why),
         EntryOutcome::Failed(why) => ("failed", why),
     };

@@ -51,6 +51,8 @@ impl SpaceClass {
             // Deleting a bucket, changing its settings and ending an upload rewrite a record.
             Keyspace::Bucket | Keyspace::Upload if is_update => Self::of_record(entry),
             Keyspace::Bucket => Self::Repair,
+            // An import must not use up the space for healing.
+            Keyspace::Object if entry.has_replica_order() && !is_update => Self::Client,
             // An interrupted write is accepted again under a new ballot. Reads and lists of its key
             // fail until that is done.
             _ if entry.ballot != entry.order => Self::Repair,

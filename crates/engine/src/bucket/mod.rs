@@ -21,7 +21,7 @@ mod routing;
 mod usage;
 
 pub(crate) use self::{
-    quota::{check_quota, reserve_quota},
+    quota::{Reservation, check_quota, reserve_quota},
     registry::{Buckets, install},
     remembered::LiveBucket,
     usage::usage_of_all,

@@ -66,7 +66,7 @@ pub(crate) async fn check_quota(
     live: &LiveBucket,
     bytes: u64,
 ) -> Result<(), StoreError> {
-    if live.settings.quota().is_some() {
+    if live.settings.quota().is_some() && !live.settings.is_importing() {
         Box::pin(admit(buckets, name, live, (bytes, 0))).await?;
     }
     Ok(())

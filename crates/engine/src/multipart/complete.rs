@@ -14,7 +14,7 @@ use holdfast_types::{OperationId, VersionId, limits};
 
 use crate::{
     api::{CompleteUpload, ObjectInfo},
-    bucket::{LiveBucket, reserve_quota},
+    bucket::{LiveBucket, Reservation, reserve_quota},
     bucket_lock::lock_of_new_version,
     conditions::check_write,
     drives::placement::FrozenUpload,
@@ -78,6 +78,9 @@ impl Uploads {
         &self,
         complete: CompleteUpload,
     ) -> Result<ObjectInfo, StoreError> {
+        if let Some(replica) = &complete.replica {
+            replica.wait_for_clock(&self.sets).await?;
+        }
         let operation = self.sets.draw_operation();
         let request = request_digest(&complete.parts);
         let complete = &complete;
@@ -100,7 +103,8 @@ impl Uploads {
         match self.change(&at, change, UploadWrites::Object(complete, operation)).await? {
             UploadOutcome::Completed(mut info) => {
                 encrypted::reveal_answer(&self.keys, &at, complete, &mut info.meta).await?;
-                Ok(info)
+                // The upload's record names the register, because the sweep of its parts needs it.
+                Ok(ObjectInfo { version: info.meta.version_id(info.version), ..info })
             }
             outcome => Err(unexpected(&outcome)),
         }
@@ -268,6 +272,23 @@ impl Uploads {
         }
     }
 
+    /// Gives a new object its time and lock, and reserves its share of the quota.
+    async fn finish_record(
+        &self,
+        live: &LiveBucket,
+        complete: &CompleteUpload,
+        meta: &mut ObjectMeta,
+    ) -> Result<Option<Reservation>, StoreError> {
+        if let Some(replica) = &complete.replica {
+            *meta = replica.record(std::mem::take(meta));
+            return Ok(None);
+        }
+        let now = self.sets.now_micros();
+        meta.modified_micros = now;
+        meta.lock = lock_of_new_version(&live.settings.texts, meta.lock, now)?;
+        reserve_quota(&self.buckets, &complete.bucket, live, meta.size).await
+    }
+
     async fn write_completed(
         &self,
         at: &UploadAt,
@@ -295,11 +316,7 @@ impl Uploads {
             .collect();
         let mut made =
             encrypted::assemble(&self.keys, at, upload.record(), parts, complete).await?;
-        let now = self.sets.now_micros();
-        made.meta.modified_micros = now;
-        made.meta.lock = lock_of_new_version(&live.settings.texts, made.meta.lock, now)?;
-        let _reserved =
-            reserve_quota(&self.buckets, &complete.bucket, &live, made.meta.size).await?;
+        let _reserved = self.finish_record(&live, complete, &mut made.meta).await?;
         let to = live.destination();
         let mut client = self.buckets.writer_of(&complete.bucket, &live);
         if to.is_ranked() {
@@ -311,6 +328,10 @@ impl Uploads {
             .with_parts(made.parts)
             .with_guard(frozen.guard)
             .of_client(client);
+        if let Some(replica) = &complete.replica {
+            let register = replica.write(set, &live, at.object(), &made.meta, draft).await?;
+            return Ok(without_parts(register, made.meta));
+        }
         if complete.conditions.is_empty() {
             let version = set.write(at.stamp, at.object(), to, draft).await?;
             return Ok(without_parts(version, made.meta));

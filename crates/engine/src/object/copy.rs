@@ -67,6 +67,7 @@ impl Copies {
             conditions,
             encryption: copy.encryption,
             length: Some(read.range.end - read.range.start),
+            replica: None,
         };
         let bucket = self.objects.buckets.allowed(&put.bucket).await?;
         match self.objects.put_under(bucket, put, digested(read.body, algorithm)).await {
@@ -92,7 +93,8 @@ impl Copies {
             // A bucket without versions has no object lock.
             let lock = lock_of_new_version(&BTreeMap::new(), attributes.lock, modified_micros)?;
             let attributes = ObjectAttributes { lock, ..attributes };
-            let meta = ObjectMeta { modified_micros, ..old.clone() }.with_attributes(attributes);
+            let meta = ObjectMeta { modified_micros, origin: None, ..old.clone() };
+            let meta = meta.with_attributes(attributes);
             Ok(Rewritten { meta, sums: Sums::Fresh(kind) })
         };
         let object = (copy.bucket.as_str(), &copy.key);

@@ -15,12 +15,13 @@ use holdfast_types::{BucketStamp, EntryKind, OperationId, RegisterKey, VersionId
 use parking_lot::Mutex;
 
 use crate::{
-    api::{DeleteKey, Deleted, IsDue, IsVersionDue},
+    api::{DeleteKey, Deleted, IsDue, IsVersionDue, KeyVersion},
     bucket::LiveBucket,
     conditions::check_write,
     drives::cork,
     error::StoreError,
     meta::ObjectMeta,
+    replica::register_of,
     set::{
         Set,
         draft::{Draft, DraftDecision, Reconsider},
@@ -89,19 +90,29 @@ impl Objects {
         let client = self.buckets.client_of(bucket);
         let draft = Draft::tombstone(self.sets.draw_operation()).of_client(client);
         let decide = |live: &[Candidate]| {
-            let Some(index) = live.iter().position(|found| found.version == version) else {
+            let versions: Vec<_> = live.iter().map(key_version).collect::<Result<_, _>>()?;
+            let Some(index) = versions.iter().position(|found| found.version == version) else {
                 return Ok(DraftDecision::Keep(None));
             };
-            let versions: Vec<_> = live.iter().map(key_version).collect::<Result<_, _>>()?;
             Ok(match is_due(&versions, index) {
-                true => DraftDecision::Write(draft.clone(), Some(removed(&live[index]))),
+                true => DraftDecision::Write(draft.clone(), Some(removed(&versions[index]))),
                 false => DraftDecision::Keep(None),
             })
         };
         let work = |live: LiveBucket| async move {
+            let stamp = live.stamp;
             let set = self.buckets.set_of(&live, key).await?;
-            let key = RegisterKey::object(live.stamp.id, key.clone());
-            set.update_among_versions(live.stamp, key, version, anchor, decide).await
+            let key = RegisterKey::object(stamp.id, key.clone());
+            let register = register_of(set, stamp, &key, version).await?;
+            let anchor = match anchor {
+                Some(id) => Some(register_of(set, stamp, &key, id).await?),
+                None => None,
+            };
+            // A foreign ID that is left names a version that is gone, and has no rank to compare.
+            if register.is_foreign() || anchor.is_some_and(VersionId::is_foreign) {
+                return Ok(None);
+            }
+            set.update_among_versions(stamp, key, register, anchor, decide).await
         };
         self.buckets.with_live(bucket, work).await
     }
@@ -219,15 +230,17 @@ impl Objects {
         tombstone: Draft,
     ) -> Result<Deleted, StoreError> {
         let decide = |current: Option<&Candidate>| {
-            let Some(found) = current.filter(|found| found.entry.kind != EntryKind::Tombstone)
-            else {
+            let live = current.filter(|found| found.entry.kind != EntryKind::Tombstone);
+            let live = live.map(key_version).transpose()?;
+            let Some(found) = live.filter(|found| found.version == version) else {
                 let absent = Deleted { version: Some(version), delete_marker: false };
                 return Ok(DraftDecision::Keep(absent));
             };
-            check_write(&delete.conditions, Some(&key_version(found)?.meta))?;
-            Ok(DraftDecision::Write(tombstone.clone(), removed(found)))
+            check_write(&delete.conditions, Some(&found.meta))?;
+            Ok(DraftDecision::Write(tombstone.clone(), removed(&found)))
         };
-        set.update(stamp, key, version, decide).await
+        let register = register_of(set, stamp, &key, version).await?;
+        set.update(stamp, key, register, decide).await
     }
 
     /// What a delete without a version ID writes.
@@ -247,7 +260,6 @@ fn marked(live: &LiveBucket, version: VersionId) -> Deleted {
 }
 
 /// The result of deleting this version permanently.
-fn removed(found: &Candidate) -> Deleted {
-    let delete_marker = found.entry.kind == EntryKind::DeleteMarker;
-    Deleted { version: Some(found.version), delete_marker }
+const fn removed(found: &KeyVersion) -> Deleted {
+    Deleted { version: Some(found.version), delete_marker: found.is_delete_marker }
 }

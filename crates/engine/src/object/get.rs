@@ -11,6 +11,7 @@ use crate::{
     encryption,
     error::{DeleteMarker, StoreError},
     meta::ObjectMeta,
+    replica::{check_named, register_of},
     set::read::FoundValue,
 };
 
@@ -60,7 +61,11 @@ impl Objects {
         let set = self.buckets.set_of(&bucket, &get.key).await?;
         let route = set.drives.route(&key)?;
         let inline = want == BodyOrHead::Bytes;
-        let question = Question { scope: stamp, route, version: get.version, inline };
+        let version = match get.version {
+            Some(id) => Some(register_of(set, stamp, &key, id).await?),
+            None => None,
+        };
+        let question = Question { scope: stamp, route, version, inline };
         let mut failed = None;
         for _ in 0..LOOKS_MAX {
             let found = set.look_among(&question, has_versions).await?;
@@ -72,12 +77,13 @@ impl Objects {
             }
             let meta = ObjectMeta::of(Some(&found.candidate))?;
             let mut meta = meta.expect("what is live has a record");
+            let version = meta.version_id(found.candidate.version);
+            check_named(get.version, version)?;
             let wants_body = want == BodyOrHead::Bytes;
             let object_key = encryption::unlock(&self.keys, stamp.id, get, &mut meta, wants_body);
             let object_key = object_key.await?;
             check_read(&get.conditions, &meta)?;
             let range = resolve_range(get.wanted, &meta)?;
-            let version = found.candidate.version;
             let open = |stored| set.open_found(&question, found, stored);
             let body = match &object_key {
                 _ if !wants_body => Ok(stream::empty().boxed()),
@@ -110,8 +116,10 @@ pub(super) fn live(
         EntryKind::Put => Ok(found),
         EntryKind::Tombstone => Err(absent()),
         EntryKind::DeleteMarker => {
-            let modified_micros = key_version(&found.candidate)?.meta.modified_micros;
-            let marker = DeleteMarker { version: found.candidate.version, modified_micros };
+            let found = key_version(&found.candidate)?;
+            check_named(version, found.version)?;
+            let modified_micros = found.meta.modified_micros;
+            let marker = DeleteMarker { version: found.version, modified_micros };
             Err(match version {
                 Some(_) => StoreError::IsDeleteMarker(marker),
                 None => StoreError::NoSuchKey { delete_marker: Some(marker) },

@@ -18,6 +18,7 @@ use crate::{
     error::StoreError,
     meta::{ListedMeta, ObjectMeta},
     multipart::record::UploadState,
+    replica::register_of,
     set::{
         Set,
         version_scan::{ScannedVersion, rank_of},
@@ -61,7 +62,8 @@ impl Lists {
         let list = &asked.list;
         let mut query = query_of(list, NameMapping::Versions);
         if let Some(marker) = asked.after_version.filter(|_| !list.after.is_empty()) {
-            let rank = if marker.is_null() { self.rank_of_null(list).await? } else { marker };
+            let is_position = marker.order().is_some();
+            let rank = if is_position { marker } else { self.rank_of_marker(list, marker).await? };
             query.after_name = Some(version_name(&list.after, rank));
         }
         let fetch = |set, stamp, fetch| fetch_versions(set, stamp, fetch, list.with_attributes);
@@ -76,19 +78,24 @@ impl Lists {
         Ok(VersionPage { versions, prefixes: page.prefixes, next })
     }
 
-    /// The position of the version `null` of the key marker. If it was deleted, its position is
-    /// unknown, and the whole key is listed so that no version is missed.
-    async fn rank_of_null(&self, list: &ListObjects) -> Result<VersionId, StoreError> {
+    /// The position of a version of the key marker whose ID is `null` or foreign. If it was
+    /// deleted, its position is unknown, and the whole key is listed so that nothing is missed.
+    async fn rank_of_marker(
+        &self,
+        list: &ListObjects,
+        id: VersionId,
+    ) -> Result<VersionId, StoreError> {
         if list.after.len() > limits::KEY_BYTES_MAX {
             return Ok(VersionId::NULL);
         }
         let read = |live: LiveBucket| async move {
             let set = self.buckets.set_of(&live, &list.after).await?;
             let key = RegisterKey::object(live.stamp.id, list.after.clone());
-            set.read(live.stamp, &key, Some(VersionId::NULL)).await
+            let register = register_of(set, live.stamp, &key, id).await?;
+            set.read(live.stamp, &key, Some(register)).await
         };
-        let null = self.buckets.with_live(&list.bucket, read).await?;
-        let live = null.filter(|null| null.entry.kind != EntryKind::Tombstone);
+        let found = self.buckets.with_live(&list.bucket, read).await?;
+        let live = found.filter(|found| found.entry.kind != EntryKind::Tombstone);
         Ok(live.as_ref().map_or(VersionId::NULL, rank_of))
     }
 
@@ -250,7 +257,8 @@ fn listed_object(
     let meta = ListedMeta::from_bytes(stored).map_err(|e| malformed(key, &e))?;
     let attributes = with_attributes.then(|| ObjectMeta::from_bytes(stored)).transpose();
     let attributes = attributes.map_err(|e| malformed(key, &e))?.map(Into::into);
-    Ok(ListedObject { key: key.name.clone(), version: candidate.version, meta, attributes })
+    let version = meta.version_id(candidate.version);
+    Ok(ListedObject { key: key.name.clone(), version, meta, attributes })
 }
 
 fn malformed(key: &RegisterKey, error: &holdfast_types::codec::CodecError) -> StoreError {

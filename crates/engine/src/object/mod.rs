@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `store` | the [`ObjectStore`](crate::ObjectStore) of an engine: admission, then one component |
 //! | `put`, `get`, `delete` | objects, their versions and delete markers |
+//! | `replica` | objects and delete markers as another store had them |
 //! | `document` | documents of the cluster, beside all buckets |
 //! | `copy` | copies of objects, and into parts |
 //! | `rewrite` | the same bytes under another record: copies onto themselves, annotations |
@@ -21,6 +22,7 @@ mod list;
 mod list_merge;
 mod put;
 mod range;
+mod replica;
 mod rewrap;
 mod rewrite;
 pub mod store;
@@ -54,5 +56,5 @@ fn key_version(live: &Candidate) -> Result<KeyVersion, StoreError> {
         StoreError::Internal { message }
     })?;
     let is_delete_marker = live.entry.kind == EntryKind::DeleteMarker;
-    Ok(KeyVersion { version: live.version, is_delete_marker, meta })
+    Ok(KeyVersion { version: meta.version_id(live.version), is_delete_marker, meta })
 }

@@ -29,6 +29,7 @@ use crate::{
     drives::{cork, question::Question},
     error::StoreError,
     meta::ObjectMeta,
+    replica::{check_named, register_of},
     set::{
         Set,
         draft::{Draft, DraftDecision},
@@ -62,11 +63,15 @@ pub(super) async fn revise(
             Revision::Acl(acl) => meta.acl = *acl,
             Revision::Retention { retention, .. } => meta.lock.retention = *retention,
             Revision::LegalHold(is_on) => meta.lock.legal_hold = Some(*is_on),
+            Revision::Replica(source) => meta = meta.with_attributes((**source).clone()),
             Revision::Envelope { old, new } => meta.replace_envelope(old, new)?,
         }
         Ok(Rewritten { meta, sums: Sums::Stay })
     };
-    let bypass_governance = matches!(revision, Revision::Retention { bypass_governance: true, .. });
+    let bypass_governance = matches!(
+        revision,
+        Revision::Retention { bypass_governance: true, .. } | Revision::Replica(_)
+    );
     let rewriting = &Rewriting { objects, object, version, bypass_governance, revise: &revise };
     let (bucket, key) = object;
     check_key(key)?;
@@ -127,13 +132,18 @@ impl Rewriting<'_> {
         let key = RegisterKey::object(stamp.id, key.clone());
         let set = self.objects.buckets.set_of(&known, &key.name).await?;
         let route = set.drives.route(&key)?;
-        let question = Question { scope: stamp, route, version: self.version, inline: true };
+        let version = match self.version {
+            Some(id) => Some(register_of(set, stamp, &key, id).await?),
+            None => None,
+        };
+        let question = Question { scope: stamp, route, version, inline: true };
         let client = self.objects.buckets.writer_of(bucket, &known);
         for _ in 0..ROUNDS_MAX {
             let found = live(set.look(&question).await?, self.version)?;
             let version = found.candidate.version;
             let read = found.candidate.entry.operation;
             let old = ObjectMeta::of(Some(&found.candidate))?.expect("what is live has a record");
+            check_named(self.version, old.version_id(version))?;
             let revision = (self.revise)(&old)?;
             let is_revision = revision.sums == Sums::Stay;
             let (draft, meta) = self.draft(set, &question, found, (&old, revision)).await?;
@@ -148,7 +158,7 @@ impl Rewriting<'_> {
                 })
             };
             if set.update(stamp, key.clone(), version, decide).await? {
-                return Ok(ObjectInfo { version, meta });
+                return Ok(ObjectInfo { version: old.version_id(version), meta });
             }
         }
         Err(StoreError::ConditionalConflict)

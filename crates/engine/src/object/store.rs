@@ -12,7 +12,7 @@ use crate::{
         BoxBody, BucketInfo, BucketPage, BucketReport, CompleteUpload, Copied, CopyObject,
         CreateUpload, DeleteKey, Deleted, Document, GetObject, IsDue, IsVersionDue, ListObjects,
         ListUploads, ListVersions, ObjectInfo, ObjectPage, ObjectRead, PartInfo, PartPage,
-        PutObject, PutPart, Revision, UploadInfo, UploadPage, VersionPage,
+        PutObject, PutPart, Replica, Revision, UploadInfo, UploadPage, VersionPage,
     },
     body::admission::Admission,
     bucket::{Buckets, usage_of_all},
@@ -27,6 +27,7 @@ use super::{
     copy::Copies,
     document::{self, DocumentUpgrades},
     list::Lists,
+    replica::Replicas,
     rewrap::rewrap,
     rewrite::revise,
 };
@@ -165,7 +166,20 @@ impl ObjectStore for Store {
 
     async fn put_object(&self, put: PutObject, body: BoxBody) -> Result<ObjectInfo, StoreError> {
         let _under_way = self.admission.operation();
+        if let Some(replica) = &put.replica {
+            return Box::pin(Replicas(&self.objects).put(&put, replica, body)).await;
+        }
         self.objects.put(put, body).await
+    }
+
+    async fn put_replica_marker(
+        &self,
+        bucket: &str,
+        key: &Bytes,
+        replica: &Replica,
+    ) -> Result<(), StoreError> {
+        let _under_way = self.admission.operation();
+        Replicas(&self.objects).put_marker(bucket, key, replica).await
     }
 
     async fn head_object(&self, get: GetObject) -> Result<ObjectRead, StoreError> {

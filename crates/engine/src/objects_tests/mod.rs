@@ -22,6 +22,7 @@ mod move_faults;
 mod moves;
 mod multipart;
 mod overwritten_uploads;
+mod replicas;
 mod sets;
 mod settings;
 mod usage;

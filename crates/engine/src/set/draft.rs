@@ -39,6 +39,8 @@ pub(crate) struct Draft {
     pub(crate) is_revision: bool,
     /// Whether it may override a retention in governance mode.
     pub(crate) bypass_governance: bool,
+    /// The order of a replica of the version `null`, for a conditional write.
+    pub(crate) replica_order: Option<Box<Ballot>>,
 }
 
 /// Decides anew whether a client's write may go on.
@@ -103,6 +105,7 @@ impl Draft {
             client: None,
             is_revision: false,
             bypass_governance: false,
+            replica_order: None,
         }
     }
 

@@ -192,7 +192,7 @@ impl<D> Updating<'_, D> {
                 Ok(DraftDecision::Keep(answer)) => drafts.answers.keep(Ok(answer)),
                 Ok(DraftDecision::Write(draft, answer)) => {
                     let kept = current.filter(|_| draft.is_revision).map(|it| it.entry.order);
-                    let kept = original.order.or(kept);
+                    let kept = original.order.or(kept).or(draft.replica_order.as_deref().copied());
                     let staged = drafts.stage(draft, answer).await?;
                     let entry = staged.entry(kept.unwrap_or(Ballot::ZERO));
                     let own = staged.own(seen.up);

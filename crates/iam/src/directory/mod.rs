@@ -141,7 +141,21 @@ impl Directory {
         import: &Import,
         now_micros: u64,
     ) -> Result<Vec<Imported>, ChangeError> {
-        self.edit(now_micros, true, |edit| Ok(exchange::import(edit, import)))
+        self.edit(now_micros, true, |edit| Ok(exchange::import(edit, import, None)))
+    }
+
+    /// As [`Self::import`], for an import that is repeated: what its earlier passes have brought
+    /// follows the changes in the other cluster.
+    ///
+    /// # Errors
+    /// As [`Self::import`].
+    pub fn import_again(
+        &mut self,
+        import: &Import,
+        update: exchange::ImportUpdate,
+        now_micros: u64,
+    ) -> Result<Vec<Imported>, ChangeError> {
+        self.edit(now_micros, true, |edit| Ok(exchange::import(edit, import, Some(update))))
     }
 
     fn edit<T>(

@@ -107,6 +107,7 @@ fn an_archive_of_minio() {
         let outcomes = report.get(&(kind, name.to_owned())).expect(name).iter();
         let reported = outcomes.map(|outcome| match outcome {
             EntryOutcome::Added => "added",
+            EntryOutcome::Updated | EntryOutcome::Removed => "changed",
             EntryOutcome::Skipped(_) => "skipped",
             EntryOutcome::Failed(_) => "failed",
         });

@@ -106,7 +106,7 @@ pub struct ImportedView {
     pub kind: String,
     /// Its name here.
     pub name: String,
-    /// `added`, `skipped` or `failed`.
+    /// `added`, `skipped` or `failed`; for `adminctl import` also `updated` or `removed`.
     pub outcome: String,
     /// Why it was not added.
     pub why: String,

@@ -151,7 +151,7 @@ fn folders_ask_for_buckets_where_minio_would_have_them() {
         assert_eq!(start("blank", true), (FolderContents::Blank, wish.clone()));
         assert_eq!(start("d1", true), (formatted.clone(), wish.clone()));
         for (name, takes_buckets, reported) in
-            [("unasked", false, "it contains uploads"), ("minio", true, "`mc mirror old new`")]
+            [("unasked", false, "it contains uploads"), ("minio", true, "`adminctl import`")]
         {
             let (FolderContents::Unusable(why), requests) = start(name, takes_buckets) else {
                 panic!("{name} is not ours")

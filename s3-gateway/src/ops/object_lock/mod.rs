@@ -85,7 +85,9 @@ async fn require_enabled(gateway: &Gateway, bucket: &str) -> S3Result<()> {
 /// The retention that a request asks for. The date is kept in milliseconds, as responses show it.
 fn retention(gateway: &Gateway, mode: RetentionMode, until: OffsetDateTime) -> S3Result<Retention> {
     let until_micros = u64::try_from(until.unix_timestamp_nanos() / 1_000_000 * 1000).unwrap_or(0);
-    if until_micros <= gateway.authority.facts.now_micros() {
+    // A replica keeps a retention that has ended.
+    let is_replica = gateway.authority.asked.first().is_some_and(AskedAction::replicates);
+    if until_micros <= gateway.authority.facts.now_micros() && !is_replica {
         return Err(invalid("InvalidArgument", "The retain until date must be in the future!"));
     }
     if until_micros > DATE_MICROS_MAX {

@@ -6,7 +6,7 @@ use holdfast_s3_gateway::admin::{AdminRequest, error::AdminResult};
 use serde_json::{Value, json};
 
 use super::ResponseForm;
-use crate::operations::Admin;
+use crate::{operations::Admin, users::import::ImportOptions};
 
 pub(super) async fn export(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<ResponseForm> {
     Ok(ResponseForm::Zip(admin.users.export(request).await?))
@@ -19,7 +19,7 @@ pub(super) async fn import(
     call: &str,
     archive: &Bytes,
 ) -> AdminResult<ResponseForm> {
-    let imported = admin.users.import(request, archive.clone(), Vec::new()).await?;
+    let imported = admin.users.import(request, archive.clone(), ImportOptions::default()).await?;
     Ok(if call == "import-iam-v2" {
         ResponseForm::Plain(report(imported))
     } else {
@@ -44,7 +44,8 @@ fn report(imported: Vec<Imported>) -> Value {
         // Policies of somebody come with their names, which are not known here.
         let entry = if kind.ends_with("Policies") { json!({ &name: [] }) } else { json!(name) };
         let (became, entry) = match outcome {
-            EntryOutcome::Added => ("added", entry),
+            EntryOutcome::Added | EntryOutcome::Updated => ("added", entry),
+            EntryOutcome::Removed => ("removed", entry),
             EntryOutcome::Skipped(_) => ("skipped", entry),
             EntryOutcome::Failed(why) => ("failed", json!({ "name": format!("{name} ({why})") })),
         };

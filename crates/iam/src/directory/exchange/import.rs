@@ -4,6 +4,8 @@
 //! he had: a user is the same when he has the same secret key, and only then gets his policies, groups and keys. A policy
 //! whose name is taken by another one comes in under a name of its own, and whoever had it there has that one.
 
+mod update;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
@@ -21,6 +23,15 @@ pub struct Import {
     pub files: ExportFiles,
     /// What its root was called, when it was not what this one's is. Whoever is named here has all rights by his keys.
     pub roots: Vec<String>,
+}
+
+/// How a repeated import treats the entries that are here.
+#[derive(Clone, Copy, Debug)]
+pub struct ImportUpdate {
+    /// When the first pass began. Older entries are this cluster's own, and are never replaced.
+    pub since_micros: u64,
+    /// Whether newer entries that the files lack are removed. Otherwise they are reported.
+    pub prunes: bool,
 }
 
 /// What became of one entry.
@@ -58,6 +69,10 @@ pub enum ImportedKind {
 pub enum EntryOutcome {
     /// It is here now.
     Added,
+    /// It was here, and is now as in the files.
+    Updated,
+    /// It is not in the files, and is gone now.
+    Removed,
     /// There was no need, for this reason.
     Skipped(String),
     /// It is not here, for this reason.
@@ -73,16 +88,22 @@ impl From<ChangeError> for EntryOutcome {
 type Result = std::result::Result<(), EntryOutcome>;
 
 /// Takes in all entries that can be.
-pub(in crate::directory) fn import(edit: &mut DirectoryEdit<'_>, import: &Import) -> Vec<Imported> {
+pub(in crate::directory) fn import(
+    edit: &mut DirectoryEdit<'_>,
+    import: &Import,
+    update: Option<ImportUpdate>,
+) -> Vec<Imported> {
     let files = &import.files;
     let mut to = Importing {
         edit,
         import,
+        update,
         policies: BTreeMap::new(),
         users: BTreeSet::new(),
         groups: BTreeSet::new(),
         report: Vec::new(),
     };
+    to.update_entries();
     files.policies.iter().for_each(|(name, document)| to.policy(name, document));
     for (name, user) in &files.users {
         let done = to.user(name, user);
@@ -92,6 +113,7 @@ pub(in crate::directory) fn import(edit: &mut DirectoryEdit<'_>, import: &Import
         let done = to.group(name, group);
         to.tell(ImportedKind::Group, name, done);
     }
+    to.update_relations();
     for (name, mapping) in &files.user_policies {
         let done = to.attach(Holder::User(name.clone()), to.users.contains(&**name), mapping);
         to.tell(ImportedKind::UserPolicies, name, done);
@@ -113,6 +135,7 @@ pub(in crate::directory) fn import(edit: &mut DirectoryEdit<'_>, import: &Import
             to.tell(ImportedKind::AccessKey, access_key, Err(problem));
         }
     }
+    to.handle_leftovers();
     to.report
 }
 
@@ -120,6 +143,7 @@ pub(in crate::directory) fn import(edit: &mut DirectoryEdit<'_>, import: &Import
 struct Importing<'a, 'b> {
     edit: &'a mut DirectoryEdit<'b>,
     import: &'a Import,
+    update: Option<ImportUpdate>,
     /// What policies of the files are called here; `None`: they are not here.
     policies: BTreeMap<&'a str, Option<String>>,
     /// Users who are the same here as there.
@@ -186,6 +210,9 @@ impl<'a> Importing<'a, '_> {
 
     fn group(&mut self, name: &'a str, group: &ExportedGroup) -> Result {
         if self.edit.directory.group(name).is_some() {
+            if self.update.is_some() {
+                return Err(self.update_group(name, group));
+            }
             return Err(skipped("the group already exists and was not changed"));
         }
         let is_enabled = is_enabled(&group.status)?;
@@ -205,19 +232,24 @@ impl<'a> Importing<'a, '_> {
         if !is_same {
             return Err(failed("the user or group was not imported, so no policies were attached"));
         }
-        let names = mapping.policy.split(',').map(str::trim).filter(|name| !name.is_empty());
-        // Policies that are built in are not always in the files.
-        let here = names.map(|name| match self.policies.get(name) {
-            Some(here) => here.clone().ok_or_else(|| format!("policy `{name}` was not imported")),
-            None => Ok(name.to_owned()),
-        });
-        let policies = here.collect::<std::result::Result<_, _>>().map_err(EntryOutcome::Failed)?;
+        let policies = self.policies_here(mapping)?;
         match self.edit.apply(Change::Attach { holder, policies }) {
             Err(ChangeError::AlreadyApplied { .. }) => {
                 Err(skipped("the policies are already attached"))
             }
             done => Ok(done.map(drop)?),
         }
+    }
+
+    /// What the policies of a mapping are called here.
+    fn policies_here(&self, mapping: &Mapping) -> std::result::Result<Vec<String>, EntryOutcome> {
+        let names = mapping.policy.split(',').map(str::trim).filter(|name| !name.is_empty());
+        // Policies that are built in are not always in the files.
+        let here = names.map(|name| match self.policies.get(name) {
+            Some(here) => here.clone().ok_or_else(|| format!("policy `{name}` was not imported")),
+            None => Ok(name.to_owned()),
+        });
+        here.collect::<std::result::Result<_, _>>().map_err(EntryOutcome::Failed)
     }
 
     fn key(&mut self, access_key: &str, key: &ExportedKey) -> Result {
@@ -228,6 +260,9 @@ impl<'a> Importing<'a, '_> {
             && known.parent == parent
         {
             return Err(skipped("it already exists"));
+        }
+        if self.update.is_some() && (1..=self.edit.now).contains(&key.expiration.0) {
+            return Err(skipped("it has expired"));
         }
         self.edit.dialect = self.import.files.key_dialect(access_key);
         self.edit.apply(Change::AddKey(NewKey {

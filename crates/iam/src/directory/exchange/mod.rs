@@ -12,5 +12,5 @@ pub use files::{
     Dialects, ExportFiles, ExportedGroup, ExportedKey, ExportedUser, FileError, Mapping,
 };
 pub(super) use import::import;
-pub use import::{EntryOutcome, Import, Imported, ImportedKind};
+pub use import::{EntryOutcome, Import, ImportUpdate, Imported, ImportedKind};
 pub use times::Time;

@@ -1,0 +1,232 @@
+//! The Holdfast cluster that is imported into.
+
+use std::fmt::Write as _;
+
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use bytes::Bytes;
+use holdfast_sigv4::sign::escape_path;
+use holdfast_types::{
+    replica,
+    view::{ImportedPage, ImportedVersion, VersionDetails},
+};
+use http::Method;
+
+use super::{
+    details::{SSE, format_micros, request_headers, url_decoded},
+    source::{PageMarker, SourceVersion, digest_of, header_text},
+    xml::XmlElement,
+};
+use crate::client::pool::{CallBody, CallError, PooledClient, S3Call, retrying};
+
+#[derive(Clone, Copy)]
+pub(super) struct DestinationBucket<'a> {
+    pub(super) http: &'a PooledClient,
+    pub(super) name: &'a str,
+}
+
+/// A version of the source, and its place among the versions of its key.
+#[derive(Clone, Copy)]
+pub(super) struct PlacedVersion<'a> {
+    pub(super) version: &'a SourceVersion,
+    pub(super) order_micros: u64,
+}
+
+impl DestinationBucket<'_> {
+    /// A request about the bucket itself.
+    pub(super) fn call(&self, method: Method) -> S3Call {
+        S3Call::new(method, &format!("/{}", self.name))
+    }
+
+    fn object_call(&self, method: Method, key: &str) -> S3Call {
+        S3Call::new(method, &format!("/{}/{key}", self.name))
+    }
+
+    fn replica_call(&self, method: Method, key: &str) -> S3Call {
+        self.object_call(method, key).header(replica::REQUEST, "true")
+    }
+
+    /// The request that creates a version with the source's ID, time and ETag.
+    fn creating(&self, method: Method, placed: PlacedVersion<'_>) -> S3Call {
+        let SourceVersion { key, id, modified_micros, etag, .. } = placed.version;
+        let call = self
+            .replica_call(method, key)
+            .query("versionId", id.to_string())
+            .header(replica::ORDER, format_micros(placed.order_micros))
+            .header(replica::MODIFIED, format_micros(*modified_micros));
+        if etag.is_empty() { call } else { call.header(replica::ETAG, etag) }
+    }
+
+    async fn fetch(&self, call: &S3Call) -> Result<Bytes, CallError> {
+        self.http.fetch(call, Bytes::new()).await
+    }
+
+    /// Creates the bucket unless it exists.
+    pub(super) async fn create(&self) -> Result<(), CallError> {
+        match self.fetch(&self.call(Method::PUT)).await {
+            Err(error) if !error.has_code("BucketAlreadyOwnedByYou") => Err(error),
+            _ => Ok(()),
+        }
+    }
+
+    /// One page of versions, by key and newest first. A bucket that does not exist has none.
+    pub(super) async fn page(
+        &self,
+        prefix: &str,
+        marker: PageMarker,
+    ) -> Result<(Vec<ImportedVersion>, Option<PageMarker>), CallError> {
+        let call = S3Call::new(Method::GET, "/_admin/v1/import/versions")
+            .query("bucket", self.name)
+            .optional("prefix", prefix)
+            .optional("key-marker", &marker.0)
+            .optional("version-marker", &marker.1);
+        let page: ImportedPage = match self.fetch(&call).await {
+            Err(error) if error.has_code("NoSuchBucket") => ImportedPage::default(),
+            json => parse_json(&json?)?,
+        };
+        Ok((page.versions, page.next))
+    }
+
+    /// Stores a version whose body has this MD5. It is not retried.
+    pub(super) async fn put(
+        &self,
+        placed: PlacedVersion<'_>,
+        headers: Vec<(String, String)>,
+        md5: [u8; 16],
+        body: CallBody,
+    ) -> Result<(), CallError> {
+        let call = self.creating(Method::PUT, placed).headers(headers);
+        stored(self.http.send(&with_md5(call, md5), body).await)
+    }
+
+    pub(super) async fn put_marker(&self, placed: PlacedVersion<'_>) -> Result<(), CallError> {
+        let call = self.creating(Method::DELETE, placed).header(replica::DELETE_MARKER, "true");
+        stored(self.fetch(&call).await)
+    }
+
+    /// Replaces the metadata, tags and lock of a version.
+    pub(super) async fn revise(
+        &self,
+        version: &ImportedVersion,
+        details: &VersionDetails,
+    ) -> Result<(), CallError> {
+        let path = escape_path(&format!("/{}/{}", self.name, version.key));
+        let call = self
+            .replica_call(Method::PUT, &version.key)
+            .query("versionId", &version.version)
+            .header("x-amz-copy-source", format!("{path}?versionId={}", version.version))
+            .headers(request_headers(details));
+        self.fetch(&call).await.map(drop)
+    }
+
+    /// Removes a version, whose legal hold the source must have lifted before it did the same.
+    pub(super) async fn remove(&self, version: &ImportedVersion) -> Result<(), CallError> {
+        if version.details.legal_hold == Some(true) {
+            let released = VersionDetails { legal_hold: Some(false), ..version.details.clone() };
+            self.revise(version, &released).await?;
+        }
+        let call = self.replica_call(Method::DELETE, &version.key);
+        self.fetch(&call.query("versionId", &version.version)).await.map(drop)
+    }
+
+    /// Reads a version only for its MD5.
+    pub(super) async fn digest(&self, version: &ImportedVersion) -> Result<[u8; 16], CallError> {
+        let call = self.object_call(Method::GET, &version.key).query("versionId", &version.version);
+        retrying(async || {
+            digest_of(self.http, self.http.send(&call, CallBody::Whole(Bytes::new())).await?).await
+        })
+        .await
+    }
+
+    /// Returns the upload's ID, and whether the ETags of its parts are MD5s.
+    pub(super) async fn create_upload(
+        &self,
+        key: &str,
+        headers: Vec<(String, String)>,
+    ) -> Result<(String, bool), CallError> {
+        let call = self.replica_call(Method::POST, key).query("uploads", "").headers(headers);
+        retrying(async || {
+            let response = self.http.send(&call, CallBody::Whole(Bytes::new())).await?;
+            let has_md5s = header_text(response.headers(), SSE) != "aws:kms";
+            let xml = XmlElement::parse(&self.http.read_whole(response.into_body()).await?)?;
+            Ok((xml.text_of("UploadId").to_owned(), has_md5s))
+        })
+        .await
+    }
+
+    /// Returns the part's ETag. It is not retried.
+    pub(super) async fn put_part(
+        &self,
+        (key, upload): (&str, &str),
+        number: usize,
+        md5: Option<[u8; 16]>,
+        body: CallBody,
+    ) -> Result<String, CallError> {
+        let call = self.replica_call(Method::PUT, key).query("uploadId", upload);
+        let call = md5.into_iter().fold(call.query("partNumber", number.to_string()), with_md5);
+        let response = self.http.send(&call, body).await?;
+        Ok(header_text(response.headers(), "etag").trim_matches('"').to_owned())
+    }
+
+    /// Returns false if the version was there already, so that the upload is still open.
+    pub(super) async fn complete_upload(
+        &self,
+        placed: PlacedVersion<'_>,
+        upload: &str,
+        etags: &[String],
+    ) -> Result<bool, CallError> {
+        let mut xml = String::from("<CompleteMultipartUpload>");
+        for (number, etag) in (1..).zip(etags) {
+            write!(xml, "<Part><PartNumber>{number}</PartNumber><ETag>{etag}</ETag></Part>")
+                .expect("writing to a string cannot fail");
+        }
+        xml.push_str("</CompleteMultipartUpload>");
+        let call = self
+            .creating(Method::POST, placed)
+            .query("uploadId", upload)
+            .header("x-amz-mp-object-size", placed.version.size.to_string());
+        let outcome = self.http.fetch(&call, xml.into()).await;
+        let is_completed = outcome.is_ok();
+        stored(outcome).map(|()| is_completed)
+    }
+
+    pub(super) async fn abort_upload(&self, key: &str, upload: &str) -> Result<(), CallError> {
+        match self.fetch(&self.object_call(Method::DELETE, key).query("uploadId", upload)).await {
+            Err(error) if !error.has_code("NoSuchUpload") => Err(error),
+            _ => Ok(()),
+        }
+    }
+
+    /// Frees the parts that an interrupted pass has left below a prefix.
+    pub(super) async fn abort_uploads(&self, prefix: &str) -> Result<(), CallError> {
+        let list = self.call(Method::GET).query("uploads", "").query("encoding-type", "url");
+        let list = list.optional("prefix", prefix);
+        loop {
+            let page = XmlElement::parse(&self.fetch(&list).await?)?;
+            for upload in page.children.iter().filter(|row| row.name == "Upload") {
+                let key = url_decoded(upload.text_of("Key"));
+                self.abort_upload(&key, upload.text_of("UploadId")).await?;
+            }
+            if page.text_of("IsTruncated") != "true" {
+                return Ok(());
+            }
+        }
+    }
+}
+
+pub(super) fn with_md5(call: S3Call, md5: [u8; 16]) -> S3Call {
+    call.header("content-md5", STANDARD.encode(md5))
+}
+
+pub(super) fn parse_json<T: serde::de::DeserializeOwned>(json: &[u8]) -> Result<T, CallError> {
+    let invalid =
+        |error| CallError::Invalid(format!("the response is not the expected JSON: {error}"));
+    serde_json::from_slice(json).map_err(invalid)
+}
+
+/// A version that is there already was stored by an earlier attempt or by another importer.
+fn stored<T>(outcome: Result<T, CallError>) -> Result<(), CallError> {
+    match outcome {
+        Err(error) if error.has_code("PreconditionFailed") => Ok(()),
+        outcome => outcome.map(drop),
+    }
+}

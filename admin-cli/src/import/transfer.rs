@@ -1,0 +1,224 @@
+//! Copies the body of one version, streamed from server to server and checked before it is stored.
+//!
+//! The source's ETag is the checksum wherever it is an MD5, or the MD5 of the parts' MD5s.
+//! Otherwise the body is read twice, and the MD5 of the first read checks the second.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use futures::{StreamExt, TryStreamExt, stream};
+use holdfast_types::limits::{PART_BYTES_MAX, PART_BYTES_MIN, PARTS_MAX};
+use md5::{Digest as _, Md5};
+use tokio::sync::Semaphore;
+
+use super::{
+    destination::{DestinationBucket, PlacedVersion},
+    source::SourceBucket,
+};
+use crate::client::pool::{CallBody, CallError, retrying};
+
+/// Parts of one object that are requested at once.
+const PARTS_AT_ONCE: usize = 8;
+
+/// The size of parts where the source's are unknown.
+const PART_BYTES: u64 = 64 << 20;
+
+/// The outcome of a copy.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum TransferOutcome {
+    Checked,
+    /// Two reads were equal, but the ETag that should match them does not.
+    EtagMismatch,
+}
+
+pub(super) struct BodyTransfer<'a> {
+    pub(super) source: &'a SourceBucket<'a>,
+    pub(super) destination: DestinationBucket<'a>,
+    pub(super) placed: PlacedVersion<'a>,
+    /// Limits the bodies that are in flight in the whole process.
+    pub(super) streams: &'a Semaphore,
+    pub(super) kms_key: Option<&'a str>,
+}
+
+impl BodyTransfer<'_> {
+    pub(super) async fn run(&self) -> Result<TransferOutcome, CallError> {
+        let version = self.placed.version;
+        let count = version.etag.split_once('-').and_then(|(_, count)| count.parse().ok());
+        match count.filter(|count| (1..=PARTS_MAX).contains(count)) {
+            None if version.size <= PART_BYTES_MAX => self.in_one_piece().await,
+            count => Box::pin(self.in_parts(count)).await,
+        }
+    }
+
+    async fn in_one_piece(&self) -> Result<TransferOutcome, CallError> {
+        let _stream = self.streams.acquire().await;
+        let version = self.placed.version;
+        let mut rejected = None;
+        if let Some(md5) = md5_in(&version.etag) {
+            match retrying(async || self.put(md5, true).await).await {
+                Ok(true) => return Ok(TransferOutcome::Checked),
+                Ok(false) => {}
+                Err(error) if error.has_code("BadDigest") => rejected = Some(md5),
+                Err(error) => return Err(error),
+            }
+        }
+        let md5 = self.source.digest(version, &(0..version.size)).await?;
+        retrying(async || self.put(md5, false).await).await?;
+        Ok(outcome(rejected.is_none_or(|of_etag| of_etag == md5)))
+    }
+
+    /// Returns false, and stores nothing, if `md5` is from an ETag that turns out not to be one.
+    async fn put(&self, md5: [u8; 16], is_from_etag: bool) -> Result<bool, CallError> {
+        let version = self.placed.version;
+        let (head, body) = self.source.open(version, &(0..version.size)).await?.into_parts();
+        let found = self.source.details_in(version, &head.headers).await?;
+        if is_from_etag && found.is_kms() {
+            return Ok(false);
+        }
+        let body = CallBody::Relayed(body, version.size);
+        self.destination.put(self.placed, found.request_headers(self.kms_key), md5, body).await?;
+        Ok(true)
+    }
+
+    async fn in_parts(&self, count: Option<usize>) -> Result<TransferOutcome, CallError> {
+        let version = self.placed.version;
+        let found = self.source.details(version).await?;
+        let sizes = self.part_sizes(count).await?;
+        let has_md5_etag = sizes.is_some() && !found.is_kms();
+        let ranges = ranges(&sizes.unwrap_or_else(|| even_sizes(version.size)));
+        let headers = found.request_headers(self.kms_key);
+        let (upload, has_md5s) = self.destination.create_upload(&version.key, headers).await?;
+        let uploading = async {
+            let mut parts = self.put_parts(&upload, &ranges, !(has_md5_etag && has_md5s)).await?;
+            if has_md5_etag && has_md5s && !make_etag(&parts, &version.etag) {
+                parts = self.put_parts(&upload, &ranges, true).await?;
+            }
+            let outcome = outcome(!has_md5_etag || make_etag(&parts, &version.etag));
+            let etags: Vec<String> = parts.into_iter().map(|(etag, _)| etag).collect();
+            let is_completed =
+                self.destination.complete_upload(self.placed, &upload, &etags).await?;
+            Ok::<_, CallError>((outcome, is_completed))
+        };
+        let uploaded = uploading.await;
+        let is_open =
+            uploaded.as_ref().map_or_else(|error| !error.is_transient(), |(_, done)| !done);
+        if is_open {
+            // The next pass aborts the uploads that are left.
+            let _ = self.destination.abort_upload(&version.key, &upload).await;
+        }
+        uploaded.map(|(outcome, _)| outcome)
+    }
+
+    /// The sizes of the source's parts, if it reports sizes that make up the object.
+    async fn part_sizes(&self, count: Option<usize>) -> Result<Option<Vec<u64>>, CallError> {
+        let version = self.placed.version;
+        let sizes = match count {
+            None => None,
+            Some(1) => Some(vec![version.size]),
+            Some(count) => {
+                let sizes = stream::iter(1..=count).map(|at| self.source.part_size(version, at));
+                let sizes: Vec<Option<u64>> = sizes.buffered(PARTS_AT_ONCE).try_collect().await?;
+                sizes.into_iter().collect()
+            }
+        };
+        Ok(sizes.filter(|sizes| are_parts_of(sizes, version.size)))
+    }
+
+    /// Returns each part's ETag in the upload, and its MD5 if that is known.
+    async fn put_parts(
+        &self,
+        upload: &str,
+        ranges: &[Range<u64>],
+        reads_twice: bool,
+    ) -> Result<Vec<(String, Option<[u8; 16]>)>, CallError> {
+        let numbered = stream::iter(ranges.iter().enumerate());
+        let parts = numbered.map(|(at, range)| self.put_part(upload, at + 1, range, reads_twice));
+        parts.buffered(PARTS_AT_ONCE).try_collect().await
+    }
+
+    async fn put_part(
+        &self,
+        upload: &str,
+        number: usize,
+        range: &Range<u64>,
+        reads_twice: bool,
+    ) -> Result<(String, Option<[u8; 16]>), CallError> {
+        let _stream = self.streams.acquire().await;
+        let version = self.placed.version;
+        let md5 = if reads_twice { Some(self.source.digest(version, range).await?) } else { None };
+        let etag = retrying(async || {
+            let body = match range.end - range.start {
+                0 => CallBody::Whole(Bytes::new()),
+                length => {
+                    CallBody::Relayed(self.source.open(version, range).await?.into_body(), length)
+                }
+            };
+            self.destination.put_part((&version.key, upload), number, md5, body).await
+        })
+        .await?;
+        let md5 = md5.or_else(|| md5_in(&etag));
+        Ok((etag, md5))
+    }
+}
+
+const fn outcome(is_as_expected: bool) -> TransferOutcome {
+    if is_as_expected { TransferOutcome::Checked } else { TransferOutcome::EtagMismatch }
+}
+
+fn md5_in(etag: &str) -> Option<[u8; 16]> {
+    let is_hex = etag.len() == 32 && etag.bytes().all(|byte| byte.is_ascii_hexdigit());
+    u128::from_str_radix(etag, 16).ok().filter(|_| is_hex).map(u128::to_be_bytes)
+}
+
+/// Whether these parts make an object with this ETag.
+fn make_etag(parts: &[(String, Option<[u8; 16]>)], etag: &str) -> bool {
+    let digests: Option<Vec<[u8; 16]>> = parts.iter().map(|(_, md5)| *md5).collect();
+    let whole = digests.map(|digests| <[u8; 16]>::from(Md5::digest(digests.concat())));
+    whole.is_some() && whole == etag.split_once('-').and_then(|(digest, _)| md5_in(digest))
+}
+
+fn are_parts_of(sizes: &[u64], size: u64) -> bool {
+    sizes.iter().all(|size| *size <= PART_BYTES_MAX)
+        && sizes.iter().rev().skip(1).all(|size| *size >= PART_BYTES_MIN)
+        && sizes.iter().sum::<u64>() == size
+}
+
+fn even_sizes(size: u64) -> Vec<u64> {
+    let part = PART_BYTES.max(size.div_ceil(PARTS_MAX as u64));
+    (0..size.div_ceil(part).max(1)).map(|at| part.min(size - at * part)).collect()
+}
+
+fn ranges(sizes: &[u64]) -> Vec<Range<u64>> {
+    let mut end = 0;
+    let range = |size: &u64| {
+        end += size;
+        end - size..end
+    };
+    sizes.iter().map(range).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn even_parts_make_up_an_object_of_any_size() {
+        for size in [0, 1, PART_BYTES, PART_BYTES + 1, 5 << 40] {
+            let sizes = even_sizes(size);
+            assert!(are_parts_of(&sizes, size) && (1..=PARTS_MAX).contains(&sizes.len()), "{size}");
+            assert_eq!(ranges(&sizes).last().unwrap().end, size);
+        }
+        assert!(!are_parts_of(&[PART_BYTES_MIN, 7], PART_BYTES_MIN + 8));
+        assert!(!are_parts_of(&[7, PART_BYTES_MIN], PART_BYTES_MIN + 7));
+    }
+
+    /// The ETag is the one that MinIO gives these parts.
+    #[test]
+    fn a_multipart_etag_is_checked_against_the_parts() {
+        let part = |size| (String::new(), Some(Md5::digest(vec![b'x'; size]).into()));
+        let etag = "f9af03a335fac2d85d50f71e95fc590c-2";
+        assert!(make_etag(&[part(5 << 20), part(7)], etag));
+        assert!(!make_etag(&[part(5 << 20), part(8)], etag));
+        assert!(!make_etag(&[(String::new(), None)], "not-1"));
+    }
+}

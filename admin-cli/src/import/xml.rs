@@ -1,0 +1,116 @@
+//! XML responses as trees.
+
+use quick_xml::{Reader, escape::unescape, events::Event};
+
+use crate::client::pool::CallError;
+
+/// S3's documents have at most six levels.
+const DEPTH_MAX: usize = 32;
+
+/// An element, without its namespace and attributes.
+#[derive(Debug, Default)]
+pub(super) struct XmlElement {
+    pub(super) name: String,
+    pub(super) text: String,
+    pub(super) children: Vec<Self>,
+}
+
+impl XmlElement {
+    /// The root element of a document.
+    pub(super) fn parse(xml: &[u8]) -> Result<Self, CallError> {
+        Self::read(&String::from_utf8_lossy(xml)).ok_or_else(|| {
+            CallError::Invalid("the response is not S3's XML; check the server's URL".to_owned())
+        })
+    }
+
+    fn read(xml: &str) -> Option<Self> {
+        let mut reader = Reader::from_str(xml);
+        reader.config_mut().expand_empty_elements = true;
+        let mut open: Vec<Self> = Vec::new();
+        loop {
+            let text = match reader.read_event().ok()? {
+                Event::Start(_) if open.len() == DEPTH_MAX => return None,
+                Event::Start(start) => {
+                    let name =
+                        String::from_utf8_lossy(start.local_name().into_inner()).into_owned();
+                    open.push(Self { name, ..Self::default() });
+                    continue;
+                }
+                Event::End(_) => {
+                    let closed = open.pop()?;
+                    let Some(parent) = open.last_mut() else { return Some(closed) };
+                    parent.children.push(closed);
+                    continue;
+                }
+                Event::Text(text) => String::from_utf8_lossy(&text).into_owned(),
+                Event::CData(text) => String::from_utf8_lossy(&text).into_owned(),
+                Event::GeneralRef(name) => {
+                    unescape(&format!("&{};", String::from_utf8_lossy(&name))).ok()?.into_owned()
+                }
+                Event::Eof => return None,
+                _ => continue,
+            };
+            if let Some(element) = open.last_mut() {
+                element.text.push_str(&text);
+            }
+        }
+    }
+
+    pub(super) fn child(&self, name: &str) -> Option<&Self> {
+        self.children.iter().find(|child| child.name == name)
+    }
+
+    /// The text of a child; empty if there is none.
+    pub(super) fn text_of(&self, name: &str) -> &str {
+        self.child(name).map_or("", |child| child.text.as_str())
+    }
+
+    /// The children of the child `list`.
+    pub(super) fn items(&self, list: &str) -> &[Self] {
+        self.child(list).map_or(&[], |list| list.children.as_slice())
+    }
+
+    /// A form that is equal for two settings with the same meaning: sorted, and without elements
+    /// that are empty, `false` or MinIO's own bookkeeping.
+    pub(super) fn canonical(&self) -> String {
+        let mut children: Vec<String> = self.children.iter().map(Self::canonical).collect();
+        children.sort_unstable();
+        let content = match self.name.as_str() {
+            "ExpiryUpdatedAt" => String::new(),
+            "Date" => self.text.replace(".000Z", "Z"),
+            _ if !children.is_empty() => children.concat(),
+            "Value" | "Prefix" => self.text.clone(),
+            _ if self.text == "false" || self.text.trim().is_empty() => String::new(),
+            _ => self.text.clone(),
+        };
+        if content.is_empty() { content } else { format!("{}{content:?}", self.name) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn text_keeps_entities_and_spaces() {
+        let xml = b"<?xml version=\"1.0\"?>\n<a xmlns=\"n\"><b> &#34;x&amp;y&#x41; </b><c/></a>";
+        let root = XmlElement::parse(xml).unwrap();
+        assert_eq!(root.text_of("b"), " \"x&yA ");
+        assert!(root.child("c").is_some());
+        for bad in ["", "<a>", "<a></b>", "<a>&nope;</a>", &"<a>".repeat(100_000)] {
+            assert!(XmlElement::parse(bad.as_bytes()).is_err());
+        }
+    }
+
+    #[test]
+    fn settings_are_compared_by_meaning() {
+        let form = |xml: &str| XmlElement::parse(xml.as_bytes()).unwrap().canonical();
+        let rule = form("<R><ID>r</ID><Filter/><Days>3</Days></R>");
+        assert_eq!(rule, form("<R>\n<Days>3</Days><Filter><Prefix/></Filter><ID>r</ID></R>"));
+        assert_ne!(rule, form("<R><ID>r</ID><Days>4</Days></R>"));
+        assert_ne!(
+            rule,
+            form("<R><ID>r</ID><Filter><Prefix>false</Prefix></Filter><Days>3</Days></R>")
+        );
+    }
+}

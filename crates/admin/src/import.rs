@@ -1,0 +1,143 @@
+//! The marks and versions of buckets that are imported.
+//!
+//! ```text
+//! empty --start--> importing --finish--> imported
+//! ```
+//!
+//! Both marks are bucket settings with the same text: the start time in microseconds, a space, and
+//! the URL of the source.
+
+use std::collections::BTreeMap;
+
+use holdfast_engine::{
+    StoreError,
+    api::{ListObjects, ListVersions, ListedVersion, ObjectAttributes},
+    settings::IMPORTING,
+};
+use holdfast_s3_gateway::{admin::error::AdminResult, bucket_names};
+use holdfast_types::{
+    ClusterLevel,
+    view::{ImportMarkView, ImportedPage, ImportedVersion, VersionDetails},
+};
+
+use crate::operations::Admin;
+
+/// The setting that takes the place of [`IMPORTING`] when the import is finished.
+const IMPORTED: &str = "imported";
+
+type SettingTexts = BTreeMap<String, String>;
+
+/// The buckets that are being imported, or were.
+pub(crate) async fn marks(admin: &Admin) -> AdminResult<Vec<ImportMarkView>> {
+    let mut marks = Vec::new();
+    for bucket in bucket_names(&*admin.store).await? {
+        match admin.store.newest_settings(&bucket).await {
+            Err(StoreError::NoSuchBucket { .. }) => {}
+            settings => marks.extend(mark_of(&bucket, &settings?.texts)),
+        }
+    }
+    Ok(marks)
+}
+
+fn mark_of(bucket: &str, texts: &SettingTexts) -> Option<ImportMarkView> {
+    let (started, source) = texts.get(IMPORTING).or(texts.get(IMPORTED))?.split_once(' ')?;
+    Some(ImportMarkView {
+        bucket: bucket.to_owned(),
+        source: source.to_owned(),
+        started_micros: started.parse().ok()?,
+        is_finished: !texts.contains_key(IMPORTING),
+    })
+}
+
+/// Marks an empty bucket as importing from `source`, unless it has that mark.
+pub(crate) async fn start(admin: &Admin, bucket: &str, source: &str) -> AdminResult<()> {
+    admin.store.require_level(ClusterLevel::VERSIONS, "an import").await?;
+    if has_mark(bucket, source, &admin.store.settings(bucket).await?.texts)? {
+        return Ok(());
+    }
+    check_no_client_wrote(admin, bucket).await?;
+    let mark = format!("{} {source}", admin.clock.wall_micros());
+    let set = |texts: &mut SettingTexts| {
+        if !has_mark(bucket, source, texts)? {
+            texts.insert(IMPORTING.to_owned(), mark.clone());
+        }
+        Ok(())
+    };
+    admin.store.configure(bucket, &set).await?;
+    // A client may have written before the mark took effect.
+    let checked = check_no_client_wrote(admin, bucket).await;
+    if matches!(checked, Err(StoreError::InvalidBucketState { .. })) {
+        let unset = |texts: &mut SettingTexts| {
+            texts.remove(IMPORTING);
+            Ok(())
+        };
+        admin.store.configure(bucket, &unset).await?;
+    }
+    Ok(checked?)
+}
+
+/// Whether a bucket is being imported from `source`. Fails if it has any other mark.
+fn has_mark(bucket: &str, source: &str, texts: &SettingTexts) -> Result<bool, StoreError> {
+    let message = match mark_of(bucket, texts) {
+        None => return Ok(false),
+        Some(mark) if mark.is_finished => {
+            format!("the import of {bucket} is finished, and cannot be started again")
+        }
+        Some(mark) if mark.source == source => return Ok(true),
+        Some(mark) => format!("{bucket} is being imported from {}; use that URL", mark.source),
+    };
+    Err(StoreError::InvalidBucketState { message })
+}
+
+/// Replicas do not count, because another importer may have started a moment earlier.
+async fn check_no_client_wrote(admin: &Admin, bucket: &str) -> Result<(), StoreError> {
+    let list = ListObjects { bucket: bucket.to_owned(), limit: 100, ..ListObjects::default() };
+    let page = admin.store.list_versions(ListVersions { list, after_version: None }).await?;
+    if page.versions.iter().all(|version| version.object.meta.origin.is_some()) {
+        return Ok(());
+    }
+    let message = format!("{bucket} is not empty, and only an empty bucket can be imported into");
+    Err(StoreError::InvalidBucketState { message })
+}
+
+/// Opens a bucket to clients, and closes it to imports.
+pub(crate) async fn finish(admin: &Admin, bucket: &str) -> AdminResult<()> {
+    let edit = |texts: &mut SettingTexts| {
+        let mark = texts.remove(IMPORTING).or_else(|| texts.remove(IMPORTED));
+        let message = format!("{bucket} is not being imported");
+        texts.insert(IMPORTED.to_owned(), mark.ok_or(StoreError::InvalidBucketState { message })?);
+        Ok(())
+    };
+    Ok(admin.store.configure(bucket, &edit).await?)
+}
+
+/// A page of versions with what S3's listing lacks: exact times, orders, tags and locks.
+pub(crate) async fn versions(admin: &Admin, list: ListVersions) -> AdminResult<ImportedPage> {
+    let page = admin.store.list_versions(list).await?;
+    let next = page.next.map(|(key, version)| {
+        let version = version.map(|version| version.to_string()).unwrap_or_default();
+        (String::from_utf8_lossy(&key).into_owned(), version)
+    });
+    Ok(ImportedPage { versions: page.versions.into_iter().map(view).collect(), next })
+}
+
+fn view(ListedVersion { object, is_delete_marker, .. }: ListedVersion) -> ImportedVersion {
+    let ObjectAttributes { headers, user, tags, lock, .. } = object.attributes.unwrap_or_default();
+    let user = user.into_iter().map(|(name, value)| (format!("x-amz-meta-{name}"), value));
+    let details = VersionDetails {
+        headers: headers.into_iter().chain(user).collect(),
+        tags,
+        retention: lock.retention.map(|it| (it.mode.name().to_owned(), it.until_micros / 1000)),
+        legal_hold: lock.legal_hold,
+    };
+    ImportedVersion {
+        key: String::from_utf8_lossy(&object.key).into_owned(),
+        version: object.version.to_string(),
+        order_micros: object.meta.origin.map(|origin| origin.order_micros),
+        modified_micros: object.meta.modified_micros,
+        is_delete_marker,
+        size: object.meta.size,
+        etag: object.meta.etag,
+        details,
+    }
+}

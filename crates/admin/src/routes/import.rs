@@ -1,0 +1,67 @@
+//! The paths of `adminctl import`.
+//!
+//! | request | response |
+//! |---|---|
+//! | `GET import` | an `ImportMarkView` for each bucket that is or was imported |
+//! | `GET import/versions?bucket=&prefix=&key-marker=&version-marker=` | an `ImportedPage` |
+//! | `POST import/start?bucket=&source=` | marks an empty bucket as importing |
+//! | `POST import/finish?bucket=` | opens it to clients, and closes it to imports for good |
+
+use bytes::Bytes;
+use holdfast_engine::api::{ListObjects, ListVersions};
+use holdfast_s3_gateway::admin::{
+    AdminBody, AdminRequest,
+    error::{AdminResult, invalid, not_implemented},
+};
+use holdfast_types::{VersionId, limits::PAGE_KEYS_MAX};
+use http::{Method, Response};
+
+use crate::{
+    import,
+    operations::Admin,
+    response::{self, json},
+};
+
+pub(super) async fn answer(
+    admin: &Admin,
+    request: &AdminRequest<'_>,
+    path: &str,
+) -> AdminResult<Response<AdminBody>> {
+    let admit = || admin.replay_guard.admit_request(request, request.parameter("ticket"));
+    match (request.method, path) {
+        (&Method::GET, "import") => Ok(json(&import::marks(admin).await?)),
+        (&Method::GET, "import/versions") => {
+            Ok(json(&import::versions(admin, listing(request)?).await?))
+        }
+        (&Method::POST, "import/start") => {
+            let bucket = request.required("bucket")?;
+            let source = request.required("source")?;
+            admit().await?;
+            import::start(admin, bucket, source).await?;
+            Ok(response::text(format!("{bucket} is being imported from {source}")))
+        }
+        (&Method::POST, "import/finish") => {
+            let bucket = request.required("bucket")?;
+            admit().await?;
+            import::finish(admin, bucket).await?;
+            Ok(response::text(format!("the import of {bucket} is finished")))
+        }
+        _ => Err(not_implemented("this method on an admin API path")),
+    }
+}
+
+fn listing(request: &AdminRequest<'_>) -> AdminResult<ListVersions> {
+    let bytes = |name| Bytes::from(request.value(name).to_owned());
+    let marker = request.parameter("version-marker").filter(|marker| !marker.is_empty());
+    let marker = marker.map(str::parse::<VersionId>).transpose();
+    let after_version = marker.map_err(|error| invalid("InvalidArgument", error.to_string()))?;
+    let list = ListObjects {
+        bucket: request.required("bucket")?.to_owned(),
+        prefix: bytes("prefix"),
+        after: bytes("key-marker"),
+        limit: PAGE_KEYS_MAX,
+        with_attributes: true,
+        ..ListObjects::default()
+    };
+    Ok(ListVersions { list, after_version })
+}

@@ -1,0 +1,83 @@
+"""A real MinIO on loopback, as the source of imports."""
+
+import base64
+import os
+import shutil
+import subprocess
+import urllib.request
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+from harness import BIN, ROOT, Cluster, client, free_port, run, until
+
+ACCESS_KEY = "old-root"
+SECRET_KEY = "old-root-password"
+KMS_KEY = "main:" + base64.b64encode(b"k" * 32).decode()
+
+
+def find_program(name: str, directory: str) -> str | None:
+    """The program that `.ci/run` has installed into `directory`, or else the one on the PATH."""
+    return shutil.which(name, path=ROOT / "target" / directory / "bin") or shutil.which(name)
+
+
+MINIO = find_program("minio", "ci-minio-server")
+MC = find_program("mc", "ci-minio")
+
+
+class Minio:
+    """One server with one drive."""
+
+    def __init__(self, directory: Path) -> None:
+        self.dir = directory
+        self.address = f"127.0.0.1:{free_port()}"
+        self.url = f"http://{self.address}"
+        self.s3: Any = client(self.url, ACCESS_KEY, SECRET_KEY)
+        (directory / "data").mkdir(parents=True)
+        env = {
+            "HOME": str(directory),
+            "PATH": os.environ["PATH"],
+            "MINIO_ROOT_USER": ACCESS_KEY,
+            "MINIO_ROOT_PASSWORD": SECRET_KEY,
+            "MINIO_KMS_SECRET_KEY": KMS_KEY,
+            "MINIO_BROWSER": "off",
+            "MINIO_UPDATE": "off",
+            # Allows a drive on the root file system, and allocates less memory.
+            "MINIO_CI_CD": "on",
+        }
+        command = [str(MINIO), "server", "--quiet", "--address", self.address, str(directory / "data")]
+        with (directory / "log").open("w") as log:
+            self.process = subprocess.Popen(command, env=env, stdout=log, stderr=log)
+
+    def is_ready(self) -> bool:
+        assert self.process.poll() is None, (self.dir / "log").read_text()
+        try:
+            return urllib.request.urlopen(f"{self.url}/minio/health/cluster", timeout=5).status == 200
+        except OSError:
+            return False
+
+    def mc(self, *args: object, **env: str) -> str:
+        """Runs `mc`, in which this server has the alias `old`."""
+        alias = {"MC_HOST_old": f"http://{ACCESS_KEY}:{SECRET_KEY}@{self.address}"}
+        return run(MC, "--config-dir", self.dir / "mc", *args, env=os.environ | alias | env, timeout=3600).stdout
+
+    def import_command(self, cluster: Cluster, step: str, *args: object) -> tuple[list[str], dict[str, str]]:
+        """The command line and environment of `adminctl import` from this server."""
+        command = [BIN / "adminctl", "--endpoint", cluster.endpoints[0], "import", step, self.url, *args]
+        keys = {"SOURCE_ACCESS_KEY": ACCESS_KEY, "SOURCE_SECRET_KEY": SECRET_KEY}
+        return [str(word) for word in command], os.environ | cluster.login | keys
+
+    def stop(self) -> None:
+        self.process.kill()
+        self.process.wait()
+
+
+@contextmanager
+def running_minio(directory: Path) -> Iterator[Minio]:
+    server = Minio(directory)
+    try:
+        until("MinIO should be ready", server.is_ready)
+        yield server
+    finally:
+        server.stop()
