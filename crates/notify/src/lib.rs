@@ -1,0 +1,1 @@
+//! The targets of bucket notifications: webhooks, Kafka and NATS.
