@@ -27,10 +27,14 @@ pub enum Bug {
     TombstoneHidesOlder,
     /// The version `null` ranks below all others, whenever it was written.
     NullRanksOldest,
+    /// A move hands keys over without comparing them while their requests wait.
+    MoveSkipsLastPass,
+    /// A move does not copy delete markers.
+    MoveDropsMarkers,
 }
 
 /// Every bug with its name on command lines and what it does.
-pub const BUGS: [(Bug, &str, &str); 10] = [
+pub const BUGS: [(Bug, &str, &str); 12] = [
     (Bug::AckEarly, "ack-early", "acknowledge a write at one drive fewer than A_v"),
     (Bug::ReadBelowQuorum, "read-below-quorum", "conclude from R - 1 answers"),
     (Bug::HealStaleShard, "heal-stale-shard", "restore a shard from another version's bytes"),
@@ -41,6 +45,8 @@ pub const BUGS: [(Bug, &str, &str); 10] = [
     (Bug::RetentionIgnored, "retention-ignored", "delete a version during its retention"),
     (Bug::TombstoneHidesOlder, "tombstone-hides-older", "take a deleted version for the last one"),
     (Bug::NullRanksOldest, "null-ranks-oldest", "rank the version null below all others"),
+    (Bug::MoveSkipsLastPass, "move-skips-last-pass", "hand keys over without the last comparison"),
+    (Bug::MoveDropsMarkers, "move-drops-markers", "move keys without their delete markers"),
 ];
 
 /// The bug called `name`.

@@ -18,7 +18,7 @@ const VIOLATIONS_KEPT: usize = 3;
 const SEEDS: [&str; 5] = ["1", "2", "3", "4", "5"];
 
 /// Every bug, with the faults under which it shows: others only take time.
-const CONTROLS: [Control; 12] = [
+const CONTROLS: [Control; 14] = [
     Control { bug: "skip-log-sync", line: &["powercut", "--runs", "40"] },
     Control { bug: "skip-volume-sync", line: &["powercut", "--runs", "40"] },
     Control { bug: "extent-reused-early", line: &["powercut", "--runs", "60"] },
@@ -51,6 +51,14 @@ const CONTROLS: [Control; 12] = [
     Control {
         bug: "null-ranks-oldest",
         line: &["torture", "--minutes", "0.5", "--faults", "kill", "--suspended"],
+    },
+    Control {
+        bug: "move-skips-last-pass",
+        line: &["torture", "--minutes", "0.5", "--faults", "kill", "--moves"],
+    },
+    Control {
+        bug: "move-drops-markers",
+        line: &["torture", "--minutes", "0.5", "--faults", "kill", "--moves"],
     },
 ];
 

@@ -8,6 +8,7 @@ use std::{ops::Range, sync::atomic::Ordering::Relaxed};
 use holdfast_register::{Candidate, Judgement};
 use holdfast_types::{
     BucketStamp, Entry, EntryKind, Keyspace, OperationId, PartRef, RegisterKey, VersionId,
+    sabotage::{Bug, planted},
 };
 
 use crate::{
@@ -61,7 +62,11 @@ impl Copier<'_> {
         found: Option<FoundValue>,
     ) -> Result<OperationId, StoreError> {
         let register = (&question.route.key, question.version.unwrap_or_default());
-        let live = found.filter(|found| found.candidate.entry.kind != EntryKind::Tombstone);
+        let live = found.filter(|found| match found.candidate.entry.kind {
+            EntryKind::Put => true,
+            EntryKind::DeleteMarker => !planted(Bug::MoveDropsMarkers),
+            EntryKind::Tombstone => false,
+        });
         let Some(found) = live else { return self.remove(self.target, register).await };
         let operation = found.candidate.entry.operation;
         match self.copy_entry(question, found, register).await {

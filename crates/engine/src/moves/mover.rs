@@ -9,7 +9,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::try_join_all;
 use holdfast_register::bucket::{KeyRange, MoveWindow, Ownership, WindowState};
-use holdfast_types::{BucketStamp, HybridTime, OperationId};
+use holdfast_types::{
+    BucketStamp, HybridTime, OperationId,
+    sabotage::{Bug, planted},
+};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -18,7 +21,7 @@ use crate::{bucket::install, error::StoreError, set::registry::freeze_limit, tas
 use super::{
     Moves,
     claim::MoveClaim,
-    pass::{CopyLedger, Pass, PassKind},
+    pass::{CopyLedger, Pass, PassKind, PassOutcome},
     plan,
     subject::{MoveSubject, Placed},
 };
@@ -208,6 +211,9 @@ impl<'a> Mover<'a> {
         let ownership = &placed.ownership;
         let last_pass = async {
             self.fence(placed, window).await?;
+            if planted(Bug::MoveSkipsLastPass) && self.subject.is_bucket() {
+                return Ok(PassOutcome::default());
+            }
             self.pass(placed, window, PassKind::Frozen).copy().await
         };
         let limit = freeze_limit(window);
@@ -222,7 +228,7 @@ impl<'a> Mover<'a> {
             Ok(Err(error)) => error,
             Ok(Ok(outcome)) => {
                 // The registry has no ranges, so it moves whole or not at all.
-                let may_split = matches!(self.subject, MoveSubject::Bucket { .. });
+                let may_split = self.subject.is_bucket();
                 let handed = ownership.handed_over(outcome.behind.keys());
                 if let Some(handed) = handed.filter(|_| may_split || outcome.behind.is_empty()) {
                     self.ledger.lock().outcome = outcome;

@@ -36,6 +36,10 @@ impl MoveSubject {
         }
     }
 
+    pub(super) const fn is_bucket(&self) -> bool {
+        matches!(self, Self::Bucket { .. })
+    }
+
     /// Its keyspaces, in the order in which they are compared. Uploads come first, because only
     /// the parts of open ones are copied. Parts come last, because copies of objects leave some.
     pub(super) const fn spaces(&self) -> &'static [Keyspace] {
@@ -103,7 +107,7 @@ impl MoveSubject {
     /// Whether two maps place every key in the same set.
     pub(super) fn places_alike(&self, moves: &Moves, one: u32, other: u32) -> bool {
         let weights = |map| moves.sets.layout().weights(MapId(map));
-        matches!(self, Self::Bucket { .. }) && weights(one) == weights(other)
+        self.is_bucket() && weights(one) == weights(other)
     }
 
     /// The sets in which these maps place its keys.
