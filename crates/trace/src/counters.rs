@@ -9,18 +9,30 @@ use std::{
         OnceLock,
         atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
+    time::Duration,
 };
 
 /// The names of the counters, in the order of [`Counter`].
-const NAMES: [&str; 5] = [
+const NAMES: [&str; 8] = [
     "drive_lock_nanos",
     "serving_exchange_nanos",
     "calling_exchange_nanos",
     "drive_requests",
     "peer_calls",
+    "allocations",
+    "device_call_micros",
+    "slowed_micros",
 ];
 
-static IS_ON: AtomicBool = AtomicBool::new(false);
+/// What each pass through a slowed section sleeps. It outweighs the section's own work.
+const SLOWED_BY: Duration = Duration::from_millis(1);
+
+/// A flag in a cache line of its own, because every allocation on every core reads it.
+#[repr(align(128))]
+struct Flag(AtomicBool);
+
+static IS_ON: Flag = Flag(AtomicBool::new(false));
+static IS_SLOWED: [AtomicBool; NAMES.len()] = [const { AtomicBool::new(false) }; NAMES.len()];
 static THREAD_CPU_NANOS: OnceLock<fn() -> u64> = OnceLock::new();
 static TOTALS: [AtomicU64; NAMES.len()] = [const { AtomicU64::new(0) }; NAMES.len()];
 
@@ -37,6 +49,12 @@ pub enum Counter {
     DriveRequests,
     /// Calls received from peers.
     PeerCalls,
+    /// Blocks of memory that were allocated or resized.
+    Allocations,
+    /// The durations of all I/O calls to devices, in microseconds.
+    DeviceCalls,
+    /// The time that slowed sections were told to sleep, in microseconds.
+    Slowed,
 }
 
 impl Counter {
@@ -44,20 +62,25 @@ impl Counter {
     pub fn start_all(thread_cpu_nanos: fn() -> u64) {
         THREAD_CPU_NANOS.get_or_init(|| thread_cpu_nanos);
         TOTALS.iter().for_each(|total| total.store(0, Relaxed));
-        IS_ON.store(true, Relaxed);
+        IS_ON.0.store(true, Relaxed);
     }
 
     /// Turns counting off, and returns the totals by name.
     #[must_use]
     pub fn stop_all() -> Vec<(&'static str, u64)> {
-        IS_ON.store(false, Relaxed);
+        IS_ON.0.store(false, Relaxed);
         NAMES.into_iter().zip(TOTALS.iter().map(|total| total.load(Relaxed))).collect()
+    }
+
+    /// Makes each pass through this counter's section sleep, while counting is on.
+    pub fn slow_down(self, on: bool) {
+        IS_SLOWED[self as usize].store(on, Relaxed);
     }
 
     /// Counts `amount` events.
     #[inline]
     pub fn count(self, amount: usize) {
-        if IS_ON.load(Relaxed) {
+        if IS_ON.0.load(Relaxed) {
             TOTALS[self as usize].fetch_add(amount as u64, Relaxed);
         }
     }
@@ -66,8 +89,7 @@ impl Counter {
     #[inline]
     #[must_use]
     pub fn time(self) -> impl Sized {
-        let clock = if IS_ON.load(Relaxed) { THREAD_CPU_NANOS.get().copied() } else { None };
-        clock.map(|clock| Stopwatch { counter: self, clock, begun_nanos: clock() })
+        if IS_ON.0.load(Relaxed) { Stopwatch::start(self) } else { None }
     }
 
     /// Counts the CPU time of `future`.
@@ -85,6 +107,18 @@ struct Stopwatch {
     counter: Counter,
     clock: fn() -> u64,
     begun_nanos: u64,
+}
+
+impl Stopwatch {
+    #[cold]
+    fn start(counter: Counter) -> Option<Self> {
+        if IS_SLOWED[counter as usize].load(Relaxed) {
+            std::thread::sleep(SLOWED_BY);
+            Counter::Slowed.count(SLOWED_BY.as_micros() as usize);
+        }
+        let clock = *THREAD_CPU_NANOS.get()?;
+        Some(Self { counter, clock, begun_nanos: clock() })
+    }
 }
 
 impl Drop for Stopwatch {
