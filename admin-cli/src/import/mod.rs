@@ -117,7 +117,7 @@ impl ImportJob<'_> {
                 match self.bucket(&source, bucket, &keys).await {
                     Err(error) if error.is_transient() => return Err(error),
                     Err(error) => {
-                        self.report.problem(FindingSubject::bucket(bucket), &error.to_string())
+                        self.report.problem(FindingSubject::bucket(bucket), &error.to_string());
                     }
                     Ok(()) => {}
                 }

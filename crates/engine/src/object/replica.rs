@@ -27,13 +27,14 @@ impl Replicas<'_> {
         body: BoxBody,
     ) -> Result<ObjectInfo, StoreError> {
         check_key(&put.key)?;
-        let stamp = self.0.buckets.scope(&put.bucket).await?;
+        let live = self.0.buckets.allowed(&put.bucket).await?;
+        let stamp = live.stamp;
         replica.wait_for_clock(&self.0.sets).await?;
         let operation = self.0.sets.draw_operation();
         let key = RegisterKey::object(stamp.id, put.key.clone());
         let sse = put.encryption.as_ref();
         let object_key = ObjectKey::create(&self.0.keys, sse, (stamp.id, &put.key)).await?;
-        let bodies = &self.0.sets.of(&key).bodies;
+        let bodies = &self.0.buckets.owner(&live, &put.key).bodies;
         let target = BodyTarget { bodies, stamp, register: &key, operation, part: WHOLE_OBJECT };
         let (received, encryption) =
             encryption::receive(target, object_key.as_deref(), body, put.length).await?;
@@ -79,7 +80,8 @@ impl Replicas<'_> {
                 return Err(StoreError::Overloaded { message });
             }
             let draft = draft.clone().of_client(self.0.buckets.writer_of(bucket, &live));
-            replica.write(self.0.sets.of(key), &live, key.clone(), meta, draft).await
+            let set = self.0.buckets.set_of(&live, &key.name).await?;
+            replica.write(set, &live, key.clone(), meta, draft).await
         };
         self.0.buckets.with_live(bucket, work).await.map(drop)
     }
