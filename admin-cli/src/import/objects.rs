@@ -77,9 +77,10 @@ impl<'a> ObjectPass<'a> {
             }
             Ok::<(), CallError>(())
         };
-        let working = keys
-            .map(Ok)
-            .try_for_each_concurrent(self.options.workers, |key| async move { self.key(&key, None).await });
+        let working =
+            keys.map(Ok).try_for_each_concurrent(self.options.workers, |key| async move {
+                self.key(&key, None).await
+            });
         futures::try_join!(listing, working).map(drop)
     }
 

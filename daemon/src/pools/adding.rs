@@ -21,7 +21,10 @@ use holdfast_placement::{
 use holdfast_types::{NodeIndex, Quorum, amount::show_bytes, view::PoolPlanView};
 
 use super::{PoolManager, invalid, refused, view::plan_view};
-use crate::cluster::{layout_discovery::NodeInventory, layout_document::LayoutDocument};
+use crate::cluster::{
+    layout_discovery::{NodeInventory, StartupNode},
+    layout_document::LayoutDocument,
+};
 
 /// A new drive has this long to show that it is open.
 const SERVING_TIMEOUT: Duration = Duration::from_secs(2);
@@ -176,7 +179,7 @@ impl PoolManager {
         nodes: &BTreeMap<NodeIndex, Vec<DriveSlot>>,
     ) -> Vec<Result<NodeInventory, String>> {
         let nodes: Vec<_> = nodes.keys().map(|node| self.reach(layout, *node)).collect();
-        join_all(nodes.iter().map(|node| node.inventory())).await
+        join_all(nodes.iter().map(StartupNode::inventory)).await
     }
 
     /// Step 1 on all nodes of a pool, and step 3 if the layout `is_stored`.

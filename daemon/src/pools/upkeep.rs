@@ -71,7 +71,7 @@ impl PoolUpkeep {
     async fn learn_from_peers(&self) {
         let peers: Vec<_> =
             self.manager.nodes.peers.connected().into_iter().map(StartupNode::Peer).collect();
-        let surveys = join_all(peers.iter().map(|peer| peer.survey())).await;
+        let surveys = join_all(peers.iter().map(StartupNode::survey)).await;
         self.manager
             .engine
             .adopt_layout(&with_news(LayoutDocument::of(self.manager.layout()), &surveys).layout);
