@@ -116,7 +116,7 @@ impl Adopting {
     /// It was chosen: what is left is to hear the stragglers, and then to settle it.
     pub fn chosen(self) -> Tail {
         let Self { round, candidate, .. } = self;
-        Tail::settling(round, candidate.version, candidate.entry.operation)
+        Tail::settling(round, candidate.version, &candidate.entry, candidate.flagged)
     }
 
     /// It was given up: nothing may be settled.

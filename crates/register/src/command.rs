@@ -171,6 +171,8 @@ pub struct Settlement {
     pub operation: OperationId,
     /// Drives known to hold it with their shard; at least `A_v`.
     pub holders: HolderMask,
+    /// See [`Candidate::owes_event`]. If so, the Settle must wait until the event is stored.
+    pub owes_event: bool,
 }
 
 /// Why a machine did not do what it was for.

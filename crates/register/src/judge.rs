@@ -2,7 +2,7 @@
 
 use std::{borrow::Borrow, collections::BTreeMap};
 
-use holdfast_types::{Ballot, Entry, EntryKind, OperationId, Quorum, VersionId};
+use holdfast_types::{Ballot, Entry, EntryKind, OperationId, Quorum, VersionId, note::note_in};
 
 use crate::state::{Held, HolderMask, KeyView};
 
@@ -69,6 +69,13 @@ impl Candidate {
             self.shards = self.shards.with(index);
         }
         self.flagged |= held.settled;
+    }
+
+    /// Whether it has an event note, and no drive shows that its event is in the feed. An entry is
+    /// flagged as settled only after that (INV-FEED-1).
+    #[must_use]
+    pub fn owes_event(&self) -> bool {
+        !self.flagged && note_in(&self.entry.metadata).is_some()
     }
 
     /// Whether success may rest on it: it is settled, and it was or is held by `A_v` drives. What was

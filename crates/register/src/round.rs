@@ -1,6 +1,6 @@
 //! What has come back in one round, Accept or Prepare.
 
-use holdfast_types::{Ballot, Entry, HybridTime, OperationId, Quorum, VersionId};
+use holdfast_types::{Ballot, Entry, HybridTime, Quorum, VersionId, note::note_in};
 
 use crate::{
     command::{Command, Drives, Reply, Settlement, Source},
@@ -89,16 +89,18 @@ impl Tail {
         Self { round, settlement: None }
     }
 
-    /// `operation` was chosen in `round`.
-    pub fn settling(round: AcceptRound, version: VersionId, operation: OperationId) -> Self {
-        let holders = round.whole;
-        Self { round, settlement: Some(Settlement { version, operation, holders }) }
+    /// `entry` was chosen in `round`. `flagged` says that a drive has shown it as settled before.
+    pub fn settling(round: AcceptRound, version: VersionId, entry: &Entry, flagged: bool) -> Self {
+        let (operation, holders) = (entry.operation, round.whole);
+        let owes_event = !flagged && note_in(&entry.metadata).is_some();
+        Self { round, settlement: Some(Settlement { version, operation, holders, owes_event }) }
     }
 
     /// A settled candidate that `A_v` drives hold with their shards, as a Prepare showed.
     pub fn known(head: &Candidate) -> Self {
         let (version, operation, holders) = (head.version, head.entry.operation, head.shards);
-        let settlement = Some(Settlement { version, operation, holders });
+        let owes_event = head.owes_event();
+        let settlement = Some(Settlement { version, operation, holders, owes_event });
         Self { round: AcceptRound::default(), settlement }
     }
 

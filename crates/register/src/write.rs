@@ -301,7 +301,7 @@ impl Blind {
     }
 
     fn succeed(&mut self, round: AcceptRound, entry: Entry) -> Step<WriteOutcome> {
-        let tail = Tail::settling(round, self.version, self.entry.operation);
+        let tail = Tail::settling(round, self.version, &self.entry, false);
         self.end(tail, Ok(Written { entry }))
     }
 

@@ -59,7 +59,7 @@ impl BucketStamp {
         Self { id: BucketId::NIL, epoch: BucketEpoch(0), phase: BucketPhase::Live };
 
     /// A stamp that no drive ever stores or refuses: for the registers that stay in their set when
-    /// the registries move, and for requests that span buckets. Scans cannot use it.
+    /// the registries move, and for requests that span buckets. A scan under it covers the feed.
     pub const UNFENCED: Self = Self { id: BucketId(u128::MAX), ..Self::REGISTRY };
 
     /// The stamp of an incarnation that the registry does not know any more: nothing comes after it.

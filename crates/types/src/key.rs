@@ -35,6 +35,8 @@ pub enum Keyspace {
     Bucket = 4,
     /// Cluster documents (first set only): bucket id nil, name is the document's name, `layout` say.
     Document = 5,
+    /// Undelivered events (any set): bucket id that of [`crate::BucketStamp::UNFENCED`].
+    Feed = 6,
 }
 
 impl TryFrom<u8> for Keyspace {
@@ -47,6 +49,7 @@ impl TryFrom<u8> for Keyspace {
             3 => Self::Part,
             4 => Self::Bucket,
             5 => Self::Document,
+            6 => Self::Feed,
             _ => return Err(CodecError::Unknown("keyspace")),
         })
     }
@@ -123,7 +126,9 @@ impl RegisterKey {
     /// [`CodecError`] when an upload's or part's name is malformed.
     pub fn placing_name(&self) -> Result<Bytes, CodecError> {
         match self.space {
-            Keyspace::Object | Keyspace::Bucket | Keyspace::Document => Ok(self.name.clone()),
+            Keyspace::Object | Keyspace::Bucket | Keyspace::Document | Keyspace::Feed => {
+                Ok(self.name.clone())
+            }
             Keyspace::Upload | Keyspace::Part => {
                 let mut input = Reader::new(&self.name);
                 unescape(&mut input).map(Bytes::from)

@@ -29,6 +29,9 @@ impl ClusterLevel {
     /// Adds pool management: layout version 3, and bucket records that name maps.
     pub const POOLS: Self = Self(3);
 
+    /// Adds bucket notifications: event notes in entries, and the keyspace of the feed.
+    pub const EVENTS: Self = Self(3);
+
     /// The highest level that this build supports.
     pub const NEWEST: Self = Self::POOLS;
 }

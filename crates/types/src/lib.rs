@@ -14,6 +14,7 @@
 //! | [`usage`] | [`BucketUsage`], how much a bucket contains |
 //! | [`entry`] | [`Entry`], what a register holds, and its record format |
 //! | [`lock`] | the retention and legal hold of a version, and their record |
+//! | [`note`] | the event note in an entry's metadata |
 //! | [`geometry`] | how a body is cut into shards and blocks |
 //! | [`node_url`] | URLs of nodes, and what people call nodes by |
 //! | [`quorum`] | the quorum table of docs/protocol.md, "Quorums" |
@@ -46,6 +47,7 @@ pub mod lock;
 pub mod moves;
 pub mod mutant;
 pub mod node_url;
+pub mod note;
 pub mod quorum;
 pub mod replica;
 pub mod sabotage;

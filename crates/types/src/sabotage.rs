@@ -31,10 +31,12 @@ pub enum Bug {
     MoveSkipsLastPass,
     /// A move does not copy delete markers.
     MoveDropsMarkers,
+    /// Events are delivered from their writer's memory, and never stored.
+    EventsNotStored,
 }
 
 /// Every bug with its name on command lines and what it does.
-pub const BUGS: [(Bug, &str, &str); 12] = [
+pub const BUGS: [(Bug, &str, &str); 13] = [
     (Bug::AckEarly, "ack-early", "acknowledge a write at one drive fewer than A_v"),
     (Bug::ReadBelowQuorum, "read-below-quorum", "conclude from R - 1 answers"),
     (Bug::HealStaleShard, "heal-stale-shard", "restore a shard from another version's bytes"),
@@ -47,6 +49,7 @@ pub const BUGS: [(Bug, &str, &str); 12] = [
     (Bug::NullRanksOldest, "null-ranks-oldest", "rank the version null below all others"),
     (Bug::MoveSkipsLastPass, "move-skips-last-pass", "hand keys over without the last comparison"),
     (Bug::MoveDropsMarkers, "move-drops-markers", "move keys without their delete markers"),
+    (Bug::EventsNotStored, "events-not-stored", "keep events only in their writer's memory"),
 ];
 
 /// The bug called `name`.

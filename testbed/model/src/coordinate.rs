@@ -406,7 +406,8 @@ impl World {
             return;
         }
         let operation = super::ids::operation_of(id);
-        let settlement = Settlement { version: self.version_of(id), operation, holders };
+        let version = self.version_of(id);
+        let settlement = Settlement { version, operation, holders, owes_event: false };
         let epoch = self.tasks[at].epoch;
         self.send_settle(settlement, epoch);
     }

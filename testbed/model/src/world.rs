@@ -339,7 +339,7 @@ impl World {
 
     /// Sends a Settle to every drive that is up.
     pub(crate) fn send_settle(&mut self, settlement: Settlement, epoch: SetEpoch) {
-        let Settlement { version, operation, holders } = settlement;
+        let Settlement { version, operation, holders, .. } = settlement;
         for drive in 0..self.quorum.n() {
             let request = Request::Settle { version, operation, holders };
             self.post(drive, epoch, request, None);

@@ -18,7 +18,7 @@ const VIOLATIONS_KEPT: usize = 3;
 const SEEDS: [&str; 5] = ["1", "2", "3", "4", "5"];
 
 /// Every bug, with the faults under which it shows: others only take time.
-const CONTROLS: [Control; 14] = [
+const CONTROLS: [Control; 15] = [
     Control { bug: "skip-log-sync", line: &["powercut", "--runs", "40"] },
     Control { bug: "skip-volume-sync", line: &["powercut", "--runs", "40"] },
     Control { bug: "extent-reused-early", line: &["powercut", "--runs", "60"] },
@@ -59,6 +59,10 @@ const CONTROLS: [Control; 14] = [
     Control {
         bug: "move-drops-markers",
         line: &["torture", "--minutes", "0.5", "--faults", "kill", "--moves"],
+    },
+    Control {
+        bug: "events-not-stored",
+        line: &["torture", "--minutes", "0.5", "--faults", "kill", "--events"],
     },
 ];
 

@@ -178,7 +178,7 @@ mod tests {
         assert_eq!((&sampler.stretch().start[..], sampler.is_at_start()), (&[2][..], true));
         sampler.advance(Some(b"\x03k"));
         let stretch = sampler.stretch();
-        assert_eq!((&stretch.start[..], stretch.end), (&b"\x03k\0"[..], &[6][..]));
+        assert_eq!((&stretch.start[..], stretch.end), (&b"\x03k\0"[..], &[7][..]));
         sampler.advance(None);
         assert_eq!(&sampler.stretch().start[..], &[0x82]);
         sampler.advance(None);

@@ -1,7 +1,8 @@
 //! [`SPANS`]: which keys an index holds.
 //!
-//! Uploads, parts, buckets, documents and repair records: queues and small tables, whose net state is a few
-//! records and whose runs are full of what was removed since. Object entries and places are in the runs alone.
+//! Uploads, parts, buckets, documents, the feed and repair records: queues and small tables, whose
+//! net state is a few records and whose runs are full of what was removed since. Object entries and
+//! places are in the runs alone.
 
 use crate::value::REPAIR_SPACE;
 
@@ -16,7 +17,7 @@ pub struct KeySpan {
 
 /// All keyspaces behind that of objects, and the repair records: in order.
 pub(crate) const SPANS: [KeySpan; 2] = [
-    KeySpan { start: &[2], end: &[6] },
+    KeySpan { start: &[2], end: &[7] },
     KeySpan { start: &[REPAIR_SPACE], end: &[REPAIR_SPACE + 1] },
 ];
 
@@ -57,8 +58,8 @@ mod tests {
     /// Goal: a range is held only as a whole. Method: ranges on either side of each border.
     #[test]
     fn ranges_are_held_whole() {
-        assert!(holds_range(&[2], Some(&[6])) && holds_range(&[3, 1], Some(&[3, 2])));
-        assert!(!holds_range(&[2], Some(&[6, 0])) && !holds_range(&[1, 9], Some(&[3])));
+        assert!(holds_range(&[2], Some(&[7])) && holds_range(&[3, 1], Some(&[3, 2])));
+        assert!(!holds_range(&[2], Some(&[7, 0])) && !holds_range(&[1, 9], Some(&[3])));
         assert!(!holds_range(&[3], None) && !holds_range(&[5], Some(&[REPAIR_SPACE])));
         assert!(holds_range(&[REPAIR_SPACE, 1], Some(&[REPAIR_SPACE + 1])));
     }

@@ -14,7 +14,7 @@
 //!
 //! | first byte | rest of the key | value |
 //! |---|---|---|
-//! | 1..=5 | [`holdfast_types::RegisterKey::encode_register`] as a whole | a register's entries |
+//! | 1..=6 | [`holdfast_types::RegisterKey::encode_register`] as a whole | a register's entries |
 //! | 0x81 | operation id | where its shard lies, and how many entries name it |
 //! | 0x82..=0x84 | pending items, see `record.rs` | small |
 //!

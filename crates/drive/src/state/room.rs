@@ -48,6 +48,8 @@ impl SpaceClass {
         match space {
             // There are only a few documents: memberships, users, the lifecycle calendar.
             Keyspace::Document => Self::of_record(entry),
+            // A delete is acknowledged only after its event is stored.
+            Keyspace::Feed => Self::of_record(entry),
             // Deleting a bucket, changing its settings and ending an upload rewrite a record.
             Keyspace::Bucket | Keyspace::Upload if is_update => Self::of_record(entry),
             Keyspace::Bucket => Self::Repair,

@@ -480,7 +480,7 @@ impl Value {
     /// [`CodecError`] when the bytes are not such a value.
     pub fn decode(key: &[u8], bytes: &[u8]) -> Result<Self, CodecError> {
         match key.first() {
-            Some(1..=5) => RegisterRecord::decode(bytes).map(Self::Register),
+            Some(1..=6) => RegisterRecord::decode(bytes).map(Self::Register),
             Some(&PLACE_SPACE) => PlaceRecord::decode(bytes).map(Self::Place),
             Some(&REPAIR_SPACE | &UNSETTLED_SPACE | &TOMBSTONE_SPACE) => Ok(Self::Pending),
             _ => Err(CodecError::Unknown("key space")),

@@ -144,7 +144,7 @@ impl MoveSubject {
 pub(super) fn bounds_in(space: Keyspace, range: &KeyRange) -> (ScanPosition, Option<Bytes>) {
     let position = |key: &Bytes| match space {
         Keyspace::Upload | Keyspace::Part => RegisterKey::upload_name(key, OperationId::NIL),
-        Keyspace::Object | Keyspace::Bucket | Keyspace::Document => key.clone(),
+        Keyspace::Object | Keyspace::Bucket | Keyspace::Document | Keyspace::Feed => key.clone(),
     };
     let start = ScanPosition { name: position(&range.start), ..ScanPosition::default() };
     (start, range.end.as_ref().map(position))

@@ -89,7 +89,7 @@ impl Conditional {
         let idle = round.waiting.is_empty();
         if have >= need {
             if idle || grace_over {
-                let tail = Tail::settling(round, self.version, entry.operation);
+                let tail = Tail::settling(round, self.version, &entry, false);
                 return self.end(tail, Ok(Decided::Written(entry)));
             }
             self.phase = ConditionalPhase::Writing(round);
