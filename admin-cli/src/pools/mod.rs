@@ -2,10 +2,12 @@
 
 mod tables;
 
+use std::time::Duration;
+
 use clap::{Args, Subcommand};
 use holdfast_types::{
     amount::parse_bytes,
-    view::{ClusterView, PoolPlanView, PoolStatus, PoolsView},
+    view::{ClusterView, PoolPhase, PoolPlanView, PoolStatus, PoolsView},
 };
 
 use crate::{
@@ -13,6 +15,12 @@ use crate::{
     confirm::is_confirmed,
     tables::print,
 };
+
+/// `pool add` waits this long for the new drives to be formatted. The cluster goes on without it.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// How often it checks.
+const JOIN_POLL: Duration = Duration::from_millis(500);
 
 #[derive(Subcommand)]
 pub(crate) enum PoolSubcommand {
@@ -23,7 +31,8 @@ pub(crate) enum PoolSubcommand {
     /// Add a pool, and move its share of the objects to it.
     ///
     /// First start the new nodes with the cluster's volumes followed by the new argument. They
-    /// wait, and format nothing until this command runs. The other nodes need no restart.
+    /// wait, and format nothing until this command runs. The other nodes need no restart. The
+    /// command returns when the pool has joined, and the objects move in the background.
     Add {
         /// The pool's volume argument in quotes, such as 'http://new{1...4}:9000/mnt/d{1...4}'.
         #[arg(required = true)]
@@ -169,7 +178,19 @@ async fn plan_and_start(
     }
     confirm(&tables::plan(&plan), options.yes)?;
     let plan = send("false").await?;
-    print(json, &plan, || "started; `adminctl pool status` shows the progress".to_owned())
+    let outcome = match tokio::time::timeout(JOIN_TIMEOUT, wait_for_joining_pool(client)).await {
+        Ok(()) => "started; `adminctl pool status` shows the progress",
+        Err(_) => "the pool has not joined yet; `adminctl pool status` shows why",
+    };
+    print(json, &plan, || outcome.to_owned())
+}
+
+/// Returns once the cluster takes the next command, or if this user cannot see its pools.
+async fn wait_for_joining_pool(client: &Client) {
+    let is_joining = |view: PoolsView| view.pools.iter().any(|it| it.state == PoolPhase::Joining);
+    while client.view("/_admin/v1/pools").await.is_ok_and(is_joining) {
+        tokio::time::sleep(JOIN_POLL).await;
+    }
 }
 
 fn confirm(effect: &str, yes: bool) -> Result<(), ClientError> {
