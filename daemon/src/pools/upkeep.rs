@@ -23,6 +23,10 @@ const ROUND: Duration = Duration::from_secs(2);
 /// Work that is costly or not urgent is done in one of this many rounds.
 const SLOW_ROUNDS: u64 = 15;
 
+/// The peers whose drives are surveyed for a newer layout in one round. Each survey reads the
+/// layout of every drive of a node, and news spreads from peer to peer.
+const PEERS_SURVEYED: usize = 3;
+
 /// The background work of one process.
 pub(crate) struct PoolUpkeep {
     pub manager: Arc<PoolManager>,
@@ -45,15 +49,16 @@ impl PoolUpkeep {
         }
     }
 
-    /// Reads the layout register. When that fails or a node is unreachable, the registry or the
-    /// node may have moved, so the layout is also read from the drives of the connected nodes.
+    /// Reads the layout register. When that fails or a set lacks nodes, the registry or those nodes
+    /// may have moved, so the layout is also read from the drives of connected nodes.
     async fn follow_layout(&self) {
         let mut has_announced = false;
         loop {
             let known = self.manager.layout();
             if self.manager.level_mark.get() >= ClusterLevel::POOLS || known.needs_pool_level() {
                 let is_read = self.manager.engine.read_layout().await.is_ok();
-                if !is_read || self.manager.nodes.others.now().iter().any(|peer| !peer.is_up()) {
+                let sets = self.manager.engine.membership.nodes_of_sets();
+                if !is_read || self.manager.nodes.missing(&sets).is_some() {
                     self.learn_from_peers().await;
                 }
                 // Nodes whose volumes do not have this node's new address find it in the register.
@@ -69,8 +74,9 @@ impl PoolUpkeep {
     }
 
     async fn learn_from_peers(&self) {
-        let peers: Vec<_> =
-            self.manager.nodes.peers.connected().into_iter().map(StartupNode::Peer).collect();
+        let mut peers = self.manager.nodes.peers.connected();
+        peers.sort_by_cached_key(|_| self.manager.random.next_u64());
+        let peers: Vec<_> = peers.into_iter().take(PEERS_SURVEYED).map(StartupNode::Peer).collect();
         let surveys = join_all(peers.iter().map(StartupNode::survey)).await;
         self.manager
             .engine
