@@ -195,7 +195,7 @@ fn weak(cluster: &ClusterView) -> Vec<Problem> {
             found.push(problem(
                 Area::Drives,
                 format!("set {} is {full} % full", set.set),
-                "delete objects, or move some to another cluster",
+                "delete objects, or add capacity with `adminctl pool add`",
             ));
         }
     }

@@ -77,7 +77,7 @@ fn message_of(error: &StoreError) -> String {
         }
         // What to do comes first: every drive of the set has a line in what follows.
         StoreError::Full { message } => {
-            format!("no space: delete objects, or move some to another cluster ({message})")
+            format!("no space: delete objects, or add a pool to the cluster ({message})")
         }
         StoreError::ConditionalConflict => {
             format!("{error}; check the object's current state, then retry")
