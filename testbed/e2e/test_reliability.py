@@ -60,13 +60,6 @@ def test_a_cluster_keeps_serving_under_a_lasting_fault(fault):
     assert found["checked"] > 50 and found["resources"]["live_bytes"] > 0, json.dumps(found)
 
 
-@pytest.mark.long("CI moves objects between pools under a light load, without faults")
-def test_histories_stay_linearizable_while_pools_change():
-    code, found = report("torture", "--minutes", 1.5, "--moves", "--clients", 4)
-    assert (code, found["violations"]) == (0, []), json.dumps(found)
-    assert found["checked"] > 100 and "decommission" in found["pool_commands"], json.dumps(found)
-
-
 @pytest.mark.parametrize("bug", ["read-below-quorum", "heal-stale-shard"])
 def test_torture_catches_planted_bugs(bug):
     """Goal: torture can fail. Method: two of the planted bugs; docs/reliability.md has all."""
@@ -136,6 +129,21 @@ def test_a_wiped_drive_under_load_is_rebuilt_with_proof(folder):
     found = section(folder, "--only", "rebuild", "--megabytes", 60, "--wipes", 1, "--rate", 15, "--seconds", 4)
     assert [one["versions"] >= found["objects"] for one in found["rebuilds"]] == [True], json.dumps(found)
     assert found["during"]["requests"] > 0 and found["scrub"]["found"] == 0, json.dumps(found)
+
+
+@pytest.mark.long("CI moves objects between pools under a light load, and through crashes")
+def test_histories_stay_linearizable_while_pools_change(folder):
+    found = section(folder, "--only", "moves", "--minutes", 1, "--move-seeds", 1)
+    assert found["checked"] > 100 and {"cancel", "decommission"} <= set(found["pool_commands"]), json.dumps(found)
+    assert "1 `add`" in (folder / "reliability.md").read_text()
+
+
+@pytest.mark.long("CI has the model checker find the planted bugs of moves")
+@pytest.mark.parametrize("bug", ["move-skips-last-pass", "move-drops-markers"])
+def test_torture_catches_planted_bugs_in_moves(folder, bug):
+    needs_sabotage()
+    code, found = report("reliability", "--only", "controls", "--bugs", bug, "--evidence", folder, timeout=1500)
+    assert code == 0 and found["violations"], json.dumps(found)
 
 
 def test_faults_of_drives_and_links(cluster):

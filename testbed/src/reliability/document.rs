@@ -24,6 +24,10 @@ fn violations(report: &Json) -> usize {
     report["violations"].as_array().map_or(0, Vec::len)
 }
 
+fn pool_commands(report: &Json) -> &[Json] {
+    report["pool_commands"].as_array().map_or(&[], Vec::as_slice)
+}
+
 /// Whether a report says what it should: nothing wrong; of a planted bug, something.
 pub(super) fn is_fine(report: &Json) -> bool {
     report["skipped"].is_string() || (violations(report) > 0) == report["sabotage"].is_string()
@@ -58,7 +62,10 @@ pub(super) fn document(reports: &[Json], commit: Option<&str>) -> Result<String>
         power(out, &cuts[0], "One drive", "acknowledged records checked")?;
         power(out, &cuts[1], "4 nodes with 4 drives each, all at once", "events checked")
     })?;
-    section(&mut out, "Torture test", &of(reports, "torture", false), torture)?;
+    let (steady, moving): (Vec<_>, Vec<_>) =
+        of(reports, "torture", false).into_iter().partition(|it| pool_commands(it).is_empty());
+    section(&mut out, "Torture test", &steady, torture)?;
+    section(&mut out, "Torture test while pools change", &moving, moves)?;
     section(&mut out, "Corrupt blocks", &of(reports, "rot", false), rot)?;
     let hung = of(reports, "hang", false);
     section(&mut out, "A hung drive and a paused node", &hung, hang)?;
@@ -287,6 +294,26 @@ fn torture(out: &mut String, reports: &[&Json]) -> Result<()> {
          got a 503 with a reason, and *unknown* otherwise. Refused and unknown operations \
          are allowed to take effect later. The shard counts come from a scrub at the end of \
          each run.\n\n";
+    torture_runs(out, reports)
+}
+
+fn moves(out: &mut String, reports: &[&Json]) -> Result<()> {
+    let commands: Vec<&Json> = reports.iter().flat_map(|report| pool_commands(report)).collect();
+    let count = |name: &str| commands.iter().filter(|command| **command == name).count();
+    writeln!(
+        out,
+        "In each run, a second pool was added, objects moved back and forth during the faults, and \
+         the first pool was retired. These commands took effect: {} `add`, {} `rebalance`, {} \
+         `decommission` and {} `cancel`.\n",
+        count("add"),
+        count("rebalance"),
+        count("decommission"),
+        count("cancel"),
+    )?;
+    torture_runs(out, reports)
+}
+
+fn torture_runs(out: &mut String, reports: &[&Json]) -> Result<()> {
     *out += "| Seed | Minutes | Operations | Checked | Refused | Unknown | Unknown share | Keys \
          | Buckets | Faults | Shards scrubbed | Corrupt shards | Full width after | \
          Violations |\n";
@@ -368,6 +395,8 @@ mod tests {
                 "commit": "c0ffee", "machine": "2 x EPYC", "build": "release"}),
             serde_json::json!({"kind": "torture", "seed": 5, "minutes": 2.0, "sabotage": "ack-early",
                 "violations": [], "tries": 3}),
+            serde_json::json!({"kind": "torture", "seed": 6, "minutes": 3.0, "operations": 70,
+                "pool_commands": ["add", "cancel", "rebalance", "cancel"], "violations": []}),
             serde_json::json!({"kind": "powercut", "runs": 20, "checked": 400, "violations": ["lost"],
                 "skipped": null, "sabotage": null}),
             serde_json::json!({"kind": "powercut-cluster", "skipped": "it needs root",
@@ -382,6 +411,8 @@ mod tests {
             "| 4 | 2.0 | 1000 | 990 | 0 | 5 | 0.50 % | 0 | 0 | 3 | 77 | 3 | 0.0 s | 0 |",
             "In total: 2.0 minutes, 1000 operations, 990 checked, 5 unknown (0.50 %), **0 \
              violations**.",
+            "1 `add`, 1 `rebalance`, 0 `decommission` and 2 `cancel`",
+            "In total: 3.0 minutes, 70 operations",
             "- One drive: 20 cuts, 400 acknowledged records checked, **1 violations**.",
             "**1 violations**, the first: lost",
             "Skipped: powercut-cluster: it needs root",

@@ -60,12 +60,15 @@ pub struct Args {
     /// powercut: number of power cuts of a whole cluster; 0 skips them.
     #[arg(long, default_value_t = 100)]
     cluster_runs: u32,
-    /// torture: minutes per seed.
+    /// torture, moves: minutes per seed.
     #[arg(long, default_value_t = 10.0)]
     minutes: f64,
     /// torture: the seeds, separated by commas.
     #[arg(long, value_delimiter = ',', default_value = "1,2,3,4,5,6")]
     seeds: Vec<u64>,
+    /// moves: the seeds, separated by commas.
+    #[arg(long, value_delimiter = ',', default_value = "1,2,3")]
+    move_seeds: Vec<u64>,
     /// rot: number of 4 KiB blocks to corrupt.
     #[arg(long, default_value_t = 10_000)]
     blocks: usize,
@@ -112,6 +115,8 @@ enum Section {
     Powercut,
     /// Clients and faults, with every response verified.
     Torture,
+    /// Torture while a pool is added, pools are rebalanced, and the first one is retired.
+    Moves,
     /// Corrupt blocks.
     Rot,
     /// A hanging drive and a paused node.
@@ -121,8 +126,15 @@ enum Section {
 }
 
 impl Section {
-    const ALL: [Self; 6] =
-        [Self::Rebuild, Self::Powercut, Self::Torture, Self::Rot, Self::Hang, Self::Controls];
+    const ALL: [Self; 7] = [
+        Self::Rebuild,
+        Self::Powercut,
+        Self::Torture,
+        Self::Moves,
+        Self::Rot,
+        Self::Hang,
+        Self::Controls,
+    ];
 }
 
 /// Runs the sections and makes the document.
@@ -189,19 +201,23 @@ impl Section {
                     reports.push(keep(args, name, command(args, &line)?)?);
                 }
             }
-            Self::Torture => {
-                let minutes = args.minutes.to_string();
-                for seed in &args.seeds {
-                    let seed = seed.to_string();
-                    let line = ["torture", "--minutes", &minutes, "--seed", &seed];
-                    let report = command(args, &line)?;
-                    reports.push(keep(args, &format!("torture-{seed}"), report)?);
-                }
-            }
+            Self::Torture => reports = torture(args, "torture", &args.seeds, &[])?,
+            Self::Moves => reports = torture(args, "moves", &args.move_seeds, &["--moves"])?,
             Self::Controls => reports.extend(controls::run(args)?),
         }
         Ok(reports)
     }
+}
+
+/// Runs the torture test once for each seed, and keeps the reports under `name`.
+fn torture(args: &Args, name: &str, seeds: &[u64], flags: &[&str]) -> Result<Vec<Json>> {
+    let minutes = args.minutes.to_string();
+    let run = |seed: &u64| {
+        let seed = seed.to_string();
+        let line = [&["torture", "--minutes", &minutes, "--seed", &seed], flags].concat();
+        keep(args, &format!("{name}-{seed}"), command(args, &line)?)
+    };
+    seeds.iter().map(run).collect()
 }
 
 /// Runs a section of this process to its end.

@@ -95,7 +95,7 @@ pub struct Args {
     /// Keep one fault up for the whole run, instead of many short ones.
     #[arg(long, value_enum, conflicts_with = "faults")]
     lasting: Option<Lasting>,
-    /// Add a second pool, then cancel, rebalance and decommission the first pool during the faults.
+    /// Add a second pool, and rebalance, cancel and decommission the first pool during the faults.
     #[arg(long, conflicts_with = "lasting")]
     moves: bool,
     /// Directory for the cluster. Defaults to a temporary directory.
@@ -312,11 +312,12 @@ async fn disturb(
     let faults = faults::run(dir.to_owned(), episodes, nodes, shared.clone(), end);
     let shared = shared.clone();
     let has_moves = args.moves;
+    let seed = args.seed;
     let both = async move {
         if !has_moves {
             return (faults.await, Vec::new());
         }
-        let done = tokio::join!(faults, moves::run(shared.clone(), end));
+        let done = tokio::join!(faults, moves::run(&shared, seed, end));
         moves::finish(&shared).await;
         done
     };

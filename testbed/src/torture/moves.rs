@@ -1,12 +1,14 @@
-//! `--moves`: the cluster gets a second pool and retires its first, with changes of mind between.
+//! `--moves`: the cluster gets a second pool, moves its keys back and forth, and retires its first
+//! pool.
 
 use std::{
     path::Path,
-    sync::Arc,
     time::{Duration, Instant},
 };
 
 use anyhow::{Result, anyhow};
+use rand::{Rng as _, SeedableRng as _};
+use rand_chacha::ChaCha8Rng;
 use serde_json::Value as Json;
 
 use super::{
@@ -16,29 +18,37 @@ use super::{
 use crate::{admin::Admin, pool};
 
 /// A pool joins or retires within this time once there are no faults.
-const FINISHED_WITHIN: Duration = Duration::from_secs(600);
+const FINISHED_WITHIN: Duration = Duration::from_secs(240);
 
 /// The pause between two attempts or checks.
 const RETRY: Duration = Duration::from_millis(500);
 
-/// The commands after `add`, each with its parameters and its time as a percentage of the run.
-const SCRIPT: [(u32, &str, &[(&str, &str)]); 5] = [
-    (10, "cancel", &[]),
-    (25, "rebalance", &[("weights", "0=1,1=3")]),
-    (45, "decommission", &[("pool", "0")]),
-    (50, "cancel", &[]),
-    (65, "decommission", &[("pool", "0")]),
-];
+/// Clients write for this long before the first move begins.
+const FILL: Duration = Duration::from_secs(2);
+
+/// A move runs for up to this many milliseconds before it is cancelled.
+const CANCEL_WITHIN_MS: u64 = 2_500;
+
+/// The weights of the rebalances, in turn. Each change moves 80 % of the keys.
+const WEIGHTS: [&str; 2] = ["0=1,1=9", "0=9,1=1"];
+
+/// Rebalances begin until this percentage of the run has passed.
+const REBALANCE_UNTIL_PERCENT: u32 = 60;
+
+/// The last command is given at this percentage of the run at the latest.
+const LAST_COMMAND_PERCENT: u32 = 85;
 
 /// Starts and adds a pool like the first one, and waits until it is active, because a node that
-/// is killed before that would not become ready.
+/// is killed before that would not become ready. Its move is paused until there are objects.
 pub(super) async fn add_pool(dir: &Path, shared: &Shared, shape: Shape) -> Result<()> {
     let volumes = pool::start(dir, shape.nodes as u16, shape.drives as u16, false)?.join("\n");
-    let mut admin = Admin::new(&shared.targets);
-    let added = admin.post(0, "v1/pool/add", &[("volumes", &volumes)]).await;
-    added.map_err(|why| anyhow!("add the second pool: {why}"))?;
+    let mut operator = PoolOperator::new(shared, 0);
+    let end = Instant::now() + FINISHED_WITHIN;
+    operator.insist("pause", &[], end).await;
+    operator.insist("add", &[("volumes", &volumes)], end).await;
     let has_joined = |view: &Json| view["pools"][1]["share_goal"].as_f64() > Some(0.0);
-    wait_for(&mut admin, "the second pool joins", has_joined).await.map_err(|why| anyhow!(why))
+    let joined = operator.wait_for(has_joined, end).await;
+    joined.map_err(|seen| anyhow!("the second pool does not join: {seen}"))
 }
 
 /// Aims every other episode at the second pool, whose nodes follow the first pool's.
@@ -49,52 +59,123 @@ pub(super) fn spread(episodes: &mut [Episode], shape: Shape) {
     }
 }
 
-/// Gives the commands during the run, and returns the names of those that took effect. A fault may
-/// refuse a command until the next one is due, and a move may be over before it is cancelled.
-pub(super) async fn run(shared: Arc<Shared>, end: Instant) -> Vec<&'static str> {
+/// Gives the commands during the run, and returns the names of those that took effect.
+pub(super) async fn run(shared: &Shared, seed: u64, end: Instant) -> Vec<&'static str> {
     let begin = Instant::now();
     let at = |percent: u32| begin + (end - begin) * percent / 100;
-    let mut admin = Admin::new(&shared.targets);
-    let mut done = vec!["add"];
-    let mut nodes = (0..shared.targets.len()).cycle();
-    for (step, (percent, name, query)) in SCRIPT.into_iter().enumerate() {
-        tokio::time::sleep_until(at(percent).into()).await;
-        let next = SCRIPT.get(step + 1).map_or(end, |next| at(next.0));
-        while Instant::now() < next {
-            let node = nodes.next().unwrap_or_default();
-            if admin.post(node, &format!("v1/pool/{name}"), query).await.is_ok() {
-                eprintln!("testbed: {:6.1} s pool {name}", begin.elapsed().as_secs_f64());
-                done.push(name);
-                break;
-            }
-            tokio::time::sleep(RETRY).await;
+    let rebalance_until = at(REBALANCE_UNTIL_PERCENT);
+    let mut operator = PoolOperator::new(shared, seed);
+    operator.done.push("add");
+    tokio::time::sleep(FILL).await;
+    operator.insist("resume", &[], end).await;
+    for (round, weights) in WEIGHTS.into_iter().cycle().enumerate() {
+        if round.is_multiple_of(3) {
+            operator.cancel_soon().await;
         }
+        operator.wait_for_move(rebalance_until).await;
+        if Instant::now() >= rebalance_until {
+            break;
+        }
+        operator.insist("rebalance", &[("weights", weights)], rebalance_until).await;
     }
-    done
+    operator.insist("decommission", &[("pool", "0")], end).await;
+    operator.cancel_soon().await;
+    operator.wait_for_move(at(LAST_COMMAND_PERCENT)).await;
+    operator.insist("decommission", &[("pool", "0")], end).await;
+    operator.done
 }
 
 /// After the last fault, the first pool must retire.
 pub(super) async fn finish(shared: &Shared) {
-    let mut admin = Admin::new(&shared.targets);
-    // This is refused if the script's last command took effect.
-    let _ = admin.post(0, "v1/pool/decommission", &[("pool", "0")]).await;
-    let is_retired = |view: &Json| view["pools"][0]["state"] == "retired";
-    if let Err(why) = wait_for(&mut admin, "the first pool retires", is_retired).await {
-        shared.book.violation(why);
+    let mut operator = PoolOperator::new(shared, 0);
+    let end = Instant::now() + FINISHED_WITHIN;
+    operator.insist("resume", &[], end).await;
+    operator.insist("decommission", &[("pool", "0")], end).await;
+    if let Err(seen) = operator.wait_for(|view| view["pools"][0]["state"] == "retired", end).await {
+        let seconds = FINISHED_WITHIN.as_secs();
+        shared.book.violation(format!("the first pool has not retired after {seconds} s: {seen}"));
     }
 }
 
-async fn wait_for(admin: &mut Admin, what: &str, is_so: fn(&Json) -> bool) -> Result<(), String> {
-    let begin = Instant::now();
-    loop {
-        let view = admin.get(0, "v1/pools", &[]).await.map(Option::unwrap_or_default);
-        if view.as_ref().is_ok_and(is_so) {
-            return Ok(());
+/// Sends pool commands to one node after the other, because any of them may be down.
+struct PoolOperator {
+    admin: Admin,
+    nodes: usize,
+    node: usize,
+    random: ChaCha8Rng,
+    /// The commands that have changed the weights.
+    done: Vec<&'static str>,
+    /// Why the last request failed.
+    failure: String,
+}
+
+impl PoolOperator {
+    fn new(shared: &Shared, seed: u64) -> Self {
+        Self {
+            admin: Admin::new(&shared.targets),
+            nodes: shared.targets.len(),
+            node: 0,
+            random: ChaCha8Rng::seed_from_u64(seed),
+            done: Vec::new(),
+            failure: String::new(),
         }
-        if begin.elapsed() > FINISHED_WITHIN {
-            let view = view.map_or_else(|why| why, |view| view.to_string());
-            return Err(format!("{what} not within {FINISHED_WITHIN:?}: {view}"));
+    }
+
+    /// Sends a command until a node accepts it, refuses it as invalid, or `end` has passed.
+    async fn insist(&mut self, name: &'static str, query: &[(&str, &str)], end: Instant) {
+        loop {
+            match self.admin.post(self.node, &format!("v1/pool/{name}"), query).await {
+                Ok(reply) => {
+                    let plan: Json = serde_json::from_str(&reply).unwrap_or_default();
+                    if plan["has_effect"] == true {
+                        eprintln!("testbed: pool {name}");
+                        self.done.push(name);
+                    }
+                    return;
+                }
+                Err(why) => self.note_failure(why),
+            }
+            // A move may be over before it is cancelled, or a lost reply may hide a success.
+            let is_needless = ["nothing to cancel", "being decommissioned", "no active pool"];
+            if is_needless.iter().any(|why| self.failure.contains(why)) || Instant::now() >= end {
+                return;
+            }
+            tokio::time::sleep(RETRY).await;
         }
-        tokio::time::sleep(RETRY).await;
+    }
+
+    /// Cancels the move in progress after a random time.
+    async fn cancel_soon(&mut self) {
+        let millis = self.random.random_range(0..CANCEL_WITHIN_MS);
+        tokio::time::sleep(Duration::from_millis(millis)).await;
+        self.insist("cancel", &[], Instant::now() + self.nodes as u32 * RETRY).await;
+    }
+
+    /// Waits until the move has finished. After `end`, the next command replaces it.
+    async fn wait_for_move(&mut self, end: Instant) {
+        let _ = self.wait_for(|view| view["in_progress"] == false, end).await;
+    }
+
+    /// Waits for a state of the pools. The error describes what was seen instead.
+    async fn wait_for(&mut self, is_so: fn(&Json) -> bool, end: Instant) -> Result<(), String> {
+        let mut view = Json::Null;
+        loop {
+            match self.admin.get(self.node, "v1/pools", &[]).await {
+                Ok(seen) => view = seen.unwrap_or_default(),
+                Err(why) => self.note_failure(why),
+            }
+            if is_so(&view) {
+                return Ok(());
+            }
+            if Instant::now() >= end {
+                return Err(format!("{view}; the last failure: {}", self.failure));
+            }
+            tokio::time::sleep(RETRY).await;
+        }
+    }
+
+    fn note_failure(&mut self, why: String) {
+        self.failure = why;
+        self.node = (self.node + 1) % self.nodes;
     }
 }
