@@ -283,28 +283,52 @@ def test_new_pools_are_weighted_by_bytes_and_keep_their_weights(node):
     assert all(node.get(key) == key.encode() * 1000 for key in keys)
 
 
+def pool_status(node: Node) -> dict[str, Any]:
+    return json.loads(node.adminctl("--json", "pool", "status"))
+
+
+def wait_until_equally_full(node: Node) -> None:
+    def are_even() -> bool:
+        status = pool_status(node)
+        first, second = (pool["usable_free_bytes"] / pool["usable_bytes"] for pool in status["pools"])
+        return not status["in_progress"] and abs(first - second) < 0.05
+
+    until("the pools should be equally full", are_even, 300, details=lambda: pool_status(node))
+
+
 @needs_mounts
-def test_a_full_node_takes_a_pool_and_both_end_up_equally_full(node):
+def test_a_full_node_takes_a_pool_six_times_its_size_and_both_end_up_equally_full(node):
     for drive in range(1, 11):
-        node.mount_memory(drive, 40 if drive <= 4 else 120)
+        node.mount_memory(drive, 40 if drive <= 4 else 136)
     node.serve("1...4", env=SCALED)
     node.s3.create_bucket(Bucket="data")
-    body = os.urandom(100_000)
+    body = os.urandom(60_000)
     keys = node.fill(body)
     node.daemon.stop()
     node.serve("1...4", "5...10", env=SCALED)
-
-    def status() -> dict[str, Any]:
-        return json.loads(node.adminctl("--json", "pool", "status"))
-
-    until("the pool should be added", lambda: 0 < status()["pools"][-1]["share_goal"] < 1, details=status)
+    node.until("the pool should be added", lambda: 0 < pool_status(node)["pools"][-1]["share_goal"] < 1)
     later = [f"later-{n}" for n in range(50)]
     assert all(node.put(key, body) for key in later)
-    until("the move should finish", lambda: not status()["in_progress"], 300, details=status)
-
-    def are_even() -> bool:
-        old, new = (pool["usable_free_bytes"] / pool["usable_bytes"] for pool in status()["pools"])
-        return abs(old - new) < 0.1
-
-    until("the pools should be equally full", are_even, details=status)
+    wait_until_equally_full(node)
     assert sorted(node.keys()) == sorted(keys + later)
+
+
+@needs_mounts
+@pytest.mark.long("the tests of placement check when a rebalance starts")
+def test_a_rebalance_starts_by_itself_when_one_pool_fills_up(node):
+    for drive in range(1, 9):
+        node.mount_memory(drive, 24)
+    node.serve("1...4", "5...8", env=SCALED)
+    node.daemon.stop()
+    for drive in range(5, 9):
+        run("mount", "-o", "remount,size=104m", node.path(drive))
+    node.serve("1...4", "5...8", env=SCALED)
+    node.s3.create_bucket(Bucket="data")
+    keys, body = [], os.urandom(60_000)
+    while (first := pool_status(node)["pools"][0])["usable_free_bytes"] > first["usable_bytes"] / 8:
+        if pool_status(node)["command"]:
+            break
+        keys += [key for n in range(20) if node.put(key := f"{len(keys)}-{n}", body)]
+    until("a rebalance should start", lambda: pool_status(node)["command"] == "rebalance")
+    wait_until_equally_full(node)
+    assert sorted(node.keys()) == sorted(keys)

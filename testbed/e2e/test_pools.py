@@ -6,6 +6,7 @@ import random
 import shutil
 import signal
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 
 import pytest
@@ -48,7 +49,8 @@ class Operator:
     def wait_for(self, *states):
         def is_reached():
             status = self.status()
-            return [pool["state"] for pool in status["pools"]] == list(states) and status
+            is_moving = status["in_progress"] and not {"filling", "draining"} & set(states)
+            return [pool["state"] for pool in status["pools"]] == list(states) and not is_moving and status
 
         return until(f"the pools should be {states}", is_reached, MOVE_TIMEOUT, details=self.status)
 
@@ -133,8 +135,26 @@ def is_formatted(cluster, node):
     return (cluster.drive(node, 1) / "identity").exists()
 
 
-def test_a_cluster_gets_a_second_pool_and_retires_its_first(make, folder, start):
-    cluster = make(2, 2)
+def kill_and_start(cluster, nodes):
+    for node in nodes:
+        cluster.fault("kill-node", node)
+    start_together(cluster, nodes)
+
+
+def start_together(cluster, nodes):
+    """Nodes that need each other to become ready."""
+    with ThreadPoolExecutor(len(nodes)) as pool:
+        list(pool.map(lambda node: cluster.fault("start-node", node), nodes))
+    cluster.facts = cluster.read_facts()
+
+
+@pytest.mark.parametrize(
+    ("nodes", "drives", "new_drives"),
+    [(2, 2, 3), pytest.param(4, 4, 4, marks=pytest.mark.long("CI runs it with pools of two nodes"))],
+)
+def test_a_cluster_gets_a_second_pool_and_retires_its_first(make, folder, start, nodes, drives, new_drives):
+    cluster = make(nodes, drives)
+    new = nodes + 1
     s3, admin = cluster.s3(1), operator(cluster)
     objects = fill(s3)
     write_history(s3)
@@ -148,35 +168,67 @@ def test_a_cluster_gets_a_second_pool_and_retires_its_first(make, folder, start)
     wait_ready(start("gateway", *options, env=cluster.facts["env"]), port)
     pids = [node["pid"] for node in cluster.facts["nodes"]]
 
-    volumes = cluster.start_pool(2, 3)
+    volumes = cluster.start_pool(nodes, new_drives)
     with load(s3) as latest:
         assert "will move to it" in admin("pool", "add", *volumes, "--yes").stderr
         status = admin.wait_for("active", "active")
         assert all(pool["share_now"] > 0.1 for pool in status["pools"]), status
-        assert stored(cluster.s3(3)) == objects
-        assert len(cluster.ask("cluster", "info")["nodes"]) == 4
+        assert stored(cluster.s3(new)) == objects
+        assert len(cluster.ask("cluster", "info")["nodes"]) == 2 * nodes
         admin("pool", "decommission", 0, "--yes")
         admin.wait_for("retired", "active")
-    assert [node["pid"] for node in cluster.read_facts()["nodes"][:2]] == pids
-    admin = operator(cluster, 3)
+    assert [node["pid"] for node in cluster.read_facts()["nodes"][:nodes]] == pids
+    admin = operator(cluster, new)
     admin.wait_for("retired", "active")
     assert "pool 0 is retired" in admin("pool", "status").stdout
 
-    for node in (1, 2, 3):
+    for node in range(1, new + 1):
         cluster.fault("kill-node", node)
-    for node in (1, 2):
+    for node in range(1, new):
         shutil.rmtree(cluster.drive(node, 1).parent)
-    cluster.fault("start-node", 3)
-    s3 = cluster.s3(3)
+    cluster.fault("start-node", new)
+    s3 = cluster.s3(new)
     assert (stored(s3), stored(s3, "load"), history(s3)) == (objects, latest, before)
     s3.complete_multipart_upload(**upload, MultipartUpload={"Parts": [{"PartNumber": 1, "ETag": etag}]})
-    alice = client(cluster.endpoints[3], "alice", "alice-password")
+    alice = client(cluster.endpoints[-1], "alice", "alice-password")
     assert alice.get_object(Bucket="data", Key="upload")["Body"].read() == b"part" * 50_000
-    cluster.s3(4).create_bucket(Bucket="later")
-    cluster.s3(4).put_object(Bucket="later", Key="k", Body=b"v")
+    cluster.s3(new + 1).create_bucket(Bucket="later")
+    cluster.s3(new + 1).put_object(Bucket="later", Key="k", Body=b"v")
     # This gateway was told only of a node that is gone now.
     assert stored(client(f"http://127.0.0.1:{port}", *cluster.login.values()), "later") == {"k": b"v"}
-    assert {drive["state"] for drive in cluster.ask("cluster", "info", node=3)["drives"]} == {"healthy"}
+    assert {drive["state"] for drive in cluster.ask("cluster", "info", node=new)["drives"]} == {"healthy"}
+
+
+def test_a_decommission_survives_crashes_of_all_nodes_and_a_dead_drive_in_each_set(make, folder):
+    cluster = make(2, 3)
+    s3, admin = cluster.s3(1), operator(cluster)
+    objects = fill(s3)
+    write_history(s3)
+    before = history(s3)
+    add_user(admin, folder)
+    everyone = [1, 2, 3, 4]
+    admin("pool", "rate", "100KiB")
+    admin("pool", "add", *cluster.start_pool(2, 3), "--yes")
+    admin("pool", "decommission", 0, "--yes")
+    until("objects should be copied", lambda: admin.status()["progress"]["bytes_moved"], details=admin.status)
+    kill_and_start(cluster, everyone)
+    cluster.wait_healthy()
+    for node in (2, 4):
+        cluster.adminctl("drive", "offline", cluster.drive(node, 1), node=node)
+    admin("pool", "rate", 0)
+
+    def buckets_have_moved():
+        return admin.status()["progress"]["buckets_left"] == 0
+
+    # The registry moves next, and then the pool is scanned.
+    until("the buckets should move", buckets_have_moved, MOVE_TIMEOUT, details=admin.status)
+    kill_and_start(cluster, everyone)
+    operator(cluster, 3).wait_for("retired", "active")
+    for node in (1, 2):
+        cluster.fault("kill-node", node)
+    assert (stored(cluster.s3(3)), history(cluster.s3(4))) == (objects, before)
+    alice = client(cluster.endpoints[2], "alice", "alice-password")
+    assert alice.get_object(Bucket="data", Key="key/1")["Body"].read() == objects["key/1"]
 
 
 def test_bad_commands_are_refused_and_format_nothing(make):
@@ -217,6 +269,21 @@ def test_appending_the_argument_adds_the_pool_once_most_nodes_list_it(make):
     assert not is_formatted(cluster, 3)
     cluster.fault("stop-node", 2)
     cluster.fault("start-node", 2)
+    admin.wait_for("active", "active")
+    assert stored(cluster.s3(4)) == objects
+
+
+def test_appending_the_argument_works_when_the_old_nodes_restart_first(make):
+    cluster = make(2, 2)
+    objects = fill(cluster.s3(1), 20)
+    cluster.start_pool(2, 2, "--append")
+    for node in (3, 4):
+        cluster.fault("kill-node", node)
+    kill_and_start(cluster, [1, 2])
+    admin = operator(cluster)
+    until("the old nodes should wait for the new ones", lambda: "is unreachable" in admin("pool", "status").stdout)
+    assert stored(cluster.s3(2)) == objects
+    start_together(cluster, [3, 4])
     admin.wait_for("active", "active")
     assert stored(cluster.s3(4)) == objects
 
@@ -263,7 +330,8 @@ def test_only_the_new_pools_share_moves_and_at_the_given_rate(make):
     admin = operator(cluster)
     admin("pool", "rate", rate)
     admin("pool", "add", *cluster.start_pool(1, 4), "--yes")
-    status = admin.wait_for("active", "active")
+    until("the move should finish", lambda: admin.status()["progress"]["finished_micros"], MOVE_TIMEOUT)
+    status = admin.status()
     progress = status["progress"]
     assert progress["bytes_moved"] == pytest.approx(status["pools"][1]["share_goal"] * count * size, rel=0.05)
     assert progress["bytes_moved"] / (progress["finished_micros"] - progress["started_micros"]) * 1e6 < 1.1 * rate
@@ -292,7 +360,6 @@ def test_a_single_drive_grows_into_a_cluster(start, folder):
     new = [serve(node, own, *pool, env=ROOT | SECRET) for node in (1, 2)]
     until("the new nodes should wait", lambda: admin("pool", "add", *pool, "--dry-run", check=False).returncode == 0)
     admin("pool", "add", *pool, "--yes")
-    until("the pool should join", lambda: admin.states()[1] != "joining", details=admin.status)
     admin("pool", "decommission", 0, "--yes")
     Operator(urls[1], ROOT).wait_for("retired", "active")
     for daemon in (first, *new):

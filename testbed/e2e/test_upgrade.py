@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 from botocore.exceptions import ClientError
 from harness import BIN, Cluster, Daemon, client, free_port, is_ready, until, wait_ready
+from test_pools import fill, is_formatted, operator, stored
 
 NEW = BIN / "holdfastd"
 ROOT = {"HOLDFAST_ROOT_USER": "root-user", "HOLDFAST_ROOT_PASSWORD": "root-password"}
@@ -207,6 +208,25 @@ def check_the_old_release_leaves_the_drives_alone(cluster, old):
     assert [files(drive) for drive in node["drives"]] == before
     restart(cluster, 4, NEW, stop=False)
     cluster.wait_healthy()
+
+
+@pytest.mark.long("it needs the previous release; CI adds pools to new clusters")
+def test_an_upgraded_cluster_takes_a_pool_once_its_level_is_raised(old, make):
+    cluster = make(2, 2, holdfastd=old)
+    objects = fill(cluster.s3(1), 20)
+    for node in (1, 2):
+        cluster.fault("stop-node", node)
+        restart(cluster, node, NEW, stop=False)
+    admin = operator(cluster)
+    volumes = cluster.start_pool(2, 2)
+    assert "adminctl level raise" in admin.refusal("add", *volumes, "--yes")
+    assert not is_formatted(cluster, 3)
+    admin("level", "raise", "--yes")
+    admin("pool", "add", *volumes, "--yes")
+    admin.wait_for("active", "active")
+    assert stored(cluster.s3(4)) == objects
+    # The drives of the new pool keep the old release out, too.
+    check_the_old_release_leaves_the_drives_alone(cluster, old)
 
 
 @pytest.mark.long("it needs the previous release; CI checks the level of a new cluster")
