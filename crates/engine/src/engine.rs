@@ -105,8 +105,7 @@ impl Engine {
             quarantine.clone(),
             throttle.clone(),
         ));
-        let pace = Throttle::new(&sets, admission.clone());
-        let moves = Arc::new(Moves::new(uploads.clone(), throttle.clone(), pace));
+        let moves = Arc::new(Moves::new(uploads.clone(), Throttle::new(&sets, admission.clone())));
         let workers =
             Arc::new(Workers::new(sets.clone(), buckets.clone(), quarantine.clone(), throttle));
         if knobs.background {

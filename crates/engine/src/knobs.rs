@@ -72,6 +72,9 @@ pub struct Knobs {
     pub window_registers: usize,
     /// The shortest time between two windows of a bucket.
     pub window_every: Duration,
+    /// A key with more bytes left to copy is not copied during a freeze. It gets a window of its
+    /// own later, so that only the requests for this key wait for it.
+    pub frozen_key_bytes: u64,
     /// Whether the healer, the resolver, the purger and the mover run.
     pub background: bool,
 }
@@ -144,6 +147,7 @@ impl Default for Knobs {
             straggler_bytes_max: 128 << 20,
             window_registers: 20_000,
             window_every: Duration::from_secs(2),
+            frozen_key_bytes: 32 << 20,
             background: true,
         }
     }

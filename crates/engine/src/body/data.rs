@@ -5,7 +5,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use holdfast_drive_api::UploadHandle;
 use holdfast_register::HolderMask;
-use holdfast_types::{Geometry, OperationId};
+use holdfast_types::{Geometry, OperationId, SetIndex};
+use parking_lot::Mutex;
 
 use crate::api::BodyDigest;
 
@@ -42,6 +43,8 @@ pub(crate) struct UploadedShards {
     /// The body, if it was kept.
     pub(crate) body: Option<Arc<KeptBody>>,
     pub(crate) lease: Arc<UploadLease>,
+    /// The same body in the set to which its key has moved meanwhile. All clones share it.
+    pub(super) moved: Arc<Mutex<Option<(SetIndex, Self)>>>,
 }
 
 impl UploadedShards {

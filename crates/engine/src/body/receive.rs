@@ -10,7 +10,7 @@ use crate::{api::BoxBody, error::StoreError};
 use super::{
     Bodies, DOCUMENT_WIDTH,
     admission::{Length, Permit},
-    data::{Data, Received},
+    data::{Data, Received, UploadedShards},
     hashed::hashed,
     inline_max,
     intake::{BodyRoom, Intake},
@@ -84,6 +84,9 @@ impl Bodies {
 
     /// The data of a body that `first` has received, for an entry in this set. If the key has moved
     /// here meanwhile, an uploaded body follows it, and takes memory until it is written.
+    ///
+    /// It follows only once. A large body takes longer than the bucket's epoch lasts in a move, so
+    /// a write that sent it again with each attempt would never end.
     pub(crate) async fn take_over(
         &self,
         first: &Self,
@@ -91,18 +94,34 @@ impl Bodies {
         key: &RegisterKey,
         data: Data,
     ) -> Result<(Data, Option<Permit>), StoreError> {
-        let uploaded = match data {
-            Data::Uploaded(uploaded) if first.drives.index != self.drives.index => uploaded,
-            data => return Ok((data, None)),
-        };
-        let receive = async move {
-            let length = Some(uploaded.geometry.size);
-            let route = first.drives.route(key)?;
-            let bytes = Uploader { bodies: first, scope, route: &route }.read_back(uploaded);
-            let operation = OperationId::draw(self.drives.random.as_ref());
-            self.receive(scope, key, operation, hashed(bytes), length).await
-        };
-        let Received { data, permit, .. } = Box::pin(receive).await?;
+        match data {
+            Data::Uploaded(uploaded) if first.drives.index != self.drives.index => {
+                Box::pin(self.receive_from(first, scope, key, uploaded)).await
+            }
+            data => Ok((data, None)),
+        }
+    }
+
+    async fn receive_from(
+        &self,
+        first: &Self,
+        scope: BucketStamp,
+        key: &RegisterKey,
+        uploaded: UploadedShards,
+    ) -> Result<(Data, Option<Permit>), StoreError> {
+        let moved = uploaded.moved.lock().clone();
+        if let Some((_, moved)) = moved.filter(|(set, _)| *set == self.drives.index) {
+            return Ok((Data::Uploaded(moved), None));
+        }
+        let route = first.drives.route(key)?;
+        let bytes = Uploader { bodies: first, scope, route: &route }.replay(&uploaded);
+        let operation = OperationId::draw(self.drives.random.as_ref());
+        let length = Some(uploaded.geometry.size);
+        let received = self.receive(scope, key, operation, hashed(bytes), length);
+        let Received { data, permit, .. } = received.await?;
+        if let Data::Uploaded(moved) = &data {
+            *uploaded.moved.lock() = Some((self.drives.index, moved.clone()));
+        }
         Ok((data, Some(permit)))
     }
 }

@@ -114,10 +114,7 @@ impl Uploader<'_> {
 
     /// Uploads a body again under a new operation id, for the drives that are up now.
     pub(crate) async fn reupload(self, old: &UploadedShards) -> Result<UploadedShards, StoreError> {
-        let replay = match &old.body {
-            Some(kept) => stream_of(kept.pieces.clone()),
-            None => self.read_back(old.clone()),
-        };
+        let replay = self.replay(old);
         let plan = UploadPlan {
             operation: OperationId::draw(self.bodies.drives.random.as_ref()),
             length: Some(old.geometry.size),
@@ -128,8 +125,16 @@ impl Uploader<'_> {
         Ok(uploaded.keeping(old.body.clone()))
     }
 
+    /// The bytes of an upload, from memory if they were kept.
+    pub(super) fn replay(self, uploaded: &UploadedShards) -> ByteStream {
+        match &uploaded.body {
+            Some(kept) => stream_of(kept.pieces.clone()),
+            None => self.read_back(uploaded.clone()),
+        }
+    }
+
     /// The bytes of an upload, decoded from k verified shards. The stream holds the upload's lease.
-    pub(super) fn read_back(self, uploaded: UploadedShards) -> ByteStream {
+    fn read_back(self, uploaded: UploadedShards) -> ByteStream {
         let geometry = uploaded.geometry;
         let drives = self.bodies.drives.clone();
         let register = RegisterAt {

@@ -239,6 +239,7 @@ impl BodyUpload {
             handles,
             body: None,
             lease,
+            moved: Arc::default(),
         }
     }
 

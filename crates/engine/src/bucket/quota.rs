@@ -12,9 +12,9 @@ use std::{
 use holdfast_types::BucketId;
 use parking_lot::Mutex;
 
-use crate::{error::StoreError, set::sets::Sets};
+use crate::error::StoreError;
 
-use super::{Buckets, LiveBucket, usage::usage_of};
+use super::{Buckets, LiveBucket, usage::bytes_of};
 
 /// The age at which the sum is renewed before a write.
 const SUM_AGE_MICROS_MAX: u64 = 1_000_000;
@@ -93,12 +93,11 @@ async fn admit(
 ) -> Result<Option<Reservation>, StoreError> {
     let mut live = live.clone();
     while let Some(quota) = live.settings.quota() {
-        let bucket = live.stamp.id;
-        let refusal =
-            match buckets.meters.of(bucket).admit(&buckets.sets, bucket, quota, amounts).await {
-                Ok(reservation) => return Ok(Some(reservation)),
-                Err(refusal) => refusal,
-            };
+        let meter = buckets.meters.of(live.stamp.id);
+        let refusal = match meter.admit(buckets, &live, quota, amounts).await {
+            Ok(reservation) => return Ok(Some(reservation)),
+            Err(refusal) => refusal,
+        };
         // A refused write reaches no drive that could report a raised quota.
         let newest = buckets.newest(name).await?;
         if newest.stamp == live.stamp {
@@ -122,8 +121,8 @@ impl QuotaMeters {
 impl QuotaMeter {
     async fn admit(
         self: Arc<Self>,
-        sets: &Sets,
-        bucket: BucketId,
+        buckets: &Buckets,
+        live: &LiveBucket,
         quota: u64,
         (bytes, reserved): (u64, u64),
     ) -> Result<Reservation, StoreError> {
@@ -132,13 +131,15 @@ impl QuotaMeter {
         let exceeds = |sum: &Sum| self.used(sum).saturating_add(bytes) > quota;
         // A refusal rests on a sum that is newer than the request, so a delete frees space at once.
         let is_newer = self.renewals.load(SeqCst) > renewals;
-        let now = sets.seams.clock.monotonic_micros();
+        let clock = &buckets.sets.seams.clock;
+        let now = clock.monotonic_micros();
         if now >= sum.expires || (exceeds(&sum) && !is_newer) {
             self.renewals.fetch_add(1, SeqCst);
             let written = self.written.load(SeqCst);
-            match usage_of(sets, &[bucket]).await {
-                Ok(usage) => {
-                    sum.bytes = Some(usage[0].bytes);
+            let wanted = self.writing.load(SeqCst).saturating_add(bytes);
+            match bytes_of(buckets, live, |used| used.saturating_add(wanted) > quota).await {
+                Ok(used) => {
+                    sum.bytes = Some(used);
                     self.written.fetch_sub(written, SeqCst);
                 }
                 Err(StoreError::Overloaded { message }) if sum.bytes.is_none() => {
@@ -149,10 +150,11 @@ impl QuotaMeter {
                 }
                 // Writes continue against the last sum while the drives are counting.
                 Err(error) => {
+                    let bucket = live.stamp.id;
                     tracing::debug!(%bucket, %error, "cannot renew the usage for a quota");
                 }
             }
-            sum.expires = sets.seams.clock.monotonic_micros() + SUM_AGE_MICROS_MAX;
+            sum.expires = clock.monotonic_micros() + SUM_AGE_MICROS_MAX;
         }
         if exceeds(&sum) {
             return Err(StoreError::QuotaExceeded { quota, used: self.used(&sum), bytes });

@@ -340,17 +340,19 @@ impl Reconsider for BucketClient {
         let owned = |live: LiveBucket| async move {
             Ok((self.buckets.set_of(&live, object_key).await?.index(), live))
         };
-        let (owner, LiveBucket { stamp, settings, .. }) =
-            self.buckets.with_live(name, owned).await?;
+        let unchecked = Buckets { terms: None, ..self.buckets.clone() };
+        let (owner, LiveBucket { stamp, settings, .. }) = unchecked.with_live(name, owned).await?;
         if stamp.id != changed.id {
             // The bucket that was written to is gone, and what was written with it.
             return Err(StoreError::NoSuchBucket { bucket: name.clone() });
         }
-        // INV-MOVE-1. The write may have been handed over with its key.
+        // INV-MOVE-1. The write may have been handed over with its key, so not even a denial is
+        // certain.
         if owner != set {
             let message = "the key moved to another pool during the write".to_owned();
             return Err(StoreError::Unknown { message });
         }
+        self.buckets.check(name, &settings).await?;
         // INV-VERSION-5. The write may have taken effect, so only its client may repeat it.
         if self.decided.as_ref().is_some_and(|decided| !decided.writes_like(&settings)) {
             let message = "the bucket's settings changed during the write".to_owned();

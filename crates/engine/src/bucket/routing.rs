@@ -31,6 +31,9 @@ const ROOM_POLL: Duration = Duration::from_millis(500);
 impl Buckets {
     /// The set in which `map` places an object key.
     pub(crate) fn set_in(&self, map: u32, bucket: BucketId, key: &[u8]) -> &Set {
+        if let [only] = self.sets.every() {
+            return only;
+        }
         let index = self.sets.layout().set_for_name(MapId(map), bucket, key);
         let index = index.expect("a record is used only once its maps are known");
         &self.sets.every()[index.get()]
@@ -72,7 +75,7 @@ impl Buckets {
     }
 
     /// Whether requests for an object key must wait.
-    pub(crate) fn is_frozen(&self, live: &LiveBucket, key: &[u8]) -> bool {
+    fn is_frozen(&self, live: &LiveBucket, key: &[u8]) -> bool {
         let moves = |window: &MoveWindow| {
             let set_in = |map| self.set_in(map, live.stamp.id, key).index();
             window.range.contains(key) && set_in(window.from) != set_in(window.to)

@@ -5,18 +5,19 @@ use std::{collections::BTreeMap, sync::Arc};
 use bytes::Bytes;
 use futures::future::try_join_all;
 use holdfast_drive_api::{DriveReply, DriveRequest};
-use holdfast_types::{BucketId, BucketUsage, limits};
+use holdfast_register::bucket::Ownership;
+use holdfast_types::{BucketId, BucketUsage, Keyspace, limits};
 
 use crate::{
     api::BucketReport,
     drives::{SetDrives, describe, health::Wait, messages::Calls},
     error::StoreError,
-    set::sets::Sets,
+    set::{scan::ScanPosition, sets::Sets, transfer::scanned_bytes},
     settings::Versioning,
 };
 
 use super::{
-    Buckets,
+    Buckets, LiveBucket,
     record::{BucketRecord, damaged},
 };
 
@@ -53,10 +54,7 @@ pub(crate) async fn usage_of_all(
 ///
 /// # Errors
 /// [`StoreError::Overloaded`] when no drive of some set knows it.
-pub(super) async fn usage_of(
-    sets: &Sets,
-    buckets: &[BucketId],
-) -> Result<Vec<BucketUsage>, StoreError> {
+async fn usage_of(sets: &Sets, buckets: &[BucketId]) -> Result<Vec<BucketUsage>, StoreError> {
     let mut sums = vec![BucketUsage::default(); buckets.len()];
     if buckets.is_empty() {
         return Ok(sums);
@@ -72,6 +70,39 @@ pub(super) async fn usage_of(
         }
     }
     Ok(sums)
+}
+
+/// The bytes of a bucket. Drives also count a mover's copies, so if the sum `is_too_much`, those in
+/// the bucket's open window are scanned and subtracted.
+pub(super) async fn bytes_of(
+    buckets: &Buckets,
+    live: &LiveBucket,
+    is_too_much: impl Fn(u64) -> bool + Send,
+) -> Result<u64, StoreError> {
+    let ids = [live.stamp.id];
+    let before = usage_of(&buckets.sets, &ids).await?[0].bytes;
+    let window = live.ownership().and_then(Ownership::window);
+    let Some(window) = window.filter(|_| is_too_much(before)) else { return Ok(before) };
+    let mut copied = 0;
+    for set in buckets.sets_in([window.from, window.to]) {
+        let mut next =
+            Some(ScanPosition { name: window.range.start.clone(), ..Default::default() });
+        while let Some(start) = next {
+            let end = window.range.end.clone();
+            let page = set.scan_registers(live.stamp, Keyspace::Object, start, end).await;
+            // The caller reads the record again before it refuses a write.
+            let Ok(page) = page else { return Ok(before) };
+            for (key, found) in &page.registers {
+                if buckets.owner(live, &key.name).index() != set.index() {
+                    copied += scanned_bytes(key.space, &found.entry);
+                }
+            }
+            next = page.next;
+        }
+    }
+    // The mover has gone on meanwhile, and has either added copies or removed some.
+    let after = usage_of(&buckets.sets, &ids).await?[0].bytes;
+    Ok(before.min(after).saturating_sub(copied))
 }
 
 /// The counts of each drive of a set that knows them: at least one.

@@ -266,11 +266,15 @@ impl SetDrives {
         StoreError::BelowQuorum { set: self.index, need, have, detail: self.missing(why) }
     }
 
-    /// The same when drives are full.
+    /// The same when drives are full. While a move is freeing space, the client only has to wait.
     pub(crate) fn full(&self, need: u8, have: u8, why: &[(usize, String)]) -> StoreError {
         let (set, missing) = (self.index, self.missing(why));
         let message =
             format!("set {set} needs {need} drives with free space, but has {have}: {missing}");
+        if self.room_bytes.load(Relaxed) != u64::MAX {
+            let message = format!("data is still being moved to another pool, and {message}");
+            return StoreError::Overloaded { message };
+        }
         StoreError::Full { message }
     }
 

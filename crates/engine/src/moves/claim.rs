@@ -200,7 +200,7 @@ impl<'a> MoveClaim<'a> {
         state.accepts_loss = progress.accepts_loss && self.goal == Some(progress.goal);
         state.rate_limit = progress.rate_limit.div_ceil(live().count().max(1) as u64);
         let own = live().filter(|lease| lease.node == node).count().max(1) as u64;
-        self.moves.pace.adjust(state.rate_limit.saturating_mul(own));
+        self.moves.pace.limit(state.rate_limit.saturating_mul(own));
         Ok(())
     }
 

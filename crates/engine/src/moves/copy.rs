@@ -15,7 +15,7 @@ use crate::{
     body::hashed::{hash_of, hashed},
     drives::question::Question,
     error::StoreError,
-    repair::census::Census,
+    repair::{census::Census, throttle::RepairTurn},
     set::{
         Set,
         draft::{Draft, Original},
@@ -24,6 +24,17 @@ use crate::{
 };
 
 use super::{Moves, claim::MoveClaim};
+
+/// Which pass over a window a copy belongs to.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum PassKind {
+    /// The first, which keeps to the rate limit.
+    First,
+    /// A later one. It has to be faster than the clients, so it only counts against the limit.
+    CatchUp,
+    /// The last, for which requests wait. It waits for no other work of the node.
+    Frozen,
+}
 
 /// A body from this size on needs one of the node's few permits for large bodies.
 const LARGE_BODY_BYTES: u64 = 1 << 20;
@@ -35,8 +46,7 @@ pub(super) struct Copier<'a> {
     pub(super) stamp: BucketStamp,
     pub(super) source: &'a Set,
     pub(super) target: &'a Set,
-    /// Whether copies wait for the rate limit. They count against it in any case.
-    pub(super) waits_for_rate: bool,
+    pub(super) kind: PassKind,
 }
 
 /// A range of the bytes of an entry in the source.
@@ -92,7 +102,7 @@ impl Copier<'_> {
         set: &Set,
         register: (&RegisterKey, VersionId),
     ) -> Result<OperationId, StoreError> {
-        let _turn = self.moves.turns.turn().await;
+        let _turn = self.turn().await;
         let tombstone = Draft::tombstone(self.moves.sets.draw_operation());
         set.write_copy(self.stamp, register, tombstone, Original::default()).await
     }
@@ -154,16 +164,17 @@ impl Copier<'_> {
     ) -> Result<Candidate, StoreError> {
         let Self { moves, stamp, source, target, .. } = *self;
         let size = range.end - range.start;
-        match (moves.is_urgent.load(Relaxed), self.waits_for_rate) {
+        match (moves.is_urgent.load(Relaxed), self.kind) {
             (true, _) => {}
-            (false, true) => moves.pace.wait_for(size).await,
-            (false, false) => moves.pace.charge(size),
+            (false, PassKind::First) => moves.pace.wait_for(size).await,
+            (false, PassKind::CatchUp | PassKind::Frozen) => moves.pace.charge(size),
         }
-        let _large = match size >= LARGE_BODY_BYTES {
-            true => moves.large_bodies.acquire().await.ok(),
-            false => None,
+        let _large = match (size >= LARGE_BODY_BYTES, self.kind) {
+            (false, _) => None,
+            (true, PassKind::Frozen) => moves.frozen_bodies.acquire().await.ok(),
+            (true, _) => moves.large_bodies.acquire().await.ok(),
         };
-        let _turn = moves.turns.turn().await;
+        let _turn = self.turn().await;
         let (key, version) = register;
         let metadata = draft.metadata.clone();
         let kind = draft.kind;
@@ -196,6 +207,13 @@ impl Copier<'_> {
         }
         self.claim.count(|counts| counts.bytes += size);
         Ok(candidate)
+    }
+
+    async fn turn(&self) -> Option<RepairTurn<'_>> {
+        match self.kind {
+            PassKind::Frozen => None,
+            PassKind::First | PassKind::CatchUp => Some(self.moves.turns.turn().await),
+        }
     }
 
     /// Fails unless as many drives have all parts of an object as its widest part needs to be

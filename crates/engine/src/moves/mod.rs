@@ -10,12 +10,14 @@
 //! | `plan` | how many keys the next window gets |
 //! | `pass` | comparing a window's registers in both sets; copying and clearing them |
 //! | `copy` | one version with its body, written and verified |
+//! | `pace` | the rate limit |
 //! | `space` | the free space of the sets during a move |
 //! | `proof` | the scan of a drained pool |
 
 mod claim;
 mod copy;
 mod mover;
+mod pace;
 mod pass;
 mod plan;
 mod proof;
@@ -51,7 +53,7 @@ use crate::{
     task,
 };
 
-use self::{claim::MoveClaim, mover::Mover, subject::MoveSubject};
+use self::{claim::MoveClaim, mover::Mover, pace::MovePace, subject::MoveSubject};
 
 /// Buckets that one node moves at once.
 const BUCKETS_AT_ONCE: usize = 4;
@@ -67,11 +69,13 @@ pub struct Moves {
     sets: Arc<Sets>,
     buckets: Arc<Buckets>,
     uploads: Arc<Uploads>,
-    /// Shared with healing and rebuilding: it limits the registers in work while clients are busy.
-    turns: Arc<Throttle>,
-    /// This node's share of the operator's rate limit.
-    pace: Throttle,
+    /// It limits the registers in work while clients are busy. It is not the one that rebuilds use,
+    /// because a paused rebuild keeps its turns.
+    turns: Throttle,
+    pace: MovePace,
     large_bodies: Semaphore,
+    /// As many again for frozen windows, which must not wait for the copies of other buckets.
+    frozen_bodies: Semaphore,
     /// Whether a set is so full that the rate limit is ignored.
     is_urgent: AtomicBool,
     /// The newest goal that is known to be reached.
@@ -80,14 +84,15 @@ pub struct Moves {
 }
 
 impl Moves {
-    pub(crate) fn new(uploads: Arc<Uploads>, turns: Arc<Throttle>, pace: Throttle) -> Self {
+    pub(crate) fn new(uploads: Arc<Uploads>, turns: Throttle) -> Self {
         Self {
             sets: uploads.sets.clone(),
             buckets: uploads.buckets.clone(),
+            pace: MovePace::new(uploads.sets.seams.clock.clone()),
             uploads,
             turns,
-            pace,
             large_bodies: Semaphore::new(LARGE_BODIES_AT_ONCE),
+            frozen_bodies: Semaphore::new(LARGE_BODIES_AT_ONCE),
             is_urgent: AtomicBool::new(false),
             reached: AtomicU32::new(MapId::FIRST.0),
             moving_registry: Mutex::default(),
@@ -98,9 +103,11 @@ impl Moves {
     /// request while there is no move.
     pub(crate) fn start(self: &Arc<Self>) {
         let moves = Arc::downgrade(self);
+        let mut changes = self.sets.changes.subscribe();
         task::detach(async move {
             loop {
-                tokio::time::sleep(SPACE_EVERY).await;
+                // At once for a new goal, so that a full set refuses no more writes.
+                let _ = tokio::time::timeout(SPACE_EVERY, changes.changed()).await;
                 let Some(moves) = moves.upgrade() else { return };
                 moves.measure_space().await;
             }
@@ -121,41 +128,63 @@ impl Moves {
         });
     }
 
-    /// Moves the buckets that no other node is moving. Returns whether all had reached the goal.
+    /// Moves the buckets that no other node is moving. Returns whether all have reached the goal.
     pub(crate) async fn round(&self) -> Result<bool, StoreError> {
         let goal = self.sets.layout().goal().0;
         let Some(progress) = self.unfinished(goal).await? else { return Ok(true) };
         if progress.paused && progress.leases.is_empty() {
             return Ok(false);
         }
-        let (buckets, mut left) = self.buckets_left(goal).await?;
-        let now = self.sets.now_micros();
+        let mut left = self.finish_if_done(goal).await?;
         if left.is_empty() {
-            let finish = |progress: &mut Progress| {
-                progress.aim_at(goal, now);
-                if progress.goal == goal {
-                    progress.finished_micros = now;
-                    progress.buckets = buckets;
-                    progress.blockers.clear();
-                    progress.leases.retain(|it| it.bucket.is_empty() || it.until_micros > now);
-                }
-            };
-            return edit_progress(&self.buckets, finish).await.map(|_| true);
+            return Ok(true);
         }
         // Nodes begin at different buckets, so that they rarely compete for a lease.
         let first = self.sets.seams.random.next_u64() as usize % left.len();
         left.rotate_left(first);
         let node = self.sets.local_name();
+        let now = self.sets.now_micros();
         left.retain(|(name, _)| claim::is_available(&progress, name, &node, goal, now));
+        if left.is_empty() {
+            return Ok(false);
+        }
         let move_bucket = |(name, id): (String, BucketId)| async move {
-            if let Err(error) =
-                self.carry(MoveSubject::Bucket { name: name.clone(), id }, goal).await
-            {
+            if let Err(error) = self.move_bucket(&name, id, goal).await {
                 tracing::warn!(bucket = name, %error, "cannot move the bucket now");
             }
         };
         stream::iter(left).for_each_concurrent(BUCKETS_AT_ONCE, move_bucket).await;
-        Ok(false)
+        Ok(self.finish_if_done(goal).await?.is_empty())
+    }
+
+    /// Moves a bucket unless another node has done so since the round began. All leases are in one
+    /// document, so checking the record first spares every node two writes to it for each bucket.
+    async fn move_bucket(&self, name: &str, id: BucketId, goal: u32) -> Result<(), StoreError> {
+        let record = self.buckets.record(name).await?;
+        let is_left = record.is_some_and(|record| !record.ownership().has_reached(goal));
+        if is_left && goal == self.sets.layout().goal().0 {
+            self.carry(MoveSubject::Bucket { name: name.to_owned(), id }, goal).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the buckets that have not reached `goal`. If there are none, it records the end.
+    async fn finish_if_done(&self, goal: u32) -> Result<Vec<(String, BucketId)>, StoreError> {
+        let (buckets, left) = self.buckets_left(goal).await?;
+        let now = self.sets.now_micros();
+        let finish = |progress: &mut Progress| {
+            progress.aim_at(goal, now);
+            if progress.goal == goal && progress.finished_micros == 0 {
+                progress.finished_micros = now;
+                progress.buckets = buckets;
+                progress.blockers.clear();
+                progress.leases.retain(|it| it.bucket.is_empty() || it.until_micros > now);
+            }
+        };
+        if left.is_empty() {
+            edit_progress(&self.buckets, finish).await?;
+        }
+        Ok(left)
     }
 
     /// The document of the move, unless `goal` has been reached.

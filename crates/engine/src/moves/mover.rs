@@ -21,7 +21,8 @@ use crate::{bucket::install, error::StoreError, set::registry::freeze_limit, tas
 use super::{
     Moves,
     claim::MoveClaim,
-    pass::{CopyLedger, Pass, PassKind, PassOutcome},
+    copy::PassKind,
+    pass::{CopyLedger, Pass, PassOutcome},
     plan,
     subject::{MoveSubject, Placed},
 };
@@ -186,9 +187,11 @@ impl<'a> Mover<'a> {
             self.fence(placed, window).await?;
             for _ in 0..PASSES_MAX {
                 let short = task::after(SHORT_PASS);
-                let is_first = self.ledger.lock().begin_pass();
+                // The registry is small, and no rate limit applies to it.
+                let is_first = !self.ledger.lock().is_copied_once && self.subject.is_bucket();
                 let kind = if is_first { PassKind::First } else { PassKind::CatchUp };
                 self.pass(placed, window, kind).copy().await?;
+                self.ledger.lock().is_copied_once = true;
                 if !task::until(short).is_zero() {
                     break;
                 }
@@ -233,6 +236,9 @@ impl<'a> Mover<'a> {
                 if let Some(handed) = handed.filter(|_| may_split || outcome.behind.is_empty()) {
                     self.ledger.lock().outcome = outcome;
                     return Ok(handed);
+                }
+                if outcome.behind.values().all(Option::is_none) {
+                    unfrozen = ownership.thawed();
                 }
                 outcome.error()
             }

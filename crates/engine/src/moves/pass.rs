@@ -8,7 +8,11 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, future::try_join_all, stream};
-use holdfast_register::{Candidate, Verdict, bucket::MoveWindow, upload::UploadPhase};
+use holdfast_register::{
+    Candidate, Verdict,
+    bucket::{KeyRange, MoveWindow},
+    upload::UploadPhase,
+};
 use holdfast_types::{
     EntryKind, Keyspace, OperationId, RegisterKey, SetIndex, VersionId, codec::Reader,
 };
@@ -18,13 +22,13 @@ use crate::{
     drives::{cork, question::Question},
     error::{StoreError, damaged},
     multipart::UploadAt,
-    set::{Set, read::FoundValue},
+    set::{Set, read::FoundValue, transfer::scanned_bytes},
 };
 
 use super::{
     Moves,
     claim::MoveClaim,
-    copy::Copier,
+    copy::{Copier, PassKind},
     subject::{MoveSubject, Placed, bounds_in},
 };
 
@@ -33,6 +37,9 @@ const KEYS_AT_ONCE: usize = 64;
 
 /// Keys that may fail before a pass ends: their cause is most likely not their own.
 const FAILED_KEYS_MAX: usize = 31;
+
+/// After this many thaws no key is left behind for its size: the record may have no space for them.
+const THAWS_WITH_KEYS_LEFT: u8 = 3;
 
 /// What a mover knows of its window.
 #[derive(Default)]
@@ -45,16 +52,10 @@ pub(super) struct CopyLedger {
     failed: HashMap<OperationId, StoreError>,
     /// The tombstones that clearing has written.
     cleared: HashSet<OperationId>,
-    has_begun: bool,
+    /// Whether a pass has reached the end of the window.
+    pub(super) is_copied_once: bool,
     /// What the last pass before the hand-over found.
     pub(super) outcome: PassOutcome,
-}
-
-impl CopyLedger {
-    /// Notes that a pass begins, and returns whether it is the window's first.
-    pub(super) const fn begin_pass(&mut self) -> bool {
-        !std::mem::replace(&mut self.has_begun, true)
-    }
 }
 
 /// What a pass that copies has found.
@@ -62,8 +63,8 @@ impl CopyLedger {
 pub(super) struct PassOutcome {
     /// Live registers of objects that are in sync.
     pub(super) compared: u64,
-    /// The object keys that are not in sync, with the error. There is none for a key with a
-    /// completion in progress.
+    /// The object keys that are not in sync, with the error. There is none for a key that
+    /// clients are busy with.
     pub(super) behind: BTreeMap<Bytes, Option<StoreError>>,
 }
 
@@ -71,21 +72,10 @@ impl PassOutcome {
     /// Why keys were left behind.
     pub(super) fn error(&self) -> StoreError {
         self.behind.values().flatten().next().cloned().unwrap_or_else(|| {
-            let message = "too many uploads are being completed in the keys to move".to_owned();
+            let message = "clients are writing too many of the keys to move".to_owned();
             StoreError::Overloaded { message }
         })
     }
-}
-
-/// Which pass over a window this is.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum PassKind {
-    /// The first, which keeps to the rate limit.
-    First,
-    /// A later one. It has to be faster than the clients, so it only counts against the limit.
-    CatchUp,
-    /// The last, for which requests wait.
-    Frozen,
 }
 
 /// What a scan shows of a register.
@@ -94,6 +84,7 @@ struct Shown {
     operation: OperationId,
     /// Whether it is a settled tombstone.
     is_gone: bool,
+    bytes: u64,
 }
 
 /// One register that either set shows.
@@ -201,7 +192,7 @@ impl Pass<'_> {
                 let set_in = |map| self.subject.set_in(self.moves, map, (space, &name));
                 let sets = set_in(self.window.from).zip(set_in(self.window.to));
                 let Some((from, to)) = sets.filter(|(from, to)| from != to) else { continue };
-                let shown_by = |index| (set.index() == index).then(|| shown(&candidate));
+                let shown_by = |index| (set.index() == index).then(|| shown(space, &candidate));
                 let source = shown_by(from);
                 let target = shown_by(to);
                 if source.is_some() || target.is_some() {
@@ -215,18 +206,27 @@ impl Pass<'_> {
         Ok(found)
     }
 
-    /// Returns whether the key is in sync: it is not while one of its uploads is being completed.
+    /// Returns whether the key is in sync. It is not while clients are busy with it.
     async fn sync_key(&self, key: &KeyPairs) -> Result<bool, StoreError> {
         let copier = self.copier(key)?;
-        for pair in &key.pairs {
-            let source = pair.source.filter(|_| self.is_wanted(&pair.key)).map(|it| it.operation);
+        let source_of = |pair: &RegisterPair| pair.source.filter(|_| self.is_wanted(&pair.key));
+        let differs = |pair: &&RegisterPair| {
+            let source = source_of(pair).map(|source| source.operation);
             let is_idle = source.is_none() && pair.target.is_none_or(|target| target.is_gone);
-            if is_idle || self.is_in_sync(pair, source) {
-                continue;
-            }
+            !is_idle && !self.is_in_sync(pair, source)
+        };
+        let pairs: Vec<&RegisterPair> = key.pairs.iter().filter(differs).collect();
+        let bytes: u64 = pairs.iter().filter_map(|pair| source_of(pair)).map(|it| it.bytes).sum();
+        let is_too_large =
+            bytes > self.moves.sets.seams.knobs.frozen_key_bytes && self.may_leave(&key.name);
+        for pair in pairs {
+            let source = source_of(pair).map(|source| source.operation);
             let failed = source.and_then(|source| self.ledger.lock().failed.get(&source).cloned());
             if let Some(error) = failed.filter(|_| self.kind == PassKind::Frozen) {
                 return Err(error);
+            }
+            if is_too_large {
+                return Ok(false);
             }
             let synced = Box::pin(self.sync(&copier, pair, source.is_some())).await;
             if let (Err(error), Some(source)) = (&synced, source)
@@ -239,6 +239,14 @@ impl Pass<'_> {
             }
         }
         Ok(true)
+    }
+
+    /// Whether the window can be handed over without this key.
+    fn may_leave(&self, key: &[u8]) -> bool {
+        self.kind == PassKind::Frozen
+            && self.subject.is_bucket()
+            && self.window.thaws < THAWS_WITH_KEYS_LEFT
+            && self.window.range != KeyRange::single(key)
     }
 
     /// The parts of a finished upload are not copied: its object brings its own bytes.
@@ -284,7 +292,15 @@ impl Pass<'_> {
         let is_open = phase_of(&pair.key, found.as_ref()) == Some(UploadPhase::Open);
         // Before the write, which may leave traces and then fail or be cancelled.
         self.ledger.lock().synced.remove(&register);
-        let target = copier.copy(&question, found).await?;
+        let target = match copier.copy(&question, found).await {
+            Err(error) if !is_outdated(&error) && self.kind != PassKind::Frozen => {
+                // A client may have replaced the bytes while the copy waited for its turn.
+                let now = copier.source.read(scope, &pair.key, version).await?;
+                let is_replaced = is_wanted && now.map(|now| now.entry.operation) != source;
+                return if is_replaced { Ok(false) } else { Err(error) };
+            }
+            copied => copied?,
+        };
         let mut ledger = self.ledger.lock();
         ledger.synced.insert(register, (source, target));
         if is_open {
@@ -321,7 +337,7 @@ impl Pass<'_> {
             stamp: self.placed.stamp,
             source: self.moves.sets.at(key.from)?,
             target: self.moves.sets.at(key.to)?,
-            waits_for_rate: self.kind == PassKind::First && !self.subject.name().is_empty(),
+            kind: self.kind,
         })
     }
 }
@@ -353,9 +369,9 @@ const fn is_outdated(error: &StoreError) -> bool {
     matches!(error, StoreError::BucketChanged { .. } | StoreError::SetChanged { .. })
 }
 
-fn shown(found: &Candidate) -> Shown {
+fn shown(space: Keyspace, found: &Candidate) -> Shown {
     let is_gone = found.verdict == Verdict::Settled && found.entry.kind == EntryKind::Tombstone;
-    Shown { operation: found.entry.operation, is_gone }
+    Shown { operation: found.entry.operation, is_gone, bytes: scanned_bytes(space, &found.entry) }
 }
 
 /// The phase of an upload, if `key` is the register of one and `found` is live.

@@ -6,9 +6,16 @@ use futures::future::try_join_all;
 use holdfast_register::bucket::KeyRange;
 use holdfast_types::{BucketStamp, HybridTime, Keyspace};
 
-use crate::{error::StoreError, meta::ListedMeta, set::Set};
+use crate::{
+    error::{StoreError, damaged},
+    set::{Set, transfer::scanned_bytes},
+};
 
-use super::{Moves, claim::MoveClaim, subject::bounds_in};
+use super::{
+    Moves,
+    claim::MoveClaim,
+    subject::{BUCKET_SPACES, bounds_in},
+};
 
 /// A window holds about as many bytes as its mover copies in this many seconds.
 const WINDOW_SECONDS: u64 = 20;
@@ -22,12 +29,12 @@ const REGISTERS_MIN: usize = 500;
 /// So many new keys in a row are taken for the work of a client that appends rising keys.
 const RISING_RUN_MIN: usize = 32;
 
-/// What one source set may contribute to a window.
+/// What one keyspace of one source set may contribute to a window.
 #[derive(Clone, Copy)]
 struct WindowBudget {
     /// Registers, whether they move or not: the freeze scans them all.
     registers: usize,
-    /// Bytes of the objects that move.
+    /// Bytes of the registers that move.
     bytes: u64,
 }
 
@@ -54,7 +61,9 @@ pub(super) async fn next_window(
     };
     let mut ends = Vec::new();
     for set in sources {
-        ends.push(end_in(moves, set, stamp, (&range, to), budget));
+        for space in BUCKET_SPACES {
+            ends.push(end_in(moves, (set, space), stamp, (&range, to), budget));
+        }
     }
     let end = try_join_all(ends).await?.into_iter().flatten().min();
     Ok(KeyRange { end: end.or(range.end), start: range.start })
@@ -63,23 +72,23 @@ pub(super) async fn next_window(
 /// The position behind the key that uses up a set's budget; `None` if the whole range fits.
 async fn end_in(
     moves: &Moves,
-    set: &Set,
+    (set, space): (&Set, Keyspace),
     stamp: BucketStamp,
     (range, to): (&KeyRange, u32),
     mut left: WindowBudget,
 ) -> Result<Option<Bytes>, StoreError> {
-    let (start, end) = bounds_in(Keyspace::Object, range);
+    let (start, end) = bounds_in(space, range);
     let mut next = Some(start);
     while let Some(start) = next {
-        let page = set.scan_registers(stamp, Keyspace::Object, start, end.clone()).await?;
+        let page = set.scan_registers(stamp, space, start, end.clone()).await?;
         for (key, found) in page.registers {
-            if moves.buckets.set_in(to, stamp.id, &key.name).index() != set.index() {
-                let size = ListedMeta::from_bytes(&found.entry.metadata).map_or(0, |it| it.size);
-                left.bytes = left.bytes.saturating_sub(size);
+            let name = key.placing_name().map_err(|error| damaged(&key, &error))?;
+            if moves.buckets.set_in(to, stamp.id, &name).index() != set.index() {
+                left.bytes = left.bytes.saturating_sub(scanned_bytes(space, &found.entry));
             }
             left.registers -= 1;
             if left.registers == 0 || left.bytes == 0 {
-                return Ok(KeyRange::single(&key.name).end);
+                return Ok(KeyRange::single(&name).end);
             }
         }
         next = page.next;

@@ -3,8 +3,10 @@
 
 use bytes::Bytes;
 use holdfast_placement::Layout;
-use holdfast_register::Verdict;
-use holdfast_types::{BucketPhase, BucketStamp, EntryKind, Keyspace, moves::PoolProof};
+use holdfast_register::{Candidate, Verdict};
+use holdfast_types::{
+    BucketPhase, BucketStamp, EntryKind, Keyspace, RegisterKey, moves::PoolProof,
+};
 
 use crate::{
     bucket::progress::{Progress, Proof, edit_progress},
@@ -98,13 +100,13 @@ async fn scan(
                 page => page?,
             };
             for (key, found) in page.registers {
-                let is_gone =
-                    found.verdict == Verdict::Settled && found.entry.kind == EntryKind::Tombstone;
                 let is_pinned = *space == Keyspace::Document && key.name.starts_with(PINNED_PREFIX);
                 let name = key.placing_name().unwrap_or_else(|_| key.name.clone());
-                if is_gone || is_pinned || last.replace(name.clone()).as_ref() == Some(&name) {
+                let is_named = last.as_ref() == Some(&name);
+                if is_pinned || is_named || is_gone(set, stamp, &key, &found).await {
                     continue;
                 }
+                last = Some(name.clone());
                 proof.left += 1;
                 if proof.left_keys.len() < NAMED_KEYS_MAX {
                     let name = String::from_utf8_lossy(&name);
@@ -115,4 +117,15 @@ async fn scan(
         }
     }
     Ok(())
+}
+
+/// Whether a scanned register is deleted. The mover's last tombstones may not be settled yet, so
+/// an open entry is resolved first.
+async fn is_gone(set: &Set, stamp: BucketStamp, key: &RegisterKey, found: &Candidate) -> bool {
+    let is_tombstone = |found: &Candidate| found.entry.kind == EntryKind::Tombstone;
+    if found.verdict == Verdict::Settled {
+        return is_tombstone(found);
+    }
+    let resolved = set.read(stamp, key, Some(found.version)).await;
+    resolved.is_ok_and(|resolved| resolved.as_ref().is_none_or(is_tombstone))
 }

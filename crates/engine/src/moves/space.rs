@@ -24,9 +24,10 @@ impl Moves {
             }
             _ => DriveResults::new(),
         };
+        let since = self.reached.load(Relaxed);
         let mut is_urgent = false;
         for set in self.sets.all() {
-            let limiting = limiting_drive(set, &answers).filter(|_| loses_keys(layout, set));
+            let limiting = limiting_drive(set, &answers).filter(|_| loses_keys(layout, set, since));
             let data_shards = u64::from(set.quorum().data());
             set.drives.set_room(limiting.map(|facts| facts.free_bytes * data_shards));
             is_urgent |= limiting
@@ -36,12 +37,12 @@ impl Moves {
     }
 }
 
-/// Whether the goal gives the set's pool a smaller share than some earlier map did.
-fn loses_keys(layout: &Layout, set: &Set) -> bool {
+/// Whether the goal gives the set's pool a smaller share than some map from `since` on.
+fn loses_keys(layout: &Layout, set: &Set, since: u32) -> bool {
     let Some(pool) = layout.pool_of(set.index()) else { return false };
     let share = |map| layout.map(MapId(map)).map_or(0.0, |map| map.share(pool));
     let goal = layout.goal().0;
-    (MapId::FIRST.0..goal).any(|map| share(map) > share(goal))
+    (since..goal).any(|map| share(map) > share(goal))
 }
 
 /// The fullest drive that a write needs; `None` if too few have replied.

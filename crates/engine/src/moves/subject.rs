@@ -15,6 +15,11 @@ use crate::{
 
 use super::Moves;
 
+/// A bucket's keyspaces, in the order in which they are compared. Uploads come first, because only
+/// the parts of open ones are copied. Parts come last, because copies of objects leave some.
+pub(super) const BUCKET_SPACES: [Keyspace; 3] =
+    [Keyspace::Upload, Keyspace::Object, Keyspace::Part];
+
 /// A bucket, or the registry.
 pub(super) enum MoveSubject {
     Bucket { name: String, id: BucketId },
@@ -40,11 +45,9 @@ impl MoveSubject {
         matches!(self, Self::Bucket { .. })
     }
 
-    /// Its keyspaces, in the order in which they are compared. Uploads come first, because only
-    /// the parts of open ones are copied. Parts come last, because copies of objects leave some.
     pub(super) const fn spaces(&self) -> &'static [Keyspace] {
         match self {
-            Self::Bucket { .. } => &[Keyspace::Upload, Keyspace::Object, Keyspace::Part],
+            Self::Bucket { .. } => &BUCKET_SPACES,
             Self::Registry => &[Keyspace::Bucket, Keyspace::Document],
         }
     }

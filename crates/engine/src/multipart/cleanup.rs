@@ -1,7 +1,7 @@
 //! What finished uploads leave behind: registers of parts, and kept answers past their time. [`UploadSweep`] decides
 //! what may go.
 
-use std::{future::ready, ops::ControlFlow, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, future::ready, ops::ControlFlow, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::stream::{self, StreamExt};
@@ -14,7 +14,7 @@ use holdfast_types::{
 };
 
 use crate::{
-    bucket::record::BucketRecord,
+    bucket::{LiveBucket, record::BucketRecord},
     drives::cork,
     error::{StoreError, damaged},
     set::{
@@ -44,13 +44,26 @@ const SWEEP_NAMES: usize = 1_000;
 
 impl UploadParts<'_> {
     /// Frees a finished upload's parts in the background, as soon as the drives allow.
-    pub(super) fn clean_up_soon(self) {
+    ///
+    /// If the upload `is_completed`, this goes on under newer stamps: its parts are never copied,
+    /// so no mover needs them, whichever set owns the key by then.
+    pub(super) fn clean_up_soon(self, is_completed: bool) {
         let (set, at) = (self.set.clone(), self.at.clone());
         task::detach(async move {
             let parts = UploadParts { set: &set, at: &at };
+            let mut followed = at.clone();
             for (attempt, seconds) in RETRY_SECONDS.into_iter().enumerate() {
                 tokio::time::sleep(Duration::from_secs(seconds)).await;
-                let mut outcome = parts.clean_up().await;
+                let mut outcome = loop {
+                    match (UploadParts { set: &set, at: &followed }).clean_up().await {
+                        Err(StoreError::BucketChanged { current })
+                            if is_completed && is_later(current, followed.stamp) =>
+                        {
+                            followed.stamp = current;
+                        }
+                        outcome => break outcome,
+                    }
+                };
                 if attempt == 0 && outcome == Ok(false) {
                     outcome = parts.clean_up_overwritten().await.map(|()| false);
                 }
@@ -192,9 +205,7 @@ impl<'a> UploadWalk<'a> {
             let open = OpenOnes::Leave;
             match self.set.scan_with(self.stamp, self.space, names, SWEEP_NAMES, open).await {
                 // The bucket's settings changed: the walk continues where it was.
-                Err(StoreError::BucketChanged { current })
-                    if current.phase == BucketPhase::Live && current.epoch > self.stamp.epoch =>
-                {
+                Err(StoreError::BucketChanged { current }) if is_later(current, self.stamp) => {
                     self.stamp = current;
                 }
                 page => break page?,
@@ -222,6 +233,11 @@ impl Uploads {
                 tokio::time::sleep(schedule::TICK).await;
                 let Some(uploads) = uploads.upgrade() else { return };
                 let sets = uploads.sets.all();
+                let mut nodes = BTreeSet::from([node]);
+                for set in sets {
+                    nodes.extend(set.drives.members.now().slots.iter().map(|slot| slot.node));
+                }
+                schedule.take_place(nodes.range(..node).count() as u64, nodes.len() as u64);
                 let is_degraded = sets.iter().any(|set| set.drives.health.down_count() > 0);
                 let Some(due) = schedule.tick(is_degraded) else { continue };
                 match (uploads.sweep(due).await, due) {
@@ -290,21 +306,14 @@ impl Uploads {
     async fn sweep_range(&self, name: &str, mut walk: UploadWalk<'_>) -> Result<bool, StoreError> {
         let mut outcome = Ok(true);
         while let Some(uploads) = walk.next_page().await? {
-            if uploads.is_empty() {
-                continue;
+            if !uploads.is_empty() {
+                // No drive would correct an old record that says the keys are elsewhere.
+                self.buckets.newest(name).await?;
             }
-            let live = self.buckets.newest(name).await?;
-            // The registers of other keys are a mover's copies, which the mover removes itself.
-            let is_owned = |at: &UploadAt| {
-                at.stamp.id == live.stamp.id
-                    && self.buckets.owner(&live, &at.key).index() == at.set
-                    && !self.buckets.is_frozen(&live, &at.key)
-            };
             for at in uploads {
-                if is_owned(&at) {
-                    let at = UploadAt { stamp: live.stamp, ..at };
-                    outcome = both(outcome, self.sweep_upload(walk.set, &at, walk.space).await);
-                }
+                let sweep = |live| self.sweep_upload(live, &at, walk.space);
+                let swept = self.buckets.with_live(name, sweep).await;
+                outcome = both(outcome, swept);
             }
         }
         outcome
@@ -312,16 +321,30 @@ impl Uploads {
 
     async fn sweep_upload(
         &self,
-        set: &Set,
-        at: &UploadAt,
+        live: LiveBucket,
+        found: &UploadAt,
         space: Keyspace,
     ) -> Result<bool, StoreError> {
+        if live.stamp.id != found.stamp.id {
+            return Ok(true);
+        }
+        let at = &self.locate(&live, &found.key, found.upload).await?;
+        // The registers of other keys are a mover's copies, which the mover removes itself.
+        if at.set != found.set {
+            return Ok(true);
+        }
+        let set = self.sets.at(at.set)?;
         let is_clean = UploadParts { set, at }.clean_up().await?;
         if is_clean && space == Keyspace::Upload {
             self.change_status(at, UploadTransition::Forget, None).await?;
         }
         Ok(is_clean)
     }
+}
+
+/// Whether the bucket is still live, under a later stamp than `used`.
+fn is_later(current: BucketStamp, used: BucketStamp) -> bool {
+    current.phase == BucketPhase::Live && current.epoch > used.epoch
 }
 
 /// Whether two sweeps both left nothing, or the first error.

@@ -244,7 +244,11 @@ impl Uploads {
                 // The object is there; whoever meets the upload finds it and does the rest.
                 tracing::warn!(upload = %at.upload, %error, "completed upload is not marked yet");
             }
-            UploadParts { set, at }.clean_up_soon();
+            let is_completed = matches!(
+                &reply,
+                Ok(UploadReply::Changed(Some(status))) if status.phase() == UploadPhase::Completed
+            );
+            UploadParts { set, at }.clean_up_soon(is_completed);
         }
         reply
     }

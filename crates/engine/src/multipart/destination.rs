@@ -68,6 +68,15 @@ impl Reconsider for RecordingClient {
             let own = OperationId::draw(self.set.drives.random.as_ref());
             Ok(DraftDecision::Write(Draft::record(own, next.to_bytes()), ()))
         };
-        self.set.update(self.at.stamp, register.clone(), VersionId::NULL, decide).await
+        // An error here would cost the completion its outcome, although nothing was written yet.
+        let mut stamp = self.at.stamp;
+        loop {
+            let outcome = self.set.update(stamp, register.clone(), VersionId::NULL, decide).await;
+            let Err(StoreError::BucketChanged { current }) = outcome else { return outcome };
+            match self.client.reconsider(current, self.at.set, &register).await {
+                Ok(newer) if newer.epoch > stamp.epoch => stamp = newer,
+                _ => return outcome,
+            }
+        }
     }
 }

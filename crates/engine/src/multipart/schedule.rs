@@ -44,6 +44,12 @@ impl SweepSchedule {
         Self { now: 0, turn, nodes: nodes.max(1), was_degraded: false, catch_up: Some((turn, 1)) }
     }
 
+    /// Changes the node's position, because pools have joined or retired.
+    pub(super) fn take_place(&mut self, index: u64, nodes: u64) {
+        self.turn = index + 1;
+        self.nodes = nodes.max(1);
+    }
+
     /// Advances by one [`TICK`]. `is_degraded` says whether a drive is offline.
     pub(super) fn tick(&mut self, is_degraded: bool) -> Option<DueSweep> {
         self.now += 1;
@@ -84,6 +90,14 @@ mod tests {
         };
         assert_eq!(ticks(DueSweep::Parts), [2, 3, 5, 9, 17, 33, 65, 129]);
         assert_eq!(ticks(DueSweep::All), [2 * HOUR, 5 * HOUR]);
+    }
+
+    #[test]
+    fn a_node_takes_over_the_turns_of_retired_nodes() {
+        let mut schedule = SweepSchedule::new(5, 6);
+        schedule.found_clean();
+        schedule.take_place(1, 2);
+        assert_eq!(due(&mut schedule, 4 * HOUR, false), [2, 4].map(|n| (n * HOUR, DueSweep::All)));
     }
 
     #[test]

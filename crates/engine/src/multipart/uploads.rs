@@ -51,7 +51,8 @@ impl Uploads {
         let client = self.buckets.client_of(&create.bucket);
         let key = &create.key;
         // An envelope is bound to the ID of its bucket.
-        let id = self.buckets.scope(&create.bucket).await?.id;
+        let live = self.buckets.allowed(&create.bucket).await?;
+        let id = self.buckets.wait_for_room(&create.bucket, live, (key, None)).await?.stamp.id;
         let object_key =
             ObjectKey::create(&self.keys, create.encryption.as_ref(), (id, key)).await?;
         let is_encrypted = object_key.is_some();

@@ -15,11 +15,14 @@ use bytes::Bytes;
 use futures::stream::{self, StreamExt};
 use holdfast_drive_api::{DriveReply, DriveResult, ShardSource};
 use holdfast_register::{Candidate, HolderMask, Judgement, ShardStatus};
-use holdfast_types::{ClusterLevel, Entry, PartRef, RegisterKey, VersionId, limits};
+use holdfast_types::{
+    BucketStamp, ClusterLevel, Entry, OperationId, PartRef, RegisterKey, VersionId, limits,
+};
 
 use crate::{
     api::{ObjectInfo, Revision},
     body::{
+        data::Data,
         rides_inline,
         stored::{RegisterAt, StoredBody},
     },
@@ -149,15 +152,7 @@ impl Rewriting<'_> {
             let (draft, meta) = self.draft(set, &question, found, (&old, revision)).await?;
             let bypass_governance = self.bypass_governance;
             let draft = Draft { is_revision, bypass_governance, ..draft }.of_client(client.clone());
-            let decide = |current: Option<&Candidate>| {
-                let holds = |operation| current.is_some_and(|c| c.entry.operation == operation);
-                Ok(if holds(read) {
-                    DraftDecision::Write(draft.clone(), true)
-                } else {
-                    DraftDecision::Keep(holds(draft.operation))
-                })
-            };
-            if set.update(stamp, key.clone(), version, decide).await? {
+            if replace(set, stamp, (&key, version), read, &draft).await? {
                 return Ok(ObjectInfo { version: old.version_id(version), meta });
             }
         }
@@ -209,6 +204,38 @@ impl Rewriting<'_> {
             },
         };
         Ok((Draft::record(operation, meta.to_bytes()).with_data(received.data), meta))
+    }
+}
+
+/// Writes `draft` if the register still holds the operation `read`, and returns whether it did.
+///
+/// A body that was stored again goes on under newer stamps while its key stays in `set`. During a
+/// move the epoch rises faster than a large body can be stored once more.
+async fn replace(
+    set: &Set,
+    mut stamp: BucketStamp,
+    (key, version): (&RegisterKey, VersionId),
+    read: OperationId,
+    draft: &Draft,
+) -> Result<bool, StoreError> {
+    let decide = |current: Option<&Candidate>| {
+        let holds = |operation| current.is_some_and(|c| c.entry.operation == operation);
+        Ok(if holds(read) {
+            DraftDecision::Write(draft.clone(), true)
+        } else {
+            DraftDecision::Keep(holds(draft.operation))
+        })
+    };
+    let client = draft.client.as_ref().filter(|_| matches!(draft.data, Data::Uploaded(_)));
+    loop {
+        let outcome = set.update(stamp, key.clone(), version, decide).await;
+        let (Err(StoreError::BucketChanged { current }), Some(client)) = (&outcome, client) else {
+            return outcome;
+        };
+        match client.reconsider(*current, set.index(), key).await {
+            Ok(newer) if newer.epoch > stamp.epoch => stamp = newer,
+            _ => return outcome,
+        }
     }
 }
 

@@ -18,6 +18,7 @@ mod list;
 mod list_digests;
 mod lock;
 mod long_link;
+mod move_clients;
 mod move_faults;
 mod moves;
 mod multipart;

@@ -338,6 +338,9 @@ async fn the_proof_names_a_key_that_is_left_behind() {
     pools.mover.sets().first().write(stamp, key, VersionId::NULL, stray).await.unwrap();
     let proof = pools.mover.moves.prove_empty(0).await.unwrap();
     assert_eq!((proof.left, proof.left_keys), (1, vec!["b/stray".to_owned()]));
+    let unaware = pools.gateway.store.list_buckets("", "", 10).await;
+    assert!(matches!(unaware, Err(StoreError::Overloaded { .. })), "{unaware:?}");
+    pools.gateway.adopt_layout(&pools.mover.membership.current_layout());
     assert_eq!(keys(&pools.gateway, 10).await, Vec::<String>::new());
 }
 

@@ -89,9 +89,9 @@ async fn every_operation_finds_a_foreign_id_and_none_accepts_its_register() {
         [(1, None, true), (3, Some(99), false), (99, Some(40), false), (3, Some(40), true)]
     {
         let version = foreign(number);
-        let expired =
-            engine.store.expire_version("b", &KEY, version, anchor.map(foreign), &is_oldest);
-        assert_eq!(expired.await.unwrap().and_then(|it| it.version), is_expired.then_some(version));
+        let anchor = anchor.map(foreign);
+        let expired = engine.store.expire_version("b", &KEY, version, anchor, &is_oldest).await;
+        assert_eq!(expired.unwrap().and_then(|it| it.version), is_expired.then_some(version));
     }
 
     let register = page(&engine, 1, None).await.next.unwrap().1;

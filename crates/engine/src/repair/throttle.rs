@@ -29,8 +29,7 @@ const PAUSE_POLL: Duration = Duration::from_millis(200);
 /// What a rebuild may make up for when it is behind its bound: timers fire late, by more than a small register takes.
 const CATCH_UP_MICROS: u64 = 100_000;
 
-/// What the healer and all rebuilds of a node share. Moves between pools take turns with them, and
-/// have a second throttle for their own rate limit.
+/// What the healer and all rebuilds of a node share.
 pub(crate) struct Throttle {
     admission: Arc<Admission>,
     clock: Arc<dyn Clock>,
@@ -113,27 +112,6 @@ impl Throttle {
         (bounds.bytes_per_second, bounds.until_micros) = (bytes_per_second, 0);
     }
 
-    /// Changes the limit, and keeps what was taken ahead of the old one as a debt.
-    pub(crate) fn adjust(&self, bytes_per_second: u64) {
-        let now = self.clock.monotonic_micros();
-        let mut bounds = self.bounds.lock();
-        if bounds.bytes_per_second != bytes_per_second {
-            let ahead = u128::from(bounds.until_micros.saturating_sub(now));
-            let debt = ahead * u128::from(bounds.bytes_per_second);
-            let micros = debt.checked_div(bytes_per_second.into()).unwrap_or(0);
-            bounds.until_micros = now.saturating_add(micros.try_into().unwrap_or(u64::MAX));
-            bounds.bytes_per_second = bytes_per_second;
-        }
-    }
-
-    /// Counts bytes that cannot wait against the limit, so that later ones wait for longer.
-    pub(crate) fn charge(&self, bytes: u64) {
-        let now = self.clock.monotonic_micros();
-        let mut bounds = self.bounds.lock();
-        let micros = bytes.saturating_mul(1_000_000).checked_div(bounds.bytes_per_second);
-        bounds.until_micros = bounds.until_micros.max(now).saturating_add(micros.unwrap_or(0));
-    }
-
     /// Whether rebuilding is held, and its bound in bytes a second.
     pub(super) fn bounds(&self) -> (bool, u64) {
         let bounds = *self.bounds.lock();
@@ -154,7 +132,7 @@ impl Throttle {
     }
 
     /// Waits for as long as rebuilding is held, or ahead of its bound.
-    pub(crate) async fn wait_for(&self, bytes: u64) {
+    pub(super) async fn wait_for(&self, bytes: u64) {
         loop {
             let now = self.clock.monotonic_micros();
             let Some(wait) = self.bounds.lock().take(now, bytes) else { return };

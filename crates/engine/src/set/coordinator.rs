@@ -252,8 +252,10 @@ impl<M: Machine> QuorumCoordinator<M> {
             Box::pin(self.record_destination(client, &commands)).await;
         }
         if self.bucket.refused().is_some() {
-            let silent = commands.into_iter().map(|(shard, _)| (round, shard, Reply::Silent));
-            self.replies.extend(silent);
+            for (shard, _) in commands {
+                self.asked = self.asked.with(shard);
+                self.replies.push_back((round, shard, Reply::Silent));
+            }
             return;
         }
         let restored = self.restore(&commands).await;

@@ -132,7 +132,17 @@ impl Sets {
         while let Some(limit) = home.ownership.frozen_window().map(freeze_limit) {
             home = Box::pin(self.outlast_freeze(home, limit)).await?;
         }
-        Ok((self.at(home.set())?, home.stamp()))
+        Ok((self.registry_set(home.set())?, home.stamp()))
+    }
+
+    /// A process that has missed a whole move gets the new pool from its peers' drives, because the
+    /// stored layout is in that pool.
+    fn registry_set(&self, index: SetIndex) -> Result<&Set, StoreError> {
+        self.at(index).map_err(|_| StoreError::Overloaded {
+            message:
+                "the cluster's records have moved to a pool that this node has yet to learn of"
+                    .to_owned(),
+        })
     }
 
     async fn outlast_freeze(
@@ -159,7 +169,8 @@ impl Sets {
         let mut at = self.home.read().record_at;
         let mut home = RegistryHome::assumed(at);
         loop {
-            let read = self.at(at)?.read(BucketStamp::UNFENCED, &key, Some(VersionId::NULL));
+            let set = self.registry_set(at)?;
+            let read = set.read(BucketStamp::UNFENCED, &key, Some(VersionId::NULL));
             let found = home_of(at, read.await?.as_ref()).map_err(|error| damaged(&key, &error))?;
             let Some(found) = found.filter(|found| found.epoch >= home.epoch) else { break };
             home = found;

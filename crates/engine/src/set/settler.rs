@@ -3,11 +3,13 @@
 //! A note that is lost costs nothing but a resolve: the drives hold the entry unsettled, and after
 //! `resolve_after` their node resolves it.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
-use holdfast_drive_api::{DriveRequest, Settle};
-use holdfast_register::HolderMask;
-use holdfast_types::{BucketStamp, OperationId, VersionId, limits, quorum::DRIVES_MAX};
+use holdfast_drive_api::{DriveError, DriveRequest, Settle};
+use holdfast_register::{HolderMask, Refusal};
+use holdfast_types::{
+    BucketId, BucketPhase, BucketStamp, OperationId, VersionId, limits, quorum::DRIVES_MAX,
+};
 
 use crate::drives::{SetDrives, messages::Calls, placement::Route};
 
@@ -25,8 +27,23 @@ pub(crate) struct Chosen {
 }
 
 /// Tells all drives that are up what was chosen, one message a node, and waits for their answers.
-pub(crate) async fn settle(drives: &Arc<SetDrives>, notes: Vec<Chosen>) {
+///
+/// Notes whose bucket has a newer stamp are sent once more. Each step of a move would otherwise
+/// leave the writes just before it to the resolver, and their space in use.
+pub(crate) async fn settle(drives: &Arc<SetDrives>, mut notes: Vec<Chosen>) {
     assert!(notes.len() <= BATCH_NOTES_MAX, "a message has room for all notes");
+    let newer = send(drives, &notes).await;
+    notes.retain_mut(|note| {
+        let current = newer.get(&note.scope.id).filter(|it| it.epoch > note.scope.epoch);
+        current.map(|current| note.scope = *current).is_some()
+    });
+    if !notes.is_empty() {
+        send(drives, &notes).await;
+    }
+}
+
+/// Returns the newer stamps of live buckets that drives have named.
+async fn send(drives: &Arc<SetDrives>, notes: &[Chosen]) -> BTreeMap<BucketId, BucketStamp> {
     let mut requests = Vec::with_capacity(notes.len() * usize::from(drives.n()));
     for note in notes {
         debug_assert!(!note.holders.is_empty(), "what was chosen has holders");
@@ -44,6 +61,17 @@ pub(crate) async fn settle(drives: &Arc<SetDrives>, notes: Vec<Chosen>) {
     }
     let mut calls = Calls::default();
     drives.send_slots(requests, &mut calls);
-    // The answers say nothing: they are not gathered.
-    while calls.next().await.is_some() {}
+    let mut newer = BTreeMap::new();
+    while let Some((_, results)) = calls.next().await {
+        for (_, result) in results {
+            if let Err(DriveError::Refused { refusal: Refusal::BucketOutdated { current }, .. }) =
+                result
+                && current.phase == BucketPhase::Live
+            {
+                let known: &mut BucketStamp = newer.entry(current.id).or_insert(current);
+                known.epoch = known.epoch.max(current.epoch);
+            }
+        }
+    }
+    newer
 }

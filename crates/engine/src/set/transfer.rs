@@ -6,9 +6,11 @@ use bytes::Bytes;
 use holdfast_register::{
     Basis, Candidate, Judgement, Subject, judge, judge::versions_held, lock::marked_over,
 };
-use holdfast_types::{BucketStamp, Keyspace, OperationId, RegisterKey, VersionId, limits};
+use holdfast_types::{
+    BucketStamp, Entry, EntryKind, Keyspace, OperationId, RegisterKey, VersionId, limits,
+};
 
-use crate::error::StoreError;
+use crate::{error::StoreError, meta::ListedMeta};
 
 use super::{
     Set,
@@ -96,4 +98,12 @@ impl Set {
         };
         Ok(updating.run().await?.0)
     }
+}
+
+/// The bytes of a scanned entry. Its parts are not listed, but an object's record has its size.
+pub(crate) fn scanned_bytes(space: Keyspace, entry: &Entry) -> u64 {
+    if space == Keyspace::Object && entry.kind == EntryKind::Put && entry.geometry.size == 0 {
+        return ListedMeta::from_bytes(&entry.metadata).map_or(0, |meta| meta.size);
+    }
+    entry.geometry.size
 }

@@ -319,6 +319,8 @@ fn read_bound(input: &mut Reader<'_>) -> Result<Bytes, CodecError> {
 
 #[cfg(test)]
 mod tests {
+    use proptest::{collection::vec, prelude::*};
+
     use super::*;
 
     const MOVER: OperationId = OperationId(7);
@@ -362,6 +364,53 @@ mod tests {
         assert_eq!(closed.next_range(1, &Bytes::new()), None, "an older goal moves nothing");
         assert_eq!(closed.opened(range("a", Some("c")), 2, MOVER), None, "two maps");
         assert_eq!(closed.relabelled(&KeyRange::default(), 2), Some(Ownership::uniform(2)));
+    }
+
+    /// Every key of up to two of these bytes, in order.
+    fn all_keys() -> Vec<Bytes> {
+        let digits = [0, 1, b'a', 0xff];
+        let under =
+            |first| digits.map(|second| vec![first, second]).into_iter().chain([vec![first]]);
+        let mut keys: Vec<Bytes> = digits.into_iter().flat_map(under).map(Bytes::from).collect();
+        keys.sort();
+        keys
+    }
+
+    proptest! {
+        /// The model checker follows one key. This shows that each key of a bucket is such a key:
+        /// its map changes only when a window that contains it is handed over with it.
+        #[test]
+        fn ranges_place_keys_like_a_table_of_all_keys(
+            windows in vec((2_u32..5, 0_usize..20, 0_usize..24, any::<u32>()), 1..12),
+        ) {
+            let keys = all_keys();
+            let mut table = vec![1; keys.len()];
+            let mut ownership = Ownership::uniform(1);
+            for (goal, cursor, last, left_behind) in windows {
+                let Some((mut range, from)) = ownership.next_range(goal, &keys[cursor]) else {
+                    prop_assert!(table[cursor..].iter().all(|map| *map >= goal));
+                    continue;
+                };
+                if let Some(last) = keys.get(last).filter(|last| range.contains(last)) {
+                    range.end = KeyRange::single(last).end;
+                }
+                let mut behind = Vec::new();
+                for (at, key) in keys.iter().enumerate().filter(|(_, key)| range.contains(key)) {
+                    prop_assert_eq!(table[at], from);
+                    if (left_behind >> at) % 4 == 0 {
+                        behind.push(key);
+                    } else {
+                        table[at] = goal;
+                    }
+                }
+                let frozen = ownership.opened(range, goal, MOVER).unwrap().frozen().unwrap();
+                let handed = frozen.handed_over(behind).unwrap();
+                prop_assert_eq!(&Ownership::from_bytes(&handed.to_bytes()).unwrap(), &handed);
+                ownership = handed.closed().unwrap();
+                let maps: Vec<u32> = keys.iter().map(|key| ownership.map_of(key)).collect();
+                prop_assert_eq!(&maps, &table);
+            }
+        }
     }
 
     #[test]
