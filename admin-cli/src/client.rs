@@ -33,6 +33,9 @@ const ANSWER_SECONDS_MAX: u64 = 30;
 /// The longest response. A cluster of 1,000 drives is described in under a megabyte.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
 
+/// Each entry of an object's user metadata is a header, and 2 KiB allow some hundreds.
+const HEADERS_MAX: usize = 1024;
+
 /// Holdfast accepts any region, because it is only part of what is signed.
 pub(crate) const REGION: &str = "us-east-1";
 
@@ -429,7 +432,8 @@ impl Client {
         B: Body<Data = Bytes, Error: std::error::Error + Send + Sync> + Send + 'static,
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
-        let handshake = http1::handshake(TokioIo::new(stream)).await;
+        let handshake =
+            http1::Builder::new().max_headers(HEADERS_MAX).handshake(TokioIo::new(stream)).await;
         let (sender, connection) = handshake.map_err(|error| self.unreachable(error))?;
         tokio::spawn(connection);
         Ok(sender)

@@ -1,61 +1,57 @@
-"""Times `adminctl import run` beside `mc mirror`, and `rclone sync` if it is installed, between the same MinIO and
-Holdfast on loopback. Exits with 1 if the import is slower than one of them.
+"""Times `adminctl import run` beside `mc mirror` and `rclone sync`, between the same MinIO and Holdfast on loopback,
+and measures the import's memory for a growing number of objects. Exits with 1 if the import is slower than one of the
+other tools, or if its memory grows by more than a quarter.
 
-    HOLDFAST_BIN=target/release python testbed/e2e/bench_import.py --load 10KiB:10000 64MiB:16
+    HOLDFAST_BIN=target/release python testbed/e2e/bench_import.py
 """
 
 import argparse
 import os
-import shutil
 import statistics
 import subprocess
 import sys
 import tempfile
 import time
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from typing import NamedTuple
 
-from boto3.s3.transfer import TransferConfig
-from harness import Cluster, shared
-from minio_server import ACCESS_KEY, MC, SECRET_KEY, Minio, running_minio
+from harness import BIN, Cluster, run, shared
+from minio_server import ACCESS_KEY, MC, MINIO, SECRET_KEY, Minio, find_program, running_minio
 
 IMPORT = "adminctl import"
+TOOLS = [IMPORT, "mc mirror", "rclone sync"]
+RCLONE = find_program("rclone", "ci-rclone")
+GROWTH_MAX = 1.25
 
 
-def fill(source: Minio, bucket: str, size: int, count: int) -> None:
-    """Objects above 16 MiB get parts of that size, as `mc cp` gives them."""
-    source.s3.create_bucket(Bucket=bucket)
-    body = source.dir / "body"
-    body.write_bytes(os.urandom(size))
-    parts = TransferConfig(multipart_threshold=16 << 20, multipart_chunksize=16 << 20, use_threads=False)
-
-    def put(number: int) -> None:
-        source.s3.upload_file(str(body), bucket, f"{number % 100:02}/{number:08}", Config=parts)
-
-    with ThreadPoolExecutor(8) as pool:
-        list(pool.map(put, range(count)))
+class Cost(NamedTuple):
+    seconds: float
+    cpu_seconds: float
+    peak_mib: float
 
 
-def commands(source: Minio, cluster: Cluster, bucket: str) -> dict[str, tuple[list[str], dict[str, str]]]:
-    """Each tool with its default settings."""
+def fill(source: Minio, bucket: str, size: str, count: int) -> None:
+    load = ["--endpoint", source.url, "--bucket", bucket, "--size", size, "--objects", count]
+    keys = {"HOLDFAST_ROOT_USER": ACCESS_KEY, "HOLDFAST_ROOT_PASSWORD": SECRET_KEY}
+    run(BIN / "testbed", "bench", "put", *load, env=os.environ | keys, timeout=3600)
+
+
+def command_of(tool: str, source: Minio, cluster: Cluster, bucket: str) -> tuple[list[str], dict[str, str]]:
+    """Each tool has its default settings."""
+    if tool == IMPORT:
+        return source.import_command(cluster, "run", "--bucket", bucket)
     access_key, secret_key = cluster.facts["access_key"], cluster.facts["secret_key"]
     sides = {"old": (source.url, ACCESS_KEY, SECRET_KEY), "new": (cluster.endpoints[0], access_key, secret_key)}
     env = dict(os.environ)
     for name, (url, user, secret) in sides.items():
         env[f"MC_HOST_{name}"] = url.replace("://", f"://{user}:{secret}@")
-        remote = {
-            "TYPE": "s3",
-            "PROVIDER": "Minio",
-            "ENDPOINT": url,
-            "ACCESS_KEY_ID": user,
-            "SECRET_ACCESS_KEY": secret,
-        }
+        remote = {"TYPE": "s3", "PROVIDER": "Minio", "ENDPOINT": url}
+        remote |= {"ACCESS_KEY_ID": user, "SECRET_ACCESS_KEY": secret}
         env |= {f"RCLONE_CONFIG_{name.upper()}_{option}": value for option, value in remote.items()}
-    mirror = [str(MC), "--config-dir", str(source.dir / "mc"), "--quiet", "mirror", f"old/{bucket}", f"new/{bucket}"]
-    tools = {IMPORT: source.import_command(cluster, "run", "--bucket", bucket), "mc mirror": (mirror, env)}
-    if rclone := shutil.which("rclone"):
-        tools["rclone sync"] = ([rclone, "--quiet", "sync", f"old:{bucket}", f"new:{bucket}"], env)
-    return tools
+    if tool == "mc mirror":
+        options = ["--config-dir", str(source.dir / "mc"), "--quiet"]
+        return [str(MC), *options, "mirror", f"old/{bucket}", f"new/{bucket}"], env
+    return [str(RCLONE), "--config", os.devnull, "--quiet", "sync", f"old:{bucket}", f"new:{bucket}"], env
 
 
 def peak_memory(pid: int) -> int:
@@ -67,8 +63,7 @@ def peak_memory(pid: int) -> int:
     return next((int(line.split()[1]) for line in lines if line.startswith("VmHWM:")), 0)
 
 
-def measure(command: list[str], env: dict[str, str]) -> tuple[float, float, float]:
-    """The seconds, CPU seconds and peak MiB of a command."""
+def measure(command: list[str], env: dict[str, str]) -> Cost:
     started = time.monotonic()
     process = subprocess.Popen(command, env=env, stdout=subprocess.DEVNULL)
     peak = 0
@@ -78,42 +73,68 @@ def measure(command: list[str], env: dict[str, str]) -> tuple[float, float, floa
     _, status, usage = ended
     if status != 0:
         sys.exit(f"{command[0]} failed")
-    return time.monotonic() - started, usage.ru_utime + usage.ru_stime, peak / 1024
+    return Cost(time.monotonic() - started, usage.ru_utime + usage.ru_stime, peak / 1024)
 
 
-def compare(source: Minio, load: str, rounds: int) -> bool:
-    """Prints the medians of each tool, which gets a new cluster each time. Returns whether the import is fastest."""
-    amount, count = load.split(":")
-    size = int(amount[:-3]) << {"KiB": 10, "MiB": 20}[amount[-3:]]
-    bucket = f"load-{size}-{count}"
+def copy(tool: str, source: Minio, bucket: str, count: int) -> Cost:
+    """Copies a bucket into a new cluster."""
+    with shared(1, 4) as cluster:
+        cluster.s3().create_bucket(Bucket=bucket)
+        cost = measure(*command_of(tool, source, cluster, bucket))
+        [usage] = cluster.ask("bucket", "usage", bucket)
+        if usage["objects"] != count:
+            sys.exit(f"{tool} copied {usage['objects']} of {count} objects")
+    return cost
+
+
+def show(size: str, count: int, tool: str, cost: Cost) -> None:
+    print(
+        f"| {count} x {size} | `{tool}` | {cost.seconds:.1f} | {cost.cpu_seconds:.1f} | {cost.peak_mib:.0f} |",
+        flush=True,
+    )
+
+
+def is_fastest(source: Minio, load: str, rounds: int) -> bool:
+    """Prints the medians of each tool, and returns whether the import is the fastest."""
+    size, count = load.split(":")
+    bucket = f"load-{size.lower()}-{count}"
     fill(source, bucket, size, int(count))
-    results: dict[str, list[tuple[float, float, float]]] = {}
-    names = [IMPORT, "mc mirror"] + ["rclone sync"] * bool(shutil.which("rclone"))
+    costs: dict[str, list[Cost]] = {tool: [] for tool in TOOLS}
     for turn in range(rounds):
-        for name in names[:: -1 if turn % 2 else 1]:
-            with shared(1, 4) as cluster:
-                cluster.s3().create_bucket(Bucket=bucket)
-                results.setdefault(name, []).append(measure(*commands(source, cluster, bucket)[name]))
-                [usage] = cluster.ask("bucket", "usage", bucket)
-                if usage["objects"] != int(count):
-                    sys.exit(f"{name} copied {usage['objects']} of {count} objects")
-    medians = {
-        name: [statistics.median(column) for column in zip(*runs, strict=True)] for name, runs in results.items()
-    }
-    for name, (seconds, cpu, memory) in medians.items():
-        print(f"| {count} x {amount} | `{name}` | {seconds:.1f} | {cpu:.1f} | {memory:.0f} |", flush=True)
-    return medians[IMPORT][0] <= min(seconds for seconds, _, _ in medians.values())
+        for tool in TOOLS[:: -1 if turn % 2 else 1]:
+            costs[tool].append(copy(tool, source, bucket, int(count)))
+    medians = {tool: Cost(*map(statistics.median, zip(*runs, strict=True))) for tool, runs in costs.items()}
+    for tool, cost in medians.items():
+        show(size, int(count), tool, cost)
+    return medians[IMPORT].seconds <= min(cost.seconds for cost in medians.values())
+
+
+def has_flat_memory(source: Minio, counts: list[int]) -> bool:
+    peaks = []
+    for count in counts:
+        fill(source, f"memory-{count}", "1KiB", count)
+        cost = copy(IMPORT, source, f"memory-{count}", count)
+        show("1KiB", count, IMPORT, cost)
+        peaks.append(cost.peak_mib)
+    return all(peak <= GROWTH_MAX * peaks[0] for peak in peaks)
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--load", nargs="+", default=["10KiB:10000", "64MiB:16"], metavar="SIZE:COUNT")
-    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--load", nargs="*", default=["10KiB:3000", "64MiB:8"], metavar="SIZE:COUNT")
+    parser.add_argument("--memory", nargs="*", type=int, default=[4000, 16000], metavar="COUNT")
+    parser.add_argument("--rounds", type=int, default=1, help="copies with each tool, of which the median counts")
     options = parser.parse_args()
+    if not (MINIO and MC and RCLONE):
+        sys.exit("minio, mc and rclone must be on the PATH; conda-forge has minio-server, minio-client and rclone")
     print("| Objects | Tool | Seconds | CPU seconds of the tool | Peak MiB of the tool |\n|---|---|---|---|---|")
     with tempfile.TemporaryDirectory(prefix="holdfast-bench-") as directory, running_minio(Path(directory)) as source:
-        fastest = [compare(source, load, options.rounds) for load in options.load]
-    return 0 if all(fastest) else 1
+        aims = {f"the fastest for {load}": is_fastest(source, load, options.rounds) for load in options.load}
+        aims["flat in memory"] = has_flat_memory(source, options.memory)
+    missed = [aim for aim, is_met in aims.items() if not is_met]
+    for aim in missed:
+        print(f"the import is not {aim}", file=sys.stderr)
+    return 1 if missed else 0
 
 
 if __name__ == "__main__":

@@ -3,6 +3,7 @@
 import base64
 import os
 import shutil
+import ssl
 import subprocess
 import urllib.request
 from collections.abc import Iterator
@@ -29,12 +30,14 @@ MC = find_program("mc", "ci-minio")
 class Minio:
     """One server with one drive."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, tls: bool, settings: dict[str, str]) -> None:
         self.dir = directory
         self.address = f"127.0.0.1:{free_port()}"
-        self.url = f"http://{self.address}"
-        self.s3: Any = client(self.url, ACCESS_KEY, SECRET_KEY)
+        self.url = f"{'https' if tls else 'http'}://{self.address}"
         (directory / "data").mkdir(parents=True)
+        certs = directory / "certs"
+        self.ca = run(BIN / "testbed", "certs", "--dir", certs).stdout.strip() if tls else None
+        self.s3: Any = client(self.url, ACCESS_KEY, SECRET_KEY, ca=self.ca)
         env = {
             "HOME": str(directory),
             "PATH": os.environ["PATH"],
@@ -46,25 +49,29 @@ class Minio:
             # Allows a drive on the root file system, and allocates less memory.
             "MINIO_CI_CD": "on",
         }
-        command = [str(MINIO), "server", "--quiet", "--address", self.address, str(directory / "data")]
+        options = ["--quiet", "--address", self.address, "--certs-dir", str(certs)]
+        command = [str(MINIO), "server", *options, str(directory / "data")]
         with (directory / "log").open("w") as log:
-            self.process = subprocess.Popen(command, env=env, stdout=log, stderr=log)
+            self.process = subprocess.Popen(command, env=env | settings, stdout=log, stderr=log)
 
     def is_ready(self) -> bool:
         assert self.process.poll() is None, (self.dir / "log").read_text()
+        trust = ssl.create_default_context(cafile=self.ca) if self.ca else None
         try:
-            return urllib.request.urlopen(f"{self.url}/minio/health/cluster", timeout=5).status == 200
+            return urllib.request.urlopen(f"{self.url}/minio/health/cluster", timeout=5, context=trust).status == 200
         except OSError:
             return False
 
     def mc(self, *args: object, **env: str) -> str:
         """Runs `mc`, in which this server has the alias `old`."""
-        alias = {"MC_HOST_old": f"http://{ACCESS_KEY}:{SECRET_KEY}@{self.address}"}
+        alias = {"MC_HOST_old": self.url.replace("://", f"://{ACCESS_KEY}:{SECRET_KEY}@")}
+        alias |= {"SSL_CERT_FILE": self.ca} if self.ca else {}
         return run(MC, "--config-dir", self.dir / "mc", *args, env=os.environ | alias | env, timeout=3600).stdout
 
     def import_command(self, cluster: Cluster, step: str, *args: object) -> tuple[list[str], dict[str, str]]:
         """The command line and environment of `adminctl import` from this server."""
         command = [BIN / "adminctl", "--endpoint", cluster.endpoints[0], "import", step, self.url, *args]
+        command += ["--source-ca", self.ca] if self.ca else []
         keys = {"SOURCE_ACCESS_KEY": ACCESS_KEY, "SOURCE_SECRET_KEY": SECRET_KEY}
         return [str(word) for word in command], os.environ | cluster.login | keys
 
@@ -74,8 +81,8 @@ class Minio:
 
 
 @contextmanager
-def running_minio(directory: Path) -> Iterator[Minio]:
-    server = Minio(directory)
+def running_minio(directory: Path, tls: bool = False, **settings: str) -> Iterator[Minio]:
+    server = Minio(directory, tls, settings)
     try:
         until("MinIO should be ready", server.is_ready)
         yield server

@@ -18,7 +18,7 @@ from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 from botocore.exceptions import ClientError
 from harness import BIN, client, free_port, run, shared, until
-from minio_server import KMS_KEY, MC, MINIO, running_minio
+from minio_server import ACCESS_KEY, KMS_KEY, MC, MINIO, SECRET_KEY, running_minio
 
 pytestmark = pytest.mark.skipif(not (MINIO and MC), reason="MinIO's server and client are not installed")
 
@@ -173,7 +173,8 @@ def test_versions_arrive_with_ids_order_times_and_metadata(minio, cluster, bucke
 
     plan = step("plan")
     assert changes(plan)["copied"] == count
-    assert "adminctl kms create main" in warnings(plan)
+    [(_, need)] = problems(step("plan", "--kms-key", "absent", code=1))
+    assert "adminctl kms create absent" in need
     assert error_of(new.head_bucket, Bucket=bucket) == "404"
     first = step("run")
     assert (changes(first)["copied"], warnings(first)) == (count, "")
@@ -248,6 +249,8 @@ def test_verify_finds_each_difference_and_run_removes_it(minio, cluster, bucket,
     send(cluster, "PUT", path, REPLICA | forged | {"content-type": "binary/octet-stream"}, b"LOST")
     step("verify")
     assert problems(step("verify", "--content", code=1)) == [("lost", "different content")]
+    assert changes(step("run", "--content")) == {"copied": 1}
+    assert cluster.s3().get_object(**at["lost"])["Body"].read() == b"lost"
 
 
 def test_settings_arrive_and_apply_only_after_finish(minio, cluster, bucket, step):
@@ -287,10 +290,52 @@ def test_settings_arrive_and_apply_only_after_finish(minio, cluster, bucket, ste
     old.delete_bucket_tagging(Bucket=bucket)
     old.delete_bucket_policy(Bucket=bucket)
     minio.mc("encrypt", "set", "sse-s3", f"old/{bucket}")
-    assert changes(step("run")) == {"settings_changed": 3}
+    assert changes(step("run", "--skip-setting", "tagging")) == {"settings_changed": 2}
+    assert changes(step("run")) == {"settings_changed": 1}
     assert error_of(new.get_bucket_policy, Bucket=bucket) == "NoSuchBucketPolicy"
     step("finish")
     assert error_of(new.put_object, Bucket=bucket, Key="k", Body=b"x") == "XMinioAdminBucketQuotaExceeded"
+
+
+def test_plan_names_what_cannot_come_and_the_rest_arrives(minio, cluster, bucket, folder):
+    """The source has TLS and compression, and the module's MinIO is its tier."""
+    minio.s3.create_bucket(Bucket=f"{bucket}-tier")
+    with running_minio(folder, tls=True, MINIO_COMPRESSION_ENABLE="on") as source:
+        old, new = source.s3, cluster.s3(2)
+        old.create_bucket(Bucket=bucket)
+        tier = ["--endpoint", minio.url, "--access-key", ACCESS_KEY, "--secret-key", SECRET_KEY]
+        source.mc("ilm", "tier", "add", "minio", "old", "WARM", *tier, "--bucket", f"{bucket}-tier")
+        moves = {
+            "Status": "Enabled",
+            "Filter": {"Prefix": "tiered"},
+            "Transitions": [{"Days": 0, "StorageClass": "WARM"}],
+        }
+        rules = [moves | {"ID": "moves"}, moves | {"ID": "expires", "Expiration": {"Days": 9}}]
+        old.put_bucket_lifecycle_configuration(Bucket=bucket, LifecycleConfiguration={"Rules": rules})
+        old.put_object(Bucket=bucket, Key="tiered", Body=b"far away")
+        old.put_object(Bucket=bucket, Key="sse-c", Body=b"x", SSECustomerAlgorithm="AES256", SSECustomerKey="k" * 32)
+        old.put_object(Bucket=bucket, Key="compressed.txt", Body=b"text " * 100_000)
+        put_parts(old, bucket, "compressed-parts.txt", {1: PART, 2: 7})
+        many = ";".join(f"a{number}=1" for number in range(110))
+        source.mc("cp", "--attr", f"{many};name=caf\u00e9", __file__, f"old/{bucket}/described")
+        until(
+            "it should be in the tier",
+            lambda: old.head_object(Bucket=bucket, Key="tiered").get("StorageClass") == "WARM",
+        )
+
+        plan = import_step(source, cluster, "plan", "--bucket", bucket, code=1)
+        assert "the tier or storage class WARM" in warnings(plan) and "transitions" in warnings(plan)
+        for summary in (
+            plan,
+            import_step(source, cluster, "run", "--bucket", bucket, code=1),
+            import_step(source, cluster, "verify", "--bucket", bucket, "--content", code=1),
+        ):
+            [(key, message)] = problems(summary)
+            assert key == "sse-c" and "SSE-C" in message and "ETag" not in warnings(summary)
+        assert new.get_object(Bucket=bucket, Key="tiered")["Body"].read() == b"far away"
+        assert new.get_object(Bucket=bucket, Key="compressed.txt")["Body"].read() == b"text " * 100_000
+        [rule] = new.get_bucket_lifecycle_configuration(Bucket=bucket)["Rules"]
+        assert (rule["ID"], rule["Expiration"]) == ("expires", {"Days": 9})
 
 
 def test_lifecycle_rules_rest_until_finish(minio, bucket):
@@ -513,7 +558,12 @@ def test_users_follow_the_source_until_finish(folder):
 def test_another_s3_server_over_tls_is_asked_for_each_version_in_the_last_pass(cluster, bucket):
     with shared(1, 1, tls=True) as source:
         old = source.s3()
-        keys = {"SOURCE_ACCESS_KEY": source.facts["access_key"], "SOURCE_SECRET_KEY": source.facts["secret_key"]}
+        # The key can only read, and cannot list the buckets.
+        reads = {"Effect": "Allow", "Action": ["s3:Get*", "s3:ListBucket*"], "Resource": [f"arn:aws:s3:::{bucket}*"]}
+        (source.dir / "reads.json").write_text(json.dumps({"Version": "2012-10-17", "Statement": [reads]}))
+        source.adminctl("policy", "set", "reads", source.dir / "reads.json")
+        secret = source.ask("user", "add", "reader", "--policy", "reads")["secret_key"]
+        keys = {"SOURCE_ACCESS_KEY": "reader", "SOURCE_SECRET_KEY": secret}
 
         def step(name, *args, code=0):
             where = [source.endpoints[0], "--source-ca", source.facts["ca"], "--bucket", bucket, "--json"]
@@ -548,6 +598,7 @@ def test_mistakes_are_explained(minio, cluster):
         assert done.returncode == 1
         return done.stdout + done.stderr
 
+    assert "set SOURCE_ACCESS_KEY and SOURCE_SECRET_KEY" in fails("plan", SOURCE_SECRET_KEY="")
     assert "the source returned SignatureDoesNotMatch" in fails("plan", SOURCE_SECRET_KEY="wrong-secret")
     assert "cannot reach the source" in fails("run", url=f"http://127.0.0.1:{free_port()}")
     assert "the same as --endpoint" in fails("run", url=cluster.endpoints[0])

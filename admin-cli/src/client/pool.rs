@@ -59,6 +59,13 @@ impl CallError {
         }
     }
 
+    pub(crate) fn is_from(&self, server: ServerRole) -> bool {
+        match self {
+            Self::Unreachable { role, .. } | Self::Refused { role, .. } => *role == server,
+            Self::Invalid(_) => false,
+        }
+    }
+
     pub(crate) fn has_code(&self, wanted: &str) -> bool {
         matches!(self, Self::Refused { code, .. } if code == wanted)
     }
@@ -286,7 +293,10 @@ impl PooledClient {
     }
 
     fn unreachable(&self, detail: &str) -> CallError {
-        let detail = format!("{}: {detail}", self.client.endpoint());
+        let mut detail = format!("{}: {detail}", self.client.endpoint());
+        if self.role == ServerRole::Source {
+            detail = detail.replace("--ca", "--source-ca");
+        }
         CallError::Unreachable { role: self.role, detail }
     }
 }

@@ -2,8 +2,9 @@
 
 use std::path::PathBuf;
 
-use clap::{Args, Subcommand};
+use clap::{Args, Subcommand, builder::PossibleValuesParser};
 
+use super::settings::optional_settings;
 use crate::client::REGION;
 
 #[derive(Subcommand)]
@@ -21,6 +22,9 @@ pub(crate) enum ImportCommand {
         /// version.
         #[arg(long)]
         last_pass: bool,
+        /// Also read all bytes on both sides, and copy a version again if they differ.
+        #[arg(long)]
+        content: bool,
     },
     /// Compare both sides, and exit with code 0 only if there are no differences.
     Verify {
@@ -46,21 +50,11 @@ pub(crate) enum ImportCommand {
 #[derive(Args)]
 pub(crate) struct ImportArgs {
     /// S3 endpoint of the source, such as http://minio:9000. Use the same URL every time.
+    ///
+    /// Its credentials are read from the environment variables SOURCE_ACCESS_KEY and
+    /// SOURCE_SECRET_KEY. Importing users needs MinIO's root user or an administrator.
     #[arg(value_name = "SOURCE_URL")]
     pub(super) source: String,
-    /// Access key at the source. Importing users needs MinIO's root user or an administrator.
-    #[arg(long, env = "SOURCE_ACCESS_KEY", value_name = "KEY")]
-    pub(super) source_access_key: Option<String>,
-    /// Secret key at the source. Prefer the environment variable, which is not visible in the
-    /// process list.
-    #[arg(
-        long,
-        env = "SOURCE_SECRET_KEY",
-        value_name = "SECRET",
-        hide_env_values = true,
-        allow_hyphen_values = true
-    )]
-    pub(super) source_secret_key: Option<String>,
     /// Region of the source.
     #[arg(long, default_value = REGION, value_name = "REGION")]
     pub(super) source_region: String,
@@ -83,6 +77,13 @@ pub(crate) struct ImportArgs {
     /// Encrypt SSE-KMS objects with this key, instead of the key with the source's name.
     #[arg(long, value_name = "NAME")]
     pub(super) kms_key: Option<String>,
+    /// Neither import nor compare this bucket setting. Can be repeated.
+    #[arg(
+        long = "skip-setting",
+        value_name = "NAME",
+        value_parser = PossibleValuesParser::new(optional_settings())
+    )]
+    pub(super) skipped_settings: Vec<String>,
     /// Leave out users, groups, policies and access keys.
     #[arg(long)]
     pub(super) skip_users: bool,

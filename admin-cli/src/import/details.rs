@@ -5,7 +5,7 @@ use std::{
     time::{Duration, UNIX_EPOCH},
 };
 
-use holdfast_sigv4::text;
+use holdfast_sigv4::{sent::utf8, text};
 use holdfast_types::view::VersionDetails;
 use http::HeaderMap;
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
@@ -52,9 +52,9 @@ pub(super) struct SourceDetails {
 impl SourceDetails {
     /// Reads the headers of a GET or HEAD response, which lack the tags.
     pub(super) fn of_headers(headers: &HeaderMap) -> Self {
-        let pairs = headers.iter().map(|(name, value)| {
-            (name.as_str(), String::from_utf8_lossy(value.as_bytes()).into_owned())
-        });
+        let pairs = headers
+            .iter()
+            .map(|(name, value)| (name.as_str(), utf8(value.as_bytes()).into_owned()));
         Self::of_pairs(pairs)
     }
 

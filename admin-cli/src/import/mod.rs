@@ -7,6 +7,8 @@
 //! | `source`, `destination` | the requests to each side |
 //! | `listing`, `compare` | both sides' versions of each key, and what makes them equal |
 //! | `objects`, `settings`, `users` | one pass over each of these |
+//! | `prerequisites` | the KMS keys and notification targets that the destination must have |
+//! | `documents` | what Holdfast can take of a setting, and when two mean the same |
 //! | `transfer` | the copy of one body |
 //! | `details`, `xml` | metadata, tags and locks as headers; XML as trees |
 //! | `report`, `progress` | what is printed |
@@ -15,8 +17,10 @@ mod commands;
 mod compare;
 mod destination;
 mod details;
+mod documents;
 mod listing;
 mod objects;
+mod prerequisites;
 mod progress;
 mod report;
 mod settings;
@@ -32,6 +36,7 @@ use self::{
     commands::ImportArgs,
     destination::DestinationBucket,
     objects::{CompareDepth, ObjectPass, PassOptions},
+    prerequisites::ImportPrerequisites,
     progress::PassSize,
     report::{FindingSubject, ImportReport, PassMode},
     settings::SettingsPass,
@@ -43,6 +48,11 @@ use crate::client::{
     pool::{CallError, PooledClient, ServerRole},
 };
 
+/// The environment variables with the source's credentials. There are no flags for them, because
+/// every user of a machine can read command lines.
+const ACCESS_KEY: &str = "SOURCE_ACCESS_KEY";
+const SECRET_KEY: &str = "SOURCE_SECRET_KEY";
+
 /// Returns what is printed, and whether there were no problems.
 pub(crate) async fn run(
     client: Client,
@@ -52,7 +62,8 @@ pub(crate) async fn run(
     use CompareDepth::{Content, Details, Listing};
     let (args, mode, depth) = match command {
         ImportCommand::Plan(import) => (import, PassMode::Plan, Listing),
-        ImportCommand::Run { import, last_pass } => {
+        ImportCommand::Run { import, content: true, .. } => (import, PassMode::Run, Content),
+        ImportCommand::Run { import, last_pass, .. } => {
             (import, PassMode::Run, if *last_pass { Details } else { Listing })
         }
         ImportCommand::Verify { import, content } => {
@@ -90,6 +101,10 @@ fn source_url(given: &str, destination: &str) -> Result<String, ClientError> {
     Err(ClientError::Wrong(problem.to_owned()))
 }
 
+fn variable(name: &str) -> Option<String> {
+    std::env::var(name).ok().filter(|value| !value.is_empty())
+}
+
 struct ImportJob<'a> {
     args: &'a ImportArgs,
     url: String,
@@ -107,6 +122,8 @@ impl ImportJob<'_> {
             None => String::new(),
         };
         let (source, all) = self.connect().await?;
+        let kms_key = self.args.kms_key.clone();
+        let prerequisites = ImportPrerequisites::read(&self.destination.client, kms_key).await;
         let buckets = self.open_buckets(&all).await?;
         self.users(&source, !buckets.is_empty() || all.is_empty()).await?;
         let working = async {
@@ -114,7 +131,7 @@ impl ImportJob<'_> {
                 let keys = named_keys.lines().filter_map(|line| line.split_once('/'));
                 let keys = keys.filter(|(of, key)| of == bucket && !key.is_empty());
                 let keys: Vec<&str> = keys.map(|(_, key)| key).collect();
-                match self.bucket(&source, bucket, &keys).await {
+                match self.bucket(&source, &prerequisites, bucket, &keys).await {
                     Err(error) if error.is_transient() => return Err(error),
                     Err(error) => {
                         self.report.problem(FindingSubject::bucket(bucket), &error.to_string());
@@ -137,16 +154,15 @@ impl ImportJob<'_> {
     }
 
     async fn connect(&self) -> Result<(ImportSource, Vec<String>), ClientError> {
-        let ImportArgs { source_access_key, source_secret_key, source_ca, source_region, .. } =
-            self.args;
-        let Some((user, secret)) = source_access_key.clone().zip(source_secret_key.clone()) else {
-            let message = "set SOURCE_ACCESS_KEY and SOURCE_SECRET_KEY to the source's credentials";
-            return Err(ClientError::Wrong(message.to_owned()));
+        let ImportArgs { source_ca, source_region, buckets, .. } = self.args;
+        let Some((user, secret)) = variable(ACCESS_KEY).zip(variable(SECRET_KEY)) else {
+            let message = format!("set {ACCESS_KEY} and {SECRET_KEY} to the source's credentials");
+            return Err(ClientError::Wrong(message));
         };
         let client = Client::new(&self.url, source_ca.as_deref(), user, secret)
             .map_err(|error| ClientError::Wrong(format!("the source: {error}")))?;
         let http = PooledClient::new(client, ServerRole::Source, source_region);
-        Ok(ImportSource::connect(http).await?)
+        Ok(ImportSource::connect(http, buckets).await?)
     }
 
     async fn marks(&self) -> Result<Vec<ImportMarkView>, ClientError> {
@@ -230,11 +246,12 @@ impl ImportJob<'_> {
         let marks = self.marks().await?;
         let starts =
             marks.iter().filter(|mark| mark.source == self.url).map(|it| it.started_micros);
+        let access_key = variable(ACCESS_KEY);
         let pass = UsersPass {
             source,
             destination: &self.destination.client,
             report: &self.report,
-            roots: args.roots.iter().chain(&args.source_access_key).map(String::as_str).collect(),
+            roots: args.roots.iter().chain(&access_key).map(String::as_str).collect(),
             since_micros: starts.min().unwrap_or(u64::MAX),
             prunes: args.prune_users,
         };
@@ -245,6 +262,7 @@ impl ImportJob<'_> {
     async fn bucket(
         &self,
         server: &ImportSource,
+        prerequisites: &ImportPrerequisites,
         name: &str,
         keys: &[&str],
     ) -> Result<(), CallError> {
@@ -252,12 +270,13 @@ impl ImportJob<'_> {
         report.count(name, |_| {});
         let source = &server.bucket(name).await?;
         let destination = DestinationBucket { http: &self.destination, name };
-        SettingsPass { source, destination, report }.run().await?;
+        let skipped = &self.args.skipped_settings;
+        SettingsPass { source, destination, prerequisites, skipped, report }.run().await?;
         let options = PassOptions {
             prefix: self.prefix(),
             workers: self.args.workers.into(),
             depth: self.depth,
-            kms_key: self.args.kms_key.as_deref(),
+            prerequisites,
         };
         if report.mode == PassMode::Run {
             destination.abort_uploads(options.prefix).await?;

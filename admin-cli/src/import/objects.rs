@@ -1,6 +1,9 @@
 //! One pass over the objects of a bucket. It keeps no state: both sides are listed and compared.
 
-use std::cell::Cell;
+use std::{
+    cell::{Cell, RefCell},
+    collections::BTreeSet,
+};
 
 use futures::{SinkExt, StreamExt, TryStreamExt, channel::mpsc, stream};
 use holdfast_types::view::ImportedVersion;
@@ -11,8 +14,9 @@ use super::{
     destination::{DestinationBucket, PlacedVersion},
     details::{SourceEncryption, difference, listing_agrees},
     listing::{KeyOnBothSides, MergedListing, stored_versions},
+    prerequisites::ImportPrerequisites,
     report::{FindingSubject, ImportReport, PassMode},
-    source::{SourceBucket, SourceVersion},
+    source::{PageMarker, SourceBucket, SourceVersion},
     transfer::{BodyTransfer, TransferOutcome},
 };
 use crate::client::pool::{CallError, ServerRole};
@@ -25,6 +29,9 @@ const FAILURES_IN_A_ROW_MAX: u32 = 8;
 
 /// The storage classes whose objects are on the source's own drives.
 const LOCAL_CLASSES: [&str; 3] = ["", "STANDARD", "REDUCED_REDUNDANCY"];
+
+/// The storage classes of AWS whose objects cannot be read until they are restored.
+const ARCHIVE_CLASSES: [&str; 2] = ["GLACIER", "DEEP_ARCHIVE"];
 
 /// How thoroughly a version that is stored is compared.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -43,7 +50,7 @@ pub(super) struct PassOptions<'a> {
     pub(super) prefix: &'a str,
     pub(super) workers: usize,
     pub(super) depth: CompareDepth,
-    pub(super) kms_key: Option<&'a str>,
+    pub(super) prerequisites: &'a ImportPrerequisites,
 }
 
 pub(super) struct ObjectPass<'a> {
@@ -53,6 +60,8 @@ pub(super) struct ObjectPass<'a> {
     report: &'a ImportReport,
     streams: Semaphore,
     failures_in_a_row: Cell<u32>,
+    /// The KMS keys that were reported as missing.
+    missing_keys: RefCell<BTreeSet<String>>,
 }
 
 impl<'a> ObjectPass<'a> {
@@ -62,8 +71,15 @@ impl<'a> ObjectPass<'a> {
         options: PassOptions<'a>,
         report: &'a ImportReport,
     ) -> Self {
-        let streams = Semaphore::new(options.workers);
-        Self { source, destination, options, report, streams, failures_in_a_row: Cell::new(0) }
+        Self {
+            source,
+            destination,
+            options,
+            report,
+            streams: Semaphore::new(options.workers),
+            failures_in_a_row: Cell::new(0),
+            missing_keys: RefCell::default(),
+        }
     }
 
     /// Handles every key that either side lists.
@@ -125,7 +141,7 @@ impl<'a> ObjectPass<'a> {
                 }
                 KeyStep::Remove(stored) => self.remove(subject, stored).await,
             };
-            self.record(subject, outcome)?;
+            self.record(subject, outcome).await?;
             if let Some(version) = listed.filter(|_| unlisted_floor.is_none()) {
                 self.report.count(bucket, |counts| {
                     counts.versions += u64::from(!version.is_delete_marker);
@@ -137,7 +153,7 @@ impl<'a> ObjectPass<'a> {
         Ok(())
     }
 
-    fn record(
+    async fn record(
         &self,
         subject: FindingSubject<'_>,
         outcome: Result<(), CallError>,
@@ -147,7 +163,12 @@ impl<'a> ObjectPass<'a> {
         self.failures_in_a_row.set(failures);
         let Err(error) = outcome else { return Ok(()) };
         if failures >= FAILURES_IN_A_ROW_MAX {
-            return Err(error);
+            // Objects that the source has lost must not keep a pass from those behind them.
+            if !error.is_from(ServerRole::Source) {
+                return Err(error);
+            }
+            self.source.page(subject.key, PageMarker::default()).await?;
+            self.failures_in_a_row.set(0);
         }
         if !matches!(error.status_from(ServerRole::Source), Some(404 | 405 | 412)) {
             self.report.problem(subject, &error.to_string());
@@ -173,13 +194,6 @@ impl<'a> ObjectPass<'a> {
         if is_unchanged {
             return Ok(());
         }
-        let found = self.source.details(version).await?;
-        if let Some(why) = difference(&found.details, &stored.details) {
-            if self.report.difference(subject, &why) {
-                self.destination.revise(stored, &found.details).await?;
-            }
-            self.report.count(subject.bucket, |counts| counts.updated += 1);
-        }
         if depth == CompareDepth::Content {
             let whole = 0..version.size;
             let (original, copy) = futures::try_join!(
@@ -187,8 +201,17 @@ impl<'a> ObjectPass<'a> {
                 self.destination.digest(stored)
             )?;
             if original != copy {
-                self.report.problem(subject, "different content");
+                let order_micros = stored.order_micros.unwrap_or_default();
+                let placed = PlacedVersion { version, order_micros };
+                return self.copy(subject, placed, &[stored], "different content").await;
             }
+        }
+        let found = self.source.details(version).await?;
+        if let Some(why) = difference(&found.details, &stored.details) {
+            if self.report.difference(subject, &why) {
+                self.destination.revise(stored, &found.details).await?;
+            }
+            self.report.count(subject.bucket, |counts| counts.updated += 1);
         }
         Ok(())
     }
@@ -208,6 +231,9 @@ impl<'a> ObjectPass<'a> {
         replaces.iter().try_for_each(|stored| check_is_replica(stored))?;
         if self.report.mode == PassMode::Plan {
             self.warn_of_plan(subject, version);
+        }
+        if self.lacks_key(subject, version) && self.report.mode == PassMode::Run {
+            return Ok(());
         }
         if self.report.difference(subject, why) {
             for stored in replaces {
@@ -240,7 +266,7 @@ impl<'a> ObjectPass<'a> {
             destination: self.destination,
             placed,
             streams: &self.streams,
-            kms_key: self.options.kms_key,
+            kms_key: self.options.prerequisites.kms_key.as_deref(),
         };
         if transfer.run().await? == TransferOutcome::EtagMismatch {
             let message = "the source's ETag does not match its content, which may be corrupt; \
@@ -270,6 +296,17 @@ impl<'a> ObjectPass<'a> {
         Ok(())
     }
 
+    /// Whether a version needs a KMS key that the destination lacks. Each is reported once.
+    fn lacks_key(&self, subject: FindingSubject<'_>, version: &SourceVersion) -> bool {
+        let encryption = version.listed.as_ref().map(|listed| &listed.encryption);
+        let Some(SourceEncryption::Kms(key)) = encryption else { return false };
+        let Some(need) = self.options.prerequisites.missing_key(key) else { return false };
+        if self.missing_keys.borrow_mut().insert(key.clone()) {
+            self.report.problem(subject, &need);
+        }
+        true
+    }
+
     /// Names what an operator should know before a version is copied.
     fn warn_of_plan(&self, subject: FindingSubject<'_>, version: &SourceVersion) {
         let warn = |message: &str| self.report.warn(subject, message);
@@ -277,7 +314,9 @@ impl<'a> ObjectPass<'a> {
             warn("its version ID is not a UUID, so it gets a new one");
         }
         let class = version.storage_class.as_str();
-        if !LOCAL_CLASSES.contains(&class) {
+        if ARCHIVE_CLASSES.contains(&class) {
+            warn(&format!("in the storage class {class}; restore it at the source first"));
+        } else if !LOCAL_CLASSES.contains(&class) {
             warn(&format!(
                 "in the tier or storage class {class}; it is read from there and stored here"
             ));
@@ -288,13 +327,9 @@ impl<'a> ObjectPass<'a> {
                 "has a compliance retention, so even a trial copy cannot be deleted until it ends",
             );
         }
-        match &listed.encryption {
-            SourceEncryption::S3 => warn("encrypted with SSE-S3, so the cluster needs a root key"),
-            SourceEncryption::Kms(key) if self.options.kms_key.is_none() => {
-                let key = key.trim_start_matches("arn:aws:kms:");
-                warn(&format!("encrypted with SSE-KMS, so it needs `adminctl kms create {key}`"));
-            }
-            _ => {}
+        let is_encrypted = listed.encryption != SourceEncryption::None;
+        if is_encrypted && self.options.prerequisites.lacks_root_key() {
+            warn("is encrypted, but Holdfast has no root key to protect it; set HOLDFAST_KMS_KEY");
         }
     }
 }

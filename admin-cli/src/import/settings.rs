@@ -7,14 +7,18 @@ use serde_json::Value;
 
 use super::{
     destination::{DestinationBucket, parse_json, with_md5},
-    report::{FindingSubject, ImportReport, PassMode},
+    documents::{
+        arn_of, has_grants, kms_key_in, meaning_of_json, meaning_of_xml, remove_region,
+        remove_transitions, target_of,
+    },
+    prerequisites::ImportPrerequisites,
+    report::{FindingSubject, ImportReport},
     source::SourceBucket,
     xml::XmlElement,
 };
 use crate::client::pool::{CallError, S3Call, ServerRole};
 
-/// The settings that are imported, by their query parameter and root element. Those that close a
-/// bucket come before the policy, which may open it.
+/// The XML settings that are imported, by their query parameter and root element.
 const DOCUMENTS: [(&str, &str); 8] = [
     ("object-lock", "ObjectLockConfiguration"),
     ("publicAccessBlock", "PublicAccessBlockConfiguration"),
@@ -23,46 +27,56 @@ const DOCUMENTS: [(&str, &str); 8] = [
     ("tagging", "Tagging"),
     ("cors", "CORSConfiguration"),
     ("lifecycle", "LifecycleConfiguration"),
-    (POLICY, ""),
+    (NOTIFICATION, "NotificationConfiguration"),
 ];
 
 /// The settings that are only reported.
 const LEFT_BEHIND: [(&str, &str); 4] = [
-    ("notification", "NotificationConfiguration"),
+    ("acl", "AccessControlPolicy"),
     ("replication", "ReplicationConfiguration"),
     ("website", "WebsiteConfiguration"),
     ("logging", "BucketLoggingStatus"),
 ];
 
+const NOTIFICATION: &str = "notification";
 const POLICY: &str = "policy";
+const QUOTA: &str = "quota";
 const QUOTA_PATH: &str = "/minio/admin/v3/get-bucket-quota";
 
-/// A setting as one side has it. Both fields are empty if it is not set.
-#[derive(Default)]
-struct SettingDocument {
-    text: Bytes,
-    meaning: String,
+/// The names of the settings that a pass can leave out.
+pub(super) fn optional_settings() -> impl Iterator<Item = &'static str> {
+    DOCUMENTS.into_iter().map(|(name, _)| name).chain([POLICY, QUOTA])
 }
 
 pub(super) struct SettingsPass<'a> {
     pub(super) source: &'a SourceBucket<'a>,
     pub(super) destination: DestinationBucket<'a>,
+    pub(super) prerequisites: &'a ImportPrerequisites,
+    pub(super) skipped: &'a [String],
     pub(super) report: &'a ImportReport,
 }
 
 impl SettingsPass<'_> {
     /// Fails only if a server is unavailable.
     pub(super) async fn run(&self) -> Result<(), CallError> {
+        let is_wanted = |name: &str| !self.skipped.iter().any(|skipped| skipped == name);
         self.record("versioning", self.versioning().await)?;
-        for (name, root) in DOCUMENTS {
+        for (name, root) in DOCUMENTS.into_iter().filter(|(name, _)| is_wanted(name)) {
             self.record(name, self.document(name, root).await)?;
         }
-        if self.source.server.is_minio {
-            self.record("quota", self.quota().await)?;
+        // It may open the bucket, so it comes after the settings that close it.
+        if is_wanted(POLICY) {
+            self.record(POLICY, self.policy().await)?;
+        }
+        if is_wanted(QUOTA) && self.source.server.is_minio {
+            self.record(QUOTA, self.quota().await)?;
         }
         for (name, root) in LEFT_BEHIND {
-            let found = self.of_source(name, root).await.ok().flatten();
-            if found.is_some_and(|document| !document.meaning.is_empty()) {
+            let text = self.of_source(name).await.ok().flatten().unwrap_or_default();
+            let found = XmlElement::parse(&text).unwrap_or_default();
+            let is_set =
+                if name == "acl" { has_grants(&found) } else { !found.canonical().is_empty() };
+            if is_set && found.name == root {
                 self.report.warn(self.subject(), &format!("its {name} setting is not imported"));
             }
         }
@@ -104,8 +118,8 @@ impl SettingsPass<'_> {
             self.report.warn(self.subject(), message);
         }
         let status = source.text_of("Status");
-        let stored = self.of_destination("versioning", "VersioningConfiguration").await?;
-        let stored = XmlElement::parse(&stored.text).unwrap_or_default();
+        let stored = self.of_destination("versioning").await?;
+        let stored = XmlElement::parse(&stored).unwrap_or_default();
         if stored.text_of("Status") == status {
             return Ok(());
         }
@@ -119,27 +133,97 @@ impl SettingsPass<'_> {
     }
 
     async fn document(&self, name: &'static str, root: &str) -> Result<(), CallError> {
-        let Some(wanted) = self.of_source(name, root).await? else { return Ok(()) };
-        if self.report.mode == PassMode::Plan && name == "lifecycle" && has_transition(&wanted.text)
-        {
-            let message = "its lifecycle rules move objects to tiers, which Holdfast does not \
-                           have; remove those actions at the source";
-            self.report.problem(self.subject(), message);
+        let Some(found) = self.of_source(name).await? else { return Ok(()) };
+        let mut wanted = match found.is_empty() {
+            true => XmlElement { name: root.to_owned(), ..XmlElement::default() },
+            false => XmlElement::parse(&found).unwrap_or_default(),
+        };
+        // A server that does not know a setting may send something else, such as a listing.
+        if wanted.name != root || !self.adapt(name, &mut wanted) {
+            return Ok(());
         }
-        if wanted.meaning == self.of_destination(name, root).await?.meaning {
+        let text = wanted.to_xml();
+        let meaning = meaning_of_xml(wanted);
+        let stored = XmlElement::parse(&self.of_destination(name).await?).unwrap_or_default();
+        if meaning == meaning_of_xml(stored) {
+            return Ok(());
+        }
+        // S3 has no request that deletes notification rules.
+        match meaning.is_empty() && name != NOTIFICATION {
+            true => self.differs(name, self.delete(name)).await,
+            false => self.differs(name, self.put(name, text.into())).await,
+        }
+    }
+
+    /// Removes from a setting what the destination cannot take, and reports it. Returns false if
+    /// nothing of the setting can be imported yet.
+    fn adapt(&self, name: &str, setting: &mut XmlElement) -> bool {
+        match name {
+            "lifecycle" if remove_transitions(setting) => {
+                let message = "the transitions in its lifecycle rules are not imported, because \
+                               Holdfast has no tiers";
+                self.report.warn(self.subject(), message);
+            }
+            "encryption" => {
+                let Some(key) = kms_key_in(setting) else { return true };
+                if let Some(need) = self.prerequisites.missing_key(key) {
+                    self.report.problem(self.subject(), &format!("its default encryption {need}"));
+                    return false;
+                }
+                if let Some(replacement) = &self.prerequisites.kms_key {
+                    key.clone_from(replacement);
+                }
+            }
+            NOTIFICATION => {
+                setting.children.retain(|rule| self.can_notify(rule));
+                setting.children.iter_mut().for_each(remove_region);
+            }
+            _ => {}
+        }
+        true
+    }
+
+    /// Whether the destination has the target of a notification rule. Reports it if not.
+    fn can_notify(&self, rule: &XmlElement) -> bool {
+        let Some(target) = target_of(rule) else {
+            let message = format!(
+                "its notification rule for {} is not imported, because Holdfast has only webhook, \
+                 Kafka and NATS targets",
+                arn_of(rule)
+            );
+            self.report.warn(self.subject(), &message);
+            return false;
+        };
+        let is_missing = self.prerequisites.lacks_target(target);
+        if is_missing {
+            let message = format!(
+                "its notification rule needs the target {target}; add that target to Holdfast \
+                 first, or pass --skip-setting notification"
+            );
+            self.report.problem(self.subject(), &message);
+        }
+        !is_missing
+    }
+
+    async fn policy(&self) -> Result<(), CallError> {
+        let Some(wanted) = self.of_source(POLICY).await? else { return Ok(()) };
+        let meaning = |text: &[u8]| serde_json::from_slice(text).ok().as_ref().map(meaning_of_json);
+        if meaning(&wanted) == meaning(&self.of_destination(POLICY).await?) {
             return Ok(());
         }
         let change = async {
-            if wanted.meaning.is_empty() {
-                let call = self.destination.call(Method::DELETE).query(name, "");
-                self.destination.http.fetch(&call, Bytes::new()).await.map(drop)
-            } else if name == POLICY && self.source.server.is_minio {
-                self.policy_of_minio().await
-            } else {
-                self.put(name, wanted.text.clone()).await
+            match meaning(&wanted) {
+                None => self.delete(POLICY).await,
+                Some(_) if self.source.server.is_minio => self.policy_of_minio().await,
+                Some(_) => self.put(POLICY, wanted.clone()).await,
             }
         };
-        self.differs(name, change).await
+        self.differs(POLICY, change).await
+    }
+
+    async fn delete(&self, name: &'static str) -> Result<(), CallError> {
+        let call = self.destination.call(Method::DELETE).query(name, "");
+        self.destination.http.fetch(&call, Bytes::new()).await.map(drop)
     }
 
     async fn put(&self, name: &'static str, text: Bytes) -> Result<(), CallError> {
@@ -177,71 +261,31 @@ impl SettingsPass<'_> {
             let set = self.destination.http.client.post("/_admin/v1/quota", &query).await;
             set.map(drop).map_err(|error| CallError::Invalid(error.to_string()))
         };
-        self.differs("quota", change).await
+        self.differs(QUOTA, change).await
     }
 
-    /// `None` if the source does not support the setting.
-    async fn of_source(
-        &self,
-        name: &'static str,
-        root: &str,
-    ) -> Result<Option<SettingDocument>, CallError> {
+    /// A setting's document: empty if it is not set, `None` if the source does not support it.
+    async fn of_source(&self, name: &'static str) -> Result<Option<Bytes>, CallError> {
         match self.source.server.get(&format!("/{}", self.source.name), &[(name, "")]).await {
-            Ok(text) => Ok(read_document(text, root)),
+            Ok(text) => Ok(Some(text)),
             Err(error) => match error.status_from(ServerRole::Source) {
-                Some(404) => Ok(Some(SettingDocument::default())),
+                Some(404) => Ok(Some(Bytes::new())),
                 Some(405 | 501) => Ok(None),
                 _ => Err(error),
             },
         }
     }
 
-    async fn of_destination(
-        &self,
-        name: &'static str,
-        root: &str,
-    ) -> Result<SettingDocument, CallError> {
+    /// A setting's document; empty if it is not set.
+    async fn of_destination(&self, name: &'static str) -> Result<Bytes, CallError> {
         let call = self.destination.call(Method::GET).query(name, "");
         match self.destination.http.fetch(&call, Bytes::new()).await {
             Err(error) if error.status_from(ServerRole::Destination) == Some(404) => {
-                Ok(SettingDocument::default())
+                Ok(Bytes::new())
             }
-            text => Ok(read_document(text?, root).unwrap_or_default()),
+            text => text,
         }
     }
-}
-
-/// Reads XML with this root, or JSON without one. A server that does not know a setting may send
-/// something else, such as a listing.
-fn read_document(text: Bytes, root: &str) -> Option<SettingDocument> {
-    let meaning = match root {
-        "" => canonical_json(&serde_json::from_slice(&text).ok()?).to_string(),
-        _ => XmlElement::parse(&text).ok().filter(|xml| xml.name == root)?.canonical(),
-    };
-    Some(SettingDocument { text, meaning })
-}
-
-/// MinIO writes the lists in a policy in a different order each time.
-fn canonical_json(value: &Value) -> Value {
-    match value {
-        Value::Array(items) => {
-            let mut items: Vec<Value> = items.iter().map(canonical_json).collect();
-            items.sort_by_cached_key(Value::to_string);
-            if items.len() == 1 { items.swap_remove(0) } else { Value::Array(items) }
-        }
-        Value::Object(members) => {
-            let mut members: Vec<_> = members.iter().collect();
-            members.sort_by_key(|(name, _)| *name);
-            members.into_iter().map(|(name, value)| (name.clone(), canonical_json(value))).collect()
-        }
-        other => other.clone(),
-    }
-}
-
-fn has_transition(lifecycle: &[u8]) -> bool {
-    let rules = XmlElement::parse(lifecycle).unwrap_or_default().children;
-    let mut actions = rules.iter().flat_map(|rule| &rule.children);
-    actions.any(|action| action.name.ends_with("Transition") && !action.canonical().is_empty())
 }
 
 /// The bytes in MinIO's quota document, which has two fields for them; 0 if there is no quota.

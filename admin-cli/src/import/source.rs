@@ -54,10 +54,19 @@ pub(super) struct ImportSource {
 }
 
 impl ImportSource {
-    /// Makes the first request, without retries. Returns the names of all buckets, too.
-    pub(super) async fn connect(http: PooledClient) -> Result<(Self, Vec<String>), CallError> {
+    /// Makes the first request, without retries. Returns the names of all buckets, too, or those
+    /// that are `named` if the key may not list them.
+    pub(super) async fn connect(
+        http: PooledClient,
+        named: &[String],
+    ) -> Result<(Self, Vec<String>), CallError> {
         let call = S3Call::new(Method::GET, "/");
-        let (head, body) = http.send(&call, CallBody::Whole(Bytes::new())).await?.into_parts();
+        let (head, body) = match http.send(&call, CallBody::Whole(Bytes::new())).await {
+            Err(error) if error.has_code("AccessDenied") && !named.is_empty() => {
+                return Ok((Self { http, is_minio: false }, named.to_vec()));
+            }
+            response => response?.into_parts(),
+        };
         let list = expect_root(&http.read_whole(body).await?, "ListAllMyBucketsResult")?;
         let is_minio = header_text(&head.headers, "server").starts_with("MinIO")
             || list.child("Owner").is_some_and(|owner| owner.text_of("ID") == MINIO_OWNER);
@@ -387,7 +396,31 @@ const fn is_derived(id: VersionId) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use holdfast_types::mutant::{Mutants, rounds};
+
     use super::*;
+
+    const PAGE: &str = "<ListVersionsResult><NextKeyMarker>a+b%5Bminio_cache%5D</NextKeyMarker>\
+        <NextVersionIdMarker>null</NextVersionIdMarker><IsTruncated>true</IsTruncated>\
+        <Version><Key>a+b%2Bc</Key><LastModified>1970-01-01T00:00:01.5Z</LastModified>\
+        <ETag>&#34;e&#34;</ETag><Size>1</Size><UserMetadata><X-Amz-Meta-U>v</X-Amz-Meta-U>\
+        </UserMetadata><UserTags>a=b&amp;d=</UserTags><VersionId>null</VersionId></Version>\
+        <EncodingType>url</EncodingType></ListVersionsResult>";
+
+    #[test]
+    fn a_damaged_page_is_refused_or_can_be_written_again() {
+        let mutants = Mutants::new(1);
+        for _ in 0..rounds("import listing", 2_000) {
+            let Ok(list) = XmlElement::parse(&mutants.next(&[PAGE.into()])) else { continue };
+            let keys = |list: &XmlElement| {
+                let versions = read_page(list, true).ok()?.0;
+                Some(versions.into_iter().map(|version| version.key).collect::<Vec<_>>())
+            };
+            if let Ok(again) = XmlElement::parse(list.to_xml().as_bytes()) {
+                assert_eq!(keys(&again), keys(&list));
+            }
+        }
+    }
 
     #[test]
     fn uuids_are_kept_and_other_ids_are_hashed() {
@@ -403,14 +436,8 @@ mod tests {
 
     #[test]
     fn a_page_of_minio_is_decoded() {
-        let xml = "<ListVersionsResult><NextKeyMarker>a+b%5Bminio_cache%5D</NextKeyMarker>\
-            <NextVersionIdMarker>null</NextVersionIdMarker><IsTruncated>true</IsTruncated>\
-            <Version><Key>a+b%2Bc</Key><LastModified>1970-01-01T00:00:01.5Z</LastModified>\
-            <ETag>&#34;e&#34;</ETag><Size>1</Size><UserMetadata><X-Amz-Meta-U>v</X-Amz-Meta-U>\
-            </UserMetadata><UserTags>a=b&amp;d=</UserTags><VersionId>null</VersionId></Version>\
-            <EncodingType>url</EncodingType></ListVersionsResult>";
         let (versions, next) =
-            read_page(&XmlElement::parse(xml.as_bytes()).unwrap(), true).unwrap();
+            read_page(&XmlElement::parse(PAGE.as_bytes()).unwrap(), true).unwrap();
         assert_eq!(next, Some(("a b[minio_cache]".to_owned(), "null".to_owned())));
         let SourceVersion { key, etag, modified_micros, listed, .. } = &versions[0];
         assert_eq!((&**key, &**etag, *modified_micros), ("a b+c", "e", 1_500_000));

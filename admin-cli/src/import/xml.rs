@@ -1,6 +1,10 @@
 //! XML responses as trees.
 
-use quick_xml::{Reader, escape::unescape, events::Event};
+use quick_xml::{
+    Reader,
+    escape::{escape, unescape},
+    events::Event,
+};
 
 use crate::client::pool::CallError;
 
@@ -60,6 +64,10 @@ impl XmlElement {
         self.children.iter().find(|child| child.name == name)
     }
 
+    pub(super) fn child_mut(&mut self, name: &str) -> Option<&mut Self> {
+        self.children.iter_mut().find(|child| child.name == name)
+    }
+
     /// The text of a child; empty if there is none.
     pub(super) fn text_of(&self, name: &str) -> &str {
         self.child(name).map_or("", |child| child.text.as_str())
@@ -70,20 +78,27 @@ impl XmlElement {
         self.child(list).map_or(&[], |list| list.children.as_slice())
     }
 
-    /// A form that is equal for two settings with the same meaning: sorted, and without elements
-    /// that are empty, `false` or MinIO's own bookkeeping.
+    pub(super) fn to_xml(&self) -> String {
+        let content: String = match self.children.as_slice() {
+            [] => escape(&self.text).into_owned(),
+            children => children.iter().map(Self::to_xml).collect(),
+        };
+        format!("<{0}>{content}</{0}>", self.name)
+    }
+
+    /// The element sorted, and without what is empty, `false` or MinIO's own bookkeeping.
     pub(super) fn canonical(&self) -> String {
         let mut children: Vec<String> = self.children.iter().map(Self::canonical).collect();
         children.sort_unstable();
         let content = match self.name.as_str() {
             "ExpiryUpdatedAt" => String::new(),
-            "Date" => self.text.replace(".000Z", "Z"),
             _ if !children.is_empty() => children.concat(),
-            "Value" | "Prefix" => self.text.clone(),
+            "Date" => escape(self.text.replace(".000Z", "Z")).into_owned(),
+            "Value" | "Prefix" => escape(&self.text).into_owned(),
             _ if self.text == "false" || self.text.trim().is_empty() => String::new(),
-            _ => self.text.clone(),
+            _ => escape(&self.text).into_owned(),
         };
-        if content.is_empty() { content } else { format!("{}{content:?}", self.name) }
+        if content.is_empty() { content } else { format!("<{}>{content}</>", self.name) }
     }
 }
 

@@ -51,7 +51,8 @@ fn mark_of(bucket: &str, texts: &SettingTexts) -> Option<ImportMarkView> {
 
 /// Marks an empty bucket as importing from `source`, unless it has that mark.
 pub(crate) async fn start(admin: &Admin, bucket: &str, source: &str) -> AdminResult<()> {
-    admin.store.require_level(ClusterLevel::VERSIONS, "an import").await?;
+    // A node of a lower level would ignore the mark, and drop foreign version IDs.
+    admin.store.require_level(ClusterLevel::POOLS, "an import").await?;
     if has_mark(bucket, source, &admin.store.settings(bucket).await?.texts)? {
         return Ok(());
     }

@@ -26,15 +26,17 @@ impl Replicas<'_> {
         replica: &Replica,
         body: BoxBody,
     ) -> Result<ObjectInfo, StoreError> {
+        let Objects { buckets, sets, keys, .. } = self.0;
         check_key(&put.key)?;
-        let live = self.0.buckets.allowed(&put.bucket).await?;
+        let live = buckets.allowed(&put.bucket).await?;
+        let live = buckets.wait_for_room(&put.bucket, live, (&put.key[..], put.length)).await?;
+        replica.wait_for_clock(sets).await?;
         let stamp = live.stamp;
-        replica.wait_for_clock(&self.0.sets).await?;
-        let operation = self.0.sets.draw_operation();
+        let operation = sets.draw_operation();
         let key = RegisterKey::object(stamp.id, put.key.clone());
         let sse = put.encryption.as_ref();
-        let object_key = ObjectKey::create(&self.0.keys, sse, (stamp.id, &put.key)).await?;
-        let bodies = &self.0.buckets.owner(&live, &put.key).bodies;
+        let object_key = ObjectKey::create(keys, sse, (stamp.id, &put.key)).await?;
+        let bodies = &buckets.owner(&live, &put.key).bodies;
         let target = BodyTarget { bodies, stamp, register: &key, operation, part: WHOLE_OBJECT };
         let (received, encryption) =
             encryption::receive(target, object_key.as_deref(), body, put.length).await?;
@@ -46,8 +48,23 @@ impl Replicas<'_> {
             encryption,
             ..put.attributes.clone().into()
         });
-        let draft = Draft::record(operation, meta.to_bytes()).with_data(data);
-        self.write(&put.bucket, &key, replica, &meta, &draft).await?;
+        let write = |live: LiveBucket| {
+            let key = key.clone();
+            let meta = &meta;
+            let data = data.clone();
+            async move {
+                if live.stamp.id != stamp.id {
+                    let message = "the bucket was deleted and recreated during the request";
+                    return Err(StoreError::Overloaded { message: message.to_owned() });
+                }
+                let set = buckets.set_of(&live, &key.name).await?;
+                let (data, _room) = set.bodies.take_over(bodies, live.stamp, &key, data).await?;
+                let draft = Draft::record(operation, meta.to_bytes()).with_data(data);
+                let draft = draft.of_client(buckets.writer_of(&put.bucket, &live));
+                replica.write(set, &live, key, meta, draft).await
+            }
+        };
+        buckets.with_live(&put.bucket, write).await?;
         Ok(ObjectInfo { version: replica.version, meta })
     }
 
@@ -57,32 +74,21 @@ impl Replicas<'_> {
         key: &Bytes,
         replica: &Replica,
     ) -> Result<(), StoreError> {
+        let Objects { buckets, sets, .. } = self.0;
         check_key(key)?;
-        let key = RegisterKey::object(self.0.buckets.scope(bucket).await?.id, key.clone());
-        replica.wait_for_clock(&self.0.sets).await?;
-        let meta = replica.record(ObjectMeta::default());
-        let draft = Draft::record(self.0.sets.draw_operation(), meta.to_bytes());
-        let draft = Draft { kind: EntryKind::DeleteMarker, ..draft };
-        self.write(bucket, &key, replica, &meta, &draft).await
-    }
-
-    async fn write(
-        &self,
-        bucket: &str,
-        key: &RegisterKey,
-        replica: &Replica,
-        meta: &ObjectMeta,
-        draft: &Draft,
-    ) -> Result<(), StoreError> {
-        let work = |live: LiveBucket| async move {
-            if live.stamp.id != key.bucket {
-                let message = "the bucket was deleted and recreated during the request".to_owned();
-                return Err(StoreError::Overloaded { message });
-            }
-            let draft = draft.clone().of_client(self.0.buckets.writer_of(bucket, &live));
-            let set = self.0.buckets.set_of(&live, &key.name).await?;
-            replica.write(set, &live, key.clone(), meta, draft).await
+        // A request without the permission does not get to wait.
+        buckets.allowed(bucket).await?;
+        replica.wait_for_clock(sets).await?;
+        let meta = &replica.record(ObjectMeta::default());
+        let operation = sets.draw_operation();
+        let write = |live: LiveBucket| async move {
+            let draft = Draft::record(operation, meta.to_bytes());
+            let draft = Draft { kind: EntryKind::DeleteMarker, ..draft };
+            let draft = draft.of_client(buckets.writer_of(bucket, &live));
+            let set = buckets.set_of(&live, key).await?;
+            let key = RegisterKey::object(live.stamp.id, key.clone());
+            replica.write(set, &live, key, meta, draft).await
         };
-        self.0.buckets.with_live(bucket, work).await.map(drop)
+        buckets.with_live(bucket, write).await.map(drop)
     }
 }

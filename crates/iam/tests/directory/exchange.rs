@@ -6,7 +6,7 @@ use holdfast_iam::{
     Dialect,
     directory::{
         Change, Directory, KeyUpdate, Parent,
-        exchange::{EntryOutcome, ExportFiles, Import, ImportedKind, export},
+        exchange::{EntryOutcome, ExportFiles, Import, ImportUpdate, ImportedKind, export},
     },
 };
 
@@ -182,6 +182,34 @@ fn the_same_archive_again() {
     let is_added = report.values().flatten().any(|outcome| *outcome == EntryOutcome::Added);
     assert!(!is_added, "{report:#?}");
     assert!(export(&directory) == before);
+}
+
+/// A repeated import changes and removes what it has brought, and nothing that was here before.
+#[test]
+fn a_repeated_import_follows_the_source_and_spares_older_entries() {
+    let mut directory = cluster();
+    let mut pass = |users: &str, prunes: bool| {
+        let import = Import { files: files([("iam-assets/users.json", users)]), roots: Vec::new() };
+        let update = ImportUpdate { since_micros: NOW + 1, prunes };
+        let report = directory.import_again(&import, update, NOW + 2).expect("there is room");
+        let outcomes = report.into_iter().filter_map(|entry| match entry.outcome {
+            EntryOutcome::Skipped(_) => None,
+            EntryOutcome::Failed(_) => Some(format!("{} Failed", entry.name)),
+            outcome => Some(format!("{} {outcome:?}", entry.name)),
+        });
+        let mut outcomes: Vec<String> = outcomes.collect();
+        outcomes.dedup();
+        outcomes
+    };
+    let user = |name: &str, secret: &str| {
+        format!(r#"{{"{name}":{{"secretKey":"{secret}","status":"enabled"}}}}"#)
+    };
+    assert_eq!(pass(&user("anna", "first secret"), false), ["anna Added"]);
+    assert!(pass(&user("anna", "first secret"), false).is_empty());
+    assert_eq!(pass(&user("anna", "second secret"), false), ["anna Updated"]);
+    assert_eq!(pass("{}", false), ["anna Failed"]);
+    assert_eq!(pass(&user("carol", "another carol"), true), ["carol Failed", "anna Removed"]);
+    assert!(export(&directory) == export(&cluster()));
 }
 
 /// Goal: an export holds everything. Method: out of one cluster, as text, and into an empty one, whose root has another

@@ -1,0 +1,52 @@
+//! What an operator must set up at the destination, because no import can read it at the source:
+//! KMS keys and notification targets.
+
+use holdfast_types::view::KmsView;
+
+use crate::client::Client;
+
+/// The ID of the root key of a single node that has no secret.
+const UNPROTECTED: &str = "unprotected";
+
+/// What the destination has. A list that the importing user may not read is `None`, and the write
+/// that needs an entry of it then finds out.
+pub(super) struct ImportPrerequisites {
+    kms: Option<KmsView>,
+    /// Each as `ID:KIND`.
+    targets: Option<Vec<String>>,
+    /// The key that replaces all KMS keys of the source.
+    pub(super) kms_key: Option<String>,
+}
+
+impl ImportPrerequisites {
+    pub(super) async fn read(destination: &Client, kms_key: Option<String>) -> Self {
+        let kms = destination.view("/_admin/v1/kms").await.ok();
+        Self { kms, targets: None, kms_key }
+    }
+
+    /// What to do before something that the source encrypts with `source_key` can be imported.
+    pub(super) fn missing_key(&self, source_key: &str) -> Option<String> {
+        let kms = self.kms.as_ref()?;
+        let name = self.kms_key.as_deref().unwrap_or(source_key);
+        let name = name.strip_prefix("arn:aws:kms:").unwrap_or(name);
+        let exists = name.is_empty()
+            || name == kms.default_key
+            || kms.keys.iter().any(|key| key.name == name);
+        (!exists).then(|| {
+            format!(
+                "needs the KMS key {name}; run `adminctl kms create {name}`, or choose another \
+                 key with --kms-key"
+            )
+        })
+    }
+
+    /// Whether whoever has the destination's drives can decrypt its objects.
+    pub(super) fn lacks_root_key(&self) -> bool {
+        let node = self.kms.as_ref().and_then(|kms| kms.nodes.first());
+        node.and_then(|node| node.root_keys.first()).is_some_and(|id| id == UNPROTECTED)
+    }
+
+    pub(super) fn lacks_target(&self, target: &str) -> bool {
+        self.targets.as_ref().is_some_and(|targets| !targets.iter().any(|it| it == target))
+    }
+}
