@@ -2,18 +2,27 @@
 //! KMS keys and notification targets.
 
 use holdfast_types::view::KmsView;
+use serde::Deserialize;
 
 use crate::client::Client;
 
 /// The ID of the root key of a single node that has no secret.
 const UNPROTECTED: &str = "unprotected";
 
+/// A notification target of the destination.
+#[derive(Deserialize)]
+struct ListedTarget {
+    /// `ID:KIND`.
+    name: String,
+    /// Where it is configured; empty if it was removed and still has waiting events.
+    source: String,
+}
+
 /// What the destination has. A list that the importing user may not read is `None`, and the write
 /// that needs an entry of it then finds out.
 pub(super) struct ImportPrerequisites {
     kms: Option<KmsView>,
-    /// Each as `ID:KIND`.
-    targets: Option<Vec<String>>,
+    targets: Option<Vec<ListedTarget>>,
     /// The key that replaces all KMS keys of the source.
     pub(super) kms_key: Option<String>,
 }
@@ -21,7 +30,8 @@ pub(super) struct ImportPrerequisites {
 impl ImportPrerequisites {
     pub(super) async fn read(destination: &Client, kms_key: Option<String>) -> Self {
         let kms = destination.view("/_admin/v1/kms").await.ok();
-        Self { kms, targets: None, kms_key }
+        let targets = destination.view("/_admin/v1/events").await.ok();
+        Self { kms, targets, kms_key }
     }
 
     /// What to do before something that the source encrypts with `source_key` can be imported.
@@ -47,6 +57,7 @@ impl ImportPrerequisites {
     }
 
     pub(super) fn lacks_target(&self, target: &str) -> bool {
-        self.targets.as_ref().is_some_and(|targets| !targets.iter().any(|it| it == target))
+        let is_it = |listed: &ListedTarget| listed.name == target && !listed.source.is_empty();
+        self.targets.as_ref().is_some_and(|targets| !targets.iter().any(is_it))
     }
 }

@@ -17,7 +17,7 @@ use holdfast_types::{Ballot, BucketStamp, EntryKind, RegisterKey, VersionId, Wri
 
 use crate::{
     api::Replica,
-    bucket::LiveBucket,
+    bucket::{Buckets, LiveBucket},
     bucket_lock::BucketLock,
     error::{StoreError, damaged},
     meta::{ListedMeta, ObjectMeta, ReplicaOrigin},
@@ -77,25 +77,39 @@ impl Replica {
         }
     }
 
-    /// Writes `draft`, whose metadata is `meta`, unless the version is there. Returns its register.
+    /// Fails if the bucket lacks the versioning or the object lock that `draft` needs.
+    pub(crate) async fn check_bucket(
+        &self,
+        buckets: &Buckets,
+        (name, live): (&str, &LiveBucket),
+        meta: &ObjectMeta,
+        draft: &Draft,
+    ) -> Result<(), StoreError> {
+        let needs_versions = !self.version.is_null() || draft.kind == EntryKind::DeleteMarker;
+        let refusal = if needs_versions && live.settings.versioning() == Versioning::Unversioned {
+            let message = "enable the bucket's versioning before you import versions".to_owned();
+            Some(StoreError::InvalidRequest { message })
+        } else if meta.lock.protects() {
+            BucketLock::required(&live.settings.texts).err()
+        } else {
+            None
+        };
+        let Some(refusal) = refusal else { return Ok(()) };
+        // A refused write reaches no drive that could report newer settings.
+        let current = Box::pin(buckets.newest(name)).await?.stamp;
+        Err(if current == live.stamp { refusal } else { StoreError::BucketChanged { current } })
+    }
+
+    /// Writes `draft` unless the version is there, and returns its register.
     /// Neither the bucket's quota nor its default retention applies.
     pub(crate) async fn write(
         &self,
         set: &Set,
         live: &LiveBucket,
         key: RegisterKey,
-        meta: &ObjectMeta,
         draft: Draft,
     ) -> Result<VersionId, StoreError> {
         let register = self.register();
-        let needs_versions = !register.is_null() || draft.kind == EntryKind::DeleteMarker;
-        if needs_versions && live.settings.versioning() == Versioning::Unversioned {
-            let message = "enable the bucket's versioning before you import versions".to_owned();
-            return Err(StoreError::InvalidRequest { message });
-        }
-        if meta.lock.protects() {
-            BucketLock::required(&live.settings.texts)?;
-        }
         let order = self.ballot();
         let replica_order = register.is_null().then(|| Box::new(order));
         let draft = Draft { replica_order, bypass_governance: true, ..draft };

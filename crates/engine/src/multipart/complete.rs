@@ -333,7 +333,9 @@ impl Uploads {
             .with_guard(frozen.guard)
             .of_client(client);
         if let Some(replica) = &complete.replica {
-            let register = replica.write(set, &live, at.object(), &made.meta, draft).await?;
+            let bucket = (complete.bucket.as_str(), &live);
+            replica.check_bucket(&self.buckets, bucket, &made.meta, &draft).await?;
+            let register = replica.write(set, &live, at.object(), draft).await?;
             return Ok(without_parts(register, made.meta));
         }
         if complete.conditions.is_empty() {

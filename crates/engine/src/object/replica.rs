@@ -61,7 +61,8 @@ impl Replicas<'_> {
                 let (data, _room) = set.bodies.take_over(bodies, live.stamp, &key, data).await?;
                 let draft = Draft::record(operation, meta.to_bytes()).with_data(data);
                 let draft = draft.of_client(buckets.writer_of(&put.bucket, &live));
-                replica.write(set, &live, key, meta, draft).await
+                replica.check_bucket(buckets, (&put.bucket, &live), meta, &draft).await?;
+                replica.write(set, &live, key, draft).await
             }
         };
         buckets.with_live(&put.bucket, write).await?;
@@ -87,7 +88,8 @@ impl Replicas<'_> {
             let draft = draft.of_client(buckets.writer_of(bucket, &live));
             let set = buckets.set_of(&live, key).await?;
             let key = RegisterKey::object(live.stamp.id, key.clone());
-            replica.write(set, &live, key, meta, draft).await
+            replica.check_bucket(buckets, (bucket, &live), meta, &draft).await?;
+            replica.write(set, &live, key, draft).await
         };
         buckets.with_live(bucket, write).await.map(drop)
     }
