@@ -184,6 +184,7 @@ def test_versions_arrive_with_ids_order_times_and_metadata(minio, cluster, bucke
     step("verify", "--content")
 
     assert step("finish")["finished"] == [bucket]
+    assert step("verify")["buckets"][bucket]["versions"] == len(before["Versions"])
     set_versioning(new, bucket)
     own = new.put_object(Bucket=bucket, Key="history", Body=b"own")["VersionId"]
     [_, imported, *_] = new.list_object_versions(Bucket=bucket, Prefix="history")["Versions"]
@@ -338,6 +339,7 @@ def test_plan_names_what_cannot_come_and_the_rest_arrives(minio, cluster, bucket
         assert (rule["ID"], rule["Expiration"]) == ("expires", {"Days": 9})
 
 
+@pytest.mark.long("CI has the quota and the default retention, which rest in the same way")
 def test_lifecycle_rules_rest_until_finish(minio, bucket):
     """A day lasts ten seconds. Two expiries in another bucket show that a whole scan has passed."""
     rule = {"ID": "all", "Status": "Enabled", "Filter": {}, "Expiration": {"Days": 1}}

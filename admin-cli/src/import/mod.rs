@@ -77,7 +77,8 @@ pub(crate) async fn run(
     let url = source_url(&args.source, client.endpoint())?;
     let destination = PooledClient::new(client, ServerRole::Destination, REGION);
     let report = ImportReport::new(mode, args.report.as_deref())?;
-    let job = ImportJob { args, url, destination, depth, report };
+    let is_verify = matches!(command, ImportCommand::Verify { .. });
+    let job = ImportJob { args, url, destination, depth, is_verify, report };
     if !matches!(command, ImportCommand::Finish { force: true, .. }) {
         job.pass().await?;
     }
@@ -110,6 +111,8 @@ struct ImportJob<'a> {
     url: String,
     destination: PooledClient,
     depth: CompareDepth,
+    /// Whether the command is `verify`, and not the verification of `finish`.
+    is_verify: bool,
     report: ImportReport,
 }
 
@@ -182,6 +185,8 @@ impl ImportJob<'_> {
                            --force` with --bucket, then delete it";
             self.report.problem(FindingSubject::bucket(&mark.bucket), message);
         }
+        // After the cut-over, `verify` must not succeed by comparing nothing.
+        let skips_finished = !self.is_verify || marks.iter().any(|mark| self.is_open(mark));
         let mut open = Vec::new();
         for bucket in named {
             let subject = FindingSubject::bucket(&bucket);
@@ -190,7 +195,7 @@ impl ImportJob<'_> {
                     let message = format!("its import is from {}, not from this URL", mark.source);
                     self.report.problem(subject, &message);
                 }
-                Some(mark) if mark.is_finished => {
+                Some(mark) if mark.is_finished && skips_finished => {
                     self.report.warn(subject, "skipped, because its import is finished");
                 }
                 Some(_) => open.push(bucket),
