@@ -46,9 +46,13 @@ pub(super) async fn add_pool(dir: &Path, shared: &Shared, shape: Shape) -> Resul
     let end = Instant::now() + FINISHED_WITHIN;
     operator.insist("pause", &[], end).await;
     operator.insist("add", &[("volumes", &volumes)], end).await;
-    let has_joined = |view: &Json| view["pools"][1]["share_goal"].as_f64() > Some(0.0);
-    let joined = operator.wait_for(has_joined, end).await;
+    let joined = operator.wait_for(has_second_pool, end).await;
     joined.map_err(|seen| anyhow!("the second pool does not join: {seen}"))
+}
+
+/// Whether the second pool has a weight.
+fn has_second_pool(view: &Json) -> bool {
+    view["pools"][1]["share_goal"].as_f64() > Some(0.0)
 }
 
 /// Aims every other episode at the second pool, whose nodes follow the first pool's.
@@ -78,10 +82,10 @@ pub(super) async fn run(shared: &Shared, seed: u64, end: Instant) -> Vec<&'stati
         }
         operator.insist("rebalance", &[("weights", weights)], rebalance_until).await;
     }
-    operator.insist("decommission", &[("pool", "0")], end).await;
+    operator.decommission(end).await;
     operator.cancel_soon().await;
     operator.wait_for_move(at(LAST_COMMAND_PERCENT)).await;
-    operator.insist("decommission", &[("pool", "0")], end).await;
+    operator.decommission(end).await;
     operator.done
 }
 
@@ -90,7 +94,7 @@ pub(super) async fn finish(shared: &Shared) {
     let mut operator = PoolOperator::new(shared, 0);
     let end = Instant::now() + FINISHED_WITHIN;
     operator.insist("resume", &[], end).await;
-    operator.insist("decommission", &[("pool", "0")], end).await;
+    operator.decommission(end).await;
     if let Err(seen) = operator.wait_for(|view| view["pools"][0]["state"] == "retired", end).await {
         let seconds = FINISHED_WITHIN.as_secs();
         shared.book.violation(format!("the first pool has not retired after {seconds} s: {seen}"));
@@ -142,6 +146,15 @@ impl PoolOperator {
             }
             tokio::time::sleep(RETRY).await;
         }
+    }
+
+    /// Decommissions the first pool. If the second one is still empty since its addition was
+    /// cancelled, it gets a weight first.
+    async fn decommission(&mut self, end: Instant) {
+        if self.wait_for(has_second_pool, Instant::now()).await.is_err() {
+            self.insist("rebalance", &[("weights", WEIGHTS[0])], end).await;
+        }
+        self.insist("decommission", &[("pool", "0")], end).await;
     }
 
     /// Cancels the move in progress after a random time.
