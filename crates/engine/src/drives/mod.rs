@@ -29,6 +29,7 @@ pub(crate) mod state;
 pub(crate) mod watch;
 
 use std::{
+    collections::HashSet,
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
@@ -279,8 +280,11 @@ impl SetDrives {
     }
 
     fn missing(&self, why: &[(usize, String)]) -> String {
+        // An update that is retried collects the same reasons again in every round.
+        let mut seen = HashSet::new();
+        let distinct = why.iter().filter(|reason| seen.insert(*reason));
         let mut missing: Vec<String> =
-            why.iter().map(|(slot, what)| format!("{}: {what}", self.place(*slot))).collect();
+            distinct.map(|(slot, what)| format!("{}: {what}", self.place(*slot))).collect();
         for slot in 0..usize::from(self.n()) {
             if self.health.is_down(slot) && !why.iter().any(|(named, _)| *named == slot) {
                 missing.push(format!("{}: down", self.place(slot)));
