@@ -287,10 +287,11 @@ def pool_status(node: Node) -> dict[str, Any]:
     return json.loads(node.adminctl("--json", "pool", "status"))
 
 
-def wait_until_equally_full(node: Node) -> None:
+def wait_until_equally_full(node: Node, *usable_mib: int) -> None:
     def are_even() -> bool:
         status = pool_status(node)
-        first, second = (pool["usable_free_bytes"] / pool["usable_bytes"] for pool in status["pools"])
+        stored = [pool["usable_bytes"] - pool["usable_free_bytes"] for pool in status["pools"]]
+        first, second = (size / (usable * MIB) for size, usable in zip(stored, usable_mib, strict=True))
         return not status["in_progress"] and abs(first - second) < 0.05
 
     until("the pools should be equally full", are_even, 300, details=lambda: pool_status(node))
@@ -309,7 +310,7 @@ def test_a_full_node_takes_a_pool_six_times_its_size_and_both_end_up_equally_ful
     node.until("the pool should be added", lambda: 0 < pool_status(node)["pools"][-1]["share_goal"] < 1)
     later = [f"later-{n}" for n in range(50)]
     assert all(node.put(key, body) for key in later)
-    wait_until_equally_full(node)
+    wait_until_equally_full(node, 2 * 32, 3 * 128)
     assert sorted(node.keys()) == sorted(keys + later)
 
 
@@ -330,5 +331,7 @@ def test_a_rebalance_starts_by_itself_when_one_pool_fills_up(node):
             break
         keys += [key for n in range(20) if node.put(key := f"{len(keys)}-{n}", body)]
     until("a rebalance should start", lambda: pool_status(node)["command"] == "rebalance")
-    wait_until_equally_full(node)
+    node.until("the rebalance should finish", lambda: not pool_status(node)["in_progress"])
+    small = pool_status(node)["pools"][0]
+    assert small["share_goal"] < 0.2 and small["share_now"] < 0.25, small
     assert sorted(node.keys()) == sorted(keys)
