@@ -15,6 +15,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use holdfast_trace::Counter;
 use holdfast_types::{DriveIo, seam::Clock};
 use parking_lot::{Mutex, RwLock};
 
@@ -253,6 +254,7 @@ impl Drop for Call {
             let last = state.ended.counts.len() - 1;
             state.ended.counts[bucket.min(last)] += 1;
             state.ended.micros += took;
+            Counter::DeviceCalls.count(took as usize);
         }
     }
 }

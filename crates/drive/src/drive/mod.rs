@@ -27,9 +27,13 @@ pub use self::{
     figures::{DriveFigures, IndexFigures, LogFigures},
     tick::{BackgroundJob, JobOutcome, run_jobs},
 };
-pub use crate::requests::{
-    parked::{LoadJob, LoadOutcome, ShardDone},
-    view::ReadJob,
+pub use crate::{
+    lsm::prefetched::Prefetched,
+    requests::{
+        parked::{LoadJob, LoadOutcome, ShardDone},
+        search::RunSearcher,
+        view::ReadJob,
+    },
 };
 
 use crate::{
@@ -81,13 +85,25 @@ impl Drive {
     /// [`ReadJob`].
     pub fn handle(&mut self, request: DriveRequest, done: Completion) {
         let deadline = self.parts.core.micros().saturating_add(limits::CALL_MICROS);
-        self.handle_by(request, deadline, done);
+        self.handle_by(request, None, deadline, done);
     }
 
-    /// As [`Self::handle`]; a request that still waits at `deadline` on the monotonic clock is not
-    /// carried out.
-    pub(crate) fn handle_by(&mut self, request: DriveRequest, deadline: u64, done: Completion) {
-        self.parked.request(&mut self.parts, request, done, deadline);
+    /// As [`Self::handle`], with the result of [`RunSearcher::search`], however old. A request that
+    /// still waits at `deadline` on the monotonic clock is not carried out.
+    pub fn handle_by(
+        &mut self,
+        request: DriveRequest,
+        searched: Option<Prefetched>,
+        deadline: u64,
+        done: Completion,
+    ) {
+        self.parked.request(&mut self.parts, request, searched.unwrap_or_default(), done, deadline);
+    }
+
+    /// Searches this drive's runs on any thread, for as long as the drive is open.
+    #[must_use]
+    pub fn run_searcher(&self) -> RunSearcher {
+        RunSearcher(self.parts.core.table.layers.published_base())
     }
 
     /// Opens a shard for reading blocks on an I/O thread. `done` is called once what it rests on is

@@ -14,5 +14,6 @@ pub mod key_range;
 pub(crate) mod layers;
 pub mod manifest;
 pub(crate) mod prefetched;
+pub(crate) mod published;
 pub mod rot;
 pub mod runs;

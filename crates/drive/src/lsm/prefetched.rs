@@ -1,6 +1,6 @@
-//! What was brought up from below the memtable by I/O threads, for decisions that must not wait:
-//! [`Missing`] names it, and [`Prefetched`] holds it for one request. Those that follow find
-//! its block in the cache of the runs: to keep it decoded costs more than that.
+//! [`Prefetched`]: what was read from below the memtable for one request, without the drive's lock:
+//! by its caller beforehand, or by an I/O thread when it was [`Missing`]. Later requests find the
+//! block in the cache of the runs, which costs less than keeping the values decoded.
 //!
 //! Whatever is loaded is the base's answer at one *generation* of the base. A generation ends when an
 //! memtable set aside becomes part of the base (only then does the base's answer for a key change
@@ -10,33 +10,47 @@ use std::{collections::HashMap, sync::Arc};
 
 use bytes::Bytes;
 
-use crate::lsm::base::{Base, BaseError, BasePage, DecodedPage, Depth, Missing, VersionSpan};
+use crate::{
+    lsm::base::{Base, BaseError, BasePage, DecodedPage, Depth, Missing, VersionSpan, decode},
+    value::Value,
+};
 
-/// The base's answers that one decision asked for.
+/// The base's answers for one decision.
 #[derive(Default, Debug)]
-pub(crate) struct Prefetched {
-    keys: HashMap<Bytes, Option<Bytes>>,
-    spans: HashMap<VersionSpan, BasePage>,
+pub struct Prefetched {
+    /// The generation of the base, read before the base was.
+    generation: u64,
+    keys: HashMap<Bytes, Option<Arc<Value>>>,
+    /// At most one for each attempt to decide.
+    spans: Vec<(VersionSpan, BasePage)>,
     pages: HashMap<(Bytes, Option<Bytes>, Depth), Arc<DecodedPage>>,
 }
 
 impl Prefetched {
-    /// Asks the base. Blocks.
+    pub(crate) fn new(generation: u64) -> Self {
+        Self { generation, ..Self::default() }
+    }
+
+    /// Asks the base, which had reached `generation` before. Blocks.
     ///
     /// # Errors
     /// When the base cannot say.
-    pub fn load(base: &dyn Base, missing: Missing) -> Result<Self, BaseError> {
-        let mut prefetched = Self::default();
+    pub(crate) fn load(
+        base: &dyn Base,
+        generation: u64,
+        missing: Missing,
+    ) -> Result<Self, BaseError> {
+        let mut prefetched = Self::new(generation);
         match missing {
             Missing::Keys(keys) => {
                 for key in keys {
                     let held = base.get(&key)?;
-                    prefetched.keys.insert(key, held);
+                    prefetched.add_key(key, held.as_deref())?;
                 }
             }
             Missing::Key(span) => {
                 let held = base.key(&span)?;
-                prefetched.spans.insert(span, held);
+                prefetched.add_span(span, held);
             }
             Missing::Page { start, end, limit, depth } => {
                 let page = match depth {
@@ -49,23 +63,56 @@ impl Prefetched {
         Ok(prefetched)
     }
 
-    /// Adds what was loaded since.
-    pub fn extend(&mut self, other: Self) {
-        self.keys.extend(other.keys);
-        self.spans.extend(other.spans);
-        self.pages.extend(other.pages);
+    /// Adds and returns the value of a key; `None` if it is not in memory or cannot be read.
+    pub(crate) fn try_load_key(
+        &mut self,
+        base: &dyn Base,
+        key: Bytes,
+    ) -> Option<Option<Arc<Value>>> {
+        let held = base.try_get(&key).ok()??;
+        self.add_key(key, held.as_deref()).ok()
+    }
+
+    /// Decodes, adds and returns what the base stores for a key.
+    pub(crate) fn add_key(
+        &mut self,
+        key: Bytes,
+        stored: Option<&[u8]>,
+    ) -> Result<Option<Arc<Value>>, BaseError> {
+        let value = stored.map(|bytes| decode(&key, bytes)).transpose()?;
+        self.keys.insert(key, value.clone());
+        Ok(value)
+    }
+
+    pub(crate) fn add_span(&mut self, span: VersionSpan, page: BasePage) {
+        self.spans.push((span, page));
+    }
+
+    /// Adds what was loaded since. Answers of different generations are never mixed.
+    pub(crate) fn extend(&mut self, later: Self) {
+        if later.generation != self.generation {
+            *self = later;
+            return;
+        }
+        self.keys.extend(later.keys);
+        self.spans.extend(later.spans);
+        self.pages.extend(later.pages);
+    }
+
+    pub(crate) const fn generation(&self) -> u64 {
+        self.generation
     }
 
     /// The value of a key, if it was asked for.
     #[must_use]
-    pub fn key(&self, key: &[u8]) -> Option<&Option<Bytes>> {
+    pub(crate) fn key(&self, key: &[u8]) -> Option<&Option<Arc<Value>>> {
         self.keys.get(key)
     }
 
     /// Registers of a key, if they were asked for.
     #[must_use]
-    pub fn span(&self, span: &VersionSpan) -> Option<&BasePage> {
-        self.spans.get(span)
+    pub(crate) fn span(&self, span: &VersionSpan) -> Option<&BasePage> {
+        self.spans.iter().find(|(loaded, _)| loaded == span).map(|(_, page)| page)
     }
 
     /// How many pages were asked for.
@@ -76,7 +123,7 @@ impl Prefetched {
 
     /// A page, if it was asked for.
     #[must_use]
-    pub fn page(
+    pub(crate) fn page(
         &self,
         start: &[u8],
         end: Option<&[u8]>,
@@ -97,10 +144,7 @@ mod tests {
     use holdfast_types::VersionId;
 
     use super::*;
-    use crate::{
-        lsm::layers::Layers,
-        value::{PlaceRecord, Value},
-    };
+    use crate::{lsm::layers::Layers, value::PlaceRecord};
 
     fn place() -> Arc<Value> {
         Arc::new(Value::Place(PlaceRecord::default()))

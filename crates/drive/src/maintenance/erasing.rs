@@ -132,6 +132,6 @@ fn deleted(table: &Table) -> impl Iterator<Item = BucketId> {
 fn looked_at(register: &Bytes, value: &Value) -> Vec<Bytes> {
     let Value::Register(record) = value else { return Vec::new() };
     let operations = record.state.entries.iter().flat_map(|held| held.entry.data_operations());
-    let places = operations.map(|operation| PlaceRecord::key(operation).into());
+    let places = operations.map(|operation| PlaceRecord::key(operation).to_vec().into());
     [register.clone()].into_iter().chain(places).collect()
 }

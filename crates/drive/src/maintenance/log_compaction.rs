@@ -230,7 +230,7 @@ impl LogCompaction {
         let hidden = |operation| core.table.layers.is_hidden(&PlaceRecord::key(operation));
         let shown: Vec<&WindowShard> =
             found.iter().filter(|found| !hidden(found.operation)).collect();
-        let keys = shown.iter().map(|found| PlaceRecord::key_bytes(found.operation));
+        let keys = shown.iter().map(|found| PlaceRecord::key(found.operation));
         core.table.layers.ready(keys)?;
         for WindowShard { operation, place, bytes } in shown {
             let (known, _) = core.table.place(*operation)?;

@@ -268,7 +268,7 @@ fn census_page(core: &mut Core) -> Result<Option<usize>, Rejection> {
     let (start, end) = census.places();
     let page = core.table.layers.scan(&start, Some(&end), PAGE)?;
     let wrong = census.miscounted(&page);
-    let key = |(operation, _): &(OperationId, u64)| PlaceRecord::key_bytes(*operation);
+    let key = |(operation, _): &(OperationId, u64)| PlaceRecord::key(*operation);
     core.table.layers.ready(wrong.iter().map(key))?;
     for (operation, count) in wrong {
         core.record(&Record::References { operation, count }, false)?;

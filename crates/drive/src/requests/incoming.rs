@@ -83,7 +83,7 @@ impl IncomingShard {
             return Ok(self);
         }
         let parts = entry.parts.iter().filter(|part| part.geometry.has_data());
-        let keys = parts.clone().map(|part| PlaceRecord::key_bytes(part.operation));
+        let keys = parts.clone().map(|part| PlaceRecord::key(part.operation));
         core.table.layers.ready(keys)?;
         for part in parts {
             if !core.table.place(part.operation)?.0.is_whole() {

@@ -46,7 +46,7 @@ impl Decide for ListIndex {
         let entries = records.flat_map(|record| &record.state.entries);
         let parts = entries.flat_map(|held| held.entry.parts.iter().take(PARTS_LOOKED_AT));
         let keys = parts.filter(|part| part.geometry.has_data());
-        let keys = keys.map(|part| PlaceRecord::key_bytes(part.operation));
+        let keys = keys.map(|part| PlaceRecord::key(part.operation));
         core.table.layers.ready(keys.take(PARTS_LOOKED_MAX + PARTS_LOOKED_AT))?;
         let mut lines = Vec::with_capacity(page.items.len());
         let mut looked = 0;

@@ -9,6 +9,7 @@ pub(crate) mod parked;
 pub(crate) mod pending;
 pub(crate) mod pin;
 pub(crate) mod scan;
+pub(crate) mod search;
 pub(crate) mod view;
 
 use holdfast_drive_api::DriveReply;

@@ -82,7 +82,6 @@ struct ParkedTask<D> {
     task: Task<D>,
     deadline: u64,
     prefetched: Prefetched,
-    generation: u64,
     rounds: u32,
 }
 
@@ -114,7 +113,6 @@ pub struct LoadJob {
 /// What became of a look-up.
 pub struct LoadOutcome {
     number: u64,
-    generation: u64,
     result: Result<Prefetched, BaseError>,
 }
 
@@ -128,8 +126,8 @@ impl LoadJob {
     /// Looks up. Blocks.
     #[must_use]
     pub fn run(self) -> LoadOutcome {
-        let result = Prefetched::load(&*self.base, self.missing);
-        LoadOutcome { number: self.number, generation: self.generation, result }
+        let result = Prefetched::load(&*self.base, self.generation, self.missing);
+        LoadOutcome { number: self.number, result }
     }
 }
 
@@ -168,13 +166,13 @@ impl<D> Task<D> {
 }
 
 impl<D: Decider> ParkedTask<D> {
-    fn new(task: Task<D>, deadline: u64) -> Self {
-        Self { task, deadline, prefetched: Prefetched::default(), generation: 0, rounds: 0 }
+    const fn new(task: Task<D>, deadline: u64, prefetched: Prefetched) -> Self {
+        Self { task, deadline, prefetched, rounds: 0 }
     }
 
     /// Decides it; gives it back when it lacks something.
     fn decide(self, decider: &mut D) -> Option<(Self, Rejection)> {
-        let Self { task, deadline, prefetched, generation, rounds } = self;
+        let Self { task, deadline, prefetched, rounds } = self;
         let (task, stop) = match task {
             Task::Request(request, done) => {
                 let (done, stop) = decider.request(&request, done)?;
@@ -189,7 +187,7 @@ impl<D: Decider> ParkedTask<D> {
                 (Task::Work(work), stop)
             }
         };
-        Some((Self { task, deadline, prefetched, generation, rounds }, stop))
+        Some((Self { task, deadline, prefetched, rounds }, stop))
     }
 }
 
@@ -218,31 +216,37 @@ impl<D: Decider> Parked<D> {
         std::mem::take(&mut self.jobs)
     }
 
-    /// As [`Self::begin`]. Nearly always nobody waits and everything is in memory: then the request never becomes a task.
+    /// As [`Self::begin`], with what the caller has found in the runs. Nearly always nobody waits
+    /// and everything is in memory: then the request never becomes a task.
     pub fn request(
         &mut self,
         decider: &mut D,
         request: DriveRequest,
+        prefetched: Prefetched,
         done: Completion,
         deadline: u64,
     ) {
         if !self.waiting.is_empty() {
-            return self.begin(decider, Task::Request(Box::new(request), done), deadline);
+            let task = Task::Request(Box::new(request), done);
+            return self.begin_in_order(decider, ParkedTask::new(task, deadline, prefetched));
         }
-        decider.core().table.layers.forget_lookups();
+        let before = decider.core().table.layers.lend(prefetched);
         let undecided = decider.request(&request, done);
-        decider.core().table.layers.forget_lookups();
+        let prefetched = decider.core().table.layers.lend(before);
         let Some((done, stop)) = undecided else { return };
-        let mut waiting = ParkedTask::new(Task::Request(Box::new(request), done), deadline);
-        waiting.generation = decider.core().table.layers.base().1;
+        let waiting = ParkedTask::new(Task::Request(Box::new(request), done), deadline, prefetched);
         self.wait(decider, None, waiting, stop);
     }
 
     /// Decides a task, now or when what it looks at is in memory. One that still waits at `deadline` on the monotonic clock is
     /// not carried out.
     pub fn begin(&mut self, decider: &mut D, task: Task<D>, deadline: u64) {
-        let line = if self.waiting.is_empty() { None } else { task.line() };
-        let waiting = ParkedTask::new(task, deadline);
+        self.begin_in_order(decider, ParkedTask::new(task, deadline, Prefetched::default()));
+    }
+
+    /// Attempts a task, or parks it behind those that wait for its key.
+    fn begin_in_order(&mut self, decider: &mut D, waiting: ParkedTask<D>) {
+        let line = if self.waiting.is_empty() { None } else { waiting.task.line() };
         if let Some(line) = line.filter(|line| self.lines.contains_key(line)) {
             if let Some(number) = self.park(decider, waiting) {
                 self.lines.entry(line).or_default().push_back(number);
@@ -268,13 +272,7 @@ impl<D: Decider> Parked<D> {
         number: Option<u64>,
         mut waiting: ParkedTask<D>,
     ) -> bool {
-        let layers = &mut decider.core().table.layers;
-        let (_, generation) = layers.base();
-        if waiting.generation != generation {
-            waiting.prefetched = Prefetched::default();
-            waiting.generation = generation;
-        }
-        let before = layers.lend(std::mem::take(&mut waiting.prefetched));
+        let before = decider.core().table.layers.lend(std::mem::take(&mut waiting.prefetched));
         let undecided = waiting.decide(decider);
         let prefetched = decider.core().table.layers.lend(before);
         let Some((mut waiting, stop)) = undecided else { return true };
@@ -346,20 +344,16 @@ impl<D: Decider> Parked<D> {
 
     /// Takes note of a look-up; whoever waited for it is decided anew, and those behind it.
     pub fn on_loaded(&mut self, decider: &mut D, outcome: LoadOutcome) {
-        let LoadOutcome { number, generation, result } = outcome;
+        let LoadOutcome { number, result } = outcome;
         let Some(mut waiting) = self.waiting.remove(&number) else { return };
-        let layers = &decider.core().table.layers;
         match result {
             Ok(prefetched) => {
-                // Else what was brought up is of an earlier generation.
-                if generation == layers.base().1 {
-                    waiting.prefetched.extend(prefetched);
-                }
+                waiting.prefetched.extend(prefetched);
                 self.resume(decider, number, waiting);
             }
             Err(error) => {
                 if let BaseError::Rotten(met) = &error {
-                    layers.meet(met.clone());
+                    decider.core().table.layers.meet(met.clone());
                 }
                 self.forget(number, &waiting);
                 waiting.task.fail(decider.core(), Rejection::from(error));

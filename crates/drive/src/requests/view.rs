@@ -184,7 +184,7 @@ impl InlineShards {
             let (record, batch) = match core.table.place(operation) {
                 Ok(found) => found,
                 Err(BaseError::Waits(_)) => {
-                    missing.push(PlaceRecord::key(operation).into());
+                    missing.push(PlaceRecord::key(operation).to_vec().into());
                     continue;
                 }
                 Err(_) => continue,

@@ -407,12 +407,7 @@ impl PlaceRecord {
 
     /// The key under which an operation's place is kept.
     #[must_use]
-    pub fn key(operation: OperationId) -> Vec<u8> {
-        Self::key_bytes(operation).to_vec()
-    }
-
-    /// As [`Self::key`], without an allocation.
-    pub(crate) fn key_bytes(operation: OperationId) -> [u8; 17] {
+    pub fn key(operation: OperationId) -> [u8; 17] {
         let mut key = [PLACE_SPACE; 17];
         key[1..].copy_from_slice(&operation.to_bytes());
         key

@@ -15,6 +15,7 @@ mod one_shape;
 mod recycling;
 mod reserve;
 mod rig;
+mod search;
 mod size;
 mod space;
 mod tombstones;

@@ -94,7 +94,7 @@ fn runs(args: &Args, disk: Arc<dyn Disk>, lsn: Lsn) -> Result<Vec<RunMeta>> {
         order.sort_unstable_by(|a, b| a.0.cmp(&b.0).then_with(|| whole(a.1).cmp(&whole(b.1))));
         for (_, n) in order {
             let place = PlaceRecord { references: 1, ..PlaceRecord::default() };
-            add(PlaceRecord::key(entries::body(n)), Value::Place(place))?;
+            add(PlaceRecord::key(entries::body(n)).to_vec(), Value::Place(place))?;
         }
         metas.insert(0, writer.finish()?.context("a run of no entries")?);
     }

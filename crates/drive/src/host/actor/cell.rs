@@ -1,6 +1,6 @@
 //! [`DriveHandle`]: one drive with its threads. Its actor, its own threads and callers that find it
-//! idle take turns on it, and decide only in memory during their turn. Each sends the replies that
-//! it decided after its turn.
+//! idle take turns on it, and decide only in memory during their turn. Callers search the runs
+//! before the turn, and each thread sends the replies that it decided after its turn.
 
 use std::{
     io,
@@ -22,7 +22,7 @@ use crate::{
         io_pool::{IoPool, Priority},
         suspect::{Call, Meter},
     },
-    drive::{BackgroundJob, Drive, DriveFigures, ReadJob, ShardDone},
+    drive::{BackgroundJob, Drive, DriveFigures, Prefetched, ReadJob, RunSearcher, ShardDone},
     log::writer::{BatchJob, BatchOutcome},
 };
 
@@ -102,6 +102,10 @@ pub type Released = Box<dyn FnOnce(Option<DriveParts>) + Send>;
 /// thread costs next to nothing, and bulk deletes by twenties cost a fifth more in place.
 const IN_PLACE_MAX: usize = 4;
 
+/// Most requests to a drive for which a caller searches the runs. This limits how long a large
+/// batch holds up the caller's other work, and how many blocks a queued batch keeps in memory.
+const SEARCHED_MAX: usize = 64;
+
 /// A drive at work, to be shared.
 #[derive(Clone)]
 pub struct DriveHandle {
@@ -110,14 +114,34 @@ pub struct DriveHandle {
     queued: Arc<AtomicUsize>,
 }
 
-/// A drive behind its lock, and what is needed to send its replies without that lock.
+/// A drive behind its lock, and what is needed to search its runs and send its replies without it.
 struct SharedDrive {
     cell: Mutex<DriveCell>,
+    searcher: Option<RunSearcher>,
     io: IoPool,
     meter: Arc<Meter>,
 }
 
 impl SharedDrive {
+    /// Searches the runs for the first requests. The result may be shorter than the batch.
+    fn search(&self, requests: &Requests) -> Searched {
+        let Some(searcher) = &self.searcher else { return Searched::new() };
+        let search = || {
+            let first = &requests[..requests.len().min(SEARCHED_MAX)];
+            let mut searched = Searched::new();
+            for (index, (request, _)) in first.iter().enumerate() {
+                if let Some(found) = searcher.search(request) {
+                    searched.reserve_exact(first.len() - searched.len());
+                    searched.resize_with(index, || None);
+                    searched.push(Some(found));
+                }
+            }
+            searched
+        };
+        // The decision then runs into the same panic, and has the drive reopened.
+        catch_unwind(AssertUnwindSafe(search)).unwrap_or_default()
+    }
+
     /// Releases the lock, and then sends the replies that were decided under it.
     fn end_turn(&self, mut cell: MutexGuard<'_, DriveCell>) {
         let replies = cell.with_drive("its replies", Drive::take_replies).flatten();
@@ -149,10 +173,14 @@ impl SharedDrive {
     }
 }
 
+/// What was found in the runs for each request of a batch.
+type Searched = Vec<Option<Prefetched>>;
+
 /// Requests for a drive's actor. While there are any, no caller decides in place, so that requests
 /// keep their order.
 pub struct QueuedRequests {
     requests: Requests,
+    searched: Searched,
     turn: QueueTurn,
 }
 
@@ -169,8 +197,10 @@ impl DriveHandle {
     pub fn new(parts: DriveParts) -> Self {
         let io = parts.io.clone();
         let meter = parts.meter.clone();
+        let searcher = parts.drive.as_ref().map(Drive::run_searcher);
         let shared = Arc::new_cyclic(|me| SharedDrive {
             cell: Mutex::new(DriveCell::new(parts, me.clone())),
+            searcher,
             io,
             meter,
         });
@@ -183,24 +213,27 @@ impl DriveHandle {
     /// Returns them for the actor when another thread works on the drive or waits for it, or when
     /// they may take long.
     pub fn try_handle(&self, requests: Requests, deadline: u64) -> Result<(), QueuedRequests> {
+        let searched = self.shared.search(&requests);
         let is_short = |(request, _): &(DriveRequest, _)| request.key().is_some();
         let may = requests.len() <= IN_PLACE_MAX
             && requests.iter().all(is_short)
             && self.queued.load(Ordering::Acquire) == 0;
         let Some(mut cell) = may.then(|| self.shared.cell.try_lock()).flatten() else {
             self.queued.fetch_add(1, Ordering::Relaxed);
-            return Err(QueuedRequests { requests, turn: QueueTurn(self.queued.clone()) });
+            let turn = QueueTurn(self.queued.clone());
+            return Err(QueuedRequests { requests, searched, turn });
         };
-        cell.handle(requests, deadline);
+        cell.handle(requests, searched, deadline);
         self.shared.end_turn(cell);
         Ok(())
     }
 
     /// Decides requests when it is their turn: for the actor, which may wait.
-    pub fn handle(&self, QueuedRequests { requests, turn }: QueuedRequests, deadline: u64) {
+    pub fn handle(&self, queued: QueuedRequests, deadline: u64) {
+        let QueuedRequests { requests, searched, turn } = queued;
         self.shared.take_turn(|cell| {
             drop(turn);
-            cell.handle(requests, deadline);
+            cell.handle(requests, searched, deadline);
         });
     }
 
@@ -311,16 +344,20 @@ impl DriveCell {
     }
 
     /// Decides requests in order, and sends off what they made ready, together.
-    fn handle(&mut self, requests: Requests, deadline: u64) {
+    fn handle(&mut self, requests: Requests, searched: Searched, deadline: u64) {
         let _timed = Counter::DriveLock.time();
         Counter::DriveRequests.count(requests.len());
+        let mut searched = searched.into_iter();
         for (request, done) in requests {
+            let found = searched.next().flatten();
             let (span, done) = traced(&request, done);
             let _within = span.enter();
             if self.is_gone() {
                 done(Err(gone(self.id)));
             } else {
-                self.with_drive("a request", |drive| drive.handle_by(request, deadline, done));
+                self.with_drive("a request", |drive| {
+                    drive.handle_by(request, found, deadline, done);
+                });
             }
         }
         self.pump();

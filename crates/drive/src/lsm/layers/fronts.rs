@@ -4,7 +4,7 @@
 //! at which it did, the merged front ends there too, before a live version. That is valid, because
 //! a reply says where it ends.
 
-use std::{ops::ControlFlow, sync::Arc};
+use std::{borrow::Cow, ops::ControlFlow, sync::Arc};
 
 use bytes::Bytes;
 use holdfast_register::RegisterState;
@@ -89,7 +89,9 @@ impl Layers {
                 let merged = match newest {
                     Newest::Memtable(merged) => merged,
                     Newest::Base((register, bytes)) => {
-                        MergedRegister::of_base(register, decode(register, bytes)?)
+                        let decoded = self.prefetched.key(register).cloned().flatten();
+                        let value = decoded.map_or_else(|| decode(register, bytes), Ok)?;
+                        MergedRegister::of_base(register, value)
                     }
                 };
                 let version = version_of(merged.register);
@@ -111,15 +113,15 @@ impl Layers {
         Ok(read)
     }
 
-    fn base_key(&self, span: &VersionSpan) -> Result<BasePage, BaseError> {
+    fn base_key(&self, span: &VersionSpan) -> Result<Cow<'_, BasePage>, BaseError> {
         if self.replaying {
-            return self.met_in(self.base.key(span));
+            return self.met_in(self.base.key(span)).map(Cow::Owned);
         }
         if let Some(held) = self.prefetched.span(span) {
-            return Ok(held.clone());
+            return Ok(Cow::Borrowed(held));
         }
         let waits = || BaseError::Waits(Missing::Key(span.clone()));
-        self.met_in(self.base.try_key(span))?.ok_or_else(waits)
+        self.met_in(self.base.try_key(span))?.map(Cow::Owned).ok_or_else(waits)
     }
 
     /// What the memtables hold in a range: the newer one's entry for each key.

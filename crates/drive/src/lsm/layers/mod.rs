@@ -24,6 +24,7 @@ use crate::{
     lsm::{
         base::{DecodedPage, decode},
         prefetched::Prefetched,
+        published::{BasePublisher, PublishedBase},
         rot::RotRanges,
         runs::RottenRange,
     },
@@ -95,6 +96,7 @@ pub(crate) struct Layers {
     /// What the decision being made has looked up.
     looked_up: Mutex<LookupCache>,
     generation: u64,
+    publisher: BasePublisher,
     /// The value of all pending items.
     pending: Arc<Value>,
     /// Where scans find nothing but settled tombstones.
@@ -116,6 +118,7 @@ impl Layers {
             prefetched: Prefetched::default(),
             looked_up: Mutex::default(),
             generation: 0,
+            publisher: BasePublisher::default(),
             pending: Arc::new(Value::Pending),
             deleted: DeletedRanges::default(),
         }
@@ -127,10 +130,18 @@ impl Layers {
         (self.base.clone(), self.generation)
     }
 
-    /// A decision begins or ends: lets it see what was brought up for it; returns what was there.
+    /// The base and its generation, for callers that search it before they lock the drive.
+    pub(crate) fn published_base(&self) -> PublishedBase {
+        self.publisher.subscribe()
+    }
+
+    /// A decision begins or ends: lets it see what was loaded for it, unless that is of an earlier
+    /// generation (INV-SEARCH-1). Returns what was there.
     pub(crate) fn lend(&mut self, prefetched: Prefetched) -> Prefetched {
         self.forget_lookups();
-        std::mem::replace(&mut self.prefetched, prefetched)
+        let is_current = prefetched.generation() == self.generation;
+        let current = if is_current { prefetched } else { Prefetched::default() };
+        std::mem::replace(&mut self.prefetched, current)
     }
 
     /// No decision is being made: what was looked up is needed no more.
@@ -213,6 +224,7 @@ impl Layers {
 
     fn base_changed(&mut self) {
         self.generation += 1;
+        self.publisher.publish(&self.base, self.generation);
         self.forget_lookups();
     }
 
@@ -231,11 +243,11 @@ impl Layers {
             return held.map(|bytes| decode(key, &bytes)).transpose();
         }
         let waits = || BaseError::Waits(Missing::Keys(vec![Bytes::copy_from_slice(key)]));
-        let value = |held: Option<Bytes>| held.map(|bytes| decode(key, &bytes)).transpose();
         if let Some(held) = self.prefetched.key(key) {
-            return value(held.clone());
+            return Ok(held.clone());
         }
-        value(self.met_in(self.base.try_get(key))?.ok_or_else(waits)?)
+        let held = self.met_in(self.base.try_get(key))?.ok_or_else(waits)?;
+        held.map(|bytes| decode(key, &bytes)).transpose()
     }
 
     /// The base's page of a range. Never read on the caller's thread: a page is many blocks.

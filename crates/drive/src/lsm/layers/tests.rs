@@ -47,7 +47,7 @@ impl Base for Below {
 const PENDING: u8 = 25;
 
 fn key(number: u8) -> Bytes {
-    let mut key = PlaceRecord::key(OperationId(number.into()));
+    let mut key = PlaceRecord::key(OperationId(number.into())).to_vec();
     match number {
         0..PENDING => {}
         PENDING..33 => key[0] = REPAIR_SPACE,

@@ -130,7 +130,7 @@ impl Table {
         }
         let was_absent = record.references == 0;
         record.references += names;
-        let key = PlaceRecord::key(operation).into();
+        let key = PlaceRecord::key(operation).to_vec().into();
         let was = std::mem::replace(&mut record.place, place);
         let old = PlaceRecord { shard: record.shard, place: was, ..PlaceRecord::default() };
         self.usage.goes(&mut self.facts, operation, &old.place, self.batch);
@@ -150,7 +150,7 @@ impl Table {
         }
         self.usage.scrub.found(!record.rotten);
         record.rotten = true;
-        let key = PlaceRecord::key(operation).into();
+        let key = PlaceRecord::key(operation).to_vec().into();
         self.layers.put(key, Some(Value::Place(record)), basis.max(self.batch), false);
         Ok(true)
     }
@@ -237,7 +237,7 @@ impl Table {
             record.shard = shard;
         }
         record.references = record.references.saturating_add_signed(by);
-        let key: Bytes = PlaceRecord::key(operation).into();
+        let key: Bytes = PlaceRecord::key(operation).to_vec().into();
         if record.references > 0 {
             self.layers.put(key, Some(Value::Place(record)), basis, was_absent);
             return Ok(None);
@@ -273,7 +273,7 @@ impl Table {
         let was = PlaceRecord { shard: record.shard, place: old.clone(), ..PlaceRecord::default() };
         record.place = new;
         record.rotten = false;
-        let key = PlaceRecord::key(operation).into();
+        let key = PlaceRecord::key(operation).to_vec().into();
         self.layers.put(key, Some(Value::Place(record)), basis, false);
         Ok((!old.is_none()).then_some(Dropped { operation, record: was }).into_iter().collect())
     }
@@ -368,7 +368,7 @@ impl Table {
     /// A place that another owner has taken since is nobody's: it goes, and its blocks stay taken.
     pub(crate) fn disown(&mut self, operation: OperationId, record: &PlaceRecord) {
         self.usage.disown(&mut self.facts, operation, &record.place);
-        self.layers.put(PlaceRecord::key(operation).into(), None, 0, false);
+        self.layers.put(PlaceRecord::key(operation).to_vec().into(), None, 0, false);
     }
 
     /// Compares a part of what is known with the tally, which is at its end. `false` when all was compared.

@@ -45,7 +45,7 @@ impl CensusWalk {
 
     fn of(first: u128, step: u128) -> Self {
         let last = first.saturating_add(step);
-        let compared = PlaceRecord::key(OperationId(first)).into();
+        let compared = PlaceRecord::key(OperationId(first)).to_vec().into();
         Self { first, last, step, at: Bytes::from_static(&[1]), compared, names: HashMap::new() }
     }
 

@@ -213,7 +213,7 @@ impl Table {
     /// # Errors
     /// When the base cannot say.
     pub fn place(&self, operation: OperationId) -> Result<(PlaceRecord, u64), BaseError> {
-        let Found { value, basis } = self.layers.get(&PlaceRecord::key_bytes(operation))?;
+        let Found { value, basis } = self.layers.get(&PlaceRecord::key(operation))?;
         let record = match value.as_deref() {
             Some(Value::Place(record)) => record.clone(),
             _ => PlaceRecord::default(),
@@ -279,7 +279,7 @@ impl Table {
             | Record::Tally(_)
             | Record::Scrub(_) => Vec::new(),
         };
-        self.layers.ready(operations.into_iter().map(PlaceRecord::key_bytes))
+        self.layers.ready(operations.into_iter().map(PlaceRecord::key))
     }
 }
 

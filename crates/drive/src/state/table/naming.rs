@@ -51,7 +51,8 @@ impl Table {
         records: impl Iterator<Item = &'a RegisterRecord>,
     ) -> Result<(), BaseError> {
         let named = records.flat_map(|record| self.counted_names(record));
-        self.layers.ready_counted(named.map(|(operation, _)| PlaceRecord::key(operation).into()))
+        self.layers
+            .ready_counted(named.map(|(operation, _)| PlaceRecord::key(operation).to_vec().into()))
     }
 
     /// Counts what a register names in ranges that are counted anew. Where the bytes lie is not known any more:
@@ -61,7 +62,7 @@ impl Table {
         let (record, _) = self.register(register)?;
         let named = self.counted_names(&record);
         for (operation, shard) in &named {
-            let key: Bytes = PlaceRecord::key(*operation).into();
+            let key: Bytes = PlaceRecord::key(*operation).to_vec().into();
             let Found { value, .. } = self.layers.get_counted(&key)?;
             let mut place = match value.as_deref() {
                 Some(Value::Place(place)) => place.clone(),

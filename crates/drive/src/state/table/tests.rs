@@ -83,7 +83,7 @@ fn a_delete_looks_up_each_key_once() {
     let place = PlaceRecord { references: 1, place, ..PlaceRecord::default() };
     let base = Arc::new(Counting {
         register: (register.clone(), record.encode().into()),
-        place: (PlaceRecord::key(OperationId(1)).into(), place.encode().into()),
+        place: (PlaceRecord::key(OperationId(1)).to_vec().into(), place.encode().into()),
         asked: AtomicUsize::new(0),
     });
     let mut table = Table::new(base.clone());

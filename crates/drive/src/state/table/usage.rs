@@ -91,7 +91,7 @@ impl PlaceUsage {
         if let Some(tally) = &mut self.tally {
             tally.place(&PlaceRecord::key(operation), place, comes);
         }
-        self.scrub.moved(|| PlaceRecord::key(operation), place.len(), comes);
+        self.scrub.moved(&PlaceRecord::key(operation), place.len(), comes);
     }
 
     /// A place that another owner has taken since is nobody's: its blocks stay taken.
@@ -103,7 +103,7 @@ impl PlaceUsage {
     ) {
         facts.used_bytes -= place.len();
         facts.shards -= u64::from(!place.is_none());
-        self.scrub.moved(|| PlaceRecord::key(operation), place.len(), false);
+        self.scrub.moved(&PlaceRecord::key(operation), place.len(), false);
     }
 
     /// The tally is compared: what is taken is what it came to. Returns the blocks that nothing names.

@@ -100,11 +100,11 @@ impl Book {
     }
 
     /// A place came or went.
-    pub fn moved(&mut self, key: impl FnOnce() -> Vec<u8>, bytes: u64, comes: bool) {
+    pub fn moved(&mut self, key: &[u8], bytes: u64, comes: bool) {
         if self.phase != ScrubPhase::Shards || bytes == 0 {
             return;
         }
-        if comes { self.ledger.came(&key(), bytes) } else { self.ledger.went(&key(), bytes) }
+        if comes { self.ledger.came(key, bytes) } else { self.ledger.went(key, bytes) }
     }
 
     /// A shard was recorded as rotten, whoever found it; `is_new`: it was not yet.

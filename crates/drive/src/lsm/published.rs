@@ -1,0 +1,43 @@
+//! [`PublishedBase`]: the base and its generation, for threads that do not hold the drive's lock.
+
+use std::sync::Arc;
+
+use parking_lot::RwLock;
+
+use crate::lsm::base::Base;
+
+/// The base of a drive; none while it is empty, and after the drive is closed.
+#[derive(Clone, Default)]
+pub(crate) struct PublishedBase(Arc<RwLock<Option<(Arc<dyn Base>, u64)>>>);
+
+impl PublishedBase {
+    /// Calls `search` with the base and its generation, if that is possible without waiting.
+    pub(crate) fn with<T>(&self, search: impl FnOnce(&dyn Base, u64) -> T) -> Option<T> {
+        let published = self.0.try_read()?;
+        let (base, generation) = published.as_ref()?;
+        Some(search(&**base, *generation))
+    }
+}
+
+/// The drive's end of a [`PublishedBase`]. Dropping it withdraws the base, so that readers never
+/// keep the files of a closed drive open.
+#[derive(Default)]
+pub(crate) struct BasePublisher(PublishedBase);
+
+impl BasePublisher {
+    /// Starts a generation. `base` must already answer as it does in that generation.
+    pub(crate) fn publish(&self, base: &Arc<dyn Base>, generation: u64) {
+        let published = (!base.is_empty()).then(|| (base.clone(), generation));
+        *self.0.0.write() = published;
+    }
+
+    pub(crate) fn subscribe(&self) -> PublishedBase {
+        self.0.clone()
+    }
+}
+
+impl Drop for BasePublisher {
+    fn drop(&mut self) {
+        *self.0.0.write() = None;
+    }
+}

@@ -1,0 +1,109 @@
+//! [`RunSearcher`]: searches the runs for a request before the drive is locked, on the caller's
+//! thread. Any number of callers can do that at once.
+//!
+//! The result only saves the decision some lookups. The decision still reads the memtable above it,
+//! ignores it if it is of an earlier generation (INV-SEARCH-1), and looks up whatever it lacks. A
+//! search therefore just stops at an error or at a block that is not in memory.
+
+use bytes::Bytes;
+use holdfast_drive_api::DriveRequest;
+use holdfast_register::KeyExtent;
+use holdfast_types::{Entry, RegisterKey, VersionId};
+
+use crate::{
+    lsm::{
+        base::{Base, VersionSpan},
+        front::{register_of, version_of},
+        prefetched::Prefetched,
+        published::PublishedBase,
+    },
+    value::{PlaceRecord, Value},
+};
+
+/// Searches the runs of one drive without its lock.
+pub struct RunSearcher(pub(crate) PublishedBase);
+
+/// What the decision of a request looks up.
+struct WantedRecords<'a> {
+    key: &'a RegisterKey,
+    extent: KeyExtent,
+    /// Whether it needs the places of the entries that it finds.
+    inline: bool,
+    /// The entry that it stores.
+    incoming: Option<&'a Entry>,
+}
+
+impl RunSearcher {
+    /// What the runs hold for `request`, as far as it is in memory; `None` if there is no search.
+    #[must_use]
+    pub fn search(&self, request: &DriveRequest) -> Option<Prefetched> {
+        let wanted = WantedRecords::of(request)?;
+        self.0.with(|base, generation| {
+            let mut prefetched = Prefetched::new(generation);
+            wanted.search(base, &mut prefetched);
+            prefetched
+        })
+    }
+}
+
+impl<'a> WantedRecords<'a> {
+    /// `None` for Settle and Purge too, because their register is usually in the memtable.
+    fn of(request: &'a DriveRequest) -> Option<Self> {
+        let reading = |key, extent, inline| Self { key, extent, inline, incoming: None };
+        let storing = |key, version, entry| Self {
+            key,
+            extent: KeyExtent::Only(version),
+            inline: false,
+            incoming: Some(entry),
+        };
+        Some(match request {
+            DriveRequest::Read(it) => reading(&it.key, it.extent, it.inline),
+            DriveRequest::Prepare(it) => reading(&it.key, it.extent, it.inline),
+            DriveRequest::Accept(it) => storing(&it.key, it.version, &it.entry),
+            DriveRequest::Install(it) => storing(&it.key, it.version, &it.entry),
+            _ => return None,
+        })
+    }
+
+    /// Returns `None` if it stopped early.
+    fn search(&self, base: &dyn Base, prefetched: &mut Prefetched) -> Option<()> {
+        let key = Bytes::from(self.key.encode());
+        let span = VersionSpan { key: key.clone(), from: VersionId::NULL, versions: 1 };
+        let page = base.try_key(&span).ok()??;
+        let last = page.items.last().filter(|_| page.more).map(|(last, _)| version_of(last));
+        for (register, stored) in &page.items {
+            let value = prefetched.add_key(register.clone(), Some(stored)).ok()?;
+            self.search_places(version_of(register), value.as_deref(), base, prefetched)?;
+        }
+        prefetched.add_span(span, page);
+        if let KeyExtent::Only(version) = self.extent
+            && last.is_some_and(|last| last < version)
+        {
+            let value = prefetched.try_load_key(base, register_of(&key, version).into())?;
+            self.search_places(version, value.as_deref(), base, prefetched)?;
+        }
+        self.incoming.map_or(Some(()), |entry| search_place(entry, base, prefetched))
+    }
+
+    /// Searches the places of a register's entries, if their shards go into the reply.
+    fn search_places(
+        &self,
+        version: VersionId,
+        value: Option<&Value>,
+        base: &dyn Base,
+        prefetched: &mut Prefetched,
+    ) -> Option<()> {
+        let is_other = matches!(self.extent, KeyExtent::Only(only) if only != version);
+        let Some(Value::Register(record)) = value.filter(|_| self.inline && !is_other) else {
+            return Some(());
+        };
+        record.state.entries.iter().try_for_each(|held| search_place(&held.entry, base, prefetched))
+    }
+}
+
+fn search_place(entry: &Entry, base: &dyn Base, prefetched: &mut Prefetched) -> Option<()> {
+    if entry.geometry.has_data() {
+        prefetched.try_load_key(base, PlaceRecord::key(entry.operation).to_vec().into())?;
+    }
+    Some(())
+}

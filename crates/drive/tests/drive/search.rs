@@ -1,0 +1,162 @@
+//! Searches of the runs that callers make before the drive is locked (INV-SEARCH-1).
+
+use std::sync::mpsc;
+
+use holdfast_drive::{
+    drive::Prefetched,
+    host::actor::{DriveHandle, DriveParts},
+    log::commits::Completion,
+};
+
+use super::*;
+
+fn read(name: &str) -> DriveRequest {
+    let extent = KeyExtent::Front;
+    DriveRequest::Read(Read { scope: scope(), key: key(name), extent, inline: true })
+}
+
+fn accept_of(name: &str, n: u64) -> DriveRequest {
+    DriveRequest::Accept(Box::new(inline_put(name, n, b"body")))
+}
+
+fn write(rig: &mut Rig, name: &str, n: u64) {
+    rig.put(name, n, b"body").unwrap();
+    rig.settle(name, n).unwrap();
+}
+
+/// Writes the memtable as a run, and runs the merges that become due.
+fn flush(rig: &mut Rig) {
+    rig.drive.begin_checkpoint();
+    rig.drive.flush();
+    run_jobs(&mut rig.drive);
+}
+
+/// A drive without a block cache, whose only run has operation 1 in key "a".
+fn with_a_run() -> (SimDisk, Rig) {
+    let disk = SimDisk::new(1 << 30);
+    let options = DriveOptions { run_cache_bytes: 0, ..options() };
+    let mut rig = Rig::with(Arc::new(disk.clone()), options);
+    write(&mut rig, "a", 1);
+    flush(&mut rig);
+    (disk, rig)
+}
+
+fn channel() -> (Completion, mpsc::Receiver<DriveResult>) {
+    let (sender, receiver) = mpsc::channel();
+    (Box::new(move |reply| sender.send(reply).unwrap()), receiver)
+}
+
+fn search(rig: &Rig, request: DriveRequest) -> (DriveRequest, Prefetched) {
+    let searched = rig.drive.run_searcher().search(&request).expect("the drive has runs");
+    (request, searched)
+}
+
+/// The reply to a request that has been searched for. It must not wait for a lookup.
+fn decide(rig: &mut Rig, (request, searched): (DriveRequest, Prefetched)) -> DriveResult {
+    let (done, reply) = channel();
+    rig.drive.handle_by(request, Some(searched), u64::MAX, done);
+    assert_eq!(rig.drive.waiting(), 0);
+    rig.drive.take_read_jobs().into_iter().for_each(holdfast_drive::drive::ReadJob::run);
+    rig.drive.flush();
+    reply.try_recv().unwrap()
+}
+
+/// The operations of a view's entries, and those of its inline shards.
+fn operations(reply: DriveResult) -> [Vec<u128>; 2] {
+    let Ok(DriveReply::View { view, inline }) = reply else { panic!("{reply:?}") };
+    let entries = view.registers.values().flat_map(|register| &register.entries);
+    let entries = entries.map(|held| held.entry.operation.0).collect();
+    [entries, inline.iter().map(|shard| shard.operation.0).collect()]
+}
+
+/// The disk turns cold after the searches, so a decision that read a run would be parked.
+#[test]
+fn decision_after_a_search_reads_no_run() {
+    let (disk, mut rig) = with_a_run();
+    let reading = search(&rig, read("a"));
+    let accepting = search(&rig, accept_of("a", 2));
+    disk.set_cold(true);
+    assert_eq!(operations(decide(&mut rig, reading)), [[1], [1]]);
+    assert_eq!(decide(&mut rig, accepting), Ok(DriveReply::Accepted(ShardStatus::Present)));
+}
+
+/// Between the search and the decision, one key is overwritten and one is created. The changes stay
+/// in the memtable, or are flushed, or are flushed often enough for merges.
+#[test]
+fn changes_after_a_search_are_never_missed() {
+    for flushes in [0, 1, 20] {
+        let (_, mut rig) = with_a_run();
+        let reads = [search(&rig, read("a")), search(&rig, read("b"))];
+        let outdated = search(&rig, accept_of("b", 2));
+        write(&mut rig, "a", 3);
+        write(&mut rig, "b", 4);
+        for round in 0..flushes {
+            write(&mut rig, "other", 5 + round);
+            flush(&mut rig);
+        }
+        assert!(rig.drive.figures().index.runs < 20, "runs were merged");
+        let found = reads.map(|read| operations(decide(&mut rig, read)));
+        assert_eq!(found, [[[3], [3]], [[4], [4]]], "after {flushes} flushes");
+        let refused = decide(&mut rig, outdated);
+        assert!(matches!(refused, Err(DriveError::Refused { .. })), "{flushes}: {refused:?}");
+        rig.drive.audit().unwrap();
+    }
+}
+
+/// A request waits behind another one of its key, and a flush ends the generation of its search.
+#[test]
+fn search_of_a_parked_request_expires_too() {
+    let (disk, mut rig) = with_a_run();
+    let (request, searched) = search(&rig, read("a"));
+    write(&mut rig, "a", 2);
+    disk.set_cold(true);
+    rig.drive.handle(read("a"), Box::new(drop));
+    let (done, reply) = channel();
+    rig.drive.handle_by(request, Some(searched), u64::MAX, done);
+    assert_eq!(rig.drive.waiting(), 2);
+    let held_back = rig.drive.take_load_jobs();
+    disk.set_cold(false);
+    rig.drive.begin_checkpoint();
+    rig.drive.flush();
+    for job in rig.drive.tick() {
+        let outcome = job.run();
+        rig.drive.job_done(outcome);
+    }
+    assert_eq!((rig.drive.figures().index.runs, rig.drive.waiting()), (2, 2));
+    held_back.into_iter().for_each(|load| rig.drive.on_loaded(load.run()));
+    assert_eq!(operations(reply.try_recv().unwrap()), [[2], [2]]);
+}
+
+/// Each request of a queued batch gets its own search, also behind requests that have none. The
+/// disk is cold when the batch is decided, so any other read would be answered later.
+#[test]
+fn caller_searches_for_requests_that_it_queues() {
+    let (disk, mut rig) = with_a_run();
+    write(&mut rig, "b", 2);
+    flush(&mut rig);
+    let clock = Arc::new(rig.clock.clone());
+    let drive =
+        DriveHandle::new(DriveParts::start(rig.drive, clock, 1, 8, Arc::new(|_| ())).unwrap());
+    let plain = |name| {
+        let extent = KeyExtent::Front;
+        DriveRequest::Read(Read { scope: scope(), key: key(name), extent, inline: false })
+    };
+    let requests = [DriveRequest::Facts, plain("a"), DriveRequest::Facts, plain("b")];
+    let (dones, replies): (Vec<_>, Vec<_>) = requests.iter().map(|_| channel()).unzip();
+    let queued = drive.try_handle(requests.into_iter().zip(dones).collect(), u64::MAX);
+    disk.hang();
+    drive.handle(queued.expect_err("Facts go to the actor"), u64::MAX);
+    let replies = [1, 3].map(|index| replies[index].try_recv());
+    disk.resume();
+    assert_eq!(replies.map(|reply| operations(reply.unwrap())[0].clone()), [[1], [2]]);
+}
+
+#[test]
+fn searcher_keeps_nothing_of_a_closed_drive() {
+    let (_, Rig { drive, disk, .. }) = with_a_run();
+    let searcher = drive.run_searcher();
+    assert!(searcher.search(&read("a")).is_some());
+    drop(drive);
+    assert!(searcher.search(&read("a")).is_none());
+    assert_eq!(Arc::strong_count(&disk), 1);
+}
