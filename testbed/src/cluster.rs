@@ -56,6 +56,9 @@ pub struct Node {
     pub drives: Vec<PathBuf>,
     /// The daemon's arguments.
     pub args: Vec<String>,
+    /// Variables that only this daemon gets.
+    #[serde(default)]
+    pub env: BTreeMap<String, String>,
 }
 
 impl Node {
@@ -143,7 +146,7 @@ pub fn spawn(cluster: &Cluster, node: &Node) -> Result<(Child, Process)> {
             command.env_remove(name);
         }
     }
-    command.args(&node.args).envs(&cluster.env).current_dir(&node.dir);
+    command.args(&node.args).envs(&cluster.env).envs(&node.env).current_dir(&node.dir);
     command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
     // A group of its own: ctrl-c at the terminal is for us, who then take the cluster down in order.
     command.process_group(0);
@@ -166,6 +169,7 @@ pub(crate) mod tests {
             dir: dir.join(format!("node{n}")),
             drives: (1..=2).map(|m| dir.join(format!("node{n}/drive{m}"))).collect(),
             args: vec!["server".to_owned()],
+            env: BTreeMap::new(),
         };
         Cluster {
             endpoints: vec!["http://127.0.0.1:1".to_owned(), "http://127.0.0.1:2".to_owned()],

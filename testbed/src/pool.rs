@@ -91,7 +91,9 @@ fn plan(
         volumes.extend(drives.iter().map(|path| format!("{url}{}", path.display())));
         let own = |arg: &String| if *arg == old_address { address.clone() } else { arg.clone() };
         let args = template.iter().map(own).collect();
-        cluster.nodes.push(Node { pid: None, started: None, dir, drives, args });
+        // The new nodes repeat the settings of the old ones in turn.
+        let env = cluster.nodes[(number - 1) % old].env.clone();
+        cluster.nodes.push(Node { pid: None, started: None, dir, drives, args, env });
         cluster.endpoints.push(url);
     }
     for node in &mut cluster.nodes[if append { 0 } else { old }..] {

@@ -43,6 +43,9 @@ pub struct Args {
     /// NAME=VALUE for the daemons' environment; may be repeated.
     #[arg(long = "env", value_parser = parse_env)]
     pub env: Vec<(String, String)>,
+    /// Give every second node three runtimes and an arbiter for each drive, as on a large machine.
+    #[arg(long)]
+    pub mixed_threads: bool,
     /// Scale factor 1/N: drives have as many segments, volumes and runs as drives that are N times
     /// larger.
     #[arg(long)]
@@ -63,6 +66,7 @@ impl Args {
             detach: true,
             holdfastd,
             env: Vec::new(),
+            mixed_threads: false,
             certs_dir: None,
             scale: None,
             timeout: 120,
@@ -116,7 +120,7 @@ pub fn plan(args: &Args) -> Result<Cluster> {
     let certs_dir = args.certs_dir.as_deref().map(certs::ensure).transpose()?;
     let ca = certs_dir.as_deref().map(|certs| certs::bundle(certs, &dir)).transpose()?;
     let urls = urls(&ports::free(args.nodes.into())?, certs_dir.is_some());
-    let cluster = Cluster {
+    let mut cluster = Cluster {
         endpoints: urls.clone(),
         ca,
         access_key: format!("testbed{}", secret(4)),
@@ -125,6 +129,10 @@ pub fn plan(args: &Args) -> Result<Cluster> {
         env: BTreeMap::new(),
         nodes: nodes(&dir, &urls, args.drives, certs_dir.as_deref()),
     };
+    for node in cluster.nodes.iter_mut().skip(1).step_by(2).filter(|_| args.mixed_threads) {
+        node.env.insert("HOLDFAST_RUNTIMES".to_owned(), "3".to_owned());
+        node.env.insert("HOLDFAST_ARBITERS".to_owned(), args.drives.to_string());
+    }
     for drive in cluster.nodes.iter().flat_map(|node| &node.drives) {
         fs::create_dir_all(drive).with_context(|| format!("create {}", drive.display()))?;
     }
@@ -174,7 +182,14 @@ fn nodes(dir: &Path, urls: &[String], drives: u16, certs_dir: Option<&Path>) -> 
             args.extend(["--certs-dir".to_owned(), certs_dir.display().to_string()]);
         }
         args.extend(volumes.iter().cloned());
-        Node { pid: None, started: None, dir: folder(n), drives: paths(n), args }
+        Node {
+            pid: None,
+            started: None,
+            dir: folder(n),
+            drives: paths(n),
+            args,
+            env: BTreeMap::new(),
+        }
     };
     urls.iter().enumerate().map(node).collect()
 }
@@ -312,6 +327,7 @@ mod tests {
             holdfastd: Some("/bin/true".into()),
             certs_dir: Some(dir.path().join("certs")),
             env: Vec::new(),
+            mixed_threads: false,
             scale: None,
             timeout: 1,
         };
@@ -329,8 +345,9 @@ mod tests {
     fn secrets_are_fresh() {
         let dir = tempfile::tempdir().expect("temporary folder");
         let args = |name: &str| Args {
-            nodes: 1,
+            nodes: 2,
             drives: 2,
+            mixed_threads: true,
             dir: dir.path().join(name),
             detach: true,
             holdfastd: Some("/bin/true".into()),
@@ -344,6 +361,7 @@ mod tests {
         assert_ne!(one.env["HOLDFAST_CLUSTER_SECRET"], two.env["HOLDFAST_CLUSTER_SECRET"]);
         assert_eq!((&one.env["HOLDFAST_ROOT_PASSWORD"], &one.env["A"][..]), (&one.secret_key, "b"));
         assert_eq!(one.env["HOLDFAST_SCALE"], "1/64");
+        assert!(one.nodes[0].env.is_empty() && one.nodes[1].env["HOLDFAST_ARBITERS"] == "2");
         assert!(one.nodes[0].drives.iter().all(|drive| drive.is_dir()));
         assert_eq!(parse_env("A=b=c"), Ok(("A".to_owned(), "b=c".to_owned())));
         assert!(parse_env("A").is_err() && parse_env("=b").is_err());

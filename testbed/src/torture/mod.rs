@@ -200,6 +200,7 @@ fn print_bugs() {
 
 fn up_args(args: &Args, dir: &Path) -> Result<up::Args> {
     let mut up = up::Args::detached(dir, args.holdfastd.clone());
+    up.mixed_threads = true;
     up.env.push(("HOLDFAST_MEMORY".to_owned(), resources::MEMORY_BYTES.to_string()));
     // Small enough that stripes are evicted, and that most reads still reach the drives.
     up.env.push(("HOLDFAST_READ_CACHE".to_owned(), "8MiB".to_owned()));
