@@ -20,7 +20,8 @@ from pathlib import Path
 from typing import Any
 
 from boto3.s3.transfer import TransferConfig
-from harness import BIN, Daemon, run, shared, until
+from harness import BIN, Cluster, Daemon, run, shared, until
+from test_metrics import samples, scrape
 
 MIB = 1 << 20
 NODES = range(1, 5)
@@ -132,6 +133,13 @@ def time_read(url: str, ranges: Sequence[str], body: bytes) -> tuple[float, floa
     return first_bytes[0], took
 
 
+def device_seconds(cluster: Cluster) -> float:
+    """The durations of all I/O calls so far, on all drives."""
+    scraped = [samples(scrape(cluster, node=node)[1]) for node in NODES]
+    total = "holdfast_drive_call_seconds_sum"
+    return sum(value for node in scraped for name, value in node.items() if name.startswith(total))
+
+
 def measure_delayed(repeats: int) -> Iterator[dict[str, Any]]:
     """The set has only four drives, so that the delay limits a stream before the CPU does."""
     body = random.Random(1).randbytes(8 * PART_BYTES)
@@ -146,10 +154,13 @@ def measure_delayed(repeats: int) -> Iterator[dict[str, Any]]:
             cluster.fault("delay", delayed)
             for read, (key, ranges) in reads.items():
                 url = s3.generate_presigned_url("get_object", {"Bucket": "links", "Key": key})
+                before = device_seconds(cluster)
                 times = [time_read(url, ranges, body) for _ in range(repeats)]
+                depth = (device_seconds(cluster) - before) / sum(took for _, took in times) / len(NODES)
                 first_byte, took = map(statistics.median, zip(*times, strict=True))
                 rate = len(body) / took / 1e6
-                yield {"delayed": delayed, "read": read, "first_byte_ms": 1000 * first_byte, "mb_per_second": rate}
+                figures = {"first_byte_ms": 1000 * first_byte, "mb_per_second": rate, "queue_depth": depth}
+                yield {"delayed": delayed, "read": read} | figures
             cluster.fault("delay", delayed, "--off")
 
 

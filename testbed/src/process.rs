@@ -28,6 +28,8 @@ pub(crate) struct Stat {
     pub state: char,
     /// CPU time in user mode and in the kernel, in ticks.
     pub cpu_ticks: u64,
+    /// Page faults that needed no I/O.
+    pub minor_faults: u64,
     /// When it started, in ticks since boot.
     pub started: u64,
 }
@@ -43,6 +45,7 @@ impl Stat {
         Some(Self {
             state: fields.first()?.chars().next()?,
             cpu_ticks: field(14)? + field(15)?,
+            minor_faults: field(10)?,
             started: field(22)?,
         })
     }
@@ -152,7 +155,10 @@ mod tests {
     fn stat_lines_are_read() {
         let line = "42 (a ) (b) S 1 42 42 0 -1 4194304 100 0 0 0 250 50 0 0 20 0 9 0 12345 1 1";
         let stat = Stat::parse(line);
-        assert_eq!(stat, Some(Stat { state: 'S', cpu_ticks: 300, started: 12345 }));
+        assert_eq!(
+            stat,
+            Some(Stat { state: 'S', cpu_ticks: 300, minor_faults: 100, started: 12345 })
+        );
         assert_eq!(Stat::parse("42 (a"), None);
         assert_eq!(Stat::parse("42 (a) S 1 2"), None);
     }

@@ -11,6 +11,7 @@
 //! | `delay-drives-PID` | every call to a file of the process's drives takes 5 ms longer |
 //! | `delay-links-PID` | round trips on the connections that the process dials take 5 ms longer |
 //! | `count-PID` | the [`Counter`]s run; afterwards, `count-PID.json` has their totals |
+//! | `slow-SECTION-PID` | while the counters run, each pass through the section sleeps 1 ms |
 
 mod delay;
 mod disk;
@@ -49,6 +50,13 @@ const DELAY: Duration = Duration::from_millis(5);
 
 /// The name of the switch for the counters, without the process ID.
 const COUNT: &str = "count-";
+
+/// The switches that slow a serial section down, without the process ID.
+const SLOWED_SECTIONS: [(&str, Counter); 3] = [
+    ("slow-drive-lock-", Counter::DriveLock),
+    ("slow-serving-exchange-", Counter::ServingExchange),
+    ("slow-calling-exchange-", Counter::CallingExchange),
+];
 
 /// One fault that may be in effect.
 #[derive(Debug, Default)]
@@ -96,6 +104,8 @@ impl Faults {
             (format!("delay-links-{pid}"), faults.delay_links.clone()),
             (format!("{COUNT}{pid}"), Arc::default()),
         ]);
+        let slowed = SLOWED_SECTIONS.map(|(switch, _)| (format!("{switch}{pid}"), Arc::default()));
+        faults.switches().extend(slowed);
         let watched = Arc::downgrade(&faults);
         std::thread::spawn(move || {
             while let Some(faults) = watched.upgrade() {
@@ -146,6 +156,9 @@ impl Faults {
             switch.0.store(wanted, Ordering::Relaxed);
             if name.starts_with(COUNT) {
                 switch_counters(wanted, &folder.join(format!("{name}.json")));
+            }
+            if let Some((_, section)) = SLOWED_SECTIONS.iter().find(|it| name.starts_with(it.0)) {
+                section.slow_down(wanted);
             }
             let confirmed = if wanted { fs::write(&seen, "") } else { fs::remove_file(&seen) };
             if let Err(error) = confirmed {

@@ -9,6 +9,7 @@ use std::{
     ffi::{c_int, c_long, c_void},
 };
 
+use holdfast_trace::Counter;
 use libmimalloc_sys::{
     mi_free, mi_malloc, mi_malloc_aligned, mi_realloc, mi_realloc_aligned, mi_zalloc,
     mi_zalloc_aligned,
@@ -48,6 +49,7 @@ const fn is_natural(size: usize, align: usize) -> bool {
 unsafe impl GlobalAlloc for Allocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        Counter::Allocations.count(1);
         let (size, align) = (layout.size(), layout.align());
         // SAFETY: these take any size, and any power of two.
         let block = unsafe {
@@ -58,6 +60,7 @@ unsafe impl GlobalAlloc for Allocator {
 
     #[inline]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        Counter::Allocations.count(1);
         let (size, align) = (layout.size(), layout.align());
         // SAFETY: as above.
         let block = unsafe {
@@ -74,6 +77,7 @@ unsafe impl GlobalAlloc for Allocator {
 
     #[inline]
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
+        Counter::Allocations.count(1);
         let (block, align) = (block.cast::<c_void>(), layout.align());
         // SAFETY: the caller got it from one of the others. It stays where it is, aligned as it was, or moves
         // to one that is aligned as one newly made.

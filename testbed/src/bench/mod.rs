@@ -12,6 +12,7 @@
 //! | [`servers`], [`timeline`] | CPU, memory and drive bytes of the servers, in all and over time |
 //! | [`threads`], [`tcp_copy`] | usable cores and context switches; the cost of a plain TCP copy |
 //! | [`serial`] | the shares of locks and single tasks, and counts for each object |
+//! | [`events`] | system calls, timers and semaphore releases for each object |
 //! | [`report`] | table and JSON |
 //! | [`compare`] | two files of reports as ratios |
 //! | [`encryption`] | what SSE-S3 adds to the cost of the same load |
@@ -34,11 +35,15 @@ use tokio_rustls::TlsConnector;
 
 pub use holdfast_sigv4::sign;
 
-use crate::{cluster::Cluster, fault::control};
+use crate::{
+    cluster::Cluster,
+    fault::control::{self, SerialSection},
+};
 
 use self::{
     client::{PAGE_KEYS_MAX, Target},
     content::Content,
+    events::EventCounters,
     load::{Load, Objects, Progress},
     mix::{Mix, Operation},
     report::Report,
@@ -54,6 +59,7 @@ pub mod client;
 mod compare;
 pub mod content;
 mod encryption;
+mod events;
 mod failure;
 mod index;
 pub mod load;
@@ -123,15 +129,17 @@ pub struct Args {
     /// Directory of a `testbed up` cluster, which supplies endpoints, credentials and server PIDs.
     #[arg(long)]
     dir: Option<PathBuf>,
-    /// CA certificate (PEM) for https:// endpoints. Defaults to that of the --dir cluster, or else
-    /// the system's CAs.
-    #[arg(long, env = "HOLDFAST_CA")]
+    // The variables are not clap's `env`, which would make this group present beside a subcommand.
+    /// CA certificate (PEM) for an https:// --endpoint. Defaults to $HOLDFAST_CA, that of the --dir
+    /// cluster, or else the system's CAs.
+    #[arg(long)]
     ca: Option<PathBuf>,
-    /// Access key. Defaults to that of the --dir cluster.
-    #[arg(long, env = "HOLDFAST_ROOT_USER")]
+    /// Access key for --endpoint. Defaults to $HOLDFAST_ROOT_USER, or that of the --dir cluster.
+    #[arg(long)]
     access_key: Option<String>,
-    /// Secret key. Defaults to that of the --dir cluster.
-    #[arg(long, env = "HOLDFAST_ROOT_PASSWORD", hide_env_values = true)]
+    /// Secret key for --endpoint. Defaults to $HOLDFAST_ROOT_PASSWORD, or that of the --dir
+    /// cluster.
+    #[arg(long)]
     secret_key: Option<String>,
     /// Region to sign for.
     #[arg(long, default_value = "us-east-1")]
@@ -181,6 +189,13 @@ pub struct Args {
     /// Have the daemons measure their serial sections and count requests, which costs some CPU.
     #[arg(long, requires = "dir", conflicts_with = "pids")]
     serial: bool,
+    /// Sleep 1 ms in each pass through a serial section, and report how many run side by side.
+    #[arg(long, value_enum, requires = "serial")]
+    slow: Option<SerialSection>,
+    /// Count the servers' system calls, timers and semaphore releases, which slows them down. Needs
+    /// root, `perf` and `nm`.
+    #[arg(long)]
+    events: bool,
     /// Print JSON.
     #[arg(long)]
     json: bool,
@@ -225,20 +240,29 @@ async fn measure(args: &Args) -> Result<Report> {
         .then(|| timeline.follow(Arc::clone(&servers), Arc::clone(&progress), every));
     let clients = load::connected(&load, &targets).await;
     let counted = args.dir.as_deref().filter(|_| args.serial);
-    counted.map(control::start_counters).transpose()?;
+    let events = args.events.then(|| EventCounters::start(&pids)).transpose()?;
+    counted.map(|dir| control::start_counters(dir, args.slow)).transpose()?;
     let threads_before = ThreadSnapshot::take(&pids);
     let (before, begin) = (servers.usage(), Instant::now());
     let seen = load::run(&load, clients, &progress).await;
     let (took, after) = (begin.elapsed(), servers.usage());
     let threads_after = ThreadSnapshot::take(&pids);
     let threads = threads_after.cost_since(&threads_before, seen.objects);
-    let serial = counted.map(control::stop_counters).transpose()?.map(|counters| {
-        SerialCost::new(&counters, &threads_after.nanos_since(&threads_before), seen.objects)
+    let counters = counted.map(control::stop_counters).transpose()?;
+    let events = events.map(|events| events.stop(seen.objects)).transpose()?;
+    let serial = counters.zip(cluster).map(|(counters, cluster)| {
+        let nanos = threads_after.nanos_since(&threads_before);
+        SerialCost::new(&counters, &nanos, seen.objects, &cluster, took)
     });
     bar.abort();
     follow.inspect(tokio::task::AbortHandle::abort);
     let cost = (!servers.is_empty()).then(|| servers.cost(before, after));
-    Ok(Report { threads, serial, ..Report::new(&load, seen, took, cost, timeline.points()) })
+    Ok(Report {
+        threads,
+        serial,
+        events,
+        ..Report::new(&load, seen, took, cost, timeline.points())
+    })
 }
 
 fn load_of(args: &Args) -> Load {
@@ -271,15 +295,18 @@ fn targets(args: &Args, cluster: Option<&Cluster>) -> Result<Vec<Target>> {
         true => Some(tls_of(args, cluster)?),
         false => None,
     };
-    let key = |given: &Option<String>, of: fn(&Cluster) -> &String| {
+    let key = |flag: &Option<String>, variable: &str, of: fn(&Cluster) -> &String| {
         // What is given explicitly, the environment included, goes with explicit endpoints.
         let ours = cluster.map(of).cloned();
-        if args.endpoint.is_empty() { ours } else { given.clone().or(ours) }
+        let given = flag.clone().or_else(|| std::env::var(variable).ok());
+        if args.endpoint.is_empty() { ours } else { given.or(ours) }
     };
     let missing = "no credentials: give --access-key and --secret-key or --dir of a cluster";
+    let access_key = key(&args.access_key, "HOLDFAST_ROOT_USER", |cluster| &cluster.access_key);
+    let secret_key = key(&args.secret_key, "HOLDFAST_ROOT_PASSWORD", |cluster| &cluster.secret_key);
     let credentials = Arc::new(Credentials {
-        access_key: key(&args.access_key, |cluster| &cluster.access_key).context(missing)?,
-        secret_key: key(&args.secret_key, |cluster| &cluster.secret_key).context(missing)?,
+        access_key: access_key.context(missing)?,
+        secret_key: secret_key.context(missing)?,
         region: args.region.clone(),
     });
     let target = |endpoint: &String| {
@@ -291,7 +318,8 @@ fn targets(args: &Args, cluster: Option<&Cluster>) -> Result<Vec<Target>> {
 /// TLS that trusts what was named, or what the cluster's certificates are of.
 fn tls_of(args: &Args, cluster: Option<&Cluster>) -> Result<TlsConnector> {
     let of_cluster = cluster.and_then(|cluster| cluster.ca.as_deref());
-    let ca = args.ca.as_deref().filter(|_| !args.endpoint.is_empty()).or(of_cluster);
+    let given = args.ca.clone().or_else(|| std::env::var_os("HOLDFAST_CA").map(PathBuf::from));
+    let ca = given.as_deref().filter(|_| !args.endpoint.is_empty()).or(of_cluster);
     Ok(TlsConnector::from(roots::client_config(ca, &[HTTP_1])?))
 }
 

@@ -6,8 +6,8 @@ use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    load::Load, mix::Operation, seen::Seen, serial::SerialCost, servers::Cost, threads::ThreadCost,
-    timeline::Point, units::show_size,
+    events::EventCost, load::Load, mix::Operation, seen::Seen, serial::SerialCost, servers::Cost,
+    threads::ThreadCost, timeline::Point, units::show_size,
 };
 
 /// What a run gave.
@@ -68,6 +68,8 @@ pub struct Report {
     pub threads: Option<ThreadCost>,
     /// Serial resources and counts, with `--serial`.
     pub serial: Option<SerialCost>,
+    /// System calls, timers and semaphore releases, with `--events`.
+    pub events: Option<EventCost>,
     /// CPU seconds of a plain TCP copy of one GB, measured after a run with large objects.
     pub tcp_copy_cpu_seconds_per_gb: Option<f64>,
     /// The servers' CPU time for a byte, as a multiple of that of the TCP copy.
@@ -167,6 +169,7 @@ impl Report {
             server_peak_mib_together: cost.as_ref().map(|cost| cost.server_peak_mib.iter().sum()),
             threads: None,
             serial: None,
+            events: None,
             tcp_copy_cpu_seconds_per_gb: None,
             server_cpu_per_tcp_copy: None,
             timeline,
@@ -238,7 +241,9 @@ impl fmt::Display for Report {
                  (client {:.1} s)",
                 cost.client_cpu_seconds
             )?;
+            let faults = cost.server_page_faults as f64 / self.objects_done.max(1) as f64;
             writeln!(f, "  memory      servers' peaks together {peak:.0} MiB")?;
+            writeln!(f, "  page faults {faults:.1} an object")?;
             let (read, written) = (cost.read_mib, cost.written_mib);
             writeln!(f, "  drives      {read:.1} MiB read, {written:.1} MiB written")?;
             if cost.servers_gone > 0 {
@@ -247,6 +252,9 @@ impl fmt::Display for Report {
         }
         if let Some(threads) = &self.threads {
             writeln!(f, "  threads     {threads}")?;
+        }
+        if let Some(events) = &self.events {
+            writeln!(f, "  events      {events}")?;
         }
         if let Some(serial) = &self.serial {
             write!(f, "{serial}")?;

@@ -15,6 +15,7 @@ pub struct Servers {
 #[derive(Clone, Copy, Debug)]
 pub struct Usage {
     servers: u64,
+    page_faults: u64,
     machine: u64,
     client: u64,
     read: u64,
@@ -26,6 +27,8 @@ pub struct Usage {
 pub struct Cost {
     /// CPU time of the server processes.
     pub server_cpu_seconds: f64,
+    /// Minor page faults of the server processes.
+    pub server_page_faults: u64,
     /// CPU time of the whole machine less this client: kernel and other processes included.
     pub machine_cpu_seconds: f64,
     /// CPU time of this client.
@@ -57,14 +60,15 @@ impl Servers {
 
     /// CPU time used so far.
     pub fn usage(&self) -> Usage {
-        let stats = self.processes.iter().filter_map(Process::stat);
+        let stats: Vec<Stat> = self.processes.iter().filter_map(Process::stat).collect();
         let machine = fs::read_to_string("/proc/stat").unwrap_or_default();
         let moved = self.processes.iter().filter(|process| process.is_alive());
         let moved: Vec<(u64, u64)> = moved.filter_map(|process| drive_bytes(process.pid)).collect();
         Usage {
             read: moved.iter().map(|(read, _)| read).sum(),
             written: moved.iter().map(|(_, written)| written).sum(),
-            servers: stats.map(|stat| stat.cpu_ticks).sum(),
+            servers: stats.iter().map(|stat| stat.cpu_ticks).sum(),
+            page_faults: stats.iter().map(|stat| stat.minor_faults).sum(),
             machine: machine_ticks(&machine).unwrap_or(0),
             client: Stat::of(std::process::id()).map_or(0, |stat| stat.cpu_ticks),
         }
@@ -78,6 +82,7 @@ impl Servers {
         let alive = || self.processes.iter().filter(|process| process.is_alive());
         Cost {
             server_cpu_seconds: seconds(before.servers, after.servers),
+            server_page_faults: after.page_faults.saturating_sub(before.page_faults),
             machine_cpu_seconds: (seconds(before.machine, after.machine) - client).max(0.0),
             client_cpu_seconds: client,
             read_mib: mib(after.read.saturating_sub(before.read)),

@@ -59,10 +59,28 @@ pub(super) fn delay(dir: &Path, part: DelayedPart, on: bool) -> Result<()> {
     set_on_all_nodes(dir, switch, on).map(drop)
 }
 
-/// Starts the counters of all running nodes at zero.
-pub(crate) fn start_counters(dir: &Path) -> Result<()> {
+/// What `testbed bench --slow` slows down.
+#[derive(clap::ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum SerialSection {
+    /// Every turn under the lock of a drive.
+    DriveLock,
+    /// Every poll of a task that serves the calls of a peer.
+    ServingExchange,
+    /// Every poll of a task that reads the replies of a peer.
+    CallingExchange,
+}
+
+/// Starts the counters of all running nodes at zero. Until they stop, a section may be slowed.
+pub(crate) fn start_counters(dir: &Path, slowed: Option<SerialSection>) -> Result<()> {
     // An interrupted run may have left them on.
     set_on_all_nodes(dir, "count", false)?;
+    for (switch, section) in [
+        ("slow-drive-lock", SerialSection::DriveLock),
+        ("slow-serving-exchange", SerialSection::ServingExchange),
+        ("slow-calling-exchange", SerialSection::CallingExchange),
+    ] {
+        set_on_all_nodes(dir, switch, slowed == Some(section))?;
+    }
     set_on_all_nodes(dir, "count", true).map(drop)
 }
 
