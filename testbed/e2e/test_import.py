@@ -495,6 +495,28 @@ def test_listings_of_several_pages_split_by_prefix(minio, cluster, bucket, step,
     assert contents(cluster.s3(), bucket, reads=False) == contents(minio.s3, bucket, reads=False)
 
 
+def test_versions_keep_their_ids_and_order_while_a_pool_is_added(minio, bucket):
+    old = minio.s3
+    old.create_bucket(Bucket=bucket)
+    for status in ("Suspended", "Enabled"):
+        set_versioning(old, bucket, status)
+        for key in (f"{half}{number}" for half in "ab" for number in range(8)):
+            old.put_object(Bucket=bucket, Key=key, Body=os.urandom(200_000))
+    with shared(1, 2) as cluster:
+        import_step(minio, cluster, "run", "--bucket", bucket, "--prefix", "a")
+        cluster.adminctl("pool", "add", *cluster.start_pool(1, 2), "--yes")
+        import_step(minio, cluster, "run", "--bucket", bucket)
+
+        def has_moved():
+            status = cluster.ask("pool", "status")
+            return not status["in_progress"] and [pool["state"] for pool in status["pools"]] == ["active", "active"]
+
+        until("the move should end", has_moved)
+        assert cluster.ask("pool", "status")["progress"]["bytes_moved"] > 0
+        import_step(minio, cluster, "verify", "--bucket", bucket, "--content")
+        assert contents(cluster.s3(), bucket, reads=False) == contents(old, bucket, reads=False)
+
+
 def test_users_follow_the_source_until_finish(folder):
     def policy(bucket):
         statement = {"Effect": "Allow", "Action": ["s3:ListBucket"], "Resource": [f"arn:aws:s3:::{bucket}"]}
