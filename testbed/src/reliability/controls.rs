@@ -54,11 +54,11 @@ const CONTROLS: [Control; 15] = [
     },
     Control {
         bug: "move-skips-last-pass",
-        line: &["torture", "--minutes", "0.5", "--faults", "kill", "--moves"],
+        line: &["torture", "--minutes", "1", "--faults", "kill", "--moves"],
     },
     Control {
         bug: "move-drops-markers",
-        line: &["torture", "--minutes", "0.5", "--faults", "kill", "--moves"],
+        line: &["torture", "--minutes", "1", "--faults", "kill", "--moves"],
     },
     Control {
         bug: "events-not-stored",
