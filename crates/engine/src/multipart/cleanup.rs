@@ -45,9 +45,9 @@ const SWEEP_NAMES: usize = 1_000;
 impl UploadParts<'_> {
     /// Frees a finished upload's parts in the background, as soon as the drives allow.
     ///
-    /// If the upload `is_completed`, this goes on under newer stamps: its parts are never copied,
-    /// so no mover needs them, whichever set owns the key by then.
-    pub(super) fn clean_up_soon(self, is_completed: bool) {
+    /// If the upload `has_ended` for certain, this goes on under newer stamps: no mover needs its
+    /// parts, whichever set owns the key by then.
+    pub(super) fn clean_up_soon(self, has_ended: bool) {
         let (set, at) = (self.set.clone(), self.at.clone());
         task::detach(async move {
             let parts = UploadParts { set: &set, at: &at };
@@ -57,7 +57,7 @@ impl UploadParts<'_> {
                 let mut outcome = loop {
                     match (UploadParts { set: &set, at: &followed }).clean_up().await {
                         Err(StoreError::BucketChanged { current })
-                            if is_completed && is_later(current, followed.stamp) =>
+                            if has_ended && is_later(current, followed.stamp) =>
                         {
                             followed.stamp = current;
                         }
@@ -124,7 +124,7 @@ impl UploadParts<'_> {
                     SweepReply::Numbers(self.held_everywhere(named).await)
                 }
                 SweepCommand::Free(numbers) => {
-                    self.free(numbers).await;
+                    self.free(numbers).await?;
                     SweepReply::Freed
                 }
             };
@@ -157,15 +157,25 @@ impl UploadParts<'_> {
 
     /// Gives the registers of parts back; their bytes go with the last entry that names them. What
     /// fails is found by the next sweep.
-    pub(crate) async fn free(self, numbers: Vec<u16>) {
+    ///
+    /// # Errors
+    /// Only [`StoreError::BucketChanged`], after which the rest can be freed at once.
+    pub(crate) async fn free(self, numbers: Vec<u16>) -> Result<(), StoreError> {
         let at = self.at;
         let free = |number| self.free_part(number);
         let freeing = stream::iter(numbers).map(free).buffer_unordered(PARTS_AT_ONCE);
-        let failed = freeing.filter(|outcome| ready(outcome.is_err()));
-        let failed = cork::gathered(failed.count()).await;
-        if failed > 0 {
+        let errors = freeing.filter_map(|outcome| ready(outcome.err()));
+        let errors: Vec<StoreError> = cork::gathered(errors.collect()).await;
+        if let Some(changed) =
+            errors.iter().find(|it| matches!(it, StoreError::BucketChanged { .. }))
+        {
+            return Err(changed.clone());
+        }
+        if !errors.is_empty() {
+            let failed = errors.len();
             tracing::info!(upload = %at.upload, failed, "parts of a finished upload are left over");
         }
+        Ok(())
     }
 
     async fn free_part(self, number: u16) -> Result<(), StoreError> {

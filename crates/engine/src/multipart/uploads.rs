@@ -256,10 +256,10 @@ impl Uploads {
     async fn abort_under(&self, at: UploadAt, bucket: &str) -> Result<(), StoreError> {
         self.change(&at, UploadChange::abort(), UploadWrites::End(bucket)).await?;
         let parts = UploadParts { set: self.sets.at(at.set)?, at: &at };
-        match parts.numbers().await {
-            // A retry would not find the upload any more. The sweep frees its parts.
-            Err(StoreError::BucketChanged { .. }) => {}
-            numbers => parts.free(numbers?).await,
+        match async { parts.free(parts.numbers().await?).await }.await {
+            // A retry of the request would not find the upload any more.
+            Err(StoreError::BucketChanged { .. }) => parts.clean_up_soon(true),
+            freed => freed?,
         }
         Ok(())
     }

@@ -267,7 +267,7 @@ async fn rebuild_below_purge_floor_after_parts_are_freed(is_old_release: bool) {
         engine.workers.work_off(NodeIndex(node)).await;
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
-    (UploadParts { set, at }).free(vec![1]).await;
+    (UploadParts { set, at }).free(vec![1]).await.unwrap();
     let (old, fresh) = (cluster.nodes[2].drives()[0], DriveId(0xf5e5));
     cluster.nodes[2].wipe(old, fresh);
     cluster.nodes[2].with_drive(fresh, |drive| drive.is_old_release = is_old_release);

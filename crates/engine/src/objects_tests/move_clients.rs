@@ -112,11 +112,11 @@ async fn a_large_body_follows_its_key_while_the_epoch_keeps_rising() {
         pools.move_to([0, 1]).await;
         delay_reads(&pools.cluster.nodes[..4], 150);
         go_on.send(()).unwrap();
-        with_rising_epoch(&pools, std::future::pending()).await
+        with_rising_epoch(&pools, std::future::pending::<()>()).await;
     };
     tokio::select! {
         written = pools.gateway.store.put_object(put, body_from(chunks)) => drop(written.unwrap()),
-        never = moving => never,
+        () = moving => unreachable!("the epoch rises for ever"),
     }
     assert!(read_whole(&pools.mover, "k").await == bytes);
 }
