@@ -3,7 +3,7 @@
 //! A bucket has a lease here from before its first copy until its last window is closed, even if
 //! the lease has expired. That is how the purger finds the open windows (INV-MOVE-4).
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use holdfast_register::{Candidate, bucket::KeyRange};
 use holdfast_types::{BucketId, EntryKind, RegisterKey, codec::CodecError};
@@ -17,6 +17,12 @@ use crate::{
 use super::Buckets;
 
 const DOCUMENT: &str = "move";
+
+/// All movers write the document, so an edit that loses against others is tried so often.
+const EDIT_ATTEMPTS_MAX: u64 = 4;
+
+/// The longest pause after the first conflict. It is long, so that the others can finish.
+const CONFLICT_PAUSE_MICROS: u64 = 1_000_000;
 
 /// The stored document. Never reuse a field number. Times are microseconds since the Unix epoch.
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -159,7 +165,16 @@ pub(crate) async fn edit_progress(
         let draft = Draft::record(buckets.sets.draw_operation(), next.encode_to_vec().into());
         Ok(DraftDecision::Write(draft, next))
     };
-    buckets.sets.update_registry(&RegisterKey::document(DOCUMENT), decide).await
+    let key = RegisterKey::document(DOCUMENT);
+    for attempt in 1..EDIT_ATTEMPTS_MAX {
+        match buckets.sets.update_registry(&key, decide).await {
+            Err(StoreError::ConditionalConflict) => {}
+            outcome => return outcome,
+        }
+        let micros = buckets.sets.seams.random.next_u64() % (attempt * CONFLICT_PAUSE_MICROS);
+        tokio::time::sleep(Duration::from_micros(micros)).await;
+    }
+    buckets.sets.update_registry(&key, decide).await
 }
 
 /// The ranges that are being moved, by bucket. The registry's is under the nil id.

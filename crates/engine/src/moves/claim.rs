@@ -7,7 +7,7 @@ use holdfast_types::limits;
 use parking_lot::Mutex;
 
 use crate::{
-    bucket::progress::{Blocker, MoveCounts, MoverLease, Progress, edit_progress},
+    bucket::progress::{Blocker, MoveCounts, MoverLease, Progress, edit_progress, read_progress},
     error::StoreError,
 };
 
@@ -109,6 +109,11 @@ impl<'a> MoveClaim<'a> {
                 progress.leases.push(lease.clone());
             }
         };
+        // Even an edit that changes nothing outbids the movers that are renewing their leases.
+        let stored = read_progress(&moves.buckets).await?;
+        if !is_available(&stored, &lease.bucket, &lease.node, goal, now) {
+            return Ok(None);
+        }
         let progress = edit_progress(&moves.buckets, take).await?;
         Ok(claim.learn(&progress).is_ok().then_some(claim))
     }

@@ -116,10 +116,13 @@ impl Moves {
             return;
         }
         let every = self.sets.seams.knobs.pending_every;
+        let random = self.sets.seams.random.clone();
         let moves = Arc::downgrade(self);
         task::detach(async move {
             loop {
-                tokio::time::sleep(every).await;
+                // At random times, so that the nodes do not all ask for the same leases at once.
+                let percent = 50 + (random.next_u64() % 200) as u32;
+                tokio::time::sleep(every * percent / 100).await;
                 let Some(moves) = moves.upgrade() else { return };
                 if let Err(error) = moves.round().await {
                     tracing::debug!(%error, "the move between pools is deferred");
