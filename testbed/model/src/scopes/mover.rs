@@ -38,9 +38,16 @@ impl MoveRecord {
     }
 }
 
+/// Lets some time pass. The last exchange is ended first, because the end of its grace would take
+/// the place of the wake-up.
+pub(crate) async fn rest(of: &Coordinator) {
+    of.exchange();
+    of.pause().await;
+}
+
 /// The record, after the time that reading it takes.
 pub(crate) async fn read_record(of: &Coordinator) -> MoveRecord {
-    of.pause().await;
+    rest(of).await;
     of.shared.borrow().record.clone()
 }
 
@@ -104,7 +111,7 @@ impl Mover {
                 return true;
             }
             let next = self.step(&record, goal).await;
-            self.of.pause().await;
+            rest(&self.of).await;
             let now = self.of.shared.borrow().record.clone();
             match next {
                 Ok(_) if self.is_handing_over_blindly(&record, &now) => {

@@ -21,7 +21,7 @@ use super::{
     },
     coordinator::Coordinator,
     drive::Ask,
-    mover::{Mover, chance, change_record, purge_moved, read_record, register},
+    mover::{Mover, chance, change_record, purge_moved, read_record, register, rest},
     ops::{At, Draft, Fail, Ruling, is_put},
     sim::Sim,
     state::MoveRecord,
@@ -169,7 +169,7 @@ pub fn run(sim: &mut Sim, mut rng: Rng) -> u32 {
                     client.known = read_record(&client.of).await;
                 }
                 for _ in 0..pauses {
-                    client.of.pause().await;
+                    rest(&client.of).await;
                 }
                 client.perform(plan).await;
             }
@@ -181,7 +181,7 @@ pub fn run(sim: &mut Sim, mut rng: Rng) -> u32 {
         let pauses = rival * rng.below(30);
         sim.spawn(true, |of| async move {
             for _ in 0..pauses {
-                of.pause().await;
+                rest(&of).await;
             }
             Mover::new(of, gives_up).run(goal, 14).await;
         });
@@ -189,7 +189,7 @@ pub fn run(sim: &mut Sim, mut rng: Rng) -> u32 {
     let purged = rng.below(2).into();
     sim.spawn(true, |of| async move {
         for _ in 0..30 {
-            of.pause().await;
+            rest(&of).await;
             purge_moved(&of, purged).await;
         }
     });
@@ -259,11 +259,12 @@ fn perform_quietly(sim: &mut Sim, log: &Log, known: &MoveRecord, plan: Plan) {
 /// The quiet end: the move is finished, and the key is read while each drive in turn is offline.
 fn finish(sim: &mut Sim, goal: u32, first: &MoveRecord, log: &Log) {
     sim.spawn(false, |of| async move {
-        if !Mover::new(of.clone(), 0).run(goal, 30).await {
-            of.shared.borrow_mut().violate("the move does not end".to_owned());
-        }
+        Mover::new(of, 0).run(goal, 30).await;
     });
     sim.quietly();
+    if !sim.shared.borrow().record.ownership.has_reached(goal) {
+        sim.shared.borrow_mut().violate("the move does not end".to_owned());
+    }
     let drives = sim.shared.borrow().drives.len();
     for offline in (0..drives).rev() {
         sim.shared.borrow_mut().drives[offline].down = true;
