@@ -13,6 +13,7 @@ use crate::{
     body::{admission::Admission, cache::ReadCacheStats},
     bucket::{Buckets, cleanup},
     error::StoreError,
+    feed::Feed,
     keys::KeyRing,
     knobs::Knobs,
     moves::Moves,
@@ -65,6 +66,8 @@ pub struct Engine {
     pub scrubs: Scrubs,
     /// Moves between pools.
     pub moves: Arc<Moves>,
+    /// The events of bucket notifications. It delivers none until it is started.
+    pub feed: Arc<Feed>,
     /// What operators see.
     pub overview: Overview,
 }
@@ -91,6 +94,7 @@ impl Engine {
         let nodes = NodeTable::new(nodes);
         let seams = Seams { nodes, local, clock, random, knobs: knobs.clone(), level };
         let sets = Arc::new(Sets::new(seams, layout, admission.clone(), connect));
+        let feed = Arc::new(Feed::new(sets.clone()));
         let membership = Arc::new(Membership::new(sets.clone()));
         let buckets = Arc::new(Buckets::new(sets.clone()));
         let uploads =
@@ -130,6 +134,7 @@ impl Engine {
             quarantine,
             scrubs,
             moves,
+            feed,
             overview,
         })
     }

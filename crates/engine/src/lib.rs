@@ -8,6 +8,7 @@
 //! | module | holds |
 //! |---|---|
 //! | [`api`], [`meta`], [`checksum`], `conditions`, [`error`] | what the gateway asks and is told; what is stored of an object |
+//! | [`events`] | the notes of writes, their events, and the way to their targets |
 //! | [`settings`], `object_store` | settings of buckets, and the terms that requests go by; the trait [`ObjectStore`] |
 //! | [`attributes`], [`bucket_lock`] | what clients set on an object; a bucket's object lock |
 //! | [`wait_queue`], `knobs` | a bound, and the line of those that wait for it; what can be tuned |
@@ -18,6 +19,7 @@
 //! | `drives` | the drives of one set: who they are, how they fare, and the way to them |
 //! | `body` | bodies on their way to the drives of a set, and back |
 //! | `set` | the registers on a set: reading, writing, scanning, membership |
+//! | `feed` | events that are stored until their target has them |
 //! | `encryption` | encrypting and decrypting bodies and checksums |
 //! | `bucket` | the registry, the life of a bucket, clean-up |
 //! | `replica` | versions that are stored as another store had them, and their foreign IDs |
@@ -42,6 +44,8 @@ mod drives;
 mod encryption;
 pub mod engine;
 pub mod error;
+pub mod events;
+mod feed;
 pub mod keys;
 mod knobs;
 mod latest;
@@ -74,6 +78,7 @@ pub use body::cache::ReadCacheStats;
 pub use drives::members::Places;
 pub use engine::{Engine, EngineConfig};
 pub use error::StoreError;
+pub use feed::Feed;
 pub use knobs::Knobs;
 pub use meta::ObjectMeta;
 pub use moves::Moves;

@@ -5,7 +5,11 @@ use std::{collections::BTreeMap, sync::Arc};
 use async_trait::async_trait;
 use holdfast_types::OperationId;
 
-use crate::{error::StoreError, meta::ObjectMeta};
+use crate::{
+    error::StoreError,
+    events::{EventNote, ObjectChange},
+    meta::ObjectMeta,
+};
 
 /// Bytes of all settings of one bucket. They are read with the bucket's record, and remembered by every node.
 pub const SETTINGS_BYTES_MAX: usize = 256 << 10;
@@ -23,8 +27,12 @@ pub const QUOTA: &str = "quota";
 /// its objects then, and its quota and lifecycle rules do not apply.
 pub const IMPORTING: &str = "importing";
 
+/// The name of the setting that holds a bucket's notification rules. Writes to a bucket without it
+/// have no events.
+pub const NOTIFICATION: &str = "notification";
+
 /// The settings that determine whether a write is stored, how, and where.
-const WRITE_SETTINGS: [&str; 3] = [VERSIONING, OBJECT_LOCK, QUOTA];
+const WRITE_SETTINGS: [&str; 4] = [VERSIONING, OBJECT_LOCK, QUOTA, NOTIFICATION];
 
 /// Whether a bucket keeps versions. A bucket never becomes `Unversioned` again.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -132,4 +140,16 @@ pub trait Terms: Send + Sync + 'static {
         key: &[u8],
         found: &ObjectMeta,
     ) -> Result<(), StoreError>;
+
+    /// The event that the request causes if it makes this change to a key. It is asked only in a
+    /// bucket that has the setting [`NOTIFICATION`] and is not being imported.
+    fn event_note(
+        &self,
+        _bucket: &str,
+        _settings: &Arc<BucketSettings>,
+        _key: &[u8],
+        _change: ObjectChange,
+    ) -> Option<EventNote> {
+        None
+    }
 }

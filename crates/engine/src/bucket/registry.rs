@@ -19,9 +19,10 @@ use crate::{
     api::GetObject,
     drives::{SetDrives, describe, messages::Calls},
     error::{self, StoreError},
+    events::{EventNote, ObjectChange, StoredNote},
     meta::ObjectMeta,
     set::{draft::Reconsider, key_locks::KeyLocks, sets::Sets},
-    settings::{BucketSettings, Terms},
+    settings::{BucketSettings, NOTIFICATION, Terms, Versioning},
 };
 
 use super::{
@@ -359,5 +360,23 @@ impl Reconsider for BucketClient {
             return Err(StoreError::Unknown { message });
         }
         Ok(stamp)
+    }
+
+    fn event_note(&self, key: &[u8], change: ObjectChange) -> Option<StoredNote> {
+        let settings = self.decided.as_ref()?;
+        if settings.get(NOTIFICATION).is_none() || settings.is_importing() {
+            return None;
+        }
+        let note = self.buckets.terms.as_ref()?.event_note(&self.bucket, settings, key, change)?;
+        let EventNote { name, recipients, context } = note;
+        (!recipients.is_empty()).then(|| StoredNote {
+            name,
+            recipients,
+            context,
+            bucket: self.bucket.clone(),
+            time_micros: self.buckets.sets.now_micros(),
+            has_versions: settings.versioning() != Versioning::Unversioned,
+            deleted_version: Vec::new(),
+        })
     }
 }

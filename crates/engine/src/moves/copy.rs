@@ -8,6 +8,7 @@ use std::{ops::Range, sync::atomic::Ordering::Relaxed};
 use holdfast_register::{Candidate, Judgement};
 use holdfast_types::{
     BucketStamp, Entry, EntryKind, Keyspace, OperationId, PartRef, RegisterKey, VersionId,
+    note::without_note,
     sabotage::{Bug, planted},
 };
 
@@ -19,6 +20,7 @@ use crate::{
     set::{
         Set,
         draft::{Draft, Original},
+        owed::ensure_event,
         read::FoundValue,
     },
 };
@@ -72,6 +74,9 @@ impl Copier<'_> {
         found: Option<FoundValue>,
     ) -> Result<OperationId, StoreError> {
         let register = (&question.route.key, question.version.unwrap_or_default());
+        if let Some(found) = &found {
+            ensure_event(self.source, self.stamp, register.0, &found.candidate).await?;
+        }
         let live = found.filter(|found| match found.candidate.entry.kind {
             EntryKind::Put => true,
             EntryKind::DeleteMarker => !planted(Bug::MoveDropsMarkers),
@@ -116,7 +121,10 @@ impl Copier<'_> {
         let entry = &found.candidate.entry;
         let order = (register.0.space == Keyspace::Object).then_some(entry.order);
         let original = Original { ballot_time: entry.ballot.time, order };
-        let record = Draft::record(self.moves.sets.draw_operation(), entry.metadata.clone());
+        // A copy is no new write, so it has no event.
+        let metadata =
+            order.map_or_else(|| entry.metadata.clone(), |_| without_note(&entry.metadata));
+        let record = Draft::record(self.moves.sets.draw_operation(), metadata);
         let draft = Draft { kind: entry.kind, ..record };
         if entry.parts.len() <= 1 {
             let range = 0..entry.body_len();

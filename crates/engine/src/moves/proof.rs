@@ -11,6 +11,7 @@ use holdfast_types::{
 use crate::{
     bucket::progress::{Progress, Proof, edit_progress},
     error::StoreError,
+    feed::evacuate,
     set::{Set, registry::PINNED_PREFIX, scan::ScanPosition},
 };
 
@@ -40,6 +41,7 @@ impl Moves {
         let mut proof = Proof { pool: pool as u32, ..Proof::default() };
         for set in &layout.pools[pool].sets {
             let set = self.sets.at(set.index)?;
+            evacuate(&self.sets, set).await?;
             scan(set, &MoveSubject::Registry, home.stamp(), &mut proof).await?;
             for (name, record) in &records {
                 let subject = MoveSubject::Bucket { name: name.clone(), id: record.stamp().id };

@@ -19,9 +19,11 @@ use crate::{
     conditions::check_write,
     drives::placement::FrozenUpload,
     error::{StoreError, damaged},
+    events::ObjectChange,
     meta::ObjectMeta,
     set::{
         draft::{Draft, DraftDecision, Reconsider},
+        owed::ensure_event,
         scan::OpenOnes,
     },
 };
@@ -338,19 +340,23 @@ impl Uploads {
             let register = replica.write(set, &live, at.object(), draft).await?;
             return Ok(without_parts(register, made.meta));
         }
+        let draft = draft.noting(&complete.key, ObjectChange::Created);
         if complete.conditions.is_empty() {
             let version = set.write(at.stamp, at.object(), to, draft).await?;
             return Ok(without_parts(version, made.meta));
         }
         let decide = |latest: Option<&Candidate>| {
             if let Some(own) = latest.filter(|found| found.entry.operation == operation) {
-                return Ok(DraftDecision::Keep(Some(own.version)));
+                return Ok(DraftDecision::Keep(Some(own.clone())));
             }
             check_write(&complete.conditions, ObjectMeta::of(latest)?.as_ref())?;
             Ok(DraftDecision::Write(draft.clone(), None))
         };
         let (found, written) = set.update_latest(at.stamp, at.object(), to, decide).await?;
-        Ok(without_parts(found.unwrap_or(written), made.meta))
+        if let Some(own) = &found {
+            ensure_event(set, at.stamp, &at.object(), own).await?;
+        }
+        Ok(without_parts(found.map_or(written, |own| own.version), made.meta))
     }
 }
 

@@ -13,6 +13,7 @@ use holdfast_types::{BucketStamp, OperationId, RegisterKey, SetIndex, VersionId}
 
 use crate::{
     error::{StoreError, damaged},
+    events::{ObjectChange, StoredNote},
     set::{
         Set,
         draft::{Draft, DraftDecision, Reconsider},
@@ -48,6 +49,10 @@ impl Reconsider for RecordingClient {
         key: &RegisterKey,
     ) -> Result<BucketStamp, StoreError> {
         self.client.reconsider(changed, set, key).await
+    }
+
+    fn event_note(&self, key: &[u8], change: ObjectChange) -> Option<StoredNote> {
+        self.client.event_note(key, change)
     }
 
     fn records_destination(&self) -> bool {

@@ -16,6 +16,7 @@ use crate::{
     checksum::Algorithm,
     conditions::{as_copy_source, check_copy_source, check_write},
     error::StoreError,
+    events::ObjectChange,
     meta::{ObjectMeta, REDIRECT},
     multipart::{Uploads, check_number},
 };
@@ -103,6 +104,7 @@ impl Copies {
             object,
             version: None,
             bypass_governance: false,
+            change: Some(ObjectChange::Created),
             revise: &revise,
         };
         let work = |live: LiveBucket| async move {

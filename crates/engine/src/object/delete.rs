@@ -20,6 +20,7 @@ use crate::{
     conditions::check_write,
     drives::cork,
     error::StoreError,
+    events::ObjectChange,
     meta::ObjectMeta,
     replica::register_of,
     set::{
@@ -63,7 +64,7 @@ impl Objects {
         let work = |live: LiveBucket| async move {
             let key = RegisterKey::object(live.stamp.id, key.clone());
             let client = self.buckets.writer_of(bucket, &live);
-            let draft = self.deletion(&live, operation).of_client(client);
+            let draft = self.deletion(&live, &key.name, operation, client);
             let decide = |latest: Option<&Candidate>| {
                 Ok(match ObjectMeta::of(latest)?.is_some_and(|meta| is_due(&meta)) {
                     true => DraftDecision::Write(draft.clone(), true),
@@ -87,9 +88,8 @@ impl Objects {
         anchor: Option<VersionId>,
         is_due: &IsVersionDue<'_>,
     ) -> Result<Option<Deleted>, StoreError> {
-        let client = self.buckets.client_of(bucket);
-        let draft = Draft::tombstone(self.sets.draw_operation()).of_client(client);
-        let decide = |live: &[Candidate]| {
+        let operation = self.sets.draw_operation();
+        let decide = |live: &[Candidate], draft: &Draft| {
             let versions: Vec<_> = live.iter().map(key_version).collect::<Result<_, _>>()?;
             let Some(index) = versions.iter().position(|found| found.version == version) else {
                 return Ok(DraftDecision::Keep(None));
@@ -112,6 +112,10 @@ impl Objects {
             if register.is_foreign() || anchor.is_some_and(VersionId::is_foreign) {
                 return Ok(None);
             }
+            let draft =
+                Draft::tombstone(operation).of_client(self.buckets.writer_of(bucket, &live));
+            let draft = draft.noting_removal(&key.name, version);
+            let decide = |versions: &[Candidate]| decide(versions, &draft);
             set.update_among_versions(stamp, key, register, anchor, decide).await
         };
         self.buckets.with_live(bucket, work).await
@@ -196,11 +200,12 @@ impl Objects {
         let to = live.destination();
         if let Some(version) = delete.version.filter(|id| to.is_ranked() || !id.is_null()) {
             let draft = Draft::tombstone(operation).of_client(client.clone());
+            let draft = draft.noting_removal(&key.name, version);
             let draft = Draft { bypass_governance: delete.bypass_governance, ..draft };
             return Box::pin(Self::delete_version(set, live.stamp, key, version, delete, draft))
                 .await;
         }
-        let draft = self.deletion(live, operation).of_client(client.clone());
+        let draft = self.deletion(live, &key.name, operation, client.clone());
         let version = if delete.conditions.is_empty() {
             set.write(live.stamp, key, to, draft).await?
         } else {
@@ -244,12 +249,21 @@ impl Objects {
     }
 
     /// What a delete without a version ID writes.
-    fn deletion(&self, live: &LiveBucket, operation: OperationId) -> Draft {
+    fn deletion(
+        &self,
+        live: &LiveBucket,
+        key: &[u8],
+        operation: OperationId,
+        client: Arc<dyn Reconsider>,
+    ) -> Draft {
         if !live.destination().is_ranked() {
-            return Draft::tombstone(operation);
+            return Draft::tombstone(operation)
+                .of_client(client)
+                .noting(key, ObjectChange::Removed);
         }
         let meta = ObjectMeta { modified_micros: self.sets.now_micros(), ..ObjectMeta::default() };
-        Draft { kind: EntryKind::DeleteMarker, ..Draft::record(operation, meta.to_bytes()) }
+        let record = Draft::record(operation, meta.to_bytes()).of_client(client);
+        Draft { kind: EntryKind::DeleteMarker, ..record }.noting(key, ObjectChange::MarkerCreated)
     }
 }
 

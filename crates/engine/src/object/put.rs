@@ -12,6 +12,7 @@ use crate::{
     conditions::check_write,
     encryption::{self, BodyTarget, ObjectKey, WHOLE_OBJECT},
     error::StoreError,
+    events::ObjectChange,
     meta::ObjectMeta,
     set::draft::{Draft, DraftDecision},
 };
@@ -78,7 +79,7 @@ impl Objects {
                 let set = self.buckets.set_of(&current, &key.name).await?;
                 let (data, _room) = set.bodies.take_over(bodies, current.stamp, &key, data).await?;
                 let draft = Draft::record(operation, meta.to_bytes()).with_data(data);
-                let draft = draft.of_client(client);
+                let draft = draft.of_client(client).noting(&key.name, ObjectChange::Created);
                 let _reserved = reserve_quota(&self.buckets, name, &current, size).await?;
                 let to = current.destination();
                 if conditions.is_empty() {

@@ -31,11 +31,13 @@ use crate::{
     checksum::Algorithm,
     drives::{cork, question::Question},
     error::StoreError,
+    events::ObjectChange,
     meta::ObjectMeta,
     replica::{check_named, register_of},
     set::{
         Set,
         draft::{Draft, DraftDecision},
+        owed::ensure_event,
         read::FoundValue,
     },
 };
@@ -75,7 +77,15 @@ pub(super) async fn revise(
         revision,
         Revision::Retention { bypass_governance: true, .. } | Revision::Replica(_)
     );
-    let rewriting = &Rewriting { objects, object, version, bypass_governance, revise: &revise };
+    let change = match revision {
+        Revision::Tags(_) => Some(ObjectChange::Tags),
+        Revision::Acl(_) => Some(ObjectChange::Acl),
+        Revision::Retention { .. } => Some(ObjectChange::Retention),
+        Revision::LegalHold(_) => Some(ObjectChange::LegalHold),
+        Revision::Replica(_) | Revision::Envelope { .. } => None,
+    };
+    let rewriting =
+        &Rewriting { objects, object, version, bypass_governance, change, revise: &revise };
     let (bucket, key) = object;
     check_key(key)?;
     let work = |live: LiveBucket| async move {
@@ -96,6 +106,8 @@ pub(super) struct Rewriting<'a> {
     pub(super) version: Option<VersionId>,
     /// See [`Draft::bypass_governance`].
     pub(super) bypass_governance: bool,
+    /// What it is to notification rules, if anything.
+    pub(super) change: Option<ObjectChange>,
     /// Makes its record of the one that is there. May be called several times.
     pub(super) revise: &'a (dyn Fn(&ObjectMeta) -> Result<Rewritten, StoreError> + Send + Sync),
 }
@@ -149,9 +161,17 @@ impl Rewriting<'_> {
             check_named(self.version, old.version_id(version))?;
             let revision = (self.revise)(&old)?;
             let is_revision = revision.sums == Sums::Stay;
+            if is_revision {
+                // The version lives on, but its note does not.
+                ensure_event(set, stamp, &key, &found.candidate).await?;
+            }
             let (draft, meta) = self.draft(set, &question, found, (&old, revision)).await?;
             let bypass_governance = self.bypass_governance;
             let draft = Draft { is_revision, bypass_governance, ..draft }.of_client(client.clone());
+            let draft = match self.change {
+                Some(change) => draft.noting(&key.name, change),
+                None => draft,
+            };
             if replace(set, stamp, (&key, version), read, &draft).await? {
                 return Ok(ObjectInfo { version: old.version_id(version), meta });
             }

@@ -18,7 +18,7 @@ use crate::{
         question::{Question, check_scope},
     },
     error::StoreError,
-    set::Set,
+    set::{Set, owed::ensure_event},
 };
 
 use super::part_repair::PartRepair;
@@ -72,6 +72,9 @@ impl EntryRepair<'_> {
             // Chosen, and not acknowledged: while an Install is on its way somebody may find the entry lost.
             return self.write_anew().await;
         }
+        // An installed entry is settled, and the resolver would then not store its event.
+        ensure_event(self.set, self.register.scope, &self.register.route.key, self.candidate)
+            .await?;
         // Most drives that come back have the shard, or need none: ask before anything is restored.
         let first = self.install_entry(holders, lacking).await?;
         let mut holders = holders.union(first.whole);

@@ -19,7 +19,8 @@ use holdfast_register::{
     bucket::FollowedBucket,
 };
 use holdfast_types::{
-    Ballot, BucketStamp, Drawn, Entry, HybridTime, SetEpoch, ShardIndex, VersionId,
+    Ballot, BucketStamp, Drawn, Entry, HybridTime, Keyspace, OperationId, SetEpoch, ShardIndex,
+    VersionId,
 };
 use tokio::time::Instant;
 
@@ -96,6 +97,8 @@ pub(crate) struct QuorumCoordinator<M: Machine> {
     /// The newest set epoch that drives named.
     pub(super) outdated: Option<SetEpoch>,
     pub(super) reasons: Reasons,
+    /// The operation whose event this coordinator has stored.
+    pub(super) event_stored: Option<OperationId>,
 }
 
 impl<M: Machine> QuorumCoordinator<M> {
@@ -125,12 +128,21 @@ impl<M: Machine> QuorumCoordinator<M> {
             grace_at: None,
             failures: Vec::new(),
             reasons: Reasons::default(),
+            event_stored: None,
         }
     }
 
     /// Fails when drives know a newer bucket than the one that the caller's request was decided for.
     pub(super) fn check_bucket(&self) -> Result<(), StoreError> {
         self.bucket.changed().map_or(Ok(()), |current| Err(StoreError::BucketChanged { current }))
+    }
+
+    /// Whether what was chosen may not be settled yet, because its event may not be in the feed
+    /// (INV-FEED-1).
+    pub(super) fn owes_event(&self) -> bool {
+        let owing = self.machine.settlement().filter(|settlement| settlement.owes_event);
+        owing.is_some_and(|settlement| self.event_stored != Some(settlement.operation))
+            && self.route.key.space == Keyspace::Object
     }
 
     /// The set's drives.
@@ -534,7 +546,7 @@ where
     }
 
     fn note(&self) {
-        if let Some(settlement) = self.machine.settlement() {
+        if let Some(settlement) = self.machine.settlement().filter(|_| !self.owes_event()) {
             self.set.settle_soon(Chosen {
                 route: self.route.clone(),
                 scope: self.bucket.stamp(),

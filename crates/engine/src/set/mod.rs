@@ -10,6 +10,7 @@
 //! | `coordinator`, `explain` | the quorum coordinator, which drives the machines of `holdfast-register` for all of these |
 //! | `draft`, `staged` | what a caller wants written; the same shaped and encoded for its drives |
 //! | `settler` | telling drives what was chosen |
+//! | `owed` | storing the event of an entry before it is settled |
 //! | `sets` | all sets of a layout |
 //! | `registry` | the set of the buckets' records and the cluster's documents |
 //! | `documents` | the stored layout; the stored cluster level |
@@ -26,6 +27,7 @@ mod explain;
 pub(crate) mod key_locks;
 mod lacking;
 pub mod membership;
+pub(crate) mod owed;
 pub(crate) mod read;
 pub(crate) mod registry;
 mod resolve;
@@ -71,6 +73,7 @@ use self::{
     },
     draft::{Draft, DraftDecision, ScanResult},
     key_locks::KeyLocks,
+    owed::RecorderSlot,
     read::{FoundValue, KeyLookup},
     resolve::Resolving,
     scan::{OpenOnes, ScanRange, Scanning},
@@ -98,6 +101,7 @@ struct Coordination {
     actor: Addr<SetActor>,
     deletes: DeleteBatcher,
     locks: KeyLocks,
+    recorder: RecorderSlot,
 }
 
 impl Set {
@@ -108,10 +112,11 @@ impl Set {
         admission: Arc<Admission>,
         cache: Arc<ReadCache>,
         ballots: Arc<BallotClock>,
+        recorder: RecorderSlot,
     ) -> Self {
         let deletes = DeleteBatcher::default();
         let locks = KeyLocks::default();
-        let coordination = Arc::new(Coordination { ballots, actor, deletes, locks });
+        let coordination = Arc::new(Coordination { ballots, actor, deletes, locks, recorder });
         let bodies =
             Bodies { drives: drives.clone(), admission, cache, purpose: RestorePurpose::Adoption };
         Self { drives, bodies, coordination }

@@ -11,6 +11,7 @@ use crate::{
 use super::{
     Set,
     coordinator::{Pause, QuorumCoordinator},
+    owed::store_event,
 };
 
 /// One register being brought to a conclusion.
@@ -46,6 +47,12 @@ impl Resolving<'_> {
         };
         match outcome {
             Ok(candidate) => {
+                if let Some(Candidate { version, entry, .. }) = &candidate
+                    && !matches!(self.reach, Reach::Open)
+                    && coordinator.owes_event()
+                {
+                    Box::pin(store_event(&mut coordinator, *version, entry)).await?;
+                }
                 let checked = coordinator.check_bucket();
                 coordinator.settle();
                 // Upkeep goes on in whatever bucket there is; a reader was let into the one before.

@@ -350,7 +350,8 @@ impl ScanRange {
             start: self.start.clone(),
             end: self.end.clone(),
             limit: self.limit as u32,
-            metadata: true,
+            // The feed leaves records open only where it needs nothing but their names.
+            metadata: !matches!((self.space, &self.open), (Keyspace::Feed, OpenOnes::Leave)),
             skip_deleted,
             versions_from: self.versions_from,
             digest,

@@ -9,6 +9,7 @@ use crate::error::StoreError;
 use super::{
     Set,
     coordinator::{Pause, QuorumCoordinator},
+    owed::store_event,
 };
 
 /// One register being sealed.
@@ -39,6 +40,12 @@ impl Sealing<'_> {
         };
         match outcome {
             Ok(Decided::Kept | Decided::Written(_)) => {
+                // The caller may report the entry as a completed upload.
+                if let Some(Candidate { version, entry, .. }) = &shown
+                    && coordinator.owes_event()
+                {
+                    store_event(&mut coordinator, *version, entry).await?;
+                }
                 coordinator.settle();
                 Ok(shown)
             }

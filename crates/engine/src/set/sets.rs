@@ -20,7 +20,7 @@ use crate::{
     task,
 };
 
-use super::{Set, actor::SetActor};
+use super::{Set, actor::SetActor, owed::RecorderSlot};
 
 /// An operator waits this long for a node; a healthy one answers in milliseconds.
 pub(crate) const FACTS_WAIT: Duration = Duration::from_secs(3);
@@ -60,6 +60,7 @@ pub(crate) struct Sets {
     pub(crate) seams: Seams,
     pub(crate) changes: MembershipChanges,
     pub(crate) cache: Arc<ReadCache>,
+    pub(crate) recorder: RecorderSlot,
     /// It may be outdated; drives that know a newer stamp say so.
     pub(super) home: RwLock<RegistryHome>,
     known: Latest<KnownSets>,
@@ -89,6 +90,7 @@ impl Sets {
         let mut sets = Self {
             changes: MembershipChanges::default(),
             cache: Arc::new(ReadCache::new(seams.knobs.read_cache_bytes)),
+            recorder: RecorderSlot::default(),
             home: RwLock::new(RegistryHome::assumed(layout.registry)),
             known: Latest::new(none),
             connect: Mutex::new(connect),
@@ -131,7 +133,8 @@ impl Sets {
             let (actor, drives) = SetActor::launch(&self.seams, &layout, set, &self.changes);
             let admission = self.admission.clone();
             let cache = self.cache.clone();
-            every.push(Set::new(actor, drives, admission, cache, self.ballots.clone()));
+            let ballots = self.ballots.clone();
+            every.push(Set::new(actor, drives, admission, cache, ballots, self.recorder.clone()));
         }
         for set in &every {
             set.drives.set_active(layout.state_of(set.index()) == Some(PoolState::Active));

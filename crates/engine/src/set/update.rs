@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use holdfast_register::{
-    Candidate, Conditional, DecideOutcome, DecidedAnswers, Decision, Destination, Failure, Machine,
-    Subject, WRITE_ATTEMPTS_MAX,
+    Candidate, Conditional, DecideOutcome, Decided, DecidedAnswers, Decision, Destination, Failure,
+    Machine, Subject, WRITE_ATTEMPTS_MAX,
 };
 use holdfast_types::{Ballot, BucketStamp, OperationId, RegisterKey, VersionId};
 
@@ -20,6 +20,7 @@ use super::{
     coordinator::{Pause, QuorumCoordinator},
     draft::{Draft, DraftDecision, Original},
     explain::after_overtaken,
+    owed::{has_note, store_event},
     staged::Staged,
     write::{back_off, pause},
 };
@@ -86,11 +87,16 @@ impl<D> Updating<'_, D> {
         for attempt in 1.. {
             let explain = |error| if attempt > 1 { after_overtaken(error) } else { error };
             let ended = self.as_one_operation(route, &mut drafts).await;
-            let (outcome, coordinator) = ended.map_err(explain)?;
+            let (outcome, mut coordinator) = ended.map_err(explain)?;
             let is_last = attempt >= WRITE_ATTEMPTS_MAX || task::until(end).is_zero();
             match outcome {
                 Ok(decided) => {
                     let version = coordinator.machine.version();
+                    if let Decided::Written(entry) = &decided
+                        && has_note(self.key, entry)
+                    {
+                        Box::pin(store_event(&mut coordinator, version, entry)).await?;
+                    }
                     coordinator.settle();
                     return Ok((drafts.answers.of(&decided)?, version));
                 }

@@ -29,6 +29,7 @@ use super::{
     coordinator::{Pause, QuorumCoordinator},
     draft::Draft,
     explain::after_overtaken,
+    owed::{has_note, store_event},
     staged::Staged,
 };
 
@@ -150,7 +151,7 @@ impl<'a> Writing<'a> {
         let locks = &self.set.coordination.locks;
         let timeout = self.drives().deadline(Wait::Stuck) + LOCK_SLACK;
         let most = if traces { timeout } else { TURN_MAX };
-        let _lock = locks.take_in_turn(&self.route.key, timeout, most).await;
+        let lock = locks.take_in_turn(&self.route.key, timeout, most).await;
         self.end.get_or_insert_with(|| task::after(self.set.drives.knobs.call));
         // `unknown` lasts to the end of the attempt: its shape holds the body's room in memory.
         let machine = self.machine(&staged, unknown.as_deref());
@@ -165,7 +166,12 @@ impl<'a> Writing<'a> {
         let draft = || staged.draft.clone();
         let version = coordinator.machine.version();
         match outcome {
-            Ok(_) => {
+            Ok(written) => {
+                if has_note(&self.route.key, &written.entry) {
+                    // The key's next writer need not wait for the event.
+                    drop(lock);
+                    Box::pin(store_event(&mut coordinator, version, &written.entry)).await?;
+                }
                 coordinator.settle();
                 Ok(AttemptOutcome::Written(version))
             }

@@ -1,0 +1,127 @@
+//! Bucket notifications as the layers above see them: the note that a write carries, the event that
+//! comes of it, and the way to its target. The [`Feed`](crate::Feed) keeps events in between.
+
+use std::collections::BTreeMap;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use holdfast_types::VersionId;
+use prost::Message;
+
+/// What a write does to an object.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ObjectChange {
+    /// A PUT, a copy or a completed multipart upload.
+    Created,
+    /// An object, a version or a delete marker is deleted permanently.
+    Removed,
+    /// A delete marker is added.
+    MarkerCreated,
+    /// The tags are replaced or deleted.
+    Tags,
+    /// The ACL is replaced.
+    Acl,
+    /// The retention is replaced.
+    Retention,
+    /// The legal hold is turned on or off.
+    LegalHold,
+}
+
+/// The event that a write causes if it takes effect.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct EventNote {
+    /// The event's name, which the engine does not interpret.
+    pub name: String,
+    /// Each of them gets the event.
+    pub recipients: Vec<EventRecipient>,
+    /// Facts of the request, which the engine does not interpret. They stay in the version's
+    /// metadata, so they should be short.
+    pub context: Bytes,
+}
+
+/// A rule that matches a write, and its target.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct EventRecipient {
+    /// The target's name.
+    #[prost(string, tag = "1")]
+    pub target: String,
+    /// The rule's ID.
+    #[prost(string, tag = "2")]
+    pub rule: String,
+}
+
+/// A write that took effect, for one recipient.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Event {
+    /// See [`EventNote::name`].
+    pub name: String,
+    /// See [`EventRecipient::rule`].
+    pub rule: String,
+    /// See [`EventNote::context`].
+    pub context: Bytes,
+    /// The bucket's name.
+    pub bucket: String,
+    /// The object's key.
+    pub key: Bytes,
+    /// The version that was written or deleted; `None` in a bucket that never had versioning.
+    pub version: Option<VersionId>,
+    /// 48 hex digits that rise with the writes to a key, and are equal in duplicates. A change of
+    /// tags, ACL or lock keeps those of its version (INV-FEED-3).
+    pub sequencer: String,
+    /// When the write was made, in microseconds since the Unix epoch.
+    pub time_micros: u64,
+    /// The object's size. It and the following fields are empty for deletes.
+    pub size: u64,
+    /// Its ETag, without quotes.
+    pub etag: String,
+    /// Its Content-Type.
+    pub content_type: String,
+    /// Its user metadata.
+    pub user_metadata: BTreeMap<String, String>,
+}
+
+/// The way to the targets.
+#[async_trait]
+pub trait EventSink: Send + Sync + 'static {
+    /// Sends events to a target, and returns for each whether the target has it. Events without a
+    /// flag count as not delivered. The feed retries them, so the sink does not.
+    ///
+    /// An event that the target rejects must not keep the others from being sent. Calls for one
+    /// target may overlap.
+    async fn deliver(&self, target: &str, events: &[Event]) -> Vec<bool>;
+}
+
+/// The events that wait for one target, in the whole cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TargetBacklog {
+    /// The target's name.
+    pub target: String,
+    /// How many wait.
+    pub events: u64,
+    /// Whether there are more than were counted.
+    pub is_lower_bound: bool,
+    /// When the oldest was stored, in microseconds since the Unix epoch.
+    pub oldest_micros: u64,
+}
+
+/// The stored form of an [`EventNote`], with what else the entry does not say about its event.
+/// Never reuse a number.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub(crate) struct StoredNote {
+    #[prost(string, tag = "1")]
+    pub(crate) name: String,
+    #[prost(message, repeated, tag = "2")]
+    pub(crate) recipients: Vec<EventRecipient>,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub(crate) context: Bytes,
+    #[prost(string, tag = "4")]
+    pub(crate) bucket: String,
+    #[prost(uint64, tag = "5")]
+    pub(crate) time_micros: u64,
+    /// Whether the bucket's versioning is enabled or suspended.
+    #[prost(bool, tag = "6")]
+    pub(crate) has_versions: bool,
+    /// The ID by which clients know the version that a tombstone deletes, big-endian.
+    #[prost(bytes = "vec", tag = "7")]
+    pub(crate) deleted_version: Vec<u8>,
+}

@@ -1,0 +1,116 @@
+//! [`Courier`]: delivers the records that this process has just stored, from memory and once.
+//! Whatever it drops or fails to deliver is left to the sweeper.
+
+use std::{
+    sync::{Arc, OnceLock, Weak},
+    time::Duration,
+};
+
+use crate::{
+    error::StoreError,
+    events::{Event, EventSink},
+    set::sets::Sets,
+    task,
+};
+
+use super::{
+    format::{RecordName, decode_events, encode_events},
+    lanes::BatchLanes,
+    records::{FeedRecord, RECORDS_AT_ONCE, all_of, remove, store},
+};
+
+/// From this age on, a record is the sweeper's.
+pub(super) const DUE_MICROS: u64 = 10_000_000;
+
+/// The courier begins no delivery after this age, so that the two rarely send the same event.
+const FRESH_MICROS: u64 = DUE_MICROS / 2;
+
+/// Bytes that wait in memory for one target, beside as many that are being delivered.
+const QUEUE_BYTES_MAX: usize = 4 << 20;
+
+/// Memory of a record beside its events.
+const RECORD_OVERHEAD_BYTES: usize = 256;
+
+/// The pause after a target took nothing, so that a dead one is not tried for every write.
+const FAILURE_PAUSE: Duration = Duration::from_millis(250);
+
+pub(super) struct Courier {
+    sets: Weak<Sets>,
+    pub(super) sink: OnceLock<Arc<dyn EventSink>>,
+    /// By target, so that no target waits for another.
+    lanes: BatchLanes<String, FeedRecord>,
+}
+
+impl Courier {
+    pub(super) fn new(sets: &Arc<Sets>) -> Self {
+        Self { sets: Arc::downgrade(sets), sink: OnceLock::new(), lanes: BatchLanes::new() }
+    }
+
+    /// Has a stored record delivered. It never waits.
+    pub(super) fn hand_over(self: &Arc<Self>, record: FeedRecord) {
+        let Some(sink) = self.sink.get() else { return };
+        let target = record.name.target.clone();
+        let bytes = record.metadata.len() + RECORD_OVERHEAD_BYTES;
+        if self.lanes.push_within(&target, record, bytes, QUEUE_BYTES_MAX) {
+            task::detach(self.clone().work_off(sink.clone(), target));
+        }
+    }
+
+    async fn work_off(self: Arc<Self>, sink: Arc<dyn EventSink>, target: String) {
+        while let Some(records) = self.lanes.take(&target) {
+            let Some(sets) = self.sets.upgrade() else { continue };
+            for chunk in records.chunks(RECORDS_AT_ONCE) {
+                let since = sets.now_micros().saturating_sub(FRESH_MICROS);
+                let fresh = &chunk[chunk.partition_point(|it| it.name.stored_micros < since)..];
+                if !fresh.is_empty() && !deliver(&sets, &*sink, &target, fresh).await {
+                    tokio::time::sleep(FAILURE_PAUSE).await;
+                }
+            }
+        }
+    }
+}
+
+/// Sends the events of records to their target, and removes the delivered ones from the feed.
+/// Returns whether there were any.
+pub(super) async fn deliver(
+    sets: &Sets,
+    sink: &dyn EventSink,
+    target: &str,
+    records: &[FeedRecord],
+) -> bool {
+    let mut events = Vec::new();
+    let mut counts = Vec::with_capacity(records.len());
+    for record in records {
+        let own = decode_events(record.metadata.clone()).unwrap_or_else(|error| {
+            tracing::error!(name = ?record.name, %error, "cannot read a record of the feed");
+            Vec::new()
+        });
+        counts.push(own.len());
+        events.extend(own);
+    }
+    let flags = sink.deliver(target, &events).await;
+    let mut outcomes = events.into_iter().zip(flags.into_iter().chain(std::iter::repeat(false)));
+    let mut writes = Vec::new();
+    for (record, count) in records.iter().zip(counts) {
+        let own = outcomes.by_ref().take(count);
+        let rest: Vec<Event> = own.filter(|(_, is_done)| !is_done).map(|(it, _)| it).collect();
+        if rest.len() < count {
+            writes.push(reduce(sets, record, rest));
+        }
+    }
+    let has_delivered = !writes.is_empty();
+    if let Err(error) = all_of(writes).await {
+        tracing::debug!(%error, "delivered events stay in the feed, and will be sent again");
+    }
+    has_delivered
+}
+
+/// Replaces a record by one with the `rest` of its events (INV-FEED-2).
+async fn reduce(sets: &Sets, record: &FeedRecord, rest: Vec<Event>) -> Result<(), StoreError> {
+    if !rest.is_empty() {
+        let name = RecordName { events: rest.len() as u16, ..record.name.clone() };
+        let metadata = encode_events(rest).into();
+        Box::pin(store(sets, FeedRecord { set: record.set, name, metadata })).await?;
+    }
+    remove(sets.at(record.set)?, &record.name).await
+}

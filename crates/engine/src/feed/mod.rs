@@ -1,0 +1,149 @@
+//! The feed: events that are stored until their target has them (`docs/protocol.md`, "The feed").
+//!
+//! ```text
+//! chosen entry --> outbox --record stored--> courier --> target --> record deleted
+//!                               `--still there after 10 s--> sweeper --^
+//! ```
+//!
+//! | module | holds |
+//! |---|---|
+//! | this one | what operators ask for |
+//! | `outbox` | the events of concurrent writes, stored as one record |
+//! | `courier` | delivery from the writer's memory |
+//! | `sweeper` | delivery of what is left in a set |
+//! | `records` | the records on the drives |
+//! | `format` | the stored form of events and of the names of records |
+//! | `lanes` | queues that each have one task while they are not empty |
+
+mod courier;
+mod format;
+mod lanes;
+mod outbox;
+mod records;
+mod sweeper;
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use futures::future::try_join_all;
+use holdfast_types::ClusterLevel;
+
+use crate::{
+    error::StoreError,
+    events::{EventSink, TargetBacklog},
+    set::{Set, sets::Sets},
+};
+
+pub(crate) use self::records::evacuate;
+
+use self::{
+    courier::Courier,
+    format::RecordName,
+    outbox::Outbox,
+    records::{RecordRange, oldest_of_each_target, remove_all},
+    sweeper::Sweeper,
+};
+
+/// Records of one target that a status counts in one set.
+const COUNTED_RECORDS_MAX: usize = 20_000;
+
+/// The undelivered events of the cluster, and this process' part in delivering them.
+pub struct Feed {
+    sets: Arc<Sets>,
+    courier: Arc<Courier>,
+}
+
+impl Feed {
+    /// From now on, the events of writes to `sets` are stored.
+    pub(crate) fn new(sets: Arc<Sets>) -> Self {
+        let courier = Arc::new(Courier::new(&sets));
+        let outbox = Outbox::new(&sets, courier.clone());
+        assert!(sets.recorder.set(Arc::new(outbox)).is_ok(), "sets have one feed");
+        Self { sets, courier }
+    }
+
+    /// Starts to deliver events. Must be called within a tokio runtime.
+    ///
+    /// # Panics
+    /// When it is called twice.
+    pub fn start(&self, sink: Arc<dyn EventSink>) {
+        assert!(self.courier.sink.set(sink.clone()).is_ok(), "the feed is started once");
+        if self.sets.seams.local.is_none() {
+            return;
+        }
+        let sets = Arc::downgrade(&self.sets);
+        self.sets.start_in_every_set(move |set| {
+            set.schedule_repair(Box::new(Sweeper::new(sets.clone(), set.index(), sink.clone())));
+        });
+    }
+
+    /// The targets that have undelivered events anywhere in the cluster, by name.
+    ///
+    /// # Errors
+    /// When a set has no read quorum.
+    pub async fn backlog(&self) -> Result<Vec<TargetBacklog>, StoreError> {
+        let of_sets = try_join_all(self.sets_with_records().iter().map(backlog_in)).await?;
+        let mut sums: BTreeMap<String, TargetBacklog> = BTreeMap::new();
+        for part in of_sets.into_iter().flatten() {
+            if let Some(sum) = sums.get_mut(&part.target) {
+                sum.events += part.events;
+                sum.is_lower_bound |= part.is_lower_bound;
+                sum.oldest_micros = sum.oldest_micros.min(part.oldest_micros);
+            } else {
+                sums.insert(part.target.clone(), part);
+            }
+        }
+        Ok(sums.into_values().collect())
+    }
+
+    /// Discards the events that were stored for a target until now, and returns how many.
+    ///
+    /// # Errors
+    /// When a set has no write quorum. Some events may be gone then.
+    pub async fn drop_backlog(&self, target: &str) -> Result<u64, StoreError> {
+        let range = RecordRange::of(target, self.sets.now_micros() + 1);
+        let sets = self.sets_with_records().iter();
+        Ok(try_join_all(sets.map(|set| drop_in(set, range.clone()))).await?.into_iter().sum())
+    }
+
+    /// Drives of an older release do not know the feed's keyspace.
+    fn sets_with_records(&self) -> &[Set] {
+        if self.sets.level() >= ClusterLevel::EVENTS { self.sets.all() } else { &[] }
+    }
+}
+
+async fn backlog_in(set: &Set) -> Result<Vec<TargetBacklog>, StoreError> {
+    let mut backlogs = Vec::new();
+    for RecordName { target, stored_micros, .. } in oldest_of_each_target(set).await? {
+        let mut next = Some(RecordRange::of(&target, u64::MAX));
+        let mut records = 0;
+        let mut events = 0;
+        while let Some(range) = next.take_if(|_| records < COUNTED_RECORDS_MAX) {
+            let (names, rest) = range.names(set).await?;
+            records += names.len();
+            events += events_in(&names);
+            next = rest;
+        }
+        let is_lower_bound = next.is_some();
+        if events > 0 {
+            let oldest_micros = stored_micros;
+            backlogs.push(TargetBacklog { target, events, is_lower_bound, oldest_micros });
+        }
+    }
+    Ok(backlogs)
+}
+
+async fn drop_in(set: &Set, range: RecordRange) -> Result<u64, StoreError> {
+    let mut dropped = 0;
+    let mut next = Some(range);
+    while let Some(range) = next {
+        let (names, rest) = range.names(set).await?;
+        remove_all(set, &names).await?;
+        dropped += events_in(&names);
+        next = rest;
+    }
+    Ok(dropped)
+}
+
+fn events_in(names: &[RecordName]) -> u64 {
+    names.iter().map(|name| u64::from(name.events)).sum()
+}

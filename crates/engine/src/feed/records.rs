@@ -1,0 +1,159 @@
+//! The feed's records on the drives: registers without a body, so that heal, rebuild and purge treat
+//! them like any other. A record is written once, and deleted when its events are delivered or are
+//! in another record (INV-FEED-2).
+
+use bytes::Bytes;
+use futures::{StreamExt, TryStreamExt, stream};
+use holdfast_types::{
+    BucketStamp, EntryKind, Keyspace, OperationId, SetIndex, VersionId, limits::PAGE_KEYS_MAX,
+};
+
+use crate::{
+    drives::cork,
+    error::{StoreError, damaged},
+    set::{Set, draft::Draft, scan::OpenOnes, sets::Sets},
+};
+
+use super::format::RecordName;
+
+/// Records belong to no bucket, and outlive the bucket of their events.
+const SCOPE: BucketStamp = BucketStamp::UNFENCED;
+
+/// Records that are written or deleted at once. Their requests share messages.
+pub(super) const RECORDS_AT_ONCE: usize = 64;
+
+/// Sets that are tried, one after the other, for a new record.
+const HOMES_TRIED: usize = 2;
+
+/// The events of one target that were stored together.
+#[derive(Clone, Debug)]
+pub(super) struct FeedRecord {
+    pub(super) set: SetIndex,
+    pub(super) name: RecordName,
+    /// Its events.
+    pub(super) metadata: Bytes,
+}
+
+/// A range of names.
+#[derive(Clone, Debug, Default)]
+pub(super) struct RecordRange {
+    pub(super) start: Bytes,
+    end: Option<Bytes>,
+}
+
+impl RecordRange {
+    /// The records that were stored for `target` before a time.
+    pub(super) fn of(target: &str, before_micros: u64) -> Self {
+        let end = Some(RecordName::bound(target, before_micros));
+        Self { start: RecordName::bound(target, 0), end }
+    }
+
+    /// The first records, oldest first, and the rest of the range. A page may be empty although
+    /// more follow.
+    pub(super) async fn records(
+        self,
+        set: &Set,
+        limit: usize,
+    ) -> Result<(Vec<FeedRecord>, Option<Self>), StoreError> {
+        self.page(set, limit, OpenOnes::Resolve).await
+    }
+
+    /// As [`Self::records`], without their events. Records that are being written are included.
+    pub(super) async fn names(
+        self,
+        set: &Set,
+    ) -> Result<(Vec<RecordName>, Option<Self>), StoreError> {
+        let (records, rest) = self.page(set, PAGE_KEYS_MAX, OpenOnes::Leave).await?;
+        Ok((records.into_iter().map(|record| record.name).collect(), rest))
+    }
+
+    async fn page(
+        self,
+        set: &Set,
+        limit: usize,
+        open: OpenOnes,
+    ) -> Result<(Vec<FeedRecord>, Option<Self>), StoreError> {
+        let Self { start, end } = self;
+        if end.as_ref().is_some_and(|end| *end <= start) {
+            return Ok((Vec::new(), None));
+        }
+        let page = set.scan_with(SCOPE, Keyspace::Feed, (start, end.clone()), limit, open).await?;
+        let mut records = Vec::with_capacity(page.entries.len());
+        for (key, found) in page.entries {
+            if found.entry.kind == EntryKind::Put {
+                let name = RecordName::parse(&key.name).map_err(|error| damaged(&key, &error))?;
+                records.push(FeedRecord { set: set.index(), name, metadata: found.entry.metadata });
+            }
+        }
+        Ok((records, page.next.map(|start| Self { start, end })))
+    }
+}
+
+/// The name of the oldest record of each target in a set.
+pub(super) async fn oldest_of_each_target(set: &Set) -> Result<Vec<RecordName>, StoreError> {
+    let mut oldest = Vec::new();
+    let mut next = Some(RecordRange::default());
+    while let Some(range) = next {
+        let (records, rest) = range.page(set, RECORDS_AT_ONCE, OpenOnes::Leave).await?;
+        next = rest;
+        if let Some(FeedRecord { name, .. }) = records.into_iter().next() {
+            let start = RecordName::bound(&name.target, u64::MAX);
+            next = Some(RecordRange { start, end: None });
+            oldest.push(name);
+        }
+    }
+    Ok(oldest)
+}
+
+/// Stores a record under a new name. It goes to the set that it names, unless that set's pool is
+/// being emptied or the write fails there. Returns it with its set and name.
+pub(super) async fn store(sets: &Sets, record: FeedRecord) -> Result<FeedRecord, StoreError> {
+    let layout = sets.layout();
+    let goal = layout.goal_map();
+    let stays = |set: &&Set| layout.pool_of(set.index()).is_some_and(|pool| goal.weight(pool) > 0);
+    let mut homes: Vec<&Set> = sets.all().iter().filter(stays).collect();
+    homes.sort_by_key(|set| (!set.drives.is_writable(), set.index() != record.set));
+    let mut failure = StoreError::Internal { message: "no pool takes new data".to_owned() };
+    for set in homes.into_iter().take(HOMES_TRIED) {
+        let name = RecordName { nonce: sets.seams.random.next_u64(), ..record.name.clone() };
+        let draft = Draft::record(sets.draw_operation(), record.metadata.clone());
+        match set.write(SCOPE, name.key(), VersionId::NULL, draft).await {
+            Ok(_) => return Ok(FeedRecord { set: set.index(), name, ..record }),
+            Err(error) => failure = error,
+        }
+    }
+    Err(failure)
+}
+
+pub(super) async fn remove(set: &Set, name: &RecordName) -> Result<(), StoreError> {
+    let tombstone = Draft::tombstone(OperationId::draw(set.drives.random.as_ref()));
+    set.write(SCOPE, name.key(), VersionId::NULL, tombstone).await.map(drop)
+}
+
+pub(super) async fn remove_all(set: &Set, names: &[RecordName]) -> Result<(), StoreError> {
+    all_of(names.iter().map(|name| remove(set, name)).collect()).await
+}
+
+/// Moves all records out of a set whose pool has no weight, whatever the state of their targets.
+pub(crate) async fn evacuate(sets: &Sets, set: &Set) -> Result<(), StoreError> {
+    let relocate = |record: FeedRecord| async move {
+        let name = record.name.clone();
+        store(sets, record).await?;
+        remove(set, &name).await
+    };
+    let mut next = Some(RecordRange::default());
+    while let Some(range) = next {
+        let (records, rest) = range.records(set, PAGE_KEYS_MAX).await?;
+        all_of(records.into_iter().map(relocate).collect()).await?;
+        next = rest;
+    }
+    Ok(())
+}
+
+/// Runs writes of records, several at once, until one fails.
+pub(super) async fn all_of<F>(writes: Vec<F>) -> Result<(), StoreError>
+where
+    F: Future<Output = Result<(), StoreError>>,
+{
+    cork::gathered(stream::iter(writes).buffer_unordered(RECORDS_AT_ONCE).try_collect()).await
+}

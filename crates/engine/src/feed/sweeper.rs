@@ -1,0 +1,143 @@
+//! [`Sweeper`]: delivers the records of one set that their writers did not, oldest first.
+//!
+//! The set's nodes take turns by the clock, so a node that cannot reach a target holds nothing up
+//! for long. If two nodes sweep at once, some events are sent twice.
+
+use std::{
+    collections::HashMap,
+    sync::{Arc, Weak},
+};
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use holdfast_types::{ClusterLevel, NodeIndex, SetIndex};
+use tokio::sync::Mutex;
+
+use crate::{
+    error::StoreError,
+    events::EventSink,
+    set::{
+        Set,
+        actor::repairs::{NextPass, RepairJob},
+        sets::Sets,
+    },
+    task,
+};
+
+use super::{
+    courier::{DUE_MICROS, deliver},
+    records::{RecordRange, oldest_of_each_target},
+};
+
+/// How long one node sweeps a set.
+const TURN_MICROS: u64 = 30_000_000;
+
+/// Records of the first page, and of a probe. A target that is down costs two such pages a pass.
+const FIRST_PAGE_RECORDS: usize = 4;
+
+/// Pages double up to this size while the target takes events. Drives end a page at 1 MiB.
+const PAGE_RECORDS_MAX: usize = 512;
+
+/// Where the next probe of a target begins. It is locked while the target's records are delivered.
+type ProbeCursor = Arc<Mutex<Bytes>>;
+
+pub(super) struct Sweeper {
+    sets: Weak<Sets>,
+    set: SetIndex,
+    sink: Arc<dyn EventSink>,
+    /// By target.
+    probes: HashMap<String, ProbeCursor>,
+}
+
+impl Sweeper {
+    pub(super) fn new(sets: Weak<Sets>, set: SetIndex, sink: Arc<dyn EventSink>) -> Self {
+        Self { sets, set, sink, probes: HashMap::new() }
+    }
+
+    /// Starts a task for each target that has due records and no task yet.
+    async fn sweep(&mut self, sets: &Arc<Sets>, set: &Set) -> Result<(), StoreError> {
+        let mut due = oldest_of_each_target(set).await?;
+        due.retain(|oldest| oldest.stored_micros < due_before(sets));
+        self.probes.retain(|target, _| due.iter().any(|oldest| oldest.target == *target));
+        for target in due.into_iter().map(|oldest| oldest.target) {
+            let cursor = self.probes.entry(target.clone()).or_default().clone();
+            let Ok(mut probe) = cursor.try_lock_owned() else { continue };
+            let sets = sets.clone();
+            let set = set.clone();
+            let sink = self.sink.clone();
+            task::detach(async move {
+                if let Err(error) = drain(&sets, &set, &*sink, &target, &mut probe).await {
+                    tracing::debug!(%error, "the delivery of a backlog is deferred");
+                }
+            });
+        }
+        Ok(())
+    }
+}
+
+#[async_trait]
+impl RepairJob for Sweeper {
+    async fn pass(&mut self, is_sweep: bool) -> NextPass {
+        let Some(sets) = self.sets.upgrade() else { return NextPass::Never };
+        let set = &sets.every()[self.set.get()];
+        if is_sweep
+            && sets.level() >= ClusterLevel::EVENTS
+            && is_own_turn(set)
+            && let Err(error) = self.sweep(&sets, set).await
+        {
+            tracing::debug!(set = %self.set, %error, "the sweep of the feed is deferred");
+        }
+        NextPass::Usual
+    }
+}
+
+/// Delivers a target's due records until two pages bring nothing.
+///
+/// The second of these pages is a probe, which moves through the backlog from pass to pass. Events
+/// that the target always rejects therefore do not block those behind them.
+async fn drain(
+    sets: &Sets,
+    set: &Set,
+    sink: &dyn EventSink,
+    target: &str,
+    probe: &mut Bytes,
+) -> Result<(), StoreError> {
+    let mut next = Some(RecordRange::of(target, due_before(sets)));
+    let mut limit = FIRST_PAGE_RECORDS;
+    let mut has_failed = false;
+    while let Some(range) = next.filter(|_| is_own_turn(set)) {
+        let (records, rest) = range.records(set, limit).await?;
+        next = rest;
+        if records.is_empty() {
+            continue;
+        }
+        if deliver(sets, sink, target, &records).await {
+            limit = (2 * limit).min(PAGE_RECORDS_MAX);
+        } else if has_failed {
+            *probe = next.map(|range| range.start).unwrap_or_default();
+            return Ok(());
+        } else if let Some(range) = &mut next {
+            has_failed = true;
+            limit = FIRST_PAGE_RECORDS;
+            range.start = std::mem::take(probe).max(range.start.clone());
+        }
+    }
+    Ok(())
+}
+
+fn due_before(sets: &Sets) -> u64 {
+    sets.now_micros().saturating_sub(DUE_MICROS)
+}
+
+/// Whether it is this node's turn among those that have a drive of the set that is up.
+fn is_own_turn(set: &Set) -> bool {
+    let drives = &set.drives;
+    let roll = drives.members.now();
+    let up = roll.slots.iter().enumerate().filter(|(slot, _)| !drives.health.is_down(*slot));
+    let mut nodes: Vec<NodeIndex> = up.map(|(_, slot)| slot.node).collect();
+    nodes.sort_unstable();
+    nodes.dedup();
+    let turn = (drives.clock.wall_micros() / TURN_MICROS) as usize + set.index().get();
+    let owner = turn.checked_rem(nodes.len()).map(|at| nodes[at]);
+    drives.is_active() && owner.is_some() && owner == drives.local
+}

@@ -1,0 +1,98 @@
+//! The event that an entry with a note owes. It is in the feed before the entry is acknowledged,
+//! settled, installed, revised or moved (INV-FEED-1).
+//!
+//! | coordinator | with an entry that owes its event |
+//! |---|---|
+//! | its writer; the resolver; one that seals the register | stores the event, then sends Settle |
+//! | a reader or another writer that adopted it | sends no Settle, so the resolver comes |
+//! | a repair, a revision, a move | waits a moment for the writer's Settle, or stores the event |
+
+use std::sync::{Arc, OnceLock};
+
+use async_trait::async_trait;
+use holdfast_register::{Candidate, Machine};
+use holdfast_types::{
+    BucketStamp, Entry, Keyspace, RegisterKey, SetIndex, VersionId, note::note_in,
+};
+
+use crate::{drives::question::Question, error::StoreError};
+
+use super::{Set, coordinator::QuorumCoordinator};
+
+/// How often an entry is read again for its writer's Settle, which leaves within 100 ms.
+const SETTLE_LOOKS: u32 = 10;
+
+/// Stores events durably.
+#[async_trait]
+pub(crate) trait EventRecorder: Send + Sync {
+    /// Stores the events of the note in `entry`, which was chosen in a register of `set`.
+    async fn record(
+        &self,
+        set: SetIndex,
+        register: (&RegisterKey, VersionId),
+        entry: &Entry,
+    ) -> Result<(), StoreError>;
+}
+
+/// The recorder of all sets. It is filled in after them, because it writes to them.
+pub(crate) type RecorderSlot = Arc<OnceLock<Arc<dyn EventRecorder>>>;
+
+/// Whether an entry has a note. The metadata of other keyspaces may begin with any bytes.
+pub(super) fn has_note(key: &RegisterKey, entry: &Entry) -> bool {
+    key.space == Keyspace::Object && note_in(&entry.metadata).is_some()
+}
+
+/// Stores the event of a chosen entry, which lets the coordinator settle it.
+pub(super) async fn store_event<M: Machine>(
+    coordinator: &mut QuorumCoordinator<M>,
+    version: VersionId,
+    entry: &Entry,
+) -> Result<(), StoreError> {
+    record(&coordinator.set, (&coordinator.route.key, version), entry).await?;
+    coordinator.event_stored = Some(entry.operation);
+    Ok(())
+}
+
+/// Makes sure that the event of an entry that was read is in the feed, if it has one.
+pub(crate) async fn ensure_event(
+    set: &Set,
+    scope: BucketStamp,
+    key: &RegisterKey,
+    found: &Candidate,
+) -> Result<(), StoreError> {
+    if key.space != Keyspace::Object || !found.owes_event() {
+        return Ok(());
+    }
+    Box::pin(wait_or_record(set, scope, key, found)).await
+}
+
+/// The writer is most likely alive, and waiting for it saves a duplicate.
+async fn wait_or_record(
+    set: &Set,
+    scope: BucketStamp,
+    key: &RegisterKey,
+    found: &Candidate,
+) -> Result<(), StoreError> {
+    let route = set.drives.route(key)?;
+    let question = Question { scope, route, version: Some(found.version), inline: false };
+    for _ in 0..SETTLE_LOOKS {
+        tokio::time::sleep(set.drives.knobs.young_writer).await;
+        let now = set.look(&question).await?.map(|now| now.candidate);
+        if now.is_some_and(|now| now.flagged && now.entry.operation == found.entry.operation) {
+            return Ok(());
+        }
+    }
+    record(set, (key, found.version), &found.entry).await
+}
+
+async fn record(
+    set: &Set,
+    register: (&RegisterKey, VersionId),
+    entry: &Entry,
+) -> Result<(), StoreError> {
+    let recorder = set.coordination.recorder.get().expect("every engine has a feed");
+    recorder.record(set.index(), register, entry).await.map_err(|error| {
+        let message = format!("the write took effect, but its event is not stored yet: {error}");
+        StoreError::Unknown { message }
+    })
+}
