@@ -9,6 +9,7 @@ mod cut_short;
 mod documents;
 mod encryption;
 mod expire;
+mod feed;
 mod frozen_parts;
 mod hangs;
 mod hot_key;
