@@ -1,6 +1,5 @@
 //! How operations begin: clients, the roll-forward, the healer and the rebuild of a drive.
 
-use bytes::Bytes;
 use holdfast_register::{
     Answer, Blind, Candidate, Conditional, Destination, Drives, Held, HolderMask, QuorumRead,
     Refusal, Reply, Resolve, Subject, Target,
@@ -14,6 +13,7 @@ use super::{
     bugs::Bug,
     config::Plan,
     drive::{Request, Stage},
+    feed,
     history::{Ask, Id},
     ids::{SEALS, SHAPES_MAX, operation_of, reshaped},
     task::{AnyMachine, Installed, Task, Work},
@@ -227,7 +227,7 @@ impl World {
             operation: operation_of(id),
             kind,
             geometry,
-            metadata: Bytes::new(),
+            metadata: self.feed.metadata(),
             parts: Vec::new(),
         };
         (self.destination(id, ask), entry)
@@ -414,6 +414,7 @@ impl World {
         if up < usize::from(head.entry.data_shards()) {
             return Installed::Refused;
         }
+        feed::before_install(self, head);
         let (version, entry) = (head.version, head.entry.clone());
         let request =
             Request::Install { version, entry, holders: head.shards.with(drive), recheck: None };
@@ -431,6 +432,7 @@ impl World {
         if self.bug == Some(Bug::RebuiltUntold) {
             return;
         }
+        feed::before_install(self, head);
         let (version, operation) = (head.version, head.entry.operation);
         let holders = head.shards.with(drive);
         let settle = Request::Settle { version, operation, holders };

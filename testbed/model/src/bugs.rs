@@ -21,6 +21,8 @@ pub enum Part {
     Versions,
     /// The same, with versions that expire behind an anchor while others are deleted.
     Expiry,
+    /// The same, in a bucket whose writes have events.
+    Events,
     /// Bucket epochs.
     Buckets,
     /// Settings of buckets that change under requests.
@@ -176,11 +178,25 @@ pub enum Bug {
     ListUnfiltered,
     /// The set that lost a key is not cleared.
     NoClear,
+    /// A write is acknowledged before its event is stored.
+    AckBeforeEvent,
+    /// A writer settles its entry before its event is stored.
+    SettleBeforeEvent,
+    /// A reader or writer settles another's entry that owes its event.
+    AdopterSettlesNote,
+    /// The resolver settles an entry without storing its event.
+    ResolverSkipsEvent,
+    /// A repair installs an entry without storing its event.
+    InstallSkipsEvent,
+    /// A writer stores its event before its entry is chosen.
+    EventBeforeChosen,
+    /// The sequencer is the entry's ballot instead of its order.
+    SequencerOfBallot,
 }
 
 impl Bug {
     /// All of them, with the name on the command line and what it breaks.
-    pub const ALL: [(Self, &'static str, &'static str); 68] = [
+    pub const ALL: [(Self, &'static str, &'static str); 75] = [
         (Self::EarlyAck, "early-ack", "success answered at W - 1 accepts"),
         (Self::ThinAck, "thin-ack", "success answered at A_v - 1 holders"),
         (Self::VolatilePromises, "volatile-promises", "promises are lost in a restart"),
@@ -257,6 +273,13 @@ impl Bug {
         (Self::WriteRepeated, "write-repeated", "a write is repeated in the new set"),
         (Self::ListUnfiltered, "list-unfiltered", "a list shows keys of any set"),
         (Self::NoClear, "no-clear", "the old set is not cleared"),
+        (Self::AckBeforeEvent, "ack-before-event", "success is answered before the event"),
+        (Self::SettleBeforeEvent, "settle-before-event", "a writer settles before the event"),
+        (Self::AdopterSettlesNote, "adopter-settles-note", "an adopter settles without the event"),
+        (Self::ResolverSkipsEvent, "resolver-skips-event", "the resolver stores no event"),
+        (Self::InstallSkipsEvent, "install-skips-event", "a repair installs without the event"),
+        (Self::EventBeforeChosen, "event-before-chosen", "an event is stored with the Accept"),
+        (Self::SequencerOfBallot, "sequencer-of-ballot", "adoption changes the sequencer"),
     ];
 
     /// Whether the last writer wins (INV-REG-9) in a run with this planted bug. Bugs in other rules
@@ -347,6 +370,13 @@ impl Bug {
             | Self::WriteRepeated
             | Self::ListUnfiltered
             | Self::NoClear => Part::Moves,
+            Self::AckBeforeEvent
+            | Self::SettleBeforeEvent
+            | Self::AdopterSettlesNote
+            | Self::ResolverSkipsEvent
+            | Self::InstallSkipsEvent
+            | Self::EventBeforeChosen
+            | Self::SequencerOfBallot => Part::Events,
             _ => Part::Register,
         }
     }

@@ -73,6 +73,10 @@ fn task_events(world: &World, out: &mut Vec<(u64, Event)>) {
         if task.grace {
             out.push((80, Event::Grace(task.id)));
         }
+        if world.feed.is_owed_by(task.id) {
+            out.push((60, Event::Record(task.id)));
+            out.push((20 * u64::from(world.budgets.crashes > 0), Event::Crash(task.id)));
+        }
         if task.over {
             out.push((60, Event::Finish(task.id)));
         } else if world.budgets.crashes > 0 {

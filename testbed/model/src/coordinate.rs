@@ -3,7 +3,7 @@
 
 use holdfast_register::{
     Basis, Candidate, Command, Decided, Decision, Failure, Judgement, Refusal, Reply, Resolve,
-    Round, Seen, Settlement, Step, Target, Verdict, entries_mut, judge::judge,
+    Round, Seen, Settlement, Step, Target, Verdict, Written, entries_mut, judge::judge,
     judge_latest_without, resolve::Reach,
 };
 use holdfast_types::{
@@ -13,6 +13,7 @@ use holdfast_types::{
 use super::{
     bugs::Bug,
     config::Settles,
+    feed,
     history::{Ask, ClientResult, Id},
     ids::{id_of, is_clients, operation_of, shapes_of, value_of},
     purged,
@@ -85,6 +86,7 @@ impl World {
 
     fn send(&mut self, at: usize, round: Round, commands: Vec<(u8, Command)>) {
         versions::note_placed(self, at, &commands);
+        feed::before_send(self, at, &commands);
         let (id, generation, epoch) = {
             let task = &mut self.tasks[at];
             task.grace = false;
@@ -236,7 +238,10 @@ impl World {
     fn end(&mut self, at: usize, ended: Ended) {
         match self.tasks[at].work.clone() {
             Work::Client { id, .. } => self.end_client(at, id, ended),
-            Work::Sweep => self.tasks[at].over = true,
+            Work::Sweep => {
+                let head = if let Ended::Resolve(Ok(head)) = ended { head } else { None };
+                feed::resolved(self, at, head);
+            }
             Work::Heal => self.end_heal(at, ended),
             Work::Recheck { .. } => purged::end_recheck(self, at, ended),
             Work::Rebuild { drive, installs, .. } => self.end_rebuild(at, (drive, installs), ended),
@@ -262,6 +267,11 @@ impl World {
                 }
                 ClientResult::Void
             }
+            Ended::Write(Ok(Written { entry })) | Ended::Decide(Ok(Decided::Written(entry)))
+                if self.feed.is_on =>
+            {
+                return feed::written(self, at, entry);
+            }
             Ended::Write(outcome) => write_outcome(outcome.map(|_| ClientResult::Done)),
             Ended::Decide(Ok(Decided::Kept)) => ClientResult::Kept(self.tasks[at].saw),
             Ended::Decide(outcome) => write_outcome(outcome.map(|_| ClientResult::Done)),
@@ -281,7 +291,7 @@ impl World {
         self.tell(at, id, result);
     }
 
-    fn tell_done(&mut self, at: usize) {
+    pub(crate) fn tell_done(&mut self, at: usize) {
         if let Work::Client { id, .. } = self.tasks[at].work {
             self.tell(at, id, ClientResult::Done);
         }
@@ -372,7 +382,7 @@ impl World {
             Settles::Never => false,
             Settles::Always => true,
         };
-        if let (true, Some(settlement)) = (settles, self.tasks[at].machine.settlement()) {
+        if let (true, Some(settlement)) = (settles, feed::settlement(self, &self.tasks[at])) {
             let epoch = self.tasks[at].epoch;
             self.send_settle(settlement, epoch);
         }
@@ -424,6 +434,7 @@ impl World {
         if up.count() < usize::from(head.entry.data_shards()) {
             return;
         }
+        feed::before_install(self, &head);
         for drive in 0..self.quorum.n() {
             if head.shards.has(drive) {
                 continue;
@@ -483,7 +494,7 @@ impl World {
     pub(crate) fn finish_task(&mut self, id: u32) {
         let Some(at) = self.task(id) else { return };
         let task = self.tasks.swap_remove(at);
-        if let Some(settlement) = task.machine.settlement() {
+        if let Some(settlement) = feed::settlement(self, &task) {
             self.send_settle(settlement, task.epoch);
         }
     }

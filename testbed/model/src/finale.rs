@@ -120,6 +120,10 @@ impl Finale<'_> {
                 self.0.apply(Event::Deliver(last));
                 continue;
             }
+            if let Some(task) = self.0.tasks.iter().find(|task| self.0.feed.is_owed_by(task.id)) {
+                self.0.apply(Event::Record(task.id));
+                continue;
+            }
             let Some(task) = self.0.tasks.iter().find(|t| t.over || t.grace || !t.calls.is_empty())
             else {
                 return;

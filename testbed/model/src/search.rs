@@ -50,7 +50,8 @@ pub fn run(part: Part, seed: u64, bug: Option<Bug>, traced: bool) -> Report {
         | Part::Replaced
         | Part::Purged
         | Part::Versions
-        | Part::Expiry => walk::run(part, seed, bug, traced),
+        | Part::Expiry
+        | Part::Events => walk::run(part, seed, bug, traced),
         Part::Buckets
         | Part::Settings
         | Part::Locks
@@ -69,7 +70,8 @@ fn config_name(part: Part, seed: u64) -> String {
         | Part::Replaced
         | Part::Purged
         | Part::Versions
-        | Part::Expiry => config::name(walk::config_of(part, seed)),
+        | Part::Expiry
+        | Part::Events => config::name(walk::config_of(part, seed)),
         Part::Buckets => format!("n{}-buckets", scopes::drives(seed)),
         Part::Locks => format!("n{}-locks", scopes::drives(seed)),
         Part::Moves => format!("n{}-moves", scopes::drives(seed)),

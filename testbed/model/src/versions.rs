@@ -10,6 +10,7 @@ use super::{
     bugs::Bug,
     config::{Config, Plan},
     drive::Message,
+    feed,
     finale::Finale,
     history::{Ask, Id},
     ids::{SHAPES_MAX, is_clients},
@@ -154,7 +155,7 @@ pub(crate) fn begin_anew(world: &mut World, at: usize) -> bool {
     }
     task.shape += 1;
     let Task { drives, shape, epoch, .. } = *task;
-    if let Some(settlement) = task.machine.settlement() {
+    if let Some(settlement) = feed::settlement(world, &world.tasks[at]) {
         world.send_settle(settlement, epoch);
     }
     let machine = world.machine_for(id, world.history.ops[id].ask, drives, shape);

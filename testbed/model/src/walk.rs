@@ -4,6 +4,7 @@ use super::{
     bugs::{Bug, Part},
     choices,
     config::{self, Config},
+    feed,
     finale::Finale,
     purged, replaced,
     rng::Rng,
@@ -43,7 +44,11 @@ pub fn run(part: Part, seed: u64, bug: Option<Bug>, traced: bool) -> Report {
     if part == Part::Expiry {
         versions::prepare_expiry(&mut config, &mut rng);
     }
+    if part == Part::Events {
+        feed::prepare(&mut config);
+    }
     let mut world = World::new(config, bug, rng);
+    world.feed.is_on = part == Part::Events;
     world.trace = traced.then(Vec::new);
     if part == Part::Replaced {
         replaced::begin(&mut world);
@@ -78,6 +83,9 @@ pub fn run(part: Part, seed: u64, bug: Option<Bug>, traced: bool) -> Report {
     if world.violation.is_none() {
         Finale(&mut world).play();
     }
+    if part == Part::Events && world.violation.is_none() {
+        feed::end(&mut world);
+    }
     let World { violation, excused, trace, .. } = world;
     Report { events, violation, excused, trace: trace.unwrap_or_default() }
 }
@@ -86,6 +94,7 @@ pub fn run(part: Part, seed: u64, bug: Option<Bug>, traced: bool) -> Report {
 pub(crate) fn config_of(part: Part, seed: u64) -> u64 {
     match part {
         Part::Rot => config::COUNT + seed % config::ROTTEN,
+        Part::Events => seed % (config::COUNT + config::ROTTEN + config::AHEAD),
         Part::Replaced => config::REPLACED + seed % 3,
         // The versioned half of each kind of faults.
         Part::Versions | Part::Expiry => seed / 3 % 6 * 6 + 3 + seed % 3,

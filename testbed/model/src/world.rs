@@ -9,6 +9,7 @@ use super::{
     bugs::Bug,
     config::{Budgets, Config, Faults, Plan, Swarm},
     drive::{Message, Request, SimDrive, Stage},
+    feed::{self, FeedState},
     history::{ClientResult, History, Id},
     rng::Rng,
     task::{AnyMachine, Task, Work, answered_once},
@@ -23,6 +24,8 @@ pub enum Event {
     Double(usize),
     Timeout(u32, Round, u8),
     Grace(u32),
+    /// A task stores the event of a chosen entry.
+    Record(u32),
     Finish(u32),
     Crash(u32),
     Restart(u8),
@@ -73,6 +76,7 @@ pub struct World {
     pub acknowledged: BTreeMap<VersionId, (Ballot, OperationId)>,
     /// The registers that each write of a new version was sent to, the present one last.
     pub placed: BTreeMap<Id, Vec<VersionId>>,
+    pub feed: FeedState,
     pub swarm: Swarm,
     pub next_task: u32,
     pub violation: Option<String>,
@@ -113,6 +117,7 @@ impl World {
             read: BTreeSet::new(),
             acknowledged: BTreeMap::new(),
             placed: BTreeMap::new(),
+            feed: FeedState::default(),
             swarm,
             next_task: 0,
             violation: None,
@@ -168,6 +173,7 @@ impl World {
                 self.time_out(task, round, drive);
             }
             Event::Grace(task) => self.grace(task),
+            Event::Record(task) => feed::record(self, task),
             Event::Finish(task) => self.finish_task(task),
             Event::Crash(task) => {
                 self.budgets.crashes -= 1;
