@@ -68,6 +68,15 @@ def test_torture_catches_planted_bugs(bug):
     assert code == 1 and found["violations"], json.dumps(found)
 
 
+@pytest.mark.long("CI checks the feed in the model and in the engine's tests")
+@pytest.mark.usefixtures("mounts")
+@pytest.mark.parametrize("faults", [("--faults", "kill,crash,wipe"), ("--lasting", "full"), ("--moves",)])
+def test_every_acknowledged_write_has_its_event(faults):
+    code, found = report("torture", "--minutes", 0.75, "--events", "--clients", 4, *faults)
+    assert (code, found["violations"]) == (0, []), json.dumps(found)
+    assert found["notifications"]["delivered"] > 0, json.dumps(found)
+
+
 @pytest.mark.long("CI runs torture on an unversioned and a locked bucket")
 def test_torture_of_a_suspended_bucket():
     code, found = report("torture", "--minutes", 0.5, "--suspended")

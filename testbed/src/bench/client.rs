@@ -175,7 +175,7 @@ impl Client {
         self.configure("versioning", xml).await
     }
 
-    async fn configure(&mut self, setting: &str, xml: String) -> Result<(), OpError> {
+    pub(crate) async fn configure(&mut self, setting: &str, xml: String) -> Result<(), OpError> {
         let digest = base64::engine::general_purpose::STANDARD.encode(Sha256::digest(&xml));
         let headers = [("x-amz-checksum-sha256", digest)];
         let payload = Payload::Whole(Some(xml.into()));

@@ -354,6 +354,16 @@ fn torture_runs(out: &mut String, reports: &[&Json]) -> Result<()> {
         "\nIn total: {minutes:.1} minutes, {operations} operations, {checked} checked, {unknown} \
          unknown ({percent:.2} %), **{bad} violations**."
     )?;
+    let sum = |field| reports.iter().map(|it| number(&it["notifications"], field)).sum::<u64>();
+    if sum("delivered") > 0 {
+        writeln!(
+            out,
+            "\nThe runs with bucket notifications checked {} events against the writes. The \
+             webhook also received {} duplicates.",
+            sum("delivered"),
+            sum("duplicates")
+        )?;
+    }
     Ok(())
 }
 

@@ -213,8 +213,11 @@ impl Section {
 fn torture(args: &Args, name: &str, seeds: &[u64], flags: &[&str]) -> Result<Vec<Json>> {
     let minutes = args.minutes.to_string();
     let run = |seed: &u64| {
+        // Writes without events are settled in another way, so even seeds have none.
+        let events = (seed % 2 == 1).then_some("--events");
         let seed = seed.to_string();
-        let line = [&["torture", "--minutes", &minutes, "--seed", &seed], flags].concat();
+        let mut line = [&["torture", "--minutes", &minutes, "--seed", &seed], flags].concat();
+        line.extend(events);
         keep(args, &format!("{name}-{seed}"), command(args, &line)?)
     };
     seeds.iter().map(run).collect()

@@ -14,6 +14,7 @@
 //! | [`life`] | clients of buckets that come and go |
 //! | [`versions`] | clients of a bucket with versioning and object lock |
 //! | [`suspended`] | older versions below the objects, with `--suspended` |
+//! | [`events`] | a webhook and the check of its events, with `--events` |
 //! | [`book`] | what the clients did and saw |
 //! | [`checker`] | whether one copy of the data could have answered so |
 //! | [`settle`] | the end: full width, the same from every node, the check |
@@ -27,6 +28,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail};
+use futures::future::OptionFuture;
 use holdfast_types::{Quorum, sabotage};
 use serde::Serialize;
 use tokio::task::JoinHandle;
@@ -35,6 +37,7 @@ pub use self::client::{Shared, Worker};
 pub(crate) use self::{book::key_name, faults::start_all};
 
 use self::{
+    events::{Notifications, Webhook},
     lasting::Degraded,
     plan::{Episode, Kind, Lasting, Shape},
     small_drives::SmallDrives,
@@ -50,6 +53,7 @@ mod book;
 mod checker;
 mod client;
 mod epochs;
+mod events;
 mod faults;
 mod lasting;
 mod left;
@@ -89,6 +93,9 @@ pub struct Args {
     /// Give the objects older versions, and suspend the versioning of their bucket.
     #[arg(long)]
     suspended: bool,
+    /// Send the objects' events to a webhook that has an outage, and check them against the writes.
+    #[arg(long)]
+    events: bool,
     /// Kinds of faults, separated by commas; all by default.
     #[arg(long, value_enum, value_delimiter = ',')]
     faults: Option<Vec<Kind>>,
@@ -142,6 +149,8 @@ pub struct Report {
     pub bucket_lives: usize,
     /// What was done in the bucket with versioning and object lock.
     pub versions: VersionCounts,
+    /// What the webhook received, with `--events`.
+    pub notifications: Option<Notifications>,
     /// Connections of strangers, who keep nobody from anything.
     pub strangers: u64,
     /// Faults brought about, by kind.
@@ -174,12 +183,16 @@ pub fn run(args: &Args) -> Result<ExitCode> {
             (std::env::temp_dir().join(format!("holdfast-torture-{}", std::process::id())), true)
         }
     };
-    let up = up_args(args, &dir)?;
+    let mut up = up_args(args, &dir)?;
+    let webhook = args.events.then(Webhook::bind).transpose()?;
+    if let Some(webhook) = &webhook {
+        up.env.extend(webhook.env()?);
+    }
     let is_full = args.lasting == Some(Lasting::Full);
     let drives = is_full.then(|| SmallDrives::mount(up.drive_paths())).transpose()?.map(Arc::new);
     let (_, dir, _) = up::bring_up(&up)?;
     let runtime = tokio::runtime::Runtime::new()?;
-    let report = runtime.block_on(torture(args, &dir, drives.clone()));
+    let report = runtime.block_on(torture(args, &dir, drives.clone(), webhook));
     down::take_down(&dir)?;
     drop(drives);
     let report = report?;
@@ -234,6 +247,9 @@ fn show(args: &Args, report: &Report) -> Result<()> {
     );
     let VersionCounts { keys, written, deleted, refused } = report.versions;
     say!("{written} versions of {keys} keys; {deleted} deletes by ID, {refused} refused by locks");
+    if let Some(Notifications { delivered, duplicates, refused }) = report.notifications {
+        say!("webhook: {delivered} events, {duplicates} duplicates, {refused} requests refused");
+    }
     if !report.pool_commands.is_empty() {
         say!("pool commands: {}", report.pool_commands.join(", "));
     }
@@ -347,30 +363,51 @@ async fn prepare(args: &Args, cluster: &Cluster) -> Result<Arc<Shared>> {
     Ok(Arc::new(Shared { lasting: args.lasting, ..shared }))
 }
 
-async fn torture(args: &Args, dir: &Path, drives: Option<Arc<SmallDrives>>) -> Result<Report> {
+/// Runs all clients until `end`. Returns how many buckets came and went, and how many anonymous
+/// connections there were.
+async fn run_clients(
+    args: &Args,
+    cluster: &Cluster,
+    shared: &Arc<Shared>,
+    version_book: &Arc<VersionBook>,
+    end: Instant,
+) -> Result<(usize, u64)> {
+    let workers: Vec<_> = (0..args.clients)
+        .map(|number| tokio::spawn(Worker::new(shared.clone(), args.seed, number).work(end)))
+        .chain([tokio::spawn(version_book.clone().run(args.seed, end))])
+        .collect();
+    let lives = tokio::spawn(life::live(shared.clone(), args.seed, end));
+    let nodes = strangers::nodes(cluster)?;
+    let strangers = tokio::spawn(strangers::bother(nodes, &[], STRANGERS, args.seed, end));
+    for worker in workers {
+        worker.await.context("a client")?;
+    }
+    Ok((lives.await?, strangers.await?.values().sum()))
+}
+
+async fn torture(
+    args: &Args,
+    dir: &Path,
+    drives: Option<Arc<SmallDrives>>,
+    webhook: Option<Arc<Webhook>>,
+) -> Result<Report> {
     let cluster = Cluster::load(dir)?;
     let shared = prepare(args, &cluster).await?;
     // Versions would never free the space that clients of full drives wait for.
     let version_clients = if drives.is_some() { 0 } else { args.version_clients };
     let version_book = VersionBook::create(&shared, version_clients).await?;
     let older = if args.suspended { suspended::prepare(&shared).await? } else { Vec::new() };
+    if let Some(webhook) = &webhook {
+        webhook.subscribe(&shared).await?;
+    }
     let (end, disturbances) = disturb(args, dir, &shared).await?;
+    webhook.iter().for_each(|webhook| webhook.plan_outage(end));
     let degraded =
         Degraded { dir: dir.to_owned(), shared: shared.clone(), seed: args.seed, drives };
     let lasting = args.lasting.map(|fault| tokio::spawn(degraded.run(fault, end)));
-    let workers: Vec<_> = (0..args.clients)
-        .map(|number| tokio::spawn(Worker::new(shared.clone(), args.seed, number).work(end)))
-        .chain([tokio::spawn(version_book.clone().run(args.seed, end))])
-        .collect();
-    let lives = tokio::spawn(life::live(shared.clone(), args.seed, end));
-    let nodes = strangers::nodes(&cluster)?;
-    let strangers = tokio::spawn(strangers::bother(nodes, &[], STRANGERS, args.seed, end));
-    for worker in workers {
-        worker.await.context("a client")?;
-    }
+    let (bucket_lives, strangers) =
+        run_clients(args, &cluster, &shared, &version_book, end).await?;
     let (faults, pool_commands) = disturbances.await?;
-    let bucket_lives = lives.await?;
-    let strangers = strangers.await?;
     if let Some(lasting) = lasting {
         lasting.await?;
     }
@@ -380,6 +417,7 @@ async fn torture(args: &Args, dir: &Path, drives: Option<Arc<SmallDrives>>) -> R
     settle::read_all(&shared, args.seed).await;
     let keys = shared.book.keys().len();
     let events = settle::check_all(&shared);
+    let notifications = OptionFuture::from(webhook.as_ref().map(|it| it.check(&shared))).await;
     let versions = version_book.check_all(args.seed).await;
     suspended::check(&shared, &older).await?;
     // The checks delete the objects, which explain a violation.
@@ -401,7 +439,8 @@ async fn torture(args: &Args, dir: &Path, drives: Option<Arc<SmallDrives>>) -> R
         keys,
         bucket_lives,
         versions,
-        strangers: strangers.values().sum(),
+        notifications,
+        strangers,
         faults,
         pool_commands,
         lasting: args.lasting,
