@@ -91,7 +91,8 @@ impl Tail {
 
     /// `entry` was chosen in `round`. `flagged` says that a drive has shown it as settled before.
     pub fn settling(round: AcceptRound, version: VersionId, entry: &Entry, flagged: bool) -> Self {
-        let (operation, holders) = (entry.operation, round.whole);
+        let operation = entry.operation;
+        let holders = round.whole;
         let owes_event = !flagged && note_in(&entry.metadata).is_some();
         Self { round, settlement: Some(Settlement { version, operation, holders, owes_event }) }
     }

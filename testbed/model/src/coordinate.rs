@@ -490,6 +490,11 @@ impl World {
         }
     }
 
+    /// A task stores the event that it owes.
+    pub(crate) fn record_event(&mut self, id: u32) {
+        feed::record(self, id);
+    }
+
     /// A task is through with stragglers: it settles what was chosen, and goes.
     pub(crate) fn finish_task(&mut self, id: u32) {
         let Some(at) = self.task(id) else { return };

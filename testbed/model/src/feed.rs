@@ -3,49 +3,18 @@
 //! Every write has a note. A record of the feed is an ordinary register, which the other parts
 //! check, so storing an event is one step here. A coordinator can die before and after that step.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use bytes::Bytes;
 use holdfast_register::{Basis, Candidate, Command, Judgement, Settlement, judge};
-use holdfast_types::{
-    Ballot, Entry, EntryKind, OperationId, VersionId,
-    note::{note_in, with_note},
-};
+use holdfast_types::{Entry, EntryKind, VersionId, note::note_in};
 
 use super::{
     bugs::Bug,
     config::Config,
     finale::Finale,
-    history::{ClientResult, Id},
+    history::ClientResult,
     ids::id_of,
     task::{Task, Work},
     world::{Event, World},
 };
-
-/// The feed of a run, and what its coordinators owe it.
-#[derive(Clone, Debug, Default, Hash)]
-pub struct FeedState {
-    /// Whether the bucket has rules.
-    pub is_on: bool,
-    /// The events that were stored: their sequencers, and their writes.
-    events: BTreeSet<(Ballot, Id, EntryKind)>,
-    /// By task: the chosen entry whose event it is about to store.
-    owed: BTreeMap<u32, Entry>,
-    /// By task: the operation whose event it has stored.
-    stored: BTreeMap<u32, OperationId>,
-}
-
-impl FeedState {
-    /// The metadata of a client's entry.
-    pub(crate) fn metadata(&self) -> Bytes {
-        if self.is_on { with_note(&[], b"note") } else { Bytes::new() }
-    }
-
-    /// Whether a task's next step is to store an event.
-    pub(crate) fn is_owed_by(&self, task: u32) -> bool {
-        self.owed.contains_key(&task)
-    }
-}
 
 /// More coordinators die, and more is resolved and healed, than in other walks.
 pub(crate) const fn prepare(config: &mut Config) {

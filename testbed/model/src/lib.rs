@@ -15,7 +15,7 @@
 //! | [`walk`], [`replaced`] | random walks and the quiet end of a run; where some of them begin |
 //! | [`purged`] | installs below the purge floor, and walks that begin with one |
 //! | [`versions`] | new versions, `null`, overtaken writes, and walks that begin with versions |
-//! | [`feed`] | events of writes, and what must be true of them in the end |
+//! | [`feed`], [`feed_state`] | events of writes, and what must be true of them in the end |
 //! | [`history`] | what clients were told, and whether it is linearizable |
 //! | [`bugs`] | planted bugs |
 
@@ -27,6 +27,7 @@ mod coordinate;
 mod drive;
 pub mod exhaustive;
 mod feed;
+mod feed_state;
 mod finale;
 mod history;
 mod ids;

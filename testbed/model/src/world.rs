@@ -9,7 +9,7 @@ use super::{
     bugs::Bug,
     config::{Budgets, Config, Faults, Plan, Swarm},
     drive::{Message, Request, SimDrive, Stage},
-    feed::{self, FeedState},
+    feed_state::FeedState,
     history::{ClientResult, History, Id},
     rng::Rng,
     task::{AnyMachine, Task, Work, answered_once},
@@ -173,7 +173,7 @@ impl World {
                 self.time_out(task, round, drive);
             }
             Event::Grace(task) => self.grace(task),
-            Event::Record(task) => feed::record(self, task),
+            Event::Record(task) => self.record_event(task),
             Event::Finish(task) => self.finish_task(task),
             Event::Crash(task) => {
                 self.budgets.crashes -= 1;

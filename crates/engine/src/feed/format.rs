@@ -59,7 +59,7 @@ impl RecordName {
     }
 }
 
-/// The metadata of a record. Two of them, one after the other, are a record with the events of both.
+/// The metadata of a record. Two of them concatenated are a record with the events of both.
 #[derive(Clone, PartialEq, Eq, Message)]
 struct StoredEvents {
     #[prost(message, repeated, tag = "1")]

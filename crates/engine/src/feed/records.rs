@@ -1,6 +1,6 @@
-//! The feed's records on the drives: registers without a body, so that heal, rebuild and purge treat
-//! them like any other. A record is written once, and deleted when its events are delivered or are
-//! in another record (INV-FEED-2).
+//! The feed's records on the drives: registers without a body, so that heal, rebuild and purge
+//! treat them like any other. A record is written once, and deleted when its events are delivered
+//! or are in another record (INV-FEED-2).
 
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};

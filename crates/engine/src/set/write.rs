@@ -168,8 +168,7 @@ impl<'a> Writing<'a> {
         match outcome {
             Ok(written) => {
                 if has_note(&self.route.key, &written.entry) {
-                    // The key's next writer need not wait for the event.
-                    drop(lock);
+                    drop(lock); // The key's next writer need not wait for the event.
                     Box::pin(store_event(&mut coordinator, version, &written.entry)).await?;
                 }
                 coordinator.settle();
