@@ -194,14 +194,14 @@ async fn events_name_versions_and_markers() {
     set_versioning(&engine, "Enabled").await.unwrap();
     let targets = Targets::of(&engine);
     let store = client(&engine);
-    let version = Some(upload(&engine, "k", 5).await.unwrap().version);
+    let id = upload(&engine, "k", 5).await.unwrap().version;
     let marker = store.delete_object("b", deletion("k", None)).await.unwrap().version;
     store.delete_object("b", deletion("k", marker)).await.unwrap();
     store.delete_object("b", deletion("k", marker)).await.unwrap();
-    store.expire_version("b", &"k".into(), version.unwrap(), None, &|_, _| true).await.unwrap();
+    store.expire_version("b", &"k".into(), id, None, &|_, _| true).await.unwrap();
     let events = targets.fresh().await;
     assert_eq!(names(&events), ["Created", "MarkerCreated", "Removed", "Removed"]);
-    assert!(events.iter().map(|event| event.version).eq([version, marker, marker, version]));
+    assert!(events.iter().map(|event| event.version).eq([Some(id), marker, marker, Some(id)]));
 }
 
 #[tokio::test(start_paused = true)]
