@@ -210,6 +210,7 @@ async fn only_buckets_with_rules_pay_for_events_and_imports_have_none() {
     let targets = Targets::of(&two);
     let cost = async |store: Arc<dyn ObjectStore>| {
         let calls = || cluster.nodes.iter().map(|node| node.calls()).sum::<u64>();
+        sleep(Duration::from_millis(200)).await;
         let before = calls();
         store.put_object(request("k"), body(pattern(1, 5))).await.unwrap();
         sleep(Duration::from_millis(200)).await;
@@ -333,6 +334,7 @@ async fn a_completion_that_another_node_finishes_has_its_event_before_the_respon
         if first.is_ok() {
             break;
         }
+        sleep(Duration::from_secs(2)).await;
         let is_written = exists(&engine, "b", "k").await;
         finished_by_others += u32::from(is_written && waiting(&engine).await.is_empty());
         client(&engine).complete_upload(completion(&begun, parts)).await.unwrap();
@@ -372,6 +374,7 @@ async fn a_backlog_of_a_day_is_delivered_in_order_without_its_bucket_and_a_node(
     let (cluster, engine) = notifying("hook").await;
     for at in 0..100 {
         upload(&engine, "k", at).await.unwrap();
+        sleep(Duration::from_millis(1)).await;
     }
     client(&engine).delete_object("b", deletion("k", None)).await.unwrap();
     sleep(Duration::from_secs(1)).await;
@@ -408,7 +411,8 @@ async fn a_move_adds_no_events_and_takes_the_backlog_out_of_its_pool() {
     orphan(&pools.cluster).await;
     pools.move_to([0, 1]).await;
     pools.mover.moves.move_registry(SetIndex(1)).await.unwrap();
-    assert_eq!(pools.mover.moves.prove_empty(0).await.unwrap().left, 0);
+    let proof = pools.mover.moves.prove_empty(0).await.unwrap();
+    assert_eq!(proof.left, 0, "{proof:?}");
     sleep(Duration::from_secs(1)).await;
     assert_eq!(waiting(&pools.mover).await, [("down".to_owned(), 21)]);
     let stamp = holdfast_types::BucketStamp::UNFENCED;
