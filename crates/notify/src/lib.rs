@@ -1,1 +1,25 @@
-//! The targets of bucket notifications: webhooks, Kafka and NATS.
+//! Bucket notifications: rules, the JSON of events, and the targets that receive them.
+//!
+//! Owns every connection to a webhook, Kafka or NATS. Never stores or retries an event, which is
+//! the job of the engine's feed.
+//!
+//! | module | holds |
+//! |---|---|
+//! | [`rules`] | event names, and the rules of a bucket |
+//! | [`event`] | an event, and its JSON in MinIO's and S3's format |
+//! | [`settings`] | the names and settings of targets |
+//! | [`syntax`] | settings as `mc admin config` and the environment write them |
+//! | [`guard`] | the addresses that targets must not have |
+//! | [`target`] | a target with its connection and counters |
+//! | `webhook`, `kafka`, `nats` | the clients, and in `delivery` what they share |
+
+mod delivery;
+pub mod event;
+pub mod guard;
+mod kafka;
+mod nats;
+pub mod rules;
+pub mod settings;
+pub mod syntax;
+pub mod target;
+mod webhook;

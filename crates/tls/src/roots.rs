@@ -8,7 +8,8 @@ use std::{
 
 use rustls::{
     ClientConfig, RootCertStore,
-    pki_types::{CertificateDer, ServerName, pem::PemObject},
+    pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem::PemObject},
+    sign::{CertifiedKey, SingleCertAndKey},
 };
 
 use crate::{TlsError, provider};
@@ -120,7 +121,27 @@ pub fn client_config_of_node(dir: &Path, alpn: &[&[u8]]) -> Result<Arc<ClientCon
     Ok(trusting(store, alpn))
 }
 
-/// The same for authorities that were read elsewhere: on another machine, say.
+/// `config` with a client certificate, for servers that require one.
+///
+/// # Errors
+/// [`TlsError`] when a file cannot be read, or the key does not belong to the certificate.
+pub fn with_client_certificate(
+    config: &ClientConfig,
+    certificate: &Path,
+    key: &Path,
+) -> Result<Arc<ClientConfig>, TlsError> {
+    let no_key = |cause: String| TlsError::NoKey { path: key.to_owned(), cause };
+    let chain = certificates(certificate, &read(certificate)?)?;
+    let private = PrivateKeyDer::from_pem_slice(&plain_pem(&read(key)?));
+    let private = private.map_err(|error| no_key(error.to_string()))?;
+    let identity = CertifiedKey::from_der(chain, private, &provider());
+    let identity = identity.map_err(|error| no_key(error.to_string()))?;
+    let mut config = config.clone();
+    config.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(identity));
+    Ok(Arc::new(config))
+}
+
+/// As [`client_config`], for authorities that were read elsewhere: on another machine, say.
 ///
 /// # Errors
 /// [`TlsError`] when `pem` holds no certificate.

@@ -7,6 +7,7 @@
 mod capacity;
 mod condition;
 mod counters;
+mod events;
 mod filter;
 mod import;
 mod kms;
@@ -28,6 +29,7 @@ pub use self::{
     capacity::{Capacity, DriveSpace},
     condition::{AbandonedUploads, LogView, NodeConditionView},
     counters::{CountersView, OperationCounters, PeerCounters},
+    events::EventTargetView,
     filter::{RequestFilter, is_status},
     import::{ImportMarkView, ImportedPage, ImportedVersion, VersionDetails},
     kms::{KmsKeyView, KmsView, NodeKmsView, RewrapView, RootKeyProbe},

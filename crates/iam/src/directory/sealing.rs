@@ -91,6 +91,19 @@ impl SealingKeys {
         Self { current: SealingKey::of_secret(cluster_secret), earlier: Vec::new() }
     }
 
+    /// Encrypts a value that is stored outside the directory. `context` names its place.
+    #[must_use]
+    pub fn seal_value(&self, context: &str, plain: &[u8], random: FillRandom<'_>) -> Vec<u8> {
+        seal(&self.current.stored, context, plain, random)
+    }
+
+    /// Decrypts such a value, and returns whether the current key encrypted it.
+    #[must_use]
+    pub fn open_value(&self, context: &str, sealed: &[u8]) -> Option<(Vec<u8>, bool)> {
+        let mut keys = std::iter::once(&self.current).chain(&self.earlier).enumerate();
+        keys.find_map(|(at, key)| Some((open(&key.stored, context, sealed)?, at == 0)))
+    }
+
     /// The key that has this number.
     pub(super) fn find(&self, number: u64) -> Option<&SealingKey> {
         std::iter::once(&self.current).chain(&self.earlier).find(|key| key.number == number)

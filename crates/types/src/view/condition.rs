@@ -24,6 +24,8 @@ pub struct NodeConditionView {
     pub certificate_warnings: Vec<String>,
     /// Its problems with the key ring, each with its fix.
     pub key_warnings: Vec<String>,
+    /// Its problems with notification targets, each with its fix.
+    pub event_warnings: Vec<String>,
     /// The abandoned uploads of the whole cluster, if this node is the one that counts them.
     pub abandoned_uploads: Option<AbandonedUploads>,
     /// Why the node said nothing; empty when it did.

@@ -40,6 +40,11 @@ pub enum NodeQuestion {
     Keys,
     /// The ID of its preferred root key, once it has unwrapped the probe with that key.
     ProbeRootKey(super::RootKeyProbe),
+    /// Its list of [`EventTargetView`](super::EventTargetView)s, after it has read the targets
+    /// again.
+    EventTargets,
+    /// The object events of one bucket from now on, or of all buckets if the name is empty.
+    Events(String),
     /// What it knows about its machine, as `holdfast-preflight` judges it.
     Machine,
     /// How fast its drives are: a [`DriveSpeedView`](super::DriveSpeedView) each, one after the other.

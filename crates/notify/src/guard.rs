@@ -1,0 +1,99 @@
+//! The addresses that targets must not have. Private and loopback addresses are allowed, because
+//! that is where most targets run.
+
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+
+use holdfast_iam::IpNetwork;
+
+/// Link-local networks, the metadata services of clouds outside of them, and multicast.
+const FORBIDDEN: &str = "169.254.0.0/16 fe80::/10 100.100.100.200 168.63.129.16 192.0.0.192 \
+                         fd00:ec2::/32 fd20:ce::254 224.0.0.0/3 ff00::/8";
+
+/// Decides which addresses a node may connect to.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct OutboundGuard {
+    /// If there are any, an address must be in one of them.
+    allowed: Vec<IpNetwork>,
+}
+
+impl OutboundGuard {
+    /// Reads `HOLDFAST_OUTBOUND_ALLOW`: addresses and networks, separated by commas.
+    ///
+    /// # Errors
+    /// The first item that is neither.
+    pub fn read(text: &str) -> Result<Self, &str> {
+        let items = text.split(',').map(str::trim).filter(|item| !item.is_empty());
+        let allowed = items.map(|item| IpNetwork::read(item).ok_or(item));
+        Ok(Self { allowed: allowed.collect::<Result<_, _>>()? })
+    }
+
+    pub(crate) fn check(&self, address: IpAddr) -> Result<(), String> {
+        let mut forbidden = FORBIDDEN.split(' ').filter_map(IpNetwork::read);
+        if forbidden.any(|network| network.has(address) || network.has(embedded(address))) {
+            return Err(format!(
+                "{address} is a link-local, multicast or cloud metadata address, which a target \
+                 must not have"
+            ));
+        }
+        if self.allowed.is_empty() || self.allowed.iter().any(|network| network.has(address)) {
+            return Ok(());
+        }
+        Err(format!("{address} is not in HOLDFAST_OUTBOUND_ALLOW"))
+    }
+
+    /// Looks a host up, and returns its permitted addresses. There is at least one.
+    pub(crate) async fn resolve(&self, host: &str, port: u16) -> Result<Vec<SocketAddr>, String> {
+        let found = tokio::net::lookup_host((host, port)).await;
+        let found = found.map_err(|error| format!("cannot resolve {host}: {error}"))?;
+        self.permitted(found)
+    }
+
+    fn permitted(&self, all: impl Iterator<Item = SocketAddr>) -> Result<Vec<SocketAddr>, String> {
+        let mut refusal = "the host has no address".to_owned();
+        let is_permitted =
+            |address: &SocketAddr| self.check(address.ip()).map_err(|why| refusal = why).is_ok();
+        let permitted: Vec<SocketAddr> = all.filter(is_permitted).collect();
+        if permitted.is_empty() { Err(refusal) } else { Ok(permitted) }
+    }
+}
+
+/// The IPv4 address within a NAT64 or IPv4-compatible address; any other address as it is.
+fn embedded(address: IpAddr) -> IpAddr {
+    match address {
+        IpAddr::V6(long) if matches!(long.segments(), [0x64, 0xff9b, ..] | [0, 0, 0, 0, ..]) => {
+            Ipv4Addr::from_bits(long.to_bits() as u32).into()
+        }
+        other => other,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn allows(guard: &OutboundGuard, address: &str) -> bool {
+        guard.check(address.parse().expect("an address")).is_ok()
+    }
+
+    /// Only pure functions are called: no connection is opened and no name is looked up.
+    #[test]
+    fn link_local_and_metadata_addresses_are_refused_in_every_spelling() {
+        assert!(FORBIDDEN.split(' ').all(|network| IpNetwork::read(network).is_some()));
+        let forbidden = "169.254.169.254 169.254.0.1 ::ffff:169.254.169.254 ::169.254.169.254 \
+                         64:ff9b::a9fe:a9fe fe80::1 fd00:ec2::254 100.100.100.200 255.255.255.255";
+        for guard in ["", "0.0.0.0/0, ::/0"].map(|text| OutboundGuard::read(text).expect("valid")) {
+            assert!(forbidden.split(' ').all(|address| !allows(&guard, address)));
+            let usual = ["127.0.0.1", "::1", "10.1.2.3", "172.17.0.2", "fd12::1", "203.0.113.9"];
+            assert!(usual.iter().all(|address| allows(&guard, address)));
+        }
+    }
+
+    #[test]
+    fn the_allow_list_narrows_the_results_of_a_lookup() {
+        let guard = OutboundGuard::read("10.0.0.0/8").expect("valid");
+        let found = ["127.0.0.1:1", "10.0.0.1:1"].map(|text| text.parse().expect("an address"));
+        assert_eq!(guard.permitted(found.into_iter()), Ok(vec![found[1]]));
+        assert!(guard.permitted(found.into_iter().take(1)).is_err());
+        assert_eq!(OutboundGuard::read("10.0.0.0/8,intranet"), Err("intranet"));
+    }
+}
