@@ -8,6 +8,7 @@
 //! | `buckets` | the usage and quotas of buckets |
 //! | `client` | one signed request |
 //! | `confirm` | the question before a command with lasting effects |
+//! | `events` | the targets of bucket notifications |
 //! | `import` | copies objects, settings and users from MinIO or another S3 server |
 //! | `level` | the cluster level |
 //! | `kms` | the keys for encryption at rest |
@@ -34,6 +35,7 @@
 mod buckets;
 mod client;
 mod confirm;
+mod events;
 mod import;
 mod kms;
 mod level;
@@ -159,6 +161,9 @@ enum AdminCommand {
     /// Show how much each bucket contains, and set quotas.
     #[command(subcommand)]
     Bucket(buckets::BucketSubcommand),
+    /// Manage the webhook, Kafka and NATS targets of bucket notifications, and show their backlogs.
+    #[command(subcommand)]
+    Events(events::EventsCommand),
     /// Move buckets and users from MinIO or another S3 server into this cluster.
     ///
     /// Keeps versions with their IDs, times, ETags, tags and locks, and never writes to the source.
@@ -472,6 +477,7 @@ async fn answer(client: &Client, subject: AdminCommand, json: bool) -> Result<St
             | DriveCommand::Replace { .. }),
         ) => members::drive(client, &command, json).await,
         AdminCommand::Bucket(command) => buckets::run(client, &command, json).await,
+        AdminCommand::Events(command) => events::run(client, &command, json).await,
         AdminCommand::Level(command) => level::run(client, &command, json).await,
         AdminCommand::Pool(command) => pools::run(client, &command, json).await,
         AdminCommand::Set(command) => members::set(client, command, json).await,

@@ -14,6 +14,7 @@
 //! | [`config`] | command line and environment as one checked value |
 //! | [`cluster`] | the layout, the other nodes, and which of them this process is |
 //! | [`drives`] | the folders of this node's drives, and how they are opened |
+//! | `events` | the delivery of bucket notifications, and its state |
 //! | `kms` | the root keys for encryption at rest |
 //! | [`metrics`] | figures for Prometheus |
 //! | `pools` | adding, rebalancing and retiring pools |
@@ -31,6 +32,7 @@ pub mod audit;
 pub mod cluster;
 pub mod config;
 pub mod drives;
+mod events;
 pub mod failure;
 pub mod faults;
 mod kms;

@@ -1,8 +1,12 @@
 //! What the daemon gives the gateway: names, credentials, clock, randomness and bounds.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
 
 use holdfast_engine::keys::KeyRing;
+use holdfast_notify::{
+    guard::OutboundGuard,
+    settings::{TargetName, TargetSettings},
+};
 use holdfast_types::seam::{Clock, Random};
 
 use crate::{
@@ -112,6 +116,12 @@ pub struct GatewayConfig {
     pub activity: Arc<Activity>,
     /// The day of lifecycle rules. Tests have shorter ones.
     pub lifecycle_day: Duration,
+    /// The notification targets that the environment defines.
+    pub event_targets: BTreeMap<TargetName, TargetSettings>,
+    /// The addresses that targets may have.
+    pub outbound: OutboundGuard,
+    /// The node's certificates directory, whose CAs are trusted for targets.
+    pub certs_dir: Option<PathBuf>,
 }
 
 impl GatewayConfig {
@@ -138,6 +148,9 @@ impl GatewayConfig {
             domains: Vec::new(),
             hosts: Vec::new(),
             lifecycle_day: DAY,
+            event_targets: BTreeMap::new(),
+            outbound: OutboundGuard::default(),
+            certs_dir: None,
         }
     }
 }

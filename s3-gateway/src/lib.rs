@@ -30,6 +30,7 @@
 //! | `response` | responses on their way out |
 //! | `inventory` | all buckets, and the objects of one, for work in the background |
 //! | [`lifecycle`] | what buckets' rules delete once it is old |
+//! | [`events`] | bucket notifications: rules, targets and listeners |
 //! | [`cors`] | what a bucket's rules tell browsers |
 //! | [`post_form`] | uploads by HTML forms, which become PUTs |
 //! | `error` | S3's error codes and messages, and the log of refusals |
@@ -51,6 +52,7 @@ mod convert;
 pub mod cors;
 mod dates;
 mod error;
+pub mod events;
 mod extra_checksums;
 mod headers;
 pub mod identity;

@@ -4,6 +4,7 @@ mod administration;
 mod cross_origin;
 mod form;
 mod held;
+mod listen;
 
 use std::{
     convert::Infallible,
@@ -41,6 +42,7 @@ use crate::{
     context::{self, RequestInfo, Resource, host_of},
     cors::CorsRules,
     error::{self, refusal_log::RefusalLog},
+    events::{Notifier, TargetRegistry},
     headers::original_headers,
     identity::{Caller, Users, authority::Authorizer, facts::RequestFacts, rules::RuleCache},
     idle_timeout::IdleTimeoutBody,
@@ -74,6 +76,9 @@ struct GatewayParts {
     /// The S3 operations, for admin requests that export and import bucket settings.
     operations: Operations,
     usage: Arc<UsageCounter>,
+    notifier: Arc<Notifier>,
+    /// Slots for `mc watch`.
+    listeners: Arc<Semaphore>,
     hosts: HostResolver,
     admission: RequestAdmission,
     lingering: Arc<Semaphore>,
@@ -112,8 +117,10 @@ pub fn service(store: Arc<dyn ObjectStore>, config: GatewayConfig) -> GatewaySer
         owner: config.owner.id.clone(),
         region: config.region.as_str().into(),
     });
-    let operations = Operations::new(store.clone(), &config);
-    let mut builder = S3ServiceBuilder::new(Operations::new(store.clone(), &config));
+    let notifier =
+        Notifier::new(TargetRegistry::new(store.clone(), authorizer.users.clone(), &config));
+    let operations = Operations::new(store.clone(), &notifier, &config);
+    let mut builder = S3ServiceBuilder::new(Operations::new(store.clone(), &notifier, &config));
     builder.set_config(Arc::new(StaticConfigProvider::new(Arc::new(bounds))));
     builder.set_validation(BucketNames);
     builder.set_auth(NoSecrets);
@@ -132,6 +139,8 @@ pub fn service(store: Arc<dyn ObjectStore>, config: GatewayConfig) -> GatewaySer
         s3: builder.build(),
         admin: OnceLock::new(),
         operations,
+        notifier,
+        listeners: Arc::new(Semaphore::new(listen::LISTENERS_MAX)),
         usage: Arc::new(UsageCounter::new(store, config.clock.clone())),
         hosts,
         admission: RequestAdmission::new(
@@ -154,6 +163,12 @@ impl GatewayService {
     #[must_use]
     pub fn usage(&self) -> &Arc<UsageCounter> {
         &self.inner.usage
+    }
+
+    /// Bucket notifications.
+    #[must_use]
+    pub fn notifier(&self) -> &Arc<Notifier> {
+        &self.inner.notifier
     }
 
     /// The access key of who sends a request that is none of S3's, by its signature or a token, when he may read metrics.
@@ -389,12 +404,13 @@ impl GatewayService {
         let answer = if address.resource.is_admin() {
             let target = (&address.resource, &query[..]);
             Box::pin(self.administer((parts, body), target, identity, request_info)).await
+        } else if listen::is_asked(&parts, &address.resource, &query) {
+            Box::pin(listen::answer(&self.inner, parts, &query, identity, request_info)).await
         } else {
             parts.extensions.insert(identity.caller.clone());
             self.answer(parts, query, address, RequestBody::new(body, identity.payload)).await
         };
-        let answer = answer.unwrap_or_else(response::of_error);
-        Ok(inner.admission.leave(answer, turn, stranger))
+        Ok(inner.admission.leave(answer.unwrap_or_else(response::of_error), turn, stranger))
     }
 
     /// Answers who asks for temporary keys.

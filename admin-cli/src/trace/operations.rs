@@ -9,7 +9,7 @@ use clap::{
 use holdfast_types::view::{RequestFilter, RequestView};
 
 /// Those of S3 and STS, and what other requests are counted as.
-const OPERATIONS: [&str; 89] = [
+const OPERATIONS: [&str; 91] = [
     "AbortMultipartUpload",
     "Admin",
     "AssumeRole",
@@ -76,6 +76,8 @@ const OPERATIONS: [&str; 89] = [
     "ListObjects",
     "ListObjectsV2",
     "ListParts",
+    "ListenBucketNotification",
+    "ListenNotification",
     "NotImplemented",
     "Preflight",
     "PutBucketAcl",

@@ -49,7 +49,7 @@ fn asked(name: &str) -> io::Result<String> {
 }
 
 /// The text of a file, or of the standard input for `-`.
-pub(super) fn text(path: &Path) -> Result<String, ClientError> {
+pub(crate) fn text(path: &Path) -> Result<String, ClientError> {
     let read = if path == Path::new("-") {
         let mut bytes = Vec::new();
         io::stdin().read_to_end(&mut bytes).map(|_| bytes)

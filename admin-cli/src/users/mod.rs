@@ -7,7 +7,7 @@
 //! | `tables` | what is shown |
 
 mod commands;
-mod input;
+pub(crate) mod input;
 mod tables;
 
 use std::{fs, time::Duration};

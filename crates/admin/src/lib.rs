@@ -21,6 +21,7 @@
 //! | `pools` | [`PoolControl`]: adding, emptying and rebalancing pools |
 //! | `users` | users, groups, policies and access keys |
 //! | `kms` | the key ring for encryption at rest |
+//! | `events` | the targets of bucket notifications |
 //! | `quota` | the usage and quotas of buckets |
 //! | `import` | the marks and versions of buckets that are imported |
 //! | `restart` | restarting and stopping all nodes |
@@ -31,6 +32,7 @@
 
 mod archive;
 mod cluster;
+mod events;
 pub mod health;
 mod import;
 mod incoming;

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use holdfast_engine::{ObjectStore, keys::KeyRing};
+use holdfast_engine::{Feed, ObjectStore, keys::KeyRing};
 use holdfast_s3_gateway::{
     GatewayConfig, GatewayService,
     admin::error::{AdminResult, invalid, not_implemented},
+    events::Notifier,
     usage::UsageCounter,
 };
 use holdfast_types::{
@@ -49,6 +50,8 @@ pub struct AdminConfig {
     pub reports: Option<Arc<dyn NodeReports>>,
     /// The key ring. Without it, there is no key management.
     pub keys: Option<Arc<KeyRing>>,
+    /// The stored events. Without it, requests about their backlog get `NotImplemented`.
+    pub feed: Option<Arc<Feed>>,
     /// The limits and sizes of this node.
     pub sizes: SizesSource,
     /// Hosts and ports of the other nodes. This node rejects requests that are signed for them.
@@ -72,6 +75,7 @@ impl AdminConfig {
             level: None,
             pools: None,
             reports: None,
+            feed: None,
             keys: gateway.encryption.keys.clone(),
             sizes: Arc::new(SizesView::default),
             other_nodes: Arc::new(Vec::new),
@@ -93,6 +97,8 @@ pub struct Admin {
     pub(crate) pools: Option<Arc<dyn PoolControl>>,
     pub(crate) reports: Option<Arc<dyn NodeReports>>,
     pub(crate) keys: Option<Arc<KeyRing>>,
+    pub(crate) feed: Option<Arc<Feed>>,
+    pub(crate) notifier: Arc<Notifier>,
     pub(crate) sizes: SizesSource,
     pub(crate) replay_guard: Arc<ReplayGuard>,
     pub(crate) users: UserAdmin,
@@ -131,6 +137,8 @@ impl Admin {
             pools: config.pools,
             reports: config.reports,
             keys: config.keys,
+            feed: config.feed,
+            notifier: gateway.notifier().clone(),
             sizes: config.sizes,
             replay_guard,
             users,

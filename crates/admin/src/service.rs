@@ -3,10 +3,17 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use bytes::Bytes;
+use futures::{
+    StreamExt as _,
+    future::ready,
+    stream::{self, BoxStream},
+};
 use holdfast_s3_gateway::{
     GatewayService,
     admin::{AdminBody, AdminRequest, AdminRequestBody, Administration, error::AdminResult},
 };
+use holdfast_types::view::NodeQuestion;
 use http::Response;
 
 use crate::{
@@ -56,10 +63,20 @@ impl Administration for AdminService {
             if routes::kms::serves(path) {
                 return routes::kms::answer(&self.admin, request, path, &bytes).await;
             }
+            if path == "events/set" {
+                return routes::events::answer(&self.admin, request, path, &bytes).await;
+            }
             return routes::users::answer(&self.admin, request, path, bytes).await;
         }
         let call = minio::call_of(request.path)?;
         let bytes = incoming::read(&mut body, call).await?;
         self.minio.answer(&self.admin, request, call, &bytes).await
+    }
+
+    async fn events_of_all_nodes(&self, bucket: &str) -> Option<BoxStream<'static, Bytes>> {
+        let question = NodeQuestion::Events(bucket.to_owned());
+        let reports = self.admin.reports.as_ref()?.ask_all(&question).await;
+        let streams = reports.into_iter().filter_map(|node| node.report.ok());
+        Some(stream::select_all(streams).filter_map(|document| ready(document.ok())).boxed())
     }
 }

@@ -50,6 +50,7 @@ const FILES: &[(&str, &str)] = embed![
     "pages/buckets.js",
     "pages/deleted.js",
     "pages/drives.js",
+    "pages/events.js",
     "pages/groups.js",
     "pages/keys.js",
     "pages/kms.js",

@@ -30,6 +30,7 @@ export const PAGES = {
   pools: { title: "Pools", group: "Cluster", icon: "layers", action: "admin:ServerInfo" },
   repair: { title: "Repair", group: "Cluster", icon: "shield", action: "admin:Heal" },
   trace: { title: "Live trace", group: "Cluster", icon: "list", action: "admin:ServerTrace" },
+  events: { title: "Notifications", group: "Cluster", icon: "bell", action: "admin:ServerInfo" },
   kms: { title: "Encryption keys", group: "Cluster", icon: "lock", action: "admin:KMSKeyStatus" },
   users: { title: "Users", group: "Access", icon: "user", action: "admin:ListUsers" },
   groups: { title: "Groups", group: "Access", icon: "group", action: "admin:ListGroups" },

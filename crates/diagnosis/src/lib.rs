@@ -34,6 +34,7 @@ enum Area {
     Drives,
     Repair,
     Kms,
+    Events,
     Other,
 }
 
@@ -79,6 +80,7 @@ pub fn find(cluster: &ClusterView, nodes: &[NodeConditionView]) -> Vec<Problem> 
     found.extend(weak(cluster));
     let answers = |node: &&NodeConditionView| !is_away(cluster, &node.node);
     found.extend(nodes.iter().filter(answers).flat_map(failures));
+    found.extend(nodes.iter().flat_map(notifications));
     found.extend(nodes.iter().find_map(abandoned_uploads));
     let risk = |warning| Problem { severity: Severity::Risk, ..problem(Area::Other, warning, "") };
     found.extend(cluster.warnings.iter().map(risk));
@@ -124,6 +126,11 @@ fn keys_and_certificates(node: &NodeConditionView) -> impl Iterator<Item = Probl
     let certificates = node.certificate_warnings.iter().map(|warning| (Area::Other, warning));
     keys.chain(certificates)
         .map(|(area, warning)| problem(area, format!("{}: {warning}", node.node), ""))
+}
+
+fn notifications(node: &NodeConditionView) -> impl Iterator<Item = Problem> {
+    let warnings = node.event_warnings.iter();
+    warnings.map(|warning| problem(Area::Events, format!("{}: {warning}", node.node), ""))
 }
 
 fn abandoned_uploads(node: &NodeConditionView) -> Option<Problem> {

@@ -16,7 +16,7 @@ use crate::failure::FatalError;
 const PREFIX: &str = "HOLDFAST_";
 
 /// The settings of the daemon and of adminctl, without the prefix.
-const KNOWN: [&str; 52] = [
+const KNOWN: [&str; 53] = [
     "ADDRESS",
     "ARBITERS",
     "AUDIT_FILE",
@@ -56,6 +56,7 @@ const KNOWN: [&str; 52] = [
     "OPENID_CONFIG_URL",
     "OPENID_ROLE_POLICY",
     "OPENID_SCOPES",
+    "OUTBOUND_ALLOW",
     "PUBLIC_ACCESS",
     "PUBLIC_URL",
     "READ_CACHE",

@@ -14,6 +14,8 @@ use std::{
     path::Path,
 };
 
+use holdfast_notify::syntax::EnvironmentTargets;
+
 pub use self::flags::take_out;
 
 use self::{keys::KEYS, unused::meaning_of};
@@ -267,10 +269,12 @@ impl Translated {
     fn tell_others(&mut self) {
         let known: Vec<&str> =
             SAME.iter().chain(&KEYS).flat_map(|(_, theirs)| *theirs).copied().collect();
+        let of_targets = EnvironmentTargets::read(&self.variables).used;
         let is_known = |name: &str| {
             ["MINIO_OPTS", "MINIO_CONFIG_ENV_FILE", OPENID_ENABLE].contains(&name)
                 || ["MINIO_BROWSER", "MINIO_BROWSER_REDIRECT"].contains(&name)
                 || name == "MINIO_KMS_AUTO_ENCRYPTION"
+                || of_targets.iter().any(|used| used == name)
                 || known.contains(&name.strip_suffix("_FILE").unwrap_or(name))
         };
         let has_value =
@@ -471,6 +475,7 @@ mod tests {
             ("MINIO_BROWSER_HSTS_SECONDS", "60"),
             ("MINIO_STORAGE_CLASS_STANDARD", "EC:4"),
             ("MINIO_NOTIFY_WEBHOOK_ENABLE_PRIMARY", "on"),
+            ("MINIO_NOTIFY_REDIS_ENABLE_PRIMARY", "on"),
             ("MINIO_COLOUR", "red"),
             ("MINIO_API_CORS_ALLOW_ORIGIN", "*"),
             ("MINIO_API_REQUESTS_MAX", "100"),
@@ -482,7 +487,7 @@ mod tests {
         let has = |text: &str| notes.iter().any(|note| note.contains(text));
         assert!(has("MINIO_BROWSER_HSTS_SECONDS, MINIO_BROWSER_LOGIN_ANIMATION: no effect"));
         assert!(
-            has("MINIO_COLOUR: no effect") && has("event notifications are not supported"),
+            has("MINIO_COLOUR: no effect") && has("REDIS_ENABLE_PRIMARY: no") && !has("WEBHOOK"),
             "{notes:#?}"
         );
         assert!(has("REQUESTS_MAX: no effect, because HOLDFAST_REQUESTS limits"), "{notes:#?}");

@@ -32,6 +32,7 @@ use std::{
     time::Duration,
 };
 
+use holdfast_notify::{guard::OutboundGuard, syntax::EnvironmentTargets};
 use holdfast_placement::{
     Endpoint, PoolSpec, Scheme, notation, parse_volumes,
     typed::{split_argument, split_setting},
@@ -132,6 +133,10 @@ pub struct Config {
     pub openid: Option<OpenIdSettings>,
     /// Where every request is told.
     pub audit: AuditSettings,
+    /// The notification targets that variables define.
+    pub event_targets: EnvironmentTargets,
+    /// The addresses that notification targets may have.
+    pub outbound: OutboundGuard,
     /// What the sizes of drives are divided by, in tests ([`crate::system::sizing`]).
     pub scale: u32,
     /// Whether settings of MinIO are in use, whose buckets are folders ([`crate::drives::bucket_folders`]).
@@ -150,6 +155,7 @@ impl Config {
         base: &str,
         is_folder: &dyn Fn(&str) -> bool,
     ) -> Result<Self, FatalError> {
+        let event_targets = EnvironmentTargets::read(env);
         let env = |name: &str| env.get(name).map(String::as_str).filter(|text| !text.is_empty());
         let as_server =
             |args| Ok::<_, FatalError>((server(args, env, base, is_folder)?, &args.common));
@@ -194,6 +200,8 @@ impl Config {
             trusted_proxies: proxies::parse(env("HOLDFAST_TRUSTED_PROXIES").unwrap_or_default())?,
             openid: OpenIdSettings::read(env)?,
             audit: AuditSettings::read(env, base)?,
+            event_targets,
+            outbound: parse_outbound(env("HOLDFAST_OUTBOUND_ALLOW").unwrap_or_default())?,
             scale: env("HOLDFAST_SCALE").map_or(Ok(1), parse_scale)?,
             is_for_minio: false,
         };
@@ -270,6 +278,15 @@ impl Config {
         };
         Err(failure.in_setting("HOLDFAST_VOLUMES").in_setting("HOLDFAST_NODES"))
     }
+}
+
+fn parse_outbound(text: &str) -> Result<OutboundGuard, FatalError> {
+    OutboundGuard::read(text).map_err(|item| {
+        FatalError::new(
+            format!("invalid HOLDFAST_OUTBOUND_ALLOW: {item} is not an IP address or network"),
+            "list addresses and networks with commas, such as 10.0.0.0/8,127.0.0.1",
+        )
+    })
 }
 
 fn server<'a>(

@@ -69,6 +69,9 @@ pub fn secrets(config: &Config, root: &RootKeys) -> Vec<String> {
         config.secret.iter().chain(&config.old_secret).chain(token).map(|secret| secret.0.clone());
     let secrets = secrets.chain(config.console.client_secret.iter().map(|it| it.0.clone()));
     let secrets = secrets.chain(config.kms.secrets());
+    let targets = config.event_targets.targets.iter();
+    let of_targets = targets.flat_map(|(name, settings)| settings.secrets(name.kind));
+    let secrets = secrets.chain(of_targets.map(str::to_owned));
     secrets.chain([root.password.clone()]).collect()
 }
 

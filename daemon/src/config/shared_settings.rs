@@ -14,12 +14,15 @@ impl Config {
         domains.sort_unstable();
         let openid = openid::redacted(self.openid.as_ref());
         let openid = openid.map(|(name, value)| (name, value.unwrap_or_default()));
+        let targets = self.event_targets.targets.iter().map(|(name, it)| (name.to_string(), &it.0));
+        let targets: Vec<_> = targets.collect();
         let mut settings = BTreeMap::from([
             ("HOLDFAST_ROOT_USER", root.user.clone()),
             ("HOLDFAST_ROOT_PASSWORD", root.password.clone()),
             ("HOLDFAST_DOMAIN", domains.join(",")),
             ("HOLDFAST_ENCRYPTION", format!("{:?}", self.kms.mode)),
             ("HOLDFAST_PUBLIC_ACCESS", self.allows_public.to_string()),
+            ("MINIO_NOTIFY_*", format!("{targets:?}")),
             ("HOLDFAST_SCALE", self.scale.to_string()),
         ]);
         settings.extend(openid);

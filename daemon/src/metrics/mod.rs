@@ -14,6 +14,7 @@
 mod access;
 mod cluster;
 mod drives;
+mod events;
 mod exposition;
 mod minio;
 mod pools;
@@ -36,7 +37,7 @@ use http::{HeaderValue, Method, Request, Response, StatusCode, header, request::
 use http_body_util::Full;
 use tokio::sync::Semaphore;
 
-use crate::system::resources::NodeSizes;
+use crate::{events::EventMonitor, system::resources::NodeSizes};
 
 use self::{access::MetricsAccess, exposition::MetricFamily, process::ProcessFigures};
 
@@ -66,6 +67,8 @@ pub struct MetricSources {
     pub certs: Option<Arc<Certs>>,
     /// Counts the cluster's abandoned uploads; use it through `abandoned_counter`.
     pub abandoned: AbandonedCounter,
+    /// Its bucket notifications.
+    pub(crate) events: EventMonitor,
 }
 
 /// What was measured for one scrape.
@@ -95,9 +98,14 @@ impl MetricSources {
     /// The counter of abandoned uploads, if this node is the first of the connected nodes. One node
     /// counts for all, because a count lists every bucket.
     pub(crate) fn abandoned_counter(&self) -> Option<&AbandonedCounter> {
+        self.counts_for_cluster().then_some(&self.abandoned)
+    }
+
+    /// Whether this node is the one that counts what concerns the whole cluster.
+    pub(crate) fn counts_for_cluster(&self) -> bool {
         let mut connected = self.peers.now().into_iter().filter(|peer| peer.is_up());
         let is_first = connected.all(|peer| authority_of(peer.name()) > self.server.as_str());
-        (is_first && self.drives.is_some()).then_some(&self.abandoned)
+        is_first && self.drives.is_some()
     }
 
     /// Measures drives and process. A drive may be deciding, so that this has a thread of its own.
@@ -226,6 +234,7 @@ impl Metrics {
         all.extend(uploads);
         all.extend(keys);
         all.extend(pools);
+        all.extend(events::families(&sources.events));
         all.push(upkeep::of_certificates(sources));
         all.extend(requests::families(sources, load));
         all.extend(read_cache::families(sources.engine.read_cache()));

@@ -46,8 +46,10 @@ use crate::{
 /// The log filter when none is set.
 const LOG_DEFAULT: &str = "info";
 
-/// Spans and their exporter do not belong in the log.
-const LOG_WITHOUT: [&str; 2] = ["holdfast_trace=off", "opentelemetry=warn"];
+/// Spans and their exporter do not belong in the log. The clients of Kafka and NATS would log
+/// every retry, and a target reports its errors itself.
+const LOG_WITHOUT: [&str; 4] =
+    ["holdfast_trace=off", "opentelemetry=warn", "rskafka=off", "async_nats=off"];
 
 /// The target whose events are never written, whatever the filter says. s3s logs the valid signature of a refused
 /// request, which anybody could use, and a line for each request of a stranger. The gateway logs what matters.

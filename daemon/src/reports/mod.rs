@@ -8,6 +8,7 @@
 //! | `Requests`, `Remembered` | [`requests`] |
 //! | `Process`, `Order` | [`process`] |
 //! | `Healing`, `HealNow` | [`health`] |
+//! | `Events`, `EventTargets` | [`holdfast_s3_gateway::events`] |
 //! | `Keys`, `ProbeRootKey` | [`keys`] |
 //! | `Condition`, `Log`, `LogFeed`, `Machine` | [`parts`] |
 //! | `DriveSpeed`, `LinkSpeed`, `ObjectSpeed` | [`speed`] |
@@ -55,6 +56,11 @@ impl ReportSource for LocalReports {
                 let requests = requests::follow(&sources.activity, node, filter.clone());
                 return Ok(self.until_end(requests));
             }
+            NodeQuestion::Events(bucket) => {
+                let events = sources.events.notifier().listen(bucket);
+                return Ok(self.until_end(events.map(Ok).boxed()));
+            }
+            NodeQuestion::EventTargets => return Ok(parts.event_targets()),
             NodeQuestion::Time => return Ok(links::time(&parts.clock)),
             NodeQuestion::Payload(bytes) => return Ok(links::payload(*bytes)),
             NodeQuestion::Metrics => return Ok(metrics::report(sources.clone(), false)),

@@ -81,9 +81,19 @@ impl NodeParts {
                     .flat_map(|certs| certs.warnings())
                     .collect(),
                 key_warnings: ring.as_ref().map(keys::warnings).unwrap_or_default(),
+                event_warnings: sources.events.warnings(),
                 abandoned_uploads,
                 error: String::new(),
             })
+        })
+    }
+
+    /// The notification targets, after they were read again.
+    pub(super) fn event_targets(&self) -> ReportStream {
+        let sources = self.sources.clone();
+        one(async move {
+            let refreshed = sources.events.notifier().targets.refresh().await;
+            refreshed.map(|()| sources.events.targets()).map_err(|error| error.to_string())
         })
     }
 

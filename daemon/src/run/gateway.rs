@@ -25,6 +25,7 @@ use super::Process;
 use crate::{
     cluster::{level::LevelKeeper, local_node::host_and_port, peers::PeerWitnesses},
     config::redacted,
+    events::EventMonitor,
     metrics::{MetricSources, Metrics},
     openid::{OpenId, login::OpenIdClient},
     pools::PoolManager,
@@ -54,7 +55,11 @@ impl Process {
         let minio_default = self.config.is_for_minio.then(|| vec!["*".to_owned()]);
         config.cors_origins =
             self.config.cors_origins.clone().or(minio_default).unwrap_or_default();
+        config.connections_max = open_files::connections(open_files::raise_open_files());
         config.tls = self.certs.is_some();
+        config.event_targets.clone_from(&self.config.event_targets.targets);
+        config.outbound = self.config.outbound.clone();
+        config.certs_dir.clone_from(&self.config.certs_dir);
         config.domains.clone_from(&self.config.domains);
         if let Some(region) = &self.config.region {
             config.region.clone_from(region);
@@ -77,10 +82,17 @@ impl Process {
     }
 
     /// Starts this node's part of the lifecycle walks.
-    fn start_lifecycle(&self, store: &Arc<dyn ObjectStore>, config: &GatewayConfig, turns: Turns) {
+    fn start_lifecycle(
+        &self,
+        store: &Arc<dyn ObjectStore>,
+        config: &GatewayConfig,
+        gateway: &GatewayService,
+        turns: Turns,
+    ) {
         let day = config.lifecycle_day;
         let activity = config.activity.clone();
-        lifecycle::keep(store, self.clock.clone(), activity.clone(), day, turns.clone());
+        let notifier = gateway.notifier();
+        lifecycle::keep(store, self.clock.clone(), activity.clone(), day, turns.clone(), notifier);
         if let Some(expiry) = self.config.uploads_expiry {
             lifecycle::expire_uploads(store, self.clock.clone(), activity, day, turns, expiry);
         }
@@ -98,6 +110,7 @@ impl Process {
         AdminConfig {
             view: Some(here.parts.admin.clone()),
             reports: Some(reports.clone()),
+            feed: Some(here.parts.sources.engine.feed.clone()),
             sizes: Arc::new(move || sizes.view()),
             other_nodes: Arc::new(move || peers.hosts()),
             known_orders: self.orders.clone(),
@@ -124,18 +137,17 @@ impl Process {
         let others = &pools.nodes.others;
         let mut config = self.gateway_config();
         config.encryption = self.start_encryption(engine);
-        let has_drives = drives.is_some();
         let bounds = sizes.current();
         config.requests_max = bounds.requests;
-        config.connections_max = open_files::connections(open_files::raise_open_files());
         config.held_bytes_max = usize::try_from(bounds.held_bytes).unwrap_or(usize::MAX);
         let store: Arc<dyn ObjectStore> = engine.store.clone();
         // Where sizes are scaled down, the days of lifecycle rules are, too.
         config.lifecycle_day /= bounds.machine.scale.max(1);
         let node = sizes.view().node;
-        config.activity = Activity::new(self.clock.clone(), node.clone());
+        let clock = self.clock.clone();
+        config.activity = Activity::new(clock.clone(), node.clone());
         self.audit.follow(&config.activity, &node);
-        let day = config.lifecycle_day;
+        let gateway = service(store.clone(), config.clone());
         let sources = Arc::new(MetricSources {
             server: authority_of(&node).to_owned(),
             began_at: MetricSources::began_at(self.clock.as_ref()),
@@ -145,8 +157,10 @@ impl Process {
             peers: others.clone(),
             sizes: sizes.clone(),
             certs: self.certs.clone(),
-            abandoned: AbandonedCounter::new(store.clone(), self.clock.clone(), day),
+            abandoned: AbandonedCounter::new(store.clone(), clock.clone(), config.lifecycle_day),
+            events: EventMonitor::new(gateway.notifier().clone(), self.clock.clone()),
         });
+        tokio::spawn(deliver_events(sources.clone()));
         speed::drives::clean(sizes);
         let parts = NodeParts {
             admin,
@@ -158,19 +172,17 @@ impl Process {
             tests: SpeedTests::default(),
         };
         speed::objects::clean(&parts);
-        let (clock, orders) = (self.clock.clone(), self.end_orders.clone());
-        let process = ProcessReports::new(clock, router.readiness(), orders);
+        let process = ProcessReports::new(clock, router.readiness(), self.end_orders.clone());
         let here = Arc::new(LocalReports { node, ending: self.ending.clone(), parts, process });
         let reports = self.cluster_reports(&here, others.clone());
         let mut admin =
             self.admin_config(AdminConfig::new(store.clone(), &config), &here, &reports);
         admin.level = Some(level.clone());
         admin.pools = Some(pools.clone());
-        if has_drives {
+        if sources.drives.is_some() {
             let turns = Turns::following(authority_of(&here.node), admin.other_nodes.clone());
-            self.start_lifecycle(&store, &config, turns);
+            self.start_lifecycle(&store, &config, &gateway, turns);
         }
-        let gateway = service(store, config);
         let admin = holdfast_admin::install(&gateway, admin);
         crate::kms::leave_old_secret(&self.config, engine.keys.clone(), admin.clone());
         gateway.users().keep_fresh();
@@ -215,4 +227,8 @@ impl Process {
         };
         self.console.open(settings, config, self.certs.as_ref(), router);
     }
+}
+
+async fn deliver_events(sources: Arc<MetricSources>) {
+    sources.events.run(&sources.engine.feed, || sources.counts_for_cluster()).await;
 }

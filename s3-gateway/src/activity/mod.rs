@@ -250,6 +250,11 @@ impl RequestActivity {
         }
     }
 
+    /// The access key that signed it; empty for an anonymous request.
+    pub(crate) fn access_key(&self) -> &str {
+        self.access_key.get().map_or("", String::as_str)
+    }
+
     /// Whose signature it has.
     pub(crate) fn sign(&self, access_key: &str) {
         let _ = self.access_key.set(access_key.to_owned());

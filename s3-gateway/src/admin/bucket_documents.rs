@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use holdfast_engine::{
     StoreError,
-    settings::{OBJECT_LOCK, VERSIONING},
+    settings::{NOTIFICATION, OBJECT_LOCK, VERSIONING},
 };
 use holdfast_iam::Dialect;
 use http::{Extensions, HeaderMap, Method, StatusCode, Uri};
@@ -55,6 +55,7 @@ pub const KEPT: &[KeptSetting] = &[
     KeptSetting { setting: VERSIONING, file: "versioning.xml", field: Some("versioning") },
     KeptSetting { setting: OBJECT_LOCK, file: "object-lock.xml", field: Some("olock") },
     KeptSetting { setting: names::LIFECYCLE, file: "lifecycle.xml", field: Some("lifecycle") },
+    KeptSetting { setting: NOTIFICATION, file: "notification.xml", field: Some("notification") },
 ];
 
 /// Whether an XML document has nothing but its root element.
@@ -161,6 +162,7 @@ impl BucketDocuments<'_> {
                     .map(|RawXml(xml)| String::from_utf8_lossy(&xml).into_owned())
                     .unwrap_or_default())
             }
+            NOTIFICATION => self.notification_text(name).await,
             VERSIONING => {
                 let input = GetBucketVersioningInput { bucket, ..Default::default() };
                 let asked = self.asking("GetBucketVersioning", name, input)?;
@@ -235,6 +237,25 @@ impl BucketDocuments<'_> {
         self.operations.put_bucket_lifecycle_configuration(asked).await.map(drop)
     }
 
+    async fn notification_text(&self, name: &str) -> S3Result<String> {
+        let bucket = name.to_owned();
+        let input = GetBucketNotificationConfigurationInput { bucket, ..Default::default() };
+        let asked = self.asking("GetBucketNotificationConfiguration", name, input)?;
+        let response = self.operations.get_bucket_notification_configuration(asked).await?;
+        document::write(&response.output)
+    }
+
+    async fn set_notification(&self, name: &str, text: &[u8]) -> S3Result<()> {
+        let input = PutBucketNotificationConfigurationInput {
+            bucket: name.to_owned(),
+            notification_configuration: document::read(text)?,
+            expected_bucket_owner: None,
+            skip_destination_validation: None,
+        };
+        let asked = self.asking("PutBucketNotificationConfiguration", name, input)?;
+        self.operations.put_bucket_notification_configuration(asked).await.map(drop)
+    }
+
     async fn set_versioning(&self, name: &str, text: &[u8]) -> S3Result<()> {
         let input = PutBucketVersioningInput {
             bucket: name.to_owned(),
@@ -286,6 +307,7 @@ impl BucketDocuments<'_> {
                 s3.put_bucket_cors(self.asking("PutBucketCors", name, input)?).await.map(drop)
             }
             names::LIFECYCLE => self.set_lifecycle(name, text).await,
+            NOTIFICATION => self.set_notification(name, text).await,
             VERSIONING => self.set_versioning(name, text).await,
             OBJECT_LOCK => self.set_object_lock(name, text).await,
             names::ACL => {

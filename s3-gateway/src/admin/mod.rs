@@ -38,6 +38,10 @@ pub trait Administration: Send + Sync + 'static {
         request: &AdminRequest<'_>,
         body: AdminRequestBody,
     ) -> AdminResult<Response<AdminBody>>;
+
+    /// What [`Notifier::listen`](crate::events::Notifier::listen) returns at all nodes together;
+    /// `None` if there is no way to ask other nodes.
+    async fn events_of_all_nodes(&self, bucket: &str) -> Option<BoxStream<'static, Bytes>>;
 }
 
 /// An admin request whose signature was verified. It has not been authorized yet.

@@ -125,6 +125,11 @@ impl RequestFacts {
         self.operation.get_or_init(|| operation);
     }
 
+    /// That operation; empty before the request is routed.
+    pub(crate) fn routed_operation(&self) -> &'static str {
+        self.operation.get().copied().unwrap_or_default()
+    }
+
     /// Records that the request is a part or the completion of this upload.
     pub(crate) fn set_upload(&self, upload: OperationId) {
         self.upload.get_or_init(|| Box::new(ContinuedUpload::new(upload)));

@@ -307,7 +307,7 @@ impl CredentialSource for Users {
     }
 }
 
-fn fill(random: &dyn Random, room: &mut [u8]) {
+pub(crate) fn fill(random: &dyn Random, room: &mut [u8]) {
     for piece in room.chunks_mut(16) {
         piece.copy_from_slice(&random.next_u128().to_le_bytes()[..piece.len()]);
     }

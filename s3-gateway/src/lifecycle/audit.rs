@@ -4,7 +4,7 @@ use holdfast_engine::api::Deleted;
 use holdfast_types::view::RequestView;
 
 /// The value of `identity` and `user` in these records.
-const LIFECYCLE: &str = "lifecycle";
+pub(super) const LIFECYCLE: &str = "lifecycle";
 
 /// The record of a deleted object or version, as the equivalent S3 request would have it.
 pub(super) fn deletion(

@@ -22,9 +22,11 @@ use futures::future::join_all;
 use holdfast_engine::{
     ObjectStore, StoreError,
     api::{KeyVersion, ListObjects, UploadInfo},
+    events::{EventNote, ObjectChange},
     meta::ObjectMeta,
     settings::{BucketSettings, Terms, Versioning},
 };
+use holdfast_notify::event::EventOrigin;
 use holdfast_types::seam::Clock;
 use tokio::task::JoinHandle;
 
@@ -36,6 +38,7 @@ use super::{
 };
 use crate::{
     activity::Activity,
+    events::Notifier,
     identity::rules::names,
     inventory::{self, UploadPages, VersionPages},
 };
@@ -91,8 +94,10 @@ pub fn keep(
     activity: Arc<Activity>,
     day: Duration,
     turns: Turns,
+    notifier: &Arc<Notifier>,
 ) {
-    tokio::spawn(run(Arc::downgrade(store), clock, activity, day, turns, WalkJob::Rules));
+    let notifier = Arc::downgrade(notifier);
+    tokio::spawn(run(Arc::downgrade(store), clock, activity, notifier, day, turns, WalkJob::Rules));
 }
 
 /// Aborts uploads that have received no part for `expiry`, as long as the store exists. Must be
@@ -106,7 +111,7 @@ pub fn expire_uploads(
     expiry: Duration,
 ) {
     let job = WalkJob::IdleUploads(expiry);
-    tokio::spawn(run(Arc::downgrade(store), clock, activity, day, turns, job));
+    tokio::spawn(run(Arc::downgrade(store), clock, activity, Weak::new(), day, turns, job));
 }
 
 /// The work of a walk in each bucket.
@@ -140,6 +145,7 @@ async fn run(
     store: Weak<dyn ObjectStore>,
     clock: Arc<dyn Clock>,
     activity: Arc<Activity>,
+    notifier: Weak<Notifier>,
     day: Duration,
     turns: Turns,
     job: WalkJob,
@@ -178,7 +184,9 @@ async fn run(
         if let Some((walk, now)) = next.take_if(|_| walking.is_none()) {
             let activity = activity.clone();
             let turns = turns.clone();
-            let new = Walking { store, clock: clock.clone(), activity, day, turns, job, walk, now };
+            let notifier = notifier.upgrade();
+            let clock = clock.clone();
+            let new = Walking { store, clock, activity, notifier, day, turns, job, walk, now };
             walking = Some(tokio::spawn(async move { new.all().await }));
         }
     }
@@ -220,6 +228,8 @@ struct Walking {
     store: Arc<dyn ObjectStore>,
     clock: Arc<dyn Clock>,
     activity: Arc<Activity>,
+    /// `None` in a walk that deletes no objects.
+    notifier: Option<Arc<Notifier>>,
     day: Duration,
     turns: Turns,
     job: WalkJob,
@@ -274,7 +284,7 @@ impl Walking {
             let message = format!("cannot read the rules: {}", error.message().unwrap_or_default());
             StoreError::Internal { message }
         })?;
-        let store = self.store.under(Arc::new(Unchanged(text.to_owned())));
+        let store = self.store.under(Arc::new(Unchanged(text.to_owned(), self.notifier.clone())));
         let is_versioned = settings.versioning() != Versioning::Unversioned;
         for prefix in schedule.prefixes_of_objects(is_versioned) {
             self.objects(&store, (bucket, prefix), &schedule, done).await?;
@@ -365,6 +375,10 @@ impl Walking {
         if let Some(deleted) = &deleted {
             self.activity
                 .report(|| audit::deletion(bucket, key, version.is_some(), deleted, by_rule(rule)));
+            if let Some(notifier) = &self.notifier {
+                let name = event_name(deleted.delete_marker && version.is_none());
+                notifier.announce_deletion(name, bucket, key, deleted, event_origin);
+            }
         }
         Ok(deleted.is_some())
     }
@@ -435,8 +449,19 @@ fn by_rule(id: &str) -> String {
     format!("lifecycle rule {id:?}")
 }
 
+const fn event_name(creates_marker: bool) -> &'static str {
+    match creates_marker {
+        true => "s3:LifecycleExpiration:DeleteMarkerCreated",
+        false => "s3:LifecycleExpiration:Delete",
+    }
+}
+
+fn event_origin() -> EventOrigin {
+    EventOrigin { principal: audit::LIFECYCLE.to_owned(), ..EventOrigin::default() }
+}
+
 /// A bucket's rules are still these.
-struct Unchanged(String);
+struct Unchanged(String, Option<Arc<Notifier>>);
 
 #[async_trait]
 impl Terms for Unchanged {
@@ -450,6 +475,17 @@ impl Terms for Unchanged {
 
     async fn check_source(&self, _: &str, _: &[u8], _: &ObjectMeta) -> Result<(), StoreError> {
         Ok(())
+    }
+
+    fn event_note(
+        &self,
+        _: &str,
+        settings: &Arc<BucketSettings>,
+        key: &[u8],
+        change: ObjectChange,
+    ) -> Option<EventNote> {
+        let name = event_name(change == ObjectChange::MarkerCreated);
+        self.1.as_ref()?.note(settings, name, key, event_origin)
     }
 }
 
@@ -476,6 +512,7 @@ mod tests {
         let walking = Walking {
             store: store.clone(),
             activity: Activity::new(clock.clone(), String::new()),
+            notifier: None,
             clock,
             day,
             turns: Turns::new("", &[]),

@@ -68,7 +68,8 @@ pub(crate) async fn put_on_object(
     let (gateway, named) = asked_for(gateway, &input.bucket, &request.headers, policy).await?;
     let revision = Revision::Acl(named.acl);
     let (version, key) = (version(input.version_id.as_deref())?, Bytes::from(input.key));
-    gateway.store.revise(&input.bucket, &key, version, revision).await.map_err(s3_error)?;
+    let revised = gateway.store.revise(&input.bucket, &key, version, revision).await;
+    gateway.announce(&revised.map_err(s3_error)?).await;
     Ok(S3Response::new(PutObjectAclOutput::default()))
 }
 

@@ -73,7 +73,7 @@ pub(crate) async fn copy(
     };
     let copied = gateway.store.copy_object(copy).await.map_err(source_error)?;
     let info = copied.target;
-    let expiration = gateway.expiration(&info.meta).await;
+    gateway.announce(&info).await;
     let mut result = CopyObjectResult {
         e_tag: Some(etag(&info.meta.etag)),
         last_modified: Some(timestamp(info.meta.modified_micros)),
@@ -85,7 +85,7 @@ pub(crate) async fn copy(
         copy_object_result: Some(result),
         copy_source_version_id: gateway.shown_version(&source_bucket, copied.source_version).await,
         version_id: version_header(info.version),
-        expiration,
+        expiration: gateway.expiration(&info.meta).await,
         ..Default::default()
     };
     Ok(Encrypting(gateway).respond(output, info.meta.envelope()))

@@ -43,8 +43,10 @@ pub(crate) async fn one(
     let key = Bytes::from(input.key);
     let version = version(input.version_id.as_deref())?;
     let (gateway, bypass_governance) = object_lock::bypass(gateway, &request.headers).await?;
-    let delete = api::DeleteKey { key, version, conditions, bypass_governance };
+    let delete = api::DeleteKey { key: key.clone(), version, conditions, bypass_governance };
     let deleted = gateway.store.delete_object(&input.bucket, delete).await.map_err(s3_error)?;
+    let named = (&key[..], version.is_some());
+    gateway.events.announce_deletion(&gateway.authority, &input.bucket, named, &deleted);
     // S3 repeats the ID of a version that was already gone.
     let version_id = match deleted.version.or(version) {
         Some(version) => gateway.shown_version(&input.bucket, version).await,
@@ -153,6 +155,7 @@ async fn each(
     let authorize =
         |(key, allowed)| object_lock::authorize_bypass(gateway, &settings, key, allowed);
     try_join_all(bypasses.filter(|(key, _)| key.bypass_governance).map(authorize)).await?;
+    let watched = gateway.events.notifier.has_listeners().then(|| keys.clone());
     let deleted = match keys.is_empty() {
         true => Vec::new(),
         false => {
@@ -160,6 +163,12 @@ async fn each(
             gateway.decided(decided).store.delete_objects(bucket, keys).await?
         }
     };
+    for (key, result) in watched.iter().flatten().zip(&deleted) {
+        if let Ok(done) = result {
+            let named = (&key.key[..], key.version.is_some());
+            gateway.events.announce_deletion(&gateway.authority, bucket, named, done);
+        }
+    }
     let mut deleted = deleted.into_iter();
     let mut next = || deleted.next().expect("one result a key");
     Ok(judged.into_iter().map(|judged| judged.and_then(|()| next())).collect())

@@ -7,10 +7,12 @@ mod copy;
 mod cors;
 mod delete;
 mod encryption;
+mod events;
 mod grants;
 mod lifecycle;
 mod list;
 mod multipart;
+mod notification;
 mod object_attributes;
 pub(crate) mod object_lock;
 pub(crate) mod object_metadata;
@@ -29,20 +31,30 @@ mod versioning;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use holdfast_engine::{ObjectStore, api::UploadInfo, meta::ObjectMeta, settings::Versioning};
+use holdfast_engine::{
+    ObjectStore,
+    api::{ObjectInfo, UploadInfo},
+    meta::ObjectMeta,
+    settings::Versioning,
+};
 use http::{Extensions, HeaderName, HeaderValue};
 use s3s::{S3, S3Request, S3Response, S3Result, dto::*};
 
 use crate::{
     config::{EncryptionConfig, GatewayConfig, OwnerName},
+    context::RequestInfo,
     error::{denied, s3_error},
+    events::Notifier,
     identity::{
         Authority,
         asks::{self, AskedAction},
         rules::BucketRules,
     },
     lifecycle::Expiries,
-    ops::terms::{DecidedTerms, RequestTerms},
+    ops::{
+        events::RequestEvents,
+        terms::{DecidedTerms, RequestTerms},
+    },
 };
 
 /// What operations need.
@@ -53,6 +65,7 @@ pub(crate) struct Gateway {
     pub(crate) authority: Arc<Authority>,
     pub(crate) names: Arc<StoreNames>,
     expiries: Arc<Expiries>,
+    events: RequestEvents,
 }
 
 /// How the store is called, and its defaults.
@@ -85,6 +98,11 @@ impl Gateway {
             return None;
         }
         self.expiries.header(&settings, of.key.as_bytes(), meta)
+    }
+
+    /// Reports that the request has read or written its object.
+    async fn announce(&self, info: &ObjectInfo) {
+        self.events.announce(&self.authority, info).await;
     }
 
     /// When a lifecycle rule will abort an upload, and the id of that rule.
@@ -142,7 +160,8 @@ impl Gateway {
     }
 
     fn under(&self, authority: Arc<Authority>, decided: Option<DecidedTerms>) -> Self {
-        let terms = Arc::new(RequestTerms { authority: authority.clone(), decided });
+        let events = self.events.clone();
+        let terms = Arc::new(RequestTerms { authority: authority.clone(), decided, events });
         Self { store: self.store.under(terms), authority, ..self.clone() }
     }
 }
@@ -152,26 +171,39 @@ pub(crate) struct Operations {
     store: Arc<dyn ObjectStore>,
     names: Arc<StoreNames>,
     expiries: Arc<Expiries>,
+    notifier: Arc<Notifier>,
 }
 
 impl Operations {
-    pub(crate) fn new(store: Arc<dyn ObjectStore>, config: &GatewayConfig) -> Self {
+    pub(crate) fn new(
+        store: Arc<dyn ObjectStore>,
+        notifier: &Arc<Notifier>,
+        config: &GatewayConfig,
+    ) -> Self {
         let names = StoreNames {
             region: config.region.clone(),
             owner: config.owner.clone(),
             encryption: config.encryption.clone(),
         };
         let expiries = Expiries::new(config.lifecycle_day);
-        Self { store, names: Arc::new(names), expiries: Arc::new(expiries) }
+        Self {
+            store,
+            names: Arc::new(names),
+            expiries: Arc::new(expiries),
+            notifier: notifier.clone(),
+        }
     }
 
     /// What an operation needs for one request. [`crate::request::access`] has left the authority there.
     fn gateway(&self, extensions: &Extensions) -> S3Result<Gateway> {
         let authority = extensions.get::<Arc<Authority>>().cloned();
         let authority = authority.ok_or_else(|| denied("AccessDenied", None, &[]))?;
-        let Self { store, names, expiries } = self;
+        let Self { store, names, expiries, notifier } = self;
+        let request = extensions.get::<Arc<RequestInfo>>().cloned();
+        let events = RequestEvents { notifier: notifier.clone(), request };
         let (store, names, expiries) = (store.clone(), names.clone(), expiries.clone());
-        Ok(Gateway { store, authority: authority.clone(), names, expiries }.under(authority, None))
+        let gateway = Gateway { store, authority: authority.clone(), names, expiries, events };
+        Ok(gateway.under(authority, None))
     }
 }
 
@@ -268,7 +300,9 @@ operations! {
         = versioning::put, "s3:PutBucketVersioning";
 
     get_bucket_logging: GetBucketLoggingInput => GetBucketLoggingOutput = unconfigured::logging, "s3:GetBucketLogging";
-    get_bucket_notification_configuration: GetBucketNotificationConfigurationInput => GetBucketNotificationConfigurationOutput = unconfigured::notification, "s3:GetBucketNotification";
+    get_bucket_notification_configuration
+        : GetBucketNotificationConfigurationInput => GetBucketNotificationConfigurationOutput
+        = notification::get, "s3:GetBucketNotification";
     get_bucket_request_payment: GetBucketRequestPaymentInput => GetBucketRequestPaymentOutput = unconfigured::request_payment, "s3:GetBucketRequestPayment";
     get_bucket_accelerate_configuration: GetBucketAccelerateConfigurationInput => GetBucketAccelerateConfigurationOutput = unconfigured::accelerate, "s3:GetAccelerateConfiguration";
     get_bucket_website: GetBucketWebsiteInput => GetBucketWebsiteOutput = unconfigured::website, "s3:GetBucketWebsite";
@@ -293,7 +327,7 @@ operations! {
         = unconfigured::no_logging, "s3:PutBucketLogging";
     put_bucket_notification_configuration
         : PutBucketNotificationConfigurationInput => PutBucketNotificationConfigurationOutput
-        = unconfigured::no_notification, "s3:PutBucketNotification";
+        = notification::put, "s3:PutBucketNotification";
     put_bucket_request_payment: PutBucketRequestPaymentInput => PutBucketRequestPaymentOutput
         = unconfigured::owner_pays, "s3:PutBucketRequestPayment";
 

@@ -140,6 +140,7 @@ pub(crate) async fn complete(
     };
     let gateway = as_begun(gateway, &complete).await?;
     let info = gateway.store.complete_upload(complete).await.map_err(s3_error)?;
+    gateway.announce(&info).await;
     let request_info = request.extensions.get::<Arc<RequestInfo>>();
     let mut output = CompleteMultipartUploadOutput {
         bucket: Some(input.bucket),

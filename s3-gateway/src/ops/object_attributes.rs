@@ -35,6 +35,7 @@ pub(crate) async fn attributes(
         Ok(found) => found.info,
         Err(error) => return Err(s3_error(gateway.authority.absent(error).await)),
     };
+    gateway.announce(&info).await;
     let meta = &info.meta;
     let mut output = GetObjectAttributesOutput {
         last_modified: Some(timestamp(meta.modified_micros)),

@@ -17,9 +17,6 @@ use crate::{
 pub(crate) const ACL: &str = "x-amz-acl";
 pub(crate) const TAGGING: &str = "x-amz-tagging";
 
-/// S3's content type of objects sent without one.
-pub(crate) const DEFAULT_CONTENT_TYPE: &str = "binary/octet-stream";
-
 /// Reads the headers and metadata that a PUT, a multipart upload or a replacing copy gives its object.
 pub(crate) fn from_request(
     original: &OriginalHeaders<'_>,
@@ -73,7 +70,7 @@ pub(crate) fn header(meta: &ObjectMeta, name: &str) -> Option<String> {
 
 /// The content type that GET and HEAD show.
 pub(crate) fn content_type(meta: &ObjectMeta) -> String {
-    header(meta, "content-type").unwrap_or_else(|| DEFAULT_CONTENT_TYPE.to_owned())
+    header(meta, "content-type").unwrap_or_else(|| crate::events::DEFAULT_CONTENT_TYPE.to_owned())
 }
 
 /// User metadata that GET and HEAD show.

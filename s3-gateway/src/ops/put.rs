@@ -46,6 +46,7 @@ pub(crate) async fn put(
     };
     let body = UploadBody::new(sent, announced);
     let info = gateway.store.put_object(put, Box::pin(body)).await.map_err(s3_error)?;
+    gateway.announce(&info).await;
     let mut output = PutObjectOutput {
         e_tag: Some(etag(&info.meta.etag)),
         version_id: version_header(info.version),

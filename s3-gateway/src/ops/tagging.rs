@@ -85,7 +85,9 @@ async fn set(
     let gateway = gateway.saying(&[(TAGGING, &encode_tags(&tags))]);
     let asked = version(version_id)?;
     let info = gateway.store.revise(bucket, &Bytes::from(key), asked, Revision::Tags(tags)).await;
-    Ok(gateway.read_version(info.map_err(s3_error)?.version).await)
+    let info = info.map_err(s3_error)?;
+    gateway.announce(&info).await;
+    Ok(gateway.read_version(info.version).await)
 }
 
 pub(crate) async fn of_object(

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use holdfast_engine::{
     StoreError,
+    events::{EventNote, ObjectChange},
     meta::ObjectMeta,
     settings::{BucketSettings, Terms},
 };
@@ -13,7 +14,7 @@ use holdfast_types::OperationId;
 
 use crate::{
     identity::{Authority, asks::AskedAction},
-    ops::grants::NamedAcl,
+    ops::{events::RequestEvents, grants::NamedAcl},
     sse,
 };
 
@@ -25,6 +26,7 @@ const GIVE_LISTS: [&str; 4] =
 pub(crate) struct RequestTerms {
     pub(crate) authority: Arc<Authority>,
     pub(crate) decided: Option<DecidedTerms>,
+    pub(crate) events: RequestEvents,
 }
 
 /// What was decided one by one, beside what the authority asks for.
@@ -59,6 +61,16 @@ impl Terms for RequestTerms {
         found: &ObjectMeta,
     ) -> Result<(), StoreError> {
         self.authority.check_source(bucket, key, found).await
+    }
+
+    fn event_note(
+        &self,
+        _: &str,
+        settings: &Arc<BucketSettings>,
+        key: &[u8],
+        change: ObjectChange,
+    ) -> Option<EventNote> {
+        self.events.note(&self.authority, settings, key, change)
     }
 }
 

@@ -30,12 +30,9 @@ macro_rules! empty {
 
 empty! {
     logging: GetBucketLoggingInput => GetBucketLoggingOutput;
-    notification: GetBucketNotificationConfigurationInput => GetBucketNotificationConfigurationOutput;
     accelerate: GetBucketAccelerateConfigurationInput => GetBucketAccelerateConfigurationOutput;
-    // `crate::xml::schema` refuses these two unless they are empty.
+    // `crate::xml::schema` refuses this unless it is empty.
     no_logging: PutBucketLoggingInput => PutBucketLoggingOutput;
-    no_notification:
-        PutBucketNotificationConfigurationInput => PutBucketNotificationConfigurationOutput;
     no_website: DeleteBucketWebsiteInput => DeleteBucketWebsiteOutput;
     no_replication: DeleteBucketReplicationInput => DeleteBucketReplicationOutput;
     no_analytics: DeleteBucketAnalyticsConfigurationInput => DeleteBucketAnalyticsConfigurationOutput;

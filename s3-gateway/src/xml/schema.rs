@@ -11,9 +11,26 @@ struct Schema {
 }
 
 const SCHEMAS: &[Schema] = &[
-    // Only the empty configurations, which turn these features off, are accepted.
+    // Only the empty configuration, which turns logging off, is accepted.
     Schema { root: b"BucketLoggingStatus", elements: &[] },
-    Schema { root: b"NotificationConfiguration", elements: &[] },
+    Schema {
+        root: b"NotificationConfiguration",
+        elements: &[
+            b"CloudFunction",
+            b"CloudFunctionConfiguration",
+            b"Event",
+            b"Filter",
+            b"FilterRule",
+            b"Id",
+            b"Name",
+            b"Queue",
+            b"QueueConfiguration",
+            b"S3Key",
+            b"Topic",
+            b"TopicConfiguration",
+            b"Value",
+        ],
+    },
     Schema { root: b"RequestPaymentConfiguration", elements: &[b"Payer"] },
     Schema {
         root: b"AccessControlPolicy",
@@ -164,10 +181,12 @@ const HOLDERS: &[&[u8]] = &[
     b"And",
     b"Bucket",
     b"CORSRule",
+    b"CloudFunctionConfiguration",
     b"DefaultRetention",
     b"DelMarkerExpiration",
     b"Expiration",
     b"Filter",
+    b"FilterRule",
     b"Grant",
     b"Grantee",
     b"Location",
@@ -175,10 +194,13 @@ const HOLDERS: &[&[u8]] = &[
     b"Object",
     b"Owner",
     b"Part",
+    b"QueueConfiguration",
     b"Rule",
+    b"S3Key",
     b"Tag",
     b"TagSet",
     b"Tags",
+    b"TopicConfiguration",
 ];
 
 /// What may stand at a place.
@@ -290,11 +312,6 @@ fn malformed(message: &str) -> StoreError {
 fn unknown(schema: &Schema, name: &[u8]) -> StoreError {
     let (name, root) = (String::from_utf8_lossy(name), String::from_utf8_lossy(schema.root));
     let message = match schema.root {
-        b"NotificationConfiguration" => {
-            "event notifications are not implemented; list the bucket periodically to find new \
-             objects"
-                .to_owned()
-        }
         b"VersioningConfiguration" if name.starts_with("Exclude") => {
             "excluding prefixes or folders from versioning is not implemented; add a lifecycle \
              rule that expires their noncurrent versions"

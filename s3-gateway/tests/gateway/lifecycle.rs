@@ -78,7 +78,8 @@ async fn what_is_old_goes() {
 
     let (store, clock) = harness.parts();
     let activity = Activity::new(Arc::new(clock.clone()), String::new());
-    keep(&store, Arc::new(clock.clone()), activity, DAY, Turns::new("node1:9000", &[]));
+    let turns = Turns::new("node1:9000", &[]);
+    keep(&store, Arc::new(clock.clone()), activity, DAY, turns, harness.service.notifier());
     tokio::time::pause();
     let (bucket, limit) = ("bkt".to_owned(), 100);
     let keys = async || {
@@ -162,7 +163,8 @@ async fn run_for_days(harness: &Harness, days: u32) -> Vec<(String, String)> {
     let activity = Activity::new(Arc::new(clock.clone()), String::new());
     let mut records = activity.listen();
     tokio::time::pause();
-    keep(&store, Arc::new(clock.clone()), activity, DAY, Turns::new("node1:9000", &[]));
+    let turns = Turns::new("node1:9000", &[]);
+    keep(&store, Arc::new(clock.clone()), activity, DAY, turns, harness.service.notifier());
     for day in 0..=days {
         clock.advance_micros(if day == 0 { 0 } else { DAY.as_micros() as u64 });
         // The walk looks at the clock every minute.

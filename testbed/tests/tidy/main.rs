@@ -34,6 +34,7 @@ const EDGES: &[(&str, &[&str])] = &[
     ("crates/sigv4", &[]),
     ("crates/iam", &["types"]),
     ("crates/crypt", &[]),
+    ("crates/notify", &["types", "iam", "tls"]),
     ("crates/preflight", &[]),
     ("crates/diagnosis", &["types"]),
     ("proto", &["types"]),
@@ -54,14 +55,18 @@ const EDGES: &[(&str, &[&str])] = &[
             "drive-api",
         ],
     ),
-    ("s3-gateway", &["types", "hashes", "trace", "sigv4", "iam", "engine"]),
-    ("crates/admin", &["types", "sigv4", "iam", "drive-api", "fabric", "engine", "s3-gateway"]),
+    ("s3-gateway", &["types", "hashes", "trace", "sigv4", "iam", "notify", "engine"]),
+    (
+        "crates/admin",
+        &["types", "sigv4", "iam", "notify", "drive-api", "fabric", "engine", "s3-gateway"],
+    ),
     ("crates/console", &["types", "sigv4", "iam", "diagnosis", "engine", "s3-gateway", "admin"]),
     (
         "daemon",
         &[
             "admin",
             "console",
+            "notify",
             "sigv4",
             "types",
             "erasure",

@@ -202,6 +202,10 @@ pub(super) async fn info(admin: &Admin) -> AdminResult<Value> {
         "servers": servers.collect::<Vec<_>>(),
         "pools": pools_with_sets(&view),
     });
+    let targets = admin.notifier.targets.all();
+    if !targets.is_empty() {
+        info["sqsARN"] = targets.iter().map(|target| target.view().arn).collect();
+    }
     super::usage::add_totals(&mut info, usage.as_deref());
     Ok(info)
 }

@@ -17,6 +17,7 @@
 //! | `buckets` | the settings of buckets as an archive |
 //! | `kms` | encryption keys |
 //! | `settings` | the settings that there are |
+//! | `targets` | the settings of notification targets |
 //! | `identity` | users, groups, policies and access keys |
 //!
 //! A call that changes something brings no ticket, so the replay guard remembers its signature,
@@ -33,6 +34,7 @@ mod quota;
 mod refusals;
 mod service;
 mod settings;
+mod targets;
 mod trace;
 mod usage;
 
@@ -105,8 +107,8 @@ impl MinioApi {
             ("GET", "export-bucket-metadata", "") => return buckets::export(admin, request).await,
             ("PUT", "import-bucket-metadata", "") => buckets::import(admin, request, body).await?,
             ("GET", "help-config-kv", "") => settings::help(request)?,
-            ("PUT", "set-config-kv", "") => {
-                return settings::set(admin, request, body.clone()).await;
+            ("PUT", "set-config-kv", "") | ("DELETE", "del-config-kv", "") => {
+                return settings::change(admin, request, body.clone()).await;
             }
             ("GET", "get-config-kv" | "config" | "list-config-history-kv" | "idp-config", _) => {
                 let text = settings::secret_answer(admin, request, call).await?;

@@ -48,25 +48,17 @@ const INSTEAD: &[(&str, &str)] = &[
     ("status-job", BATCH),
     ("cancel-job", BATCH),
     ("tier", TIERS),
-    ("del-config-kv", SETTINGS),
     ("clear-config-history-kv", SETTINGS),
     ("restore-config-history-kv", SETTINGS),
     ("config", SETTINGS),
 ];
 
-/// Files of MinIO for settings of buckets that are not kept here: where its report names them, and what there is instead.
-#[rustfmt::skip]
-const SETTINGS_OF_BUCKETS: &[(&str, Option<&str>, &str)] = &[
-    ("notification.xml", Some("notification"), "event notifications are not supported; mc find \
-                                                --newer-than lists new objects"),
-    ("replication.xml", None, REPLICATION),
-    ("bucket-targets.json", None, REPLICATION),
-];
-
-/// Where MinIO's report names a setting that is not kept here, by its file, and one sentence on what there is instead.
-pub(super) fn setting(file: &str) -> (Option<&'static str>, &'static str) {
-    let known = SETTINGS_OF_BUCKETS.iter().find(|(known, ..)| *known == file);
-    known.map_or((None, "unknown setting"), |(_, field, sentence)| (*field, *sentence))
+/// One sentence on what there is instead of a file of MinIO whose setting is not kept here.
+pub(super) fn setting(file: &str) -> &'static str {
+    match file {
+        "replication.xml" | "bucket-targets.json" => REPLICATION,
+        _ => "unknown setting",
+    }
 }
 
 /// The error for what is not there, in one sentence.

@@ -1,5 +1,5 @@
-//! Settings that `mc admin config` and `mc idp` read. Nodes are set up by flags and variables when they start, so that the
-//! region and the identity provider are all that has the same meaning here; nothing can be changed while they run.
+//! Settings that `mc admin config` and `mc idp` read. Nodes are set up by flags and variables when
+//! they start, so only notification targets can be changed while they run.
 
 use std::collections::BTreeMap;
 
@@ -11,10 +11,13 @@ use holdfast_s3_gateway::admin::{
     error::{AdminError, AdminResult, invalid},
 };
 use holdfast_types::view::NodeQuestion;
-use http::{HeaderValue, Response};
+use http::{HeaderValue, Method, Response};
 use serde_json::{Value, json};
 
-use super::refusals::{self, SETTINGS, SUBSCRIPTION};
+use super::{
+    refusals::{self, SETTINGS, SUBSCRIPTION},
+    targets,
+};
 use crate::operations::Admin;
 
 const REGION: &str = "region";
@@ -36,9 +39,10 @@ pub(super) fn help(request: &AdminRequest<'_>) -> AdminResult<Value> {
     let (name, description) = match system {
         "" => (REGION, "the location of the cluster"),
         REGION if matches!(key, "" | "name") => ("name", "the region that HeadBucket returns"),
+        _ if system.starts_with(targets::PREFIX) => return targets::help(system, key),
         _ => return Err(unknown(system)),
     };
-    Ok(json!({
+    let mut help = json!({
         "subSys": system,
         "description": if system.is_empty() { "" } else { "the location of the cluster" },
         "multipleTargets": false,
@@ -49,7 +53,11 @@ pub(super) fn help(request: &AdminRequest<'_>) -> AdminResult<Value> {
             "type": "string",
             "multipleTargets": false,
         }],
-    }))
+    });
+    if let Some(keys) = help["keysHelp"].as_array_mut().filter(|_| system.is_empty()) {
+        keys.extend(targets::subsystems());
+    }
+    Ok(help)
 }
 
 /// The text of an answer that is sealed.
@@ -60,12 +68,15 @@ pub(super) async fn secret_answer(
 ) -> AdminResult<String> {
     let all = format!("{REGION} name={}\n", admin.region);
     match call {
-        "config" => Ok(all),
+        "config" => Ok([all, targets::get(admin, None).await?].concat()),
         "get-config-kv" => {
             // `region:target` names one of several of a kind.
             let system = request.value("key").split([':', ' ']).next().unwrap_or_default();
             match system {
                 REGION => Ok(all),
+                _ if system.starts_with(targets::PREFIX) => {
+                    targets::get(admin, request.parameter("key")).await
+                }
                 "subnet" | "callhome" => Err(refusals::refused(SUBSCRIPTION)),
                 _ => Err(unknown(system)),
             }
@@ -111,8 +122,8 @@ async fn provider_settings(admin: &Admin) -> AdminResult<Vec<(&'static str, Stri
     Ok(known.filter_map(|(ours, theirs)| Some((theirs, settings.remove(ours)?))).collect())
 }
 
-/// `set-config-kv`: what is so already is confirmed.
-pub(super) async fn set(
+/// `set-config-kv` and `del-config-kv`. Other settings than targets can only be confirmed.
+pub(super) async fn change(
     admin: &Admin,
     request: &AdminRequest<'_>,
     body: Bytes,
@@ -120,9 +131,22 @@ pub(super) async fn set(
     let asked = admin.open(request, body).await?;
     let asked = String::from_utf8(asked);
     let asked = asked.map_err(|_| invalid("XMinioAdminConfigBadJSON", "the body is not text"))?;
-    let is_so = asked.split_whitespace().eq([REGION, &format!("name={}", admin.region)]);
-    if !is_so {
+    let is_reset = request.method == Method::DELETE;
+    let region = format!("name={}", admin.region);
+    let is_so = |line: &&str| !is_reset && line.split_whitespace().eq([REGION, &region]);
+    let lines = asked.lines().map(str::trim).filter(|line| !line.is_empty() && !is_so(line));
+    let lines: Vec<&str> = lines.collect();
+    if !lines.iter().all(|line| line.starts_with(targets::PREFIX)) {
         return Err(refusals::refused(SETTINGS));
+    }
+    if !lines.is_empty() {
+        admin.replay_guard.admit_request(request, None).await?;
+    }
+    for line in lines {
+        match is_reset {
+            true => targets::reset(admin, line).await?,
+            false => targets::set(admin, line).await?,
+        }
     }
     let mut answer = Response::new(AdminBody::empty());
     answer.headers_mut().insert("x-minio-config-applied", HeaderValue::from_static("true"));

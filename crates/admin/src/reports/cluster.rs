@@ -101,7 +101,9 @@ impl NodeReports for ClusterReports {
                 followed.retain(|one| filter.takes_node(&one.node));
                 return followed;
             }
-            NodeQuestion::LogFeed => return self.follow_all(question, &text),
+            NodeQuestion::LogFeed | NodeQuestion::Events(_) => {
+                return self.follow_all(question, &text);
+            }
             _ => {}
         }
         let mut reports = vec![self.ask_here(question).await];

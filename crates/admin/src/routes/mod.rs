@@ -36,6 +36,7 @@
 //! The views are [`holdfast_types::view`], so that adminctl reads what the daemon writes. `questions` has the paths that
 //! ask every node, and `pools` has those of pool management.
 
+pub(crate) mod events;
 mod import;
 pub(crate) mod kms;
 mod pools;
@@ -68,6 +69,7 @@ pub(crate) async fn answer(
 ) -> AdminResult<Response<AdminBody>> {
     match *request.method {
         _ if kms::serves(path) => kms::answer(admin, request, path, &[]).await,
+        _ if path.starts_with("events") => events::answer(admin, request, path, &[]).await,
         _ if pools::serves(path) => pools::answer(admin, request, path).await,
         _ if path.starts_with("import") => import::answer(admin, request, path).await,
         Method::GET => show(admin, request, path).await,

@@ -16,7 +16,11 @@ const OTHERS: [(&str, &str); 35] = [
     ),
     ("IDENTITY", "LDAP and identity plugins are not supported"),
     ("POLICY", "external authorization plugins are not supported"),
-    ("NOTIFY", NO_EVENTS),
+    (
+        "NOTIFY",
+        "only enabled webhook, Kafka and NATS targets are read, without their queue and tuning \
+         settings",
+    ),
     (
         "AUDIT",
         "the audit log is configured with HOLDFAST_AUDIT_FILE and HOLDFAST_AUDIT_WEBHOOK, and \
@@ -41,7 +45,7 @@ const OTHERS: [(&str, &str); 35] = [
     ("API_TRANSITION", "tiering is not supported"),
     ("API_CLUSTER_DEADLINE", "health checks respond immediately"),
     ("API_LIST_QUORUM", "a listing always queries enough drives to be complete"),
-    ("API_SYNC_EVENTS", NO_EVENTS),
+    ("API_SYNC_EVENTS", "an event is always stored before its write is acknowledged"),
     ("API_OBJECT_MAX_VERSIONS", "versioning is not supported"),
     ("API_GZIP_OBJECTS", AS_THEY_CAME),
     ("API_SECURE_CIPHERS", "only secure TLS ciphers are offered"),
@@ -55,7 +59,6 @@ pub(super) const NO_LOG: &str = "logs are written to standard output, not sent t
 const OWN_ENCRYPTION: &str =
     "encryption is configured with HOLDFAST_ENCRYPTION, and HOLDFAST_KMS_KEY or Vault";
 pub(super) const NOTHING_ALIKE: &str = "Holdfast has no equivalent";
-const NO_EVENTS: &str = "event notifications are not supported";
 const AS_THEY_CAME: &str = "objects are stored without compression";
 const DRIVES_DECIDE: &str = "drives bypass the page cache wherever possible";
 const NO_UPKEEP: &str =

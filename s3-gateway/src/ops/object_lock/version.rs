@@ -26,7 +26,9 @@ impl NamedVersion {
         require_enabled(gateway, &self.bucket).await?;
         let key = Bytes::from(self.key);
         let get = api::GetObject { bucket: self.bucket, key, version, ..Default::default() };
-        Ok(gateway.store.head_object(get).await.map_err(s3_error)?.info.meta.lock)
+        let info = gateway.store.head_object(get).await.map_err(s3_error)?.info;
+        gateway.announce(&info).await;
+        Ok(info.meta.lock)
     }
 
     async fn revise(self, gateway: &Gateway, revision: Revision) -> S3Result<()> {
@@ -34,7 +36,8 @@ impl NamedVersion {
         require_enabled(gateway, &self.bucket).await?;
         let key = Bytes::from(self.key);
         let revised = gateway.store.revise(&self.bucket, &key, version, revision).await;
-        revised.map(drop).map_err(s3_error)
+        gateway.announce(&revised.map_err(s3_error)?).await;
+        Ok(())
     }
 }
 

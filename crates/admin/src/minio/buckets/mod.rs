@@ -7,7 +7,7 @@ mod folders;
 
 use bytes::Bytes;
 use futures::future::join_all;
-use holdfast_engine::StoreError;
+use holdfast_engine::{StoreError, settings::NOTIFICATION};
 use holdfast_iam::Dialect;
 use holdfast_s3_gateway::{
     admin::{
@@ -117,7 +117,10 @@ impl Way<'_> {
             Err(StoreError::NoSuchBucket { .. }) => return Ok(Vec::new()),
             settings => settings?,
         };
-        let mut files = vec![(path(NOTHING.0), NOTHING.1.to_owned())];
+        let mut files = Vec::new();
+        if settings.get(NOTIFICATION).is_none() {
+            files.push((path(NOTHING.0), NOTHING.1.to_owned()));
+        }
         for kept in KEPT.iter().filter(|kept| settings.get(kept.setting).is_some()) {
             let text = self.request.bucket_documents().read(bucket, kept).await?;
             files.extend(text.map(|text| (path(kept.file), text)));
@@ -148,6 +151,9 @@ impl Way<'_> {
         }
         for kept in KEPT {
             let Some(text) = files.get(kept.file) else { continue };
+            if kept.setting == NOTIFICATION && is_empty_xml(text) {
+                continue;
+            }
             let outcome = documents.write(bucket, kept, text, dialect).await;
             report.note(kept.field, kept.file, outcome.map_err(|error| error.message().to_owned()));
         }
@@ -161,8 +167,7 @@ impl Way<'_> {
         }
         for (file, text) in files.iter().filter(|(file, _)| *file != quota::FILE) {
             if !KEPT.iter().any(|kept| kept.file == file) && says_something(text) {
-                let (field, instead) = refusals::setting(file);
-                report.note(field, file, Err(instead.to_owned()));
+                report.note(None, file, Err(refusals::setting(file).to_owned()));
             }
         }
         report.finish()

@@ -1,0 +1,88 @@
+// The targets of bucket notifications, with their backlogs and errors.
+
+import { command, getJson, may } from "../api.js";
+import { attempt, notify, openDialog, sentence } from "../dialogs.js";
+import {
+  badge,
+  emptyState,
+  fill,
+  h,
+  heading,
+  mono,
+  muted,
+  refill,
+  section,
+  table,
+  textButton,
+} from "../dom.js";
+import { duration, number } from "../format.js";
+import { poll, showPage } from "../router.js";
+
+/**
+ * @typedef {{name: string, arn: string, address: string, error: string, delivered: number,
+ *   failed: number, waiting: number, has_more_waiting: boolean, oldest_seconds: number}} Target
+ */
+
+const EVENTS = "/_admin/v1/events";
+
+/** @type {import("../dom.js").Column[]} */
+const COLUMNS = [
+  ["Target", "grow"],
+  ["State"],
+  ["Waiting", "end"],
+  ["Oldest", "end wide"],
+  ["Delivered", "end wide"],
+  ["Failed attempts", "end wide"],
+  ["Actions", "end unnamed wide"],
+];
+
+/** @param {string} target */
+function discard(target) {
+  async function submit() {
+    notify(await command(`${EVENTS}/drop`, { query: { target } }));
+    showPage();
+  }
+  const warning = h("p", {}, "The events that wait for ", mono(target), " will never be sent.");
+  openDialog("Discard events", warning, { label: "Discard", submit, isDangerous: true });
+}
+
+/** @param {Target} target @param {boolean} mayChange */
+function targetRow(target, mayChange) {
+  const query = { target: target.name };
+  const test = () => attempt("Test", () => command(`${EVENTS}/test`, { query }));
+  return [
+    [
+      mono(target.arn),
+      h("p", {}, muted(target.address)),
+      target.error && h("p", {}, muted(sentence(target.error))),
+    ],
+    target.error ? badge("bad", "Failing") : badge("good", "OK"),
+    number(target.waiting) + (target.has_more_waiting ? "+" : ""),
+    target.waiting > 0 && duration(target.oldest_seconds),
+    number(target.delivered),
+    number(target.failed),
+    mayChange && [
+      textButton("Test", test),
+      target.waiting > 0 && textButton("Discard events", () => discard(target.name)),
+    ],
+  ];
+}
+
+/** @param {Page} page */
+export default async function render(page) {
+  const allowed = await may({ change: ["admin:ConfigUpdate"] });
+  const content = h("div");
+  fill(page.main, heading("Notifications"), content);
+  await poll(page, 5, async () => {
+    /** @type {Target[]} */
+    const targets = await getJson(EVENTS, { signal: page.signal });
+    const rows = targets.map((target) => targetRow(target, allowed.change));
+    const hint = ["Add a webhook, Kafka or NATS target with ", mono("adminctl events set"), "."];
+    refill(
+      content,
+      rows.length
+        ? section("Targets", null, table(COLUMNS, rows))
+        : emptyState("bell", "No targets yet", hint),
+    );
+  });
+}

@@ -1,0 +1,200 @@
+//! The cluster's targets: those of the environment, and those in a document of the store.
+//!
+//! The document is a JSON object from names to settings, each encrypted as users' secrets are.
+
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+};
+
+use holdfast_engine::{ObjectStore, StoreError, api::Document};
+use holdfast_iam::directory::SealingKeys;
+use holdfast_notify::{
+    settings::{TargetName, TargetSettings},
+    target::{EventTarget, TargetContext},
+};
+use holdfast_types::{ClusterLevel, OperationId, seam::Random};
+use parking_lot::RwLock;
+
+use crate::{
+    config::GatewayConfig,
+    identity::{Users, users::fill},
+};
+
+const DOCUMENT: &str = "event-targets";
+
+/// Each target has connections and metrics on every node.
+const TARGETS_MAX: usize = 100;
+
+/// The size of one target's settings, which keeps the document small.
+const SETTINGS_BYTES_MAX: usize = 8 << 10;
+
+/// How often a change is retried when another one came first.
+const ROUNDS_MAX: u32 = 16;
+
+type SealedTargets = BTreeMap<String, String>;
+
+/// The targets as this node knows them.
+pub struct TargetRegistry {
+    pub(super) context: TargetContext,
+    store: Arc<dyn ObjectStore>,
+    users: Arc<Users>,
+    random: Arc<dyn Random>,
+    targets: RwLock<BTreeMap<String, Arc<EventTarget>>>,
+    has_any: AtomicBool,
+    /// The version of the document that `targets` follows.
+    known: tokio::sync::Mutex<OperationId>,
+}
+
+impl TargetRegistry {
+    pub(crate) fn new(
+        store: Arc<dyn ObjectStore>,
+        users: Arc<Users>,
+        config: &GatewayConfig,
+    ) -> Self {
+        let context = TargetContext {
+            guard: config.outbound.clone(),
+            certs_dir: config.certs_dir.clone(),
+            region: config.region.clone(),
+            clock: config.clock.clone(),
+        };
+        let targets = config.event_targets.iter().map(|(name, settings)| {
+            let target = EventTarget::new(name.clone(), Ok(settings.clone()), true, &context);
+            (name.to_string(), Arc::new(target))
+        });
+        let targets = RwLock::new(targets.collect());
+        let has_any = AtomicBool::new(!config.event_targets.is_empty());
+        let known = OperationId::NIL.into();
+        Self { context, store, users, random: config.random.clone(), targets, has_any, known }
+    }
+
+    pub(crate) fn has_any(&self) -> bool {
+        self.has_any.load(Relaxed)
+    }
+
+    /// The target `ID:KIND`.
+    #[must_use]
+    pub fn get(&self, name: &str) -> Option<Arc<EventTarget>> {
+        self.targets.read().get(name).cloned()
+    }
+
+    /// All targets, by name.
+    #[must_use]
+    pub fn all(&self) -> Vec<Arc<EventTarget>> {
+        self.targets.read().values().cloned().collect()
+    }
+
+    /// Applies changes of the document. Unchanged targets keep their connections. Settings that an
+    /// old cluster secret encrypted are stored again under the current one.
+    ///
+    /// # Errors
+    /// When the store does not respond.
+    pub async fn refresh(&self) -> Result<(), StoreError> {
+        let mut known = self.known.lock().await;
+        let Document::Changed(version, bytes) = self.store.document(DOCUMENT, *known).await? else {
+            return Ok(());
+        };
+        let stored = parse(&bytes)?;
+        let keys = self.users.keys().await?;
+        let mut resealed = stored.clone();
+        let mut targets = self.targets.read().clone();
+        targets.retain(|name, target| target.is_from_environment || stored.contains_key(name));
+        for (text, sealed) in &stored {
+            let opened = open(keys, text, sealed);
+            if let Ok((settings, false)) = &opened {
+                resealed.insert(text.clone(), self.seal(keys, text, settings));
+            }
+            let settings = opened.map(|(settings, _)| settings);
+            let is_kept = targets.get(text).is_some_and(|target| {
+                target.is_from_environment || settings.as_ref() == Ok(&target.settings)
+            });
+            if let (Ok(name), false) = (TargetName::parse(text), is_kept) {
+                let target = EventTarget::new(name, settings, false, &self.context);
+                targets.insert(text.clone(), Arc::new(target));
+            }
+        }
+        self.has_any.store(!targets.is_empty(), Relaxed);
+        *self.targets.write() = targets;
+        if resealed != stored {
+            self.write(version, &resealed).await?;
+        }
+        *known = version;
+        Ok(())
+    }
+
+    /// Creates a target or changes some of its settings; without `changes`, removes it.
+    ///
+    /// # Errors
+    /// When the settings are invalid, or variables define the target.
+    pub async fn change(
+        &self,
+        name: &TargetName,
+        changes: Option<&TargetSettings>,
+    ) -> Result<(), StoreError> {
+        self.store.require_level(ClusterLevel::EVENTS, "bucket notifications").await?;
+        let text = name.to_string();
+        let invalid =
+            |why: String| StoreError::InvalidArgument { message: format!("target {text}: {why}") };
+        if self.get(&text).is_some_and(|target| target.is_from_environment) {
+            return Err(invalid("MINIO_NOTIFY_* variables define it; change it there".to_owned()));
+        }
+        let keys = self.users.keys().await?;
+        for _ in 0..ROUNDS_MAX {
+            let (version, mut stored) =
+                match self.store.document(DOCUMENT, OperationId::NIL).await? {
+                    Document::Changed(version, bytes) => (version, parse(&bytes)?),
+                    _ => (OperationId::NIL, SealedTargets::new()),
+                };
+            let old = stored.remove(&text);
+            if let Some(changes) = changes {
+                let old = old.and_then(|sealed| open(keys, &text, &sealed).ok());
+                let (old, _) = old.unwrap_or_default();
+                let new = old.changed(name.kind, changes, &self.context.guard).map_err(invalid)?;
+                if new.0.values().map(String::len).sum::<usize>() > SETTINGS_BYTES_MAX {
+                    return Err(invalid(format!("the settings exceed {SETTINGS_BYTES_MAX} bytes")));
+                }
+                if stored.len() >= TARGETS_MAX {
+                    return Err(invalid(format!("a cluster has at most {TARGETS_MAX} targets")));
+                }
+                stored.insert(text.clone(), self.seal(keys, &text, &new));
+            } else if old.is_none() {
+                return Err(invalid("it does not exist".to_owned()));
+            }
+            if self.write(version, &stored).await? {
+                return self.refresh().await;
+            }
+        }
+        let message = "too many concurrent changes to targets; retry".to_owned();
+        Err(StoreError::Overloaded { message })
+    }
+
+    async fn write(&self, from: OperationId, stored: &SealedTargets) -> Result<bool, StoreError> {
+        let json = serde_json::to_vec(stored).expect("texts are JSON");
+        self.store.replace_document(DOCUMENT, from, json.into()).await
+    }
+
+    fn seal(&self, keys: &SealingKeys, name: &str, settings: &TargetSettings) -> String {
+        let json = serde_json::to_vec(settings).expect("texts are JSON");
+        let random = &mut |buffer: &mut [u8]| fill(&*self.random, buffer);
+        hex::encode(keys.seal_value(&format!("{DOCUMENT} {name}"), &json, random))
+    }
+}
+
+fn parse(bytes: &[u8]) -> Result<SealedTargets, StoreError> {
+    serde_json::from_slice(bytes).map_err(|error| StoreError::Internal {
+        message: format!("cannot read the notification targets: {error}"),
+    })
+}
+
+/// A target's settings, and whether the current key encrypted them.
+fn open(keys: &SealingKeys, name: &str, sealed: &str) -> Result<(TargetSettings, bool), String> {
+    let opened = hex::decode(sealed).ok().and_then(|sealed| {
+        let (json, is_current) = keys.open_value(&format!("{DOCUMENT} {name}"), &sealed)?;
+        Some((serde_json::from_slice(&json).ok()?, is_current))
+    });
+    let why = "its settings were encrypted with another cluster secret; set the target again";
+    opened.ok_or_else(|| why.to_owned())
+}

@@ -1,0 +1,123 @@
+//! The events that one request causes.
+
+use std::sync::Arc;
+
+use holdfast_engine::{
+    api::{Deleted, ObjectInfo},
+    events::{EventNote, ObjectChange},
+    settings::{BucketSettings, Versioning},
+};
+use holdfast_notify::event::{EventOrigin, ObjectEvent};
+use http::{Method, header};
+
+use crate::{context::RequestInfo, events::Notifier, identity::Authority, ops::object_metadata};
+
+const REMOVED: &str = "s3:ObjectRemoved:Delete";
+const MARKER_CREATED: &str = "s3:ObjectRemoved:DeleteMarkerCreated";
+
+#[derive(Clone)]
+pub(crate) struct RequestEvents {
+    pub(crate) notifier: Arc<Notifier>,
+    /// `None` for the operations that an admin request calls, which touch no object.
+    pub(super) request: Option<Arc<RequestInfo>>,
+}
+
+impl RequestEvents {
+    /// The note for one of the request's writes.
+    pub(super) fn note(
+        &self,
+        authority: &Authority,
+        settings: &BucketSettings,
+        key: &[u8],
+        change: ObjectChange,
+    ) -> Option<EventNote> {
+        let name = match change {
+            ObjectChange::Removed => REMOVED,
+            ObjectChange::MarkerCreated => MARKER_CREATED,
+            _ => self.name(authority)?,
+        };
+        self.notifier.note(settings, name, key, || self.origin(authority))
+    }
+
+    /// Passes a finished read or write of the request's object to listeners, and a read to its
+    /// targets too. A write reaches its targets through the feed.
+    pub(super) async fn announce(&self, authority: &Authority, info: &ObjectInfo) {
+        if self.notifier.has_listeners() || self.notifier.targets.has_any() {
+            Box::pin(self.announce_object(authority, info)).await;
+        }
+    }
+
+    async fn announce_object(&self, authority: &Authority, info: &ObjectInfo) -> Option<()> {
+        let name = self.name(authority)?;
+        let is_read = name.starts_with("s3:ObjectAccessed");
+        let has_listeners = self.notifier.has_listeners();
+        let asked = authority.asked.first().filter(|_| is_read || has_listeners)?;
+        let settings = authority.authorizer.store.known_settings(&asked.bucket).await.ok()?;
+        let readers =
+            is_read.then(|| self.notifier.recipients(&settings, name, asked.key.as_bytes()));
+        let readers = readers.unwrap_or_default();
+        if settings.is_importing() || (readers.is_empty() && !has_listeners) {
+            return None;
+        }
+        let has_versions = settings.versioning() != Versioning::Unversioned;
+        let event = ObjectEvent {
+            name: name.to_owned(),
+            bucket: asked.bucket.clone(),
+            key: asked.key.clone(),
+            version_id: if has_versions { info.version.to_string() } else { String::new() },
+            size: info.meta.size,
+            etag: info.meta.etag.clone(),
+            content_type: object_metadata::content_type(&info.meta),
+            metadata: info.meta.user.clone().into_iter().collect(),
+            origin: self.origin(authority),
+            ..ObjectEvent::default()
+        };
+        self.notifier.announce(event, readers);
+        Some(())
+    }
+
+    /// Passes a finished deletion to listeners.
+    pub(super) fn announce_deletion(
+        &self,
+        authority: &Authority,
+        bucket: &str,
+        (key, is_by_id): (&[u8], bool),
+        deleted: &Deleted,
+    ) {
+        let name = if deleted.delete_marker && !is_by_id { MARKER_CREATED } else { REMOVED };
+        self.notifier.announce_deletion(name, bucket, key, deleted, || self.origin(authority));
+    }
+
+    /// The name of the event of an operation on one object, other than a deletion.
+    fn name(&self, authority: &Authority) -> Option<&'static str> {
+        let is_form = || self.request.as_ref().is_some_and(|it| it.method == Method::POST);
+        Some(match authority.facts.routed_operation() {
+            "PutObject" if is_form() => "s3:ObjectCreated:Post",
+            "PutObject" => "s3:ObjectCreated:Put",
+            "CopyObject" => "s3:ObjectCreated:Copy",
+            "CompleteMultipartUpload" => "s3:ObjectCreated:CompleteMultipartUpload",
+            "PutObjectRetention" => "s3:ObjectCreated:PutRetention",
+            "PutObjectLegalHold" => "s3:ObjectCreated:PutLegalHold",
+            "PutObjectTagging" => "s3:ObjectTagging:Put",
+            "DeleteObjectTagging" => "s3:ObjectTagging:Delete",
+            "PutObjectAcl" => "s3:ObjectAcl:Put",
+            "GetObject" => "s3:ObjectAccessed:Get",
+            "HeadObject" => "s3:ObjectAccessed:Head",
+            "GetObjectAttributes" => "s3:ObjectAccessed:Attributes",
+            "GetObjectRetention" => "s3:ObjectAccessed:GetRetention",
+            "GetObjectLegalHold" => "s3:ObjectAccessed:GetLegalHold",
+            _ => return None,
+        })
+    }
+
+    fn origin(&self, authority: &Authority) -> EventOrigin {
+        let Some(request) = &self.request else { return EventOrigin::default() };
+        let agent = authority.facts.headers.get(header::USER_AGENT);
+        EventOrigin {
+            principal: request.activity.access_key().to_owned(),
+            address: request.activity.client().map(|it| it.to_string()).unwrap_or_default(),
+            request_id: request.request_id.clone(),
+            user_agent: agent.and_then(|it| it.to_str().ok()).unwrap_or_default().to_owned(),
+        }
+    }
+}
