@@ -228,6 +228,24 @@ groups:
             A scrub normally takes one week. `adminctl scrub status` shows whether it is paused or
             too slow.
 
+      - alert: HoldfastEventTargetFailing
+        expr: min by (job, target) (holdfast_events_target_up) == 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: 'Notification target {{ $labels.target }} does not accept events'
+          description: >-
+            Its events are kept and sent again. `adminctl events status` shows the error.
+
+      - alert: HoldfastEventsWaiting
+        expr: max by (job, target) (holdfast_events_oldest_seconds) > 600
+        labels: { severity: warning }
+        annotations:
+          summary: 'Events for {{ $labels.target }} have waited for more than ten minutes'
+          description: >-
+            The backlog takes space until the target accepts it. `adminctl events status` shows its
+            size, and `adminctl events drop` discards it.
+
       - alert: HoldfastDescriptorsShort
         expr: holdfast_process_open_fds / holdfast_process_max_fds > 0.9
         for: 10m

@@ -30,6 +30,7 @@ PAGES: dict[str, dict[str, str]] = {
     "settings": {"bucket": "models"},
     "settings.locked": {"bucket": "backups"},
     "pools": {},
+    "events": {},
     **{name: {} for name in ("overview", "drives", "repair", "trace", "users", "groups", "policies", "keys", "kms")},
 }
 DIALOGS = {

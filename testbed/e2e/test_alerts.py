@@ -122,3 +122,13 @@ def test_a_move_is_stalled_only_if_it_is_neither_moving_nor_paused(check):
         values = {"in_progress": ALWAYS, "moved_bytes": moved, "buckets_left": ALWAYS, "paused": f"{paused}x30"}
         series |= {f'holdfast_move_{name}{{job="{job}"}}': samples for name, samples in values.items()}
     check(series, firing("HoldfastMoveStalled"), {'{job="stalled"}': 1})
+
+
+@pytest.mark.parametrize(
+    ("up", "age", "expected"), [(ALWAYS, "30x30", {}), (FAILS, "0+60x30", {'{job="holdfast"}': 1})]
+)
+def test_a_failing_target_and_its_backlog_raise_alerts(check, up, age, expected):
+    labels = '{job="holdfast",instance="n1",target="jobs:webhook"}'
+    series = {f"holdfast_events_target_up{labels}": up, f"holdfast_events_oldest_seconds{labels}": age}
+    for alert in ("HoldfastEventTargetFailing", "HoldfastEventsWaiting"):
+        check(series, firing(alert), expected)

@@ -53,8 +53,9 @@ def test_requests_for_the_default_are_accepted(node):
     s3.put_bucket_logging(Bucket="defaults", BucketLoggingStatus={})
     s3.put_bucket_request_payment(Bucket="defaults", RequestPaymentConfiguration={"Payer": "BucketOwner"})
     queue = {"QueueConfigurations": [{"QueueArn": "arn:minio:sqs::1:webhook", "Events": ["s3:ObjectCreated:*"]}]}
+    unknown_target = {"Bucket": "defaults", "NotificationConfiguration": queue}
+    assert code_of(s3.put_bucket_notification_configuration, **unknown_target) == "InvalidArgument"
     for call, arguments in [
-        (s3.put_bucket_notification_configuration, {"NotificationConfiguration": queue}),
         (s3.put_bucket_logging, {"BucketLoggingStatus": {"LoggingEnabled": {"TargetBucket": "b", "TargetPrefix": ""}}}),
         (s3.put_bucket_request_payment, {"RequestPaymentConfiguration": {"Payer": "Requester"}}),
     ]:

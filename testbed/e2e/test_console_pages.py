@@ -7,6 +7,7 @@ import urllib.request
 
 import pytest
 from console import add_user, allow, console_url, expect, root_keys
+from event_targets import set_rule
 from harness import client, shared, until
 
 PAGES = {
@@ -16,6 +17,7 @@ PAGES = {
     "deleted": {"bucket": "docs"},
     "settings": {"bucket": "docs"},
     "pools": {},
+    "events": {},
     **{name: {} for name in ("overview", "drives", "repair", "trace", "kms", "users", "groups", "policies", "keys")},
 }
 # A button on a page that opens a dialog.
@@ -40,6 +42,21 @@ def anonymous_status(cluster, path):
         return urllib.request.urlopen(cluster.endpoints[1] + path).status
     except urllib.error.HTTPError as error:
         return error.code
+
+
+def test_a_failing_target_is_shown_and_its_events_are_discarded(tab, cluster):
+    cluster.adminctl("events", "set", "jobs:webhook", "endpoint=http://127.0.0.1/", "enable=off")
+    cluster.s3().create_bucket(Bucket="watched")
+    set_rule(cluster.s3(), "watched", "jobs:webhook")
+    cluster.s3().put_object(Bucket="watched", Key="a")
+    tab.open("events")
+    expect(tab.page.get_by_role("row").filter(has_text="jobs:webhook")).to_contain_text("It is paused")
+    tab.click("Discard events")
+    tab.submit("Discard")
+    assert cluster.ask("events", "status")[0]["waiting"] == 0
+    cluster.s3().delete_object(Bucket="watched", Key="a")
+    cluster.s3().delete_bucket(Bucket="watched")
+    cluster.adminctl("events", "remove", "jobs:webhook")
 
 
 def test_encryption_keys_are_created_rotated_and_rewrapped(tab, cluster):

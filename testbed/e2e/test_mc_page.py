@@ -10,7 +10,6 @@ from test_minio_admin import find_mc
 PAGE = ROOT / "docs/minio-client.md"
 # Each command of these rows, and what people then read.
 REFUSED = """
-watch store/docs                                                  | not supported
 sql store/docs/a                                                  | query it on the client
 ilm tier add minio store COLD --endpoint http://127.0.0.1:1 --access-key a --secret-key b --bucket c | tiering is not
 ilm tier update store COLD --access-key a --secret-key b          | tiering is not supported
@@ -24,7 +23,6 @@ replicate remove store/docs --all --force                         | 204 No Conte
 admin replicate add store other                                   | mc mirror
 admin replicate status store                                      | mc mirror
 admin replicate remove store --all --force                        | mc mirror
-event add store/docs arn:minio:sqs::_:webhook                     | list the bucket periodically
 admin update store -y                                             | install the new package
 admin decommission start store 0                                  | no pool would be left
 admin decommission cancel store 0                                 | not being decommissioned

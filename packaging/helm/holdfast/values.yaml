@@ -86,7 +86,8 @@ metrics:
 # Other settings, such as HOLDFAST_DOMAIN or OTEL_EXPORTER_OTLP_ENDPOINT. $(NAME) is not expanded.
 # Quote values that YAML would change before the chart sees them, such as "007" and "1.10".
 env: {}
-# More variables in Kubernetes' own format, for `valueFrom` and $(NAME).
+# More variables in Kubernetes' own format, for `valueFrom` and $(NAME). Use it for the secrets of
+# MINIO_NOTIFY_* targets (docs/notifications.md).
 extraEnv: []
 
 # See docs/sizing.md. A node sizes its buffers by the memory limit.

@@ -1,0 +1,244 @@
+"""Bucket notifications with webhooks: rules, formats, targets, `mc watch`, and failures."""
+
+import json
+import os
+import re
+import shlex
+import socket
+import subprocess
+import sys
+
+import pytest
+from botocore.exceptions import ClientError
+from event_targets import Webhook, key_of, serving, set_rule
+from harness import BIN, ROOT, Cluster, free_port, run, shared, until
+from minio_server import MC
+
+AWKWARD = 'in/a b+c/é"<&>\\%2F\n.txt'
+PUT = "s3:ObjectCreated:Put"
+needs_mc = pytest.mark.skipif(not MC, reason="mc is not installed")
+
+
+@pytest.fixture(scope="module")
+def nodes():
+    with shared(2, 2) as made:
+        yield made
+
+
+@pytest.fixture
+def hook():
+    with Webhook() as made:
+        yield made
+
+
+def mc_env(cluster, folder, node=1, keys=None):
+    keys = keys or f"{cluster.facts['access_key']}:{cluster.facts['secret_key']}"
+    alias = cluster.endpoints[node - 1].replace("://", f"://{keys}@")
+    return os.environ | cluster.login | {"MC_HOST_store": alias, "MC_CONFIG_DIR": str(folder / "mc")}
+
+
+def prepare(cluster, name, hook, *settings, **bucket):
+    cluster.adminctl("events", "set", f"{name}:webhook", f"endpoint={hook.url}", *settings)
+    cluster.s3().create_bucket(Bucket=name, **bucket)
+    return cluster.s3(2)
+
+
+def state(cluster, name):
+    return next(target for target in cluster.ask("events", "status") if target["name"] == f"{name}:webhook")
+
+
+def test_each_operation_has_its_event_in_minios_format(nodes, hook):
+    s3 = prepare(nodes, "all", hook, "auth_token=open-sesame", ObjectLockEnabledForBucket=True)
+    events = ["s3:ObjectCreated:*", "s3:ObjectRemoved:*", "s3:ObjectAccessed:Get"]
+    set_rule(s3, "all", "all:webhook", *events, prefix="in/", suffix=".txt")
+    at = {"Bucket": "all", "Key": AWKWARD}
+    for ignored in ("out/a.txt", "in/a.jpg"):
+        s3.put_object(Bucket="all", Key=ignored)
+    put = s3.put_object(**at, Body=b"hi", Metadata={"camera-id": "7"})
+    with pytest.raises(ClientError):
+        s3.put_object(Bucket="all", Key="in/refused.txt", IfMatch="0" * 32)
+    s3.get_object(**at)["Body"].read()
+    s3.head_object(**at)
+    s3.put_object_tagging(**at, Tagging={"TagSet": [{"Key": "a", "Value": "b"}]})
+    s3.delete_object_tagging(**at)
+    s3.put_object_legal_hold(**at, LegalHold={"Status": "OFF"})
+    s3.copy_object(Bucket="all", Key="in/copy.txt", CopySource=at)
+    upload = at | {"UploadId": s3.create_multipart_upload(**at)["UploadId"]}
+    part = {"PartNumber": 1, "ETag": s3.upload_part(**upload, PartNumber=1, Body=b"x")["ETag"]}
+    s3.complete_multipart_upload(**upload, MultipartUpload={"Parts": [part]})
+    s3.delete_objects(Bucket="all", Delete={"Objects": [{"Key": "in/copy.txt"}]})
+    s3.delete_object(**at, VersionId=put["VersionId"])
+    created = ["Put", "PutTagging", "DeleteTagging", "PutLegalHold", "CompleteMultipartUpload"]
+    names = [*(f"s3:ObjectCreated:{name}" for name in created), "s3:ObjectAccessed:Get", "s3:ObjectRemoved:Delete"]
+    of_copy = {(name, "in/copy.txt") for name in ("s3:ObjectCreated:Copy", "s3:ObjectRemoved:DeleteMarkerCreated")}
+    hook.expect({(name, AWKWARD) for name in names} | of_copy)
+
+    message = next(message for message in hook.messages if message["EventName"] == PUT)
+    [record] = message["Records"]
+    assert (message["Key"], record["eventSource"]) == (f"all/{AWKWARD}", "minio:s3")
+    assert record["userIdentity"]["principalId"] == nodes.facts["access_key"]
+    assert record["responseElements"]["x-amz-request-id"] == put["ResponseMetadata"]["RequestId"]
+    assert re.fullmatch("[0-9A-F]+", record["s3"]["object"].pop("sequencer"))
+    assert record["s3"]["object"] == {
+        "key": "in%2Fa+b%2Bc%2F%C3%A9%22%3C%26%3E%5C%252F%0A.txt",
+        "size": 2,
+        "eTag": put["ETag"].strip('"'),
+        "contentType": "binary/octet-stream",
+        "userMetadata": {"X-Amz-Meta-Camera-Id": "7", "content-type": "binary/octet-stream"},
+        "versionId": put["VersionId"],
+    }
+    assert hook.authorization == "Bearer open-sesame"
+
+
+def test_lifecycle_and_tags_have_s3s_names_in_its_format(hook):
+    with shared(2, 2, scale="1/28800") as cluster:
+        s3 = prepare(cluster, "aws", hook, "format=aws")
+        set_rule(s3, "aws", "aws:webhook", "s3:ObjectCreated:*", "s3:ObjectTagging:*", "s3:LifecycleExpiration:*")
+        s3.put_object(Bucket="aws", Key="a b/c")
+        s3.delete_object_tagging(Bucket="aws", Key="a b/c")
+        rule = {"Status": "Enabled", "Filter": {}, "Expiration": {"Days": 1}}
+        s3.put_bucket_lifecycle_configuration(Bucket="aws", LifecycleConfiguration={"Rules": [rule]})
+        hook.expect(
+            {(name, "a b/c") for name in ("ObjectCreated:Put", "ObjectTagging:Delete", "LifecycleExpiration:Delete")}
+        )
+    [record] = hook.messages[0].pop("Records")
+    assert (hook.messages[0], record["eventSource"], record["s3"]["object"]["key"]) == ({}, "aws:s3", "a+b/c")
+
+
+def test_invalid_rules_and_settings_are_refused(nodes, hook):
+    s3 = prepare(nodes, "only", hook, "buckets=only", "auth_token=open-sesame")
+    s3.create_bucket(Bucket="other")
+    for bucket, *rule in [("only", "none:webhook"), ("other", "only:webhook"), ("only", "only:webhook", "s3:Put")]:
+        with pytest.raises(ClientError, match="InvalidArgument"):
+            set_rule(s3, bucket, *rule)
+    moved = nodes.adminctl("events", "set", "only:webhook", f"endpoint={hook.url}/new", check=False)
+    assert "needs auth_token again" in moved.stderr
+    files = (file for file in nodes.drive(1, 1).rglob("*") if file.is_file() and file.stat().st_size < 32 << 20)
+    assert not any(b"open-sesame" in file.read_bytes() for file in files)
+
+
+@needs_mc
+def test_mc_manages_targets_and_rules(nodes, hook, folder):
+    def mc(*args, check=True):
+        return run(MC, *args, env=mc_env(nodes, folder), check=check, cwd=folder).stdout
+
+    arn = "arn:minio:sqs::bymc:webhook"
+    done = mc("admin", "config", "set", "store", "notify_webhook:bymc", f"endpoint={hook.url}", "auth_token=Basic c2U=")
+    assert "restart" not in done
+    assert mc("admin", "config", "get", "store", "notify_webhook:bymc").strip() == (
+        f"notify_webhook:bymc endpoint={hook.url}"
+    )
+    assert "auth_token" in mc("admin", "config", "set", "store", "notify_webhook")
+    assert arn in json.loads(mc("admin", "info", "--json", "store"))["info"]["sqsARN"]
+    mc("mb", "store/bymc")
+    mc("event", "add", "store/bymc", arn, "--prefix", "a", "--event", "put,delete,ilm,replica,scanner")
+    assert json.loads(mc("event", "ls", "--json", "store/bymc"))["prefix"] == "a"
+    mc("admin", "cluster", "bucket", "export", "store/bymc")
+    mc("event", "rm", "store/bymc", "--force")
+    assert mc("event", "ls", "store/bymc").strip() == ""
+    mc("admin", "cluster", "bucket", "import", "store/bymc", next(folder.rglob("*.zip")))
+    nodes.s3(2).put_object(Bucket="bymc", Key="a")
+    hook.expect({(PUT, "a")})
+    assert hook.authorization == "Basic c2U="
+    mc("admin", "config", "reset", "store", "notify_webhook:bymc")
+    assert "bymc" not in mc("admin", "config", "get", "store", "notify_webhook")
+
+
+@needs_mc
+def test_mc_watch_shows_other_nodes_until_the_permission_is_gone(nodes, folder):
+    s3 = nodes.s3(2)
+    s3.create_bucket(Bucket="watched")
+    (folder / "password").write_text("password-of-ann")
+    nodes.adminctl("user", "add", "ann", "--password-file", folder / "password", "--policy", "readwrite")
+    env = mc_env(nodes, folder, keys="ann:password-of-ann")
+    output = folder / "watch"
+    with output.open("w") as file:
+        watch = subprocess.Popen([MC, "watch", "--json", "--prefix", "a", "store/watched"], env=env, stdout=file)
+    try:
+
+        def is_shown():
+            for key in ("ignored", "a b+c"):
+                s3.put_object(Bucket="watched", Key=key)
+            return "watched/a b+c" in output.read_text()
+
+        until("the upload should be shown", is_shown, details=output.read_text)
+        s3.delete_object(Bucket="watched", Key="a b+c")
+        until("the deletion should be shown", lambda: "s3:ObjectRemoved:Delete" in output.read_text())
+        assert "ignored" not in output.read_text()
+        nodes.adminctl("user", "disable", "ann")
+        until("the watch should fail", lambda: '"error"' in output.read_text(), details=output.read_text)
+    finally:
+        watch.kill()
+        watch.wait()
+
+
+@needs_mc
+def test_the_manuals_example_runs_a_job(nodes, folder):
+    page = (ROOT / "docs/notifications.md").read_text()
+    script, commands = re.findall(r"```\w+\n(.*?)```", page, re.S)[:2]
+    (folder / "jobs.py").write_text(script)
+    (folder / "cat.jpg").write_text("meow")
+    port = free_port()
+    env = mc_env(nodes, folder) | {"HOLDFAST_ENDPOINT": nodes.endpoints[0]}
+    with serving([sys.executable, folder / "jobs.py", port], port, folder / "log"):
+        for line in commands.replace("8080", str(port)).splitlines():
+            program, *args = shlex.split(line)
+            run({"mc": MC, "adminctl": BIN / "adminctl"}[program], *args, env=env, cwd=folder)
+        until("the job should run", lambda: "processing photos/cat.jpg" in (folder / "log").read_text())
+
+
+def test_a_hanging_target_and_a_rejected_event_delay_nothing_else(nodes, hook):
+    s3 = prepare(nodes, "mixed", hook)
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        nodes.adminctl("events", "set", "hangs:webhook", f"endpoint=http://127.0.0.1:{silent.getsockname()[1]}/")
+        rules = [{"QueueArn": f"arn:minio:sqs::{name}:webhook", "Events": [PUT]} for name in ("hangs", "mixed")]
+        s3.put_bucket_notification_configuration(
+            Bucket="mixed", NotificationConfiguration={"QueueConfigurations": rules}
+        )
+        keys = ["poison", *map(str, range(20))]
+        for key in keys:
+            s3.put_object(Bucket="mixed", Key=key)
+        hook.expect({(PUT, key) for key in keys[1:]})
+        until("only the rejected event should wait", lambda: state(nodes, "mixed")["waiting"] == 1)
+        assert state(nodes, "hangs")["waiting"] >= len(keys)
+    assert "cannot deliver events to target" in nodes.adminctl("status").stdout
+    assert 'holdfast_events_failed_total{target="mixed:webhook"}' in nodes.adminctl("metrics", "show").stdout
+    assert nodes.adminctl("events", "drop", "hangs:webhook", check=False).returncode == 1
+    for name in ("hangs", "mixed"):
+
+        def is_dropped(name=name):
+            nodes.adminctl("events", "drop", f"{name}:webhook", "--yes")
+            return state(nodes, name)["waiting"] == 0
+
+        until("the backlog should be gone", is_dropped)
+
+
+def test_events_survive_kill_9_and_a_lost_node_while_the_target_is_down(folder, hook):
+    env = {"MINIO_NOTIFY_WEBHOOK_ENABLE_env": "on", "MINIO_NOTIFY_WEBHOOK_ENDPOINT_env": hook.url}
+    # A target with invalid settings does not stop a node either.
+    env["MINIO_NOTIFY_KAFKA_ENABLE"] = "on"
+    hook.status = 503
+    cluster = Cluster(folder, 4, 1, env=env)
+    try:
+        cluster.s3().create_bucket(Bucket="kept")
+        set_rule(cluster.s3(), "kept", "env:webhook", PUT, "s3:ObjectRemoved:*")
+        keys = [f"{node}/{number}" for node in range(1, 5) for number in range(5)]
+        for node in range(1, 5):
+            s3 = cluster.s3(node)
+            for key in keys[5 * node - 5 : 5 * node]:
+                s3.put_object(Bucket="kept", Key=key)
+        cluster.s3(4).delete_object(Bucket="kept", Key="1/0")
+        cluster.wait_healthy()
+        for node in range(1, 4):
+            cluster.fault("kill-node", node)
+            cluster.fault("start-node", node)
+            cluster.wait_healthy()
+        cluster.fault("kill-node", 4)
+        assert "brokers is missing" in cluster.adminctl("events", "status").stdout
+        hook.status = 200
+        hook.expect({(PUT, key) for key in keys} | {("s3:ObjectRemoved:Delete", "1/0")})
+        of_key = [message for message in hook.messages if key_of(message) == "1/0"]
+        assert max(of_key, key=lambda it: it["Records"][0]["s3"]["object"]["sequencer"])["EventName"] != PUT
+        until("the backlog should be empty", lambda: state(cluster, "env")["waiting"] == 0)
+    finally:
+        cluster.down()

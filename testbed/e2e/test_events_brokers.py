@@ -1,0 +1,91 @@
+"""Bucket notifications over TLS: a webhook, a real NATS server and a real Kafka broker."""
+
+import base64
+import json
+
+import pytest
+from event_targets import KAFKA, NATS, Kafka, NatsClient, Webhook, key_of, serving, set_rule
+from harness import free_port, shared, until
+
+KEYS = [f"dir/é {'x' * number}" for number in range(12)]
+
+
+@pytest.fixture(scope="module")
+def nodes():
+    with shared(2, 2, tls=True) as made:
+        yield made
+
+
+def upload(cluster, name, kind, *settings):
+    """Sets a target, and uploads `KEYS` to a bucket with a rule for it."""
+    cluster.adminctl("events", "set", f"{name}:{kind}", *settings)
+    s3 = cluster.s3(2)
+    s3.create_bucket(Bucket=name)
+    set_rule(s3, name, f"{name}:{kind}")
+    for key in KEYS:
+        s3.put_object(Bucket=name, Key=key)
+
+
+def state(cluster, name):
+    return next(target for target in cluster.ask("events", "status") if target["name"].startswith(f"{name}:"))
+
+
+def wait_delivered(cluster, name):
+    until("no event should wait", lambda: state(cluster, name)["waiting"] == 0, details=lambda: state(cluster, name))
+
+
+def test_a_webhook_is_trusted_through_the_nodes_cas(nodes):
+    with Webhook(nodes.dir / "certs") as hook:
+        upload(nodes, "secure", "webhook", f"endpoint={hook.url}")
+        hook.expect({("s3:ObjectCreated:Put", key) for key in KEYS})
+
+
+@pytest.mark.skipif(not NATS, reason="nats-server is not installed")
+def test_nats_gets_events_with_and_without_jetstream(nodes, folder):
+    port, certs = free_port(), nodes.dir / "certs"
+    settings = [f"address=127.0.0.1:{port}", "tls=on", "username=store", "password=nats-password"]
+    upload(nodes, "stream", "nats", *settings, "subject=stored", "jetstream=on")
+    command = [NATS, "-a", "127.0.0.1", "-p", port, "-js", "-sd", folder, "--user", "store", "--pass", "nats-password"]
+    command += ["--tls", "--tlscert", certs / "public.crt", "--tlskey", certs / "private.key"]
+    with serving(command, port, folder / "log"):
+        assert "no JetStream stream" in nodes.adminctl("events", "test", "stream:nats", check=False).stderr
+        nats = NatsClient(port, certs, **{"user": "store", "pass": "nats-password"})
+        nats.send("SUB live 2")
+        assert "error" not in nats.call("STREAM.CREATE.events", name="events", subjects=["stored"])
+        upload(nodes, "core", "nats", *settings, "subject=live")
+        assert {key_of(nats.receive()) for _ in KEYS} == set(KEYS)
+        wait_delivered(nodes, "core")
+        wait_delivered(nodes, "stream")
+        nats = NatsClient(port, certs, **{"user": "store", "pass": "nats-password"})
+        count = nats.call("STREAM.INFO.events")["state"]["messages"]
+        stored = [nats.call("STREAM.MSG.GET.events", seq=1 + at)["message"]["data"] for at in range(count)]
+        assert {key_of(json.loads(base64.b64decode(data))) for data in stored} == set(KEYS)
+        nodes.adminctl("events", "set", "core:nats", "password=wrong")
+        assert "authorization" in nodes.adminctl("events", "test", "core:nats", check=False).stderr.lower()
+
+
+@pytest.mark.long("CI tests NATS and webhooks")
+@pytest.mark.skipif(not KAFKA.exists(), reason="Kafka is not installed")
+def test_kafka_gets_events_in_the_partitions_of_its_own_producer(nodes, folder):
+    kafka = Kafka(folder, nodes.dir / "certs")
+    secure = [f"brokers=127.0.0.1:{kafka.secure_port}", "tls=on", "sasl=on", "sasl_username=store"]
+    secure.append(f"sasl_password={kafka.PASSWORD}")
+    targets = {
+        "open": [f"brokers=127.0.0.1:{kafka.port}"],
+        "plain": secure,
+        "scram": [*secure, "sasl_mechanism=sha512"],
+    }
+    for name, settings in targets.items():
+        upload(nodes, name, "kafka", *settings, "topic=events")
+    paths = {f"{name}/{key}" for name in targets for key in KEYS}
+    with kafka.running():
+        for name in targets:
+            wait_delivered(nodes, name)
+        lines = "".join(f"{path}\tjava\n" for path in paths)
+        kafka.tool("ConsoleProducer", "--topic", "events", "--property", "parse.key=true", input=lines)
+        shown = ["--property", "print.key=true", "--property", "print.partition=true", "--timeout-ms", 15000]
+        output = kafka.tool("consumer.ConsoleConsumer", "--topic", "events", "--from-beginning", *shown)
+    records = [line.split("\t") for line in output.splitlines() if line.startswith("Partition:")]
+    ours = {(partition, json.loads(value)["Key"]) for partition, _, value in records if value != "java"}
+    assert {path for _, path in ours} == paths
+    assert ours == {(partition, key) for partition, key, value in records if value == "java"}
