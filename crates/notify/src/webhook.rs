@@ -68,7 +68,7 @@ impl WebhookClient {
                 return (at, None);
             }
             let posted = within(TIMEOUT, self.post(&events[at].json)).await;
-            let result = posted.map_err(DeliveryError::Unavailable).and_then(outcome_of);
+            let result = posted.unwrap_or_else(|why| Err(DeliveryError::Unavailable(why)));
             is_down.fetch_or(matches!(result, Err(DeliveryError::Unavailable(_))), Relaxed);
             (at, Some(result))
         };
@@ -80,16 +80,19 @@ impl WebhookClient {
         results
     }
 
-    async fn post(&self, json: &Bytes) -> Result<StatusCode, String> {
+    /// The outer error says why there is no connection.
+    async fn post(&self, json: &Bytes) -> Result<DeliveryResult, String> {
         let kept = self.idle.lock().pop();
         // The server may have closed a connection that was idle.
         if let Some(connection) = kept
             && let Ok(status) = self.exchange(connection, json).await
         {
-            return Ok(status);
+            return Ok(outcome_of(status));
         }
         let connection = Box::pin(self.connect()).await?;
-        self.exchange(connection, json).await.map_err(|error| error.to_string())
+        // A handler that crashes on one event closes the connection without a response.
+        let status = self.exchange(connection, json).await;
+        Ok(status.map_err(|error| DeliveryError::Rejected(error.to_string())).and_then(outcome_of))
     }
 
     async fn exchange(
