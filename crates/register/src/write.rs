@@ -148,6 +148,8 @@ impl Blind {
         if self.entry.operation != entry.operation {
             earlier.push(self.entry.operation);
         }
+        // If an earlier attempt took effect, the outcome must name its order (INV-FEED-3).
+        let entry = Entry { ballot: self.entry.ballot, order: self.entry.order, ..entry };
         Self {
             earlier,
             own_ballots: self.own_ballots,

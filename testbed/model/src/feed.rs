@@ -82,13 +82,16 @@ pub(crate) fn before_install(world: &mut World, head: &Candidate) {
     }
 }
 
-/// With [`Bug::EventBeforeChosen`], a writer stores its event as it sends its entry.
+/// Notes the order under which a writer sends its entry.
 pub(crate) fn before_send(world: &mut World, at: usize, commands: &[(u8, Command)]) {
-    if let (Some(Bug::EventBeforeChosen), Some((_, Command::Accept { entry, .. }))) =
-        (world.bug, commands.first())
+    if let Some((_, Command::Accept { entry, .. })) = commands.first()
+        && world.feed.is_on
         && world.tasks[at].is_own(entry.operation)
     {
-        store(world, entry);
+        world.feed.sent.insert((id_of(entry.operation), entry.order));
+        if world.bug == Some(Bug::EventBeforeChosen) {
+            store(world, entry);
+        }
     }
 }
 
@@ -108,8 +111,15 @@ pub(crate) fn end(world: &mut World) {
     }
 }
 
-/// An acknowledged write has its event, a refused one has none, and duplicates are equal.
+/// An acknowledged write has its event, a refused one has none, and a sequencer is an order of
+/// its write. A write that was overwritten may have been sent under several.
 fn check_writes(world: &World) -> Option<String> {
+    let mut events = world.feed.events.iter();
+    if let Some((_, id, _)) =
+        events.find(|(order, id, _)| !world.feed.sent.contains(&(*id, *order)))
+    {
+        return Some(format!("an event of {id} has a sequencer that is not its order"));
+    }
     world.history.ops.iter().enumerate().find_map(|(id, op)| {
         let events = world.feed.events.iter().filter(|(_, of, _)| *of == id).count();
         match (op.result, events) {
@@ -117,7 +127,6 @@ fn check_writes(world: &World) -> Option<String> {
             (ClientResult::Void | ClientResult::Kept(_), 1..) => {
                 Some(format!("{id} was refused, but has an event"))
             }
-            (_, 2..) => Some(format!("the events of {id} have different sequencers")),
             _ => None,
         }
     })
@@ -133,9 +142,10 @@ fn check_state(world: &World) -> Option<String> {
     };
     for entry in world.versions().into_iter().filter_map(head_of) {
         let id = id_of(entry.operation);
-        let has_event = world.feed.events.iter().any(|(_, of, _)| *of == id);
-        if note_in(&entry.metadata).is_some() && !has_event {
-            return Some(format!("{id} took effect for good, but has no event"));
+        let own = world.feed.events.iter().filter(|(_, of, _)| *of == id);
+        let sequencers: Vec<_> = own.map(|(order, ..)| *order).collect();
+        if note_in(&entry.metadata).is_some() && sequencers != [entry.order] {
+            return Some(format!("{id} took effect for good, but its events are {sequencers:?}"));
         }
     }
     let state = head_of(VersionId::NULL).filter(|entry| entry.kind == EntryKind::Put);

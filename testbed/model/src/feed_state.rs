@@ -14,6 +14,8 @@ pub struct FeedState {
     pub is_on: bool,
     /// The events that were stored: their sequencers, and their writes.
     pub events: BTreeSet<(Ballot, Id, EntryKind)>,
+    /// The orders under which each write was sent.
+    pub sent: BTreeSet<(Id, Ballot)>,
     /// By task: the chosen entry whose event it is about to store.
     pub owed: BTreeMap<u32, Entry>,
     /// By task: the operation whose event it has stored.

@@ -200,6 +200,8 @@ fn check_key(log: &KeyLog, events: &KeyEvents) -> Option<String> {
     }
     for (value, (acknowledged, possible)) in writes {
         let count = events.values().filter(|size| **size == size_of(value)).count();
+        // An overwritten write can have one sequencer from its writer and another from a resolver.
+        let possible = 2 * possible;
         if !(acknowledged..=possible).contains(&count) {
             let what = value.map_or("deletes".to_owned(), |value| format!("value {value}"));
             return Some(format!("{count} events for {what}, not {acknowledged} to {possible}"));
@@ -237,7 +239,7 @@ mod tests {
         assert_eq!(check(&[Some(10), Some(12), None, Some(13)]), "");
         assert!(check(&[None, Some(13)]).starts_with("0 events for value 0"));
         assert!(check(&[Some(10), Some(13)]).starts_with("0 events for deletes"));
-        assert!(check(&[Some(10), Some(10), None, Some(13)]).starts_with("2 events for value 0"));
+        assert!(check(&[Some(10), Some(10), Some(10), None, Some(13)]).starts_with("3 events"));
         assert!(check(&[Some(10), Some(11), None, Some(13)]).contains("was refused"));
         assert!(check(&[Some(10), Some(13), None]).contains("its last event has None"));
     }
