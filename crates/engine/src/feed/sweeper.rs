@@ -32,21 +32,26 @@ use super::{
 /// How long one node sweeps a set.
 const TURN_MICROS: u64 = 30_000_000;
 
-/// Records of the first page, and of a probe. A target that is down costs two such pages a pass.
+/// Records of the first page of a pass, and of the first probe.
 const FIRST_PAGE_RECORDS: usize = 4;
 
 /// Pages double up to this size while the target takes events. Drives end a page at 1 MiB.
 const PAGE_RECORDS_MAX: usize = 512;
 
-/// Where the next probe of a target begins. It is locked while the target's records are delivered.
-type ProbeCursor = Arc<Mutex<Bytes>>;
+/// The next probe of a target's backlog.
+#[derive(Default)]
+struct BacklogProbe {
+    start: Bytes,
+    /// Records of the last one. It doubles, so that a long run of rejected events is passed soon.
+    records: usize,
+}
 
 pub(super) struct Sweeper {
     sets: Weak<Sets>,
     set: SetIndex,
     sink: Arc<dyn EventSink>,
-    /// By target.
-    probes: HashMap<String, ProbeCursor>,
+    /// By target. Each is locked while that target's records are delivered.
+    probes: HashMap<String, Arc<Mutex<BacklogProbe>>>,
 }
 
 impl Sweeper {
@@ -100,7 +105,7 @@ async fn drain(
     set: &Set,
     sink: &dyn EventSink,
     target: &str,
-    probe: &mut Bytes,
+    probe: &mut BacklogProbe,
 ) -> Result<(), StoreError> {
     let mut next = Some(RecordRange::of(target, due_before(sets)));
     let mut limit = FIRST_PAGE_RECORDS;
@@ -114,12 +119,13 @@ async fn drain(
         if deliver(sets, sink, target, &records).await {
             limit = (2 * limit).min(PAGE_RECORDS_MAX);
         } else if has_failed {
-            *probe = next.map(|range| range.start).unwrap_or_default();
+            probe.start = next.map(|range| range.start).unwrap_or_default();
             return Ok(());
         } else if let Some(range) = &mut next {
             has_failed = true;
-            limit = FIRST_PAGE_RECORDS;
-            range.start = std::mem::take(probe).max(range.start.clone());
+            probe.records = (2 * probe.records).clamp(FIRST_PAGE_RECORDS, PAGE_RECORDS_MAX);
+            limit = probe.records;
+            range.start = std::mem::take(&mut probe.start).max(range.start.clone());
         }
     }
     Ok(())

@@ -390,14 +390,15 @@ async fn a_backlog_of_a_day_is_delivered_in_order_without_its_bucket_and_a_node(
 #[tokio::test(start_paused = true)]
 async fn rejected_events_block_no_others() {
     let (_cluster, engine) = notifying("hook").await;
-    for at in 0..20 {
+    for at in 0..500 {
         upload(&engine, &format!("bad{at}"), 5).await.unwrap();
     }
+    sleep(Duration::from_secs(1)).await;
     let mixed: Vec<String> = (0..20).map(|at| format!("{}{at}", ["bad", "good"][at % 2])).collect();
     join_all(mixed.iter().map(|key| upload(&engine, key, 5))).await;
     let events = Targets::of(&engine).take(2 * SWEPT).await;
     assert_eq!([events.len(), keys_of(&events).len()], [10, 10]);
-    assert_eq!(waiting(&engine).await, [("hook".to_owned(), 30)]);
+    assert_eq!(waiting(&engine).await, [("hook".to_owned(), 510)]);
 }
 
 #[tokio::test(start_paused = true)]
