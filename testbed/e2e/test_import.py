@@ -17,6 +17,7 @@ from botocore.auth import S3SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 from botocore.exceptions import ClientError
+from event_targets import Webhook
 from harness import BIN, client, free_port, run, shared, until
 from minio_server import ACCESS_KEY, KMS_KEY, MC, MINIO, SECRET_KEY, running_minio
 
@@ -296,6 +297,29 @@ def test_settings_arrive_and_apply_only_after_finish(minio, cluster, bucket, ste
     assert error_of(new.get_bucket_policy, Bucket=bucket) == "NoSuchBucketPolicy"
     step("finish")
     assert error_of(new.put_object, Bucket=bucket, Key="k", Body=b"x") == "XMinioAdminBucketQuotaExceeded"
+
+
+def test_notification_rules_arrive_once_their_target_exists(cluster, bucket, folder):
+    """Imported objects cause no events, and those that clients write after the cut-over do."""
+    with Webhook() as hook:
+        target = {"MINIO_NOTIFY_WEBHOOK_ENABLE_jobs": "on", "MINIO_NOTIFY_WEBHOOK_ENDPOINT_jobs": hook.url}
+        with running_minio(folder, **target) as source:
+            source.s3.create_bucket(Bucket=bucket)
+            source.s3.put_object(Bucket=bucket, Key="in/old", Body=b"x")
+            source.mc(
+                "event", "add", f"old/{bucket}", "arn:minio:sqs::jobs:webhook", "--prefix", "in/", "--event", "put"
+            )
+            [(_, need)] = problems(import_step(source, cluster, "plan", "--bucket", bucket, code=1))
+            assert "needs the target jobs:webhook" in need
+            cluster.adminctl("events", "set", "jobs:webhook", f"endpoint={hook.url}")
+            assert changes(import_step(source, cluster, "run", "--bucket", bucket)) == {
+                "copied": 1,
+                "settings_changed": 1,
+            }
+            import_step(source, cluster, "finish", "--bucket", bucket)
+        for key in ("other", "in/new"):
+            cluster.s3().put_object(Bucket=bucket, Key=key, Body=b"x")
+        hook.expect({("s3:ObjectCreated:Put", "in/new")})
 
 
 def test_plan_names_what_cannot_come_and_the_rest_arrives(minio, cluster, bucket, folder):
