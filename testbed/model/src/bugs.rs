@@ -322,6 +322,8 @@ impl Bug {
             Self::NoRollBackSeal => 4_060,
             Self::AnchorUnpromised => 500,
             Self::UnfrozenHeard => 1_055_160,
+            Self::ReadsInFreeze => 4_030,
+            Self::NoFence => 8_180,
             _ => 1,
         }
     }
