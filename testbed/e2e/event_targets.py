@@ -55,7 +55,7 @@ class Webhook(ThreadingHTTPServer):
 
     request_queue_size = 128
 
-    def __init__(self, certs: Path | None = None) -> None:
+    def __init__(self, certs: Path | None = None, client_ca: Path | None = None) -> None:
         super().__init__(("127.0.0.1", 0), WebhookHandler)
         self.messages: list[dict[str, Any]] = []
         self.status = 200
@@ -64,6 +64,9 @@ class Webhook(ThreadingHTTPServer):
         if certs:
             context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
             context.load_cert_chain(certs / "public.crt", certs / "private.key")
+            if client_ca:
+                context.load_verify_locations(client_ca)
+                context.verify_mode = ssl.CERT_REQUIRED
             self.socket = context.wrap_socket(self.socket, server_side=True)
         threading.Thread(target=self.serve_forever, daemon=True).start()
 

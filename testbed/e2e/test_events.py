@@ -7,11 +7,12 @@ import shlex
 import socket
 import subprocess
 import sys
+import urllib.request
 
 import pytest
 from botocore.exceptions import ClientError
 from event_targets import Webhook, key_of, serving, set_rule
-from harness import BIN, ROOT, Cluster, free_port, run, shared, until
+from harness import BIN, ROOT, Cluster, client, free_port, run, shared, until, wait_ready
 from minio_server import MC
 
 AWKWARD = 'in/a b+c/é"<&>\\%2F\n.txt'
@@ -68,7 +69,13 @@ def test_each_operation_has_its_event_in_minios_format(nodes, hook):
     s3.complete_multipart_upload(**upload, MultipartUpload={"Parts": [part]})
     s3.delete_objects(Bucket="all", Delete={"Objects": [{"Key": "in/copy.txt"}]})
     s3.delete_object(**at, VersionId=put["VersionId"])
-    created = ["Put", "PutTagging", "DeleteTagging", "PutLegalHold", "CompleteMultipartUpload"]
+    form = s3.generate_presigned_post(**at)
+    parts = [f'name="{name}"\r\n\r\n{value}' for name, value in form["fields"].items()]
+    parts.append('name="file"; filename="f"\r\n\r\nx')
+    body = "".join(f"--cut\r\nContent-Disposition: form-data; {part}\r\n" for part in parts) + "--cut--\r\n"
+    headers = {"Content-Type": "multipart/form-data; boundary=cut"}
+    urllib.request.urlopen(urllib.request.Request(form["url"], body.encode(), headers)).close()
+    created = ["Put", "Post", "PutTagging", "DeleteTagging", "PutLegalHold", "CompleteMultipartUpload"]
     names = [*(f"s3:ObjectCreated:{name}" for name in created), "s3:ObjectAccessed:Get", "s3:ObjectRemoved:Delete"]
     of_copy = {(name, "in/copy.txt") for name in ("s3:ObjectCreated:Copy", "s3:ObjectRemoved:DeleteMarkerCreated")}
     hook.expect({(name, AWKWARD) for name in names} | of_copy)
@@ -113,8 +120,6 @@ def test_invalid_rules_and_settings_are_refused(nodes, hook):
             set_rule(s3, bucket, *rule)
     moved = nodes.adminctl("events", "set", "only:webhook", f"endpoint={hook.url}/new", check=False)
     assert "needs auth_token again" in moved.stderr
-    files = (file for file in nodes.drive(1, 1).rglob("*") if file.is_file() and file.stat().st_size < 32 << 20)
-    assert not any(b"open-sesame" in file.read_bytes() for file in files)
 
 
 @needs_mc
@@ -242,3 +247,60 @@ def test_events_survive_kill_9_and_a_lost_node_while_the_target_is_down(folder, 
         until("the backlog should be empty", lambda: state(cluster, "env")["waiting"] == 0)
     finally:
         cluster.down()
+
+
+def test_a_stored_target_is_encrypted_and_follows_a_new_cluster_secret(start, folder, hook):
+    port = free_port()
+    url = f"http://127.0.0.1:{port}"
+    root = {"HOLDFAST_ROOT_USER": "root", "HOLDFAST_ROOT_PASSWORD": "root-password"}
+    (folder / "drive").mkdir()
+
+    def run_node(secret, **more):
+        env = root | {"HOLDFAST_CLUSTER_SECRET": secret * 32} | more
+        daemon = start("server", "--allow-root-disk", "--address", f"127.0.0.1:{port}", folder / "drive", env=env)
+        wait_ready(daemon, port)
+        return daemon
+
+    def events(*args):
+        return run(BIN / "adminctl", "--endpoint", url, "events", *args, env=os.environ | root).stdout
+
+    daemon = run_node("a")
+    (folder / "token").write_text("open-sesame\n")
+    events("set", "kept:webhook", f"endpoint={hook.url}", "--from-file", f"auth_token={folder / 'token'}")
+    daemon.stop()
+    for text, status in [("kept:webhook", 0), ("open-sesame", 1)]:
+        assert run("grep", "-rqaF", text, folder / "drive", check=False).returncode == status
+    daemon = run_node("b")
+    assert "another cluster secret" in events("status")
+    daemon.stop()
+    daemon = run_node("b", HOLDFAST_CLUSTER_SECRET_OLD="a" * 32)
+    assert "another cluster secret" not in events("status")
+    daemon.stop()
+    run_node("b")
+    s3 = client(url, *root.values())
+    s3.create_bucket(Bucket="kept")
+    set_rule(s3, "kept", "kept:webhook")
+    s3.put_object(Bucket="kept", Key="a")
+    hook.expect({(PUT, "a")})
+    assert hook.authorization == "Bearer open-sesame"
+
+
+@needs_mc
+def test_mc_mirror_follows_a_bucket(nodes, folder):
+    s3 = nodes.s3(2)
+    s3.create_bucket(Bucket="mirrored")
+    s3.put_object(Bucket="mirrored", Key="first")
+    (folder / "copy").mkdir()
+    command = [MC, "mirror", "--quiet", "--watch", "store/mirrored", folder / "copy"]
+    mirror = subprocess.Popen(command, env=mc_env(nodes, folder))
+    try:
+        until("the old object should be copied", (folder / "copy/first").exists)
+
+        def is_copied():
+            s3.put_object(Bucket="mirrored", Key="a b+c", Body=b"x")
+            return (folder / "copy/a b+c").exists()
+
+        until("the new object should be copied", is_copied)
+    finally:
+        mirror.kill()
+        mirror.wait()

@@ -5,7 +5,7 @@ import json
 
 import pytest
 from event_targets import KAFKA, NATS, Kafka, NatsClient, Webhook, key_of, serving, set_rule
-from harness import free_port, shared, until
+from harness import free_port, run, shared, until
 
 KEYS = [f"dir/é {'x' * number}" for number in range(12)]
 
@@ -38,6 +38,22 @@ def test_a_webhook_is_trusted_through_the_nodes_cas(nodes):
     with Webhook(nodes.dir / "certs") as hook:
         upload(nodes, "secure", "webhook", f"endpoint={hook.url}")
         hook.expect({("s3:ObjectCreated:Put", key) for key in KEYS})
+
+
+def test_variables_give_a_target_a_ca_and_a_client_certificate(nodes, folder):
+    certs, certificate, key = nodes.dir / "certs", folder / "client.crt", folder / "client.key"
+    new_key = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-keyout", key]
+    run("openssl", "req", "-x509", *new_key, "-subj", "/CN=store", "-out", certificate)
+    with Webhook(certs, client_ca=certificate) as hook:
+        untrusted = {"ENABLE": "on", "ENDPOINT": hook.url}
+        anonymous = untrusted | {"CERT_AUTHORITY": certs / "CAs/ca.crt"}
+        known = anonymous | {"CLIENT_CERT": certificate, "CLIENT_KEY": key}
+        targets = {"untrusted": untrusted, "anonymous": anonymous, "known": known}
+        env = {f"MINIO_NOTIFY_WEBHOOK_{it}_{name}": targets[name][it] for name in targets for it in targets[name]}
+        with shared(1, 1, env=env) as node:
+            tests = {name: node.adminctl("events", "test", f"{name}:webhook", check=False) for name in targets}
+    assert [test.returncode for test in tests.values()] == [1, 1, 0]
+    assert "unknown CA" in tests["untrusted"].stderr
 
 
 @pytest.mark.skipif(not NATS, reason="nats-server is not installed")
