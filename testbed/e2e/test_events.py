@@ -304,3 +304,22 @@ def test_mc_mirror_follows_a_bucket(nodes, folder):
     finally:
         mirror.kill()
         mirror.wait()
+
+
+@needs_mc
+def test_mc_watch_shows_new_and_deleted_buckets(nodes, folder):
+    s3, output = nodes.s3(2), folder / "watch"
+    command = [MC, "watch", "--json", "--events", "bucket-creation,bucket-removal", "store"]
+    with output.open("w") as file:
+        watch = subprocess.Popen(command, env=mc_env(nodes, folder), stdout=file)
+    try:
+
+        def is_shown():
+            s3.create_bucket(Bucket="brief")
+            s3.delete_bucket(Bucket="brief")
+            return all(name in output.read_text() for name in ("s3:BucketCreated:*", "s3:BucketRemoved:*"))
+
+        until("both should be shown", is_shown, details=output.read_text)
+    finally:
+        watch.kill()
+        watch.wait()

@@ -39,11 +39,12 @@ pub(crate) struct TargetRoute {
 
 impl TargetRoute {
     /// The permitted addresses of all servers, each with its host name. There is at least one.
-    pub(crate) async fn resolve(&self) -> Result<Vec<(&str, SocketAddr)>, String> {
+    /// With `needs_all`, a host that has a refused address is left out.
+    pub(crate) async fn resolve(&self, needs_all: bool) -> Result<Vec<(&str, SocketAddr)>, String> {
         let mut found = Vec::new();
         let mut failure = String::new();
         for (host, port) in &self.servers {
-            match within(TIMEOUT, self.guard.resolve(host, *port)).await {
+            match within(TIMEOUT, self.guard.resolve(host, *port, needs_all)).await {
                 Ok(addresses) => found.extend(addresses.into_iter().map(|at| (&**host, at))),
                 Err(why) => failure = why,
             }

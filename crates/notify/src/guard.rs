@@ -41,18 +41,33 @@ impl OutboundGuard {
         Err(format!("{address} is not in HOLDFAST_OUTBOUND_ALLOW"))
     }
 
-    /// Looks a host up, and returns its permitted addresses. There is at least one.
-    pub(crate) async fn resolve(&self, host: &str, port: u16) -> Result<Vec<SocketAddr>, String> {
+    /// Looks a host up, and returns its permitted addresses. There is at least one. `needs_all` is
+    /// for a client that will look the host up again, and may use any of them.
+    pub(crate) async fn resolve(
+        &self,
+        host: &str,
+        port: u16,
+        needs_all: bool,
+    ) -> Result<Vec<SocketAddr>, String> {
         let found = tokio::net::lookup_host((host, port)).await;
         let found = found.map_err(|error| format!("cannot resolve {host}: {error}"))?;
-        self.permitted(found)
+        self.permitted(found, needs_all)
     }
 
-    fn permitted(&self, all: impl Iterator<Item = SocketAddr>) -> Result<Vec<SocketAddr>, String> {
+    fn permitted(
+        &self,
+        all: impl Iterator<Item = SocketAddr>,
+        needs_all: bool,
+    ) -> Result<Vec<SocketAddr>, String> {
         let mut refusal = "the host has no address".to_owned();
-        let is_permitted =
-            |address: &SocketAddr| self.check(address.ip()).map_err(|why| refusal = why).is_ok();
-        let permitted: Vec<SocketAddr> = all.filter(is_permitted).collect();
+        let mut permitted = Vec::new();
+        for address in all {
+            match self.check(address.ip()) {
+                Ok(()) => permitted.push(address),
+                Err(why) if needs_all => return Err(why),
+                Err(why) => refusal = why,
+            }
+        }
         if permitted.is_empty() { Err(refusal) } else { Ok(permitted) }
     }
 }
@@ -92,8 +107,9 @@ mod tests {
     fn the_allow_list_narrows_the_results_of_a_lookup() {
         let guard = OutboundGuard::read("10.0.0.0/8").expect("valid");
         let found = ["127.0.0.1:1", "10.0.0.1:1"].map(|text| text.parse().expect("an address"));
-        assert_eq!(guard.permitted(found.into_iter()), Ok(vec![found[1]]));
-        assert!(guard.permitted(found.into_iter().take(1)).is_err());
+        assert_eq!(guard.permitted(found.into_iter(), false), Ok(vec![found[1]]));
+        assert!(guard.permitted(found.into_iter(), true).is_err());
+        assert!(guard.permitted(found.into_iter().take(1), false).is_err());
         assert_eq!(OutboundGuard::read("10.0.0.0/8,intranet"), Err("intranet"));
     }
 }

@@ -81,7 +81,8 @@ impl KafkaClient {
     async fn connect(&self) -> Result<Client, String> {
         let TargetRoute { settings, tls, .. } = &self.route;
         // The library verifies a certificate against the name that it dials.
-        let brokers = self.route.resolve().await?.into_iter().map(|(host, address)| match tls {
+        let brokers = self.route.resolve(tls.is_some()).await?;
+        let brokers = brokers.into_iter().map(|(host, address)| match tls {
             Some(_) => format!("{host}:{}", address.port()),
             None => address.to_string(),
         });

@@ -61,7 +61,7 @@ impl NatsClient {
             return Ok(session.clone());
         }
         let mut failure = String::new();
-        for (host, address) in self.route.resolve().await? {
+        for (host, address) in self.route.resolve(false).await? {
             let complaint = Arc::<parking_lot::Mutex<_>>::default();
             let last = complaint.clone();
             let options = self.options(host).event_callback(move |event| {

@@ -28,6 +28,9 @@ use crate::{
 /// Events about reads that may wait for one target. More are discarded.
 const UNSTORED_MAX: usize = 1024;
 
+/// How many of them are sent at a time, which leaves most connections to stored events.
+const UNSTORED_SENDS_MAX: usize = 6;
+
 /// An error is reported for this long. Another node may have delivered the events since.
 const ERROR_MICROS: u64 = 30_000_000;
 
@@ -68,6 +71,7 @@ pub struct EventTarget {
     /// When the last delivery ended.
     tried_micros: AtomicU64,
     unstored: Arc<Semaphore>,
+    unstored_sends: Semaphore,
 }
 
 impl EventTarget {
@@ -102,6 +106,7 @@ impl EventTarget {
             state: Mutex::new(state),
             tried_micros: AtomicU64::new(0),
             unstored: Arc::new(Semaphore::new(UNSTORED_MAX)),
+            unstored_sends: Semaphore::new(UNSTORED_SENDS_MAX),
         }
     }
 
@@ -147,6 +152,7 @@ impl EventTarget {
         };
         let target = self.clone();
         tokio::spawn(async move {
+            let _sending = target.unstored_sends.acquire().await;
             if target.deliver(&[event]).await != [true] {
                 target.state.lock().skipped += 1;
             }

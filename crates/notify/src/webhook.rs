@@ -114,7 +114,7 @@ impl WebhookClient {
     }
 
     async fn connect(&self) -> Result<WebhookConnection, String> {
-        let addresses = self.route.resolve().await?;
+        let addresses = self.route.resolve(false).await?;
         let share = TIMEOUT / addresses.len() as u32;
         let mut failure = String::new();
         for (host, address) in addresses {

@@ -85,7 +85,9 @@ pub(crate) async fn create(
         object_lock::bucket::enable(&mut settings, BucketLock::default());
     }
     match gateway.store.create_bucket_with(&input.bucket, &location, settings.clone()).await {
-        Ok(_) => {}
+        Ok(_) => {
+            gateway.events.announce_bucket(&gateway.authority, "s3:BucketCreated:*", &input.bucket)
+        }
         Err(StoreError::BucketExists { .. }) => {
             check_own(gateway, &input.bucket, &settings).await?;
         }
@@ -205,6 +207,7 @@ pub(crate) async fn delete(
         delete::below(gateway, &request.input.bucket, Bytes::new()).await?;
     }
     gateway.store.delete_bucket(&request.input.bucket).await.map_err(s3_error)?;
+    gateway.events.announce_bucket(&gateway.authority, "s3:BucketRemoved:*", &request.input.bucket);
     Ok(S3Response::with_status(DeleteBucketOutput {}, http::StatusCode::NO_CONTENT))
 }
 

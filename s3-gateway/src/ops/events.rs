@@ -88,6 +88,17 @@ impl RequestEvents {
         self.notifier.announce_deletion(name, bucket, key, deleted, || self.origin(authority));
     }
 
+    /// Passes the creation or deletion of a bucket to listeners.
+    pub(super) fn announce_bucket(&self, authority: &Authority, name: &str, bucket: &str) {
+        let event = ObjectEvent {
+            name: name.to_owned(),
+            bucket: bucket.to_owned(),
+            origin: self.origin(authority),
+            ..ObjectEvent::default()
+        };
+        self.notifier.announce(event, Vec::new());
+    }
+
     /// The name of the event of an operation on one object, other than a deletion.
     fn name(&self, authority: &Authority) -> Option<&'static str> {
         let is_form = || self.request.as_ref().is_some_and(|it| it.method == Method::POST);

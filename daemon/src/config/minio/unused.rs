@@ -46,7 +46,7 @@ const OTHERS: [(&str, &str); 35] = [
     ("API_CLUSTER_DEADLINE", "health checks respond immediately"),
     ("API_LIST_QUORUM", "a listing always queries enough drives to be complete"),
     ("API_SYNC_EVENTS", "an event is always stored before its write is acknowledged"),
-    ("API_OBJECT_MAX_VERSIONS", "versioning is not supported"),
+    ("API_OBJECT_MAX_VERSIONS", NOTHING_ALIKE),
     ("API_GZIP_OBJECTS", AS_THEY_CAME),
     ("API_SECURE_CIPHERS", "only secure TLS ciphers are offered"),
     ("API_ODIRECT", DRIVES_DECIDE),
