@@ -86,7 +86,7 @@ pub(crate) async fn create(
     }
     match gateway.store.create_bucket_with(&input.bucket, &location, settings.clone()).await {
         Ok(_) => {
-            gateway.events.announce_bucket(&gateway.authority, "s3:BucketCreated:*", &input.bucket)
+            gateway.events.announce_bucket(&gateway.authority, "s3:BucketCreated:*", &input.bucket);
         }
         Err(StoreError::BucketExists { .. }) => {
             check_own(gateway, &input.bucket, &settings).await?;
