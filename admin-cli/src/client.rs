@@ -148,6 +148,9 @@ impl ClientError {
                  `adminctl status problems` to list current problems"
             }
             Self::LevelBlocked(_) => "nothing was changed; fix that and run the command again",
+            Self::Import(why) if why.contains("the source returned Signature") => {
+                "check SOURCE_ACCESS_KEY and SOURCE_SECRET_KEY"
+            }
             Self::Import(_) => "fix that and run the command again; nothing is copied twice",
             Self::NotConfirmed => "pass --yes to confirm",
             Self::Wrong(_) => "see --help for the expected arguments",

@@ -647,7 +647,8 @@ def test_mistakes_are_explained(minio, cluster):
         return done.stdout + done.stderr
 
     assert "set SOURCE_ACCESS_KEY and SOURCE_SECRET_KEY" in fails("plan", SOURCE_SECRET_KEY="")
-    assert "the source returned SignatureDoesNotMatch" in fails("plan", SOURCE_SECRET_KEY="wrong-secret")
+    refusal = fails("plan", SOURCE_SECRET_KEY="wrong-secret")
+    assert "the source returned SignatureDoesNotMatch" in refusal and "check SOURCE_ACCESS_KEY" in refusal
     assert "cannot reach the source" in fails("run", url=f"http://127.0.0.1:{free_port()}")
     assert "the same as --endpoint" in fails("run", url=cluster.endpoints[0])
     assert "hunter2" not in fails("run", url=minio.url.replace("//", "//user:hunter2@"))
