@@ -66,7 +66,8 @@ fn added_pool_takes_its_share_and_nothing_else_moves() {
     assert_eq!(layout.adding(), Some(2));
     let layout = change(&layout, &PoolChange::Add(2), &sizes, false).expect("it fits");
     assert_eq!(layout.adding(), None);
-    assert_eq!(layout.goal_map().planned_bytes / (GIB / 10), 179);
+    let planned = layout.goal_map().planned_bytes;
+    assert!(planned.abs_diff(18 * GIB) < GIB / 100, "a fifth of 90 GiB, not {planned} bytes");
     let mut moved = 0;
     for n in 0..20_000_u32 {
         let set = |map| layout.set_for_name(map, BucketId(1), &n.to_be_bytes()).expect("known");
