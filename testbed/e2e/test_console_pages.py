@@ -16,9 +16,8 @@ PAGES = {
     "object": {"bucket": "docs", "key": "table.csv"},
     "deleted": {"bucket": "docs"},
     "settings": {"bucket": "docs"},
-    "pools": {},
-    "events": {},
-    **{name: {} for name in ("overview", "drives", "repair", "trace", "kms", "users", "groups", "policies", "keys")},
+    **{name: {} for name in ("overview", "drives", "pools", "repair", "trace", "events", "kms")},
+    **{name: {} for name in ("users", "groups", "policies", "keys")},
 }
 # A button on a page that opens a dialog.
 DIALOGS = {"object": "Share", "settings": "Add policy", "users": "Create user"}

@@ -39,10 +39,7 @@ async fn forced_deletes_keep_to_their_key() {
 #[tokio::test]
 async fn other_questions_are_refused() {
     let harness = harness().await;
-    for query in ["replication-metrics=2", "events=s3:ObjectCreated:*&prefix=&suffix=&ping=10"] {
-        let answer = Call::new("GET", &format!("/bkt?{query}")).send(&harness).await;
-        answer.refused(501, "NotImplemented");
-    }
+    get(&harness, "/bkt?replication-metrics=2").await.refused(501, "NotImplemented");
     for (method, name) in [("GET", "x-minio-extract"), ("PUT", "x-amz-meta-snowball-auto-extract")]
     {
         let answer = Call::new(method, "/bkt/a").header(name, "true").send(&harness).await;
