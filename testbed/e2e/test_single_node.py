@@ -22,6 +22,7 @@ def test_first_start_serves_and_keeps_what_it_took(start):
     port = free_port()
     daemon = start("--address", f"127.0.0.1:{port}")
     wait_ready(daemon, port)
+    until("the node should print its endpoint", lambda: "aws" in daemon.output(), details=daemon.output)
     text = daemon.output()
     assert f":{port}" in text and "aws" in text, text
     assert text.count("creating a new, empty store in") == 1, text
