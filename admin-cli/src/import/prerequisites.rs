@@ -50,7 +50,7 @@ impl ImportPrerequisites {
         })
     }
 
-    /// Whether whoever has the destination's drives can decrypt its objects.
+    /// Whether access to the destination's drives is enough to decrypt its objects.
     pub(super) fn lacks_root_key(&self) -> bool {
         let node = self.kms.as_ref().and_then(|kms| kms.nodes.first());
         node.and_then(|node| node.root_keys.first()).is_some_and(|id| id == UNPROTECTED)

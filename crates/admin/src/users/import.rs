@@ -44,7 +44,7 @@ impl UserAdmin {
         archive::in_background(make).await
     }
 
-    /// Takes in what another cluster exported, when whoever asks may.
+    /// Imports another cluster's export, if the caller has the permission.
     pub(crate) async fn import(
         &self,
         request: &AdminRequest<'_>,

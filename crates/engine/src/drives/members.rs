@@ -18,7 +18,7 @@ use tokio::sync::{Mutex, watch};
 /// meanwhile, which takes seconds.
 pub(crate) const SET_CHANGES_MAX: u32 = 4;
 
-/// Counts the changes of the layout and of all sets' memberships, for whoever keeps copies.
+/// Counts the changes of the layout and of all sets' memberships, so that copies can be updated.
 #[derive(Clone)]
 pub(crate) struct MembershipChanges(Arc<watch::Sender<u64>>);
 
