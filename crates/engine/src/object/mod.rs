@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `store` | the [`ObjectStore`](crate::ObjectStore) of an engine: admission, then one component |
 //! | `put`, `get`, `delete` | objects, their versions and delete markers |
+//! | `incoming` | the received body of a PUT, until its entry is written |
 //! | `replica` | objects and delete markers as another store had them |
 //! | `document` | documents of the cluster, beside all buckets |
 //! | `copy` | copies of objects, and into parts |
@@ -18,6 +19,7 @@ mod delete;
 mod digested;
 mod document;
 mod get;
+mod incoming;
 mod list;
 mod list_merge;
 mod put;

@@ -5,15 +5,13 @@ use holdfast_types::{EntryKind, RegisterKey};
 
 use crate::{
     api::{BoxBody, ObjectInfo, PutObject, Replica},
-    body::data::Received,
     bucket::LiveBucket,
-    encryption::{self, BodyTarget, ObjectKey, WHOLE_OBJECT},
     error::StoreError,
     meta::ObjectMeta,
     set::draft::Draft,
 };
 
-use super::{Objects, check_key};
+use super::{Objects, check_key, incoming::IncomingObject};
 
 /// The replica writes to all buckets.
 pub(super) struct Replicas<'a>(pub(super) &'a Objects);
@@ -22,50 +20,27 @@ impl Replicas<'_> {
     /// As [`Objects::put`], for a replica.
     pub(super) async fn put(
         &self,
-        put: &PutObject,
+        mut put: PutObject,
         replica: &Replica,
         body: BoxBody,
     ) -> Result<ObjectInfo, StoreError> {
-        let Objects { buckets, sets, keys, .. } = self.0;
+        let Objects { buckets, sets, .. } = self.0;
         check_key(&put.key)?;
         let live = buckets.allowed(&put.bucket).await?;
         let live = buckets.wait_for_room(&put.bucket, live, (&put.key[..], put.length)).await?;
         replica.wait_for_clock(sets).await?;
-        let stamp = live.stamp;
-        let operation = sets.draw_operation();
-        let key = RegisterKey::object(stamp.id, put.key.clone());
-        let sse = put.encryption.as_ref();
-        let object_key = ObjectKey::create(keys, sse, (stamp.id, &put.key)).await?;
-        let bodies = &buckets.owner(&live, &put.key).bodies;
-        let target = BodyTarget { bodies, stamp, register: &key, operation, part: WHOLE_OBJECT };
-        let (received, encryption) =
-            encryption::receive(target, object_key.as_deref(), body, put.length).await?;
-        let Received { data, size, digest, permit: _permit } = received;
-        let meta = replica.record(ObjectMeta {
-            size,
-            etag: digest.etag,
-            checksum: digest.checksum,
-            encryption,
-            ..put.attributes.clone().into()
-        });
-        let write = |live: LiveBucket| {
-            let key = key.clone();
-            let meta = &meta;
-            let data = data.clone();
-            async move {
-                if live.stamp.id != stamp.id {
-                    let message = "the bucket was deleted and recreated during the request";
-                    return Err(StoreError::Overloaded { message: message.to_owned() });
-                }
-                let set = buckets.set_of(&live, &key.name).await?;
-                let (data, _room) = set.bodies.take_over(bodies, live.stamp, &key, data).await?;
-                let draft = Draft::record(operation, meta.to_bytes()).with_data(data);
-                let draft = draft.of_client(buckets.writer_of(&put.bucket, &live));
-                replica.check_bucket(buckets, (&put.bucket, &live), meta, &draft).await?;
-                replica.write(set, &live, key, draft).await
-            }
+        let (incoming, meta) = IncomingObject::receive(self.0, &live, &mut put, body).await?;
+        let meta = replica.record(meta);
+        let incoming = &incoming;
+        let record = &meta;
+        let bucket = &put.bucket;
+        let write = |live: LiveBucket| async move {
+            let (set, draft, _memory) = incoming.draft(&live, record).await?;
+            let draft = draft.of_client(buckets.writer_of(bucket, &live));
+            replica.check_bucket(buckets, (bucket, &live), record, &draft).await?;
+            replica.write(set, &live, incoming.key.clone(), draft).await
         };
-        buckets.with_live(&put.bucket, write).await?;
+        buckets.with_live(bucket, write).await?;
         Ok(ObjectInfo { version: replica.version, meta })
     }
 

@@ -164,10 +164,14 @@ impl ObjectStore for Store {
         usage_of_all(&self.buckets).await
     }
 
-    async fn put_object(&self, put: PutObject, body: BoxBody) -> Result<ObjectInfo, StoreError> {
+    async fn put_object(
+        &self,
+        mut put: PutObject,
+        body: BoxBody,
+    ) -> Result<ObjectInfo, StoreError> {
         let _under_way = self.admission.operation();
-        if let Some(replica) = &put.replica {
-            return Box::pin(Replicas(&self.objects).put(&put, replica, body)).await;
+        if let Some(replica) = put.replica.take() {
+            return Box::pin(Replicas(&self.objects).put(put, &replica, body)).await;
         }
         self.objects.put(put, body).await
     }

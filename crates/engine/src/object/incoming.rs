@@ -1,0 +1,82 @@
+//! [`IncomingObject`]: the body of a PUT, received and waiting for the entry that names it.
+
+use holdfast_types::{BucketId, OperationId, RegisterKey};
+
+use crate::{
+    api::{BoxBody, PutObject},
+    body::{
+        Bodies,
+        admission::Permit,
+        data::{Data, Received},
+    },
+    bucket::{Buckets, LiveBucket},
+    encryption::{self, BodyTarget, ObjectKey, WHOLE_OBJECT},
+    error::StoreError,
+    meta::ObjectMeta,
+    set::{Set, draft::Draft},
+};
+
+use super::Objects;
+
+/// A received body. Its key may change sets before its entry is written.
+pub(super) struct IncomingObject<'a> {
+    pub(super) key: RegisterKey,
+    buckets: &'a Buckets,
+    bucket: BucketId,
+    operation: OperationId,
+    /// The set that received the body.
+    bodies: &'a Bodies,
+    data: Data,
+    _memory: Permit,
+}
+
+impl<'a> IncomingObject<'a> {
+    /// Receives and encrypts the body. Returns it with the object's record, which has no time yet.
+    pub(super) async fn receive(
+        objects: &'a Objects,
+        bucket: &LiveBucket,
+        put: &mut PutObject,
+        body: BoxBody,
+    ) -> Result<(Self, ObjectMeta), StoreError> {
+        let Objects { buckets, sets, keys, .. } = objects;
+        let stamp = bucket.stamp;
+        let operation = sets.draw_operation();
+        let key = RegisterKey::object(stamp.id, put.key.clone());
+        let sse = put.encryption.as_ref();
+        let object_key = ObjectKey::create(keys, sse, (stamp.id, &put.key)).await?;
+        let bodies = &buckets.owner(bucket, &put.key).bodies;
+        let target = BodyTarget { bodies, stamp, register: &key, operation, part: WHOLE_OBJECT };
+        let (received, encryption) =
+            encryption::receive(target, object_key.as_deref(), body, put.length).await?;
+        let Received { data, size, digest, permit } = received;
+        debug_assert!(put.length.is_none_or(|length| length == size), "a body has its length");
+        let meta = ObjectMeta {
+            size,
+            etag: digest.etag,
+            checksum: digest.checksum,
+            encryption,
+            ..std::mem::take(&mut put.attributes).into()
+        };
+        let incoming =
+            Self { key, buckets, bucket: stamp.id, operation, bodies, data, _memory: permit };
+        Ok((incoming, meta))
+    }
+
+    /// The set that stores the key now, and the entry for it. If the key has changed sets, the body
+    /// follows it, and the permit must be kept until the entry is written.
+    pub(super) async fn draft(
+        &self,
+        current: &LiveBucket,
+        meta: &ObjectMeta,
+    ) -> Result<(&'a Set, Draft, Option<Permit>), StoreError> {
+        if current.stamp.id != self.bucket {
+            let message = "the bucket was deleted and recreated during the request";
+            return Err(StoreError::Overloaded { message: message.to_owned() });
+        }
+        let set = self.buckets.set_of(current, &self.key.name).await?;
+        let data = self.data.clone();
+        let (data, memory) =
+            set.bodies.take_over(self.bodies, current.stamp, &self.key, data).await?;
+        Ok((set, Draft::record(self.operation, meta.to_bytes()).with_data(data), memory))
+    }
+}
