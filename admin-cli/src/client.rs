@@ -83,6 +83,9 @@ pub(crate) enum ClientError {
     Some(String),
     #[error("{0}")]
     Import(String),
+    /// The source of an import does not accept the credentials.
+    #[error("{0}")]
+    SourceCredentials(String),
 }
 
 /// What a node answers is JSON by agreement.
@@ -134,6 +137,7 @@ impl ClientError {
                     "check the bucket name and the object key"
                 }
                 "InvalidArgument" => "check the arguments; --help describes them",
+                "InvalidRequest" => "fix that and run the command again",
                 "NotImplemented" => {
                     "use a node that has drives and runs the same Holdfast version as adminctl"
                 }
@@ -148,9 +152,7 @@ impl ClientError {
                  `adminctl status problems` to list current problems"
             }
             Self::LevelBlocked(_) => "nothing was changed; fix that and run the command again",
-            Self::Import(why) if why.contains("the source returned Signature") => {
-                "check SOURCE_ACCESS_KEY and SOURCE_SECRET_KEY"
-            }
+            Self::SourceCredentials(_) => "check SOURCE_ACCESS_KEY and SOURCE_SECRET_KEY",
             Self::Import(_) => "fix that and run the command again; nothing is copied twice",
             Self::NotConfirmed => "pass --yes to confirm",
             Self::Wrong(_) => "see --help for the expected arguments",

@@ -237,7 +237,7 @@ def test_bad_commands_are_refused_and_format_nothing(make):
     volumes = cluster.start_pool(1, 2)
     old = f"{cluster.endpoints[0]}{cluster.drive(1, 1)}"
     for args, cause in [
-        (["add", *volumes, "--yes"], "survives the loss of 1 drives"),
+        (["add", *volumes, "--yes"], "fewer drives may fail in the new pool than in the cluster now (1 instead of 2)"),
         (["add", *volumes, "--force"], "not confirmed"),
         (["add", f"{volumes[0]}x", f"{volumes[1]}x", "--yes"], "not in that node's volumes"),
         (["add", f"http://127.0.0.1:{free_port()}/d{{1...4}}", "--yes"], "is unreachable"),
@@ -250,7 +250,8 @@ def test_bad_commands_are_refused_and_format_nothing(make):
         (["cancel", "--yes"], "nothing to cancel"),
         (["discard", "0", "--yes"], "not being decommissioned"),
     ]:
-        assert cause in admin.refusal(*args), args
+        refusal = admin.refusal(*args)
+        assert cause in refusal and "journalctl" not in refusal, args
     assert "1 set of 1 + 1 drives" in admin("pool", "add", *volumes, "--force", "--dry-run").stdout
     (cluster.drive(3, 2) / "photo.jpg").write_text("precious")
     assert "photo.jpg" in admin.refusal("add", *volumes, "--force", "--yes")

@@ -93,6 +93,11 @@ impl CallError {
 
 impl From<CallError> for ClientError {
     fn from(error: CallError) -> Self {
+        let is_denied =
+            error.has_code("SignatureDoesNotMatch") || error.has_code("InvalidAccessKeyId");
+        if is_denied && error.is_from(ServerRole::Source) {
+            return Self::SourceCredentials(error.to_string());
+        }
         Self::Import(error.to_string())
     }
 }

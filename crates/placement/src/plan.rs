@@ -93,8 +93,9 @@ pub enum PlanError {
     },
     /// The new pool survives fewer failures than every pool in use.
     #[error(
-        "the new pool survives the loss of {new} {what}, but the cluster now survives {now}, and a \
-         cluster is only as safe as its weakest pool; use a wider pool, or --force to accept this"
+        "fewer {what} may fail in the new pool than in the cluster now ({new} instead of {now}), \
+         and a cluster is only as safe as its weakest pool; use a wider pool, or --force to accept \
+         this"
     )]
     Weaker {
         /// `drives` or `nodes`.
