@@ -19,6 +19,8 @@ SMALL_BYTES = 1 << 10
 LARGE_BYTES = 64 << 10
 # The allowance for the allocator, which holds freed memory for a while.
 MEMORY_NOISE_MIB = 16
+# With more memory, the memtables of the drives come and go in steps that are larger than the mover.
+SMALLEST_NODE = {"HOLDFAST_MEMORY": "256MiB"}
 
 
 def bench(cluster: Cluster, *args: object) -> dict[str, Any]:
@@ -87,7 +89,7 @@ def measure_throttled_move(options: argparse.Namespace) -> list[bool]:
 
 def measure_full_speed_move(options: argparse.Namespace, count: int) -> tuple[bool, float]:
     """Returns whether only the new pool's share was moved, and the mover's memory in MiB."""
-    with shared(options.nodes, options.drives) as cluster:
+    with shared(options.nodes, options.drives, env=SMALLEST_NODE) as cluster:
         bench(cluster, "put", "--size", SMALL_BYTES, "--objects", count, "--concurrency", 64)
         add_paused_pool(cluster, options)
         pids = [node["pid"] for node in cluster.facts["nodes"]]
@@ -120,7 +122,7 @@ def main() -> int:
     parser.add_argument("--rate", type=int, default=4, help="limit of the throttled move in MiB/s")
     parser.add_argument("--seconds", type=int, default=25, help="length of the throttled move")
     parser.add_argument("--requests", type=int, default=200, help="client requests per second")
-    parser.add_argument("--objects", type=int, nargs=2, default=[20_000, 60_000], help="for the moves at full speed")
+    parser.add_argument("--objects", type=int, nargs=2, default=[40_000, 120_000], help="for the moves at full speed")
     options = parser.parse_args()
     print("| Measurement | Result | Aim |\n|---|---|---|")
     met = measure_throttled_move(options)

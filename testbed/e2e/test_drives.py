@@ -318,11 +318,11 @@ def test_a_full_node_takes_a_pool_six_times_its_size_and_both_end_up_equally_ful
 @pytest.mark.long("the tests of placement check when a rebalance starts")
 def test_a_rebalance_starts_by_itself_when_one_pool_fills_up(node):
     for drive in range(1, 9):
-        node.mount_memory(drive, 24)
+        node.mount_memory(drive, 72)
     node.serve("1...4", "5...8", env=SCALED)
     node.daemon.stop()
     for drive in range(5, 9):
-        run("mount", "-o", "remount,size=104m", node.path(drive))
+        run("mount", "-o", "remount,size=264m", node.path(drive))
     node.serve("1...4", "5...8", env=SCALED)
     node.s3.create_bucket(Bucket="data")
     keys, body = [], os.urandom(60_000)
@@ -331,7 +331,5 @@ def test_a_rebalance_starts_by_itself_when_one_pool_fills_up(node):
             break
         keys += [key for n in range(20) if node.put(key := f"{len(keys)}-{n}", body)]
     until("a rebalance should start", lambda: pool_status(node)["command"] == "rebalance")
-    node.until("the rebalance should finish", lambda: not pool_status(node)["in_progress"])
-    small = pool_status(node)["pools"][0]
-    assert small["share_goal"] < 0.2 and small["share_now"] < 0.25, small
+    wait_until_equally_full(node, 2 * 64, 2 * 256)
     assert sorted(node.keys()) == sorted(keys)
