@@ -8,6 +8,9 @@ use serde_json::Value as Json;
 /// What a report may be about.
 const KINDS: [&str; 6] = ["rebuild", "powercut", "powercut-cluster", "torture", "rot", "hang"];
 
+/// The message with which a node refuses requests until it is ready.
+const NODE_STARTING: &str = "The node is starting; try again.";
+
 fn text<'a>(report: &'a Json, field: &str) -> &'a str {
     report[field].as_str().unwrap_or_default()
 }
@@ -76,11 +79,11 @@ pub(super) fn document(reports: &[Json], commit: Option<&str>) -> Result<String>
     out += "Each of these bugs is enabled on purpose to show that the test can fail. A bug that \
          is not caught means that the test is too weak.\n\n";
     out += "| Test | Bug | Caught | Seed | Seeds tried | After |\n|---|---|---|---|---|---|\n";
-    for kind in KINDS {
-        for report in of(reports, kind, true) {
-            control(&mut out, kind, report)?;
-        }
+    let controls = KINDS.map(|kind| of(reports, kind, true)).concat();
+    for report in &controls {
+        control(&mut out, text(report, "kind"), report)?;
     }
+    measured_at(&mut out, &controls)?;
     Ok(out)
 }
 
@@ -97,7 +100,22 @@ fn section(
         return Ok(());
     }
     tell(out, reports)?;
+    measured_at(out, reports)?;
     let mut bad = reports.iter().flat_map(|report| report["violations"].as_array()).flatten();
+    if let Some(first) = bad.next() {
+        let first: String = first.as_str().unwrap_or_default().chars().take(300).collect();
+        writeln!(
+            out,
+            "\n**{} violations**, the first: {}",
+            bad.count() + 1,
+            first.replace('|', "/")
+        )?;
+    }
+    Ok(())
+}
+
+/// Names the commits, builds and machines of the reports.
+fn measured_at(out: &mut String, reports: &[&Json]) -> Result<()> {
     let runs: BTreeSet<String> = reports
         .iter()
         .filter(|report| report["commit"].is_string())
@@ -112,15 +130,6 @@ fn section(
     if !runs.is_empty() {
         let runs: Vec<String> = runs.into_iter().collect();
         writeln!(out, "\nMeasured at commit {}.", runs.join(", "))?;
-    }
-    if let Some(first) = bad.next() {
-        let first: String = first.as_str().unwrap_or_default().chars().take(300).collect();
-        writeln!(
-            out,
-            "\n**{} violations**, the first: {}",
-            bad.count() + 1,
-            first.replace('|', "/")
-        )?;
     }
     Ok(())
 }
@@ -354,6 +363,14 @@ fn torture_runs(out: &mut String, reports: &[&Json]) -> Result<()> {
         "\nIn total: {minutes:.1} minutes, {operations} operations, {checked} checked, {unknown} \
          unknown ({percent:.2} %), **{bad} violations**."
     )?;
+    let starting: u64 = reports.iter().map(|it| number(&it["causes"], NODE_STARTING)).sum();
+    if starting > 0 {
+        writeln!(
+            out,
+            "\n{starting} of the refusals came from nodes that were starting. Such a node responds \
+             at once, and the test's clients do not pause when all nodes refuse."
+        )?;
+    }
     let sum = |field| reports.iter().map(|it| number(&it["notifications"], field)).sum::<u64>();
     if sum("delivered") > 0 {
         writeln!(
@@ -404,9 +421,10 @@ mod tests {
                 "scrub": {"shards": 77, "found": 3}, "violations": [], "sabotage": null,
                 "commit": "c0ffee", "machine": "2 x EPYC", "build": "release"}),
             serde_json::json!({"kind": "torture", "seed": 5, "minutes": 2.0, "sabotage": "ack-early",
-                "violations": [], "tries": 3}),
+                "violations": [], "tries": 3, "commit": "badbad", "build": "debug"}),
             serde_json::json!({"kind": "torture", "seed": 6, "minutes": 3.0, "operations": 70,
-                "pool_commands": ["add", "cancel", "rebalance", "cancel"], "violations": []}),
+                "pool_commands": ["add", "cancel", "rebalance", "cancel"], "violations": [],
+                "causes": {"The node is starting; try again.": 9, "lost": 2}}),
             serde_json::json!({"kind": "powercut", "runs": 20, "checked": 400, "violations": ["lost"],
                 "skipped": null, "sabotage": null}),
             serde_json::json!({"kind": "powercut-cluster", "skipped": "it needs root",
@@ -427,6 +445,8 @@ mod tests {
             "**1 violations**, the first: lost",
             "Skipped: powercut-cluster: it needs root",
             "| torture | ack-early | **no** | 5 | 3 | 2.0 minutes of load |",
+            "at commit badbad (debug build)",
+            "9 of the refusals came from nodes that were starting",
             "at commit abc",
             "at commit c0ffee (release build, 2 x EPYC)",
             "40 flipped, 30 zeroed, 20 swapped",
