@@ -231,6 +231,18 @@ def test_a_decommission_survives_crashes_of_all_nodes_and_a_dead_drive_in_each_s
     assert alice.get_object(Bucket="data", Key="key/1")["Body"].read() == objects["key/1"]
 
 
+def test_status_names_the_drives_that_block_a_move(make):
+    cluster = make(1, 4)
+    fill(cluster.s3(1), 5)
+    admin = operator(cluster)
+    admin("pool", "pause")
+    admin("pool", "add", *cluster.start_pool(1, 4), "--yes")
+    admin.wait_for("active", "filling")
+    cluster.fault("kill-node", 2)
+    expected = f"set 1 of pool 1 has no write quorum; bring back its drives {cluster.endpoints[1]}{cluster.drive(2, 1)}"
+    until("the drives should be named", lambda: expected in admin("pool", "status").stdout, details=admin.status)
+
+
 def test_bad_commands_are_refused_and_format_nothing(make):
     cluster = make(2, 2)
     admin = operator(cluster)

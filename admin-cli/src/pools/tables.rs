@@ -82,7 +82,13 @@ pub(super) fn status(view: &PoolsView) -> String {
     let active = view.progress.active.iter();
     lines.extend(active.map(|it| format!("{} is moving {}/{}", it.node, it.bucket, it.position)));
     lines.extend(view.obstacles.iter().map(|obstacle| format!("waiting: {obstacle}")));
-    let retired = view.pools.iter().filter(|status| status.state == PoolPhase::Retired);
+    // The drives of a retired pool may have been wiped and added again since.
+    let is_reused = |old: &PoolStatus| {
+        view.pools.iter().any(|new| new.pool.index > old.pool.index && new.argument == old.argument)
+    };
+    let retired = view.pools.iter().filter(|status| {
+        status.state == PoolPhase::Retired && view.command == "decommission" && !is_reused(status)
+    });
     lines.extend(retired.map(|status| {
         format!(
             "pool {} is retired: {} versions were compared, and none is left. Its drives may be \
@@ -162,6 +168,24 @@ mod tests {
         let offline = PoolView { index: 1, weight: 2, ..PoolView::default() };
         assert_eq!(ends(&[used.clone(), offline]), ["25.0% 33.3%", "- 66.7%"]);
         assert_eq!(ends(&[PoolView { weight: 0, ..used }]), ["25.0% -"]);
+    }
+
+    #[test]
+    fn status_does_not_advise_to_remove_drives_that_are_in_use_again() {
+        let advises = |command: &str, argument: &str| {
+            let pool = |index, state, argument: &str| PoolStatus {
+                pool: PoolView { index, ..PoolView::default() },
+                state,
+                argument: argument.to_owned(),
+                ..PoolStatus::default()
+            };
+            let pools =
+                vec![pool(0, PoolPhase::Retired, "/a"), pool(1, PoolPhase::Active, argument)];
+            let view = PoolsView { pools, command: command.to_owned(), ..PoolsView::default() };
+            status(&view).contains("may be removed")
+        };
+        assert!(advises("decommission", "/b"));
+        assert!(!advises("decommission", "/a") && !advises("add", "/b"));
     }
 
     #[test]

@@ -20,17 +20,19 @@ use holdfast_placement::{
 };
 use holdfast_types::{NodeIndex, Quorum, amount::show_bytes, view::PoolPlanView};
 
-use super::{PoolManager, invalid, refused, view::plan_view};
-use crate::cluster::{
-    layout_discovery::{NodeInventory, StartupNode},
-    layout_document::LayoutDocument,
+use super::{PoolManager, invalid, refused, shorten, view::plan_view};
+use crate::{
+    cluster::{
+        layout_discovery::{NodeInventory, StartupNode},
+        layout_document::LayoutDocument,
+    },
+    drives::folder_contents::FolderContents,
 };
 
 /// A new drive has this long to show that it is open.
 const SERVING_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A refusal names this many problems, and counts the others.
-const PROBLEMS_SHOWN: usize = 3;
+const REUSE_HINT: &str = "; the drives of a retired pool need `adminctl cluster wipe` before reuse";
 
 impl PoolManager {
     /// Checks a new pool, and takes steps 1 and 2 unless it is a dry run.
@@ -213,7 +215,11 @@ fn formatting_obstacle(url: &str, slots: &[DriveSlot], node: &NodeInventory) -> 
     }
     slots.iter().find_map(|DriveSlot { path, .. }| {
         match node.folders.iter().find(|folder| folder.path == *path) {
-            Some(folder) => Some(format!("{url}{}", folder.formatting_obstacle()?)),
+            Some(folder) => {
+                let is_formatted = matches!(folder.found, FolderContents::Formatted { .. });
+                let hint = if is_formatted { REUSE_HINT } else { "" };
+                Some(format!("{url}{}{hint}", folder.formatting_obstacle()?))
+            }
             None => Some(format!(
                 "{url}{path} is not in that node's volumes; correct the argument, or restart the \
                  node with it"
@@ -227,15 +233,6 @@ fn shape(pool: &Pool) -> String {
     let quorum = Quorum::of(pool.sets[0].drives.len() as u8);
     let sets = if pool.sets.len() == 1 { "set" } else { "sets" };
     format!("{} {sets} of {} + {} drives", pool.sets.len(), quorum.data(), quorum.parity())
-}
-
-/// The first few items, and the number of the others; `None` if there are no items.
-fn shorten(mut items: Vec<String>, separator: &str) -> Option<String> {
-    if items.len() > PROBLEMS_SHOWN + 1 {
-        let more = items.split_off(PROBLEMS_SHOWN).len();
-        items.push(format!("and {more} more"));
-    }
-    (!items.is_empty()).then(|| items.join(separator))
 }
 
 fn cannot_add(why: String) -> StoreError {

@@ -100,6 +100,18 @@ fn is_same(one: &Layout, other: &Layout) -> bool {
     one.generation == other.generation && one.clone().merged(other) == other.clone().merged(one)
 }
 
+/// A message names this many problems, and counts the others.
+const PROBLEMS_SHOWN: usize = 3;
+
+/// The first few items, and the number of the others; `None` if there are no items.
+fn shorten(mut items: Vec<String>, separator: &str) -> Option<String> {
+    if items.len() > PROBLEMS_SHOWN + 1 {
+        let more = items.split_off(PROBLEMS_SHOWN).len();
+        items.push(format!("and {more} more"));
+    }
+    (!items.is_empty()).then(|| items.join(separator))
+}
+
 fn refused(why: impl Display) -> StoreError {
     StoreError::InvalidRequest { message: why.to_string() }
 }

@@ -6,10 +6,12 @@ use holdfast_placement::{Endpoint, Layout, MapId, PoolPlan, PoolSpace, PoolSpec,
 use holdfast_types::{
     ClusterLevel,
     moves::{MoveBlocker, MoveStatus},
-    view::{ClusterView, PlannedPool, PoolPhase, PoolPlanView, PoolStatus, PoolView, PoolsView},
+    view::{
+        ClusterView, PlannedPool, PoolPhase, PoolPlanView, PoolStatus, PoolView, PoolsView, SetView,
+    },
 };
 
-use super::PoolManager;
+use super::{PoolManager, shorten};
 
 /// The view waits this long for the registry's set, and then shows what this node knows.
 const READ_TIMEOUT: Duration = Duration::from_secs(4);
@@ -30,6 +32,7 @@ pub(super) async fn describe(manager: &PoolManager) -> PoolsView {
         obstacles.push(format!("pool {pool} waits for its drives to open: {closed}"));
     }
     if in_progress {
+        obstacles.extend(sets_without_quorum(&layout, &cluster));
         obstacles.extend(move_obstacles(&layout, &progress));
     }
     let goal = layout.goal_map();
@@ -151,6 +154,21 @@ fn pool_status(
         compared_versions: planned.compared_versions,
         pool,
     }
+}
+
+/// Movers report such sets only after several attempts, and not at all if their own node is down.
+fn sets_without_quorum(layout: &Layout, cluster: &ClusterView) -> Vec<String> {
+    let is_active = |set: &&SetView| {
+        layout.pools.get(set.pool as usize).is_some_and(|pool| pool.state == PoolState::Active)
+    };
+    let describe = |SetView { set, pool, .. }: &SetView| {
+        let offline = cluster.drives.iter().filter(|it| it.set == *set && !it.state.serves());
+        let offline = offline.map(|drive| format!("{}{}", drive.node, drive.path)).collect();
+        let offline = shorten(offline, ", ").unwrap_or_default();
+        format!("set {set} of pool {pool} has no write quorum; bring back its drives {offline}")
+    };
+    let sets = cluster.sets.iter().filter(is_active);
+    sets.filter(|set| set.write_failures_left.is_none()).map(describe).collect()
 }
 
 fn move_obstacles(layout: &Layout, status: &MoveStatus) -> Vec<String> {

@@ -242,6 +242,8 @@ impl<'a> MoveClaim<'a> {
     }
 
     pub(super) fn reach(&self, key: &[u8]) {
+        // A window that follows a key starts at that key with a zero byte appended.
+        let key = key.strip_suffix(&[0]).unwrap_or(key);
         self.state.lock().position = String::from_utf8_lossy(key).into_owned();
     }
 
