@@ -281,7 +281,9 @@ impl PlacementError {
             Self::Widened { .. } => {
                 "restore that pool's argument, and append the new drives as a separate argument"
             }
-            Self::AlreadyMember { .. } => "specify only the new pool's drives",
+            Self::AlreadyMember { .. } => {
+                "specify only the new pool's drives; `adminctl pool rebalance` fills an empty pool"
+            }
             Self::MemberRebuilding { .. } => {
                 "wait until the rebuild finishes, or bring the drive back"
             }

@@ -78,7 +78,10 @@ pub enum PlanError {
     #[error("the size of pool {0} is unknown, because its drives are offline; start its nodes")]
     UnknownSize(usize),
     /// There is no command to undo.
-    #[error("there is nothing to cancel; `adminctl pool status` shows the last command")]
+    #[error(
+        "there is nothing to cancel, because the last command has finished or is itself a cancel; \
+         to move objects again, use `adminctl pool rebalance` or `adminctl pool decommission`"
+    )]
     NothingToCancel,
     /// A pool would be nearly full.
     #[error(
@@ -184,21 +187,39 @@ impl PoolPlan {
         if force || self.map.reason != MapReason::Add {
             return Ok(());
         }
-        let weakest = |map: &PoolMap, survived: fn(&Pool) -> usize| {
-            let pools = layout.pools.iter().enumerate().filter(|(at, _)| map.weight(*at) > 0);
-            pools.map(|(_, pool)| survived(pool)).min().unwrap_or_default()
-        };
-        let measures: [(&'static str, fn(&Pool) -> usize); 2] =
-            [("drives", Pool::drive_failures), ("nodes", Pool::node_failures)];
-        for (what, survived) in measures {
-            let new = weakest(&self.map, survived);
-            let now = weakest(&before, survived);
+        for (what, survived) in FAILURES_SURVIVED {
+            let weakest = |map| pools_in(layout, map).map(survived).min().unwrap_or_default();
+            let new = weakest(&self.map);
+            let now = weakest(&before);
             if new < now {
                 return Err(PlanError::Weaker { what, new, now });
             }
         }
         Ok(())
     }
+
+    /// A warning if the plan empties the pools that survive the most failures.
+    #[must_use]
+    pub fn warning(&self, layout: &Layout) -> Option<String> {
+        let before = layout.goal_map();
+        FAILURES_SURVIVED.into_iter().find_map(|(what, survived)| {
+            let strongest = |map| pools_in(layout, map).map(survived).max().unwrap_or_default();
+            let after = strongest(&self.map);
+            let now = strongest(&before);
+            (after < now).then(|| {
+                format!("fewer {what} may fail in the pools that remain ({after} instead of {now})")
+            })
+        })
+    }
+}
+
+/// What can fail, and how many such failures a pool survives.
+const FAILURES_SURVIVED: [(&str, fn(&Pool) -> usize); 2] =
+    [("drives", Pool::drive_failures), ("nodes", Pool::node_failures)];
+
+/// The pools that have a weight in `map`.
+fn pools_in<'a>(layout: &'a Layout, map: &'a PoolMap) -> impl Iterator<Item = &'a Pool> {
+    layout.pools.iter().enumerate().filter(|(at, _)| map.weight(*at) > 0).map(|(_, pool)| pool)
 }
 
 /// Whether the cluster should be rebalanced without a command.

@@ -158,6 +158,18 @@ fn full_cluster_takes_a_pool_but_a_weaker_one_needs_force() {
 }
 
 #[test]
+fn a_plan_warns_when_it_empties_the_safest_pool() {
+    let layout = formatted(&[OLD, "http://new/d{1...16}"]);
+    let space = PoolSpace { usable_bytes: 1 << 30, ..PoolSpace::default() };
+    let warning = |pool| {
+        let plan = PoolChange::Decommission(pool).plan(&layout, &[space; 2]);
+        plan.expect("a pool is left").warning(&layout)
+    };
+    let expected = "fewer nodes may fail in the pools that remain (0 instead of 1)";
+    assert_eq!([warning(0), warning(1)], [Some(expected.to_owned()), None]);
+}
+
+#[test]
 fn cancel_restores_the_weights_once() {
     let cancel = |layout: &Layout| change(layout, &PoolChange::Cancel, &[(5, 100); 2], false);
     let restored = cancel(&draining()).expect("in progress");

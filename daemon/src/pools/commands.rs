@@ -107,7 +107,11 @@ impl PoolManager {
             let summary = "the pools already have these weights".to_owned();
             return Ok(PoolPlanView { summary, ..PoolPlanView::default() });
         }
-        let view = plan_view(layout, &spaces, &plan, summary(change, &plan, &spaces));
+        let mut summary = summary(change, &plan, &spaces);
+        if let Some(warning) = plan.warning(layout) {
+            summary = format!("{summary}. Warning: {warning}");
+        }
+        let view = plan_view(layout, &spaces, &plan, summary);
         let next = layout.with_goal(plan.map).map_err(invalid)?;
         if !options.dry_run {
             self.store(layout, &next).await?;

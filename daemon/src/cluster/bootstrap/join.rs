@@ -34,7 +34,7 @@ pub fn join(me: usize, nodes: &[NodeSurvey], document: LayoutDocument) -> Bootst
         return match layout.adding().filter(|pool| layout.pools[*pool].sets.iter().any(is_in)) {
             Some(pool) => BootstrapStep::Wait(format!("pool {pool} is being formatted")),
             None => BootstrapStep::Call(format!(
-                "{known} has drives of cluster {cluster}, which this node is not a member of; for \
+                "this node is not a member of cluster {cluster}, whose drives are on {known}; for \
                  a new pool this is expected until you run `adminctl pool add`; otherwise start \
                  each node with the volumes and nodes of its own cluster; {BEGIN_ANEW}"
             )),
