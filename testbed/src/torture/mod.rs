@@ -196,7 +196,8 @@ pub fn run(args: &Args) -> Result<ExitCode> {
     down::take_down(&dir)?;
     drop(drives);
     let report = report?;
-    if passing && report.violations.is_empty() {
+    // The drives of a run take gigabytes, and the violations of a planted bug need no explanation.
+    if passing && (report.violations.is_empty() || args.sabotage.is_some()) {
         std::fs::remove_dir_all(&dir).with_context(|| format!("remove {}", dir.display()))?;
     } else if passing {
         eprintln!("testbed: logs and drives stay in {}", dir.display());
