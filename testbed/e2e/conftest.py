@@ -14,6 +14,7 @@ from harness import Cluster, Daemon, shared
 def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line("markers", "long(reason): left to `.ci/run --long`; the reason says what CI has instead")
     config.addinivalue_line("markers", "arm: needs the programs for 64-bit ARM, which `.ci/run` builds meanwhile")
+    config.addinivalue_line("markers", "alone: fails if other load stalls a drive, so `.ci/run` runs it by itself")
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:

@@ -72,6 +72,7 @@ def send_second_half(connection, body, stop):
     return connection.getresponse()
 
 
+@pytest.mark.alone
 def test_rolling_restart_fails_no_request(cluster):
     """Nodes 2 to 4 are stopped or killed in turn. One upload is in flight during all three."""
     stop = threading.Event()

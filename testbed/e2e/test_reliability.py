@@ -52,7 +52,7 @@ def test_a_minute_of_torture():
 
 @pytest.mark.long("CI runs torture with short faults, which ends with the same checks")
 @pytest.mark.usefixtures("mounts")
-@pytest.mark.parametrize("fault", ["drive", "node", "full", "rolling"])
+@pytest.mark.parametrize("fault", ["drive", "node", "full", pytest.param("rolling", marks=pytest.mark.alone)])
 def test_a_cluster_keeps_serving_under_a_lasting_fault(fault):
     """No request fails that the fault does not excuse, and no space, CPU, memory or log leaks."""
     code, found = report("torture", "--minutes", 0.5, "--lasting", fault, "--clients", 4)
@@ -203,6 +203,7 @@ def test_a_moment_of_all_nodes_ends_no_upload(folder):
 
 
 @pytest.mark.long("its steady load needs a quiet machine; CI hangs drives and cuts links without a bound on time")
+@pytest.mark.alone
 def test_a_hung_drive_and_a_paused_node_are_hardly_felt(tmp_path):
     """Goal: while the cluster finds out that a drive hangs, or a node is paused, no request fails, and none waits for
     it. Method: a steady load on the other nodes; the longest read beside a hung drive was 8.5 s when its
