@@ -24,13 +24,6 @@ const IDLE_MICROS: u64 = 3_000_000;
 /// The longest wait before the limit is read again, in seconds. An operator may have changed it.
 const POLL_SECONDS: f64 = 0.2;
 
-/// Work that does not wait for the limit is spread over the time that its bytes take at this
-/// multiple of the limit.
-const SPREAD_FACTOR: f64 = 10.0;
-
-/// The longest such time, in seconds. Otherwise fast writers could keep a window open for ever.
-const SPREAD_SECONDS_MAX: f64 = 2.0;
-
 /// The rate limit of all movers of a node.
 pub(super) struct MovePace {
     clock: Arc<dyn Clock>,
@@ -67,14 +60,6 @@ impl MovePace {
             let Some(wait) = wait else { return };
             tokio::time::sleep(wait).await;
         }
-    }
-
-    /// The time over which work on `bytes` is spread, so that clients feel no burst. It is zero
-    /// without a limit.
-    pub(super) fn spread_time(&self, bytes: u64) -> Duration {
-        let rate = self.allowance.lock().rate * SPREAD_FACTOR;
-        let seconds = if rate > 0.0 { bytes as f64 / rate } else { 0.0 };
-        Duration::from_secs_f64(seconds.min(SPREAD_SECONDS_MAX))
     }
 
     /// Counts bytes that cannot wait, so that later ones wait for longer.

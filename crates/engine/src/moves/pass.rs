@@ -4,15 +4,10 @@
 //! A register is in sync when the [`CopyLedger`] has the very operations that both sets show. Only
 //! the window's mover writes at the target, so its own memory is enough to tell (INV-MOVE-3).
 
-use std::{
-    collections::{BTreeMap, HashMap, HashSet},
-    pin::pin,
-    sync::atomic::Ordering::Relaxed,
-    time::Duration,
-};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use bytes::Bytes;
-use futures::{Stream, StreamExt, TryStreamExt, future::try_join_all, stream};
+use futures::{StreamExt, TryStreamExt, future::try_join_all, stream};
 use holdfast_register::{
     Candidate, Verdict,
     bucket::{KeyRange, MoveWindow},
@@ -28,7 +23,6 @@ use crate::{
     error::{StoreError, damaged},
     multipart::UploadAt,
     set::{Set, read::FoundValue, transfer::scanned_bytes},
-    task,
 };
 
 use super::{
@@ -128,12 +122,11 @@ impl Pass<'_> {
             let mut keys = self.compare(*space).await?;
             keys.retain(|key| !outcome.behind.contains_key(&key.name));
             let pass = &self;
-            let keys = self.spread(keys, |key| self.wanted_bytes(&self.differing(key)));
-            let syncs = keys.map(|key: KeyPairs| async move {
+            let syncs = stream::iter(keys).map(|key: KeyPairs| async move {
                 let synced = pass.sync_key(&key).await;
                 (key, synced)
             });
-            let mut syncs = pin!(syncs.buffer_unordered(KEYS_AT_ONCE));
+            let mut syncs = syncs.buffer_unordered(KEYS_AT_ONCE);
             let all = async {
                 while let Some((key, synced)) = syncs.next().await {
                     note(&mut outcome, key, synced)?;
@@ -150,40 +143,11 @@ impl Pass<'_> {
     pub(super) async fn clear(self) -> Result<(), StoreError> {
         for space in self.subject.spaces() {
             let pass = &self;
-            let bytes = |key: &KeyPairs| {
-                key.pairs.iter().filter_map(|pair| pair.target).map(|copy| copy.bytes).sum()
-            };
-            let keys = self.spread(self.compare(*space).await?, bytes).map(Ok);
+            let keys = stream::iter(self.compare(*space).await?).map(Ok);
             let clear = |key: KeyPairs| async move { pass.clear_key(&key).await };
             cork::gathered(keys.try_for_each_concurrent(KEYS_AT_ONCE, clear)).await?;
         }
         Ok(())
-    }
-
-    /// Yields the keys evenly over a short time if the move has a rate limit that this pass does
-    /// not wait for. All at once, they would delay the clients' requests.
-    fn spread<F: Fn(&KeyPairs) -> u64>(
-        &self,
-        keys: Vec<KeyPairs>,
-        bytes_of: F,
-    ) -> impl Stream<Item = KeyPairs> + use<F> {
-        let is_spread = self.kind == PassKind::CatchUp && !self.moves.is_urgent.load(Relaxed);
-        let sizes: Vec<u64> =
-            keys.iter().map(|key| if is_spread { bytes_of(key) } else { 0 }).collect();
-        let total: u64 = sizes.iter().sum();
-        let time = self.moves.pace.spread_time(total);
-        let start = task::after(Duration::ZERO);
-        let mut before = 0;
-        stream::iter(keys.into_iter().zip(sizes)).then(move |(key, bytes)| {
-            let at = start + time.mul_f64(before as f64 / total.max(1) as f64);
-            before += bytes;
-            async move {
-                if !task::until(at).is_zero() {
-                    tokio::time::sleep_until(at).await;
-                }
-                key
-            }
-        })
     }
 
     /// The registers of the window's keys that move, as their source and target show them.
@@ -245,12 +209,18 @@ impl Pass<'_> {
     /// Returns whether the key is in sync. It is not while clients are busy with it.
     async fn sync_key(&self, key: &KeyPairs) -> Result<bool, StoreError> {
         let copier = self.copier(key)?;
-        let pairs = self.differing(key);
-        let bytes = self.wanted_bytes(&pairs);
+        let source_of = |pair: &RegisterPair| pair.source.filter(|_| self.is_wanted(&pair.key));
+        let differs = |pair: &&RegisterPair| {
+            let source = source_of(pair).map(|source| source.operation);
+            let is_idle = source.is_none() && pair.target.is_none_or(|target| target.is_gone);
+            !is_idle && !self.is_in_sync(pair, source)
+        };
+        let pairs: Vec<&RegisterPair> = key.pairs.iter().filter(differs).collect();
+        let bytes: u64 = pairs.iter().filter_map(|pair| source_of(pair)).map(|it| it.bytes).sum();
         let is_too_large =
             bytes > self.moves.sets.seams.knobs.frozen_key_bytes && self.may_leave(&key.name);
         for pair in pairs {
-            let source = self.wanted_source(pair).map(|source| source.operation);
+            let source = source_of(pair).map(|source| source.operation);
             let failed = source.and_then(|source| self.ledger.lock().failed.get(&source).cloned());
             if let Some(error) = failed.filter(|_| self.kind == PassKind::Frozen) {
                 return Err(error);
@@ -269,24 +239,6 @@ impl Pass<'_> {
             }
         }
         Ok(true)
-    }
-
-    /// The registers of a key that have to be copied or removed.
-    fn differing<'k>(&self, key: &'k KeyPairs) -> Vec<&'k RegisterPair> {
-        let differs = |pair: &&RegisterPair| {
-            let source = self.wanted_source(pair).map(|source| source.operation);
-            let is_idle = source.is_none() && pair.target.is_none_or(|target| target.is_gone);
-            !is_idle && !self.is_in_sync(pair, source)
-        };
-        key.pairs.iter().filter(differs).collect()
-    }
-
-    fn wanted_source(&self, pair: &RegisterPair) -> Option<Shown> {
-        pair.source.filter(|_| self.is_wanted(&pair.key))
-    }
-
-    fn wanted_bytes(&self, pairs: &[&RegisterPair]) -> u64 {
-        pairs.iter().filter_map(|pair| self.wanted_source(pair)).map(|source| source.bytes).sum()
     }
 
     /// Whether the window can be handed over without this key.

@@ -253,29 +253,6 @@ async fn the_time_between_two_windows_does_not_lower_the_rate() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_move_with_a_rate_limit_clears_its_source_gradually() {
-    let pools = Pools::new(4).await;
-    fill(&pools.gateway, 11).await;
-    pools.gateway.moves.set_rate(1_000).await.unwrap();
-    pools.aim([0, 1]).await;
-    let source = &pools.cluster.nodes[0];
-    let watch = async {
-        let mut largest_drop = 0;
-        let mut before = 11;
-        while before > 0 {
-            sleep(Duration::from_millis(200)).await;
-            let now = source.with_drive(source.drives()[0], |drive| drive.shard_count());
-            largest_drop = largest_drop.max(before - now);
-            before = now;
-        }
-        largest_drop
-    };
-    let (moved, largest_drop) = tokio::join!(pools.mover.moves.round(), watch);
-    assert_eq!(moved, Ok(true));
-    assert!(largest_drop <= 3, "{largest_drop} of 11 objects were removed within 200 ms");
-}
-
-#[tokio::test(start_paused = true)]
 async fn open_uploads_count_towards_the_size_of_a_window() {
     let pools = Pools::new(4).await;
     let engine = &pools.gateway;
