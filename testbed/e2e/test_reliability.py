@@ -52,7 +52,7 @@ def test_a_minute_of_torture():
 
 @pytest.mark.long("CI runs torture with short faults, which ends with the same checks")
 @pytest.mark.usefixtures("mounts")
-@pytest.mark.parametrize("fault", ["drive", "node", "full", pytest.param("rolling", marks=pytest.mark.alone)])
+@pytest.mark.parametrize("fault", ["drive", "node", "full", "rolling"])
 def test_a_cluster_keeps_serving_under_a_lasting_fault(fault):
     """No request fails that the fault does not excuse, and no space, CPU, memory or log leaks."""
     code, found = report("torture", "--minutes", 0.5, "--lasting", fault, "--clients", 4)
