@@ -308,6 +308,7 @@ def test_a_full_node_takes_a_pool_six_times_its_size_and_both_end_up_equally_ful
     node.daemon.stop()
     node.serve("1...4", "5...10", env=SCALED)
     node.until("the pool should be added", lambda: 0 < pool_status(node)["pools"][-1]["share_goal"] < 1)
+    assert "no write quorum" not in str(pool_status(node)["obstacles"]), "a full set blocks no move"
     later = [f"later-{n}" for n in range(50)]
     assert all(node.put(key, body) for key in later)
     wait_until_equally_full(node, 2 * 32, 3 * 128)

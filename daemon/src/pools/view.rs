@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use holdfast_placement::{Endpoint, Layout, MapId, PoolPlan, PoolSpace, PoolSpec, PoolState};
 use holdfast_types::{
-    ClusterLevel,
+    ClusterLevel, Quorum,
     moves::{MoveBlocker, MoveStatus},
     view::{
         ClusterView, PlannedPool, PoolPhase, PoolPlanView, PoolStatus, PoolView, PoolsView, SetView,
@@ -161,14 +161,16 @@ fn sets_without_quorum(layout: &Layout, cluster: &ClusterView) -> Vec<String> {
     let is_active = |set: &&SetView| {
         layout.pools.get(set.pool as usize).is_some_and(|pool| pool.state == PoolState::Active)
     };
-    let describe = |SetView { set, pool, .. }: &SetView| {
+    let describe = |SetView { set, pool, cure, .. }: &SetView| {
         let offline = cluster.drives.iter().filter(|it| it.set == *set && !it.state.serves());
         let offline = offline.map(|drive| format!("{}{}", drive.node, drive.path)).collect();
-        let offline = shorten(offline, ", ").unwrap_or_default();
-        format!("set {set} of pool {pool} has no write quorum; bring back its drives {offline}")
+        let advice = shorten(offline, ", ").map(|names| format!("bring back its drives {names}"));
+        format!("set {set} of pool {pool} has no write quorum; {}", advice.as_ref().unwrap_or(cure))
     };
-    let sets = cluster.sets.iter().filter(is_active);
-    sets.filter(|set| set.write_failures_left.is_none()).map(describe).collect()
+    // A full set takes no writes either, but objects can still move off it.
+    let lacks_drives =
+        |set: &&SetView| set.drives_serving < Quorum::of(set.drives as u8).write().into();
+    cluster.sets.iter().filter(is_active).filter(lacks_drives).map(describe).collect()
 }
 
 fn move_obstacles(layout: &Layout, status: &MoveStatus) -> Vec<String> {
