@@ -15,7 +15,7 @@
 //! With traces left, Prepare first asks whether one of the own operations took effect, or heads the
 //! key and can be adopted: then it is Written. If none did and it was to take a rank among
 //! versions, its register is sealed and it ends as Overtaken.
-//! again: as with traces left; an earlier shape that heads the key is replaced in its place
+//! again: as with traces left; an earlier shape that heads its register is replaced in its place
 //! ```
 //!
 //! An open head is always adopted before the caller sees it, so no decision rests on what may not have
@@ -424,11 +424,10 @@ impl Conditional {
     ) -> Step<DecideOutcome> {
         let attempt = self.attempts[index].clone();
         match judge(Basis::Prepare, self.drives.quorum, &round.answers, self.version) {
-            // In another shape it has a place among the key's versions that a new one would not have.
-            Judgement::Found(head) if self.is_reshaped(head.entry.operation) => {
-                self.fail(head.entry.data_shards(), head.shards.count())
-            }
-            Judgement::Found(head) if head.entry.operation == attempt.entry.operation => {
+            Judgement::Found(head)
+                if head.entry.operation == attempt.entry.operation
+                    || self.is_reshaped(head.entry.operation) =>
+            {
                 self.confirm(round, ballot, head, index, by_us)
             }
             Judgement::Found(head) if !head.is_firm(self.drives.quorum) => {

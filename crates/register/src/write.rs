@@ -13,7 +13,7 @@
 //!                      `- did not take effect -----------------------> Accept again, promised
 //!                           in a bucket with versions: seal ---------> Overtaken
 //! again: as finish, in another shape if need be
-//!                      `- an earlier shape heads the key -----------> Accept again, promised, in its place
+//!                      `- an earlier shape heads its register ------> Accept again, promised, in its place
 //! with `last_writer_wins`, after a refusal: Read
 //!                      |- an unconditional write overwrote it -------> Written
 //!                      `- otherwise ---------------------------------> Ballot, as above
@@ -401,18 +401,13 @@ impl Blind {
     fn took(&mut self, round: ViewRound, ballot: Ballot, by_us: bool) -> Step<WriteOutcome> {
         let quorum = self.drives.quorum;
         match judge(Basis::Prepare, quorum, &round.answers, self.version) {
-            Judgement::Found(head) if head.entry.operation == self.entry.operation => {
+            Judgement::Found(head) if self.is_mine(head.entry.operation) => {
                 if !by_us && self.was_outranked(&round, &head) {
                     let need = self.needed();
                     let failure = Failure::Unknown { need, have: head.shards.count() };
                     return self.fail(failure);
                 }
                 self.confirm(round, ballot, head, by_us)
-            }
-            // In another shape it has a place among the key's versions that a new one would not have.
-            Judgement::Found(head) if self.is_mine(head.entry.operation) => {
-                let (need, have) = (self.needed(), head.shards.count());
-                self.fail(Failure::Unknown { need, have })
             }
             Judgement::Found(head) if !head.is_firm(quorum) => self.adopt(round, ballot, head),
             // Overtaken, for drives that lost what they had accepted do not vouch for it (INV-REG-4): too
@@ -442,7 +437,7 @@ impl Blind {
         }
         if head.entry.operation != self.entry.operation {
             // Chosen or not, its drives cannot give it the holders it needs. Nothing came in between
-            // that anybody can have seen, or it would head the key: the same value takes its place.
+            // that anybody can have seen, or it would head the register: the same value takes its place.
             return self.send_own(ballot, head.entry.order);
         }
         if !by_us {

@@ -7,13 +7,14 @@ use holdfast_types::{DriveId, NodeIndex, RegisterKey, SetIndex, VersionId, seam:
 use tokio::time::sleep;
 
 use super::{
-    down,
+    body, down,
     hot_key::with_jitter,
     pattern, put_object, quiet, two_engines,
     versions::{KEY, delete, enabled, get, if_absent, listed, put, put_if, set_versioning, upload},
 };
 use crate::{
     Engine, ObjectStore, StoreError,
+    api::{Conditions, EtagCondition, PutObject},
     drives::{question::Question, rot_reports::Suspected},
     testing::{Cluster, MemoryNode},
 };
@@ -121,6 +122,40 @@ async fn concurrent_writers_each_add_exactly_one_version() {
         }
     }
     assert!(sealed.iter().any(|count| *count > 0), "no write was overtaken");
+}
+
+/// Twelve drives choose a version that needs 13 holders, and the fourth node dies. Another client
+/// adds a newer version before the first writer has encoded its body again.
+#[tokio::test(start_paused = true)]
+async fn a_version_that_lost_a_node_is_encoded_again_below_a_newer_one() {
+    for if_none_match in [None, Some(EtagCondition::Any)] {
+        let (cluster, engines) = four_engines(4, 0).await;
+        sleep(Duration::from_secs(30)).await;
+        let key = object_key(&engines[0]).await;
+        let (older, newer) = (pattern(1, 300_000), pattern(2, 100));
+        let last = &cluster.nodes[3];
+        for drive in last.drives() {
+            last.set_delay(drive, Duration::from_millis(400));
+            last.drop_answers(drive, usize::MAX);
+        }
+        let conditions = Conditions { if_none_match, ..Conditions::default() };
+        let request = PutObject { bucket: "b".into(), key: KEY, conditions, ..Default::default() };
+        let first = engines[0].store.put_object(request, body(older.clone()));
+        let second = async {
+            while cluster.nodes[..3].iter().any(|node| registers(node, &key) == 0) {
+                sleep(Duration::from_millis(1)).await;
+            }
+            last.set_all_down(true);
+            put(&engines[1], newer.clone()).await
+        };
+        let (first, second) = tokio::join!(first, second);
+        let first = first.unwrap().version;
+        assert_eq!(listed(&engines[2]).await, [second, first]);
+        sleep(Duration::from_secs(1)).await;
+        cluster.nodes[0].set_down(cluster.nodes[0].drives()[0], true);
+        assert_eq!(get(&engines[2], Some(first)).await, Ok(older), "it has a spare shard");
+        assert_eq!(get(&engines[2], None).await, Ok(newer));
+    }
 }
 
 #[tokio::test(start_paused = true)]
