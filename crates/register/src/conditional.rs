@@ -372,7 +372,7 @@ impl Conditional {
         let mut unknown = false;
         for index in 0..self.attempts.len() {
             let operation = self.attempts[index].entry.operation;
-            let effect = match is_unchosen {
+            let effect = match is_unchosen || self.is_lost_deletion(&head, index) {
                 true => OperationEffect::None,
                 false => effect(quorum, &round.answers, operation),
             };
@@ -396,6 +396,16 @@ impl Conditional {
             (false, _) if self.destination.is_ranked() => self.send_seal(round, ballot, None),
             (false, _) => self.after_judging(round, ballot, &mine, grace_over),
         }
+    }
+
+    /// Whether an attempt deletes a version, and the register shows that it was never chosen. This
+    /// needs no memory: no client replaces the tombstone of a version, so it would be the head.
+    fn is_lost_deletion(&self, head: &Judgement, index: usize) -> bool {
+        let own = &self.attempts[index].entry;
+        self.subject == Subject::Register
+            && !self.version.is_null()
+            && own.kind == EntryKind::Tombstone
+            && matches!(head, Judgement::Found(head) if head.entry.operation != own.operation)
     }
 
     /// Whether one of `ballots` is one under which this machine itself asked for an attempt.

@@ -380,3 +380,37 @@ fn a_create_begun_again_that_nobody_chose_is_decided_anew() {
     }
     assert!(matches!(&step, Step::Evaluate(Some(head)) if head.entry.operation == OperationId(7)));
 }
+
+/// One drive accepts the deletion of a version, one refuses it and one is offline. All have
+/// restarted, so none remembers. Another client's tombstone is settled in the register.
+#[test]
+fn a_deletion_that_lost_to_another_needs_no_memory() {
+    let version = VersionId::of(ballot(1));
+    let tombstone = |operation, at| Entry {
+        kind: EntryKind::Tombstone,
+        geometry: Geometry::EMPTY,
+        ..entry(operation, at)
+    };
+    let showing = |entry: Entry| {
+        let mut view = KeyView { highest: entry.ballot, remembers: false, ..view(&[]) };
+        let entries = vec![Held { settled: true, ..of(entry) }];
+        view.registers.insert(version, RegisterState { entries });
+        Reply::View(view)
+    };
+    let three = Drives { up: HolderMask(0b111), ..Drives::all_up(4) };
+    let mut machine = Conditional::new(three, version, Subject::Register, OperationId(99));
+    machine.start();
+    machine.on_ballot(ballot(10));
+    for drive in 0..2 {
+        machine.on_reply(Round(1), drive, showing(entry(7, ballot(1))));
+    }
+    let entry = tombstone(1, NOW_0);
+    machine.on_decision(Decision::Write { entry, own: three.up, keeps_order: false });
+    machine.on_reply(Round(2), 0, Reply::Accepted(ShardStatus::NoData));
+    machine.on_reply(Round(2), 1, Reply::Refused(Refusal::Promised { promise: ballot(20) }));
+    machine.on_ballot(ballot(30));
+    machine.on_reply(Round(3), 0, showing(tombstone(2, ballot(20))));
+    let step = machine.on_reply(Round(3), 1, showing(tombstone(2, ballot(20))));
+    let is_other = |head: &Candidate| head.entry.operation == OperationId(2);
+    assert!(matches!(&step, Step::Evaluate(Some(head)) if is_other(head)), "{step:?}");
+}
