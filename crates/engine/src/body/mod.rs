@@ -21,7 +21,7 @@ pub(crate) mod hashed;
 mod incoming;
 pub(crate) mod inline;
 mod intake;
-mod lease;
+pub(crate) mod lease;
 mod read_ahead;
 mod receive;
 pub(crate) mod restore;

@@ -17,6 +17,7 @@ mod quarantine;
 mod read_cache;
 mod read_pipeline;
 mod reads;
+mod restarts;
 mod set_actor;
 
 use std::sync::Arc;

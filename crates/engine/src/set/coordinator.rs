@@ -15,7 +15,7 @@ use holdfast_drive_api::{
     ShardSource,
 };
 use holdfast_register::{
-    Candidate, Command, HolderMask, Machine, Refusal, Reply, Round, Source, Step,
+    Candidate, Command, HolderMask, Machine, Refusal, Reply, Round, ShardStatus, Source, Step,
     bucket::FollowedBucket,
 };
 use holdfast_types::{
@@ -33,7 +33,7 @@ use crate::{
     task, waits,
 };
 
-use super::{Set, draft::Reconsider, settler::Chosen, staged::Staged};
+use super::{Set, draft::Reconsider, settler::Chosen, spare_shards::SpareShards, staged::Staged};
 
 /// A wait between ballots doubles up to this many times.
 const BACKOFF_DOUBLINGS_MAX: u32 = 6;
@@ -46,6 +46,9 @@ const BACKOFF_MICROS_MAX: u64 = 500_000;
 
 /// A writer looks so much later than [`Wait::Stuck`]: by then the drives that hang count as down.
 const STUCK_SLACK: Duration = Duration::from_millis(20);
+
+/// Marks the replies to Install, which are not for the machine.
+const INSTALL_ROUND: u32 = u32::MAX;
 
 /// Where a machine stopped.
 pub(crate) enum Pause<O> {
@@ -92,6 +95,10 @@ pub(crate) struct QuorumCoordinator<M: Machine> {
     /// The drive that was heard last.
     heard_last: Option<u8>,
     asked: HolderMask,
+    /// The drives that refused a ballot because it was below the ceiling of their restart.
+    restarted: HolderMask,
+    /// The drives that stored the chosen entry through Install.
+    installed: HolderMask,
     grace_at: Option<Instant>,
     pub(super) failures: Vec<(usize, String)>,
     /// The newest set epoch that drives named.
@@ -125,6 +132,8 @@ impl<M: Machine> QuorumCoordinator<M> {
             unheard: HolderMask::default(),
             heard_last: None,
             asked: HolderMask::default(),
+            restarted: HolderMask::default(),
+            installed: HolderMask::default(),
             grace_at: None,
             failures: Vec::new(),
             reasons: Reasons::default(),
@@ -486,6 +495,13 @@ impl<M: Machine> QuorumCoordinator<M> {
         match error {
             DriveError::Refused { refusal, .. } => {
                 self.bucket.hear(&refusal);
+                let is_ceiling = |it: &Ballot| *it == Ballot::ceiling(it.generation, it.time);
+                if let Some(ceiling) = refusal.winner().filter(is_ceiling) {
+                    // The write may succeed without this drive, which would then go on refusing
+                    // every key until the clock reaches its ceiling.
+                    self.set.draw_above(ceiling.time);
+                    self.restarted = self.restarted.with(shard);
+                }
                 if let Refusal::SetOutdated { current } = refusal {
                     self.outdated = self.outdated.max(Some(current));
                 }
@@ -506,25 +522,38 @@ where
 {
     /// Settles what was chosen: at once when all drives were heard, else once the stragglers are in, or are
     /// so late that readers should not wait for them: then they get repair records.
-    pub(crate) fn settle(mut self) {
-        while let Some((round, shard, reply)) = self.replies.pop_front() {
-            self.reply(round, shard, reply);
-        }
-        let chosen = self.machine.settlement().map(|settlement| settlement.operation);
+    pub(crate) fn settle(self) {
+        self.settle_written(None);
+    }
+
+    /// As [`Self::settle`]. If the writer's own entry was `written`, the drives that refused it
+    /// because they had restarted get it through Install first.
+    pub(crate) fn settle_written(mut self, written: Option<&Entry>) {
+        self.feed_replies();
+        let chosen = self.machine.settlement();
         if let Some(staged) = &self.staged
-            && chosen == Some(staged.draft.operation)
+            && chosen.is_some_and(|chosen| chosen.operation == staged.draft.operation)
             && !self.reasons.outbid
         {
             staged.mark_stored();
         }
-        if !self.machine.is_waiting() || self.calls.is_empty() {
+        let is_waiting = self.machine.is_waiting() && !self.calls.is_empty();
+        let lacking = self.unheard.union(self.restarted);
+        let is_installable = |entry: &&Entry| {
+            (is_waiting || !self.restarted.is_empty())
+                && chosen.is_some_and(|chosen| chosen.operation == entry.operation)
+                && !self.owes_event()
+        };
+        let written = written.filter(is_installable).zip(self.staged.as_ref());
+        let spare = written.and_then(|(entry, staged)| SpareShards::of(staged, entry, lacking));
+        if !is_waiting && spare.is_none() {
             self.note();
             return;
         }
-        // Nothing is sent any more: stragglers must not keep the body in memory. What they hold is on its
-        // way to the drives that have not answered, and bounded: beyond that they are cut off.
+        // Stragglers must not keep the body in memory. What they hold is on its way to the drives
+        // that lack it, and bounded: beyond that they are cut off.
         let shard = self.staged.take().map_or(0, |staged| staged.inline_shard_bytes());
-        let held = shard * usize::from(self.unheard.count());
+        let held = shard * usize::from(lacking.count());
         let Some(room) = self.set.bodies.admission.straggler(held) else {
             self.calls.cut_off();
             self.note();
@@ -532,17 +561,50 @@ where
         };
         task::detach(async move {
             let _room = room;
-            let over = task::after(self.drives().knobs.settle_without);
-            while let Some((round, results)) = self.calls.next_within(task::until(over)).await {
-                self.take(round, results);
-                while let Some((round, shard, reply)) = self.replies.pop_front() {
-                    self.reply(round, shard, reply);
-                }
-            }
+            self.hear_stragglers(spare).await;
             self.note();
             // What is on its way to drives that are later yet takes room until they are heard.
             while self.calls.next().await.is_some() {}
         });
+    }
+
+    async fn hear_stragglers(&mut self, mut spare: Option<SpareShards>) {
+        let over = task::after(self.drives().knobs.settle_without);
+        loop {
+            if let Some(spare) = &mut spare {
+                self.install(spare);
+            }
+            match self.calls.next_within(task::until(over)).await {
+                Some((INSTALL_ROUND, results)) => {
+                    let is_whole = |result: &DriveResult| {
+                        matches!(result, Ok(DriveReply::Accepted(ShardStatus::Present)))
+                    };
+                    let whole = results.iter().filter(|(_, result)| is_whole(result));
+                    self.installed = whole.fold(self.installed, |all, (shard, _)| all.with(*shard));
+                }
+                Some((round, results)) => {
+                    self.take(round, results);
+                    self.feed_replies();
+                }
+                None => return,
+            }
+        }
+    }
+
+    /// Sends its shard to each restarted drive that has replied and does not hold the entry.
+    fn install(&mut self, spare: &mut SpareShards) {
+        let Some(chosen) = self.machine.settlement() else { return };
+        let pending = chosen.holders.union(self.unheard);
+        let lacking = pending.iter().fold(self.restarted, HolderMask::without);
+        let scope = self.drives().scope(self.bucket.stamp());
+        let installs = spare.take_installs(lacking, (scope, &self.route.key), chosen);
+        self.set.drives.send(&self.route, INSTALL_ROUND, installs, &mut self.calls);
+    }
+
+    fn feed_replies(&mut self) {
+        while let Some((round, shard, reply)) = self.replies.pop_front() {
+            self.reply(round, shard, reply);
+        }
     }
 
     fn note(&self) {
@@ -552,7 +614,7 @@ where
                 scope: self.bucket.stamp(),
                 version: settlement.version,
                 operation: settlement.operation,
-                holders: settlement.holders,
+                holders: settlement.holders.union(self.installed),
             });
         }
     }

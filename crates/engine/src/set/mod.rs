@@ -10,6 +10,7 @@
 //! | `coordinator`, `explain` | the quorum coordinator, which drives the machines of `holdfast-register` for all of these |
 //! | `draft`, `staged` | what a caller wants written; the same shaped and encoded for its drives |
 //! | `settler` | telling drives what was chosen |
+//! | `spare_shards` | the shards of a chosen write for restarted drives that refused its ballot |
 //! | `owed` | storing the event of an entry before it is settled |
 //! | `sets` | all sets of a layout |
 //! | `registry` | the set of the buckets' records and the cluster's documents |
@@ -35,6 +36,7 @@ pub(crate) mod scan;
 mod seal;
 pub(crate) mod sets;
 pub(crate) mod settler;
+mod spare_shards;
 mod staged;
 pub(crate) mod transfer;
 mod update;

@@ -92,12 +92,14 @@ impl<D> Updating<'_, D> {
             match outcome {
                 Ok(decided) => {
                     let version = coordinator.machine.version();
-                    if let Decided::Written(entry) = &decided
-                        && has_note(self.key, entry)
-                    {
+                    let written = match &decided {
+                        Decided::Written(entry) => Some(entry),
+                        Decided::Kept => None,
+                    };
+                    if let Some(entry) = written.filter(|entry| has_note(self.key, entry)) {
                         Box::pin(store_event(&mut coordinator, version, entry)).await?;
                     }
-                    coordinator.settle();
+                    coordinator.settle_written(written);
                     return Ok((drafts.answers.of(&decided)?, version));
                 }
                 Err(Failure::Overtaken) if !is_last && !coordinator.is_hopeless() => {

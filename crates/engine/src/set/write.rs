@@ -171,7 +171,7 @@ impl<'a> Writing<'a> {
                     drop(lock); // The key's next writer need not wait for the event.
                     Box::pin(store_event(&mut coordinator, version, &written.entry)).await?;
                 }
-                coordinator.settle();
+                coordinator.settle_written(Some(&written.entry));
                 Ok(AttemptOutcome::Written(version))
             }
             Err(Failure::Overtaken) if again => {

@@ -1,0 +1,56 @@
+//! Writes just after a restart, when a drive refuses every ballot below its promise ceiling.
+
+use std::time::Duration;
+
+use holdfast_types::{Ballot, HybridTime};
+
+use super::{World, register};
+use crate::{
+    api::{Conditions, EtagCondition, PutObject},
+    testing::{body, bucket_stamp, pattern},
+};
+
+/// A cluster of 4 x 4 in which one drive of the third node has its ceiling 5 s ahead, and replies
+/// after `delay`.
+fn with_one_ceiling(delay: Duration) -> World {
+    let world = World::new(4, 4);
+    let (node, drive) = &world.drives()[8];
+    let ceiling = HybridTime::from_micros(node.now().micros() + 5_000_000);
+    node.with_drive(*drive, |it| it.promise_all(Ballot::ceiling(1, ceiling)));
+    node.set_delay(*drive, delay);
+    world
+}
+
+/// The refusal arrives before the acknowledgement, or after it.
+#[tokio::test(start_paused = true)]
+async fn a_write_that_one_drive_refused_survives_the_next_node_stopping() {
+    for size in [300_000, 3 << 20, 9 << 20] {
+        for delay in [0, 50].map(Duration::from_millis) {
+            for if_none_match in [None, Some(EtagCondition::Any)] {
+                let case = format!("{size} bytes, {delay:?}, {if_none_match:?}");
+                let world = with_one_ceiling(delay);
+                let bytes = pattern(1, size);
+                let conditions = Conditions { if_none_match, ..Conditions::default() };
+                let put = PutObject { key: "k".into(), conditions, ..PutObject::default() };
+                let objects = &world.engine.store.objects;
+                objects.put_under(bucket_stamp(), put, body(bytes.clone())).await.expect(&case);
+                world.nodes[3].set_all_down(true);
+                world.settle().await;
+                assert!(world.get("k").await.expect(&case) == bytes, "{case}");
+                for (node, drive) in &world.drives()[..12] {
+                    assert_eq!(node.with_drive(*drive, |it| it.upload_count()), 0, "{case}");
+                }
+            }
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_refusal_teaches_the_writer_the_ceiling() {
+    let world = with_one_ceiling(Duration::ZERO);
+    world.put("first", &pattern(1, 100)).await.unwrap();
+    // An empty object has no shards, so it reaches the drive by Accept or not at all.
+    world.put("second", &pattern(2, 0)).await.unwrap();
+    let (node, drive) = &world.drives()[8];
+    assert_eq!(node.with_drive(*drive, |it| it.state(&register("second")).registers.len()), 1);
+}

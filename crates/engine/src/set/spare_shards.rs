@@ -1,0 +1,65 @@
+//! Giving a chosen write's shards to restarted drives that refused its ballot (`docs/protocol.md`).
+//!
+//! The healer would come a second later, and needs `k_v` other shards. If a node stops in that
+//! second, too few may be left, and the object is unreadable until the node is back.
+
+use std::sync::Arc;
+
+use holdfast_drive_api::{DriveRequest, Install, Scope, ShardSource};
+use holdfast_register::{HolderMask, Settlement};
+use holdfast_types::{Entry, RegisterKey, ShardIndex};
+
+use crate::{
+    body::{data::Data, lease::UploadLease},
+    drives::messages::ShardRequests,
+};
+
+use super::staged::Staged;
+
+/// The shards of a chosen entry that their drives may still need. Unlike [`Staged`], this does not
+/// keep the body in memory.
+pub(super) struct SpareShards {
+    entry: Entry,
+    sources: Vec<(u8, ShardSource)>,
+    /// Dropping it would discard the uploads that no drive has accepted.
+    _lease: Option<Arc<UploadLease>>,
+}
+
+impl SpareShards {
+    /// The shards for `drives`, or `None` if `entry` is not the staged one or has no data.
+    pub(super) fn of(staged: &Staged, entry: &Entry, drives: HolderMask) -> Option<Self> {
+        if entry.operation != staged.draft.operation || !entry.geometry.has_data() {
+            return None;
+        }
+        let sources = staged.own(drives).iter().map(|shard| (shard, staged.source(shard)));
+        let lease = match &staged.draft.data {
+            Data::Uploaded(uploaded) => Some(uploaded.lease.clone()),
+            Data::None | Data::Inline(_) => None,
+        };
+        Some(Self { entry: entry.clone(), sources: sources.collect(), _lease: lease })
+    }
+
+    /// Takes out the shards of `drives`, as Install requests.
+    pub(super) fn take_installs(
+        &mut self,
+        drives: HolderMask,
+        (scope, key): (Scope, &RegisterKey),
+        chosen: Settlement,
+    ) -> ShardRequests {
+        assert_eq!(chosen.operation, self.entry.operation, "only a chosen entry is installed");
+        let install = |(shard, source)| {
+            let install = Install {
+                scope,
+                key: key.clone(),
+                version: chosen.version,
+                entry: self.entry.clone(),
+                shard: ShardIndex(shard),
+                source,
+                holders: chosen.holders,
+                recheck: None,
+            };
+            (shard, DriveRequest::Install(Box::new(install)))
+        };
+        self.sources.extract_if(.., |(shard, _)| drives.has(*shard)).map(install).collect()
+    }
+}
