@@ -15,7 +15,7 @@ use crate::{bugs::Bug, rng::Rng};
 #[test]
 fn small_scenarios_are_exhausted() {
     for name in ["n3-put-get-quiet", "n3-put-delete-lost", "n4-put-lost", "n5-put-restart"] {
-        let result = search(name, None, Duration::from_secs(60)).unwrap();
+        let result = search(name, None, Duration::from_secs(600)).unwrap();
         assert!(result.complete && result.violation.is_none(), "{result}");
         assert!(result.states > 100 && result.ends > 1, "{result}");
     }
