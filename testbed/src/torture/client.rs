@@ -91,6 +91,10 @@ impl Shared {
     }
 }
 
+/// The error of a new version that a reader may have adopted below a newer one. The protocol allows
+/// it although enough drives are online (`docs/protocol.md`, "Overtaken writes").
+const UNDETERMINED: &str = "it can no longer be determined whether the write took effect";
+
 /// A client.
 pub struct Worker {
     pub(super) shared: Arc<Shared>,
@@ -101,6 +105,8 @@ pub struct Worker {
     /// Whether a lasting fault must not fail its requests. Clients that race to create and delete
     /// a bucket are sometimes told to retry.
     must_be_served: bool,
+    /// Whether its bucket has versioning, so that its writes may end as [`UNDETERMINED`].
+    adds_versions: bool,
 }
 
 impl Worker {
@@ -110,12 +116,13 @@ impl Worker {
         Self { must_be_served: true, ..Self::to(shared, targets, seed, number) }
     }
 
-    /// The same client for another bucket.
+    /// The same client for a bucket with versioning.
     pub(super) fn of_bucket(self, bucket: &str) -> Self {
         let client = |target: &Target| {
             (Client::new(Target { bucket: bucket.to_owned(), ..target.clone() }), Instant::now())
         };
-        Self { clients: self.shared.targets.iter().map(client).collect(), ..self }
+        let clients = self.shared.targets.iter().map(client).collect();
+        Self { clients, adds_versions: true, ..self }
     }
 
     /// A client of other buckets than the objects'.
@@ -123,7 +130,7 @@ impl Worker {
         let now = Instant::now();
         let clients = targets.into_iter().map(|to| (Client::new(to), now)).collect();
         let random = ChaCha8Rng::seed_from_u64(seed.wrapping_mul(1_000_003).wrapping_add(number));
-        Self { shared, clients, random, node: 0, must_be_served: false }
+        Self { shared, clients, random, node: 0, must_be_served: false, adds_versions: false }
     }
 
     /// A client of the administrative paths.
@@ -188,9 +195,15 @@ impl Worker {
                     book.count(
                         |counts| if why { counts.unknown += 1 } else { counts.refused += 1 },
                     );
+                    let is_overtaken = self.adds_versions
+                        && !query.iter().any(|(name, _)| *name == "versionId")
+                        && answer.message.contains(UNDETERMINED);
+                    let is_violation = self.must_be_served
+                        && !is_overtaken
+                        && !self.shared.may_refuse(self.node, &method);
                     if answer.status == StatusCode::INTERNAL_SERVER_ERROR {
                         book.violation(format!("{key}: internal error: {}", answer.message));
-                    } else if self.must_be_served && !self.shared.may_refuse(self.node, &method) {
+                    } else if is_violation {
                         book.violation(format!("{method} {key} was refused: {}", answer.message));
                     }
                     book.cause(&answer.message);
