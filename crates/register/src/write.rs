@@ -13,7 +13,7 @@
 //!                      `- did not take effect -----------------------> Accept again, promised
 //!                           in a bucket with versions: seal ---------> Overtaken
 //! again: as finish, in another shape if need be
-//!                      `- an earlier shape heads its register ------> Accept again, promised, in its place
+//!                      `- an earlier shape heads its register ------> Accept in its place
 //! with `last_writer_wins`, after a refusal: Read
 //!                      |- an unconditional write overwrote it -------> Written
 //!                      `- otherwise ---------------------------------> Ballot, as above
@@ -436,8 +436,9 @@ impl Blind {
             return self.end(Tail::known(&head), Ok(Written { entry: head.entry }));
         }
         if head.entry.operation != self.entry.operation {
-            // Chosen or not, its drives cannot give it the holders it needs. Nothing came in between
-            // that anybody can have seen, or it would head the register: the same value takes its place.
+            // Chosen or not, its drives cannot give it the holders it needs. Nothing came in
+            // between that anybody can have seen, or it would head the register: the same value
+            // takes its place.
             return self.send_own(ballot, head.entry.order);
         }
         if !by_us {

@@ -132,7 +132,8 @@ async fn a_version_that_lost_a_node_is_encoded_again_below_a_newer_one() {
         let (cluster, engines) = four_engines(4, 0).await;
         sleep(Duration::from_secs(30)).await;
         let key = object_key(&engines[0]).await;
-        let (older, newer) = (pattern(1, 300_000), pattern(2, 100));
+        let older = pattern(1, 300_000);
+        let newer = pattern(2, 100);
         let last = &cluster.nodes[3];
         for drive in last.drives() {
             last.set_delay(drive, Duration::from_millis(400));

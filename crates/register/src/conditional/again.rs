@@ -51,8 +51,9 @@ impl Conditional {
         self.shape.as_ref().is_some_and(|shape| shape.earlier.contains(&operation))
     }
 
-    /// An earlier shape heads its register, chosen or open, and its drives cannot give it the holders it needs: the
-    /// new one is accepted under the promise, in its place among the key's versions (INV-REG-5).
+    /// An earlier shape heads its register, chosen or open, and its drives cannot give it the
+    /// holders it needs: the new one is accepted under the promise, in its place among the key's
+    /// versions (INV-REG-5).
     pub(super) fn take_place(
         &mut self,
         ballot: Ballot,
