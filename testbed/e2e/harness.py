@@ -162,9 +162,9 @@ def in_ci_over(transport: str) -> pytest.MarkDecorator:
 
 
 @contextmanager
-def shared(nodes: int, drives: int, **kwargs: Any) -> Iterator[Cluster]:
+def shared(nodes: int, drives: int, parent: Path | None = None, **kwargs: Any) -> Iterator[Cluster]:
     """A cluster for all tests of a module, in a folder that goes with it."""
-    folder = Path(tempfile.mkdtemp(prefix="holdfast-e2e-"))
+    folder = Path(tempfile.mkdtemp(prefix="holdfast-e2e-", dir=parent))
     made = Cluster(folder, nodes, drives, **kwargs)
     try:
         yield made

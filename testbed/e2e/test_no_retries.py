@@ -4,27 +4,37 @@ import contextlib
 import http.client
 import itertools
 import os
+import shutil
 import threading
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
-from botocore.exceptions import ClientError
 from harness import shared, until
 from objects import listed, put_in_parts, wait_full_width
 
 MIB = 1 << 20
 # Nodes keep bodies up to 8 MiB in memory, and read larger ones back from the drives.
 SIZES = (1000, 300_000, 2 * MIB, 9 * MIB)
-# All drives share this machine's disk, which other tests can stall. A drive that hangs while a node is down is the
-# fifth of 16 that is missing, and the cluster must then refuse the write. No other error is excused.
-FIFTH_DRIVE = "its device may be hanging"
+TMPFS = Path("/dev/shm")
 
 
 @pytest.fixture(scope="module")
 def cluster():
     with shared(4, 4) as made:
+        made.s3(1).create_bucket(Bucket="strict")
+        yield made
+
+
+@pytest.fixture
+def cluster_in_memory():
+    """A cluster whose drives cannot stall. Drives on the machine's disk can, and a stalled drive plus a stopped node
+    is 5 of 16 drives, which is more than the parity covers."""
+    if not TMPFS.is_dir() or shutil.disk_usage(TMPFS).free < 4096 * MIB:
+        pytest.skip(f"needs 4 GiB of free space in {TMPFS}")
+    with shared(4, 4, parent=TMPFS) as made:
         made.s3(1).create_bucket(Bucket="strict")
         yield made
 
@@ -73,20 +83,17 @@ def send_second_half(connection, body, stop):
 
 
 @pytest.mark.alone
-def test_rolling_restart_fails_no_request(cluster):
+def test_rolling_restart_fails_no_request(cluster_in_memory):
     """Nodes 2 to 4 are stopped or killed in turn. One upload is in flight during all three."""
+    cluster = cluster_in_memory
     stop = threading.Event()
     rounds = Counter()
 
     def work(size):
         s3 = strict_client(cluster, 1)
         for number in itertools.takewhile(lambda _: not stop.is_set(), itertools.count()):
-            try:
-                use_every_operation(s3, f"{size}/{number}/", os.urandom(size))
-                rounds[size] += 1
-            except ClientError as error:
-                if FIFTH_DRIVE not in str(error):
-                    raise
+            use_every_operation(s3, f"{size}/{number}/", os.urandom(size))
+            rounds[size] += 1
 
     def wait_for_a_round(workers):
         before = rounds[SIZES[1]]
@@ -111,10 +118,7 @@ def test_rolling_restart_fails_no_request(cluster):
         for worker in workers:
             worker.result()
     response = sending.result()
-    text = response.read().decode()
-    if FIFTH_DRIVE in text:
-        pytest.skip("the machine's disk stalled while a node was down")
-    assert response.status == 200, text
+    assert response.status == 200, response.read().decode()
     assert read(cluster.s3(4), "long") == long_body
     wait_full_width(cluster, "strict", ["long"])
 
