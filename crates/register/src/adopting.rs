@@ -8,7 +8,7 @@
 //!            `- all heard, below A_v ----------------------> Short
 //! ```
 
-use holdfast_types::{Ballot, Entry, EntryKind, Geometry, OperationId, VersionId};
+use holdfast_types::{Ballot, Entry, EntryKind, Geometry, OperationId, Quorum, VersionId};
 
 use crate::{
     command::{Command, Drives, Reply},
@@ -101,6 +101,11 @@ impl Adopting {
     /// Drives that accepted, with or without their shard, and those that have it.
     pub fn holders(&self) -> (HolderMask, HolderMask) {
         (self.round.accepted, self.round.whole)
+    }
+
+    /// Its ballot, if so many drives refused, or were never asked, that it chooses nothing.
+    pub(crate) fn failed_ballot(&self, quorum: Quorum) -> Option<Ballot> {
+        self.round.has_failed(quorum).then_some(self.candidate.entry.ballot)
     }
 
     /// Why nobody accepted, when that is no ballot's doing.

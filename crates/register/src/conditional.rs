@@ -31,7 +31,7 @@ use holdfast_types::{Ballot, Entry, EntryKind, OperationId, VersionId};
 use crate::{
     adopting::{Adopting, TooFew, seal, shortage},
     command::{ATTEMPTS_MAX, Destination, Drives, Failure, Round, Step},
-    finish::{OperationEffect, effect, is_unchosen},
+    finish::{FailedRounds, OperationEffect, effect, is_unchosen},
     judge::{Basis, Candidate, Judgement, Verdict, judge, judge_without},
     latest::{Walk, judge_latest_without, newest_elsewhere},
     round::{AcceptRound, Tail, ViewRound, prepare, write},
@@ -105,8 +105,8 @@ pub struct Conditional {
     through: VersionId,
     successors: Option<behind::Successors>,
     seal: OperationId,
-    /// A ballot under which too few drives accepted its entry.
-    failed: Option<Ballot>,
+    /// Kept only for a new version.
+    failed: FailedRounds,
     /// Operations that may have left traces, oldest first; the last one may be on its way.
     attempts: Vec<Attempt>,
     /// The shape it goes on in, once it was begun again.
@@ -139,7 +139,7 @@ impl Conditional {
             subject,
             through: VersionId::NULL,
             successors: None,
-            failed: None,
+            failed: FailedRounds::default(),
             seal,
             attempts: Vec::new(),
             shape: None,
@@ -200,6 +200,10 @@ impl Conditional {
                 Step::Wait
             }
         }
+    }
+
+    fn is_new_version(&self) -> bool {
+        self.destination == Destination::NewVersion
     }
 
     fn judge(&self, round: &ViewRound, ignored: &[OperationId]) -> Judgement {
@@ -367,14 +371,14 @@ impl Conditional {
         let mine = self.operations();
         let head = self.judge(&round, &[]);
         let quorum = self.drives.quorum;
-        let is_unchosen = self.destination == Destination::NewVersion
-            && is_unchosen(quorum, &round.answers, self.version, self.seal, self.failed);
+        let is_unchosen = self.is_new_version()
+            && is_unchosen(quorum, &round.answers, self.version, self.seal, &self.failed);
         let mut unknown = false;
         for index in 0..self.attempts.len() {
             let operation = self.attempts[index].entry.operation;
             let effect = match is_unchosen || self.is_lost_deletion(&head, index) {
                 true => OperationEffect::None,
-                false => effect(quorum, &round.answers, operation),
+                false => effect(quorum, &round.answers, operation, &self.failed),
             };
             let by_us =
                 matches!(&effect, OperationEffect::Took(ballots) if self.is_own(index, ballots));

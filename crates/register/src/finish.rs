@@ -8,13 +8,33 @@ use crate::judge::{Answer, Basis, Judgement, judge};
 
 /// What the drives' memory says about one operation.
 #[derive(Clone, PartialEq, Eq, Debug, Hash)]
-pub enum OperationEffect {
+pub(crate) enum OperationEffect {
     /// It was accepted by a write quorum under each of these ballots: chosen.
     Took(Vec<Ballot>),
     /// Under no ballot below the promised one was it chosen, nor can it be any more.
     None,
     /// Drives that are silent, restarted or rebuilding might know.
     Unknown,
+}
+
+/// A writer's own rounds of Accept that chose nothing, because too many drives refused or were
+/// never asked. The replies to a Prepare cannot show this while a drive is offline.
+#[derive(Clone, Default, Debug, Hash)]
+pub(crate) struct FailedRounds {
+    /// The latest of them that was not an adoption.
+    write: Option<Ballot>,
+    ballots: Vec<Ballot>,
+}
+
+impl FailedRounds {
+    pub(crate) fn note_write(&mut self, ballot: Ballot) {
+        self.write = Some(ballot);
+        self.ballots.push(ballot);
+    }
+
+    pub(crate) fn note_adoption(&mut self, ballot: Ballot) {
+        self.ballots.push(ballot);
+    }
 }
 
 /// Judges the answers to a Prepare whose `since` is the operation's first ballot.
@@ -24,7 +44,12 @@ pub enum OperationEffect {
 /// them a drive that holds it without its shard. Too few shards may have been left since for the operation
 /// to count as chosen for those who judged, and others may have built on that.
 #[must_use]
-pub fn effect(quorum: Quorum, answers: &[Answer], operation: OperationId) -> OperationEffect {
+pub(crate) fn effect(
+    quorum: Quorum,
+    answers: &[Answer],
+    operation: OperationId,
+    failed: &FailedRounds,
+) -> OperationEffect {
     let mut ballots = BTreeSet::new();
     for answer in answers {
         let Answer::View(view) = answer else { continue };
@@ -42,7 +67,7 @@ pub fn effect(quorum: Quorum, answers: &[Answer], operation: OperationId) -> Ope
         if yes >= needed {
             took.push(ballot);
         }
-        possible |= yes + maybe >= needed;
+        possible |= yes + maybe >= needed && !failed.ballots.contains(&ballot);
     }
     match (took.is_empty(), possible) {
         (false, _) => OperationEffect::Took(took),
@@ -54,13 +79,14 @@ pub fn effect(quorum: Quorum, answers: &[Answer], operation: OperationId) -> Ope
 /// Whether the replies to a Prepare show that a new version was never chosen. This needs no memory,
 /// because only a tombstone removes an entry from a version's register.
 ///
-/// `seal` is the writer's own tombstone, and `failed` a ballot under which too few drives accepted.
+/// `seal` is the writer's own tombstone. A failed adoption proves nothing here, because its ballot
+/// replaces the one under which the entry may have been chosen.
 pub(crate) fn is_unchosen(
     quorum: Quorum,
     answers: &[Answer],
     version: VersionId,
     seal: OperationId,
-    failed: Option<Ballot>,
+    failed: &FailedRounds,
 ) -> bool {
     if version.is_null() {
         return false;
@@ -68,7 +94,7 @@ pub(crate) fn is_unchosen(
     let has_only_failed = |answer: &Answer| {
         let Answer::View(view) = answer else { return true };
         let mut entries = view.registers.get(&version).into_iter().flat_map(|r| &r.entries);
-        entries.all(|held| Some(held.entry.ballot) == failed || held.entry.operation == seal)
+        entries.all(|held| Some(held.entry.ballot) == failed.write || held.entry.operation == seal)
     };
     match judge(Basis::Prepare, quorum, answers, version) {
         Judgement::Absent => true,

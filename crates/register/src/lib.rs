@@ -11,7 +11,7 @@
 //! | [`decide`] | whether a drive accepts, promises, settles, installs or purges |
 //! | [`judge`](mod@judge) | what a coordinator concludes from the drives' answers |
 //! | `latest` | [`judge_latest`], which of a key's versions is the latest |
-//! | [`finish`] | whether an operation took effect, from the drives' memory |
+//! | `finish` | whether an operation took effect, from the drives' memory |
 //! | [`command`] | what machines and their callers say to each other: [`Machine`], [`Step`] |
 //! | [`write`] | [`Blind`], a write without conditions |
 //! | [`overwrite`] | when such a write succeeds because another one overwrote it |
@@ -82,7 +82,7 @@ pub mod bucket;
 pub mod command;
 pub mod conditional;
 pub mod decide;
-pub mod finish;
+mod finish;
 pub mod front;
 pub mod judge;
 mod latest;
@@ -107,7 +107,6 @@ pub use decide::{
     AcceptVerdict, DriveContext, Refusal, SettleVerdict, decide_accept, decide_install,
     decide_prepare, decide_purge, decide_settle,
 };
-pub use finish::{OperationEffect, effect};
 pub use front::KeyExtent;
 pub use judge::{Answer, Basis, Candidate, Judgement, Verdict, judge, judge_plain};
 pub use latest::{judge_latest, judge_latest_without};

@@ -1,6 +1,7 @@
 //! Every decision and every path of the machines, one fact at a time. What they add up to is the model
 //! checker's business (`testbed model`).
 
+mod failed_rounds;
 pub mod matrix;
 mod memory;
 mod overwrite;
@@ -20,6 +21,7 @@ use crate::{
         AcceptVerdict, DriveContext, Refusal, SettleVerdict, decide_accept, decide_install,
         decide_prepare, decide_settle, raised_ceiling, remembers_since,
     },
+    finish::{FailedRounds, OperationEffect, effect},
     judge::{Answer, Basis, Judgement, Verdict, judge, judge_without},
     state::{Held, HolderMask, KeyState, KeyView, RegisterState, Remembered, ShardStatus},
     *,
@@ -268,7 +270,7 @@ fn effects_are_proved_by_memory() {
             view.remembers = certain;
             Answer::View(view)
         });
-        effect(Quorum::of(4), &views.collect::<Vec<_>>(), OperationId(1))
+        effect(Quorum::of(4), &views.collect::<Vec<_>>(), OperationId(1), &FailedRounds::default())
     };
     assert_eq!(judged(3, false), OperationEffect::Took(vec![ballot(10)]));
     assert_eq!(judged(2, true), OperationEffect::None);

@@ -27,7 +27,7 @@ use crate::{
         ATTEMPTS_MAX, Command, Destination, Drives, Failure, Machine, Reply, Round, Settlement,
         Step,
     },
-    finish::{OperationEffect, effect, is_unchosen},
+    finish::{FailedRounds, OperationEffect, effect, is_unchosen},
     front::KeyExtent,
     judge::{Basis, Candidate, Judgement, Verdict, judge, judge_without},
     latest::{judge_latest, outranked},
@@ -60,8 +60,8 @@ pub struct Blind {
     earlier: Vec<OperationId>,
     /// Ballots under which this machine itself asked for acceptance.
     own_ballots: Vec<Ballot>,
-    /// One of them under which too few drives accepted.
-    failed: Option<Ballot>,
+    /// Kept only for a new version.
+    failed: FailedRounds,
     /// The operation of the tombstone that seals an overtaken write.
     seal: OperationId,
     /// Present when the last writer wins.
@@ -108,7 +108,7 @@ impl Blind {
             drives,
             destination,
             version: destination.initial(),
-            failed: None,
+            failed: FailedRounds::default(),
             seal: OperationId(!entry.operation.0),
             entry,
             own: own.intersection(drives.up),
@@ -162,6 +162,10 @@ impl Blind {
             seal: self.seal,
             ..Self::new(drives, self.destination, entry, own)
         }
+    }
+
+    fn is_new_version(&self) -> bool {
+        self.destination == Destination::NewVersion
     }
 
     fn needed(&self) -> u8 {
@@ -279,8 +283,8 @@ impl Blind {
                 self.phase = BlindPhase::Writing(round);
                 return Step::Grace;
             }
-            if round.has_failed(self.drives.quorum) {
-                self.failed = Some(self.entry.ballot);
+            if self.is_new_version() && round.has_failed(self.drives.quorum) {
+                self.failed.note_write(self.entry.ballot);
             }
             return self.after_refusal(round.winner, true);
         }
@@ -362,15 +366,16 @@ impl Blind {
     /// What this write did, in whatever shape.
     fn effect(&self, round: &ViewRound) -> OperationEffect {
         let quorum = self.drives.quorum;
-        let is_new = self.destination == Destination::NewVersion;
-        if is_new && is_unchosen(quorum, &round.answers, self.version, self.seal, self.failed) {
+        if self.is_new_version()
+            && is_unchosen(quorum, &round.answers, self.version, self.seal, &self.failed)
+        {
             return OperationEffect::None;
         }
         let shapes = self.earlier.iter().chain([&self.entry.operation]);
         let mut took = Vec::new();
         let mut unknown = false;
         for operation in shapes {
-            match effect(quorum, &round.answers, *operation) {
+            match effect(quorum, &round.answers, *operation, &self.failed) {
                 OperationEffect::Took(ballots) => took.extend(ballots),
                 OperationEffect::Unknown => unknown = true,
                 OperationEffect::None => {}
@@ -517,7 +522,14 @@ impl Blind {
                 let entry = if mine { adopted.clone() } else { self.entry.clone() };
                 self.end(adopting.chosen(), Ok(Written { entry }))
             }
-            AdoptionProgress::Refused(winner) => self.after_refusal(winner, true),
+            AdoptionProgress::Refused(winner) => {
+                if self.is_new_version()
+                    && let Some(ballot) = adopting.failed_ballot(self.drives.quorum)
+                {
+                    self.failed.note_adoption(ballot);
+                }
+                self.after_refusal(winner, true)
+            }
             AdoptionProgress::Short(TooFew { need, have }) => {
                 self.end(adopting.given_up(), Err(Failure::Unknown { need, have }))
             }

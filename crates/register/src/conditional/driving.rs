@@ -98,8 +98,8 @@ impl Conditional {
         let traces = self.dirty || !round.accepted.union(round.silent).is_empty();
         if !round.refused.is_empty() && traces && round.possible() < need {
             self.dirty = true;
-            if round.has_failed(self.drives.quorum) {
-                self.failed = Some(entry.ballot);
+            if self.is_new_version() && round.has_failed(self.drives.quorum) {
+                self.failed.note_write(entry.ballot);
             }
             return self.ask_ballot(round.winner.max(entry.ballot));
         }
@@ -128,7 +128,14 @@ impl Conditional {
     ) -> Step<DecideOutcome> {
         match adopting.progress(grace_over) {
             AdoptionProgress::Chosen => self.adopted(adopting, then),
-            AdoptionProgress::Refused(winner) => self.ask_ballot(winner),
+            AdoptionProgress::Refused(winner) => {
+                if self.is_new_version()
+                    && let Some(ballot) = adopting.failed_ballot(self.drives.quorum)
+                {
+                    self.failed.note_adoption(ballot);
+                }
+                self.ask_ballot(winner)
+            }
             AdoptionProgress::Short(TooFew { need, have }) => self.fail(need, have),
             AdoptionProgress::Wait => self.go_on(adopting, then, Step::Wait),
             AdoptionProgress::Grace => self.go_on(adopting, then, Step::Grace),

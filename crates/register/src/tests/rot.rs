@@ -113,8 +113,12 @@ fn a_drive_does_not_vouch_for_what_it_lost() {
         assert_eq!(states[1].memory.is_empty(), !settled);
         let views = states.map(|state| Answer::View(state.view(Ballot::ZERO, true, true)));
         let third = Answer::View(KeyView { remembers: true, ..view(&[]) });
-        let found =
-            effect(Quorum::of(3), &[views[0].clone(), views[1].clone(), third], OperationId(1));
+        let found = effect(
+            Quorum::of(3),
+            &[views[0].clone(), views[1].clone(), third],
+            OperationId(1),
+            &FailedRounds::default(),
+        );
         let expected =
             if took { OperationEffect::Took(vec![ballot(10)]) } else { OperationEffect::Unknown };
         assert_eq!(found, expected, "settled: {settled}");

@@ -1,0 +1,105 @@
+//! A writer of a new version knows which of its own rounds failed, although a drive is offline.
+
+use super::*;
+
+/// The reply of a drive that accepted operation 1 at each of `ticks`. With `newer`, it also holds
+/// another client's settled version.
+fn reply(ticks: &[u64], newer: bool) -> Reply {
+    let mut view = view(&[]);
+    if let Some(last) = ticks.last() {
+        let mut own = held(1, ballot(10));
+        own.entry.ballot = ballot(*last);
+        view.registers.insert(VersionId::of(ballot(10)), RegisterState { entries: vec![own] });
+        view.highest = ballot(*last);
+    }
+    if newer {
+        let other = Held { settled: true, ..held(2, ballot(40)) };
+        view.registers.insert(VersionId::of(ballot(40)), RegisterState { entries: vec![other] });
+        view.highest = ballot(40);
+    }
+    for tick in ticks {
+        let remembered =
+            Remembered { operation: OperationId(1), ballot: ballot(*tick), at: drive().now };
+        view.memory.push(remembered);
+    }
+    Reply::View(view)
+}
+
+/// Two of the three online drives accept the write at tick 10, and its adoption at tick 30. A newer
+/// version then wins. `history` is what those two drives remember. Returns the writer's next step.
+fn lose_twice<M: Machine>(machine: &mut M, write_round: u32, history: &[u64]) -> Step<M::Outcome> {
+    let accepted = || Reply::Accepted(ShardStatus::Present);
+    let refused = |tick| Reply::Refused(Refusal::Promised { promise: ballot(tick) });
+    let rounds = [
+        (None, [accepted(), accepted(), refused(20)]),
+        (Some(30), [reply(&[10], false), reply(&[10], false), reply(&[], false)]),
+        (None, [accepted(), accepted(), refused(40)]),
+        (Some(50), [reply(history, true), reply(history, true), reply(&[], true)]),
+    ];
+    let mut last = Step::Wait;
+    for (round, (tick, replies)) in (write_round..).zip(rounds) {
+        if let Some(tick) = tick {
+            machine.on_ballot(ballot(tick));
+        }
+        for (drive, reply) in (0..).zip(replies) {
+            match machine.on_reply(Round(round), drive, reply) {
+                Step::Wait => {}
+                step => last = step,
+            }
+        }
+    }
+    last
+}
+
+fn three_of_four() -> Drives {
+    Drives { up: HolderMask(0b111), ..Drives::all_up(4) }
+}
+
+fn unconditional(history: &[u64]) -> Step<WriteOutcome> {
+    let drives = three_of_four();
+    let entry = entry(1, Ballot::ZERO);
+    let mut machine = Blind::new(drives, Destination::NewVersion, entry, drives.up);
+    machine.start();
+    machine.on_ballot(ballot(10));
+    lose_twice(&mut machine, 1, history)
+}
+
+fn with_condition(history: &[u64]) -> Step<DecideOutcome> {
+    let drives = three_of_four();
+    let seal = OperationId(99);
+    let mut machine = Conditional::new(drives, Destination::NewVersion, Subject::Latest, seal);
+    machine.start();
+    machine.on_ballot(ballot(10));
+    for drive in 0..3 {
+        machine.on_reply(Round(1), drive, reply(&[], false));
+    }
+    let entry = entry(1, Ballot::ZERO);
+    machine.on_decision(Decision::Write { entry, own: drives.up, keeps_order: false });
+    lose_twice(&mut machine, 2, history)
+}
+
+fn is_seal<O>(step: &Step<O>) -> bool {
+    let Step::Send { commands, .. } = step else { return false };
+    let seals = |command: &Command| match command {
+        Command::Accept { entry, .. } => entry.kind == EntryKind::Tombstone,
+        _ => false,
+    };
+    commands.len() == 3 && commands.iter().all(|(_, command)| seals(command))
+}
+
+#[test]
+fn a_version_that_only_its_writer_tried_to_adopt_is_sealed() {
+    let step = unconditional(&[10, 30]);
+    assert!(is_seal(&step), "{step:?}");
+    let step = with_condition(&[10, 30]);
+    assert!(is_seal(&step), "{step:?}");
+}
+
+/// A reader's adoption at tick 25 may have reached the offline drive as well.
+#[test]
+fn a_version_that_a_reader_may_have_adopted_is_not_sealed() {
+    let step = unconditional(&[10, 25, 30]);
+    assert!(matches!(step, Step::Done(Err(Failure::Unknown { .. }))), "{step:?}");
+    let step = with_condition(&[10, 25, 30]);
+    assert!(matches!(step, Step::Done(Err(Failure::Unknown { .. }))), "{step:?}");
+}
