@@ -92,7 +92,8 @@ async fn a_later_write_is_the_latest_whatever_its_clock() {
 #[tokio::test(start_paused = true)]
 async fn concurrent_writers_each_add_exactly_one_version() {
     let mut sealed = Vec::new();
-    for (drives, offline, skew) in [(1, false, 0), (4, false, 5_000_000), (1, true, 0)] {
+    // Twice, because about one pass in 300 has no overtaken write.
+    for (drives, offline, skew) in [(1, false, 0), (4, false, 5_000_000), (1, true, 0)].repeat(2) {
         let (cluster, engines) = four_engines(drives, skew).await;
         down(&cluster.nodes[3], offline);
         let client = async |client: usize| {
