@@ -326,11 +326,13 @@ def test_a_rebalance_starts_by_itself_when_one_pool_fills_up(node):
         run("mount", "-o", "remount,size=264m", node.path(drive))
     node.serve("1...4", "5...8", env=SCALED)
     node.s3.create_bucket(Bucket="data")
+    # Taken while the pools are empty, because a tiny drive's log later holds some of its free space.
+    usable_mib = [pool["usable_bytes"] // MIB for pool in pool_status(node)["pools"]]
     keys, body = [], os.urandom(60_000)
     while (first := pool_status(node)["pools"][0])["usable_free_bytes"] > first["usable_bytes"] / 8:
         if pool_status(node)["command"]:
             break
         keys += [key for n in range(20) if node.put(key := f"{len(keys)}-{n}", body)]
     until("a rebalance should start", lambda: pool_status(node)["command"] == "rebalance")
-    wait_until_equally_full(node, 2 * 64, 2 * 256)
+    wait_until_equally_full(node, *usable_mib)
     assert sorted(node.keys()) == sorted(keys)
