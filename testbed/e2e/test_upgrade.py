@@ -115,11 +115,11 @@ class Load:
 def test_a_new_cluster_starts_at_the_newest_level(make):
     cluster = make(2, 1)
     for node in (1, 2):
-        assert cluster.ask("status", node=node)["level"] == 3
-    assert cluster.ask("level", "show") == {"level": 3, "newest": 3, "obstacles": []}
+        assert cluster.ask("status", node=node)["level"] == 4
+    assert cluster.ask("level", "show") == {"level": 4, "newest": 4, "obstacles": []}
     assert marks(cluster) == [3, 3]
-    assert "already at level 3" in cluster.adminctl("level", "raise").stdout
-    assert "\nholdfast_cluster_level 3\n" in cluster.adminctl("metrics", "show").stdout
+    assert "already at level 4" in cluster.adminctl("level", "raise").stdout
+    assert "\nholdfast_cluster_level 4\n" in cluster.adminctl("metrics", "show").stdout
 
 
 @pytest.mark.long("it needs the previous release; CI checks the level of a new cluster")
@@ -161,7 +161,7 @@ def test_a_cluster_is_upgraded_under_load_and_its_old_objects_get_versions(old, 
     check_old_objects_get_versions(cluster, load.objects)
 
     gateway = start("gateway", *address, env=cluster.facts["env"], binary=old)
-    until("the old gateway should be told why", lambda: "the cluster is at level 3" in gateway.output())
+    until("the old gateway should be told why", lambda: "the cluster is at level 4" in gateway.output())
     assert not is_ready(port)
     check_the_old_release_leaves_the_drives_alone(cluster, old)
 
@@ -170,13 +170,13 @@ def raise_with_a_drive_offline(cluster):
     away = cluster.drive(3, 2)
     cluster.adminctl("drive", "offline", away)
     until("the drive should be offline", lambda: cluster.ask("drive", "show", away)["state"] == "offline")
-    assert "level 3" in cluster.adminctl("level", "raise", "--yes").stdout
+    assert "level 4" in cluster.adminctl("level", "raise", "--yes").stdout
     assert marks(cluster) == [3, 3, 3, 3, 3, 1, 3, 3]
     cluster.adminctl("drive", "online", away)
     cluster.wait_healthy()
     assert mark(away) == 3
     until(
-        "every node should know the level", lambda: all(cluster.ask("status", node=n)["level"] == 3 for n in (2, 3, 4))
+        "every node should know the level", lambda: all(cluster.ask("status", node=n)["level"] == 4 for n in (2, 3, 4))
     )
 
 
@@ -202,7 +202,7 @@ def check_the_old_release_leaves_the_drives_alone(cluster, old):
     before = [files(drive) for drive in node["drives"]]
     daemon = Daemon(node["dir"], *node["args"], env=cluster.facts["env"], binary=old)
     try:
-        until("the old node should be told why", lambda: "the cluster is at level 3" in daemon.output())
+        until("the old node should be told why", lambda: "the cluster is at level 4" in daemon.output())
     finally:
         daemon.stop()
     assert [files(drive) for drive in node["drives"]] == before
@@ -241,7 +241,7 @@ def test_an_interrupted_raise_finishes_by_itself(old, make):
     cluster.fault("kill-node", 2)
     cluster.fault("resume-drive", 2, 1)
     cluster.fault("start-node", 2)
-    until("the level should be raised", lambda: cluster.ask("level", "show")["level"] == 3)
+    until("the level should be raised", lambda: cluster.ask("level", "show")["level"] == 4)
     assert marks(cluster) == [3, 3, 3, 3]
 
 

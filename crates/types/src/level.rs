@@ -32,8 +32,11 @@ impl ClusterLevel {
     /// Adds bucket notifications: event notes in entries, and the keyspace of the feed.
     pub const EVENTS: Self = Self(3);
 
+    /// Adds the records of recovery commands, and moves that several nodes share.
+    pub const RECOVERY: Self = Self(4);
+
     /// The highest level that this build supports.
-    pub const NEWEST: Self = Self::POOLS;
+    pub const NEWEST: Self = Self::RECOVERY;
 }
 
 impl Default for ClusterLevel {
