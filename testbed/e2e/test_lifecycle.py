@@ -58,3 +58,28 @@ def test_old_objects_go_and_others_stay(cluster):
     # Behind the last of a walk's deletions.
     until("it should be told", lambda: "lifecycle rules deleted expired items" in cluster.log(1) + cluster.log(2))
     assert left()[0] == kept
+
+
+def test_repeated_deletes_do_not_use_up_the_versions_that_a_rule_keeps(cluster):
+    """Four DELETEs erased all versions under "keep 3". Histories are newest first: `v` is an object, `m` a marker."""
+    s3 = cluster.s3(1)
+    s3.create_bucket(Bucket="stacked")
+    s3.put_bucket_versioning(Bucket="stacked", VersioningConfiguration={"Status": "Enabled"})
+    # The numbers of objects and markers that stay.
+    kept = {"mmmmvvv": (3, 4), "mmmmmmmmvvvv": (3, 5), "vmmmmvvv": (3, 4), "vmvmvmv": (2, 2), "mmvmmvvv": (2, 4)}
+    for history in kept:
+        for kind in reversed(history):
+            (s3.delete_object if kind == "m" else s3.put_object)(Bucket="stacked", Key=history)
+    rule = {"Filter": {}, "Status": "Enabled", "NoncurrentVersionExpiration": {"NewerNoncurrentVersions": 3}}
+    s3.put_bucket_lifecycle_configuration(Bucket="stacked", LifecycleConfiguration={"Rules": [rule]})
+
+    def left(key):
+        page = s3.list_object_versions(Bucket="stacked", Prefix=key)
+        return len(page.get("Versions", [])), len(page.get("DeleteMarkers", []))
+
+    # Three scans, so that one node has finished one, and another has seen its result.
+    for _ in range(3):
+        for _ in range(5):
+            s3.put_object(Bucket="stacked", Key="witness")
+        until("the rule should run", lambda: left("witness") == (4, 0))
+    assert {key: left(key) for key in kept} == kept

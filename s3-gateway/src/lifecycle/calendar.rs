@@ -26,6 +26,11 @@ struct Calendar {
 }
 
 impl Calendar {
+    /// An unreadable document does not confirm the clock, so it counts as a check long ago.
+    fn read(bytes: &[u8]) -> Self {
+        serde_json::from_slice(bytes).unwrap_or(Self { seen: 1, closed_until: 0 })
+    }
+
     /// The same after a look at `now`.
     fn seen_at(self, now: u64, day: u64) -> Self {
         let has_jumped = self.seen > 0 && now > self.seen.saturating_add(SILENT_DAYS * day);
@@ -51,9 +56,7 @@ pub(super) async fn is_open(
     for _ in 0..WRITES_MAX {
         let now = clock.wall_micros();
         let (id, kept) = match store.document(DOCUMENT, OperationId::NIL).await? {
-            Document::Changed(id, bytes) => {
-                (id, serde_json::from_slice(&bytes).unwrap_or_default())
-            }
+            Document::Changed(id, bytes) => (id, Calendar::read(&bytes)),
             Document::Absent | Document::Unchanged => (OperationId::NIL, Calendar::default()),
         };
         let seen = kept.seen_at(now, day);
@@ -81,6 +84,11 @@ pub(super) async fn is_open(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn unreadable_calendar_pauses_expiration_for_a_day() {
+        assert_eq!(Calendar::read(b"{").seen_at(1000, 10).closed_until, 1010);
+    }
 
     /// Goal: a jump of the clock deletes nothing for a day, and a clock that is put right is believed at once. Method: looks at
     /// moments, in days.

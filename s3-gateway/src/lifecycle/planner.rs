@@ -42,10 +42,29 @@ struct KeyProgress {
     /// The number of versions newer than `last`, and when the next newer one was created.
     newer: usize,
     successor_micros: u64,
+    /// The number of versions newer than `last`, without markers on top of another marker.
+    counted: usize,
     /// The number of versions that stay, the current one included.
     kept: usize,
+    /// The same with consecutive markers counted once, and whether the last one is a marker.
+    kept_counted: usize,
+    is_marker_kept_last: bool,
     /// One of those, with as many above it as any rule asks for.
     anchor: Option<VersionId>,
+}
+
+impl KeyProgress {
+    /// Records that a noncurrent version stays.
+    fn keep(&mut self, version: &ListedVersion, kept_max: usize) {
+        let counts = !(version.is_delete_marker && self.is_marker_kept_last);
+        let above = if counts { self.kept_counted } else { self.kept };
+        if above <= kept_max || self.anchor.is_none() {
+            self.anchor = unless_null(version);
+        }
+        self.kept += 1;
+        self.kept_counted += usize::from(counts);
+        self.is_marker_kept_last = version.is_delete_marker;
+    }
 }
 
 /// `null` is not a fixed place among the versions, because it can be written again.
@@ -63,7 +82,10 @@ impl<'s> ExpiryPlanner<'s> {
         for version in page {
             match self.key.take() {
                 Some(mut key) if key.current.object.key == version.object.key => {
-                    self.decide_last(&mut key, false);
+                    let successor = key.last.as_ref().unwrap_or(&key.current);
+                    let is_stacked = successor.is_delete_marker && version.is_delete_marker;
+                    self.decide_last(&mut key, Some(&version));
+                    key.counted += usize::from(!is_stacked);
                     key.last = Some(version);
                     self.key = Some(key);
                 }
@@ -72,10 +94,13 @@ impl<'s> ExpiryPlanner<'s> {
                     self.key = Some(KeyProgress {
                         successor_micros: version.object.meta.modified_micros,
                         anchor: unless_null(&version),
+                        is_marker_kept_last: version.is_delete_marker,
                         current: version,
                         last: None,
                         newer: 1,
+                        counted: 0,
                         kept: 1,
+                        kept_counted: 1,
                     });
                 }
             }
@@ -85,11 +110,14 @@ impl<'s> ExpiryPlanner<'s> {
         std::mem::take(&mut self.due)
     }
 
-    fn decide_last(&mut self, key: &mut KeyProgress, is_oldest: bool) {
+    fn decide_last(&mut self, key: &mut KeyProgress, older: Option<&ListedVersion>) {
         let Some(last) = key.last.take() else { return };
+        let is_oldest = older.is_none();
+        let is_stacked = last.is_delete_marker && older.is_some_and(|it| it.is_delete_marker);
         let place = VersionPlace {
             current: VersionFacts::listed(&key.current),
             newer: key.newer,
+            counted: if is_stacked { key.newer } else { key.counted },
             successor_micros: key.successor_micros,
             is_oldest,
         };
@@ -98,10 +126,7 @@ impl<'s> ExpiryPlanner<'s> {
         key.newer += 1;
         key.successor_micros = last.object.meta.modified_micros;
         let Some(rule) = rule else {
-            if key.kept <= self.kept_max || key.anchor.is_none() {
-                key.anchor = unless_null(&last);
-            }
-            key.kept += 1;
+            key.keep(&last, self.kept_max);
             return;
         };
         let anchor = unless_null(&last).and(key.anchor).map(|anchor| (anchor, neighbours));
@@ -112,10 +137,10 @@ impl<'s> ExpiryPlanner<'s> {
     /// The current version comes last, because it can be removed only when the others are gone.
     fn end_key(&mut self, key: Option<KeyProgress>) {
         let Some(mut key) = key else { return };
-        self.decide_last(&mut key, true);
+        self.decide_last(&mut key, None);
         let current = VersionFacts::listed(&key.current);
         let is_oldest = key.kept == 1;
-        let place = VersionPlace { current, newer: 0, successor_micros: 0, is_oldest };
+        let place = VersionPlace { current, newer: 0, counted: 0, successor_micros: 0, is_oldest };
         let object = &key.current.object;
         let removal = self.schedule.removing_rule(&current, &place, self.now);
         let removal = removal.map(|rule| (Some(object.version), rule));

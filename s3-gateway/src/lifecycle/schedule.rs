@@ -25,6 +25,10 @@ pub(super) struct VersionPlace<'a> {
     pub(super) current: VersionFacts<'a>,
     /// The number of newer versions, delete markers included; 0 for the current version.
     pub(super) newer: usize,
+    /// How many of those count for `NewerNoncurrentVersions`. A marker on top of another marker,
+    /// which MinIO would not have created, does not count. Such a marker's own value is `newer`,
+    /// so that repeated deletes do not accumulate.
+    pub(super) counted: usize,
     /// When the next newer version was created.
     pub(super) successor_micros: u64,
     pub(super) is_oldest: bool,
@@ -129,9 +133,9 @@ impl Schedule {
                 let is_old = self.end_by(rule, version).is_some_and(|moment| now >= moment);
                 version.is_marker && (rule.lone_markers || is_old)
             }
-            newer => rule.noncurrent.is_some_and(|age| {
+            _ => rule.noncurrent.is_some_and(|age| {
                 let since = place.successor_micros.max(version.modified_micros);
-                newer > age.kept
+                (age.kept == 0 || place.counted > age.kept)
                     && age.days.is_none_or(|days| now >= self.midnight_after(since, days))
             }),
         };
@@ -159,7 +163,16 @@ impl Schedule {
             successor_micros: versions[at.saturating_sub(1)].modified_micros,
             is_oldest: at + 1 == versions.len(),
         });
-        let place = VersionPlace { current: versions[0], newer: at, successor_micros, is_oldest };
+        let is_stacked = |at: usize| {
+            versions[at].is_marker && versions.get(at + 1).is_some_and(|older| older.is_marker)
+        };
+        // With `listed`, a marker's neighbours are not given. Deleting it loses no data.
+        let counted = match is_stacked(at) || (version.is_marker && listed.is_some()) {
+            true => at,
+            false => (0..at).filter(|newer| !is_stacked(*newer)).count(),
+        };
+        let place =
+            VersionPlace { current: versions[0], newer: at, counted, successor_micros, is_oldest };
         self.removing_rule(version, &place, now)
     }
 

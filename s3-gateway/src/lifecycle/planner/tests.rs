@@ -132,10 +132,17 @@ fn naive(rules: &[NaiveRule], versions: &[ListedVersion], now: u64) -> Vec<Optio
     let mut due = Vec::new();
     for (at, version) in versions.iter().enumerate().skip(1) {
         let hides_nothing = version.is_delete_marker && at == versions.len() - 1;
+        // MinIO's history of the key has one marker where this one has several in a row.
+        let mut in_minio: Vec<_> = versions[..=at].iter().map(|it| it.is_delete_marker).collect();
+        if !(version.is_delete_marker && versions.get(at + 1).is_some_and(|it| it.is_delete_marker))
+        {
+            in_minio.dedup_by(|one, other| *one && *other);
+        }
+        let newer_noncurrent = in_minio.len().saturating_sub(2) as u64;
         let deletes = |rule: &NaiveRule| {
             (rule.matches(version) || (hides_nothing && rule.has_prefix(version)))
                 && (rule.noncurrent_days.is_some() || rule.kept.is_some())
-                && versions[1..at].len() as u64 >= rule.kept.unwrap_or(0)
+                && newer_noncurrent >= rule.kept.unwrap_or(0)
                 && (rule.noncurrent_days.is_none()
                     || is_older(&versions[at - 1], rule.noncurrent_days, now))
         };
@@ -225,7 +232,8 @@ fn deletions_are_anchored_at_the_last_version_that_is_kept() {
         </LifecycleConfiguration>";
     let schedule = Schedule::read(xml, Duration::from_micros(DAY)).expect("rules");
     let now = 100 * DAY;
-    let template = random_versions(&mut Dice(1), "k", now).remove(0);
+    let mut template = random_versions(&mut Dice(1), "k", now).remove(0);
+    template.is_delete_marker = false;
     for (null_at, expected) in [(0, Some(VersionId(12))), (2, None)] {
         let mut versions = vec![template.clone(); 50];
         for (at, version) in (0..).zip(&mut versions) {
