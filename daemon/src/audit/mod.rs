@@ -192,28 +192,56 @@ async fn next(
     }
 }
 
-/// Brings what is queued to its receiver, in order, and tries again for as long as that may help.
+/// Sends the queued records in order. A rejected batch is split, so that a size limit or one bad
+/// record costs no others. The log reports the rejected records once the receiver accepts any.
 async fn deliver(queue: Arc<AuditQueue>, mut receiver: Box<dyn Receiver>) {
     let place = receiver.place();
-    let (mut has_failed, mut refused) = (false, 0);
-    'next: while let Some(documents) = queue.take().await {
-        let mut pause = PAUSE_MIN;
-        while let Err(Undelivered { why, is_final }) = receiver.deliver(&documents).await {
-            if !std::mem::replace(&mut has_failed, true) {
-                tracing::warn!("cannot write the audit log to {place}: {why}");
+    let mut rejected = 0;
+    while let Some(documents) = queue.take().await {
+        let mut batches = vec![&documents[..]];
+        let mut has_accepted = false;
+        while let Some(batch) = batches.pop() {
+            match send_with_retries(&mut *receiver, batch).await {
+                Ok(()) => has_accepted = true,
+                Err(_) if batch.len() > 1 => {
+                    let (first, second) = batch.split_at(batch.len() / 2);
+                    batches.extend([second, first]);
+                }
+                Err(why) => {
+                    if rejected == 0 {
+                        tracing::warn!("cannot write the audit log to {place}: {why}");
+                    }
+                    rejected += 1;
+                }
             }
-            if is_final {
-                refused += documents.len();
-                continue 'next;
-            }
-            tokio::time::sleep(pause).await;
-            pause = (2 * pause).min(PAUSE_MAX);
         }
-        if std::mem::take(&mut has_failed) {
-            let refused = std::mem::take(&mut refused);
-            tracing::info!("{place} accepts the audit log again; it rejected {refused} entries");
+        if has_accepted && rejected > 0 {
+            tracing::warn!("{place} accepts the audit log again; it rejected {rejected} entries");
+            let notice = queue.gap_notice(std::mem::take(&mut rejected));
+            // If the notice is rejected too, only the warning above has the number.
+            drop(send_with_retries(&mut *receiver, &[notice]).await);
         }
     }
+}
+
+/// Retries until the receiver accepts a batch, or rejects it for good with the returned reason.
+async fn send_with_retries(receiver: &mut dyn Receiver, batch: &[Bytes]) -> Result<(), String> {
+    let mut pause = PAUSE_MIN;
+    let mut has_failed = false;
+    while let Err(Undelivered { why, is_final }) = receiver.deliver(batch).await {
+        if is_final {
+            return Err(why);
+        }
+        if !std::mem::replace(&mut has_failed, true) {
+            tracing::warn!("cannot write the audit log to {}: {why}", receiver.place());
+        }
+        tokio::time::sleep(pause).await;
+        pause = (2 * pause).min(PAUSE_MAX);
+    }
+    if has_failed {
+        tracing::info!("{} accepts the audit log again", receiver.place());
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -247,7 +275,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn requests_reach_their_receivers() {
         for (failures, expected) in
-            [(vec![false, false], vec!["/1", "/2"]), (vec![true], vec!["/2"])]
+            [(vec![false, false], vec!["/1", "/2"]), (vec![true], vec!["/2", r#""missed":1"#])]
         {
             let taken = Arc::new(Mutex::new(Vec::new()));
             let moody = Moody { failures, taken: taken.clone() };

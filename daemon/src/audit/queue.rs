@@ -50,7 +50,7 @@ impl AuditQueue {
             drop(waiting);
             return self.miss(1);
         }
-        waiting.tell_gap(&self.node);
+        waiting.tell_gap(self);
         waiting.push(document);
         drop(waiting);
         self.news.notify_one();
@@ -72,6 +72,12 @@ impl AuditQueue {
         self.news.notify_one();
     }
 
+    /// The record which reports that `missed` requests are missing.
+    pub(super) fn gap_notice(&self, missed: u64) -> Bytes {
+        let notice = FeedNotice { node: self.node.clone(), missed, ..FeedNotice::default() };
+        document(&notice).expect("notices are plain values")
+    }
+
     /// There will be no more documents.
     pub(super) fn close(&self) {
         self.waiting.lock().is_closed = true;
@@ -84,7 +90,7 @@ impl AuditQueue {
             {
                 let mut waiting = self.waiting.lock();
                 if waiting.documents.is_empty() {
-                    waiting.tell_gap(&self.node);
+                    waiting.tell_gap(self);
                 }
                 let documents = waiting.take();
                 if !documents.is_empty() {
@@ -113,11 +119,10 @@ impl AuditBacklog {
     }
 
     /// Says in the log itself how many requests are missing here.
-    fn tell_gap(&mut self, node: &str) {
+    fn tell_gap(&mut self, queue: &AuditQueue) {
         let missed = std::mem::take(&mut self.gap);
         if missed > 0 {
-            let notice = FeedNotice { node: node.to_owned(), missed, ..FeedNotice::default() };
-            self.push(document(&notice).expect("notices are plain values"));
+            self.push(queue.gap_notice(missed));
         }
     }
 
