@@ -98,12 +98,14 @@ def serving(command: list[object], port: int, log: Path) -> Iterator[None]:
 class NatsClient:
     """Enough of NATS's text protocol to subscribe and to call JetStream's API."""
 
-    def __init__(self, port: int, certs: Path, **credentials: str) -> None:
-        plain = socket.create_connection(("127.0.0.1", port), TIMEOUT)
-        with plain.makefile("rb", buffering=0) as greeting:
+    def __init__(self, port: int, certs: Path | None = None, **credentials: str) -> None:
+        link = socket.create_connection(("127.0.0.1", port), TIMEOUT)
+        with link.makefile("rb", buffering=0) as greeting:
             greeting.readline()
-        context = ssl.create_default_context(cafile=certs / "CAs/ca.crt")
-        self.stream = context.wrap_socket(plain, server_hostname="127.0.0.1").makefile("rwb")
+        if certs:
+            context = ssl.create_default_context(cafile=certs / "CAs/ca.crt")
+            link = context.wrap_socket(link, server_hostname="127.0.0.1")
+        self.stream = link.makefile("rwb")
         self.send(f"CONNECT {json.dumps(credentials | {'verbose': False})}\r\nSUB reply 1")
 
     def send(self, text: str) -> None:

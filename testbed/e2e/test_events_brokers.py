@@ -76,6 +76,10 @@ def test_nats_gets_events_with_and_without_jetstream(nodes, folder):
         count = nats.call("STREAM.INFO.events")["state"]["messages"]
         stored = [nats.call("STREAM.MSG.GET.events", seq=1 + at)["message"]["data"] for at in range(count)]
         assert {key_of(json.loads(base64.b64decode(data))) for data in stored} == set(KEYS)
+        # A server that requires TLS gets it without the setting.
+        for target in ("core:nats", "stream:nats"):
+            nodes.adminctl("events", "set", target, "tls=", "password=nats-password")
+            nodes.adminctl("events", "test", target)
         nodes.adminctl("events", "set", "core:nats", "password=wrong")
         assert "authorization" in nodes.adminctl("events", "test", "core:nats", check=False).stderr.lower()
 

@@ -3,7 +3,10 @@
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use holdfast_tls::{peer::explain, roots};
 use rustls::ClientConfig;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio_rustls::{TlsConnector, client::TlsStream};
 
 use crate::{guard::OutboundGuard, settings::TargetSettings};
 
@@ -50,6 +53,19 @@ impl TargetRoute {
             }
         }
         if found.is_empty() { Err(failure) } else { Ok(found) }
+    }
+
+    /// Starts TLS on a connection to `host`.
+    pub(crate) async fn start_tls<S: AsyncRead + AsyncWrite + Unpin>(
+        &self,
+        host: &str,
+        stream: S,
+    ) -> Result<TlsStream<S>, String> {
+        let config = self.tls.clone().ok_or("the server requires TLS; set tls=on")?;
+        let name = roots::host_name(host).map_err(|error| error.to_string())?;
+        let stream = TlsConnector::from(config).connect(name, stream).await;
+        let trusted = "the system's CA store, or CAs/ in the certificates directory";
+        stream.map_err(|error| explain(&error, host, trusted))
     }
 }
 

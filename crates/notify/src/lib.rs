@@ -11,11 +11,12 @@
 //! | [`syntax`] | settings as `mc admin config` and the environment write them |
 //! | [`guard`] | the addresses that targets must not have |
 //! | [`target`] | a target with its connection and counters |
-//! | `webhook`, `kafka`, `nats` | the clients, and in `delivery` what they share |
+//! | `webhook`, `kafka`, `nats`, `jetstream` | the clients, and in `delivery` what they share |
 
 mod delivery;
 pub mod event;
 pub mod guard;
+mod jetstream;
 mod kafka;
 mod nats;
 pub mod rules;

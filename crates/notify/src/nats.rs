@@ -1,163 +1,197 @@
-//! Publishes events to a NATS subject, with or without JetStream.
+//! Publishes events to a NATS subject without JetStream.
+//!
+//! Core NATS has no acknowledgements, but a server handles the commands of a connection in order.
+//! It has accepted all messages before a `PING` if the `PONG` arrives without an `-ERR` before it.
+//! async-nats hides the `PONG` and reports errors on another task, so this module speaks the
+//! protocol itself.
 
-use std::sync::{Arc, atomic::Ordering::Relaxed};
+use std::{io, net::SocketAddr};
 
-use async_nats::{
-    Client, ConnectOptions, RequestErrorKind,
-    jetstream::{self, context::PublishErrorKind},
+use serde::Deserialize;
+use serde_json::json;
+use tokio::{
+    io::{
+        AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _,
+        BufStream,
+    },
+    net::TcpStream,
+    sync::Mutex,
 };
-use bytes::Bytes;
-use futures::future::join_all;
-use tokio::sync::Mutex;
 
 use crate::delivery::{DeliveryError, DeliveryResult, OutgoingEvent, TIMEOUT, TargetRoute, within};
 
 /// Events that are published before their confirmation is awaited.
 const WINDOW: usize = 256;
 
+/// The longest line from a server. Its `INFO` lists the addresses of its cluster.
+const LINE_BYTES_MAX: u64 = 256 << 10;
+
 pub(crate) struct NatsClient {
     route: TargetRoute,
-    session: Mutex<Option<Arc<NatsSession>>>,
+    /// A connection with no unconfirmed message. It is taken out while it is used, so that a
+    /// cancelled send leaves no `PONG` for the next one.
+    idle: Mutex<Option<NatsConnection>>,
 }
 
-struct NatsSession {
-    client: Client,
-    jetstream: Option<jetstream::Context>,
-    /// The server's last complaint, such as a missing permission. It arrives on its own.
-    complaint: Arc<parking_lot::Mutex<Option<String>>>,
+trait NatsTransport: AsyncRead + AsyncWrite + Unpin + Send {}
+impl<S: AsyncRead + AsyncWrite + Unpin + Send> NatsTransport for S {}
+
+struct NatsConnection {
+    stream: BufStream<Box<dyn NatsTransport>>,
+    info: NatsServerInfo,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct NatsServerInfo {
+    max_payload: Option<usize>,
+    tls_required: bool,
+    tls_available: bool,
 }
 
 impl NatsClient {
     pub(crate) fn new(route: TargetRoute) -> Self {
-        Self { route, session: Mutex::default() }
+        Self { route, idle: Mutex::default() }
     }
 
-    pub(crate) async fn send(
-        &self,
-        events: &[OutgoingEvent],
-    ) -> Result<Vec<Option<DeliveryResult>>, String> {
-        let session = within(TIMEOUT, self.session()).await?;
-        let subject = self.route.settings.text("subject");
+    pub(crate) async fn send(&self, events: &[OutgoingEvent]) -> Vec<Option<DeliveryResult>> {
         let mut results = Vec::new();
         for window in events.chunks(WINDOW) {
-            match within(TIMEOUT, session.publish(subject, window)).await {
+            match within(TIMEOUT, self.publish(window)).await {
                 Ok(published) => results.extend(published.into_iter().map(Some)),
                 Err(why) => {
-                    self.session.lock().await.take_if(|current| Arc::ptr_eq(current, &session));
-                    let why = session.complaint.lock().clone().unwrap_or(why);
                     results.push(Some(Err(DeliveryError::Unavailable(why))));
                     break;
                 }
             }
         }
         results.resize(events.len(), None);
+        results
+    }
+
+    async fn publish(&self, events: &[OutgoingEvent]) -> Result<Vec<DeliveryResult>, String> {
+        let subject = self.route.settings.text("subject");
+        let mut idle = self.idle.lock().await;
+        // An idle connection does not reply to the server's pings, so it may have been closed.
+        if let Some(mut connection) = idle.take()
+            && let Ok(results) = connection.publish(subject, events).await
+        {
+            *idle = Some(connection);
+            return Ok(results);
+        }
+        let mut connection = self.connect().await?;
+        let results = connection.publish(subject, events).await.map_err(|it| it.to_string())?;
+        *idle = Some(connection);
         Ok(results)
     }
 
-    async fn session(&self) -> Result<Arc<NatsSession>, String> {
-        let mut current = self.session.lock().await;
-        current.take_if(|session| !session.is_intact());
-        if let Some(session) = &*current {
-            return Ok(session.clone());
-        }
+    async fn connect(&self) -> Result<NatsConnection, String> {
         let mut failure = String::new();
         for (host, address) in self.route.resolve(false).await? {
-            let complaint = Arc::<parking_lot::Mutex<_>>::default();
-            let last = complaint.clone();
-            let options = self.options(host).event_callback(move |event| {
-                if let async_nats::Event::ServerError(error) = event {
-                    *last.lock() = Some(error.to_string());
-                }
-                std::future::ready(())
-            });
-            match options.connect(format!("nats://{address}")).await {
-                Ok(client) => {
-                    let is_jetstream = self.route.settings.is_on("jetstream");
-                    let jetstream = is_jetstream.then(|| jetstream::new(client.clone()));
-                    let session = NatsSession { client, jetstream, complaint };
-                    return Ok(current.insert(Arc::new(session)).clone());
-                }
-                Err(error) => failure = format!("cannot connect to {address}: {error}"),
+            let open = async { self.open(host, address).await.map_err(|it| it.to_string()) };
+            match within(TIMEOUT / 3, open).await {
+                Ok(connection) => return Ok(connection),
+                Err(why) => failure = format!("cannot connect to {address}: {why}"),
             }
         }
         Err(failure)
     }
 
-    fn options(&self, host: &str) -> ConnectOptions {
+    async fn open(&self, host: &str, address: SocketAddr) -> io::Result<NatsConnection> {
         let settings = &self.route.settings;
-        // A new session looks the host up again, so the library need not keep reconnecting.
-        let mut options = ConnectOptions::new()
-            .name("holdfast")
-            .max_reconnects(1)
-            .ignore_discovered_servers()
-            .connection_timeout(TIMEOUT / 3)
-            .tls_server_name(host);
-        if let Some(tls) = &self.route.tls {
-            options = options.require_tls(true).tls_client_config((**tls).clone());
+        let stream = TcpStream::connect(address).await?;
+        stream.set_nodelay(true)?;
+        let stream: Box<dyn NatsTransport> = Box::new(stream);
+        let mut connection =
+            NatsConnection { stream: BufStream::new(stream), info: NatsServerInfo::default() };
+        let is_tls_first = settings.is_on("tls_handshake_first");
+        if is_tls_first {
+            connection = connection.start_tls(&self.route, host).await?;
         }
-        if settings.is_on("tls_handshake_first") {
-            options = options.tls_first();
+        connection.read_until("INFO").await?;
+        let has_tls = settings.requires_tls() || connection.info.tls_required;
+        if has_tls && !is_tls_first {
+            if !connection.info.tls_required && !connection.info.tls_available {
+                return Err(io::Error::other("the server does not offer TLS; enable it there"));
+            }
+            connection = connection.start_tls(&self.route, host).await?;
         }
+        // Without `pedantic`, the server silently drops messages with an invalid subject.
+        let mut options = json!({
+            "name": "holdfast", "lang": "rust", "version": env!("CARGO_PKG_VERSION"),
+            "protocol": 1, "verbose": false, "pedantic": true, "tls_required": has_tls,
+        });
         match (settings.text("username"), settings.text("token")) {
-            ("", "") => options,
-            ("", token) => options.token(token.to_owned()),
-            (user, _) => options.user_and_password(user.into(), settings.text("password").into()),
+            ("", "") => {}
+            ("", token) => options["auth_token"] = token.into(),
+            (user, _) => {
+                options["user"] = user.into();
+                options["pass"] = settings.text("password").into();
+            }
         }
+        connection.stream.write_all(format!("CONNECT {options}\r\n").as_bytes()).await?;
+        connection.confirm().await?;
+        // An `INFO` with the account's own `max_payload` can follow the first `PONG`.
+        connection.confirm().await?;
+        Ok(connection)
     }
 }
 
-impl NatsSession {
-    /// Whether the first connection is still open. Messages may be lost between two connections.
-    fn is_intact(&self) -> bool {
-        self.client.connection_state() == async_nats::connection::State::Connected
-            && self.client.statistics().connects.load(Relaxed) == 1
-            && self.complaint.lock().is_none()
+impl NatsConnection {
+    async fn start_tls(self, route: &TargetRoute, host: &str) -> io::Result<Self> {
+        let stream = route.start_tls(host, self.stream.into_inner()).await;
+        let stream: Box<dyn NatsTransport> = Box::new(stream.map_err(io::Error::other)?);
+        Ok(Self { stream: BufStream::new(stream), info: self.info })
     }
 
+    /// An `-ERR` does not say which message was refused, so it fails all of them.
     async fn publish(
-        &self,
+        &mut self,
         subject: &str,
         events: &[OutgoingEvent],
-    ) -> Result<Vec<DeliveryResult>, String> {
-        let too_large = || Err(DeliveryError::Rejected("an event exceeds max_payload".to_owned()));
-        let Some(jetstream) = &self.jetstream else {
-            let mut results = Vec::new();
-            for event in events {
-                if event.json.len() > self.client.max_payload() {
-                    results.push(too_large());
-                    continue;
-                }
-                let published = self.client.publish(subject.to_owned(), event.json.clone()).await;
-                results.push(Ok(published.map_err(|error| error.to_string())?));
+    ) -> io::Result<Vec<DeliveryResult>> {
+        let mut results = Vec::new();
+        for OutgoingEvent { json, .. } in events {
+            if self.info.max_payload.is_some_and(|limit| json.len() > limit) {
+                results.push(Err(DeliveryError::Rejected("an event exceeds max_payload".into())));
+                continue;
             }
-            return self.confirm().await.map(|()| results);
-        };
-        let mut storing = Vec::new();
-        for event in events {
-            let stored = jetstream.publish(subject.to_owned(), event.json.clone()).await;
-            storing.push(async move { stored?.await });
+            self.stream.write_all(format!("PUB {subject} {}\r\n", json.len()).as_bytes()).await?;
+            self.stream.write_all(json).await?;
+            self.stream.write_all(b"\r\n").await?;
+            results.push(Ok(()));
         }
-        let outcomes = join_all(storing).await.into_iter().map(|stored| match stored {
-            Ok(_) => Ok(Ok(())),
-            Err(error) => match error.kind() {
-                PublishErrorKind::MaxPayloadExceeded => Ok(too_large()),
-                PublishErrorKind::Other => Ok(Err(DeliveryError::Rejected(error.to_string()))),
-                PublishErrorKind::StreamNotFound => {
-                    Err(format!("no JetStream stream has the subject {subject}"))
-                }
-                _ => Err(error.to_string()),
-            },
-        });
-        outcomes.collect()
+        self.confirm().await?;
+        Ok(results)
     }
 
-    /// Waits until the server has processed what was published. The library's flush only empties
-    /// its own buffer, so this sends a request that nobody listens to, which the server answers.
-    async fn confirm(&self) -> Result<(), String> {
-        match self.client.request(self.client.new_inbox(), Bytes::new()).await {
-            Err(error) if error.kind() != RequestErrorKind::NoResponders => Err(error.to_string()),
-            _ if self.is_intact() => Ok(()),
-            _ => Err("the connection was lost".to_owned()),
+    /// Waits until the server has accepted everything that was written (INV-FEED-2).
+    async fn confirm(&mut self) -> io::Result<()> {
+        self.stream.write_all(b"PING\r\n").await?;
+        self.read_until("PONG").await
+    }
+
+    /// Handles the server's lines up to the first one with the operation `wanted`.
+    async fn read_until(&mut self, wanted: &str) -> io::Result<()> {
+        let not_nats = || io::Error::other("the response is not from NATS; check the address");
+        loop {
+            self.stream.flush().await?;
+            let mut line = String::new();
+            if (&mut self.stream).take(LINE_BYTES_MAX).read_line(&mut line).await? == 0 {
+                return Err(io::Error::other("the server closed the connection"));
+            }
+            let line = line.strip_suffix("\r\n").ok_or_else(not_nats)?;
+            let (operation, rest) = line.split_once(' ').unwrap_or((line, ""));
+            match operation {
+                "INFO" => self.info = serde_json::from_str(rest).map_err(|_| not_nats())?,
+                "PING" => self.stream.write_all(b"PONG\r\n").await?,
+                "PONG" | "+OK" => {}
+                "-ERR" => return Err(io::Error::other(format!("the server returned {rest:.300}"))),
+                _ => return Err(not_nats()),
+            }
+            if operation == wanted {
+                return Ok(());
+            }
         }
     }
 }

@@ -202,6 +202,14 @@ impl TargetSettings {
         self.switch(key) == Some(true)
     }
 
+    /// Whether a connection without TLS is refused.
+    pub(crate) fn requires_tls(&self) -> bool {
+        let scheme = self.text("endpoint").trim().split(':').next().unwrap_or_default();
+        scheme.eq_ignore_ascii_case("https")
+            || self.is_on("tls")
+            || self.is_on("tls_handshake_first")
+    }
+
     pub(crate) fn event_format(&self) -> EventFormat {
         if self.text("format") == "aws" { EventFormat::Aws } else { EventFormat::Minio }
     }

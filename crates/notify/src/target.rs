@@ -18,6 +18,7 @@ use crate::{
     delivery::{DeliveryError, DeliveryResult, OutgoingEvent, TargetRoute},
     event::ObjectEvent,
     guard::OutboundGuard,
+    jetstream::JetStreamClient,
     kafka::KafkaClient,
     nats::NatsClient,
     rules::EventFormat,
@@ -51,6 +52,7 @@ enum TargetClient {
     Webhook(WebhookClient),
     Kafka(KafkaClient),
     Nats(NatsClient),
+    JetStream(JetStreamClient),
 }
 
 /// A configured target. It connects when it first has an event to send.
@@ -173,7 +175,8 @@ impl EventTarget {
             Ok(TargetClient::Kafka(client)) => {
                 Box::pin(client.send(&events, self.context.clock.monotonic_micros())).await
             }
-            Ok(TargetClient::Nats(client)) => Box::pin(client.send(&events)).await,
+            Ok(TargetClient::Nats(client)) => Ok(Box::pin(client.send(&events)).await),
+            Ok(TargetClient::JetStream(client)) => Box::pin(client.send(&events)).await,
             Err(why) => Err(why.clone()),
         };
         sent.unwrap_or_else(|why| vec![Some(Err(DeliveryError::Unavailable(why)))])
@@ -189,12 +192,12 @@ fn client_of(
     if settings.switch("enable") == Some(false) {
         return Err("it is paused; set enable=on".to_owned());
     }
-    let scheme = settings.text("endpoint").trim().split(':').next().unwrap_or_default();
-    let has_tls = scheme.eq_ignore_ascii_case("https")
-        || settings.is_on("tls")
-        || settings.is_on("tls_handshake_first");
-    let tls = has_tls.then(|| tls_of(&settings, context)).transpose();
-    let tls = tls.map_err(|error| error.to_string())?;
+    let tls = match (settings.requires_tls(), kind) {
+        (true, _) => Some(tls_of(&settings, context).map_err(|error| error.to_string())?),
+        // A NATS server says in its greeting whether it requires TLS. Others need no CAs.
+        (false, TargetKind::Nats) => tls_of(&settings, context).ok(),
+        (false, _) => None,
+    };
     let servers = settings.servers(kind)?;
     let route = TargetRoute { settings, servers, tls, guard: context.guard.clone() };
     Ok(match kind {
@@ -202,6 +205,9 @@ fn client_of(
             TargetClient::Webhook(WebhookClient::new(route).map_err(|error| error.to_string())?)
         }
         TargetKind::Kafka => TargetClient::Kafka(KafkaClient::new(route)),
+        TargetKind::Nats if route.settings.is_on("jetstream") => {
+            TargetClient::JetStream(JetStreamClient::new(route))
+        }
         TargetKind::Nats => TargetClient::Nats(NatsClient::new(route)),
     })
 }

@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
-use holdfast_tls::{peer::explain, roots};
 use http::{HeaderValue, Request, StatusCode, Uri, header};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::client::conn::http1;
@@ -16,7 +15,6 @@ use tokio::{
     net::TcpStream,
     sync::Semaphore,
 };
-use tokio_rustls::TlsConnector;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::delivery::{DeliveryError, DeliveryResult, OutgoingEvent, TIMEOUT, TargetRoute, within};
@@ -129,11 +127,10 @@ impl WebhookClient {
 
     async fn open(&self, host: &str, stream: TcpStream) -> Result<WebhookConnection, String> {
         stream.set_nodelay(true).map_err(|error| error.to_string())?;
-        let Some(tls) = &self.route.tls else { return handshake(stream).await };
-        let name = roots::host_name(host).map_err(|error| error.to_string())?;
-        let stream = TlsConnector::from(tls.clone()).connect(name, stream).await;
-        let trusted = "the system's CA store, or CAs/ in the certificates directory";
-        handshake(stream.map_err(|error| explain(&error, host, trusted))?).await
+        if self.route.tls.is_none() {
+            return handshake(stream).await;
+        }
+        handshake(self.route.start_tls(host, stream).await?).await
     }
 }
 
