@@ -8,7 +8,10 @@ use holdfast_types::{DriveId, DriveState, SetIndex};
 
 use crate::{
     cluster::layout_document::LayoutDocument,
-    drives::folders::Folders,
+    drives::{
+        folder_contents::{FolderContents, survey_folder},
+        folders::Folders,
+    },
     reconciler::{
         Reconciler,
         action::SeatAction,
@@ -21,6 +24,9 @@ const CLOSE_WAIT: Duration = Duration::from_secs(10);
 
 /// How often the reconciler checks whether a drive is closed.
 const CLOSE_POLL: Duration = Duration::from_millis(50);
+
+/// The time limit for reading a directory that the volumes no longer name. Its disk may hang.
+const UNLISTED_WAIT: Duration = Duration::from_secs(5);
 
 /// The status of a drive with bad sectors that may have the only copy of something.
 const UNREAD_KEPT: &str = "bad sectors keep it from opening; it is replaced once all other drives \
@@ -75,9 +81,7 @@ impl Reconciler {
                     tracing::warn!(%gone, "a drive cannot be opened because of bad sectors; \
                                            replacing it with a new drive");
                 }
-                let path = seat.path.clone();
-                let tried = self.blocking(move |folders| folders.try_place(&path, is_ordered));
-                let made = match tried.await {
+                let made = match self.check_place(seat, gone, is_ordered).await {
                     Ok(()) => self.replace(at, seat, set, gone, set_aside).await,
                     Err(why) => Err(why),
                 };
@@ -96,6 +100,40 @@ impl Reconciler {
                 Ok(())
             }
         }
+    }
+
+    /// Checks that the successor of `gone` may be created in a seat's directory.
+    async fn check_place(
+        &self,
+        seat: &SeatReport,
+        gone: DriveId,
+        is_ordered: bool,
+    ) -> Result<(), String> {
+        if !is_ordered {
+            self.check_not_unlisted(&seat.path, gone).await?;
+        }
+        let path = seat.path.clone();
+        self.blocking(move |folders| folders.try_place(&path, is_ordered)).await
+    }
+
+    /// Fails if a drive is missing only because the volumes no longer name its directory. A
+    /// mistyped path must not make the cluster give up an intact drive (INV-MEMBER-5).
+    async fn check_not_unlisted(&self, path: &str, gone: DriveId) -> Result<(), String> {
+        let last = self.incarnations.place_of(&self.engine.membership.current_layout(), gone);
+        let last =
+            last.filter(|(node, last)| *node == self.me && !self.folders.paths().contains(last));
+        let Some((_, last)) = last else { return Ok(()) };
+        let directory = last.clone();
+        let survey = self.blocking(move |_| survey_folder(&directory));
+        let verb = match tokio::time::timeout(UNLISTED_WAIT, survey).await {
+            Ok(FolderContents::Formatted { drive, .. }) if drive == gone => "is still",
+            Ok(FolderContents::Unusable(_)) | Err(_) => "may still be",
+            Ok(_) => return Ok(()),
+        };
+        Err(format!(
+            "drive {gone} {verb} in {last}, but the volumes name {path}; correct the volumes and \
+             restart the node, or unmount or rename the old directory to rebuild the drive here"
+        ))
     }
 
     /// What a drive that is to be replaced holds. Where bad sectors are the reason, others of its set may have failed since
