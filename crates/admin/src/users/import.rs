@@ -116,7 +116,13 @@ fn read(archive: &[u8]) -> AdminResult<ExportFiles> {
         )
     };
     let mut files = ExportFiles::default();
-    for (path, bytes) in archive::read(archive).map_err(|why| unreadable(why.to_owned()))? {
+    let entries = archive::read(archive).map_err(|why| unreadable(why.to_owned()))?;
+    // Any other archive would look like the export of a cluster without users.
+    let known = files.write();
+    if !entries.iter().any(|(path, _)| known.iter().any(|(known, _)| known == path)) {
+        return Err(unreadable("it has no users or policies in iam-assets/".to_owned()));
+    }
+    for (path, bytes) in entries {
         files.read(&path, &bytes).map_err(|error| unreadable(error.to_string()))?;
     }
     if archive::is_own(archive) {

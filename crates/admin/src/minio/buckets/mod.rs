@@ -36,6 +36,14 @@ const NOTHING: (&str, &str) = (
 /// The file that names the dialect of `policy.json`. Only Holdfast writes it.
 const DIALECT_FILE: &str = "policy-dialect.json";
 
+/// Files that are not imported if another one failed. Without it, lifecycle rules would delete
+/// permanently what the source kept, and a policy or ACL would allow more than at the source.
+const PREREQUISITES: [(&str, &[&str]); 3] = [
+    ("lifecycle.xml", &["versioning.xml", "object-lock.xml"]),
+    ("policy.json", &["public-access-block.xml", DIALECT_FILE]),
+    ("acl.xml", &["public-access-block.xml", "ownership-controls.xml"]),
+];
+
 #[derive(serde::Deserialize)]
 struct DialectFile {
     dialect: Dialect,
@@ -141,9 +149,15 @@ impl Way<'_> {
         files: &FilesByName,
         dialect: Dialect,
     ) -> Map<String, Value> {
-        let named = files.get(DIALECT_FILE).and_then(|text| serde_json::from_slice(text).ok());
-        let dialect = named.map_or(dialect, |file: DialectFile| file.dialect);
         let mut report = ImportStatus::default();
+        let dialect = match files.get(DIALECT_FILE).map(|text| serde_json::from_slice(text)) {
+            None => dialect,
+            Some(Ok(DialectFile { dialect })) => dialect,
+            Some(Err(error)) => {
+                report.note(None, DIALECT_FILE, Err(error.to_string()));
+                dialect
+            }
+        };
         let documents = self.request.bucket_documents();
         if let Err(error) = documents.ensure_bucket(bucket).await {
             report.note(None, "the bucket", Err(error.message().to_owned()));
@@ -152,6 +166,11 @@ impl Way<'_> {
         for kept in KEPT {
             let Some(text) = files.get(kept.file) else { continue };
             if kept.setting == NOTIFICATION && is_empty_xml(text) {
+                continue;
+            }
+            if let Some(needed) = report.failed_prerequisite(kept.file) {
+                let why = format!("not imported because {needed} failed; fix that and retry");
+                report.note(kept.field, kept.file, Err(why));
                 continue;
             }
             let outcome = documents.write(bucket, kept, text, dialect).await;
@@ -165,7 +184,9 @@ impl Way<'_> {
                 outcome.map_err(|error| error.message().to_owned()),
             );
         }
-        for (file, text) in files.iter().filter(|(file, _)| *file != quota::FILE) {
+        for (file, text) in
+            files.iter().filter(|(file, _)| ![quota::FILE, DIALECT_FILE].contains(&file.as_str()))
+        {
             if !KEPT.iter().any(|kept| kept.file == file) && says_something(text) {
                 report.note(None, file, Err(refusals::setting(file).to_owned()));
             }
@@ -185,10 +206,17 @@ struct ImportStatus {
     fields: Map<String, Value>,
     /// Errors for which there is no field.
     others: Vec<String>,
+    failed_files: Vec<String>,
 }
 
 impl ImportStatus {
+    fn failed_prerequisite(&self, file: &str) -> Option<&String> {
+        let (_, needed) = PREREQUISITES.iter().find(|(dependent, _)| *dependent == file)?;
+        self.failed_files.iter().find(|failed| needed.contains(&failed.as_str()))
+    }
+
     fn note(&mut self, field: Option<&str>, file: &str, outcome: Result<(), String>) {
+        self.failed_files.extend(outcome.is_err().then(|| file.to_owned()));
         match (field, outcome) {
             (Some(field), Ok(())) => {
                 self.fields.insert(field.to_owned(), json!({ "isSet": true }));

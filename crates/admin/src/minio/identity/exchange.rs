@@ -2,7 +2,10 @@
 
 use bytes::Bytes;
 use holdfast_iam::directory::exchange::{EntryOutcome, Imported, ImportedKind};
-use holdfast_s3_gateway::admin::{AdminRequest, error::AdminResult};
+use holdfast_s3_gateway::admin::{
+    AdminRequest,
+    error::{AdminResult, invalid},
+};
 use serde_json::{Value, json};
 
 use super::ResponseForm;
@@ -12,7 +15,7 @@ pub(super) async fn export(admin: &Admin, request: &AdminRequest<'_>) -> AdminRe
     Ok(ResponseForm::Zip(admin.users.export(request).await?))
 }
 
-/// Older clients want no report.
+/// Older clients read no report, so they get an error if an entry failed.
 pub(super) async fn import(
     admin: &Admin,
     request: &AdminRequest<'_>,
@@ -20,11 +23,20 @@ pub(super) async fn import(
     archive: &Bytes,
 ) -> AdminResult<ResponseForm> {
     let imported = admin.users.import(request, archive.clone(), ImportOptions::default()).await?;
-    Ok(if call == "import-iam-v2" {
-        ResponseForm::Plain(report(imported))
-    } else {
-        ResponseForm::Done
-    })
+    if call == "import-iam-v2" {
+        return Ok(ResponseForm::Plain(report(imported)));
+    }
+    let mut failures = imported.iter().filter_map(|entry| match &entry.outcome {
+        EntryOutcome::Failed(why) => Some(format!("{} ({why})", entry.name)),
+        _ => None,
+    });
+    let Some(first) = failures.next() else { return Ok(ResponseForm::Done) };
+    let message = format!(
+        "the import failed for {first} and {} more entries, and succeeded for the others; \
+         `adminctl user import` lists the failures",
+        failures.count()
+    );
+    Err(invalid("InvalidRequest", message))
 }
 
 /// Names by what became of them and by kind. Clients show nothing but names, so that the reason of a failure stands there,
