@@ -77,6 +77,9 @@ pub(crate) enum ClientError {
     NotWritten { path: String, detail: String },
     #[error("cannot write the output: {0}")]
     Output(#[from] std::io::Error),
+    /// The report of a command that did only part of its work. It is printed like any other.
+    #[error("{0}")]
+    PartlyDone(String),
     #[error("the command failed on every node:\n{0}")]
     Nobody(String),
     #[error("the command failed on some nodes:\n{0}")]
@@ -146,6 +149,7 @@ impl ClientError {
             Self::Strange { .. } => {
                 "check that --endpoint is a node that runs the same Holdfast version as adminctl"
             }
+            Self::PartlyDone(_) => "fix the reported problems and run the command again",
             Self::Nobody(_) => "check the logs on these nodes (`journalctl -u holdfast`) and retry",
             Self::Forgotten(_) => {
                 "run `adminctl status request` without an ID to list the recorded requests, or \

@@ -80,6 +80,7 @@ use serde::{Serialize, de::DeserializeOwned};
 ///
 /// Exit code 0 means that the command ran, even if it reports an unhealthy cluster. The checks
 /// `health`, `status stop`, `preflight`, `perf` and `import` exit with code 1 when they fail.
+/// So does a command that did only part of its work.
 #[derive(Parser)]
 #[command(name = "adminctl", version)]
 struct Arguments {
@@ -449,7 +450,10 @@ async fn run(arguments: Arguments) -> Result<(String, ExitCode), ClientError> {
         AdminCommand::Preflight(asked) => {
             nodes::run(client, &asked.nodes.unwrap_or_default(), json).await?
         }
-        subject => (answer(&client, subject, json).await?, true),
+        subject => match answer(&client, subject, json).await {
+            Err(ClientError::PartlyDone(report)) => (report, false),
+            done => (done?, true),
+        },
     };
     Ok((text, if is_good { ExitCode::SUCCESS } else { ExitCode::FAILURE }))
 }

@@ -15,6 +15,9 @@ use crate::{
 /// A node that has versions on record asks the cluster for the names of their buckets, and may wait for a drive that hangs.
 const RECORD_TIME: Duration = Duration::from_secs(15);
 
+/// The start of a node's response for a version that it could not restore.
+const INCOMPLETE: &str = "still incomplete";
+
 /// Lists, shows or tries to restore.
 pub(crate) async fn quarantine(
     client: &Client,
@@ -28,16 +31,19 @@ pub(crate) async fn quarantine(
         QuarantineCommand::Show { bucket, key } => print(&of(&views, bucket, key)?),
         QuarantineCommand::Restore { bucket, key } => {
             let mut lines = Vec::new();
+            let mut is_done = true;
             for view in of(&views, bucket, key)? {
                 for row in &view.entries {
                     let query = [("register", row.register.as_str())];
                     let there = client.at(&view.node)?;
                     let done = there.post("/_admin/v1/quarantine/restore", &query).await;
+                    is_done &= done.as_ref().is_ok_and(|text| !text.starts_with(INCOMPLETE));
                     let done = done.unwrap_or_else(|error| error.to_string());
                     lines.push(format!("{}: {}: {done}", view.node, name(row)));
                 }
             }
-            Ok(lines.join("\n"))
+            let report = lines.join("\n");
+            if is_done { Ok(report) } else { Err(ClientError::PartlyDone(report)) }
         }
     }
 }

@@ -30,7 +30,9 @@ pub(crate) async fn scrub(
             ("/_admin/v1/scrub/rate", vec![("bytes", rate.as_str())])
         }
     };
-    client.post(path, &query).await
+    let report = client.post(path, &query).await?;
+    // Each line after the first names a drive that did not get the command.
+    if report.lines().count() > 1 { Err(ClientError::PartlyDone(report)) } else { Ok(report) }
 }
 
 /// A line for each drive, and problems below them.

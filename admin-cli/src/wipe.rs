@@ -90,8 +90,14 @@ fn wiped(nodes: &[NamedNode], named: Option<&str>, json: bool) -> Result<String,
              the volumes of one cluster only. Nothing was removed"
         ));
     }
-    peers::check_stopped(nodes)?;
+    let unknown = peers::check_stopped(nodes)?;
     eprintln!("{}", shown(&drives));
+    if !unknown.is_empty() {
+        eprintln!(
+            "warning: cannot reach {}, so the cluster may still be running and need these drives",
+            printable(&unknown.join(", "))
+        );
+    }
     agree(&cluster, named)?;
     for drive in &drives {
         remove(Path::new(&drive.path), &drive.inventory).map_err(|error| {

@@ -81,8 +81,8 @@ def test_what_nobody_can_restore_is_on_record_until_it_is_gone(cluster):
     assert s3.get_object(Bucket="lost", Key="healed")["Body"].read() == bodies["healed"]
     table = cluster.adminctl("quarantine", "list", node=3).stdout
     assert "lost/beyond (null)" in table, table
-    reported = cluster.adminctl("quarantine", "restore", "lost", "beyond", node=2).stdout
-    assert "still incomplete: 11 good shards of the 12" in reported, reported
+    restore = cluster.adminctl("quarantine", "restore", "lost", "beyond", node=2, check=False)
+    assert restore.returncode == 1 and "still incomplete: 11 good shards of the 12" in restore.stdout, restore
     until("the record should be on the drives", lambda: is_kept(cluster), details=lambda: on_record(cluster))
     for node in (1, 2, 3, 4):
         cluster.fault("stop-node", node)

@@ -49,8 +49,9 @@ def rot_runs(cluster, harmed, places_of):
         for run, at in places_of(runs):
             flip(run, at)
         cluster.fault("start-node", node)
-    cluster.adminctl("scrub", "rate", 256 << 20)
-    cluster.adminctl("scrub", "start")
+    # A harmed drive may not be open yet, which gives exit code 1.
+    for command in (["rate", 256 << 20], ["start"]):
+        assert "sent to" in cluster.adminctl("scrub", *command, check=False).stdout
 
 
 def test_rot_is_served_around_and_healed(cluster):

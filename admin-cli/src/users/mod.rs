@@ -51,7 +51,9 @@ pub(crate) async fn user(
             let roots: Vec<_> = roots.iter().map(|root| ("root", root.as_str())).collect();
             let answer = waiting(client.order(&call("users/import"), &roots, bytes.into())).await?;
             let entries: Vec<ImportedView> = serde_json::from_slice(&answer)?;
-            return print(json, &entries, || tables::imported(&entries));
+            let report = print(json, &entries, || tables::imported(&entries))?;
+            let has_failed = entries.iter().any(|entry| entry.outcome == "failed");
+            return if has_failed { Err(ClientError::PartlyDone(report)) } else { Ok(report) };
         }
         UserCommand::Add { name, secret, policies, groups } => {
             let may_something = !policies.is_empty() || !groups.is_empty();

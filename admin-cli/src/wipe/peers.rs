@@ -1,6 +1,7 @@
 //! Nodes that run. Where one does, the cluster is not to be given up: the files of this machine would be missed there.
 
 use std::{
+    io::ErrorKind,
     net::{TcpStream, ToSocketAddrs as _},
     thread,
     time::Duration,
@@ -14,26 +15,42 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 /// What folders without a host have. Their drives are locked while a daemon uses them.
 const HERE: &str = "127.0.0.1";
 
-/// Refuses to go on while somebody answers where a node of the volumes would.
+/// Checks that no node of the volumes is listening. Returns the nodes whose state is unknown.
 ///
 /// # Errors
-/// The first that does, and what to do.
-pub(super) fn check_stopped(nodes: &[NamedNode]) -> Result<(), String> {
+/// The first node that is listening, and what to do.
+pub(super) fn check_stopped(nodes: &[NamedNode]) -> Result<Vec<String>, String> {
     let others = nodes.iter().filter(|node| node.host != HERE);
-    let running = thread::scope(|scope| {
-        let asked: Vec<_> = others.map(|node| (node, scope.spawn(|| answers(node)))).collect();
-        asked.into_iter().find_map(|(node, it)| it.join().unwrap_or(false).then_some(node))
-    });
-    running.map_or(Ok(()), |NamedNode { host, port, .. }| {
-        Err(format!(
-            "{host} is still listening on port {port}; stop all nodes first with `systemctl stop \
-             holdfast`. To wipe only this machine, specify its directories without host names. \
-             Nothing was removed"
-        ))
+    thread::scope(|scope| {
+        let probes: Vec<_> =
+            others.map(|node| (node, scope.spawn(|| is_listening(node)))).collect();
+        let mut unknown = Vec::new();
+        for (NamedNode { host, port, .. }, probe) in probes {
+            match probe.join().ok().flatten() {
+                Some(true) => {
+                    return Err(format!(
+                        "{host} is still listening on port {port}; stop all nodes first with \
+                         `systemctl stop holdfast`. To wipe only this machine, specify its \
+                         directories without host names. Nothing was removed"
+                    ));
+                }
+                Some(false) => {}
+                None => unknown.push(format!("{host}:{port}")),
+            }
+        }
+        Ok(unknown)
     })
 }
 
-fn answers(node: &NamedNode) -> bool {
-    let addresses = (node.host.as_str(), node.port).to_socket_addrs();
-    addresses.is_ok_and(|mut all| all.any(|at| TcpStream::connect_timeout(&at, TIMEOUT).is_ok()))
+/// `None` if the node's machine neither accepts nor refuses a connection.
+fn is_listening(node: &NamedNode) -> Option<bool> {
+    let mut state = None;
+    for address in (node.host.as_str(), node.port).to_socket_addrs().ok()? {
+        match TcpStream::connect_timeout(&address, TIMEOUT) {
+            Ok(_) => return Some(true),
+            Err(error) if error.kind() == ErrorKind::ConnectionRefused => state = Some(false),
+            Err(_) => {}
+        }
+    }
+    state
 }
