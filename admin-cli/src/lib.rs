@@ -20,6 +20,7 @@
 //! | `preflight` | whether this machine is fit for a node |
 //! | `prepare` | file systems and mounts for this machine's data drives |
 //! | `quarantine` | versions that cannot be restored |
+//! | `quorum_warning` | the warning before a command costs a set its quorum |
 //! | `scrub` | the scrub: orders and its table |
 //! | `settings` | the endpoint, credentials and volumes of the node on this machine |
 //! | `sizes` | what each node takes on at a time |
@@ -47,6 +48,7 @@ mod pools;
 mod preflight;
 mod prepare;
 mod quarantine;
+mod quorum_warning;
 mod scrub;
 mod settings;
 mod sizes;
@@ -228,6 +230,9 @@ enum DriveCommand {
     Offline {
         /// Drive ID, or the drive's path if no other drive has the same path.
         drive: String,
+        /// Do not ask at a terminal if the drive's erasure set would lose its quorum.
+        #[arg(long)]
+        yes: bool,
     },
     /// Bring an offline drive back online.
     Online {
@@ -238,6 +243,9 @@ enum DriveCommand {
     Replace {
         /// Drive ID, or the drive's path if no other drive has the same path.
         drive: String,
+        /// Do not ask at a terminal if the drive's erasure set would lose its quorum.
+        #[arg(long)]
+        yes: bool,
     },
 }
 

@@ -8,6 +8,7 @@ use holdfast_types::view::{ClusterView, DriveView, HealView};
 use crate::{
     DriveCommand, HealCommand, SetCommand,
     client::{Client, ClientError},
+    quorum_warning::confirm_removal,
     tables::{self, print},
 };
 
@@ -22,9 +23,9 @@ pub(crate) async fn drive(
 ) -> Result<String, ClientError> {
     let (wanted, action) = match command {
         DriveCommand::Show { drive } => (drive, None),
-        DriveCommand::Offline { drive } => (drive, Some("offline")),
+        DriveCommand::Offline { drive, .. } => (drive, Some("offline")),
         DriveCommand::Online { drive } => (drive, Some("online")),
-        DriveCommand::Replace { drive } => (drive, Some("replace")),
+        DriveCommand::Replace { drive, .. } => (drive, Some("replace")),
         DriveCommand::List | DriveCommand::Prepare(_) => {
             return Err(ClientError::Unknown("no drive was specified".to_owned()));
         }
@@ -34,6 +35,9 @@ pub(crate) async fn drive(
     let Some(action) = action else {
         return print(json, found, || tables::drives(std::slice::from_ref(found)));
     };
+    if let DriveCommand::Offline { yes, .. } | DriveCommand::Replace { yes, .. } = command {
+        confirm_removal(&view, found, *yes)?;
+    }
     let query = [("drive", found.drive.as_str())];
     let path = format!("/_admin/v1/drive/{action}");
     client.at(&found.node)?.post(&path, &query).await

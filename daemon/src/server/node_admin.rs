@@ -1,6 +1,6 @@
 //! The administration of this node: the engine's view for operators, and their orders for the node's drives.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use holdfast_admin::{AdminAction, AdminView, reports::cluster::PeerList};
@@ -16,6 +16,10 @@ use crate::{
     drives::{failure_domains, incarnations::Incarnations},
     reconciler::desired_state::{DesiredState, DesiredStates},
 };
+
+/// How long `drive offline` waits for the reconciler, which runs every two seconds.
+const OFFLINE_WAIT: Duration = Duration::from_secs(10);
+const OFFLINE_POLL: Duration = Duration::from_millis(50);
 
 /// The administration of a node with drives.
 pub(crate) struct NodeAdmin {
@@ -61,6 +65,21 @@ impl NodeAdmin {
         let drive = view.drives.iter().find(|one| one.drive == drive && one.state.serves())?;
         let set = view.sets.iter().find(|set| set.set == drive.set)?;
         Some((set.set, set.write_failures_left))
+    }
+
+    fn serves(&self, drive: DriveId) -> bool {
+        self.drives.seats().iter().any(|seat| seat.drive == Some(drive) && seat.serves)
+    }
+
+    /// Waits until a drive stops serving, so that the next command's quorum warning counts it.
+    async fn wait_until_offline(&self, drive: DriveId) {
+        let stopped = async {
+            while self.serves(drive) {
+                tokio::time::sleep(OFFLINE_POLL).await;
+            }
+        };
+        // After a timeout the command stays pending, as its response says.
+        let _ = tokio::time::timeout(OFFLINE_WAIT, stopped).await;
     }
 
     fn desired(
@@ -131,6 +150,7 @@ impl AdminView for NodeAdmin {
                 let spare = self.spare_of(drive).await;
                 let confirmation =
                     self.desired(drive, DesiredState::Offline, "will be taken offline")?;
+                self.wait_until_offline(drive).await;
                 Ok(match spare {
                     Some((set, Some(0) | None)) => {
                         format!(
@@ -145,9 +165,7 @@ impl AdminView for NodeAdmin {
                 self.desired(drive, DesiredState::Online, "will be brought online")
             }
             AdminAction::DriveReplace(drive) => {
-                let serves = |seat: &SeatReport| seat.drive == Some(drive) && seat.serves;
-                let serves = self.drives.seats().iter().any(serves);
-                let holdings = if serves { Holdings::Served } else { Holdings::Lost };
+                let holdings = if self.serves(drive) { Holdings::Served } else { Holdings::Lost };
                 if let Some((set, _)) = self.engine.membership.current_layout().slot_of(drive) {
                     self.engine.membership.check_replaceable(set.index, drive, holdings).await?;
                 }

@@ -1,0 +1,35 @@
+//! Warns before a command takes a drive that its erasure set needs for a quorum.
+
+use std::io::{IsTerminal as _, stderr, stdin};
+
+use holdfast_types::{
+    DriveState,
+    view::{ClusterView, DriveView, SetView},
+};
+
+use crate::{client::ClientError, confirm::is_confirmed};
+
+/// Prints the warning, if there is one, and asks an operator at a terminal. A script continues.
+pub(crate) fn confirm_removal(
+    cluster: &ClusterView,
+    drive: &DriveView,
+    yes: bool,
+) -> Result<(), ClientError> {
+    let set = cluster.sets.iter().find(|set| set.set == drive.set);
+    let Some(loss) = set.and_then(|set| quorum_loss(set, drive.state)) else { return Ok(()) };
+    eprintln!("warning: without this drive, set {} {loss} until enough drives are back", drive.set);
+    let is_interactive = stdin().is_terminal() && stderr().is_terminal();
+    if yes || !is_interactive || is_confirmed() { Ok(()) } else { Err(ClientError::NotConfirmed) }
+}
+
+/// What a set lacks without one drive that is in `state`.
+fn quorum_loss(set: &SetView, state: DriveState) -> Option<&'static str> {
+    let has_no_spare = |left: Option<u32>| matches!(left, None | Some(0));
+    if state.counts() && has_no_spare(set.read_failures_left) {
+        Some("has no read quorum: reads and writes of its objects fail")
+    } else if state.serves() && has_no_spare(set.write_failures_left) {
+        Some("has no write quorum: writes and deletes of its objects fail")
+    } else {
+        None
+    }
+}
