@@ -125,8 +125,8 @@ pub(crate) enum PolicyCommand {
         /// Policy name.
         name: String,
     },
-    /// Create a policy, or replace it everywhere it is attached. Without --minio, it is evaluated
-    /// by AWS's rules, even if it replaces a policy from MinIO.
+    /// Create a policy, or replace it everywhere it is attached. An unchanged document keeps its
+    /// rules. Without --minio, any other follows AWS's, even if it replaces a policy from MinIO.
     Set {
         /// Policy name.
         name: String,
@@ -135,6 +135,9 @@ pub(crate) enum PolicyCommand {
         /// Evaluate the policy by MinIO's rules, as `mc admin policy create` does.
         #[arg(long)]
         minio: bool,
+        /// Evaluate the policy by AWS's rules, even if it is an unchanged policy from MinIO.
+        #[arg(long, conflicts_with = "minio")]
+        aws: bool,
     },
     /// Delete a policy that is not attached to any user or group.
     Remove {

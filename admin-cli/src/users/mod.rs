@@ -155,21 +155,11 @@ pub(crate) async fn policy(
             let decision: DecisionView = serde_json::from_slice(&decision)?;
             return print(json, &decision, || tables::decision(&decision));
         }
-        PolicyCommand::Set { name, file, minio: true } => {
+        PolicyCommand::Set { name, file, minio: true, .. } => {
             UserOrder::SetMinioPolicy { policy: name, document: input::text(&file)? }
         }
-        PolicyCommand::Set { name, file, minio: false } => {
-            let document = input::text(&file)?;
-            // A caller may be allowed to set policies and not to list them.
-            let policies: Vec<PolicyView> = list(client, "policies").await.unwrap_or_default();
-            if policies.iter().any(|old| old.policy == name && old.is_minio && !old.is_built_in) {
-                eprintln!(
-                    "warning: policy {name} followed MinIO's rules, and its replacement follows \
-                     AWS's: BUCKET/* does not cover the bucket itself, so a Deny may cover less. \
-                     To keep MinIO's rules, run the command again with --minio."
-                );
-            }
-            UserOrder::SetPolicy { policy: name, document }
+        PolicyCommand::Set { name, file, aws, .. } => {
+            return set_policy(client, &name, input::text(&file)?, aws).await;
         }
         PolicyCommand::Remove { name } => UserOrder::RemovePolicy { policy: name },
         PolicyCommand::Attach { policies, to, to_group } => {
@@ -243,6 +233,32 @@ fn find<T>(
 }
 
 /// Sends an order. What it did is one line, or a new secret key.
+/// Stores a policy, and warns if that replaced MinIO's rules without `--aws`.
+async fn set_policy(
+    client: &Client,
+    name: &str,
+    document: String,
+    is_aws: bool,
+) -> Result<String, ClientError> {
+    // A caller may be allowed to set policies and not to list them.
+    let follows_minio = || async {
+        let policies: Vec<PolicyView> = list(client, "policies").await.ok()?;
+        Some(policies.iter().any(|known| known.policy == name && known.is_minio))
+    };
+    let before = follows_minio().await;
+    let body = serde_json::to_vec(&UserOrder::SetPolicy { policy: name.to_owned(), document })?;
+    let query = is_aws.then_some(("rules", "aws"));
+    let response = waiting(client.order(&call("users"), query.as_slice(), body.into())).await?;
+    if !is_aws && before == Some(true) && follows_minio().await != Some(true) {
+        eprintln!(
+            "warning: policy {name} followed MinIO's rules, and its replacement follows AWS's: \
+             BUCKET/* does not cover the bucket itself, so a Deny may cover less. To keep MinIO's \
+             rules, run the command again with --minio."
+        );
+    }
+    Ok(String::from_utf8_lossy(&response).into_owned())
+}
+
 async fn send(client: &Client, order: &UserOrder, json: bool) -> Result<String, ClientError> {
     let body: Bytes = serde_json::to_vec(order)?.into();
     let answer = match waiting(client.order(&call("users"), &[], body)).await {

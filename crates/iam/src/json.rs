@@ -14,7 +14,7 @@ use serde::{
 pub(crate) type JsonMembers = BTreeMap<String, Json>;
 
 /// A value. Numbers and truth values are texts: `10` and `"10"` mean the same in a policy.
-#[derive(Debug)]
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Json {
     Null,
     Text(String),
@@ -29,6 +29,27 @@ impl Json {
             Self::Text(text) => Some(vec![text]),
             Self::List(items) => items.iter().map(Self::text).collect(),
             _ => None,
+        }
+    }
+
+    /// The value without the differences that clients introduce when they rewrite a policy: the
+    /// order of lists, lists of one item, and empty IDs.
+    pub(crate) fn normalized(self) -> Self {
+        match self {
+            Self::List(items) => {
+                let mut items: Vec<_> = items.into_iter().map(Self::normalized).collect();
+                items.sort();
+                items.dedup();
+                if items.len() == 1 { items.remove(0) } else { Self::List(items) }
+            }
+            Self::Object(mut members) => {
+                let is_id = |name: &str| matches!(name, "Sid" | "Id" | "ID");
+                members.retain(|name, value| !(is_id(name) && value.text() == Some("")));
+                Self::Object(
+                    members.into_iter().map(|(name, it)| (name, it.normalized())).collect(),
+                )
+            }
+            other => other,
         }
     }
 

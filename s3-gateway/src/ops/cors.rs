@@ -5,9 +5,9 @@ use s3s::{S3Request, S3Response, S3Result, dto::*};
 
 use crate::{
     cors::CorsRules,
-    error::{coded, invalid},
+    error::{coded, invalid, s3_error},
     identity::rules::names,
-    ops::Gateway,
+    ops::{Gateway, setting_version},
 };
 
 pub(crate) async fn put(
@@ -25,10 +25,11 @@ pub(crate) async fn get(
     gateway: &Gateway,
     request: S3Request<GetBucketCorsInput>,
 ) -> S3Result<S3Response<GetBucketCorsOutput>> {
-    let rules = gateway.rules(&request.input.bucket).await?.cors.clone();
+    let settings = gateway.store.settings(&request.input.bucket).await.map_err(s3_error)?;
+    let rules = gateway.authority.authorizer.rules.of(&settings).cors.clone();
     if rules.is_empty() {
         return Err(coded("NoSuchCORSConfiguration", StatusCode::NOT_FOUND, ""));
     }
     let cors_rules = Some(CORSConfiguration::from(rules).cors_rules);
-    Ok(S3Response::new(GetBucketCorsOutput { cors_rules }))
+    Ok(setting_version::response(GetBucketCorsOutput { cors_rules }, settings.get(names::CORS)))
 }

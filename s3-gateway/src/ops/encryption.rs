@@ -13,7 +13,7 @@ use s3s::{S3Request, S3Response, S3Result, dto::*};
 
 use crate::{
     error::{coded, invalid, s3_error},
-    ops::Gateway,
+    ops::{Gateway, setting_version},
     sse::{
         AES256, AWS_KMS, BucketDefault, OF_OBJECT, OF_SOURCE, SETTING, SseHeaders, check_key_id,
     },
@@ -56,7 +56,8 @@ pub(crate) async fn get(
     };
     let configuration = ServerSideEncryptionConfiguration { rules: vec![rule] };
     let server_side_encryption_configuration = Some(configuration);
-    Ok(S3Response::new(GetBucketEncryptionOutput { server_side_encryption_configuration }))
+    let output = GetBucketEncryptionOutput { server_side_encryption_configuration };
+    Ok(setting_version::response(output, settings.get(SETTING)))
 }
 
 pub(crate) async fn delete(

@@ -7,7 +7,7 @@ use crate::{
     error::{invalid, not_implemented, s3_error},
     identity::rules::names,
     lifecycle::{configuration::LifecycleRules, rules},
-    ops::Gateway,
+    ops::{Gateway, setting_version},
     xml::document::{self, RawXml},
 };
 
@@ -50,10 +50,11 @@ pub(crate) async fn get(
     let text = gateway.setting(&request.input.bucket, names::LIFECYCLE, missing).await?;
     // Earlier releases stored the rules without S3's namespace.
     let xml = document::write(&document::read::<LifecycleRules>(text.as_bytes())?)?;
-    let mut response = S3Response::new(GetBucketLifecycleConfigurationOutput {
+    let output = GetBucketLifecycleConfigurationOutput {
         rules: None,
         transition_default_minimum_object_size: smallest(),
-    });
+    };
+    let mut response = setting_version::response(output, Some(&text));
     response.extensions.insert(RawXml(xml.into()));
     Ok(response)
 }

@@ -22,6 +22,7 @@ mod public_access;
 mod put;
 mod read;
 mod replica;
+mod setting_version;
 mod settings;
 mod tagging;
 mod terms;

@@ -2,24 +2,25 @@
 
 use holdfast_engine::StoreError;
 use holdfast_iam::{Dialect, Policy, PolicyKind};
-use http::{HeaderMap, HeaderValue, header};
+use http::{HeaderValue, header};
 use s3s::{S3Request, S3Response, S3Result, dto::*};
 
 use crate::{
     error::invalid,
     identity::rules::{BucketRules, names},
-    ops::Gateway,
+    ops::{Gateway, setting_version},
 };
+
+/// In a response, the rules that the policy follows: `aws` or `minio`. In a request, `keep` for
+/// those of the policy that is replaced, or `aws`.
+const RULES_HEADER: &str = "x-holdfast-policy-rules";
 
 pub(crate) async fn put(
     gateway: &Gateway,
     request: S3Request<PutBucketPolicyInput>,
 ) -> S3Result<S3Response<PutBucketPolicyOutput>> {
-    // Only the import of an archive sets a dialect.
-    let dialect = request.extensions.get::<Dialect>().copied().unwrap_or_default();
-    let input = request.input;
-    let policy = Policy::parse_as(dialect, &input.policy, PolicyKind::Bucket(&input.bucket));
-    let policy = policy.map_err(|error| invalid("MalformedPolicy", error.to_string()))?;
+    let input = &request.input;
+    let policy = parse(&request, gateway.rules(&input.bucket).await?.policy.as_ref())?;
     let is_public = policy.is_public();
     let check = |rules: &BucketRules| match is_public && gateway.authority.block(rules).block_policy
     {
@@ -32,6 +33,24 @@ pub(crate) async fn put(
     Ok(S3Response::new(PutBucketPolicyOutput {}))
 }
 
+/// Reads the policy that replaces `previous`. An unchanged document keeps its meaning, unless the
+/// request names other rules.
+fn parse(request: &S3Request<PutBucketPolicyInput>, previous: Option<&Policy>) -> S3Result<Policy> {
+    let text = &request.input.policy;
+    let kind = PolicyKind::Bucket(&request.input.bucket);
+    // Only the import of an archive sets a dialect.
+    let imported = request.extensions.get::<Dialect>();
+    let rules = request.headers.get(RULES_HEADER).map(HeaderValue::as_bytes);
+    let parsed = match (imported, rules, previous) {
+        (Some(dialect), ..) => Policy::parse_as(*dialect, text, kind),
+        (_, Some(b"keep"), Some(previous)) => previous.edited(text, kind),
+        (_, None, Some(previous)) if previous.has_document(text) => previous.edited(text, kind),
+        (_, None | Some(b"keep" | b"aws"), _) => Policy::parse(text, kind),
+        _ => return Err(invalid("InvalidArgument", format!("{RULES_HEADER} must be keep or aws"))),
+    };
+    parsed.map_err(|error| invalid("MalformedPolicy", error.to_string()))
+}
+
 /// The policy as it was written.
 pub(crate) async fn get(
     gateway: &Gateway,
@@ -39,10 +58,16 @@ pub(crate) async fn get(
 ) -> S3Result<S3Response<GetBucketPolicyOutput>> {
     let bucket = &request.input.bucket;
     let stored = gateway.setting(bucket, names::POLICY, "NoSuchBucketPolicy").await?;
-    let policy = Policy::stored(&stored).map_or(stored, |policy| policy.text().to_owned());
-    let json = HeaderValue::from_static("application/json");
-    let headers = HeaderMap::from_iter([(header::CONTENT_TYPE, json)]);
-    Ok(S3Response::with_headers(GetBucketPolicyOutput { policy: Some(policy) }, headers))
+    let parsed = Policy::stored(&stored).ok();
+    let policy = Some(parsed.as_ref().map_or(stored.as_str(), Policy::text).to_owned());
+    let rules = match parsed.as_ref().map(Policy::dialect).unwrap_or_default() {
+        Dialect::Aws => "aws",
+        Dialect::Minio => "minio",
+    };
+    let mut response = setting_version::response(GetBucketPolicyOutput { policy }, Some(&stored));
+    response.headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    response.headers.insert(RULES_HEADER, HeaderValue::from_static(rules));
+    Ok(response)
 }
 
 /// By the policy or by the access control list, when that counts. A bucket without either is not public, and no error as at AWS:

@@ -7,7 +7,7 @@ use s3s::{S3Request, S3Response, S3Result, dto::*};
 use crate::{
     error::{invalid, rejected, s3_error},
     identity::rules::{Acl, BucketRules, PublicAccessBlock, names},
-    ops::Gateway,
+    ops::{Gateway, setting_version},
 };
 
 /// Under this ownership nobody's access control lists count.
@@ -45,7 +45,8 @@ pub(crate) async fn get_block(
         restrict_public_buckets: Some(block.restrict_buckets),
     };
     let public_access_block_configuration = Some(configuration);
-    Ok(S3Response::new(GetPublicAccessBlockOutput { public_access_block_configuration }))
+    let output = GetPublicAccessBlockOutput { public_access_block_configuration };
+    Ok(setting_version::response(output, Some(&text)))
 }
 
 pub(crate) async fn put_ownership(

@@ -10,7 +10,7 @@ use s3s::{S3Request, S3Response, S3Result, dto::*};
 use crate::{
     error::{coded, denied, s3_error},
     identity::rules::{BucketRules, names},
-    ops::Gateway,
+    ops::{Gateway, setting_version},
 };
 
 impl Gateway {
@@ -51,6 +51,8 @@ impl Gateway {
         }
         let edit = |texts: &mut BTreeMap<String, String>| {
             check(&BucketRules::of(texts))?;
+            let stored = texts.get(name).map(String::as_str);
+            setting_version::check(&self.authority.facts.headers, stored, text.as_deref())?;
             match &text {
                 Some(text) => texts.insert(name.to_owned(), text.clone()),
                 None => texts.remove(name),

@@ -13,7 +13,7 @@ use crate::{
     convert::version,
     error::{invalid, s3_error},
     identity::rules::names,
-    ops::{Gateway, object_metadata::TAGGING},
+    ops::{Gateway, object_metadata::TAGGING, setting_version},
     query,
 };
 
@@ -49,7 +49,7 @@ pub(crate) async fn of_bucket(
 ) -> S3Result<S3Response<GetBucketTaggingOutput>> {
     let text = gateway.setting(&request.input.bucket, names::TAGGING, "NoSuchTagSet").await?;
     let tags: Tags = serde_json::from_str(&text).unwrap_or_default();
-    Ok(S3Response::new(GetBucketTaggingOutput { tag_set: shown(tags) }))
+    Ok(setting_version::response(GetBucketTaggingOutput { tag_set: shown(tags) }, Some(&text)))
 }
 
 pub(crate) async fn put_on_object(

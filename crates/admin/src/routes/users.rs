@@ -174,7 +174,9 @@ async fn order_of(
         UserOrder::RemoveMembers { group, users } => Change::RemoveMembers { group, users },
         UserOrder::EnableGroup { group, is_enabled } => Change::EnableGroup { group, is_enabled },
         UserOrder::RemoveGroup { group } => Change::RemoveGroup { group },
-        UserOrder::SetPolicy { policy, document } => Change::PutPolicy { policy, text: document },
+        UserOrder::SetPolicy { policy, document } => {
+            return Ok((set_policy(users, request, policy, document).await?, None));
+        }
         UserOrder::SetMinioPolicy { policy, document } => {
             let change = Change::PutPolicy { policy, text: document };
             return Ok((DirectoryOrder::of_minio(change), None));
@@ -193,6 +195,23 @@ async fn order_of(
         UserOrder::RemoveAccessKey { access_key } => Change::RemoveKey { access_key },
     };
     Ok((change.into(), None))
+}
+
+/// An unchanged document keeps its rules, unless the request has `rules=aws`.
+async fn set_policy(
+    users: &UserAdmin,
+    request: &AdminRequest<'_>,
+    policy: String,
+    text: String,
+) -> AdminResult<DirectoryOrder> {
+    let directory = users.directory().await?;
+    let dialect = match directory.policy(&policy) {
+        Some(old) if request.value("rules") != "aws" && old.policy.has_document(&text) => {
+            old.policy.dialect()
+        }
+        _ => Dialect::Aws,
+    };
+    Ok(DirectoryOrder::in_dialect(Change::PutPolicy { policy, text }, dialect))
 }
 
 /// A user's secret key: as it came, or a new one that he is told.

@@ -35,7 +35,7 @@ impl DirectoryOrder {
         Self::in_dialect(change, Dialect::Minio)
     }
 
-    pub(super) fn in_dialect(change: Change, dialect: Dialect) -> Self {
+    pub(crate) fn in_dialect(change: Change, dialect: Dialect) -> Self {
         Self { dialect, ..change.into() }
     }
 

@@ -55,6 +55,11 @@ pub struct Policy {
     statements: Vec<Statement>,
 }
 
+/// A client's text without a byte order mark, and without a marker that would choose the dialect.
+fn document_in(text: &str) -> &str {
+    PolicyRevision::without_markers(text.strip_prefix('\u{feff}').unwrap_or(text))
+}
+
 impl Policy {
     /// Reads what a client wants to store, and refuses whatever might not mean what it seems to.
     ///
@@ -74,6 +79,24 @@ impl Policy {
         kind: PolicyKind<'_>,
     ) -> Result<Self, PolicyError> {
         Self::read_new(dialect, text, Some(kind))
+    }
+
+    /// Reads an edit of this policy, which keeps its dialect.
+    ///
+    /// # Errors
+    /// As for [`Self::parse`].
+    pub fn edited(&self, text: &str, kind: PolicyKind<'_>) -> Result<Self, PolicyError> {
+        if self.has_document(text) {
+            return Self::read(document_in(text), self.revision, Some(kind));
+        }
+        Self::parse_as(self.dialect(), text, kind)
+    }
+
+    /// Whether `text` is this policy's document, apart from its formatting and order.
+    #[must_use]
+    pub fn has_document(&self, text: &str) -> bool {
+        let read = |text: &str| serde_json::from_str(text).ok().map(Json::normalized);
+        text.len() <= IDENTITY_POLICY_BYTES_MAX && read(document_in(text)) == read(&self.text)
     }
 
     /// Reads a document that was in force in another cluster, as leniently as [`Self::stored`].
@@ -154,9 +177,7 @@ impl Policy {
         text: &str,
         kind: Option<PolicyKind<'_>>,
     ) -> Result<Self, PolicyError> {
-        let text = text.strip_prefix('\u{feff}').unwrap_or(text);
-        // A client must not choose the dialect by ending its document with a marker.
-        let text = PolicyRevision::without_markers(text);
+        let text = document_in(text);
         if dialect == Dialect::Minio {
             return Self::read(text, PolicyRevision::Minio, kind);
         }

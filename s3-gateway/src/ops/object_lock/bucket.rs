@@ -12,7 +12,7 @@ use s3s::{S3Request, S3Response, S3Result, dto::*};
 
 use crate::{
     error::{coded, invalid, s3_error},
-    ops::Gateway,
+    ops::{Gateway, setting_version},
 };
 
 /// S3's longest default retention.
@@ -37,7 +37,8 @@ pub(crate) async fn get(
     let missing = || coded("ObjectLockConfigurationNotFoundError", StatusCode::NOT_FOUND, "");
     let lock = BucketLock::of(&settings.texts).ok_or_else(missing)?;
     let object_lock_configuration = Some(configuration(lock));
-    Ok(S3Response::new(GetObjectLockConfigurationOutput { object_lock_configuration }))
+    let output = GetObjectLockConfigurationOutput { object_lock_configuration };
+    Ok(setting_version::response(output, settings.get(OBJECT_LOCK)))
 }
 
 /// Enables object lock in a bucket's settings, together with the versioning that it requires.
