@@ -29,7 +29,15 @@ const STORED: [&str; 6] = [
 ];
 
 /// Request headers that pass as they are, beside `x-amz-*`.
-const PASSED: [&str; 5] = ["content-length", "content-md5", "if-match", "if-none-match", "range"];
+const PASSED: [&str; 7] = [
+    "content-length",
+    "content-md5",
+    "if-match",
+    "if-none-match",
+    "range",
+    "x-holdfast-if-setting-version",
+    "x-holdfast-policy-rules",
+];
 
 /// The admin requests that act on the node that receives them, by the start of their paths. The
 /// other node sees this node's address, so the action is authorized here first, with the browser's.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use holdfast_iam::{Policy, PolicyKind};
+use holdfast_iam::{Dialect, Policy, PolicyKind};
 use holdfast_types::view::{DecisionQuestion, DecisionView};
 use http::Method;
 use serde::Deserialize;
@@ -62,11 +62,14 @@ pub(crate) struct PolicyDraft {
     document: String,
     /// Set for a bucket policy.
     bucket: Option<String>,
+    #[serde(default)]
+    rules: Dialect,
 }
 
 /// Responds with the error that saving the policy would give, or `null`.
 pub(crate) fn validate(draft: &PolicyDraft) -> ConsoleResponse {
     let kind = draft.bucket.as_deref().map_or(PolicyKind::Identity, PolicyKind::Bucket);
-    let error = Policy::parse(&draft.document, kind).err().map(|error| error.to_string());
+    let error =
+        Policy::parse_as(draft.rules, &draft.document, kind).err().map(|error| error.to_string());
     json_response(&json!({ "error": error }))
 }

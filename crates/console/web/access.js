@@ -1,6 +1,7 @@
 // What the pages for users, groups, policies and access keys share.
 
 import { command, getJson, hasCode } from "./api.js";
+import { conflict, requireUnchanged } from "./conflicts.js";
 import { copyable, notify, openDialog } from "./dialogs.js";
 import { badge, choice, fill, h, input, muted, table, visible } from "./dom.js";
 import { number, plural } from "./format.js";
@@ -11,10 +12,10 @@ const ROWS_MAX = 500;
 
 /**
  * Sends a `UserOrder`, and returns the response's text.
- * @param {string} kind @param {object} fields
+ * @param {string} kind @param {object} fields @param {Query} [query]
  */
-export const change = (kind, fields) =>
-  command(`${IAM}users`, { body: JSON.stringify({ [kind]: fields }) });
+export const change = (kind, fields, query) =>
+  command(`${IAM}users`, { query, body: JSON.stringify({ [kind]: fields }) });
 
 /**
  * Reports a change, and shows the page with it.
@@ -36,6 +37,39 @@ export async function namesOf(list, property) {
     if (hasCode(error, /^AccessDenied$/)) return [];
     throw error;
   }
+}
+
+/**
+ * A user, group or policy as it is stored now; nothing if it does not exist.
+ * @param {"user" | "group" | "policy"} kind @param {string} name
+ * @returns {Promise<Record<string, unknown> | undefined>}
+ */
+export async function lookUp(kind, name) {
+  const items = await getJson(IAM + (kind === "policy" ? "policies" : `${kind}s`));
+  return items.find((/** @type {any} */ item) => item[kind] === name);
+}
+
+/**
+ * Throws if a group was deleted, because adding a member would create it again.
+ * @param {string[]} groups
+ */
+export async function requireGroups(groups) {
+  for (const group of groups)
+    if (!(await lookUp("group", group))) throw conflict(`The group ${visible(group)}`);
+}
+
+/**
+ * Asks before deleting a user, group or policy, and refuses if it is no longer as shown.
+ * @param {"user" | "group" | "policy"} kind @param {Record<string, any>} shown
+ * @param {string} effect
+ */
+export function confirmRemoval(kind, shown, effect) {
+  async function submit() {
+    requireUnchanged(`This ${kind}`, shown, await lookUp(kind, shown[kind]));
+    finish(await change(`remove-${kind}`, { [kind]: shown[kind] }));
+  }
+  const content = h("p", {}, visible(effect));
+  openDialog(`Delete ${kind}`, content, { label: "Delete", submit, isDangerous: true });
 }
 
 /**

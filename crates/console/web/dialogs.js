@@ -1,7 +1,8 @@
 // Dialogs, notices and errors.
 
 import { ApiError } from "./api.js";
-import { button, fill, h, icon, iconButton, input } from "./dom.js";
+import { button, exactValue, fill, h, icon, iconButton, input, mono } from "./dom.js";
+import { toXml } from "./xml.js";
 
 const notices = h("div", { class: "notices", role: "status" });
 
@@ -95,6 +96,13 @@ export function copyable(label, value) {
 }
 
 /**
+ * Shows the parts of a document that a form saves without having fields for them.
+ * @param {XmlNode[]} nodes
+ */
+export const keptElements = (nodes) =>
+  nodes.length > 0 && h("p", {}, "Also saved, unchanged: ", mono(nodes.map(toXml).join(" ")));
+
+/**
  * An editable list of names and values.
  * @param {Pair[]} pairs @param {string} noun
  */
@@ -112,9 +120,7 @@ export function pairEditor(pairs, noun) {
   for (const pair of pairs.length ? pairs : [/** @type {Pair} */ (["", ""])]) add(pair);
   const read = () =>
     [...list.children]
-      .map(
-        (line) => /** @type {Pair} */ ([...line.querySelectorAll("input")].map((box) => box.value)),
-      )
+      .map((line) => /** @type {Pair} */ ([...line.querySelectorAll("input")].map(exactValue)))
       .filter(([name, value]) => name || value);
   const more = button(`Add ${noun}`, () => add(["", ""]).focus(), "plus", "quiet");
   return { content: [list, h("div", {}, more)], read };

@@ -118,6 +118,10 @@ export const textButton = (label, onclick) => button(label, onclick, undefined, 
  */
 export const badge = (level, word) => h("span", { class: `badge ${level}` }, word);
 
+/** @param {Content[]} content */
+export const warning = (...content) =>
+  h("div", { class: "callout warn" }, icon("alert"), h("p", {}, ...content));
+
 /** @param {string} label @param {number} percent */
 export const meter = (label, percent) =>
   h("progress", { max: 100, value: percent, "aria-label": label });
@@ -182,6 +186,13 @@ export const sideBySide = (...fields) => h("div", { class: "side-by-side" }, ...
 /** @param {Attributes} attributes */
 export const input = (attributes = {}) =>
   h("input", { autocomplete: "off", autocapitalize: "off", spellcheck: "false", ...attributes });
+
+/**
+ * The text of a box. If it was not edited, that includes the line breaks that a box drops.
+ * @param {HTMLInputElement} box
+ */
+export const exactValue = ({ value, defaultValue }) =>
+  value === defaultValue.replace(/[\r\n]/g, "") ? defaultValue : value;
 
 /** @param {[value: string | number, label: string][]} options @param {string | number} [chosen] */
 export const select = (options, chosen) =>

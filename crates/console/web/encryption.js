@@ -1,11 +1,10 @@
 // Encryption at rest: a bucket's default, and what an object's headers say.
 
-import { request } from "./api.js";
-import { openDialog } from "./dialogs.js";
+import { keptElements, openDialog } from "./dialogs.js";
 import { badge, field, h, input, mono, section, select, textButton } from "./dom.js";
 import { showPage } from "./router.js";
-import { getConfiguration, sendXml } from "./s3.js";
-import { element, text } from "./xml.js";
+import { readSetting, replaceSetting } from "./setting.js";
+import { all, element, except, text } from "./xml.js";
 
 const DEFAULT = "Rule/ApplyServerSideEncryptionByDefault";
 
@@ -25,12 +24,16 @@ export function encryptionOf(headers) {
 /** @param {string} bucket @param {boolean} mayEdit */
 export async function encryptionSection(bucket, mayEdit) {
   const path = `/${bucket}`;
-  const stored = await getConfiguration(path, "encryption");
+  const setting = await readSetting(path, "encryption");
+  const stored = setting.xml;
   const algorithm = text(stored, `${DEFAULT}/SSEAlgorithm`);
   const key = text(stored, `${DEFAULT}/KMSMasterKeyID`);
   function change() {
     const mode = select(Object.entries(MODES), algorithm);
     const name = input({ value: key });
+    const others = all(stored, "Rule").flatMap((rule) =>
+      except(rule, ["ApplyServerSideEncryptionByDefault"]),
+    );
     const update = () => {
       name.disabled = mode.value !== "aws:kms";
     };
@@ -41,15 +44,17 @@ export async function encryptionSection(bucket, mayEdit) {
         element("SSEAlgorithm", mode.value),
         name.disabled ? "" : name.value && element("KMSMasterKeyID", name.value),
       ]);
-      const document = element("ServerSideEncryptionConfiguration", [element("Rule", [rule])]);
-      if (mode.value) await sendXml("PUT", path, "encryption", document);
-      else await request("DELETE", path, { query: { encryption: "" } });
+      const document = element("ServerSideEncryptionConfiguration", [
+        element("Rule", [rule, ...others]),
+      ]);
+      await replaceSetting(setting, mode.value ? document : "");
       showPage();
     }
     const content = [
       h("p", {}, "This applies to new objects. Existing objects stay as they are."),
       field("Mode", mode),
       field("KMS key", name, "Leave it empty for the default key."),
+      keptElements(others),
     ];
     openDialog("Default encryption", content, { label: "Save", submit });
   }

@@ -1,134 +1,142 @@
-// How a bucket's settings page shows and edits a lifecycle rule.
+// The form of a lifecycle rule.
 
-import { badge, choice, field, h, input, mono } from "./dom.js";
-import { date, plural } from "./format.js";
-import { all, element, text } from "./xml.js";
+import { keptElements, pairEditor } from "./dialogs.js";
+import { badge, choice, exactValue, field, fill, h, input } from "./dom.js";
+import { describeLoss, describeRule, parseRule, ruleElements } from "./lifecycle-rule.js";
 
-/**
- * The children that a form does not show, and therefore keeps.
- * @param {XmlNode} rule @param {string[]} shown
- */
-const except = (rule, shown) => rule.children.filter((child) => !shown.includes(child.name));
+/** @typedef {import("./lifecycle-rule.js").LifecycleRule} LifecycleRule */
 
-/**
- * An element with the children that have a value; nothing if none has.
- * @param {string} name @param {Record<string, string | false>} values
- */
-function action(name, values) {
-  const children = Object.entries(values).map(([child, value]) => value && element(child, value));
-  return children.some(Boolean) && element(name, children);
+/** @param {string} value */
+const count = (value) => input({ type: "number", min: 1, value });
+
+/** @param {Content[]} fields */
+const columns = (...fields) => h("div", { class: "columns" }, ...fields);
+
+/** @param {LifecycleRule} rule */
+function filterFields(rule) {
+  const prefix = input({ value: rule.prefix });
+  const id = input({ value: rule.id });
+  const tags = pairEditor(rule.tags, "tag");
+  const above = input({ type: "number", min: 0, value: rule.above });
+  const below = input({ type: "number", min: 0, value: rule.below });
+  const content = [
+    columns(
+      field("Prefix", prefix, "Leave it empty for the whole bucket."),
+      field("Rule ID", id, "Leave it empty to generate one."),
+    ),
+    h(
+      "details",
+      { open: Boolean(rule.tags.length || rule.above || rule.below) },
+      h("summary", {}, "Only objects with these tags and sizes"),
+      tags.content,
+      columns(field("Larger than (bytes)", above), field("Smaller than (bytes)", below)),
+    ),
+  ];
+  const read = () => ({
+    id: exactValue(id),
+    prefix: exactValue(prefix),
+    tags: tags.read(),
+    above: above.value,
+    below: below.value,
+  });
+  return { content, read };
 }
 
-/** @param {XmlNode} rule */
-function parts(rule) {
-  const [filter = element("Filter")] = [...all(rule, "Filter/And"), ...all(rule, "Filter")];
-  return {
-    prefix: text(rule, "Prefix") || text(filter, "Prefix"),
-    conditions: except(filter, ["Prefix"]),
-    days: text(rule, "Expiration/Days"),
-    day: text(rule, "Expiration/Date"),
-    allVersions: text(rule, "Expiration/ExpiredObjectAllVersions") === "true",
-    markers: text(rule, "Expiration/ExpiredObjectDeleteMarker") === "true",
-    noncurrentDays: text(rule, "NoncurrentVersionExpiration/NoncurrentDays"),
-    kept: text(rule, "NoncurrentVersionExpiration/NewerNoncurrentVersions"),
-    deletedDays: text(rule, "DelMarkerExpiration/Days"),
-    uploadDays: text(rule, "AbortIncompleteMultipartUpload/DaysAfterInitiation"),
-    isEnabled: text(rule, "Status") !== "Disabled",
-  };
-}
-
-/** @param {string} days */
-const after = (days) => `after ${plural(Number(days), "day")}`;
-
-/** @param {XmlNode} rule */
-function describe(rule) {
-  const known = parts(rule);
-  const { prefix, days, day, noncurrentDays, kept, deletedDays, uploadDays } = known;
-  const noncurrent = [
-    "delete noncurrent versions",
-    noncurrentDays && after(noncurrentDays),
-    Number(kept) > 0 && `except the newest ${kept}`,
-  ];
-  const effects = [
-    days && `delete objects ${known.allVersions ? "with all versions " : ""}${after(days)}`,
-    day && `delete objects from ${date(day)} on`,
-    (noncurrentDays || kept) && noncurrent.filter(Boolean).join(" "),
-    known.markers && "remove expired delete markers",
-    deletedDays && `delete all versions of deleted objects ${after(deletedDays)}`,
-    uploadDays && `abort unfinished uploads ${after(uploadDays)}`,
-  ];
-  const scope = [
-    prefix ? mono(`${prefix}*`) : "Whole bucket",
-    known.conditions.length > 0 && ", filtered by tag or size",
-  ];
-  return [
-    known.isEnabled ? badge("good", "Enabled") : badge("idle", "Disabled"),
-    [...scope, `: ${effects.filter(Boolean).join("; ") || "no action"}`],
-  ];
-}
-
-/** @param {XmlNode} rule */
-function form(rule) {
-  const known = parts(rule);
-  const count = (/** @type {string} */ value) => input({ type: "number", min: 1, value });
-  const prefix = input({ value: known.prefix });
-  const days = count(known.days);
-  const allVersions = input({ type: "checkbox", checked: known.allVersions });
-  const noncurrentDays = count(known.noncurrentDays);
-  const kept = count(Number(known.kept) > 0 ? known.kept : "");
-  const markers = input({ type: "checkbox", checked: known.markers });
-  const deletedDays = count(known.deletedDays);
-  const uploadDays = count(known.uploadDays);
-  const enabled = input({ type: "checkbox", checked: known.isEnabled });
-  function read() {
-    const conditions = [element("Prefix", prefix.value), ...known.conditions];
-    // An expiration by age or date removes expired delete markers too, and S3 rejects both at once.
-    const expires = days.value || known.day;
-    return [
-      ...all(rule, "ID"),
-      element("Status", enabled.checked ? "Enabled" : "Disabled"),
-      element("Filter", conditions.length > 1 ? [element("And", conditions)] : conditions),
-      action("Expiration", {
-        Days: days.value,
-        Date: !days.value && known.day,
-        ExpiredObjectAllVersions: allVersions.checked && "true",
-        ExpiredObjectDeleteMarker: !expires && markers.checked && "true",
-      }),
-      action("NoncurrentVersionExpiration", {
-        NoncurrentDays: noncurrentDays.value,
-        NewerNoncurrentVersions: kept.value,
-      }),
-      action("DelMarkerExpiration", { Days: deletedDays.value }),
-      action("AbortIncompleteMultipartUpload", { DaysAfterInitiation: uploadDays.value }),
-    ].filter((node) => !!node);
+/** @param {LifecycleRule} rule */
+function actionFields({ actions }) {
+  const days = count(actions.days);
+  const date = input({ type: "date", max: "9999-12-31", value: actions.date.slice(0, 10) });
+  const allVersions = input({ type: "checkbox", checked: Boolean(actions.allVersions) });
+  const noncurrentDays = count(actions.noncurrentDays);
+  const kept = count(actions.kept);
+  const markers = input({ type: "checkbox", checked: Boolean(actions.markers) });
+  const deletedDays = count(actions.deletedDays);
+  const uploadDays = count(actions.uploadDays);
+  // S3 takes only one of the three. An expiration by age or date removes expired markers too.
+  markers.disabled = Boolean(days.value || date.value);
+  for (const box of [days, date]) {
+    box.addEventListener("input", () => {
+      if (box.value) (box === days ? date : days).value = "";
+      markers.disabled = Boolean(days.value || date.value);
+    });
   }
   const hasVersionRules = [noncurrentDays, kept, deletedDays].some((box) => box.value);
   const versions = h(
     "details",
-    { open: hasVersionRules || known.allVersions || known.markers },
+    { open: hasVersionRules || allVersions.checked || markers.checked },
     h("summary", {}, "Versions and delete markers"),
     choice("Also delete all versions of objects of that age", allVersions),
-    field(
-      "Delete noncurrent versions after (days)",
-      noncurrentDays,
-      "Counted from when a version was replaced or deleted.",
+    columns(
+      field(
+        "Delete noncurrent versions after (days)",
+        noncurrentDays,
+        "Counted from when a version was replaced or deleted.",
+      ),
+      field("Noncurrent versions to keep", kept, "The newest ones are kept whatever their age."),
     ),
-    field("Noncurrent versions to keep", kept, "The newest ones are kept whatever their age."),
     field("Delete all versions of deleted objects after (days)", deletedDays),
     choice("Remove delete markers that have no versions left", markers),
   );
   const content = [
-    field("Prefix", prefix, "Leave it empty for the whole bucket."),
-    field(
-      "Delete objects after (days)",
-      days,
-      "Existing objects of that age are deleted too. Without versioning, that is permanent.",
-    ),
+    columns(field("Delete objects after (days)", days), field("Or from this date on (UTC)", date)),
     versions,
     field("Abort unfinished uploads after (days)", uploadDays),
-    choice("Enabled", enabled),
   ];
+  const read = () => ({
+    days: days.value,
+    date: date.value && `${date.value}T00:00:00Z`,
+    allVersions: allVersions.checked ? "true" : "",
+    markers: markers.checked && !markers.disabled ? "true" : "",
+    noncurrentDays: noncurrentDays.value,
+    kept: kept.value,
+    deletedDays: deletedDays.value,
+    uploadDays: uploadDays.value,
+  });
   return { content, read };
+}
+
+/** @param {XmlNode} stored */
+function form(stored) {
+  const rule = parseRule(stored);
+  const filter = filterFields(rule);
+  const actions = actionFields(rule);
+  const enabled = input({ type: "checkbox", checked: rule.isEnabled });
+  const edited = () => ({
+    ...rule,
+    ...filter.read(),
+    actions: actions.read(),
+    isEnabled: enabled.checked,
+  });
+  const summary = h("div", { class: "callout outcome", role: "status" });
+  function summarize() {
+    const draft = edited();
+    const loss = draft.isEnabled && describeLoss(draft);
+    const harmless = draft.isEnabled
+      ? !draft.otherActions.length && "Stored objects are not affected."
+      : "The rule does nothing while it is disabled.";
+    summary.classList.toggle("warn", Boolean(loss));
+    fill(summary, h("strong", {}, describeRule(draft)), h("p", {}, loss || harmless));
+  }
+  summarize();
+  const fields = h(
+    "div",
+    // Removing a tag is a click, not an input.
+    { class: "fields", oninput: summarize, onclick: summarize },
+    filter.content,
+    actions.content,
+    keptElements([...rule.otherConditions, ...rule.otherActions]),
+    choice("Enabled", enabled),
+  );
+  return { content: [fields, summary], read: () => ruleElements(edited()) };
+}
+
+/** @param {XmlNode} stored */
+function describe(stored) {
+  const rule = parseRule(stored);
+  return [
+    rule.isEnabled ? badge("good", "Enabled") : badge("idle", "Disabled"),
+    describeRule(rule),
+  ];
 }
 
 /** @type {RuleKind} */

@@ -1,8 +1,9 @@
 // What the list of objects and the page of one object share: path, download, share and delete.
 
-import { call, encodeQuery, s3Endpoint, session } from "./api.js";
+import { call, encodeQuery, may, s3Endpoint, session } from "./api.js";
+import { requireUnchanged } from "./conflicts.js";
 import { copyable, errorBox, notify, openDialog } from "./dialogs.js";
-import { field, fill, h, input, mono, muted, select, visible } from "./dom.js";
+import { field, fill, h, input, mono, muted, select, visible, warning } from "./dom.js";
 import { bytes, date, plural } from "./format.js";
 import { address } from "./router.js";
 import { deleteObjects, walk } from "./s3.js";
@@ -14,6 +15,7 @@ const UNCONFIRMED_MAX = 100;
 /** @type {Record<string, string>} */
 const DELETION = {
   Enabled: " will be deleted. The bucket keeps the versions, so you can restore them.",
+  Unknown: " will be deleted, perhaps permanently: the versioning state could not be read.",
   Suspended: " will be deleted. Only versions written while versioning was enabled are kept.",
 };
 
@@ -97,6 +99,54 @@ export function share(bucket, key) {
 }
 
 /**
+ * Warns of what copying an object onto its own key loses. `check` throws if that has changed.
+ * @param {string} bucket @param {string} key @param {string} [versionId]
+ */
+export function copyWarnings(bucket, key, versionId) {
+  const content = h("div");
+  const action = versionId ? "s3:GetObjectVersionAcl" : "s3:GetObjectAcl";
+  const loaded = Promise.all([versioningOf(bucket), may({ acl: [action, `${bucket}/${key}`] })]);
+  const loss = "the copy permanently replaces the version with the ID null, if there is one.";
+  loaded.then(
+    ([versioning, allowed]) =>
+      fill(
+        content,
+        versioning === "Suspended" && warning(`Versioning is suspended, so ${loss}`),
+        versioning === "Unknown" && warning(`Unless versioning is enabled, ${loss}`),
+        !allowed.acl &&
+          warning("You may not read the object's ACL, so the copy gets a private one."),
+      ),
+    (error) => fill(content, errorBox("Reading the bucket's settings failed", error)),
+  );
+  async function check() {
+    const [versioning] = await loaded;
+    if (versioning === "Enabled")
+      requireUnchanged("The bucket's versioning", versioning, await versioningOf(bucket));
+  }
+  return { content, check };
+}
+
+/**
+ * Tells counted objects from those written later, without keeping every key. Listings have whole
+ * seconds, so the keys of the newest second are kept.
+ */
+function createCensus() {
+  let newest = "";
+  const keys = new Set();
+  /** @param {Entry} entry */
+  function add({ key, modified = "" }) {
+    if (modified < newest) return;
+    if (modified > newest) keys.clear();
+    newest = modified;
+    keys.add(key);
+  }
+  /** @param {Entry} entry */
+  const has = ({ key, modified = "" }) =>
+    modified < newest || (modified === newest && keys.has(key));
+  return { add, has };
+}
+
+/**
  * Counts what the entries contain, then deletes it after a confirmation.
  * @param {string} bucket @param {Entry[]} entries @param {() => unknown} onDeleted
  */
@@ -111,12 +161,17 @@ export function confirmDelete(bucket, entries, onDeleted) {
   const guard = h("div");
   let count = 0;
   let deleted = 0;
+  let versioning = "";
+  const census = createCensus();
   async function countObjects() {
     let size = 0;
-    const versioning = await versioningOf(bucket);
+    versioning = await versioningOf(bucket);
     for await (const batch of batches()) {
       count += batch.length;
-      for (const entry of batch) size += entry.size ?? 0;
+      for (const entry of batch) {
+        size += entry.size ?? 0;
+        census.add(entry);
+      }
       fill(status, `Counting: ${plural(count, "object")} so far`);
     }
     fill(
@@ -129,12 +184,20 @@ export function confirmDelete(bucket, entries, onDeleted) {
     confirm.disabled = false;
   }
   async function submit() {
+    if (versioning !== "Unknown")
+      requireUnchanged("The bucket's versioning", versioning, await versioningOf(bucket));
+    let kept = 0;
     for await (const batch of batches()) {
-      await deleteObjects(bucket, batch);
-      deleted += batch.length;
+      const counted = batch.filter(census.has);
+      if (deleted + counted.length > count)
+        throw new Error("More objects exist than were counted. Close this dialog and try again");
+      await deleteObjects(bucket, counted);
+      deleted += counted.length;
+      kept += batch.length - counted.length;
       fill(status, `Deleted ${plural(deleted, "object")} of ${count}`);
     }
-    notify(`Deleted ${plural(deleted, "object")}`);
+    const note = kept ? `, and kept ${plural(kept, "object")} written after the count` : "";
+    notify(`Deleted ${plural(deleted, "object")}${note}`);
   }
   const shown = entries
     .slice(0, 5)

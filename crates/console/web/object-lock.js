@@ -17,7 +17,8 @@ import {
 } from "./dom.js";
 import { date } from "./format.js";
 import { showPage } from "./router.js";
-import { getConfiguration, putVersioning, sendXml } from "./s3.js";
+import { putVersioning, sendXml } from "./s3.js";
+import { readSetting, replaceSetting } from "./setting.js";
 import { element, text } from "./xml.js";
 
 /** @type {Record<string, string>} */
@@ -47,13 +48,14 @@ function modeSelect(chosen, dependents) {
   return { modeBox: mode, consent };
 }
 
-/** @param {XmlNode} configuration */
+/** @param {Setting} configuration */
 export const isLockEnabled = (configuration) =>
-  text(configuration, "ObjectLockEnabled") === "Enabled";
+  text(configuration.xml, "ObjectLockEnabled") === "Enabled";
 
-/** @param {string} bucket @param {XmlNode} stored Its configuration. @param {boolean} mayEdit */
-export function bucketLockSection(bucket, stored, mayEdit) {
-  const isEnabled = isLockEnabled(stored);
+/** @param {string} bucket @param {Setting} setting @param {boolean} mayEdit */
+export function bucketLockSection(bucket, setting, mayEdit) {
+  const stored = setting.xml;
+  const isEnabled = isLockEnabled(setting);
   const mode = text(stored, "Rule/DefaultRetention/Mode");
   const unit = text(stored, "Rule/DefaultRetention/Years") ? "Years" : "Days";
   const length = text(stored, `Rule/DefaultRetention/${unit}`);
@@ -71,7 +73,7 @@ export function bucketLockSection(bucket, stored, mayEdit) {
         element("ObjectLockEnabled", "Enabled"),
         modeBox.value && element("Rule", [element("DefaultRetention", retention)]),
       ]);
-      const send = () => sendXml("PUT", `/${bucket}`, "object-lock", document);
+      const send = () => replaceSetting(setting, document);
       // Versioning cannot be turned off again, so it is enabled only when nothing else is wrong.
       await send().catch((error) => {
         if (!hasCode(error, /^InvalidBucketState$/)) throw error;
@@ -113,7 +115,7 @@ export async function versionLockSection(path, versionId) {
     ),
   );
   const read = (/** @type {string} */ subresource) =>
-    getConfiguration(path, subresource, versionId).catch((error) => {
+    readSetting(path, subresource, versionId).catch((error) => {
       if (hasCode(error, /^InvalidRequest$/)) return undefined;
       throw error;
     });
@@ -122,7 +124,7 @@ export async function versionLockSection(path, versionId) {
     allowed.GetObjectLegalHold ? read("legal-hold") : undefined,
   ]);
   if (!retention && !hold) return null;
-  const isHeld = hold !== undefined && text(hold, "Status") === "ON";
+  const isHeld = hold !== undefined && text(hold.xml, "Status") === "ON";
   const holdLabel = isHeld ? "Remove legal hold" : "Place legal hold";
   function toggleHold() {
     const document = element("LegalHold", [element("Status", isHeld ? "OFF" : "ON")]);
@@ -136,12 +138,12 @@ export async function versionLockSection(path, versionId) {
     retention &&
       allowed.PutObjectRetention &&
       textButton("Edit retention", () =>
-        editRetention(path, versionId, retention, allowed.BypassGovernanceRetention),
+        editRetention(retention, allowed.BypassGovernanceRetention),
       ),
     hold && allowed.PutObjectLegalHold && textButton(holdLabel, toggleHold),
   ];
   const rows = facts([
-    retention ? ["Retention", describeRetention(retention)] : null,
+    retention ? ["Retention", describeRetention(retention.xml)] : null,
     hold ? ["Legal hold", isHeld ? badge("warn", "On") : muted("Off")] : null,
   ]);
   return section("Object lock", controls, rows);
@@ -155,11 +157,9 @@ function describeRetention(retention) {
   return [MODES[text(retention, "Mode")], hasEnded ? ", ended " : ", until ", date(until)];
 }
 
-/**
- * @param {string} path @param {string} versionId @param {XmlNode} stored
- * @param {boolean} mayBypass
- */
-function editRetention(path, versionId, stored, mayBypass) {
+/** @param {Setting} setting @param {boolean} mayBypass */
+function editRetention(setting, mayBypass) {
+  const stored = setting.xml;
   const until = text(stored, "RetainUntilDate");
   const shown = until && date(until).replace(" ", "T");
   const untilBox = input({ type: "datetime-local", required: true, value: shown });
@@ -170,7 +170,7 @@ function editRetention(path, versionId, stored, mayBypass) {
     const chosen = untilBox.value === shown ? until : (new Date(untilBox.value).toJSON() ?? "");
     const children = [element("Mode", modeBox.value), element("RetainUntilDate", chosen)];
     const document = element("Retention", modeBox.value ? children : []);
-    await sendXml("PUT", path, "retention", document, versionId, bypass.checked ? BYPASS : {});
+    await replaceSetting(setting, document, bypass.checked ? BYPASS : {});
     showPage();
   }
   const content = [

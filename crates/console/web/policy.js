@@ -2,12 +2,25 @@
 
 import { call } from "./api.js";
 import { sentence } from "./dialogs.js";
-import { badge, field, fill, h, icon, mono, muted, table } from "./dom.js";
+import { badge, choice, field, fill, h, input, mono, muted, table, warning } from "./dom.js";
 
 /** @typedef {Record<string, any>} Statement */
 
-/** @param {string} document @returns {Statement[]} */
-export const statementsOf = (document) => [JSON.parse(document).Statement ?? []].flat();
+export const MINIO_BUCKET_RULES =
+  "This policy follows MinIO's rules: it applies only to anonymous requests, not to users.";
+const MINIO_IDENTITY_RULES =
+  "This policy follows MinIO's rules: for example, BUCKET/* also covers the bucket itself.";
+
+/**
+ * A number that JavaScript would round becomes a string, which means the same in a policy.
+ * @param {string} _name @param {unknown} value @param {{source: string}} [context]
+ */
+const keepDigits = (_name, value, context) =>
+  Number.isInteger(value) && !Number.isSafeInteger(value) ? (context?.source ?? value) : value;
+
+/** @param {string} document Empty if there is no policy. @returns {Statement[]} */
+export const statementsOf = (document) =>
+  [JSON.parse(document || "{}", keepDigits).Statement ?? []].flat();
 
 /**
  * A document with these statements, and the version and id of `previous`.
@@ -40,7 +53,9 @@ export function describePolicy(statements) {
     return [value && !statement[name] && muted("all except "), mono(who.join(", "))];
   }
   const rows = statements.map((statement) => {
-    const conditions = Object.values(statement.Condition ?? {}).flatMap(Object.keys);
+    const conditions = Object.entries(statement.Condition ?? {}).flatMap(([operator, tests]) =>
+      Object.entries(tests).map(([key, values]) => `${key} ${operator} ${values}`),
+    );
     const words = h(
       "span",
       {},
@@ -53,35 +68,49 @@ export function describePolicy(statements) {
         muted(" on "),
         ...listed(statement, "Resource"),
       ],
-      conditions.length > 0 && [muted(" depending on "), mono(conditions.join(", "))],
+      conditions.length > 0 && [muted(" if "), mono(conditions.join(" and "))],
     );
     return [badge(statement.Effect === "Allow" ? "good" : "bad", statement.Effect), words];
   });
   return table([["Effect"], ["Statement", "grow"]], rows);
 }
 
-/** @param {string} document @param {string} [bucket] Set for a bucket policy. */
-export function policyEditor(document, bucket) {
+/**
+ * @param {string} document
+ * @param {{bucket?: string, isMinio?: boolean}} kind `bucket` is set for a bucket policy.
+ */
+export function policyEditor(document, { bucket, isMinio } = {}) {
   const readable = document.trim().includes("\n")
     ? document
     : policyOf(statementsOf(document), document);
   const box = h("textarea", { rows: 14, spellcheck: "false", required: true }, readable);
   const verdict = h("div", { role: "status" });
+  const switches = input({ type: "checkbox", onchange: validate });
+  const origin = isMinio && [
+    warning(bucket ? MINIO_BUCKET_RULES : MINIO_IDENTITY_RULES),
+    choice("Switch to AWS's rules, which can change who has access", switches),
+  ];
   let timer = 0;
   async function validate() {
     const checked = box.value;
-    const { error } = await call("policy-check", { document: checked, bucket }).catch((error) => ({
-      error: error.message,
-    }));
+    const rules = isMinio && !switches.checked ? "minio" : "aws";
+    const { error } = await call("policy-check", { document: checked, bucket, rules }).catch(
+      (error) => ({
+        error: error.message,
+      }),
+    );
     if (checked !== box.value) return;
-    const problem =
-      error && h("div", { class: "callout warn" }, icon("alert"), h("p", {}, sentence(error)));
-    fill(verdict, problem || describePolicy(statementsOf(checked)));
+    fill(verdict, error ? warning(sentence(error)) : describePolicy(statementsOf(checked)));
   }
   box.addEventListener("input", () => {
     clearTimeout(timer);
     timer = setTimeout(validate, 300);
   });
   validate();
-  return { content: [field("Policy document", box), verdict], read: () => box.value };
+  return {
+    content: [field("Policy document", box), origin, verdict],
+    // Indentation alone can take a policy over its size limit.
+    read: () => (box.value === readable ? document : box.value),
+    switchesRules: () => switches.checked,
+  };
 }

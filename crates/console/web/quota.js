@@ -1,6 +1,7 @@
 // A bucket's usage and quota.
 
 import { command, getJson, may } from "./api.js";
+import { requireUnchanged } from "./conflicts.js";
 import { openDialog } from "./dialogs.js";
 import {
   facts,
@@ -35,15 +36,19 @@ export async function quotaSection(bucket) {
   });
   if (!allowed.usage && !allowed.get) return false;
   const query = { bucket };
+  const readLimit = () => getJson("/minio/admin/v3/get-bucket-quota", { query });
   const [[usage], limit] = await Promise.all([
     allowed.usage ? getJson("/_admin/v1/usage", { query }).catch(() => []) : [],
-    allowed.get && getJson("/minio/admin/v3/get-bucket-quota", { query }),
+    allowed.get && readLimit(),
   ]);
   /** @type {number} */
   const quota = limit ? limit.size : 0;
   /** @param {number} size 0 removes the quota. */
-  const save = (size) =>
-    command("/_admin/v1/quota", { query: { bucket, bytes: String(size) } }).then(showPage);
+  async function save(size) {
+    requireUnchanged("The quota", quota, (await readLimit()).size);
+    await command("/_admin/v1/quota", { query: { bucket, bytes: String(size) } });
+    showPage();
+  }
   function edit() {
     const shownUnit = quota ? (UNITS.findLast((it) => unitBytes(it) <= quota) ?? "MiB") : "GiB";
     const value = quota ? String(quota / unitBytes(shownUnit)) : "";
@@ -77,7 +82,7 @@ export async function quotaSection(bucket) {
         textButton(quota ? "Edit quota" : "Set quota", edit),
       ],
     facts([
-      usage && ["Size", bytes(usage.bytes)],
+      allowed.usage && ["Size", usage ? bytes(usage.bytes) : muted("Could not be read")],
       usage && ["Objects", number(usage.objects)],
       usage && ["Versions", number(usage.versions)],
       usage && ["Delete markers", number(usage.delete_markers)],

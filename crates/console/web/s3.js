@@ -58,6 +58,7 @@ export async function* walkVersions(bucket, prefix, signal, pageRows) {
       .map((item) => ({
         key: text(item, "Key"),
         id: text(item, "VersionId"),
+        etag: text(item, "ETag"),
         isLatest: text(item, "IsLatest") === "true",
         isMarker: item.name === "DeleteMarker",
         size: Number(text(item, "Size")),
@@ -78,18 +79,6 @@ export async function sendXml(method, path, subresource, document, versionId, mo
   const body = new Blob([toXml(document)]);
   const headers = { ...more, "x-amz-checksum-crc32c": await crc32c(body) };
   return requestXml(method, path, { query: { [subresource]: "", versionId }, headers, body });
-}
-
-/**
- * Reads a configuration such as `cors`; an empty one if it is not set.
- * @param {string} path @param {string} subresource @param {string} [versionId]
- */
-export function getConfiguration(path, subresource, versionId) {
-  return requestXml("GET", path, { query: { [subresource]: "", versionId } }).catch((error) => {
-    if (hasCode(error, /^NoSuch(TagSet|.*Configuration)$|ConfigurationNotFoundError$/))
-      return element("");
-    throw error;
-  });
 }
 
 /** @param {string} bucket @param {"Enabled" | "Suspended"} status */
@@ -143,9 +132,11 @@ export async function copyInPlace(path, headers, versionId) {
  * @param {string} path @param {string} [versionId]
  */
 async function cannedAcl(path, versionId) {
-  const acl = await requestXml("GET", path, { query: { acl: "", versionId } }).catch(
-    () => undefined,
-  );
+  const acl = await requestXml("GET", path, { query: { acl: "", versionId } }).catch((error) => {
+    // The dialogs warn a user who may not read the ACL.
+    if (hasCode(error, /^AccessDenied$/)) return undefined;
+    throw error;
+  });
   const grants = acl
     ? all(acl, "AccessControlList/Grant").map(
         (it) => `${text(it, "Grantee/URI")} ${text(it, "Permission")}`,

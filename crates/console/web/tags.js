@@ -3,7 +3,7 @@
 import { openDialog, pairEditor } from "./dialogs.js";
 import { facts, h, muted, section, textButton, visible } from "./dom.js";
 import { showPage } from "./router.js";
-import { getConfiguration, sendXml } from "./s3.js";
+import { readSetting, replaceSetting } from "./setting.js";
 import { all, element, text } from "./xml.js";
 
 /** @param {Pair[]} pairs */
@@ -12,9 +12,13 @@ export const pairList = (pairs) =>
     ? facts(pairs.map(([name, value]) => [visible(name), visible(value)]))
     : h("p", {}, muted("None"));
 
-/** @param {string} path @param {boolean} mayEdit @param {string} [versionId] */
-export async function tagSection(path, mayEdit, versionId) {
-  const stored = all(await getConfiguration(path, "tagging", versionId), "TagSet/Tag");
+/**
+ * @param {string} path @param {boolean} mayEdit @param {string} [versionId]
+ * @param {() => Promise<void>} [checkObject] Throws if the object was replaced.
+ */
+export async function tagSection(path, mayEdit, versionId, checkObject) {
+  const setting = await readSetting(path, "tagging", versionId);
+  const stored = all(setting.xml, "TagSet/Tag");
   /** @type {Pair[]} */
   const tags = stored.map((tag) => [text(tag, "Key"), text(tag, "Value")]);
   function edit() {
@@ -23,13 +27,8 @@ export async function tagSection(path, mayEdit, versionId) {
       const changed = editor
         .read()
         .map(([key, value]) => element("Tag", [element("Key", key), element("Value", value)]));
-      await sendXml(
-        "PUT",
-        path,
-        "tagging",
-        element("Tagging", [element("TagSet", changed)]),
-        versionId,
-      );
+      await checkObject?.();
+      await replaceSetting(setting, element("Tagging", [element("TagSet", changed)]));
       showPage();
     }
     openDialog("Edit tags", editor.content, { label: "Save", submit });

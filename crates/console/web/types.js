@@ -44,6 +44,17 @@
  */
 
 /**
+ * @typedef {object} Setting A setting of a bucket or an object, as it was read.
+ * @property {string} path
+ * @property {string} subresource
+ * @property {string} [versionId] The object's version.
+ * @property {string} body Empty if it is not set.
+ * @property {XmlNode} xml
+ * @property {string | null} version For a conditional change, if the server supports that.
+ * @property {boolean} isMinio Whether it is a policy that follows MinIO's rules.
+ */
+
+/**
  * @typedef {object} RuleKind A configuration that is a list of rules.
  * @property {string} title
  * @property {string} subresource
@@ -58,6 +69,7 @@
  * @typedef {object} Version A version of an object, or a delete marker.
  * @property {string} key
  * @property {string} id
+ * @property {string} etag
  * @property {boolean} isLatest
  * @property {boolean} isMarker
  * @property {number} size

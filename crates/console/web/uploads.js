@@ -54,13 +54,13 @@ export function enqueue(bucket, prefix, files) {
   const pending = uploads.filter(
     (upload) => upload.state === "queued" || upload.state === "active",
   );
-  const taken = new Set(
-    pending.filter((upload) => upload.bucket === bucket).map((upload) => upload.key),
-  );
+  /** @param {{key: string, file: File}} upload */
+  const identify = ({ key, file }) => `${file.size} ${file.lastModified} ${key}`;
+  const taken = new Set(pending.filter((upload) => upload.bucket === bucket).map(identify));
   for (const [path, file] of files) {
     const key = prefix + path;
     const controller = new AbortController();
-    if (!taken.has(key))
+    if (!taken.has(identify({ key, file })))
       uploads.push({
         file,
         bucket,

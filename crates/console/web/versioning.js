@@ -4,7 +4,8 @@ import { may } from "./api.js";
 import { openDialog } from "./dialogs.js";
 import { badge, h, muted, section, textButton } from "./dom.js";
 import { showPage } from "./router.js";
-import { getConfiguration, putVersioning } from "./s3.js";
+import { putVersioning } from "./s3.js";
+import { readSetting } from "./setting.js";
 import { text } from "./xml.js";
 
 /** @type {Record<string, string>} */
@@ -16,15 +17,15 @@ const EFFECTS = {
 
 /** @param {string} bucket */
 const getStatus = async (bucket) =>
-  text(await getConfiguration(`/${bucket}`, "versioning"), "Status");
+  text((await readSetting(`/${bucket}`, "versioning")).xml, "Status");
 
 /**
- * `Enabled` or `Suspended`; empty if it was never enabled, or if the user cannot find out.
+ * `Enabled` or `Suspended`; empty if it was never enabled, and `Unknown` if it cannot be read.
  * @param {string} bucket
  */
 export async function versioningOf(bucket) {
   const allowed = await may({ get: ["s3:GetBucketVersioning", bucket] });
-  return allowed.get ? getStatus(bucket).catch(() => "") : "";
+  return allowed.get ? getStatus(bucket).catch(() => "Unknown") : "Unknown";
 }
 
 /** @param {string} bucket @param {boolean} mayEdit @param {boolean} hasLock */

@@ -1,6 +1,7 @@
 // The versions of one object: open, download, restore or delete each.
 
 import { may, request } from "./api.js";
+import { conflict, isSame } from "./conflicts.js";
 import { errorBox, notify, openDialog } from "./dialogs.js";
 import {
   badge,
@@ -19,7 +20,7 @@ import {
   textButton,
 } from "./dom.js";
 import { bytes, date } from "./format.js";
-import { downloadObject } from "./object-actions.js";
+import { copyWarnings, downloadObject } from "./object-actions.js";
 import { BYPASS } from "./object-lock.js";
 import { address, showPage } from "./router.js";
 import { COPY_BYTES_MAX, copyInPlace, walkVersions } from "./s3.js";
@@ -107,25 +108,46 @@ async function showCurrent(bucket, key) {
   showPage();
 }
 
+/**
+ * Throws if a write has taken over the version's ID, which happens only to the ID `null`.
+ * @param {string} bucket @param {Version} shown
+ */
+async function requireSameVersion(bucket, shown) {
+  if (shown.id !== "null") return;
+  for await (const { versions } of walkVersions(bucket, shown.key, new AbortController().signal)) {
+    if (versions.some((version) => isSame(version, shown))) return;
+    if (versions.some((version) => version.key !== shown.key)) break;
+  }
+  throw conflict("This version");
+}
+
 /** @param {string} bucket @param {Version} version */
-function restore(bucket, { key, id, size, modified }) {
+function restore(bucket, version) {
+  const { key, id, size, modified } = version;
   if (size > COPY_BYTES_MAX) {
     const hint = `The console copies at most ${bytes(COPY_BYTES_MAX)}. Delete the newer versions, or run:`;
     const command = mono(`mc cp --version-id ${id} ALIAS/${bucket}/${key} ALIAS/${bucket}/${key}`);
     openDialog("Restore version", [h("p", {}, hint), h("p", {}, command)]);
     return;
   }
+  const warnings = copyWarnings(bucket, key, id);
   async function submit() {
+    await warnings.check();
+    await requireSameVersion(bucket, version);
     await copyInPlace(`/${bucket}/${key}`, {}, id);
     notify("Restored the version");
     await showCurrent(bucket, key);
   }
   const effect = `A copy of the version of ${date(modified, true)} becomes the current version.`;
-  openDialog("Restore version", h("p", {}, effect), { label: "Restore", submit });
+  openDialog("Restore version", [h("p", {}, effect), warnings.content], {
+    label: "Restore",
+    submit,
+  });
 }
 
 /** @param {string} bucket @param {Version} version @param {boolean} mayBypass */
-function remove(bucket, { key, id, isLatest, isMarker }, mayBypass) {
+function remove(bucket, version, mayBypass) {
+  const { key, id, isLatest, isMarker } = version;
   const path = `/${bucket}/${key}`;
   const query = { versionId: id };
   const bypass = input({ type: "checkbox" });
@@ -138,6 +160,7 @@ function remove(bucket, { key, id, isLatest, isMarker }, mayBypass) {
   // If the version cannot be read, the deletion itself reports a lock.
   if (mayBypass && !isMarker) request("HEAD", path, { query }).then(offerBypass, () => {});
   async function submit() {
+    await requireSameVersion(bucket, version);
     await request("DELETE", path, { query, headers: bypass.checked ? BYPASS : {} });
     notify(isMarker ? "Deleted the delete marker" : "Deleted the version");
     await showCurrent(bucket, key);

@@ -58,3 +58,9 @@ export function all(node, path) {
  * @param {XmlNode} node @param {string} path
  */
 export const text = (node, path) => all(node, path)[0]?.text ?? "";
+
+/**
+ * The children that have none of these names.
+ * @param {XmlNode} node @param {string[]} names
+ */
+export const except = (node, names) => node.children.filter(({ name }) => !names.includes(name));

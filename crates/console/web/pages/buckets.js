@@ -116,6 +116,10 @@ function create(allowed) {
     versioning.disabled = lock.checked;
   });
   async function submit() {
+    // S3 lets an owner create a bucket again, and the options would then change that bucket.
+    const listing = await requestXml("GET", "/", { query: { prefix: name.value } });
+    if (all(listing, "Buckets/Bucket/Name").some((it) => it.text === name.value))
+      throw new Error("A bucket with this name already exists");
     const headers = lock.checked ? { "x-amz-bucket-object-lock-enabled": "true" } : undefined;
     await request("PUT", `/${name.value}`, { headers });
     // The bucket exists now, so a failure must not offer to create it again.

@@ -2,6 +2,7 @@
 
 import { command, getJson, may } from "../api.js";
 import { fullness, host, levelOf, percentUsed, place } from "../cluster.js";
+import { conflict } from "../conflicts.js";
 import { notify, openDialog, sentence } from "../dialogs.js";
 import {
   badge,
@@ -19,9 +20,12 @@ import {
   section,
   table,
   textButton,
+  warning,
 } from "../dom.js";
 import { bytes, plural } from "../format.js";
 import { poll } from "../router.js";
+
+const CLUSTER = "/_admin/v1/cluster";
 
 /** Commands by their paths, each with its label and what it does. */
 const COMMANDS = {
@@ -40,11 +44,11 @@ export default async function render(page) {
   const { manage } = await may({ manage: ["admin:Decommission"] });
   await poll(page, 3, async () => {
     /** @type {ClusterView} */
-    const cluster = await getJson("/_admin/v1/cluster", { signal: page.signal });
+    const cluster = await getJson(CLUSTER, { signal: page.signal });
     const nodes = cluster.nodes.map(({ node, answers }) => {
       const tiles = cluster.drives
         .filter((drive) => drive.node === node)
-        .map((drive) => tile(drive, manage));
+        .map((drive) => tile(cluster, drive, manage));
       const state = answers ? badge("good", "online") : badge("bad", "unreachable");
       return h(
         "div",
@@ -98,8 +102,8 @@ function setTable(cluster, mayManage) {
   );
 }
 
-/** @param {DriveView} drive @param {boolean} mayManage */
-function tile(drive, mayManage) {
+/** @param {ClusterView} cluster @param {DriveView} drive @param {boolean} mayManage */
+function tile(cluster, drive, mayManage) {
   const level = levelOf(drive.state);
   const state = level === "good" ? `${percentUsed(drive.share ?? drive)}% used` : drive.state;
   const summary = `Set ${drive.set} · ${state}`;
@@ -107,30 +111,63 @@ function tile(drive, mayManage) {
     type: "button",
     class: `tile ${level}`,
     title: drive.path,
-    onclick: () => showDrive(drive, mayManage),
+    onclick: () => showDrive(cluster, drive, mayManage),
   };
   return h("button", attributes, mono(drive.path.split("/").at(-1) ?? ""), h("small", {}, summary));
 }
 
-/** @param {DriveView} drive @param {boolean} mayManage */
-function showDrive(drive, mayManage) {
-  /** @param {keyof typeof COMMANDS} name */
-  function offer(name) {
-    const [label, effect] = COMMANDS[name];
-    async function submit() {
-      notify(
-        await command(`/_admin/v1/drive/${name}`, {
-          node: drive.node,
-          query: { drive: drive.drive },
-        }),
-      );
-      dialog.close();
-    }
-    const content = [h("p", {}, mono(place(drive))), h("p", {}, effect)];
-    return button(label, () =>
-      openDialog(label, content, { label, submit, isDangerous: name !== "online" }),
-    );
+/**
+ * What stops without a drive; empty if its erasure set keeps both quorums.
+ * @param {ClusterView} cluster @param {string} id
+ */
+function quorumLoss(cluster, id) {
+  const drive = cluster.drives.find((it) => it.drive === id);
+  const set = cluster.sets.find((it) => it.set === drive?.set);
+  if (!drive || !set || levelOf(drive.state) === "bad") return "";
+  const stopsReads = drive.state !== "rebuilding" && !set.read_failures_left;
+  if (!stopsReads && set.write_failures_left) return "";
+  const loss = stopsReads ? "read quorum: reads and writes" : "write quorum: writes and deletes";
+  const effect = `${loss} of its objects fail until enough drives are back`;
+  return `Without this drive, set ${set.set} has no ${effect}.`;
+}
+
+/**
+ * @param {ClusterView} cluster @param {DriveView} drive @param {keyof typeof COMMANDS} name
+ * @param {() => void} onDone
+ */
+function confirmCommand(cluster, drive, name, onDone) {
+  const [label, effect] = COMMANDS[name];
+  const isDangerous = name !== "online";
+  const note = h("div");
+  let loss = "";
+  /** @param {ClusterView} view */
+  function warn(view) {
+    loss = quorumLoss(view, drive.drive);
+    fill(note, loss && warning(loss));
   }
+  if (isDangerous) {
+    warn(cluster);
+    // The page is not refreshed behind a dialog. If this fails, `submit` reports it.
+    getJson(CLUSTER).then(warn, () => {});
+  }
+  async function submit() {
+    const accepted = loss;
+    if (isDangerous) warn(await getJson(CLUSTER));
+    if (loss && loss !== accepted)
+      throw new Error("The erasure set has changed. Read the warning, then confirm again");
+    const options = { node: drive.node, query: { drive: drive.drive } };
+    notify(await command(`/_admin/v1/drive/${name}`, options));
+    onDone();
+  }
+  const content = [h("p", {}, mono(place(drive))), h("p", {}, effect), note];
+  openDialog(label, content, { label, submit, isDangerous });
+}
+
+/** @param {ClusterView} cluster @param {DriveView} drive @param {boolean} mayManage */
+function showDrive(cluster, drive, mayManage) {
+  /** @param {keyof typeof COMMANDS} name @returns {HTMLElement} */
+  const offer = (name) =>
+    button(COMMANDS[name][0], () => confirmCommand(cluster, drive, name, () => dialog.close()));
   const hasSpace = drive.capacity_bytes > 0;
   const details = facts([
     ["State", [badge(levelOf(drive.state), drive.state), " ", sentence(drive.detail)]],
@@ -164,6 +201,10 @@ function recoverSet(cluster, set) {
   async function submit() {
     const dead = missing.filter((_, at) => boxes[at].checked).map((drive) => drive.drive);
     if (!dead.length) throw new Error("Select the drives that are permanently lost");
+    /** @type {ClusterView} */
+    const { drives } = await getJson(CLUSTER);
+    const back = drives.find((it) => dead.includes(it.drive) && levelOf(it.state) !== "bad");
+    if (back) throw conflict(`The state of ${place(back)}`);
     notify(await command("/_admin/v1/set/recover", { query: { set, dead: dead.join(",") } }));
   }
   const content = [

@@ -3,12 +3,14 @@
 import {
   change,
   checklist,
-  confirmChange,
+  confirmRemoval,
   filteredTable,
   finish,
   IAM,
+  lookUp,
   nameList,
   namesOf,
+  requireGroups,
   savePolicies,
   stateBadge,
 } from "../access.js";
@@ -49,6 +51,9 @@ export default async function render({ main, signal }) {
     const enabled = input({ type: "checkbox", checked: wasEnabled });
     async function submit() {
       const group = name.value;
+      if (current) await requireGroups([group]);
+      else if (await lookUp("group", group))
+        throw new Error("A group with this name already exists");
       if (!current || members.added().length)
         await change("add-members", { group, users: members.added() });
       if (members.removed().length)
@@ -91,10 +96,7 @@ export default async function render({ main, signal }) {
         !it.members.length &&
         iconButton(
           `Delete ${it.group}`,
-          () =>
-            confirmChange("Delete group", `${it.group} is deleted.`, "remove-group", {
-              group: it.group,
-            }),
+          () => confirmRemoval("group", it, `${it.group} is deleted.`),
           "trash",
         ),
     ],

@@ -1,6 +1,7 @@
 // One object: its preview, properties, metadata, tags and versions.
 
 import { hasCode, may, request } from "../api.js";
+import { requireUnchanged } from "../conflicts.js";
 import { copyable, errorBox, openDialog, pairEditor } from "../dialogs.js";
 import {
   badge,
@@ -20,7 +21,13 @@ import {
 } from "../dom.js";
 import { encryptionOf } from "../encryption.js";
 import { bytes, date, number } from "../format.js";
-import { breadcrumbs, confirmDelete, downloadObject, share } from "../object-actions.js";
+import {
+  breadcrumbs,
+  confirmDelete,
+  copyWarnings,
+  downloadObject,
+  share,
+} from "../object-actions.js";
 import { versionLockSection } from "../object-lock.js";
 import { preview } from "../preview.js";
 import { address, go, showPage } from "../router.js";
@@ -99,14 +106,17 @@ export default async function render({ main, params, signal }) {
     !versionId &&
     allowed.put &&
     size <= COPY_BYTES_MAX &&
-    textButton("Edit metadata", () => changeMetadata(path, headers, metadata));
+    textButton("Edit metadata", () => changeMetadata(bucket, key, headers, metadata));
   const details = h(
     "div",
     {},
     section("Properties", null, properties, copyable("S3 URI", `s3:/${path}`)),
     section("Metadata", editMetadata, pairList(metadata)),
     storedVersion && (await versionLockSection(path, storedVersion)),
-    allowed.getTags && (await tagSection(path, allowed.putTags, versionId)),
+    allowed.getTags &&
+      (await tagSection(path, allowed.putTags, versionId, () =>
+        requireSameObject(path, headers, versionId),
+      )),
   );
   const content = h("div", { class: "preview" });
   const versions = storedVersion && (await versionSection(bucket, key, signal, storedVersion));
@@ -119,7 +129,7 @@ export default async function render({ main, params, signal }) {
 
 /**
  * An object's headers. A failed HEAD has no body, so a GET fetches the reason.
- * @param {string} path @param {string | undefined} versionId @param {AbortSignal} signal
+ * @param {string} path @param {string | undefined} versionId @param {AbortSignal} [signal]
  */
 async function head(path, versionId, signal) {
   const options = { query: { versionId }, headers: { "x-amz-checksum-mode": "ENABLED" }, signal };
@@ -141,9 +151,22 @@ function decodeHeader(value) {
 /** @param {string} value */
 const encodeHeader = (value) => String.fromCharCode(...new TextEncoder().encode(value));
 
-/** @param {string} path @param {Headers} stored @param {Pair[]} metadata */
-function changeMetadata(path, stored, metadata) {
-  const type = input({ value: stored.get("x-stored-content-type") ?? "" });
+/**
+ * Throws if the object was rewritten. A change of metadata alone keeps the ETag.
+ * @param {string} path @param {Headers} shown @param {string} [versionId]
+ */
+async function requireSameObject(path, shown, versionId) {
+  const names = /^(etag$|last-modified$|x-stored-|x-amz-(meta-|version-id$))/;
+  const identify = (/** @type {Headers} */ headers) =>
+    [...headers].filter(([name]) => names.test(name));
+  requireUnchanged("This object", identify(shown), identify(await head(path, versionId)));
+}
+
+/** @param {string} bucket @param {string} key @param {Headers} stored @param {Pair[]} metadata */
+function changeMetadata(bucket, key, stored, metadata) {
+  const path = `/${bucket}/${key}`;
+  const warnings = copyWarnings(bucket, key);
+  const type = input({ value: decodeHeader(stored.get("x-stored-content-type") ?? "") });
   const editor = pairEditor(metadata, "entry");
   async function submit() {
     const kept = [...stored].filter(([name]) =>
@@ -153,11 +176,15 @@ function changeMetadata(path, stored, metadata) {
     for (const [name, value] of editor.read()) {
       if (!/^[\w.-]+$/.test(name))
         throw new Error("A name can have only letters, digits, dots, hyphens and underscores");
+      if (META + name.toLowerCase() in headers) throw new Error(`The name ${name} is used twice`);
       headers[META + name.toLowerCase()] = encodeHeader(value);
     }
     headers["x-stored-content-type"] = encodeHeader(type.value);
     headers["x-amz-metadata-directive"] = "REPLACE";
     headers["x-amz-copy-source-if-match"] = stored.get("etag")?.replace(/^W\//, "") ?? "";
+    headers["if-match"] = headers["x-amz-copy-source-if-match"];
+    await warnings.check();
+    await requireSameObject(path, stored);
     await copyInPlace(path, headers);
     showPage();
   }
@@ -165,8 +192,12 @@ function changeMetadata(path, stored, metadata) {
     ? "Saving writes a new version, without the retention or legal hold of this one."
     : "Saving rewrites the object, which updates its modification time.";
   const note = h("small", {}, effect);
-  openDialog("Edit metadata", [field("Content type", type), ...editor.content, note], {
-    label: "Save",
-    submit,
-  });
+  openDialog(
+    "Edit metadata",
+    [field("Content type", type), ...editor.content, note, warnings.content],
+    {
+      label: "Save",
+      submit,
+    },
+  );
 }

@@ -1,7 +1,7 @@
 // One directory of a bucket: browse, jump, search, select and upload.
 
-import { may, request } from "../api.js";
-import { errorBox, openDialog } from "../dialogs.js";
+import { hasCode, may, request } from "../api.js";
+import { errorBox, notify, openDialog } from "../dialogs.js";
 import {
   button,
   emptyState,
@@ -336,7 +336,11 @@ function uploadControls(main, signal, bucket, prefix) {
     const name = input({ required: true });
     async function submit() {
       const folder = `${prefix}${name.value.replace(/\/+$/, "")}/`;
-      await request("PUT", `/${bucket}/${folder}`);
+      const headers = { "if-none-match": "*" };
+      await request("PUT", `/${bucket}/${folder}`, { headers }).catch((error) => {
+        if (!hasCode(error, /^PreconditionFailed$/)) throw error;
+        notify("This folder already exists");
+      });
       go("objects", { bucket, prefix: folder });
     }
     openDialog("New folder", field("Name", name), { label: "Create", submit });

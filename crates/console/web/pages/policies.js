@@ -1,7 +1,8 @@
 // Policies, and the question "may this user do that?".
 
-import { change, confirmChange, filteredTable, finish, IAM, nameList } from "../access.js";
+import { change, confirmRemoval, filteredTable, finish, IAM, lookUp, nameList } from "../access.js";
 import { getJson, may, request } from "../api.js";
+import { requireUnchanged } from "../conflicts.js";
 import { errorBox, openDialog, sentence } from "../dialogs.js";
 import {
   badge,
@@ -56,13 +57,22 @@ export default async function render({ main, signal }) {
       return;
     }
     const name = input({ required: true, value: current?.policy });
-    const editor = policyEditor(current?.document ?? policyOf(EXAMPLE));
+    const editor = policyEditor(current?.document ?? policyOf(EXAMPLE), {
+      isMinio: current?.is_minio,
+    });
     async function submit() {
-      if (!current && policies.some((it) => it.policy === name.value))
-        throw new Error("A policy with this name already exists");
+      const stored = await lookUp("policy", name.value);
+      if (!current && stored) throw new Error("A policy with this name already exists");
+      requireUnchanged(
+        "This policy",
+        [current?.document, current?.is_minio],
+        [stored?.document, stored?.is_minio],
+      );
       // The same document has another meaning under AWS's rules, so an edit keeps MinIO's.
-      const order = current?.is_minio ? "set-minio-policy" : "set-policy";
-      finish(await change(order, { policy: name.value, document: editor.read() }));
+      const order =
+        current?.is_minio && !editor.switchesRules() ? "set-minio-policy" : "set-policy";
+      const query = editor.switchesRules() ? { rules: "aws" } : {};
+      finish(await change(order, { policy: name.value, document: editor.read() }, query));
     }
     openDialog(title, [!current && field("Name", name), ...editor.content], {
       label: "Save",
@@ -84,8 +94,7 @@ export default async function render({ main, signal }) {
     ],
     (it) => {
       const { policy } = it;
-      const remove = () =>
-        confirmChange("Delete policy", `${policy} is deleted.`, "remove-policy", { policy });
+      const remove = () => confirmRemoval("policy", it, `${policy} is deleted.`);
       const isUnused = !it.users.length && !it.groups.length;
       return [
         textButton(visible(policy), () => edit(it)),

@@ -1,6 +1,7 @@
 // The pools, the move between them, and the commands that start one.
 
 import { command, getJson, may } from "../api.js";
+import { requireUnchanged } from "../conflicts.js";
 import { attempt, errorBox, notify, openDialog, sentence } from "../dialogs.js";
 import {
   badge,
@@ -185,6 +186,13 @@ function confirmPlan(title, name, query, plan) {
       table([["Pool"], ["Usable", "end"], ["Full now", "end"], ["Full after", "end"]], rows),
   ];
   async function submit() {
+    // Sizes change with every write, so only the pools that end up with data are compared.
+    const targets = (/** @type {PoolPlan} */ it) => [
+      it.has_effect,
+      it.pools.length || it.summary,
+      it.pools.map((pool) => [pool.index, pool.share_goal > 0]),
+    ];
+    requireUnchanged("The plan", targets(plan), targets(await getPlan(name, query)));
     await command(`/_admin/v1/pool/${name}`, { query });
     notify("Started");
   }

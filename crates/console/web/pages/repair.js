@@ -1,7 +1,7 @@
 // Rebuilds, the scrub, and objects that cannot be restored.
 
 import { command, getJson } from "../api.js";
-import { commandAll, getNodes, place } from "../cluster.js";
+import { commandAll, getNodes, host, place } from "../cluster.js";
 import { attempt, sentence } from "../dialogs.js";
 import {
   badge,
@@ -14,6 +14,7 @@ import {
   section,
   table,
   textButton,
+  warning,
 } from "../dom.js";
 import { bytes, date, plural } from "../format.js";
 import { progress, rateButton } from "../progress.js";
@@ -34,9 +35,20 @@ export default async function render(page) {
       getNodes(signal),
       getJson("/_admin/v1/scrub", { signal }),
     ]);
-    refill(content, rebuilds(nodes), quarantine(nodes), scrubs(scrub.drives));
+    const silent = nodes.filter((node) => node.error).map(({ node }) => host(node));
+    const gap =
+      silent.length > 0 &&
+      warning(`This page is incomplete: there is no status from ${silent.join(", ")}.`);
+    refill(content, gap, rebuilds(nodes), quarantine(nodes), scrubs(scrub.drives));
   });
 }
+
+/**
+ * Stands in for an empty list. `message` is only known to be true if every node responded.
+ * @param {NodeCondition[]} nodes @param {string} message
+ */
+const nothing = (nodes, message) =>
+  h("p", {}, muted(nodes.some((it) => it.error) ? "None on the nodes that respond." : message));
 
 /** @param {NodeCondition[]} nodes */
 function rebuilds(nodes) {
@@ -84,7 +96,7 @@ function rebuilds(nodes) {
   return section(
     "Rebuilds",
     actions,
-    rows.length ? list : h("p", {}, muted("No drive is being rebuilt.")),
+    rows.length ? list : nothing(nodes, "No drive is being rebuilt."),
   );
 }
 
@@ -108,7 +120,7 @@ function quarantine(nodes) {
   return section(
     "Quarantine",
     count,
-    rows.length ? list : h("p", {}, muted("No object is beyond repair.")),
+    rows.length ? list : nothing(nodes, "No object is beyond repair."),
   );
 }
 

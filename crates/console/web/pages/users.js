@@ -4,11 +4,13 @@ import {
   change,
   checklist,
   confirmChange,
+  confirmRemoval,
   filteredTable,
   finish,
   IAM,
   nameList,
   namesOf,
+  requireGroups,
   savePolicies,
   showSecret,
   stateBadge,
@@ -45,6 +47,7 @@ export default async function render({ main, signal }) {
         policies: attached.added(),
         groups: joined.added(),
       };
+      await requireGroups(fields.groups);
       await change("add-user", fields).then(secret.value ? finish : showSecret);
     }
     const content = [
@@ -57,10 +60,12 @@ export default async function render({ main, signal }) {
   }
 
   /** @param {UserView} view */
-  function edit({ user, is_enabled, ...current }) {
+  function edit(view) {
+    const { user, is_enabled, ...current } = view;
     const attached = checklist("Policies", policies, current.policies);
     const joined = checklist("Groups", groups, current.groups);
     async function submit() {
+      await requireGroups(joined.added());
       await savePolicies({ user }, attached);
       for (const group of joined.added()) await change("add-members", { group, users: [user] });
       for (const group of joined.removed())
@@ -87,8 +92,7 @@ export default async function render({ main, signal }) {
         instead(verb, () =>
           confirmChange(`${verb} user`, effect, "enable-user", { user, is_enabled: !is_enabled }),
         ),
-      allowed.remove &&
-        instead("Delete", () => confirmChange("Delete user", removal, "remove-user", { user })),
+      allowed.remove && instead("Delete", () => confirmRemoval("user", view, removal)),
     ];
     const content = [
       h("div", { class: "actions start" }, actions),

@@ -1,0 +1,136 @@
+// Whether a bucket is public, by its policy, its ACL and its public access block.
+
+import { hasCode, request } from "./api.js";
+import { KEEP_RULES } from "./bucket-policy.js";
+import { requireUnchanged } from "./conflicts.js";
+import { openDialog } from "./dialogs.js";
+import { badge, choice, field, h, input, muted, section, textButton, warning } from "./dom.js";
+import { describePolicy, policyOf, principalsOf, statementsOf } from "./policy.js";
+import { showPage } from "./router.js";
+import { readAgain, readSetting, replaceSetting, writeSetting } from "./setting.js";
+import { all, element, text } from "./xml.js";
+
+const BLOCKS = [
+  ["BlockPublicAcls", "Reject new public ACLs"],
+  ["IgnorePublicAcls", "Ignore existing public ACLs"],
+  ["BlockPublicPolicy", "Reject new public policies"],
+  ["RestrictPublicBuckets", "Ignore an existing public policy"],
+];
+
+const UNKNOWN_ACL = "You may not read the bucket's ACL, which can allow access without keys.";
+
+/** @param {import("./policy.js").Statement} statement */
+const isPublicGrant = ({ Effect, Principal, NotPrincipal }) =>
+  Effect === "Allow" && (Boolean(NotPrincipal) || principalsOf(Principal).includes("*"));
+
+/** @param {Setting} policy */
+const publicGrants = (policy) => statementsOf(policy.body).filter(isPublicGrant);
+
+/** @param {Setting} acl */
+const isPublicAcl = (acl) =>
+  all(acl.xml, "AccessControlList/Grant/Grantee/URI").some((uri) => uri.text.endsWith("AllUsers"));
+
+/** @param {string} bucket @param {Setting} policy @param {Record<string, boolean>} allowed */
+export async function publicAccessSection(bucket, policy, allowed) {
+  const [block, acl] = await Promise.all(
+    ["publicAccessBlock", "acl"].map((name) =>
+      readSetting(policy.path, name).catch((error) => {
+        if (hasCode(error, /^AccessDenied$/)) return undefined;
+        throw error;
+      }),
+    ),
+  );
+  const isBlocked = block && BLOCKS.every(([name]) => text(block.xml, name) === "true");
+  const source = publicGrants(policy).length ? "policy" : acl && isPublicAcl(acl) && "ACL";
+  function state() {
+    if (isBlocked)
+      return [
+        badge("good", "Blocked"),
+        " No policy or ACL can make anything in this bucket public.",
+      ];
+    if (source)
+      return [badge("warn", "Public"), ` The bucket's ${source} allows access without keys.`];
+    if (!acl) return [badge("idle", "Unknown"), ` ${UNKNOWN_ACL}`];
+    return [
+      badge("idle", "Private"),
+      " Only signed requests have access, except to objects with a public ACL.",
+    ];
+  }
+  const actions = [
+    block &&
+      allowed.PutBucketPublicAccessBlock &&
+      textButton("Block public access", () => editBlock(block)),
+    allowed.PutBucketPolicy &&
+      (source
+        ? textButton("Make private", () => makePrivate(policy, acl))
+        : !isBlocked && textButton("Make public", () => makePublic(bucket, policy))),
+  ];
+  const note = !block && h("p", {}, muted("You may not read whether public access is blocked."));
+  return section("Public access", actions, h("p", {}, state()), note);
+}
+
+/** @param {string} bucket @param {Setting} policy */
+function makePublic(bucket, policy) {
+  const prefix = input({ pattern: "[^*?$]*" });
+  const lists = input({ type: "checkbox" });
+  async function submit() {
+    const current = await readAgain(policy);
+    const statements = statementsOf(current.body);
+    const grant = { Effect: "Allow", Principal: "*" };
+    const arn = `arn:aws:s3:::${bucket}`;
+    const pattern = `${prefix.value}*`;
+    statements.push({ ...grant, Action: "s3:GetObject", Resource: `${arn}/${pattern}` });
+    const Condition = prefix.value ? { StringLike: { "s3:prefix": pattern } } : undefined;
+    if (lists.checked)
+      statements.push({ ...grant, Action: "s3:ListBucket", Resource: arn, Condition });
+    await writeSetting(current, policyOf(statements, current.body), KEEP_RULES);
+    showPage();
+  }
+  const content = [
+    h(
+      "p",
+      {},
+      "Anyone who can reach the cluster will be able to download these objects without keys.",
+    ),
+    field("Prefix", prefix, "Leave it empty for the whole bucket."),
+    choice("Also allow listing their names", lists),
+  ];
+  openDialog("Make public", content, { label: "Make public", submit, isDangerous: true });
+}
+
+/** @param {Setting} policy @param {Setting | undefined} acl Nothing if it may not be read. */
+function makePrivate(policy, acl) {
+  const grants = publicGrants(policy);
+  const hasPublicAcl = acl && isPublicAcl(acl);
+  async function submit() {
+    const current = await readAgain(policy);
+    requireUnchanged("The bucket policy", grants, publicGrants(current));
+    if (acl) requireUnchanged("The bucket's ACL", acl.body, (await readAgain(acl)).body);
+    const others = statementsOf(current.body).filter((statement) => !isPublicGrant(statement));
+    if (grants.length)
+      await writeSetting(current, others.length ? policyOf(others, current.body) : "", KEEP_RULES);
+    if (hasPublicAcl)
+      await request("PUT", acl.path, { query: { acl: "" }, headers: { "x-amz-acl": "private" } });
+    showPage();
+  }
+  const content = [
+    grants.length > 0 && h("p", {}, "These statements will be removed from the bucket policy:"),
+    grants.length > 0 && describePolicy(grants),
+    hasPublicAcl && h("p", {}, "The bucket's ACL will be set to private."),
+    !acl && warning(UNKNOWN_ACL, " It stays as it is."),
+  ];
+  openDialog("Make private", content, { label: "Make private", submit });
+}
+
+/** @param {Setting} block */
+function editBlock(block) {
+  const boxes = BLOCKS.map(([name]) =>
+    input({ type: "checkbox", checked: text(block.xml, name) === "true" }),
+  );
+  function submit() {
+    const flags = BLOCKS.map(([name], at) => element(name, String(boxes[at].checked)));
+    return replaceSetting(block, element("PublicAccessBlockConfiguration", flags)).then(showPage);
+  }
+  const choices = BLOCKS.map(([, label], at) => choice(label, boxes[at]));
+  openDialog("Block public access", h("div", {}, choices), { label: "Save", submit });
+}
