@@ -1,5 +1,8 @@
 """The web console's page of pools."""
 
+import json
+import re
+
 import pytest
 from console import console_url, expect, root_keys
 from harness import shared
@@ -33,3 +36,31 @@ def test_the_console_adds_and_decommissions_a_pool(cluster, tabs):
     tab.click("Resume moves")
     operator(cluster).wait_for("retired", "active")
     expect(rows.nth(0)).to_contain_text("none left")
+
+
+def test_losses_and_waiting_objects_are_shown(cluster, tabs):
+    """The admin API's responses are replaced by those of a cluster that has lost data."""
+    tab = tabs(console_url(cluster.log(1))).sign_in(*root_keys(cluster))
+
+    def respond(path, *documents):
+        body = "\n".join(map(json.dumps, documents))
+        tab.page.route(re.compile(f"%2F{path}&"), lambda route: route.fulfill(body=body))
+
+    view = cluster.ask("pool", "status")
+    view["pools"][0]["lost_sets"] = [3]
+    view["progress"]["versions_lost"] = 1
+    respond("pools", view)
+    respond("lost-versions", {"versions": [{"bucket": "b", "key": "gone", "version_id": "null", "size": 1}] * 2})
+    tab.open("pools")
+    tab.sees("Set 3 of pool 0 was abandoned")
+    tab.click("List lost versions")
+    expect(tab.scope().locator("tbody tr")).to_have_text([re.compile("b/gone")])
+    tab.submit("Close")
+
+    sets = [{"set": 0, "pending_versions": 7, "pending_bytes": 2048, "done": 2}, {"set": 1, "done": 0}]
+    nodes = [{"node": name, "heal": {"rebuilds": [], "reencoding": sets}} for name in "ab"]
+    respond("nodes", *nodes, {"node": "http://c", "error": "timeout"})
+    tab.open("repair")
+    tab.sees("no status from c")
+    cells = tab.page.locator("section", has_text="Re-encoding").locator("td")
+    expect(cells).to_have_text(["Set 0", "7 versions", "2.0 KiB", "4", "Set 1", "unknown", "", "0"])

@@ -103,18 +103,22 @@
  *   usable_free_bytes: number}}} ClusterView
  * @typedef {{index: number, state: string, argument: string, sets: number, drives: number,
  *   usable_bytes: number, usable_free_bytes: number, share_now: number, share_goal: number,
- *   compared_versions: number}} PoolStatus
+ *   compared_versions: number, lost_sets?: number[]}} PoolStatus
  * @typedef {{pools: PoolStatus[], command: string, in_progress: boolean, planned_bytes: number,
  *   seconds_left: number | null, obstacles: string[], progress: {paused: boolean,
  *   rate_limit: number, bytes_moved: number, bytes_per_second: number, buckets: number,
- *   buckets_left: number}}} PoolsView
+ *   buckets_left: number, versions_lost?: number, blockers: {key: string}[]}}} PoolsView
+ * @typedef {{bucket: string, key: string, version_id: string, part: number | null,
+ *   size: number}} LostVersion
+ * @typedef {{set: number, pending_versions: number | null, pending_bytes: number | null,
+ *   done: number, obstacle: string}} ReencodingView
  * @typedef {{summary: string, has_effect: boolean, pools: {index: number, usable_bytes: number,
  *   stored_bytes: number, final_bytes: number, share_goal: number}[]}} PoolPlan
  * @typedef {{node: string, path: string, phase: string, seen: number, registers: number,
  *   bytes: number, rate: number, seconds_left: number | null, short_count: number,
  *   error: string}} RebuildView
  * @typedef {{paused: boolean, bytes_per_second: number, rebuilds: RebuildView[],
- *   workers: {name: string, error: string}[]}} HealView
+ *   workers: {name: string, error: string}[], reencoding?: ReencodingView[]}} HealView
  * @typedef {{register: string, bucket: string, key: string, good: number, need: number,
  *   why: string}} QuarantineRow
  * @typedef {{node: string, heal?: HealView,

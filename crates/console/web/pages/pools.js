@@ -21,6 +21,7 @@ import {
   table,
   textButton,
   visible,
+  warning,
 } from "../dom.js";
 import { bytes, number, plural } from "../format.js";
 import { progress, rateButton } from "../progress.js";
@@ -30,6 +31,8 @@ import { poll } from "../router.js";
 
 /** @type {Record<string, "good" | "warn" | "idle">} */
 const LEVELS = { active: "good", joining: "warn", filling: "warn", draining: "warn" };
+
+const LOST_ROWS_MAX = 200;
 
 /** @param {number} part @param {number} whole */
 const percent = (part, whole) => Math.round((100 * part) / (whole || 1));
@@ -47,7 +50,7 @@ export default async function render(page) {
   await poll(page, 3, async () => {
     /** @type {PoolsView} */
     const view = await getJson("/_admin/v1/pools", { signal });
-    refill(content, poolTable(view, can), moveSection(view, can));
+    refill(content, poolTable(view, can), moveSection(view, can), lossSection(view, can));
   });
 }
 
@@ -132,7 +135,75 @@ function moveSection(view, can) {
       ])
     : h("p", {}, muted("No move is in progress."));
   const obstacles = view.obstacles.map((it) => h("p", { class: "callout warn" }, visible(it)));
-  return section("Move", actions, state, obstacles);
+  const advice =
+    counters.blockers.some((it) => it.key) &&
+    h(
+      "p",
+      {},
+      "These keys are retried. ",
+      mono("adminctl pool accept-loss"),
+      " gives up unreadable ones.",
+    );
+  return section("Move", actions, state, obstacles, advice);
+}
+
+/** @param {PoolsView} view @param {Permissions} can */
+function lossSection(view, can) {
+  const losses = view.pools.flatMap(({ index, lost_sets = [] }) =>
+    lost_sets.map((set) => `Set ${set} of pool ${index} was abandoned with all objects in it.`),
+  );
+  const count = view.progress.versions_lost ?? 0;
+  if (count) losses.push(`The move gave up ${plural(count, "unreadable version")}.`);
+  const list = can.change && count > 0 && textButton("List lost versions", showLostVersions);
+  return (
+    losses.length > 0 &&
+    section(
+      "Lost data",
+      list,
+      losses.map((loss) => warning(loss)),
+    )
+  );
+}
+
+async function showLostVersions() {
+  const content = h("div", {}, muted("Loading"));
+  openDialog("Lost versions", content, { isWide: true });
+  /** @type {Map<string, LostVersion>} A version can be on several pages. */
+  const versions = new Map();
+  let marker = "";
+  try {
+    do {
+      const page = await getJson("/_admin/v1/pool/lost-versions", { query: { marker } });
+      for (const version of page.versions) versions.set(JSON.stringify(version), version);
+      marker = page.next;
+    } while (marker && versions.size <= LOST_ROWS_MAX);
+  } catch (error) {
+    fill(content, errorBox("Listing failed", error));
+    return;
+  }
+  const rows = [...versions.values()]
+    .slice(0, LOST_ROWS_MAX)
+    .map((it) => [
+      [
+        mono(`${it.bucket}/${it.key}`),
+        h("p", {}, muted(it.part ? `Part ${it.part} of an upload` : `Version ${it.version_id}`)),
+      ],
+      bytes(it.size),
+    ]);
+  const more =
+    versions.size > LOST_ROWS_MAX &&
+    h("p", {}, "There are more. ", mono("adminctl pool lost-versions"), " lists all.");
+  fill(
+    content,
+    table(
+      [
+        ["Object", "grow"],
+        ["Size", "end"],
+      ],
+      rows,
+    ),
+    more,
+  );
 }
 
 function addPool() {

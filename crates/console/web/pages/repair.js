@@ -1,4 +1,4 @@
-// Rebuilds, the scrub, and objects that cannot be restored.
+// Rebuilds, re-encoding, the scrub, and objects that cannot be restored.
 
 import { command, getJson } from "../api.js";
 import { commandAll, getNodes, host, place } from "../cluster.js";
@@ -16,7 +16,7 @@ import {
   textButton,
   warning,
 } from "../dom.js";
-import { bytes, date, plural } from "../format.js";
+import { bytes, date, number, plural } from "../format.js";
 import { progress, rateButton } from "../progress.js";
 import { poll } from "../router.js";
 
@@ -39,7 +39,14 @@ export default async function render(page) {
     const gap =
       silent.length > 0 &&
       warning(`This page is incomplete: there is no status from ${silent.join(", ")}.`);
-    refill(content, gap, rebuilds(nodes), quarantine(nodes), scrubs(scrub.drives));
+    refill(
+      content,
+      gap,
+      rebuilds(nodes),
+      reencoding(nodes),
+      quarantine(nodes),
+      scrubs(scrub.drives),
+    );
   });
 }
 
@@ -98,6 +105,38 @@ function rebuilds(nodes) {
     actions,
     rows.length ? list : nothing(nodes, "No drive is being rebuilt."),
   );
+}
+
+/**
+ * Every node of a set counts all of the set's waiting versions, but only its own finished ones.
+ * @param {NodeCondition[]} nodes
+ */
+function reencoding(nodes) {
+  const reports = nodes.flatMap((node) => node.heal?.reencoding ?? []);
+  const sets = [...new Set(reports.map((it) => it.set))].sort((one, other) => one - other);
+  const rows = sets.map((set) => {
+    const own = reports.filter((it) => it.set === set);
+    const counts = own.flatMap((it) => it.pending_versions ?? []);
+    const sizes = own.flatMap((it) => it.pending_bytes ?? []);
+    const obstacle = own.find((it) => it.obstacle)?.obstacle;
+    return [
+      [`Set ${set}`, obstacle && h("p", {}, muted(sentence(obstacle)))],
+      counts.length ? plural(Math.max(...counts), "version") : muted("unknown"),
+      sizes.length > 0 && bytes(Math.max(...sizes)),
+      number(own.reduce((sum, it) => sum + it.done, 0)),
+    ];
+  });
+  const hint = "Objects written during an outage take more space until they are encoded again.";
+  const list = table(
+    [
+      ["Set", "grow"],
+      ["Waiting", "end"],
+      ["Size", "end"],
+      ["Re-encoded", "end wide"],
+    ],
+    rows,
+  );
+  return rows.length > 0 && section("Re-encoding", null, h("p", {}, muted(hint)), list);
 }
 
 /** @param {NodeCondition[]} nodes */
