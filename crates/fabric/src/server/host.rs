@@ -312,8 +312,10 @@ impl Host {
         // The peer may send what only its level allows. This node has forgotten a raise if all its
         // drives were offline then, and it has restarted since (INV-LEVEL-1).
         let is_member = here.cluster.is_some() && !asked.cluster.is_empty();
-        if is_member && asked.protocol_min >= protocol_min(ClusterLevel::VERSIONS) {
-            self.level.raise(ClusterLevel::VERSIONS);
+        if is_member {
+            let levels = (ClusterLevel::FIRST.0..=ClusterLevel::NEWEST.0).map(ClusterLevel);
+            let reached = levels.filter(|level| protocol_min(*level) <= asked.protocol_min);
+            self.level.raise(reached.max().unwrap_or_default());
         }
         let answer = self.config.random.next_u128().to_be_bytes();
         let session = self.config.random.next_u128();

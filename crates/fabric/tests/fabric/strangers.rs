@@ -197,7 +197,7 @@ async fn older_peers_are_reported_and_then_refused() {
 #[tokio::test]
 async fn a_handshake_passes_the_level_on() {
     let server = Server::start().await;
-    for (seed, level) in [(7, ClusterLevel::FIRST), (8, ClusterLevel::VERSIONS)] {
+    for (seed, level) in (7..).zip((1..=ClusterLevel::NEWEST.0).map(ClusterLevel)) {
         let peer = client(server.address, seed, |config| {
             config.here.borrow().level.raise(level);
         });
