@@ -11,7 +11,7 @@ use std::{
     collections::HashMap,
     io::IsTerminal,
     path::{Path, PathBuf},
-    sync::{Arc, OnceLock},
+    sync::{Arc, OnceLock, atomic::AtomicU32},
     time::Duration,
 };
 
@@ -275,7 +275,7 @@ impl Process {
         let members = Arc::new(ClusterNodes::new(peers, others, Some((my_index, local))));
         let engine = self.engine(&document, &members, &sizes.current());
         let level = self.level_keeper(&engine, levels);
-        let manager = self.pool_manager(&engine, &members, pools, Some(startup.clone()));
+        let manager = self.pool_manager(&level, &members, pools, Some(startup.clone()));
         let reconciler = self.reconciler(&manager, &startup, my_index, &drives);
         let desired = &reconciler.desired_states;
         let known = &startup.incarnations;
@@ -344,20 +344,21 @@ impl Process {
 
     fn pool_manager(
         &self,
-        engine: &Arc<Engine>,
+        level: &Arc<LevelKeeper>,
         nodes: &Arc<ClusterNodes>,
         volumes: &[PoolSpec],
         local: Option<Arc<LocalStartup>>,
     ) -> Arc<PoolManager> {
         Arc::new(PoolManager {
-            engine: engine.clone(),
+            engine: level.engine.clone(),
             nodes: nodes.clone(),
             volumes: volumes.to_vec(),
             local,
             scheme: self.config.scheme(),
-            level_mark: self.level_mark.clone(),
+            level: level.clone(),
             random: self.random.clone(),
             obstacle: Mutex::default(),
+            announced: AtomicU32::default(),
         })
     }
 
@@ -431,7 +432,7 @@ impl Process {
         let engine = self.engine(&document, &members, &sizes.current());
         let others = members.others.clone();
         let level = self.level_keeper(&engine, LevelNodes { me: None, others: others.clone() });
-        let manager = self.pool_manager(&engine, &members, &[], None);
+        let manager = self.pool_manager(&level, &members, &[], None);
         self.open_s3(&router, &engine, engine.clone(), &level, None, &sizes, &manager);
         let following = tokio::spawn(incarnations::follow(engine.clone(), others));
         let background = [following, tokio::spawn(PoolUpkeep { manager }.run())];

@@ -57,8 +57,27 @@ pub(crate) enum PoolSubcommand {
     },
     /// Undo the command in progress. Objects that have moved are moved back.
     Cancel {
+        /// Undo only the decommission or addition of this pool: its number or volume argument.
+        pool: Option<String>,
         #[command(flatten)]
         options: PlanOptions,
+    },
+    /// Declare a dead pool, or one dead erasure set, lost for good with all objects in it.
+    ///
+    /// The command first shows which buckets lose objects, and refuses a set that can still be
+    /// read. Afterwards the cluster works without those drives, and never reads them again.
+    Abandon {
+        /// The pool's number from `pool list`, or its volume argument.
+        pool: String,
+        /// Give up only this erasure set of the pool, by its number from `set list`.
+        #[arg(long)]
+        set: Option<u16>,
+        /// Show what would be lost, and change nothing.
+        #[arg(long)]
+        dry_run: bool,
+        /// Do not ask for confirmation.
+        #[arg(long)]
+        yes: bool,
     },
     /// Pause moves between pools, also across restarts.
     Pause,
@@ -123,7 +142,17 @@ pub(crate) async fn run(
         PoolSubcommand::Rebalance { weights, options } => {
             plan("rebalance", &[("weights", &weights.join(","))], options).await
         }
-        PoolSubcommand::Cancel { options } => plan("cancel", &[], options).await,
+        PoolSubcommand::Cancel { pool: None, options } => plan("cancel", &[], options).await,
+        PoolSubcommand::Cancel { pool: Some(pool), options } => {
+            plan("cancel-pool", &[("pool", pool)], options).await
+        }
+        PoolSubcommand::Abandon { pool, set, dry_run, yes } => {
+            let set = set.map(|set| set.to_string());
+            let mut query = vec![("pool", pool.as_str())];
+            query.extend(set.as_deref().map(|set| ("set", set)));
+            let options = PlanOptions { dry_run: *dry_run, force: false, yes: *yes };
+            plan("abandon", &query, &options).await
+        }
         PoolSubcommand::Pause => client.post("/_admin/v1/pool/pause", &[]).await,
         PoolSubcommand::Resume => client.post("/_admin/v1/pool/resume", &[]).await,
         PoolSubcommand::Rate { bytes } => {
@@ -178,6 +207,9 @@ async fn plan_and_start(
     }
     confirm(&tables::plan(&plan), options.yes)?;
     let plan = send("false").await?;
+    if path.ends_with("/abandon") {
+        return print(json, &plan, || "abandoned; wipe those drives before reuse".to_owned());
+    }
     let outcome = match tokio::time::timeout(JOIN_TIMEOUT, wait_for_joining_pool(client)).await {
         Ok(()) => "started; `adminctl pool status` shows the progress",
         Err(_) => "the pool has not joined yet; `adminctl pool status` shows why",

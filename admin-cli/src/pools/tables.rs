@@ -87,7 +87,10 @@ pub(super) fn status(view: &PoolsView) -> String {
         view.pools.iter().any(|new| new.pool.index > old.pool.index && new.argument == old.argument)
     };
     let retired = view.pools.iter().filter(|status| {
-        status.state == PoolPhase::Retired && view.command == "decommission" && !is_reused(status)
+        status.state == PoolPhase::Retired
+            && status.lost_sets.is_empty()
+            && view.command == "decommission"
+            && !is_reused(status)
     });
     lines.extend(retired.map(|status| {
         format!(
@@ -96,6 +99,10 @@ pub(super) fn status(view: &PoolsView) -> String {
             status.pool.index, status.compared_versions
         )
     }));
+    for PoolStatus { pool, lost_sets, .. } in &view.pools {
+        let describe = |set| format!("set {set} of pool {} was abandoned", pool.index);
+        lines.extend(lost_sets.iter().map(describe));
+    }
     // Keys are users' text.
     let lines: Vec<String> = lines.iter().map(|line| printable(line)).collect();
     format!("{rows}\n{}", lines.join("\n"))

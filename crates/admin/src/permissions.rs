@@ -155,6 +155,8 @@ const PATHS: &[(&str, &str)] = &[
     ("set/recover", "admin:Decommission"),
     ("pools", "admin:ServerInfo"),
     ("pool/add", "admin:Decommission"),
+    ("pool/abandon", "admin:Decommission"),
+    ("pool/cancel-pool", "admin:Decommission"),
     ("pool/decommission", "admin:Decommission"),
     ("pool/cancel", "admin:Decommission"),
     ("pool/accept-loss", "admin:Decommission"),

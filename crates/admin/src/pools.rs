@@ -2,7 +2,10 @@
 
 use async_trait::async_trait;
 use holdfast_engine::StoreError;
-use holdfast_types::view::{PoolPlanView, PoolsView};
+use holdfast_types::{
+    SetIndex,
+    view::{PoolPlanView, PoolsView},
+};
 
 /// A command that changes where objects are stored. It replaces the command in progress.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -13,8 +16,10 @@ pub enum PoolCommand {
     Decommission(String),
     /// Sets the weights of these pools, or those of all pools by size if there are none.
     Rebalance(Vec<(usize, u64)>),
-    /// Undoes the command in progress.
-    Cancel,
+    /// Undoes the addition or decommission of this pool, or else the last command.
+    Cancel(Option<String>),
+    /// Declares a pool lost, or only this set of it.
+    Abandon(String, Option<SetIndex>),
 }
 
 /// How a [`PoolCommand`] is carried out.

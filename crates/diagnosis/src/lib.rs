@@ -81,6 +81,7 @@ pub fn find(cluster: &ClusterView, nodes: &[NodeConditionView]) -> Vec<Problem> 
     let answers = |node: &&NodeConditionView| !is_away(cluster, &node.node);
     found.extend(nodes.iter().filter(answers).flat_map(failures));
     found.extend(nodes.iter().flat_map(notifications));
+    found.extend(nodes.iter().flat_map(volumes));
     found.extend(nodes.iter().find_map(abandoned_uploads));
     let risk = |warning| Problem { severity: Severity::Risk, ..problem(Area::Other, warning, "") };
     found.extend(cluster.warnings.iter().map(risk));
@@ -131,6 +132,11 @@ fn keys_and_certificates(node: &NodeConditionView) -> impl Iterator<Item = Probl
 fn notifications(node: &NodeConditionView) -> impl Iterator<Item = Problem> {
     let warnings = node.event_warnings.iter();
     warnings.map(|warning| problem(Area::Events, format!("{}: {warning}", node.node), ""))
+}
+
+fn volumes(node: &NodeConditionView) -> impl Iterator<Item = Problem> {
+    let warnings = node.volume_warnings.iter();
+    warnings.map(|warning| problem(Area::Other, format!("{}: {warning}", node.node), ""))
 }
 
 fn abandoned_uploads(node: &NodeConditionView) -> Option<Problem> {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use holdfast_drive_api::node::Node;
 use holdfast_placement::Layout;
 use holdfast_types::{
-    ClusterLevel, NodeIndex, SharedLevel,
+    ClusterLevel, NodeIndex, SetIndex, SharedLevel,
     seam::{Clock, Random},
 };
 
@@ -16,7 +16,7 @@ use crate::{
     feed::Feed,
     keys::KeyRing,
     knobs::Knobs,
-    moves::Moves,
+    moves::{Moves, lost_sets::LostSets},
     multipart::Uploads,
     object::{Objects, store::Store},
     overview::Overview,
@@ -114,6 +114,7 @@ impl Engine {
             Arc::new(Workers::new(sets.clone(), buckets.clone(), quarantine.clone(), throttle));
         if knobs.background {
             moves.start();
+            buckets.start_heartbeat();
         }
         if let Some(node) = local.filter(|_| knobs.background) {
             workers.start(node);
@@ -152,6 +153,33 @@ impl Engine {
     pub async fn read_layout(&self) -> Result<Layout, StoreError> {
         self.membership.sets.read_layout().await?;
         Ok(self.membership.current_layout())
+    }
+
+    /// As [`Self::read_layout`]. If that fails, all sets are searched for the registry.
+    ///
+    /// # Errors
+    /// When no set with a read quorum has the registry.
+    pub async fn search_layout(&self) -> Result<Layout, StoreError> {
+        let sets = &self.membership.sets;
+        let tried = sets.registry_index();
+        let read = self.read_layout().await;
+        if read.is_ok() || sets.layout().maps.is_empty() {
+            return read;
+        }
+        sets.search_registry().await;
+        if sets.registry_index() == tried { read } else { self.read_layout().await }
+    }
+
+    /// The handling of sets that are gone for good.
+    #[must_use]
+    pub fn lost_sets(&self) -> LostSets {
+        LostSets { sets: self.membership.sets.clone(), buckets: self.store.buckets.clone() }
+    }
+
+    /// The set in which the registry was last found. The layout names it only after its move.
+    #[must_use]
+    pub fn registry_set(&self) -> SetIndex {
+        self.membership.sets.registry_index()
     }
 
     /// Stores and adopts what `change` makes of the newest layout, by a conditional write. A new

@@ -81,7 +81,7 @@ pub use error::StoreError;
 pub use feed::Feed;
 pub use knobs::Knobs;
 pub use meta::ObjectMeta;
-pub use moves::Moves;
+pub use moves::{Moves, lost_sets::LostSets};
 pub use object_store::ObjectStore;
 pub use seams::Connect;
 pub use set::{documents::LayoutChange, membership::Holdings};

@@ -21,6 +21,7 @@ enum DrawPurpose {
     Pool = 1,
     Set = 2,
     Order = 3,
+    Replacement = 4,
 }
 
 /// The hash of one key, from which all draws come.
@@ -65,6 +66,11 @@ impl KeyHash {
     /// The set of a key among the `count` sets of pool `pool`.
     pub(crate) fn set(&self, pool: u16, count: usize) -> usize {
         scale(self.draw(DrawPurpose::Set, pool), count)
+    }
+
+    /// Which of `count` sets takes a key over from the set `lost`.
+    pub(crate) fn replacement(&self, lost: u16, count: usize) -> usize {
+        scale(self.draw(DrawPurpose::Replacement, lost), count)
     }
 
     /// The order of a set's `count` slots for a key.

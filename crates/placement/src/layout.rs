@@ -32,6 +32,9 @@ const VERSION_FIRST: u64 = 2;
 /// The version with maps, pool states and changed addresses.
 const VERSION_POOLS: u64 = 3;
 
+/// The version with lost sets.
+const VERSION_LOSSES: u64 = 4;
+
 /// Bytes of a document at most: 16,384 drives at under 4 KiB each, path included.
 pub const DOCUMENT_BYTES_MAX: usize = 64 << 20;
 
@@ -53,6 +56,21 @@ pub struct Layout {
     /// The set that stores the bucket registry and the cluster's documents.
     #[serde(default = "first_set_index", skip_serializing_if = "is_first_set")]
     pub registry: SetIndex,
+    /// The sets that were abandoned, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub losses: Vec<SetLoss>,
+}
+
+/// Sets of one pool that were abandoned together.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct SetLoss {
+    /// The sets. No request is sent to them any more.
+    pub sets: Vec<SetIndex>,
+    /// The map that was added with the loss. It places the sets' keys if their pool has none left.
+    pub map: MapId,
+    /// Whether other sets have taken over the keys.
+    pub is_redirected: bool,
 }
 
 /// A node.
@@ -178,7 +196,16 @@ impl Layout {
     /// A layout of generation 1 with only the first map.
     #[must_use]
     pub const fn new(cluster: ClusterId, nodes: Vec<NodeSpec>, pools: Vec<Pool>) -> Self {
-        Self { cluster, generation: 1, nodes, pools, maps: Vec::new(), registry: first_set_index() }
+        let registry = first_set_index();
+        Self {
+            cluster,
+            generation: 1,
+            nodes,
+            pools,
+            maps: Vec::new(),
+            registry,
+            losses: Vec::new(),
+        }
     }
 
     /// The first layout of a cluster that is formatted now: generation 1, set epochs 0, fresh drive
@@ -248,6 +275,9 @@ impl Layout {
     }
 
     fn version(&self) -> u64 {
+        if !self.losses.is_empty() {
+            return VERSION_LOSSES;
+        }
         if self.needs_pool_level() { VERSION_POOLS } else { VERSION_FIRST }
     }
 
@@ -281,7 +311,7 @@ impl Layout {
         if head.format != FORMAT {
             return Err(syntax(format!("format is not {FORMAT}")));
         }
-        if !(VERSION_FIRST..=VERSION_POOLS).contains(&head.version) {
+        if !(VERSION_FIRST..=VERSION_LOSSES).contains(&head.version) {
             return Err(PlacementError::DocumentVersion { found: head.version });
         }
         let document: LayoutEnvelope<Self> =
@@ -308,10 +338,26 @@ impl Layout {
         self.pools.iter().flat_map(|pool| &pool.sets)
     }
 
-    /// The sets of the active pools.
+    /// The sets of the active pools, without the lost ones.
     pub fn active_sets(&self) -> impl Iterator<Item = &SetLayout> {
         let active = self.pools.iter().filter(|pool| pool.state == PoolState::Active);
-        active.flat_map(|pool| &pool.sets)
+        active.flat_map(|pool| &pool.sets).filter(|set| !self.is_lost(set.index))
+    }
+
+    /// The sets of the joining and active pools, without the lost ones.
+    pub fn unretired_sets(&self) -> impl Iterator<Item = &SetLayout> {
+        self.unretired_pools().flat_map(|pool| &pool.sets).filter(|set| !self.is_lost(set.index))
+    }
+
+    /// The sets of a pool that are not lost.
+    pub fn remaining_sets(&self, pool: usize) -> impl Iterator<Item = &SetLayout> {
+        self.pools[pool].sets.iter().filter(|set| !self.is_lost(set.index))
+    }
+
+    /// Whether a set was abandoned.
+    #[must_use]
+    pub fn is_lost(&self, set: SetIndex) -> bool {
+        self.losses.iter().any(|loss| loss.sets.contains(&set))
     }
 
     /// The pools that are joining or active.
@@ -325,10 +371,11 @@ impl Layout {
         self.pools.iter().position(|pool| pool.sets.last().is_some_and(|last| set <= last.index))
     }
 
-    /// The state of the pool that a set belongs to.
+    /// The state of the pool that a set belongs to. A lost set counts as retired.
     #[must_use]
     pub fn state_of(&self, set: SetIndex) -> Option<PoolState> {
-        Some(self.pools[self.pool_of(set)?].state)
+        let state = self.pools[self.pool_of(set)?].state;
+        Some(if self.is_lost(set) { PoolState::Retired } else { state })
     }
 
     /// The set of the registries.

@@ -43,7 +43,7 @@ pub use error::PlacementError;
 pub use layout::{
     DriveSlot, Layout, MapId, MapReason, NodeSpec, Pool, PoolMap, PoolState, SetLayout,
 };
-pub use named::NamedVolumes;
+pub use named::{NamedVolumes, host_warnings};
 pub use plan::{PlanError, PoolChange, PoolPlan, PoolSpace, needs_rebalance};
 pub use sets::{plan_sets, set_size};
 pub use volumes::{PoolSpec, parse_volumes};

@@ -48,6 +48,8 @@ pub enum PoolChange {
     Weights(Vec<(usize, u64)>),
     /// Returns to the map before the goal.
     Cancel,
+    /// Ends the decommission of this pool, and of no other.
+    Keep(usize),
 }
 
 /// The outcome of a change.
@@ -69,18 +71,22 @@ pub enum PlanError {
     #[error("no pool would be left to store objects; add a pool, or give one a weight, first")]
     NoPoolLeft,
     /// The pool is being emptied.
-    #[error("pool {0} is being decommissioned; `adminctl pool cancel` stops that")]
+    #[error("pool {0} is being decommissioned; `adminctl pool cancel {0}` stops that")]
     Retiring(usize),
     /// A weight above the limit.
     #[error("the weight of pool {0} is too large; use at most {WEIGHT_MAX}")]
     WeightTooLarge(usize),
     /// No drive of the pool reports its size.
-    #[error("the size of pool {0} is unknown, because its drives are offline; start its nodes")]
+    #[error(
+        "the size of pool {0} is unknown, because its drives are offline; start its nodes or, if \
+         they are gone for good, run `adminctl pool abandon {0}`"
+    )]
     UnknownSize(usize),
     /// There is no command to undo.
     #[error(
-        "there is nothing to cancel, because the last command has finished or is itself a cancel; \
-         to move objects again, use `adminctl pool rebalance` or `adminctl pool decommission`"
+        "there is nothing to cancel, because the last command has finished or cannot be undone; \
+         to keep a draining pool, use `adminctl pool cancel POOL`; to move objects again, use \
+         `adminctl pool rebalance` or `adminctl pool decommission`"
     )]
     NothingToCancel,
     /// A pool would be nearly full.
@@ -147,6 +153,7 @@ impl PoolChange {
                 map.reason = MapReason::Rebalance;
             }
             Self::Cancel => map = map_before(layout)?,
+            Self::Keep(pool) => keep(&mut map, *pool, layout, spaces)?,
         }
         map.retiring.retain(|pool| layout.pools[*pool].state == PoolState::Active);
         if map.weights.iter().all(|weight| *weight == 0) {
@@ -285,11 +292,37 @@ fn add(map: &mut PoolMap, pool: usize, spaces: &[PoolSpace]) -> Result<(), PlanE
     Ok(())
 }
 
+/// Gives a retiring pool the weight that it had, relative to the pools that still have one.
+fn keep(
+    map: &mut PoolMap,
+    pool: usize,
+    layout: &Layout,
+    spaces: &[PoolSpace],
+) -> Result<(), PlanError> {
+    let mut earlier = (1..layout.goal().0).rev().filter_map(|id| layout.map(MapId(id)));
+    let before = earlier.find(|earlier| !earlier.retiring.contains(&pool));
+    let before = before.filter(|_| map.retiring.contains(&pool));
+    let before = before.ok_or(PlanError::NothingToCancel)?;
+    match (0..spaces.len()).find(|other| before.weight(*other) > 0 && map.weight(*other) > 0) {
+        _ if before.weight(pool) == 0 => {}
+        Some(other) => {
+            let scaled = u128::from(before.weight(pool)) * u128::from(map.weight(other));
+            let weight = scaled / u128::from(before.weight(other));
+            map.weights[pool] = weight.clamp(1, WEIGHT_MAX.into()) as u64;
+        }
+        None => add(map, pool, spaces)?,
+    }
+    map.retiring.retain(|other| *other != pool);
+    map.reason = MapReason::Cancel;
+    Ok(())
+}
+
 /// The map before the goal, as the next goal.
 fn map_before(layout: &Layout) -> Result<PoolMap, PlanError> {
     let cancelled = layout.goal_map();
     let before = layout.map(MapId(layout.goal().0 - 1));
-    let before = before.filter(|_| cancelled.reason != MapReason::Cancel);
+    let before =
+        before.filter(|_| !matches!(cancelled.reason, MapReason::Cancel | MapReason::Abandon));
     let mut map = before.ok_or(PlanError::NothingToCancel)?;
     let mut pools = layout.pools.iter().zip(&map.weights);
     if pools.any(|(pool, weight)| *weight > 0 && pool.state != PoolState::Active) {

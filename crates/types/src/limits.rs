@@ -78,6 +78,10 @@ pub const STREAM_IDLE_MICROS: u64 = 15_000_000;
 /// aws-cli).
 pub const ADMISSION_WAIT: Duration = Duration::from_secs(50);
 
+/// An erasure set is abandoned only if it is found dead twice, this long apart. A process that was
+/// suspended for less than this therefore knows that its sets were not abandoned meanwhile.
+pub const SET_SILENCE_MIN: Duration = Duration::from_secs(5);
+
 /// A client that takes no byte of its response for this long gets no more of it. Loaders of models pause for minutes; what is
 /// overwritten meanwhile is kept for such a client, so that it cannot be waited for without end.
 ///

@@ -34,7 +34,7 @@ pub use self::{
     import::{ImportMarkView, ImportedPage, ImportedVersion, VersionDetails},
     kms::{KmsKeyView, KmsView, NodeKmsView, RewrapView, RootKeyProbe},
     level::LevelView,
-    pools::{PlannedPool, PoolPhase, PoolPlanView, PoolStatus, PoolsView},
+    pools::{BucketLoss, PlannedPool, PoolPhase, PoolPlanView, PoolStatus, PoolsView},
     process::{ProcessOrder, ProcessView},
     question::NodeQuestion,
     requests::{DecidedPart, FeedNotice, RefusalSummary, RequestView},

@@ -3,7 +3,7 @@
 //! A node enters only its own address. The others learn it from the layout on its drives, which
 //! they read through the addresses in their volumes, or from the layout register.
 
-use holdfast_placement::{Layout, Pool, endpoint::authority_of};
+use holdfast_placement::{Layout, endpoint::authority_of};
 use holdfast_types::{ClusterLevel, DriveId, NodeIndex};
 
 use crate::{
@@ -71,8 +71,8 @@ fn moved_node(layout: &Layout, named: &[String], own: &NodeSurvey) -> Option<Nod
     let here = own_drives(layout, own);
     let is_named = |url: &str| named.iter().any(|it| authority_of(it) == authority_of(url));
     let is_mostly_here = |node: &NodeIndex| {
-        let pools = layout.unretired_pools();
-        let slots: Vec<_> = pools.flat_map(Pool::slots).filter(|it| it.node == *node).collect();
+        let slots = layout.unretired_sets().flat_map(|set| &set.drives);
+        let slots: Vec<_> = slots.filter(|it| it.node == *node).collect();
         2 * slots.iter().filter(|slot| here.contains(&slot.drive)).count() > slots.len()
     };
     let vacated = (0..).zip(&layout.nodes).filter(|(_, node)| !is_named(&node.url));

@@ -8,10 +8,10 @@ use std::{
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use futures::future::join_all;
+use futures::{StreamExt as _, TryStreamExt as _, future::join_all};
 use holdfast_admin::{
     KnownOrders,
-    reports::{ReportStream, cluster::ReportSource as _},
+    reports::{ReportStream, cluster::ReportSource as _, documents::why},
 };
 use holdfast_drive_api::{DriveError, node::Node};
 use holdfast_fabric::{RemoteNode, Startup, wire::auth::SKEW_MARK};
@@ -19,7 +19,9 @@ use holdfast_placement::{DriveSlot, Layout, PlacementError, PoolState, weighted_
 use holdfast_proto::{v1, value};
 use holdfast_types::{
     ClusterId, ClusterLevel, DriveId, ErrorClass, NodeIndex, error::limit_message, seam::Clock,
+    view::NodeQuestion,
 };
+use serde::de::DeserializeOwned;
 
 use crate::{
     cluster::{
@@ -328,6 +330,27 @@ impl StartupNode {
         let usable_bytes = known.map(|drive| (drive.path.clone(), drive.usable_bytes)).collect();
         let folders = from_wire(reply.drives);
         Ok(NodeInventory { url: reply.node, folders, usable_bytes, arguments: reply.arguments })
+    }
+
+    /// The first document of one of the node's reports.
+    ///
+    /// # Errors
+    /// Why the node has sent none within `timeout`.
+    pub async fn report<T: DeserializeOwned>(
+        &self,
+        question: &NodeQuestion,
+        timeout: Duration,
+    ) -> Result<T, String> {
+        let question = serde_json::to_string(question).expect("questions are plain values");
+        let first = async {
+            let mut report = match self {
+                Self::Me(local) => local.report(&question).map_err(why)?,
+                Self::Peer(peer) => peer.report(question).await.map_err(why)?.map_err(why).boxed(),
+            };
+            report.try_next().await
+        };
+        let document = tokio::time::timeout(timeout, first).await.unwrap_or(Ok(None))?;
+        serde_json::from_slice(&document.ok_or("no response")?).map_err(|error| error.to_string())
     }
 
     /// Step 1 of formatting.

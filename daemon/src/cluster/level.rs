@@ -16,7 +16,9 @@ use holdfast_drive_api::node::Node as _;
 use holdfast_engine::{Engine, StoreError};
 use holdfast_fabric::{Host, RemoteNode};
 use holdfast_proto::{PROTOCOL_MIN, v1, value};
-use holdfast_types::{ClusterId, ClusterLevel, SharedLevel, view::LevelView};
+use holdfast_types::{
+    ClusterId, ClusterLevel, SharedLevel, node_url::authority_of, view::LevelView,
+};
 
 use super::node_level::NodeLevel;
 
@@ -64,7 +66,10 @@ fn is_older(name: &str) -> String {
 }
 
 fn is_unreachable(name: &str) -> String {
-    format!("{name} is unreachable, so its release is unknown; start it with the new release")
+    format!(
+        "{name} is unreachable, so its release is unknown; start it with the new release or, if \
+         its pool is gone for good, run `adminctl pool abandon`"
+    )
 }
 
 /// All nodes that have drives.
@@ -97,15 +102,21 @@ impl LevelNodes {
         }
     }
 
+    /// Step 1.
+    async fn check(&self, cluster: ClusterId, level: ClusterLevel) -> Result<(), String> {
+        let obstacles = self.obstacles(cluster, level).await;
+        if obstacles.is_empty() {
+            return Ok(());
+        }
+        Err(format!("cannot raise the cluster level: {}", obstacles.join(". ")))
+    }
+
     /// Steps 1 and 2.
     ///
     /// # Errors
     /// A message that names every node and gateway in the way.
     pub async fn mark(&self, cluster: ClusterId, level: ClusterLevel) -> Result<(), String> {
-        let obstacles = self.obstacles(cluster, level).await;
-        if !obstacles.is_empty() {
-            return Err(format!("cannot raise the cluster level: {}", obstacles.join(". ")));
-        }
+        self.check(cluster, level).await?;
         let nodes = self.all();
         let calls = nodes.iter().map(|node| node.call(request(cluster, level.0)));
         let failures: Vec<_> = join_all(calls).await.into_iter().filter_map(Result::err).collect();
@@ -161,6 +172,22 @@ pub(crate) struct LevelKeeper {
 impl LevelKeeper {
     fn cluster(&self) -> ClusterId {
         self.engine.membership.current_layout().cluster
+    }
+
+    /// A keeper whose raise leaves out the nodes at these URLs. If one of them returns, its first
+    /// handshake marks it or refuses it (INV-LEVEL-2).
+    pub fn without(&self, urls: &[String]) -> Self {
+        let mut peers = self.nodes.others.now();
+        peers.retain(|peer| urls.iter().all(|url| authority_of(url) != authority_of(peer.name())));
+        let nodes = LevelNodes { me: self.nodes.me.clone(), others: PeerList::default() };
+        nodes.others.set(peers);
+        Self { engine: self.engine.clone(), nodes, mark: self.mark.clone() }
+    }
+
+    /// Fails if a node or gateway prevents a raise to `level`.
+    pub async fn check(&self, level: ClusterLevel) -> Result<(), StoreError> {
+        let checked = self.nodes.check(self.cluster(), level).await;
+        checked.map_err(|message| StoreError::InvalidRequest { message })
     }
 
     /// Reads the stored level, and finishes a raise that has begun.

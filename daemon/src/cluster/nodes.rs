@@ -11,7 +11,7 @@ use holdfast_drive_api::{
     traced::{Side, Traced},
 };
 use holdfast_fabric::RemoteNode;
-use holdfast_placement::{Layout, NodeSpec, Pool};
+use holdfast_placement::{Layout, NodeSpec};
 use holdfast_types::{NodeIndex, Quorum};
 use parking_lot::Mutex;
 
@@ -102,7 +102,7 @@ pub(crate) fn others_in(
     me: Option<NodeIndex>,
     peers: &Peers,
 ) -> Vec<Arc<RemoteNode>> {
-    let planned = layout.unretired_pools().flat_map(Pool::slots).map(|slot| slot.node);
+    let planned = layout.unretired_sets().flat_map(|set| &set.drives).map(|slot| slot.node);
     let in_use: BTreeSet<_> = planned.chain(sets.iter().flatten().copied()).collect();
     let others = in_use.into_iter().filter(|node| Some(*node) != me);
     others.filter_map(|node| layout.nodes.get(node.get())).map(|it| peers.reach(&it.url)).collect()

@@ -4,7 +4,8 @@ use async_trait::async_trait;
 use holdfast_admin::{CommandOptions, MoveControl, PoolCommand, PoolControl};
 use holdfast_engine::{ObjectStore as _, StoreError};
 use holdfast_placement::{
-    Layout, PlanError, PoolChange, PoolMap, PoolPlan, PoolSpace, PoolState, parse_volumes,
+    Layout, MapReason, PlanError, PoolChange, PoolMap, PoolPlan, PoolSpace, PoolState,
+    parse_volumes,
 };
 use holdfast_types::{
     ClusterLevel,
@@ -14,8 +15,10 @@ use holdfast_types::{
 };
 
 use super::{
-    PoolManager, invalid, refused,
-    view::{describe, is_in_progress, plan_view},
+    PoolManager,
+    abandoning::AbandonCommand,
+    find_pool, invalid, refused, retiring,
+    view::{describe, is_in_progress, plan_view, pools_to_retire},
 };
 
 /// A rebalance that changes no pool's share by this much is not worth scanning all buckets.
@@ -32,30 +35,30 @@ impl PoolControl for PoolManager {
         command: PoolCommand,
         options: CommandOptions,
     ) -> Result<PoolPlanView, StoreError> {
-        let layout = self.read_layout().await?;
-        if let Some(pool) = layout.adding() {
-            return match command {
-                PoolCommand::Cancel => self.cancel_adding(&layout, pool, options).await,
-                _ => Err(refused(format!(
-                    "pool {pool} is still being added; wait for it, or run `adminctl pool cancel`"
-                ))),
-            };
-        }
-        let change = match command {
+        match command {
             PoolCommand::Add(arguments) => {
+                let layout = self.changeable_layout().await?;
                 let specs = parse_volumes(&arguments).map_err(invalid)?;
                 let [spec] = &specs[..] else { return Err(refused("add one pool at a time")) };
-                return self.add(&layout, spec, options).await;
+                self.add(&layout, spec, options).await
             }
-            PoolCommand::Decommission(name) => PoolChange::Decommission(find_pool(&layout, &name)?),
-            PoolCommand::Rebalance(weights) if weights.is_empty() => PoolChange::Rebalance,
-            PoolCommand::Rebalance(weights) => PoolChange::Weights(weights),
-            PoolCommand::Cancel if is_in_progress(&layout, &self.engine.moves.status().await?) => {
-                PoolChange::Cancel
+            PoolCommand::Decommission(name) => {
+                let layout = self.changeable_layout().await?;
+                let change = PoolChange::Decommission(find_pool(&layout, &name)?);
+                self.reweigh(&layout, &change, options).await
             }
-            PoolCommand::Cancel => return Err(refused(PlanError::NothingToCancel)),
-        };
-        self.reweigh(&layout, &change, options).await
+            PoolCommand::Rebalance(weights) => {
+                let change = match weights.is_empty() {
+                    true => PoolChange::Rebalance,
+                    false => PoolChange::Weights(weights),
+                };
+                self.reweigh(&self.changeable_layout().await?, &change, options).await
+            }
+            PoolCommand::Cancel(name) => self.cancel(name.as_deref(), options).await,
+            PoolCommand::Abandon(name, set) => {
+                AbandonCommand { manager: self }.run(&name, set, options).await
+            }
+        }
     }
 
     async fn control(&self, control: MoveControl) -> Result<String, StoreError> {
@@ -92,6 +95,42 @@ impl PoolManager {
         self.engine.read_layout().await
     }
 
+    /// The stored layout, if it can take a new map.
+    async fn changeable_layout(&self) -> Result<Layout, StoreError> {
+        let layout = self.read_layout().await?;
+        check_changeable(&layout)?;
+        Ok(layout)
+    }
+
+    /// Undoes the addition or decommission of the named pool, or else the last command.
+    async fn cancel(
+        &self,
+        name: Option<&str>,
+        options: CommandOptions,
+    ) -> Result<PoolPlanView, StoreError> {
+        let layout = self.read_layout().await?;
+        let named = name.map(|name| find_pool(&layout, name)).transpose()?;
+        if let Some(pool) = layout.adding().filter(|pool| named.is_none_or(|it| it == *pool)) {
+            return self.cancel_adding(&layout, pool, options).await;
+        }
+        check_changeable(&layout)?;
+        let in_progress = is_in_progress(&layout, &self.engine.moves.status().await?);
+        let addition = layout.maps.last().filter(|map| map.reason == MapReason::Add);
+        let added = addition.map(|map| map.weights.len() - 1);
+        let change = match named {
+            Some(pool) if pools_to_retire(&layout).contains(&pool) => PoolChange::Keep(pool),
+            Some(pool) if added != Some(pool) || !in_progress => {
+                return Err(refused(format!(
+                    "pool {pool} is not being decommissioned or added; `adminctl pool cancel` \
+                     without a pool undoes the last command"
+                )));
+            }
+            _ if in_progress => PoolChange::Cancel,
+            _ => return Err(refused(PlanError::NothingToCancel)),
+        };
+        self.reweigh(&layout, &change, options).await
+    }
+
     /// Plans and checks a change of weights, and makes it the goal.
     pub(super) async fn reweigh(
         &self,
@@ -111,6 +150,11 @@ impl PoolManager {
         if let Some(warning) = plan.warning(layout) {
             summary = format!("{summary}. Warning: {warning}");
         }
+        if plan.map.reason == MapReason::Cancel {
+            for pool in &plan.map.retiring {
+                summary = format!("{summary}. Pool {pool} is still being decommissioned");
+            }
+        }
         let view = plan_view(layout, &spaces, &plan, summary);
         let next = layout.with_goal(plan.map).map_err(invalid)?;
         if !options.dry_run {
@@ -121,7 +165,7 @@ impl PoolManager {
     }
 
     /// Retires a pool that has no weight yet, and so no objects.
-    async fn cancel_adding(
+    pub(super) async fn cancel_adding(
         &self,
         layout: &Layout,
         pool: usize,
@@ -135,7 +179,8 @@ impl PoolManager {
         Ok(PoolPlanView { summary, has_effect: true, ..PoolPlanView::default() })
     }
 
-    /// Retires a pool, unless a command has changed the layout since `layout` was read.
+    /// Retires a pool, unless a command has changed the layout since `layout` was read. The caller
+    /// has checked the remaining nodes.
     pub(super) async fn retire(
         &self,
         layout: &Layout,
@@ -145,6 +190,7 @@ impl PoolManager {
         let mut next = layout.with_retired(pool).map_err(invalid)?;
         next.pools[pool].compared_versions = proof.versions_compared;
         self.store(layout, &next).await?;
+        retiring::announce(self, &next).await;
         tracing::info!(pool, "the pool is retired; its nodes may be switched off");
         Ok(())
     }
@@ -157,25 +203,23 @@ impl PoolManager {
         }
         // This fails while a bucket or the registry still uses the pool.
         let proof = self.engine.moves.prove_empty(pool).await?;
+        retiring::check_remaining_nodes(self, layout).await.map_err(refused)?;
         self.retire(layout, pool, &proof).await?;
         tracing::warn!(pool, keys = proof.left, "discarded the keys that were left in the pool");
         Ok(format!("pool {pool} is retired; {} keys were discarded", proof.left))
     }
 }
 
-/// The pool with this index, or with exactly the drives that these arguments name.
-fn find_pool(layout: &Layout, name: &str) -> Result<usize, StoreError> {
-    let by_drives = || {
-        let arguments: Vec<_> = name.split_whitespace().map(str::to_owned).collect();
-        let specs = parse_volumes(&arguments).ok()?;
-        let drives: Vec<_> = specs.iter().flat_map(|spec| &spec.endpoints).collect();
-        let pool = layout.pool_at(drives.first()?)?;
-        let is_whole = drives.len() == layout.pools[pool].slots().count();
-        (is_whole && drives.iter().all(|drive| layout.pool_at(drive) == Some(pool))).then_some(pool)
-    };
-    name.parse().ok().or_else(by_drives).ok_or_else(|| StoreError::InvalidArgument {
-        message: format!("there is no pool {name}; `adminctl pool list` shows the pools' numbers"),
-    })
+fn check_changeable(layout: &Layout) -> Result<(), StoreError> {
+    if layout.has_pending_loss() {
+        return Err(refused("`pool abandon` has not finished; `adminctl pool status` shows why"));
+    }
+    match layout.adding() {
+        Some(pool) => Err(refused(format!(
+            "pool {pool} is still being added; wait for it, or run `adminctl pool cancel`"
+        ))),
+        None => Ok(()),
+    }
 }
 
 fn is_alike(one: &PoolMap, other: &PoolMap) -> bool {
@@ -193,6 +237,7 @@ fn summary(change: &PoolChange, plan: &PoolPlan, spaces: &[PoolSpace]) -> String
             "pool {pool} is emptied and then retired; about {} will move off it",
             show_bytes(spaces[*pool].used_bytes)
         ),
+        PoolChange::Keep(pool) => format!("pool {pool} stays; about {bytes} will move"),
         PoolChange::Cancel => format!("the previous weights apply; about {bytes} will move back"),
         _ => format!("the pools get new weights; about {bytes} will move"),
     }

@@ -7,23 +7,34 @@
 //! |---|---|
 //! | `commands` | operators' commands, which end in a new map |
 //! | `adding` | checking, formatting and activating a new pool |
+//! | `retiring` | checking that the other nodes can do without an emptied pool |
+//! | `abandoning` | giving up a pool or a set that is gone for good |
 //! | `upkeep` | following the layout, and finishing what commands began |
 //! | [`view`] | the pools and the move as operators see them |
 
+mod abandoning;
 mod adding;
 mod commands;
+mod retiring;
 pub(crate) mod upkeep;
 pub(crate) mod view;
 
-use std::{fmt::Display, sync::Arc};
+use std::{
+    collections::BTreeSet,
+    fmt::Display,
+    sync::{Arc, atomic::AtomicU32},
+};
 
 use holdfast_engine::{Engine, StoreError};
-use holdfast_placement::{Layout, PlacementError, PoolSpace, PoolSpec, Scheme};
-use holdfast_types::{NodeIndex, SharedLevel, seam::Random};
+use holdfast_placement::{
+    Layout, PlacementError, Pool, PoolSpace, PoolSpec, Scheme, parse_volumes,
+};
+use holdfast_types::{NodeIndex, seam::Random};
 use parking_lot::Mutex;
 
 use crate::cluster::{
     layout_discovery::{LocalStartup, StartupNode},
+    level::LevelKeeper,
     nodes::ClusterNodes,
 };
 
@@ -39,12 +50,14 @@ pub(crate) struct PoolManager {
     pub local: Option<Arc<LocalStartup>>,
     /// The scheme that nodes use.
     pub scheme: Scheme,
-    /// The cluster level that this process knows of.
-    pub level_mark: SharedLevel,
+    /// The cluster level.
+    pub level: Arc<LevelKeeper>,
     /// The source of drive IDs.
     pub random: Arc<dyn Random>,
     /// Why this node's last round of upkeep failed.
     pub obstacle: Mutex<Option<String>>,
+    /// The newest generation of the layout that this process has had the other nodes read.
+    pub announced: AtomicU32,
 }
 
 impl PoolManager {
@@ -93,6 +106,23 @@ impl PoolManager {
         };
         self.engine.change_layout(&change).await.map(drop)
     }
+}
+
+/// The pool with this index, or the newest one with exactly the drives that these arguments name.
+fn find_pool(layout: &Layout, name: &str) -> Result<usize, StoreError> {
+    let by_drives = || {
+        let arguments: Vec<_> = name.split_whitespace().map(str::to_owned).collect();
+        let specs = parse_volumes(&arguments).ok()?;
+        let drives = specs.iter().flat_map(|spec| &spec.endpoints);
+        let named: BTreeSet<_> = drives.map(|drive| (layout.node_of(drive), &drive.path)).collect();
+        layout.pools.iter().rposition(|pool: &Pool| {
+            pool.slots().count() == named.len()
+                && pool.slots().all(|slot| named.contains(&(Some(slot.node), &slot.path)))
+        })
+    };
+    name.parse().ok().or_else(by_drives).ok_or_else(|| StoreError::InvalidArgument {
+        message: format!("there is no pool {name}; `adminctl pool list` shows the pools' numbers"),
+    })
 }
 
 /// Whether two layouts differ only in memberships and addresses.

@@ -10,7 +10,7 @@ use holdfast_placement::{Layout, NamedVolumes, PoolChange, PoolSpec, needs_rebal
 use holdfast_types::{ClusterLevel, SetIndex, moves::PoolProof};
 
 use super::{
-    PoolManager, refused,
+    PoolManager, refused, retiring,
     view::{has_moved, pools_to_retire},
 };
 use crate::cluster::{
@@ -55,8 +55,8 @@ impl PoolUpkeep {
         let mut has_announced = false;
         loop {
             let known = self.manager.layout();
-            if self.manager.level_mark.get() >= ClusterLevel::POOLS || known.needs_pool_level() {
-                let is_read = self.manager.engine.read_layout().await.is_ok();
+            if self.manager.level.mark.get() >= ClusterLevel::POOLS || known.needs_pool_level() {
+                let is_read = self.manager.engine.search_layout().await.is_ok();
                 let sets = self.manager.engine.membership.nodes_of_sets();
                 if !is_read || self.manager.nodes.missing(&sets).is_some() {
                     self.learn_from_peers().await;
@@ -121,6 +121,9 @@ impl PoolUpkeep {
         if rank > usize::from(is_slow_round) {
             return Ok(());
         }
+        if known.has_pending_loss() || (is_slow_round && !known.losses.is_empty()) {
+            self.manager.engine.lost_sets().finish_losses().await?;
+        }
         if known.adding().is_some() || !pools_to_retire(known).is_empty() {
             let layout = self.manager.read_layout().await?;
             return match layout.adding() {
@@ -165,6 +168,7 @@ impl PoolUpkeep {
         for pool in retiring {
             let has_failed = |proof: &PoolProof| usize::from(proof.pool) == pool && proof.left > 0;
             if may_rescan || !status.proofs.iter().any(has_failed) {
+                retiring::check_remaining_nodes(&self.manager, layout).await.map_err(refused)?;
                 let proof = self.manager.engine.moves.prove_empty(pool).await?;
                 if proof.left == 0 {
                     return self.manager.retire(layout, pool, &proof).await;
@@ -194,5 +198,6 @@ fn registry_goal(layout: &Layout, retiring: &[usize]) -> SetIndex {
     }
     let goal = layout.goal_map();
     let largest = (0..layout.pools.len()).max_by_key(|pool| goal.weight(*pool));
-    layout.pools[largest.expect("a layout has a pool")].sets[0].index
+    let first = largest.and_then(|pool| layout.remaining_sets(pool).next());
+    first.map_or(layout.registry, |set| set.index)
 }

@@ -11,7 +11,7 @@ use holdfast_types::{
     },
 };
 
-use super::{PoolManager, shorten};
+use super::{PoolManager, retiring, shorten};
 
 /// The view waits this long for the registry's set, and then shows what this node knows.
 const READ_TIMEOUT: Duration = Duration::from_secs(4);
@@ -20,6 +20,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(4);
 pub(super) async fn describe(manager: &PoolManager) -> PoolsView {
     let (cluster, status) = tokio::join!(manager.engine.overview.cluster(), move_status(manager));
     let layout = manager.layout();
+    retiring::announce(manager, &layout).await;
     let mut obstacles: Vec<String> = manager.obstacle.lock().iter().cloned().collect();
     let progress = status.unwrap_or_else(|why| {
         obstacles.push(format!("cannot read the move's status: {why}"));
@@ -30,6 +31,9 @@ pub(super) async fn describe(manager: &PoolManager) -> PoolsView {
         && let Some(closed) = manager.closed_drives(&layout, pool).await
     {
         obstacles.push(format!("pool {pool} waits for its drives to open: {closed}"));
+    }
+    if obstacles.is_empty() && has_moved(&layout, &progress) {
+        obstacles.extend(retirement_obstacle(manager, &layout).await);
     }
     if in_progress {
         obstacles.extend(sets_without_quorum(&layout, &cluster));
@@ -57,7 +61,7 @@ pub(super) async fn describe(manager: &PoolManager) -> PoolsView {
 
 /// Reads the layout first, so that the view includes a command that another node just took.
 async fn move_status(manager: &PoolManager) -> Result<MoveStatus, String> {
-    if manager.level_mark.get() < ClusterLevel::POOLS {
+    if manager.level.mark.get() < ClusterLevel::POOLS {
         return Ok(MoveStatus::default());
     }
     let read = async {
@@ -66,6 +70,17 @@ async fn move_status(manager: &PoolManager) -> Result<MoveStatus, String> {
     };
     let status = tokio::time::timeout(READ_TIMEOUT, read).await;
     status.map_err(|_| "no response".to_owned())?.map_err(|error| error.to_string())
+}
+
+/// Only one node retires pools, and the others have to find out for themselves why it waits.
+async fn retirement_obstacle(manager: &PoolManager, layout: &Layout) -> Option<String> {
+    if pools_to_retire(layout).is_empty() {
+        return None;
+    }
+    tokio::time::timeout(READ_TIMEOUT, retiring::check_remaining_nodes(manager, layout))
+        .await
+        .ok()?
+        .err()
 }
 
 /// Whether every bucket is placed by the layout's newest map.
@@ -82,7 +97,10 @@ pub(super) fn pools_to_retire(layout: &Layout) -> Vec<usize> {
 
 /// Whether the last pool command has not finished.
 pub(crate) fn is_in_progress(layout: &Layout, status: &MoveStatus) -> bool {
-    layout.adding().is_some() || !has_moved(layout, status) || !pools_to_retire(layout).is_empty()
+    layout.adding().is_some()
+        || layout.has_pending_loss()
+        || !has_moved(layout, status)
+        || !pools_to_retire(layout).is_empty()
 }
 
 /// What a pool is doing.
@@ -117,7 +135,13 @@ pub(super) fn plan_view(
         share_goal: plan.map.share(pool),
     });
     let planned_bytes = plan.map.planned_bytes;
-    PoolPlanView { summary, has_effect: true, planned_bytes, pools: pools.collect() }
+    PoolPlanView {
+        summary,
+        has_effect: true,
+        planned_bytes,
+        pools: pools.collect(),
+        losses: Vec::new(),
+    }
 }
 
 fn pool_status(
@@ -146,12 +170,14 @@ fn pool_status(
     };
     let argument = volumes.iter().find(is_its).map(|spec| spec.arguments().join(" "));
     let stored: u64 = cluster.pools.iter().map(PoolView::stored_bytes).sum();
+    let lost = planned.sets.iter().filter(|set| layout.is_lost(set.index));
     PoolStatus {
         state: phase_of(layout, index, in_progress),
         argument: argument.unwrap_or_else(|| planned.argument.clone()),
         share_now: pool.stored_bytes() as f64 / stored.max(1) as f64,
         share_goal: layout.goal_map().share(index),
         compared_versions: planned.compared_versions,
+        lost_sets: lost.map(|set| set.index.0.into()).collect(),
         pool,
     }
 }
@@ -164,7 +190,9 @@ fn sets_without_quorum(layout: &Layout, cluster: &ClusterView) -> Vec<String> {
     let describe = |SetView { set, pool, cure, .. }: &SetView| {
         let offline = cluster.drives.iter().filter(|it| it.set == *set && !it.state.serves());
         let offline = offline.map(|drive| format!("{}{}", drive.node, drive.path)).collect();
-        let advice = shorten(offline, ", ").map(|names| format!("bring back its drives {names}"));
+        let advice = shorten(offline, ", ").map(|names| {
+            format!("bring back its drives {names}, or see `adminctl set list` if they are lost")
+        });
         format!("set {set} of pool {pool} has no write quorum; {}", advice.as_ref().unwrap_or(cure))
     };
     // A full set takes no writes either, but objects can still move off it.

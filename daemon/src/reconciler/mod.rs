@@ -55,6 +55,9 @@ const LOOK_EVERY: Duration = Duration::from_secs(2);
 /// changes in no other way.
 const HEAR_EVERY: u32 = 5;
 
+/// In every round of this number the layout is written to the drives that have missed it.
+const REWRITE_EVERY: u32 = 15;
+
 /// A drive says within this time whether it is joining.
 const ASK_WAIT: Duration = Duration::from_secs(2);
 
@@ -116,7 +119,8 @@ impl Reconciler {
         let mut written: Option<Layout> = None;
         loop {
             let layout = self.engine.membership.current_layout();
-            if written.as_ref() != Some(&layout) {
+            let is_retry_due = self.history.looks.is_multiple_of(REWRITE_EVERY);
+            if written.as_ref() != Some(&layout) || is_retry_due {
                 let document = LayoutDocument::of(layout.clone());
                 self.blocking(move |folders| folders.rewrite_layout(&document)).await;
                 written = Some(layout.clone());

@@ -1,6 +1,6 @@
 //! Recognizes directories of pools that are not in service. No drive is replaced or created there.
 
-use holdfast_placement::{Layout, NamedVolumes, PoolSpec, PoolState};
+use holdfast_placement::{Layout, NamedVolumes, PoolSpec, PoolState, SetLayout};
 use holdfast_types::NodeIndex;
 
 use crate::drives::folder_contents::{FolderContents, SurveyedFolder};
@@ -12,19 +12,25 @@ pub(super) fn reason(
     volumes: &[PoolSpec],
     folder: &SurveyedFolder,
 ) -> Option<String> {
-    let retired = |pool: usize| format!("pool {pool} is retired; remove it from the volumes");
+    let retired = |set: &SetLayout| {
+        let pool = layout.pool_of(set.index)?;
+        if layout.is_lost(set.index) {
+            return Some(format!("set {} was abandoned; wipe its drives before reuse", set.index));
+        }
+        let is_retired = layout.pools[pool].state == PoolState::Retired;
+        is_retired.then(|| format!("pool {pool} is retired; remove it from the volumes"))
+    };
     if let FolderContents::Formatted { drive, .. } = folder.found {
-        let pool = layout.pool_of(layout.slot_of(drive)?.0.index)?;
-        return (layout.pools[pool].state == PoolState::Retired).then(|| retired(pool));
+        return retired(layout.slot_of(drive)?.0);
     }
     if let Some((set, _)) = layout.slot_at(me, &folder.path) {
         let is_joining = layout.state_of(set.index) == Some(PoolState::Joining);
         return is_joining.then(|| "its pool is being formatted".to_owned());
     }
     let is_here = |node: NodeIndex, path: &str| node == me && path == folder.path;
-    let mut pools = layout.pools.iter();
-    if let Some(pool) = pools.position(|it| it.slots().any(|slot| is_here(slot.node, &slot.path))) {
-        return Some(retired(pool));
+    let mut sets = layout.sets();
+    if let Some(set) = sets.find(|it| it.drives.iter().any(|slot| is_here(slot.node, &slot.path))) {
+        return retired(set);
     }
     let named = NamedVolumes::compare(volumes, layout).ok()?;
     let mut new = named.new_pools.iter().flat_map(|pool| &pool.endpoints);

@@ -11,6 +11,7 @@
 //! | `Events`, `EventTargets` | [`holdfast_s3_gateway::events`] |
 //! | `Keys`, `ProbeRootKey` | [`keys`] |
 //! | `Condition`, `Log`, `LogFeed`, `Machine` | [`parts`] |
+//! | `LayoutGeneration`, `ServingDrives` | [`parts`], for other nodes |
 //! | `DriveSpeed`, `LinkSpeed`, `ObjectSpeed` | [`speed`] |
 //! | `Time`, `Payload` | [`speed::links`], for other nodes |
 
@@ -61,6 +62,8 @@ impl ReportSource for LocalReports {
                 return Ok(self.until_end(events.map(Ok).boxed()));
             }
             NodeQuestion::EventTargets => return Ok(parts.event_targets()),
+            NodeQuestion::LayoutGeneration => return Ok(parts.layout_generation()),
+            NodeQuestion::ServingDrives => return Ok(parts.serving_drives()),
             NodeQuestion::Time => return Ok(links::time(&parts.clock)),
             NodeQuestion::Payload(bytes) => return Ok(links::payload(*bytes)),
             NodeQuestion::Metrics => return Ok(metrics::report(sources.clone(), false)),

@@ -9,6 +9,7 @@ use holdfast_admin::{
     reports::{ReportStream, keys},
 };
 use holdfast_drive_api::node::Node as _;
+use holdfast_placement::{PoolSpec, host_warnings};
 use holdfast_preflight::{Computer, MachineFacts, NamedNode, NodeFacts, gather::SystemUsers};
 use holdfast_types::{
     node_url::authority_of,
@@ -39,6 +40,8 @@ pub struct NodeParts {
     pub clock: Arc<dyn Clock>,
     /// The cluster's nodes, as the volumes name them.
     pub volumes: Vec<NamedNode>,
+    /// The same volumes by pool.
+    pub pools: Vec<PoolSpec>,
     /// Its settings without secrets.
     pub settings: BTreeMap<String, String>,
     /// Its secrets.
@@ -63,6 +66,8 @@ impl NodeParts {
         let has_failed = |status: u16| status >= 500 && status != 501;
         let failed = remembered.iter().filter(|request| has_failed(request.status)).count();
         let sources = self.sources.clone();
+        let layout = sources.engine.membership.current_layout();
+        let volume_warnings = host_warnings(&self.pools, &layout);
         one(async move {
             let abandoned = async { sources.abandoned_counter()?.look().await };
             let ring = keys::status(&sources.engine.keys);
@@ -82,6 +87,7 @@ impl NodeParts {
                     .collect(),
                 key_warnings: ring.as_ref().map(keys::warnings).unwrap_or_default(),
                 event_warnings: sources.events.warnings(),
+                volume_warnings,
                 abandoned_uploads,
                 error: String::new(),
             })
@@ -95,6 +101,21 @@ impl NodeParts {
             let refreshed = sources.events.notifier().targets.refresh().await;
             refreshed.map(|()| sources.events.targets()).map_err(|error| error.to_string())
         })
+    }
+
+    /// The generation of the layout, after it was read again.
+    pub(super) fn layout_generation(&self) -> ReportStream {
+        let engine = self.sources.engine.clone();
+        one(async move {
+            let layout = engine.search_layout().await;
+            layout.map(|layout| layout.generation).map_err(|error| error.to_string())
+        })
+    }
+
+    /// The drives that this node reaches.
+    pub(super) fn serving_drives(&self) -> ReportStream {
+        let engine = self.sources.engine.clone();
+        one(async move { Ok(engine.membership.serving_drives().await) })
     }
 
     /// The last lines of the log.

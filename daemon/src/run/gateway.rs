@@ -167,6 +167,7 @@ impl Process {
             sources: sources.clone(),
             clock: self.clock.clone(),
             volumes: redacted::nodes(&self.config),
+            pools: pools.volumes.clone(),
             settings: redacted::settings(&self.config),
             secrets: Secrets::new(redacted::secrets(&self.config, &self.root)),
             tests: SpeedTests::default(),

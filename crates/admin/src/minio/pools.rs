@@ -50,11 +50,11 @@ async fn change(admin: &Admin, request: &AdminRequest<'_>, call: &str) -> AdminR
         }
         "pools/cancel" => {
             let found = find(&view, request.required("pool")?)?;
-            if found.state != PoolPhase::Draining || view.command != "decommission" {
+            if found.state != PoolPhase::Draining {
                 let message = format!("pool {} is not being decommissioned", found.pool.index);
                 return Err(invalid("InvalidRequest", message));
             }
-            Some(PoolCommand::Cancel)
+            Some(PoolCommand::Cancel(Some(found.pool.index.to_string())))
         }
         // A rebalance that was stopped goes on.
         "rebalance/start" if is_rebalance(&view) && view.in_progress => None,
@@ -69,8 +69,12 @@ async fn change(admin: &Admin, request: &AdminRequest<'_>, call: &str) -> AdminR
             return Err(invalid("InvalidRequest", plan.summary));
         }
     }
-    // `mc` has no command that resumes, so everything but `stop` does.
-    pools.control(MoveControl::Pause(call == "rebalance/stop")).await?;
+    // `mc` has no command that resumes, so everything but `stop` does. Cancelling the decommission
+    // of one pool must not resume that of another, though.
+    let draining = view.pools.iter().filter(|pool| pool.state == PoolPhase::Draining).count();
+    if call != "pools/cancel" || draining == 1 {
+        pools.control(MoveControl::Pause(call == "rebalance/stop")).await?;
+    }
     Ok(json!({ "id": pools.view().await.progress.goal.to_string() }))
 }
 
@@ -118,11 +122,12 @@ fn find<'a>(view: &'a PoolsView, name: &str) -> AdminResult<&'a PoolStatus> {
 fn pool_document(admin: &Admin, view: &PoolsView, status: &PoolStatus) -> Value {
     let PoolStatus { pool, state, .. } = status;
     let progress = &view.progress;
+    let is_lost = *state == PoolPhase::Retired && status.lost_sets.len() == pool.sets as usize;
     let mut info = json!({
         "totalSize": pool.usable_bytes,
         "currentSize": pool.usable_free_bytes,
-        "complete": *state == PoolPhase::Retired,
-        "failed": false,
+        "complete": *state == PoolPhase::Retired && !is_lost,
+        "failed": is_lost,
         "canceled": *state == PoolPhase::Filling && view.command == "cancel",
     });
     if *state == PoolPhase::Draining {

@@ -27,6 +27,13 @@ pub fn report(keys: Arc<KeyRing>, node: &str) -> ReportStream {
     })
 }
 
+/// Why the node that sent a report cannot unwrap the whole ring. Older releases say so only in the
+/// text of a warning.
+#[must_use]
+pub fn unwrap_failure(report: &NodeKmsView) -> Option<&String> {
+    report.warnings.iter().find(|warning| warning.contains("unwrap"))
+}
+
 /// Unwraps a probe with the node's preferred root key, and reports that key's ID.
 pub fn probe(keys: &KeyRing, probe: RootKeyProbe) -> ReportStream {
     let root = keys.settings().roots.first().cloned();

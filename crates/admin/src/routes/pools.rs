@@ -6,7 +6,8 @@
 //! | `POST /_admin/v1/pool/add?volumes=`, with one argument per line | `PoolPlanView` |
 //! | `POST /_admin/v1/pool/decommission?pool=` | `PoolPlanView` |
 //! | `POST /_admin/v1/pool/rebalance?weights=POOL=N,POOL=N` | `PoolPlanView` |
-//! | `POST /_admin/v1/pool/cancel` | `PoolPlanView` |
+//! | `POST /_admin/v1/pool/cancel`, `/cancel-pool?pool=` | `PoolPlanView` |
+//! | `POST /_admin/v1/pool/abandon?pool=`, with `&set=` for one set | `PoolPlanView` |
 //! | `POST /_admin/v1/pool/pause`, `/resume`, `/rate?bytes=` | one line of text |
 //! | `POST /_admin/v1/pool/accept-loss`, `/discard?pool=` | one line of text |
 //!
@@ -16,6 +17,7 @@ use holdfast_s3_gateway::admin::{
     AdminBody, AdminRequest,
     error::{AdminResult, invalid, not_implemented},
 };
+use holdfast_types::SetIndex;
 use http::Response;
 
 use crate::{
@@ -63,7 +65,14 @@ fn command(request: &AdminRequest<'_>, path: &str) -> AdminResult<Option<PoolCom
         }
         "pool/decommission" => PoolCommand::Decommission(request.required("pool")?.to_owned()),
         "pool/rebalance" => PoolCommand::Rebalance(weights(request.value("weights"))?),
-        "pool/cancel" => PoolCommand::Cancel,
+        "pool/cancel" => PoolCommand::Cancel(request.parameter("pool").map(str::to_owned)),
+        // An older node refuses this path. At the other one, it would ignore the pool.
+        "pool/cancel-pool" => PoolCommand::Cancel(Some(request.required("pool")?.to_owned())),
+        "pool/abandon" => {
+            let set = request.parameter("set").map(str::parse).transpose();
+            let set = set.map_err(|_| invalid("InvalidArgument", "set must be a set's number"))?;
+            PoolCommand::Abandon(request.required("pool")?.to_owned(), set.map(SetIndex))
+        }
         _ => return Ok(None),
     }))
 }

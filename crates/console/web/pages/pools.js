@@ -66,7 +66,7 @@ function poolTable({ pools }, can) {
       inUse.some((other) => other !== pool);
     const detail =
       state === "retired"
-        ? `${plural(pool.compared_versions, "version")} compared, none left`
+        ? retirement(pool)
         : `${plural(pool.sets, "set")}, ${plural(pool.drives, "drive")}`;
     const decommission = () =>
       showPlan(`Decommission pool ${index}`, "decommission", { pool: index });
@@ -101,6 +101,16 @@ function poolTable({ pools }, can) {
 }
 
 /**
+ * How a retired pool left the cluster.
+ * @param {{compared_versions: number, lost_sets?: number[]}} pool
+ */
+function retirement(pool) {
+  return pool.lost_sets?.length
+    ? `${plural(pool.lost_sets.length, "set")} abandoned`
+    : `${plural(pool.compared_versions, "version")} compared, none left`;
+}
+
+/**
  * A list of drives is cut to its first one.
  * @param {string} argument
  */
@@ -122,7 +132,7 @@ function moveSection(view, can) {
     ],
     can.change &&
       view.in_progress &&
-      view.command !== "cancel" &&
+      !["cancel", "abandon"].includes(view.command) &&
       textButton("Undo", () => showPlan(`Undo the ${view.command}`, "cancel")),
   ];
   const state = view.in_progress

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `registry` | the stamp under which requests to a bucket go out, and whether they may |
 //! | `remembered` | what this process remembers of buckets |
+//! | `suspension` | emptying that cache after the process was suspended |
 //! | `life` | creating, configuring, deleting and listing buckets |
 //! | `record` | what the registry holds of a bucket |
 //! | `routing` | the set that owns a key; waiting for its hand-over, or for free space |
@@ -18,6 +19,7 @@ pub(crate) mod record;
 mod registry;
 mod remembered;
 mod routing;
+mod suspension;
 mod usage;
 
 pub(crate) use self::{

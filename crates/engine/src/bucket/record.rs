@@ -48,6 +48,12 @@ pub(crate) struct BucketRecord {
     /// The stored form of an [`Ownership`]; empty if the first map places all keys.
     #[prost(bytes = "bytes", tag = "9")]
     pub(crate) ownership: Bytes,
+    /// The map of the newest loss of sets that the bucket has been prepared for; 0 for none.
+    #[prost(uint32, tag = "14")]
+    pub(crate) loss_known: u32,
+    /// The same, once the bucket's windows have no copies of the lost keys any more.
+    #[prost(uint32, tag = "15")]
+    pub(crate) loss_cleared: u32,
 }
 
 /// Added to the phase that is stored of a bucket with settings. Releases that know none would drop them when they write the
@@ -96,6 +102,12 @@ impl BucketRecord {
             return Ownership::uniform(FIRST_MAP);
         }
         Ownership::from_bytes(&self.ownership).expect("checked when it was read")
+    }
+
+    /// The map that a process must know before it uses the bucket. It then also knows the sets
+    /// that were lost until that map (INV-LOSS-3).
+    pub(crate) fn newest_map(&self) -> u32 {
+        self.ownership().newest_map().max(self.loss_known)
     }
 
     /// Where it is in its life, for the machines that decide on it.

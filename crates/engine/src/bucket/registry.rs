@@ -30,6 +30,7 @@ use super::{
     quota::QuotaMeters,
     record::{BucketRecord, damaged},
     remembered::{LiveBucket, RememberedBuckets, Routing},
+    suspension::Heartbeat,
 };
 
 /// [`Buckets::recent`] trusts a check against the registry for this long.
@@ -40,6 +41,7 @@ const CHECK_VALID_MICROS: u64 = 1_000_000;
 pub(crate) struct Buckets {
     pub(super) sets: Arc<Sets>,
     pub(super) remembered: Arc<RememberedBuckets>,
+    heartbeat: Arc<Heartbeat>,
     /// Who changes a bucket's settings, one after the other.
     pub(super) configuring: Arc<KeyLocks>,
     pub(super) meters: Arc<QuotaMeters>,
@@ -52,10 +54,24 @@ impl Buckets {
         Self {
             sets,
             remembered: Arc::default(),
+            heartbeat: Arc::default(),
             configuring: Arc::default(),
             meters: Arc::default(),
             terms: None,
         }
+    }
+
+    /// Starts to watch for suspensions of this process. Must be called within a tokio runtime.
+    pub(crate) fn start_heartbeat(&self) {
+        let heartbeat = self.heartbeat.clone();
+        let clock = self.sets.seams.clock.clone();
+        let cache = self.remembered.clone();
+        self.sets.start_in_every_set(move |set| {
+            // The only set of a cluster cannot be abandoned, so this begins with the second.
+            if set.index() == SetIndex(1) {
+                heartbeat.start(clock.clone(), cache.clone());
+            }
+        });
     }
 
     /// The same for a request that goes by these terms.
@@ -194,7 +210,8 @@ impl Buckets {
     /// A bucket as it is remembered, or else as the registry has it. Every request asks, and few wait: whoever takes a future
     /// in moves all of it, so that what is rare takes a pointer.
     pub(crate) async fn live(&self, name: &str) -> Result<LiveBucket, StoreError> {
-        match self.remembered.get(name) {
+        let was_suspended = self.heartbeat.is_late(&*self.sets.seams.clock);
+        match self.remembered.get(name).filter(|_| !was_suspended) {
             Some(bucket) if bucket.generation == self.sets.layout().generation => Ok(bucket),
             _ => Box::pin(self.registered(name)).await,
         }
@@ -220,7 +237,7 @@ impl Buckets {
         let stamp = BucketRequest::stamp(Some(record.registration()))?;
         let layout = self.sets.layout();
         let ownership = record.ownership();
-        if ownership.newest_map() > layout.goal().0 {
+        if record.newest_map() > layout.goal().0 {
             return None;
         }
         let routing = (!record.ownership.is_empty()).then(|| {
@@ -236,7 +253,7 @@ impl Buckets {
     pub(crate) async fn record(&self, name: &str) -> Result<Option<BucketRecord>, StoreError> {
         let found = self.sets.read_registry(&RegisterKey::bucket(name)).await?;
         let record = BucketRecord::of(found.as_ref()).map_err(|error| damaged(name, error))?;
-        let map = record.as_ref().map_or(0, |record| record.ownership().newest_map());
+        let map = record.as_ref().map_or(0, BucketRecord::newest_map);
         if map > self.sets.layout().goal().0 && map > self.sets.read_layout().await?.goal().0 {
             let message = format!("bucket {name} names map {map}, which the layout does not have");
             return Err(StoreError::Internal { message });

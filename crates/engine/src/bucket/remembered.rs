@@ -118,6 +118,10 @@ impl RememberedBuckets {
         known.by_name.insert(name.to_owned(), bucket);
     }
 
+    pub(super) fn clear(&self) {
+        *self.0.write() = BucketsByName::default();
+    }
+
     /// Forgets `stamp`, unless something else was learnt meanwhile.
     pub(super) fn forget(&self, name: &str, stamp: BucketStamp) {
         let mut known = self.0.write();

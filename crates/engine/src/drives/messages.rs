@@ -188,6 +188,17 @@ impl SetDrives {
             return Vec::new();
         }
         let members = self.members.now();
+        // INV-LOSS-3: the drives may have come back, with outdated objects.
+        if self.is_lost() {
+            let refuse = |Recipient { tag, slot }| {
+                let drive = members.slots[slot].drive;
+                let cause = "its set was abandoned";
+                (tag, Err(DriveError::failed(drive, ErrorClass::Unavailable, cause)))
+            };
+            let results = requests.iter().map(|(to, _)| refuse(recipient(*to))).collect();
+            let replies = MessageReplies { results, more: Vec::new() };
+            return vec![future::ready((round, replies)).boxed()];
+        }
         // Requests are large, and a list that grows copies them: each lane's are counted first.
         let mut lanes = [None; DRIVES_MAX as usize];
         let mut counts: BTreeMap<CorkLane, usize> = BTreeMap::new();

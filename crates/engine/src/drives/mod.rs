@@ -80,6 +80,8 @@ pub(crate) struct SetDrives {
     healed_micros: AtomicU64,
     /// Whether the set's pool is in service. The drives of other pools are not probed.
     is_active: AtomicBool,
+    /// Whether the set was abandoned. Requests for it fail without being sent.
+    is_lost: AtomicBool,
     /// Object bytes that writes may still start, or `u64::MAX` while no move makes them wait.
     room_bytes: AtomicU64,
     reporter: Reporter,
@@ -108,6 +110,7 @@ impl SetDrives {
             placement: Placement::new(layout.clone(), set.index),
             healed_micros: AtomicU64::new(0),
             is_active: AtomicBool::new(false),
+            is_lost: AtomicBool::new(false),
             room_bytes: AtomicU64::new(u64::MAX),
             reporter: Reporter::new(actor),
         })
@@ -157,6 +160,14 @@ impl SetDrives {
     /// Whether the set's pool is neither joining nor retired.
     pub(crate) fn is_active(&self) -> bool {
         self.is_active.load(Relaxed)
+    }
+
+    fn is_lost(&self) -> bool {
+        self.is_lost.load(Relaxed)
+    }
+
+    pub(crate) fn set_lost(&self, is_lost: bool) {
+        self.is_lost.store(is_lost, Relaxed);
     }
 
     pub(crate) fn set_active(&self, is_active: bool) {

@@ -13,9 +13,11 @@
 //! | `pace` | the rate limit |
 //! | `space` | the free space of the sets during a move |
 //! | `proof` | the scan of a drained pool |
+//! | `lost_sets` | giving up sets that are gone for good |
 
 mod claim;
 mod copy;
+pub(crate) mod lost_sets;
 mod mover;
 mod pace;
 mod pass;

@@ -39,7 +39,7 @@ impl Moves {
             return Err(in_use(pool, &format!("bucket {name} has not been moved completely")));
         }
         let mut proof = Proof { pool: pool as u32, ..Proof::default() };
-        for set in &layout.pools[pool].sets {
+        for set in layout.remaining_sets(pool).collect::<Vec<_>>() {
             let set = self.sets.at(set.index)?;
             evacuate(&self.sets, set).await?;
             scan(set, &MoveSubject::Registry, home.stamp(), &mut proof).await?;

@@ -19,6 +19,7 @@ mod list;
 mod list_digests;
 mod lock;
 mod long_link;
+mod lost_sets;
 mod move_clients;
 mod move_faults;
 mod moves;

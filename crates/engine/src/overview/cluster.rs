@@ -32,10 +32,10 @@ pub(super) fn view(sets: &Sets, answers: DriveResults, shares: &mut DriveShares)
     let layout = sets.layout();
     let goal = layout.goal_map();
     let in_service = layout.pools.iter().enumerate();
-    for (index, pool) in in_service.filter(|(_, pool)| pool.state == PoolState::Active) {
+    for (index, _) in in_service.filter(|(_, pool)| pool.state == PoolState::Active) {
         let weight = goal.weight(index);
         let mut view = PoolView { index: index as u32, weight, ..PoolView::default() };
-        for set in &pool.sets {
+        for set in layout.remaining_sets(index) {
             let mine = drives.iter().filter(|drive| drive.set == u32::from(set.index.0));
             let mine: Vec<&DriveView> = mine.collect();
             view.sets += 1;
@@ -175,7 +175,7 @@ fn set_view(set: &Set, pool: u32, drives: &[&DriveView]) -> SetView {
         write_failures_left,
         read_failures_left,
         uneven: uneven(&members, &set.drives.nodes),
-        cure: if write_failures_left.is_none() { cure(set, drives) } else { String::new() },
+        cure: if write_failures_left.is_none() { cure(set, pool, drives) } else { String::new() },
     }
 }
 
@@ -192,7 +192,7 @@ fn hangs(set: &Set, drive: &DriveView) -> bool {
 }
 
 /// What can be done about a set that takes no writes.
-fn cure(set: &Set, drives: &[&DriveView]) -> String {
+fn cure(set: &Set, pool: u32, drives: &[&DriveView]) -> String {
     let (quorum, members) = (set.quorum(), set.drives.members.now());
     let gone: Vec<&DriveView> =
         drives.iter().filter(|drive| !drive.state.serves()).copied().collect();
@@ -207,7 +207,8 @@ fn cure(set: &Set, drives: &[&DriveView]) -> String {
     if left < quorum.read() {
         return format!(
             "{count} of its drives are out of service, and too few are left to recover without \
-             them; bring some back"
+             them; bring some back or, if they are permanently lost, see what `adminctl pool \
+             abandon {pool} --set {index} --dry-run` would give up"
         );
     }
     if left < quorum.write() && !named.is_empty() {

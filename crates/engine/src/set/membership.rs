@@ -225,6 +225,13 @@ impl Membership {
         Some(format!("set {} has {have} of the {need} drives that writes need", set.index))
     }
 
+    /// The drives of the active sets that respond to this process now, and say that they serve.
+    pub async fn serving_drives(&self) -> Vec<DriveId> {
+        let mut replies = self.sets.ask_every_drive(&DriveRequest::Facts).await;
+        replies.retain(|_, reply| matches!(reply, Ok(DriveReply::Facts(it)) if it.state.serves()));
+        replies.into_keys().collect()
+    }
+
     /// Notified whenever a membership or the layout has changed.
     #[must_use]
     pub fn changes(&self) -> tokio::sync::watch::Receiver<u64> {

@@ -6,6 +6,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use futures::future::join_all;
 use holdfast_register::{
     Candidate,
     bucket::{BucketRequest, MoveWindow, Ownership},
@@ -165,8 +166,47 @@ impl Sets {
 
     /// Follows the records of the registry's moves to the newest one.
     pub(crate) async fn find_registry(&self) -> Result<RegistryHome, StoreError> {
+        let at = self.home.read().record_at;
+        self.follow_records(at).await
+    }
+
+    /// Looks for the registry's record in every set, because the set that it has left may be gone.
+    pub(crate) async fn search_registry(&self) {
+        join_all(self.all().iter().map(|set| self.follow_records(set.index()))).await;
+    }
+
+    /// The set in which the registry was last found.
+    pub(crate) fn registry_index(&self) -> SetIndex {
+        self.home.read().set()
+    }
+
+    /// Ends a move of the registry whose other side is one of the `lost` sets, and returns the set
+    /// that has the registry.
+    pub(crate) async fn detach_registry(&self, lost: &[SetIndex]) -> Result<SetIndex, StoreError> {
+        let mut home = self.home.read().clone();
+        if !lost.contains(&home.record_at) {
+            home = self.find_registry().await?;
+        }
+        let set = home.set();
+        let ownership = Ownership::uniform(set.0.into());
+        let has_lost_target = |window: &MoveWindow| lost.contains(&SetIndex(window.to as u16));
+        if lost.contains(&set) {
+            let message = format!("set {set} stores the bucket registry; bring its drives back");
+            return Err(StoreError::InvalidRequest { message });
+        }
+        if lost.contains(&home.record_at) {
+            // The hand-over is decided, and only the old set remains to be cleared.
+            let closed = RegistryHome { record_at: set, epoch: home.epoch + 1, ownership };
+            self.forward_registry(&closed).await?;
+            self.follow_records(set).await?;
+        } else if home.ownership.window().is_some_and(has_lost_target) {
+            self.change_registry(&home, ownership).await?;
+        }
+        Ok(set)
+    }
+
+    async fn follow_records(&self, mut at: SetIndex) -> Result<RegistryHome, StoreError> {
         let key = RegisterKey::document(RECORD);
-        let mut at = self.home.read().record_at;
         let mut home = RegistryHome::assumed(at);
         loop {
             let set = self.registry_set(at)?;
@@ -180,7 +220,8 @@ impl Sets {
             at = home.set();
         }
         let mut remembered = self.home.write();
-        if remembered.epoch <= home.epoch {
+        // Epoch 0 means that the set has no record, which says nothing about the registry.
+        if home.epoch > 0 && remembered.epoch <= home.epoch {
             remembered.clone_from(&home);
         }
         Ok(home)

@@ -119,7 +119,11 @@ impl Sets {
         self.known.replace(self.launch(Arc::new(merged)));
         if is_newer {
             // The remembered set may be retired, and then no drive would refuse its stamp.
-            *self.home.write() = RegistryHome::assumed(registry);
+            let mut home = self.home.write();
+            let is_active = |set| self.layout().state_of(set) == Some(PoolState::Active);
+            if registry != known.registry || !is_active(home.record_at) || !is_active(home.set()) {
+                *home = RegistryHome::assumed(registry);
+            }
             tracing::info!(generation = other.generation, "adopted a new layout");
         }
         self.changes.note();
@@ -138,6 +142,7 @@ impl Sets {
         }
         for set in &every {
             set.drives.set_active(layout.state_of(set.index()) == Some(PoolState::Active));
+            set.drives.set_lost(layout.is_lost(set.index()));
         }
         let active = every.iter().filter(|set| set.drives.is_active()).cloned().collect();
         KnownSets { layout, every, active }

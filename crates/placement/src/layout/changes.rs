@@ -6,7 +6,8 @@ use std::collections::HashSet;
 use holdfast_types::{DriveId, NodeIndex, SetIndex, seam::Random};
 
 use super::{
-    DriveSlot, Layout, NodeSpec, Pool, PoolMap, PoolState, SetLayout, check::check_layout,
+    DriveSlot, Layout, MapId, MapReason, NodeSpec, Pool, PoolMap, PoolState, SetLayout, SetLoss,
+    check::check_layout,
 };
 use crate::{
     endpoint::{Endpoint, authority_of},
@@ -82,6 +83,53 @@ impl Layout {
         next.checked()
     }
 
+    /// The next generation, in which these active sets of one pool are lost. Their keys are not
+    /// redirected yet. A pool that loses its last set is retired.
+    ///
+    /// # Errors
+    /// [`PlacementError`] when one of the sets stores the registry.
+    pub fn with_loss(&self, sets: &[SetIndex]) -> Result<Self, PlacementError> {
+        let pool = sets.first().and_then(|set| self.pool_of(*set)).expect("a set is named");
+        let mut next = self.clone();
+        let map = MapId(self.goal().0 + 1);
+        next.losses.push(SetLoss { sets: sets.to_vec(), map, is_redirected: false });
+        let mut goal = PoolMap { reason: MapReason::Abandon, planned_bytes: 0, ..self.goal_map() };
+        if next.remaining_sets(pool).next().is_none() {
+            next.pools[pool].state = PoolState::Retired;
+            goal.weights[pool] = 0;
+        }
+        // A pool counts as being added until a map names it.
+        goal.weights.truncate(self.adding().unwrap_or(self.pools.len()));
+        let is_active = |pool: &usize| next.pools[*pool].state == PoolState::Active;
+        goal.retiring.retain(is_active);
+        if goal.weights.iter().all(|weight| *weight == 0) {
+            // The only target of a move is lost, so the pools that were being emptied stay.
+            goal.retiring.clear();
+            for pool in (0..goal.weights.len()).filter(is_active) {
+                let drives = next.remaining_sets(pool).map(|set| set.drives.len() as u64);
+                goal.weights[pool] = drives.sum();
+            }
+        }
+        next.with_goal(goal)
+    }
+
+    /// The next generation, in which other sets own the keys of all lost sets. The caller has
+    /// removed the copies of these keys that moves left behind (INV-LOSS-2).
+    #[must_use]
+    pub fn with_losses_redirected(&self) -> Self {
+        let mut next = self.next_generation();
+        for loss in &mut next.losses {
+            loss.is_redirected = true;
+        }
+        next
+    }
+
+    /// Whether some keys still belong to a lost set, and so cannot be used.
+    #[must_use]
+    pub fn has_pending_loss(&self) -> bool {
+        self.losses.last().is_some_and(|loss| !loss.is_redirected)
+    }
+
     /// The same generation with a node at another address. Like a set's membership, an address has
     /// its own epoch, because nodes that have all moved cannot reach a quorum without it.
     ///
@@ -133,7 +181,7 @@ impl Layout {
     /// its place. Retired pools have no places.
     #[must_use]
     pub fn slot_at(&self, node: NodeIndex, path: &str) -> Option<(&SetLayout, usize)> {
-        self.unretired_pools().flat_map(|pool| &pool.sets).find_map(|set| {
+        self.unretired_sets().find_map(|set| {
             let here = |slot: &DriveSlot| slot.node == node && slot.path == path;
             Some((set, set.drives.iter().position(here)?))
         })

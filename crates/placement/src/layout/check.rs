@@ -2,9 +2,9 @@
 
 use std::collections::HashSet;
 
-use holdfast_types::{ClusterId, DriveId, quorum::DRIVES_MAX};
+use holdfast_types::{ClusterId, DriveId, SetIndex, quorum::DRIVES_MAX};
 
-use super::{DriveSlot, Layout, PoolState, SetLayout};
+use super::{DriveSlot, Layout, Pool, PoolState, SetLayout};
 use crate::{
     endpoint::{authority_of, is_absolute_path, is_node_url},
     error::PlacementError,
@@ -45,7 +45,31 @@ pub(super) fn check_layout(layout: &Layout) -> Result<(), PlacementError> {
             }
         }
     }
-    check_maps(layout)
+    check_maps(layout)?;
+    check_losses(layout)
+}
+
+/// Checks that every key of a lost set leads to a set that was not lost at that time.
+fn check_losses(layout: &Layout) -> Result<(), PlacementError> {
+    if !layout.losses.is_sorted_by_key(|loss| !loss.is_redirected) {
+        return invalid("a loss is redirected before an earlier one".to_owned());
+    }
+    let mut lost = HashSet::new();
+    for loss in &layout.losses {
+        let pool = loss.sets.first().and_then(|set| layout.pool_of(*set));
+        let is_new = |set: &SetIndex| layout.pool_of(*set) == pool && lost.insert(*set);
+        if pool.is_none() || !loss.sets.iter().all(is_new) {
+            return invalid("a loss must name sets of one pool, each only once".to_owned());
+        }
+        let has_sets = |(pool, weight): (&Pool, u64)| {
+            weight == 0 || pool.sets.iter().any(|set| !lost.contains(&set.index))
+        };
+        let weights = layout.weights(loss.map);
+        if !weights.is_some_and(|weights| layout.pools.iter().zip(weights).all(has_sets)) {
+            return invalid(format!("map {} cannot place the keys of a lost set", loss.map));
+        }
+    }
+    Ok(())
 }
 
 fn check_maps(layout: &Layout) -> Result<(), PlacementError> {

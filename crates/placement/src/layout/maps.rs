@@ -1,11 +1,11 @@
 //! Maps: numbered lists of pool weights, and the set that each gives a key.
 
-use std::fmt;
+use std::{collections::BTreeSet, fmt};
 
 use holdfast_types::{BucketId, Keyspace, RegisterKey, SetIndex, codec::CodecError};
 use serde::{Deserialize, Serialize};
 
-use super::{Layout, SetLayout, is_default, membership::set_of_document};
+use super::{Layout, SetLayout, SetLoss, is_default, membership::set_of_document};
 use crate::hash::KeyHash;
 
 /// The number of a map, from 1.
@@ -62,6 +62,8 @@ pub enum MapReason {
     Rebalance,
     /// The command before was undone.
     Cancel,
+    /// Sets were declared lost.
+    Abandon,
 }
 
 impl MapReason {
@@ -73,6 +75,7 @@ impl MapReason {
             Self::Decommission => "decommission",
             Self::Rebalance => "rebalance",
             Self::Cancel => "cancel",
+            Self::Abandon => "abandon",
         }
     }
 }
@@ -131,8 +134,32 @@ impl Layout {
     /// The sets that a map places keys in; `None` for an unknown map.
     #[must_use]
     pub fn sets_in(&self, map: MapId) -> Option<Vec<SetIndex>> {
-        let pools = self.pools.iter().zip(self.weights(map)?).filter(|(_, weight)| *weight > 0);
-        Some(pools.flat_map(|(pool, _)| &pool.sets).map(|set| set.index).collect())
+        let of_map = |map| {
+            let pools = self.pools.iter().zip(self.weights(map)?).filter(|(_, weight)| *weight > 0);
+            Some(pools.flat_map(|(pool, _)| &pool.sets).map(|set| set.index))
+        };
+        let mut sets: BTreeSet<SetIndex> = of_map(map)?.collect();
+        let losses = self.redirected_losses();
+        for (at, loss) in losses.iter().enumerate() {
+            let set = loss.sets[0];
+            if sets.contains(&set) && self.siblings(set, &losses[..=at]).next().is_none() {
+                sets.extend(of_map(loss.map)?);
+            }
+        }
+        Some(sets.into_iter().filter(|set| survives(*set, losses)).collect())
+    }
+
+    /// The share of the keys, from 0 to 1, that a map places in these sets. It is estimated from a
+    /// sample, and is 0 only if the map places no key there.
+    #[must_use]
+    pub fn share_of_sets(&self, map: MapId, sets: &[SetIndex]) -> f64 {
+        const SAMPLES: u32 = 10_000;
+        if !self.sets_in(map).is_some_and(|used| used.iter().any(|set| sets.contains(set))) {
+            return 0.0;
+        }
+        let set_of = |key: u32| self.set_for_name(map, BucketId::NIL, &key.to_be_bytes());
+        let hits = (0..SAMPLES).filter_map(set_of).filter(|set| sets.contains(set)).count();
+        hits.max(1) as f64 / f64::from(SAMPLES)
     }
 
     /// The set of a key in the first map.
@@ -165,6 +192,41 @@ impl Layout {
     }
 
     fn set_of_hash(&self, map: MapId, hash: &KeyHash) -> Option<&SetLayout> {
+        self.set_after(self.redirected_losses(), map, hash)
+    }
+
+    /// The set of a key after these losses. The other sets of a pool share the keys of a lost set,
+    /// and the other pools those of a lost pool. No other key changes its set (INV-LOSS-1).
+    fn set_after(&self, losses: &[SetLoss], map: MapId, hash: &KeyHash) -> Option<&SetLayout> {
+        let mut set = self.original_set(map, hash)?;
+        for (at, loss) in losses.iter().enumerate() {
+            let index = set.index;
+            if loss.sets.contains(&index) {
+                let siblings = || self.siblings(index, &losses[..=at]);
+                set = match siblings().count() {
+                    0 => self.set_after(&losses[..at], loss.map, hash)?,
+                    count => siblings().nth(hash.replacement(index.0, count))?,
+                };
+            }
+        }
+        Some(set)
+    }
+
+    /// The sets in the pool of `set` that are left after these losses.
+    fn siblings<'a>(
+        &'a self,
+        set: SetIndex,
+        losses: &[SetLoss],
+    ) -> impl Iterator<Item = &'a SetLayout> {
+        let pool = self.pool_of(set).expect("the lost sets of a checked layout exist");
+        self.pools[pool].sets.iter().filter(move |set| survives(set.index, losses))
+    }
+
+    fn redirected_losses(&self) -> &[SetLoss] {
+        &self.losses[..self.losses.partition_point(|loss| loss.is_redirected)]
+    }
+
+    fn original_set(&self, map: MapId, hash: &KeyHash) -> Option<&SetLayout> {
         let pool = match map {
             MapId::FIRST => hash.pool(self.pools.iter().map(|pool| pool.weight)),
             _ => hash.pool(self.later_map(map)?.weights.iter().copied()),
@@ -177,4 +239,8 @@ impl Layout {
     fn later_map(&self, id: MapId) -> Option<&PoolMap> {
         self.maps.get((id.0 as usize).checked_sub(2)?)
     }
+}
+
+fn survives(set: SetIndex, losses: &[SetLoss]) -> bool {
+    !losses.iter().any(|loss| loss.sets.contains(&set))
 }

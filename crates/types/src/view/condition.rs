@@ -26,6 +26,8 @@ pub struct NodeConditionView {
     pub key_warnings: Vec<String>,
     /// Its problems with notification targets, each with its fix.
     pub event_warnings: Vec<String>,
+    /// The differences between its volumes and the cluster, each with its fix.
+    pub volume_warnings: Vec<String>,
     /// The abandoned uploads of the whole cluster, if this node is the one that counts them.
     pub abandoned_uploads: Option<AbandonedUploads>,
     /// Why the node said nothing; empty when it did.

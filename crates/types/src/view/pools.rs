@@ -11,7 +11,7 @@ use crate::moves::MoveStatus;
 pub struct PoolsView {
     /// The pools in layout order, including retired ones.
     pub pools: Vec<PoolStatus>,
-    /// `add`, `decommission`, `rebalance` or `cancel`; empty if there never was a command.
+    /// `add`, `decommission`, `rebalance`, `cancel` or `abandon`; empty if there never was one.
     pub command: String,
     /// Whether that command has not finished.
     pub in_progress: bool,
@@ -42,6 +42,8 @@ pub struct PoolStatus {
     pub share_goal: f64,
     /// For a retired pool, the versions that were compared while it was emptied.
     pub compared_versions: u64,
+    /// Its erasure sets that were abandoned.
+    pub lost_sets: Vec<u32>,
 }
 
 /// What a pool is doing.
@@ -94,6 +96,20 @@ pub struct PoolPlanView {
     pub planned_bytes: u64,
     /// The pools that are not retired.
     pub pools: Vec<PlannedPool>,
+    /// The buckets that lose objects if the command abandons erasure sets.
+    pub losses: Vec<BucketLoss>,
+}
+
+/// The share of a bucket's keys that is in lost sets. The bounds differ if it is partly moved.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BucketLoss {
+    /// Its name.
+    pub bucket: String,
+    /// The lower bound, from 0 to 1.
+    pub share_min: f64,
+    /// The upper bound, from 0 to 1.
+    pub share_max: f64,
 }
 
 /// A pool before and after a command. Bytes exclude parity.

@@ -53,6 +53,10 @@ pub enum NodeQuestion {
     LinkSpeed(TestBounds),
     /// How fast it writes and reads objects: its [`ObjectSpeedView`](super::ObjectSpeedView).
     ObjectSpeed(TestBounds),
+    /// The generation of the layout, after it has read the stored one.
+    LayoutGeneration,
+    /// The IDs of the cluster's drives that serve and that it reaches.
+    ServingDrives,
     /// The time by its clock, in microseconds since 1970. Nodes ask this of each other.
     Time,
     /// So many bytes, which are no document. Nodes ask this of each other.

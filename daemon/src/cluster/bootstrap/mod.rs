@@ -15,7 +15,7 @@ pub mod join;
 
 use std::collections::BTreeMap;
 
-use holdfast_placement::{Layout, NamedVolumes, PoolSpec};
+use holdfast_placement::{Layout, NamedVolumes, PoolSpec, host_warnings};
 use holdfast_types::ClusterId;
 
 use self::join::join;
@@ -270,6 +270,9 @@ fn other_volumes(nodes: &[NodeSurvey], fresh: &Layout) -> Option<FatalError> {
 /// [`FatalError`] when an argument widens a pool, because nobody would take the extra drives in.
 pub fn check_volumes(volumes: &[PoolSpec], in_force: &Layout) -> Result<(), FatalError> {
     let named = NamedVolumes::compare(volumes, in_force)?;
+    for warning in host_warnings(volumes, in_force) {
+        tracing::warn!("{warning}");
+    }
     if named.unnamed_drives > 0 {
         tracing::warn!(
             missing = named.unnamed_drives,

@@ -1,0 +1,112 @@
+//! Checks that the cluster can do without a pool's nodes before it reports the pool as retired.
+//! Operators stop those nodes at once (INV-RETIRE-1).
+
+use std::{collections::BTreeSet, sync::atomic::Ordering::Relaxed, time::Duration};
+
+use futures::future::join_all;
+use holdfast_admin::reports::keys::unwrap_failure;
+use holdfast_placement::{Layout, PoolState, SetLayout};
+use holdfast_types::{
+    DriveId, NodeIndex, Quorum,
+    view::{NodeKmsView, NodeQuestion},
+};
+
+use super::{PoolManager, shorten};
+use crate::{
+    cluster::layout_discovery::StartupNode,
+    drives::folder_contents::{FolderContents, SurveyedFolder},
+};
+
+/// A node has this long to unwrap the key ring. It gives up on the KMS sooner.
+const KEYS_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// A node has this long to read a new layout. One that misses it reads it in its next round.
+const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Fails unless every node that stays and responds stores `layout` and can unwrap the key
+/// ring, and those nodes have a write quorum of every set that stays.
+pub(super) async fn check_remaining_nodes(
+    manager: &PoolManager,
+    layout: &Layout,
+) -> Result<(), String> {
+    announce(manager, layout).await;
+    let goal = layout.goal_map();
+    let stays = |set: &&SetLayout| {
+        layout.pool_of(set.index).is_some_and(|pool| !goal.retiring.contains(&pool))
+    };
+    let sets: Vec<&SetLayout> = layout.active_sets().filter(stays).collect();
+    let hosts = manager.engine.membership.nodes_of_sets();
+    let nodes: BTreeSet<NodeIndex> =
+        sets.iter().flat_map(|set| hosts[set.index.get()].clone()).collect();
+    let nodes: Vec<_> = nodes.into_iter().map(|node| manager.reach(layout, node)).collect();
+    let mut confirmed = Vec::new();
+    let mut problems = Vec::new();
+    for reply in join_all(nodes.iter().map(|node| confirmed_drives(node, layout))).await {
+        match reply {
+            Ok(drives) => confirmed.extend(drives),
+            Err(problem) => problems.push(problem),
+        }
+    }
+    let lacks_quorum = |set: &&SetLayout| {
+        let have = set.drives.iter().filter(|slot| confirmed.contains(&slot.drive)).count();
+        let need = usize::from(Quorum::of(set.drives.len() as u8).write());
+        (have < need).then(|| {
+            format!(
+                "{have} drives of set {} are known to store the new layout, and {need} must; \
+                 start its nodes, and check `adminctl drive list`",
+                set.index
+            )
+        })
+    };
+    match shorten(problems, ". ").or_else(|| sets.iter().find_map(lacks_quorum)) {
+        Some(why) => Err(format!("the emptied pool is still needed: {why}")),
+        None => Ok(()),
+    }
+}
+
+/// Has the other nodes read a layout that takes sets out of service, once for each generation.
+/// Until they have, they need those sets to create buckets and to be ready.
+pub(super) async fn announce(manager: &PoolManager, layout: &Layout) {
+    let removes_sets = !layout.goal_map().retiring.is_empty()
+        || layout.sets().any(|set| layout.state_of(set.index) == Some(PoolState::Retired));
+    if !removes_sets || manager.announced.load(Relaxed) >= layout.generation {
+        return;
+    }
+    let peers = manager.nodes.peers.connected().into_iter().map(StartupNode::Peer);
+    let notify = |peer: StartupNode| async move {
+        peer.report::<u32>(&NodeQuestion::LayoutGeneration, ANNOUNCE_TIMEOUT).await
+    };
+    join_all(peers.map(notify)).await;
+    manager.announced.fetch_max(layout.generation, Relaxed);
+}
+
+/// The drives of a node that store `layout`; none if the node is unreachable.
+async fn confirmed_drives(node: &StartupNode, layout: &Layout) -> Result<Vec<DriveId>, String> {
+    let survey = node.survey().await;
+    let url = &survey.url;
+    let Ok(folders) = &survey.drives else { return Ok(Vec::new()) };
+    let stored = |folder: &SurveyedFolder| match &folder.found {
+        FolderContents::Formatted { drive, cluster, document: Some(document) }
+            if *cluster == layout.cluster =>
+        {
+            Some((*drive, document.layout.generation))
+        }
+        _ => None,
+    };
+    let mut drives: Vec<(DriveId, u32)> = folders.iter().filter_map(stored).collect();
+    if drives.is_empty() {
+        return Ok(Vec::new());
+    }
+    drives.retain(|(_, generation)| *generation >= layout.generation);
+    if drives.is_empty() {
+        return Err(format!("{url} has not stored the new layout yet; if this lasts, see its log"));
+    }
+    let keys = node.report::<NodeKmsView>(&NodeQuestion::Keys, KEYS_TIMEOUT).await;
+    match keys.as_ref().map_or_else(Some, unwrap_failure) {
+        Some(why) => Err(format!(
+            "{url} cannot unwrap the key ring ({why}); restart it with the KMS settings of the old \
+             nodes, and check `adminctl kms status`"
+        )),
+        None => Ok(drives.into_iter().map(|(drive, _)| drive).collect()),
+    }
+}
