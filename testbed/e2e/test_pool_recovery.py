@@ -5,6 +5,8 @@ import json
 import os
 import shutil
 import signal
+import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import botocore.exceptions
@@ -126,6 +128,31 @@ def test_a_dead_pool_is_abandoned_and_brings_nothing_back(start, folder):
     admin("pool", "resume")
     assert admin.wait_for("active", "retired")["pools"][1]["lost_sets"] == [1]
     assert stored(site.s3(1)) == stored(site.s3(0)) == kept | {lost: b"new"}
+
+
+@pytest.mark.long("the engine's tests lose a set at every step of a move")
+@pytest.mark.parametrize("emptied", [0, 1], ids=["target", "source"])
+def test_a_pool_dies_during_a_move_and_the_node_that_abandons_it_is_killed(start, folder, emptied):
+    site = Site(start, folder, [2, 2]).form()
+    admin = site.admin()
+    objects = fill(site.s3(), 60)
+    admin("pool", "rate", "60KiB")
+    admin("pool", "decommission", emptied, "--yes")
+    until("objects should be copied", lambda: admin.status()["progress"]["bytes_moved"], details=admin.status)
+    site.kill(1)
+    kept = readable(site.s3(attempts=0), objects)
+    with ThreadPoolExecutor() as background:
+        command = background.submit(admin, "pool", "abandon", 1, "--yes", check=False)
+        while "abandoned pool 1" not in site.daemons[0].output() and not command.done():
+            time.sleep(0.002)
+        site.kill(0)
+    site.serve(0)
+    site.wait_ready(0)
+    admin.wait_for("active", "retired")
+    assert stored(site.s3()) == kept
+    for key in objects.keys() - kept.keys():
+        site.s3().put_object(Bucket="data", Key=key, Body=objects[key])
+    assert stored(site.s3()) == objects
 
 
 @pytest.mark.long("every check of a suspended node waits for a timeout")
