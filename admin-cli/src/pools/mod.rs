@@ -1,5 +1,6 @@
 //! `adminctl pool`: lists, adds, rebalances and decommissions pools.
 
+mod lost_versions;
 mod tables;
 
 use std::time::Duration;
@@ -90,11 +91,16 @@ pub(crate) enum PoolSubcommand {
         bytes: u64,
     },
     /// Give up the unreadable object versions that block the move in progress.
+    ///
+    /// Shards on drives that are offline now count as lost, so first bring back every drive that
+    /// you can. The command fails if it would give up nothing.
     AcceptLoss {
         /// Do not ask for confirmation.
         #[arg(long)]
         yes: bool,
     },
+    /// List the object versions that `accept-loss` has given up.
+    LostVersions,
     /// Retire an emptied pool although its final scan found keys, which are lost.
     Discard {
         /// The pool's number.
@@ -159,9 +165,12 @@ pub(crate) async fn run(
             client.post("/_admin/v1/pool/rate", &[("bytes", &bytes.to_string())]).await
         }
         PoolSubcommand::AcceptLoss { yes } => {
-            confirm("Object versions that cannot be read now will be lost for good.", *yes)?;
+            let effect = "Object versions that cannot be read now will be lost for good, even if \
+                          an offline drive has their missing shards.";
+            confirm(effect, *yes)?;
             client.post("/_admin/v1/pool/accept-loss", &[]).await
         }
+        PoolSubcommand::LostVersions => lost_versions::list(client, json).await,
         PoolSubcommand::Discard { pool, yes } => {
             confirm("The keys that `adminctl pool status` names will be lost for good.", *yes)?;
             client.post("/_admin/v1/pool/discard", &[("pool", pool)]).await

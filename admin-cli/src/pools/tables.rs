@@ -82,6 +82,16 @@ pub(super) fn status(view: &PoolsView) -> String {
     let active = view.progress.active.iter();
     lines.extend(active.map(|it| format!("{} is moving {}/{}", it.node, it.bucket, it.position)));
     lines.extend(view.obstacles.iter().map(|obstacle| format!("waiting: {obstacle}")));
+    if view.progress.blockers.iter().any(|blocker| !blocker.key.is_empty()) {
+        let advice = "these keys are retried; `adminctl pool accept-loss` gives up unreadable ones";
+        lines.push(advice.to_owned());
+    }
+    if view.progress.versions_lost > 0 {
+        lines.push(format!(
+            "{} unreadable versions were given up; `adminctl pool lost-versions` lists them",
+            view.progress.versions_lost
+        ));
+    }
     // The drives of a retired pool may have been wiped and added again since.
     let is_reused = |old: &PoolStatus| {
         view.pools.iter().any(|new| new.pool.index > old.pool.index && new.argument == old.argument)

@@ -159,6 +159,7 @@ const PATHS: &[(&str, &str)] = &[
     ("pool/cancel-pool", "admin:Decommission"),
     ("pool/decommission", "admin:Decommission"),
     ("pool/cancel", "admin:Decommission"),
+    ("pool/lost-versions", "admin:Decommission"),
     ("pool/accept-loss", "admin:Decommission"),
     ("pool/discard", "admin:Decommission"),
     ("pool/rebalance", "admin:Rebalance"),

@@ -4,6 +4,7 @@ use async_trait::async_trait;
 use holdfast_engine::StoreError;
 use holdfast_types::{
     SetIndex,
+    moves::LostVersionPage,
     view::{PoolPlanView, PoolsView},
 };
 
@@ -49,6 +50,9 @@ pub enum MoveControl {
 pub trait PoolControl: Send + Sync + 'static {
     /// The pools and the move. This responds however degraded the cluster is.
     async fn view(&self) -> PoolsView;
+
+    /// A page of the versions that moves have given up. The first page has an empty `marker`.
+    async fn lost_versions(&self, marker: &str) -> Result<LostVersionPage, StoreError>;
 
     /// Plans a command, and starts it unless it is a dry run.
     async fn command(

@@ -75,6 +75,8 @@ pub struct Knobs {
     /// A key with more bytes left to copy is not copied during a freeze. It gets a window of its
     /// own later, so that only the requests for this key wait for it.
     pub frozen_key_bytes: u64,
+    /// The least work, in bytes, that a mover offers to other nodes as one task.
+    pub move_task_bytes: u64,
     /// Whether the healer, the resolver, the purger and the mover run.
     pub background: bool,
 }
@@ -148,6 +150,7 @@ impl Default for Knobs {
             window_registers: 20_000,
             window_every: Duration::from_secs(2),
             frozen_key_bytes: 32 << 20,
+            move_task_bytes: 1 << 20,
             background: true,
         }
     }

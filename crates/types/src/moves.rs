@@ -22,6 +22,8 @@ pub struct MoveStatus {
     pub versions_moved: u64,
     /// Registers that were found equal in both pools before their hand-over.
     pub versions_compared: u64,
+    /// Unreadable versions and parts that were given up.
+    pub versions_lost: u64,
     /// Object bytes copied per second, recently.
     pub bytes_per_second: u64,
     /// All buckets; after the move, those that it has covered.
@@ -66,6 +68,36 @@ pub struct MoveBlocker {
     pub key: String,
     /// The error, which names the drives involved.
     pub cause: String,
+}
+
+/// An unreadable version, or part of an open upload, that a move has given up.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(default)]
+pub struct LostVersion {
+    /// The bucket's name.
+    pub bucket: String,
+    /// The object's key.
+    pub key: String,
+    /// The version ID that clients knew; empty for a part.
+    pub version_id: String,
+    /// The number of a part.
+    pub part: Option<u16>,
+    /// The size in bytes.
+    pub size: u64,
+    /// The object's ETag; empty for a part.
+    pub etag: String,
+    /// When it was written, in microseconds since the Unix epoch.
+    pub modified_micros: u64,
+}
+
+/// A page of the versions that moves have given up. A version may be on several pages.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct LostVersionPage {
+    /// The versions. There may be none although another page follows.
+    pub versions: Vec<LostVersion>,
+    /// The marker of the next page, if there is one.
+    pub next: Option<String>,
 }
 
 /// The result of scanning a drained pool.

@@ -10,7 +10,7 @@ use holdfast_placement::{
 use holdfast_types::{
     ClusterLevel,
     amount::show_bytes,
-    moves::PoolProof,
+    moves::{LostVersionPage, PoolProof},
     view::{PoolPlanView, PoolsView},
 };
 
@@ -28,6 +28,10 @@ const SHARE_CHANGE_MIN: f64 = 0.001;
 impl PoolControl for PoolManager {
     async fn view(&self) -> PoolsView {
         describe(self).await
+    }
+
+    async fn lost_versions(&self, marker: &str) -> Result<LostVersionPage, StoreError> {
+        self.engine.moves.lost_versions(marker).await
     }
 
     async fn command(
@@ -80,8 +84,7 @@ impl PoolControl for PoolManager {
                 if !is_in_progress(&layout, &moves.status().await?) {
                     return Err(refused("no move is in progress"));
                 }
-                moves.accept_loss().await?;
-                "this move gives up the versions that cannot be read".to_owned()
+                moves.accept_loss().await?
             }
             MoveControl::Discard(name) => self.discard(&layout, find_pool(&layout, &name)?).await?,
         })

@@ -3,6 +3,7 @@
 //! | request | response |
 //! |---|---|
 //! | `GET /_admin/v1/pools` | [`PoolsView`](holdfast_types::view::PoolsView) |
+//! | `GET /_admin/v1/pool/lost-versions?marker=` | `LostVersionPage` |
 //! | `POST /_admin/v1/pool/add?volumes=`, with one argument per line | `PoolPlanView` |
 //! | `POST /_admin/v1/pool/decommission?pool=` | `PoolPlanView` |
 //! | `POST /_admin/v1/pool/rebalance?weights=POOL=N,POOL=N` | `PoolPlanView` |
@@ -40,6 +41,9 @@ pub(super) async fn answer(
     let pools = admin.pools()?;
     match (request.method.as_str(), path) {
         ("GET", "pools") => return Ok(response::json(&pools.view().await)),
+        ("GET", "pool/lost-versions") => {
+            return Ok(response::json(&pools.lost_versions(request.value("marker")).await?));
+        }
         ("POST", _) => {}
         _ => return Err(not_implemented("this method on an admin API path")),
     }

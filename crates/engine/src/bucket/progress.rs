@@ -54,6 +54,12 @@ pub(crate) struct Progress {
     /// The number of buckets when the move ended.
     #[prost(uint64, tag = "11")]
     pub(crate) buckets: u64,
+    /// The leases of the nodes that copy for another node's mover. From cluster level 4 on.
+    #[prost(message, repeated, tag = "12")]
+    pub(crate) workers: Vec<MoverLease>,
+    /// The IDs of the offline drives whose shards count as lost. From cluster level 4 on.
+    #[prost(string, repeated, tag = "13")]
+    pub(crate) lost_drives: Vec<String>,
 }
 
 /// What movers have done.
@@ -65,6 +71,8 @@ pub(crate) struct MoveCounts {
     pub(crate) versions: u64,
     #[prost(uint64, tag = "3")]
     pub(crate) compared: u64,
+    #[prost(uint64, tag = "4")]
+    pub(crate) lost: u64,
 }
 
 /// A mover's claim on a bucket. It only saves work: the bucket's record decides who may write.
@@ -87,6 +95,9 @@ pub(crate) struct MoverLease {
     pub(crate) counts: MoveCounts,
     #[prost(uint64, tag = "7")]
     pub(crate) bytes_per_second: u64,
+    /// Whether the holder only keeps its window open until a pause ends.
+    #[prost(bool, tag = "8")]
+    pub(crate) is_idle: bool,
 }
 
 /// Why a bucket has not reached the goal.
@@ -127,8 +138,14 @@ impl Progress {
             self.finished_micros = 0;
             self.counts = MoveCounts::default();
             self.accepts_loss = false;
+            self.lost_drives.clear();
             self.blockers.clear();
         }
+    }
+
+    /// The leases of movers and workers that have not expired.
+    pub(crate) fn live_leases(&self, now_micros: u64) -> impl Iterator<Item = &MoverLease> {
+        self.leases.iter().chain(&self.workers).filter(move |it| it.until_micros > now_micros)
     }
 
     /// Whether every bucket has reached `goal`.

@@ -78,7 +78,9 @@ impl Buckets {
     fn is_frozen(&self, live: &LiveBucket, key: &[u8]) -> bool {
         let moves = |window: &MoveWindow| {
             let set_in = |map| self.set_in(map, live.stamp.id, key).index();
-            window.range.contains(key) && set_in(window.from) != set_in(window.to)
+            window.range.contains(key)
+                && live.ownership().is_some_and(|it| it.map_of(key) == window.from)
+                && set_in(window.from) != set_in(window.to)
         };
         live.ownership().and_then(Ownership::frozen_window).is_some_and(moves)
     }

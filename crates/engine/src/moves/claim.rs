@@ -1,5 +1,5 @@
-//! [`MoveClaim`]: a mover's lease in the document `move`, through which it reports its progress and
-//! learns of the operator's commands.
+//! [`MoveClaim`]: the lease of a mover or worker in the document `move`, through which it reports
+//! its progress and learns of the operator's commands.
 
 use std::time::Duration;
 
@@ -32,16 +32,19 @@ const CAUSE_CHARS: usize = 1_000;
 /// How often a mover checks whether it has to stop.
 const STOP_POLL: Duration = Duration::from_millis(200);
 
-/// The lease of one mover.
+/// The lease of one mover or worker.
 pub(super) struct MoveClaim<'a> {
     moves: &'a Moves,
     bucket: String,
     /// The map that the bucket moves to; `None` for the registry, which no command interrupts.
     goal: Option<u32>,
-    mover: u64,
+    pub(super) mover: u64,
+    is_worker: bool,
     state: Mutex<ClaimState>,
     /// Renewals go one at a time, so that the stored counters only rise.
     renewing: tokio::sync::Mutex<()>,
+    /// Locked for reading while a body is copied or a window is cleared, which no pause interrupts.
+    pub(super) busy: tokio::sync::RwLock<()>,
 }
 
 #[derive(Default)]
@@ -50,9 +53,16 @@ struct ClaimState {
     position: String,
     /// The keys that were left behind, and why.
     blockers: Vec<(String, String)>,
+    /// The number of further keys that were left behind.
+    unnamed_blockers: u64,
     bytes_per_second: u64,
+    /// The same for this bucket's mover and workers together.
+    bucket_bytes_per_second: u64,
     is_paused: bool,
-    accepts_loss: bool,
+    /// The offline drives whose shards count as lost, once the operator has accepted losses.
+    accepted_loss: Option<Vec<String>>,
+    /// The same when the lease was taken.
+    accepted_loss_at_start: Option<Vec<String>>,
     /// This bucket's share of the rate limit; 0 for none.
     rate_limit: u64,
     is_lost: bool,
@@ -86,22 +96,8 @@ impl<'a> MoveClaim<'a> {
         subject: &MoveSubject,
         goal: u32,
     ) -> Result<Option<Self>, StoreError> {
-        let claim = Self {
-            moves,
-            bucket: subject.name().to_owned(),
-            goal: matches!(subject, MoveSubject::Bucket { .. }).then_some(goal),
-            mover: moves.sets.seams.random.next_u64(),
-            state: Mutex::default(),
-            renewing: tokio::sync::Mutex::default(),
-        };
+        let (claim, lease) = Self::new(moves, subject, goal, false);
         let now = moves.sets.now_micros();
-        let lease = MoverLease {
-            bucket: claim.bucket.clone(),
-            mover: claim.mover,
-            node: moves.sets.local_name(),
-            until_micros: now + LEASE_MICROS,
-            ..MoverLease::default()
-        };
         let take = |progress: &mut Progress| {
             if is_available(progress, &lease.bucket, &lease.node, goal, now) {
                 progress.aim_at(claim.goal.unwrap_or_default(), now);
@@ -115,7 +111,50 @@ impl<'a> MoveClaim<'a> {
             return Ok(None);
         }
         let progress = edit_progress(&moves.buckets, take).await?;
+        claim.state.lock().accepted_loss_at_start = claim.accepted_loss_in(&progress);
         Ok(claim.learn(&progress).is_ok().then_some(claim))
+    }
+
+    /// Takes a worker's lease for `subject`, which another node is moving.
+    pub(super) async fn join(
+        moves: &'a Moves,
+        subject: &MoveSubject,
+        goal: u32,
+    ) -> Result<Self, StoreError> {
+        let (claim, lease) = Self::new(moves, subject, goal, true);
+        let now = moves.sets.now_micros();
+        let join = |progress: &mut Progress| {
+            progress.workers.retain(|other| other.node != lease.node && other.until_micros > now);
+            progress.workers.push(lease.clone());
+        };
+        claim.learn(&edit_progress(&moves.buckets, join).await?)?;
+        Ok(claim)
+    }
+
+    fn new(
+        moves: &'a Moves,
+        subject: &MoveSubject,
+        goal: u32,
+        is_worker: bool,
+    ) -> (Self, MoverLease) {
+        let claim = Self {
+            moves,
+            bucket: subject.name().to_owned(),
+            goal: subject.is_bucket().then_some(goal),
+            mover: moves.sets.seams.random.next_u64(),
+            is_worker,
+            state: Mutex::default(),
+            renewing: tokio::sync::Mutex::default(),
+            busy: tokio::sync::RwLock::default(),
+        };
+        let lease = MoverLease {
+            bucket: claim.bucket.clone(),
+            mover: claim.mover,
+            node: moves.sets.local_name(),
+            until_micros: moves.sets.now_micros() + LEASE_MICROS,
+            ..MoverLease::default()
+        };
+        (claim, lease)
     }
 
     /// Renews the lease regularly. Returns only when another mover has taken it.
@@ -156,18 +195,21 @@ impl<'a> MoveClaim<'a> {
         let release = |progress: &mut Progress| {
             self.report(progress, 0);
             progress.leases.retain(|lease| lease.mover != self.mover || error.is_some());
+            progress.workers.retain(|lease| lease.mover != self.mover);
         };
         edit_progress(&self.moves.buckets, release).await.map(drop)
     }
 
     fn report(&self, progress: &mut Progress, until_micros: u64) {
         let state = self.state.lock();
-        let own = progress.leases.iter_mut().find(|lease| lease.mover == self.mover);
+        let leases = if self.is_worker { &mut progress.workers } else { &mut progress.leases };
+        let own = leases.iter_mut().find(|lease| lease.mover == self.mover);
         let Some(lease) = own else { return };
         let reported = std::mem::replace(&mut lease.counts, state.counts);
         lease.until_micros = until_micros;
         lease.position.clone_from(&state.position);
         lease.bytes_per_second = state.bytes_per_second;
+        lease.is_idle = self.goal.is_some() && state.is_paused && self.busy.try_write().is_ok();
         if self.goal.is_some_and(|goal| goal != progress.goal) {
             return;
         }
@@ -175,43 +217,61 @@ impl<'a> MoveClaim<'a> {
             progress.counts.bytes += state.counts.bytes.saturating_sub(reported.bytes);
             progress.counts.versions += state.counts.versions.saturating_sub(reported.versions);
             progress.counts.compared += state.counts.compared.saturating_sub(reported.compared);
+            progress.counts.lost += state.counts.lost.saturating_sub(reported.lost);
         }
         // The blockers of the last attempt stay visible until this one has its own, or has ended.
-        if until_micros > 0 && state.blockers.is_empty() {
+        if self.is_worker || (until_micros > 0 && state.blockers.is_empty()) {
             return;
         }
-        let retry_micros = self.moves.sets.now_micros() + RETRY_MICROS;
+        // Keys that were left behind before their loss was accepted are retried at once.
+        let rests = self.accepted_loss_in(progress) == state.accepted_loss_at_start;
+        let retry_micros = if rests { self.moves.sets.now_micros() + RETRY_MICROS } else { 0 };
+        let more = Some(state.unnamed_blockers).filter(|count| *count > 0);
+        let more = more.map(|count| (String::new(), format!("{count} more keys cannot be copied")));
         let blocker = |(key, cause): &(String, String)| {
             let key = key.clone();
             let cause = cause.clone();
             Blocker { bucket: self.bucket.clone(), key, cause, retry_micros }
         };
         progress.blockers.retain(|blocker| blocker.bucket != self.bucket);
-        progress.blockers.splice(..0, state.blockers.iter().map(blocker));
+        progress.blockers.splice(..0, state.blockers.iter().chain(&more).map(blocker));
         progress.blockers.truncate(BLOCKERS_MAX);
     }
 
     fn learn(&self, progress: &Progress) -> Result<(), StoreError> {
         let mut state = self.state.lock();
-        state.is_lost = !progress.leases.iter().any(|lease| lease.mover == self.mover);
+        let leases = if self.is_worker { &progress.workers } else { &progress.leases };
+        state.is_lost = !leases.iter().any(|lease| lease.mover == self.mover);
         if state.is_lost {
             let message = "another node has taken over the move".to_owned();
             return Err(StoreError::Overloaded { message });
         }
         let now = self.moves.sets.now_micros();
         let node = self.moves.sets.local_name();
-        let live = || progress.leases.iter().filter(|lease| lease.until_micros > now);
+        let live = || progress.live_leases(now);
+        let of_bucket = || live().filter(|lease| lease.bucket == self.bucket);
         state.is_paused = progress.paused;
-        state.accepts_loss = progress.accepts_loss && self.goal == Some(progress.goal);
-        state.rate_limit = progress.rate_limit.div_ceil(live().count().max(1) as u64);
+        state.accepted_loss = self.accepted_loss_in(progress);
+        state.bucket_bytes_per_second = of_bucket().map(|lease| lease.bytes_per_second).sum();
+        let per_lease = progress.rate_limit.div_ceil(live().count().max(1) as u64);
+        state.rate_limit = per_lease.saturating_mul(of_bucket().count().max(1) as u64);
         let own = live().filter(|lease| lease.node == node).count().max(1) as u64;
-        self.moves.pace.limit(state.rate_limit.saturating_mul(own));
+        self.moves.pace.limit(per_lease.saturating_mul(own));
         Ok(())
+    }
+
+    fn accepted_loss_in(&self, progress: &Progress) -> Option<Vec<String>> {
+        let applies = self.goal == Some(progress.goal);
+        (applies && progress.accepts_loss).then(|| progress.lost_drives.clone())
+    }
+
+    pub(super) fn is_paused(&self) -> bool {
+        self.goal.is_some() && self.state.lock().is_paused
     }
 
     /// Whether the move was paused, or the layout has a newer goal.
     pub(super) fn must_stop(&self) -> bool {
-        self.is_outdated() || (self.goal.is_some() && self.state.lock().is_paused)
+        self.is_outdated() || self.is_paused()
     }
 
     /// Whether the layout has a newer goal.
@@ -219,21 +279,22 @@ impl<'a> MoveClaim<'a> {
         self.goal.is_some_and(|goal| goal != self.moves.sets.layout().goal().0)
     }
 
-    /// Returns once [`Self::must_stop`] holds.
-    pub(super) async fn stopped(&self) {
-        while !self.must_stop() {
+    /// Returns once `condition` holds.
+    pub(super) async fn until(&self, condition: impl Fn(&Self) -> bool + Send) {
+        while !condition(self) {
             tokio::time::sleep(STOP_POLL).await;
         }
     }
 
-    pub(super) fn accepts_loss(&self) -> bool {
-        self.state.lock().accepts_loss
+    /// The offline drives whose shards count as lost, if unreadable versions may be given up.
+    pub(super) fn accepted_loss(&self) -> Option<Vec<String>> {
+        self.state.lock().accepted_loss.clone()
     }
 
-    /// The bytes per second that this mover is limited to, and those that it has copied recently.
+    /// The bytes per second that this bucket is limited to, and those that were copied recently.
     pub(super) fn rates(&self) -> (u64, u64) {
         let state = self.state.lock();
-        (state.rate_limit, state.bytes_per_second)
+        (state.rate_limit, state.bucket_bytes_per_second)
     }
 
     /// Adds to the counters.
@@ -250,9 +311,11 @@ impl<'a> MoveClaim<'a> {
     /// Reports a key that could not be moved.
     pub(super) fn leave_behind(&self, key: &[u8], cause: String) {
         let mut state = self.state.lock();
-        if state.blockers.len() < BLOCKERS_OF_BUCKET_MAX {
+        if key.is_empty() || state.blockers.len() < BLOCKERS_OF_BUCKET_MAX {
             let cause = cause.chars().take(CAUSE_CHARS).collect();
             state.blockers.push((String::from_utf8_lossy(key).into_owned(), cause));
+        } else {
+            state.unnamed_blockers += 1;
         }
     }
 }

@@ -3,20 +3,24 @@
 //! The record is copied as it is, so ETag, time, tags, lock and encryption envelope stay. A body is
 //! copied as it is stored, which needs no encryption key, and is encoded for the target's width.
 
-use std::{ops::Range, sync::atomic::Ordering::Relaxed};
+use std::{collections::BTreeMap, ops::Range, sync::atomic::Ordering::Relaxed};
 
+use bytes::Bytes;
+use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_register::{Candidate, Judgement};
 use holdfast_types::{
-    BucketStamp, Entry, EntryKind, Keyspace, OperationId, PartRef, RegisterKey, VersionId,
+    Entry, EntryKind, Keyspace, OperationId, PartRef, RegisterKey, VersionId,
     note::without_note,
     sabotage::{Bug, planted},
 };
+use tokio::sync::SemaphorePermit;
+use xxhash_rust::xxh3::xxh3_128;
 
 use crate::{
     body::hashed::{hash_of, hashed},
     drives::question::Question,
     error::StoreError,
-    repair::{census::Census, throttle::RepairTurn},
+    repair::throttle::RepairTurn,
     set::{
         Set,
         draft::{Draft, Original},
@@ -25,7 +29,7 @@ use crate::{
     },
 };
 
-use super::{Moves, claim::MoveClaim};
+use super::{Moves, claim::MoveClaim, fence::WindowFence};
 
 /// Which pass over a window a copy belongs to.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -41,11 +45,14 @@ pub(super) enum PassKind {
 /// A body from this size on needs one of the node's few permits for large bodies.
 const LARGE_BODY_BYTES: u64 = 1 << 20;
 
+/// Parts of one object that are copied at once, as far as the node has permits.
+const PARTS_AT_ONCE: usize = 32;
+
 /// Copies the registers of one key.
 pub(super) struct Copier<'a> {
     pub(super) moves: &'a Moves,
     pub(super) claim: &'a MoveClaim<'a>,
-    pub(super) stamp: BucketStamp,
+    pub(super) fence: &'a WindowFence<'a>,
     pub(super) source: &'a Set,
     pub(super) target: &'a Set,
     pub(super) kind: PassKind,
@@ -53,8 +60,8 @@ pub(super) struct Copier<'a> {
 
 /// A range of the bytes of an entry in the source.
 struct SourceBytes<'a> {
-    question: &'a Question,
-    found: FoundValue,
+    key: &'a RegisterKey,
+    found: &'a FoundValue,
     range: Range<u64>,
 }
 
@@ -66,16 +73,16 @@ struct TargetEntry<'a> {
 }
 
 impl Copier<'_> {
-    /// Makes the target's register say what `question` has found in the source. Returns the
-    /// target's operation.
+    /// Makes the target's register say what was `found` in the source. Returns the target's
+    /// operation.
     pub(super) async fn copy(
         &self,
-        question: &Question,
-        found: Option<FoundValue>,
+        register: (&RegisterKey, VersionId),
+        found: Option<&FoundValue>,
     ) -> Result<OperationId, StoreError> {
-        let register = (&question.route.key, question.version.unwrap_or_default());
-        if let Some(found) = &found {
-            ensure_event(self.source, self.stamp, register.0, &found.candidate).await?;
+        if let Some(found) = found {
+            let event = |stamp| ensure_event(self.source, stamp, register.0, &found.candidate);
+            self.fence.run(event).await?;
         }
         let live = found.filter(|found| match found.candidate.entry.kind {
             EntryKind::Put => true,
@@ -83,22 +90,36 @@ impl Copier<'_> {
             EntryKind::Tombstone => false,
         });
         let Some(found) = live else { return self.remove(self.target, register).await };
-        let operation = found.candidate.entry.operation;
-        match self.copy_entry(question, found, register).await {
-            Ok(copy) => {
-                self.claim.count(|counts| counts.versions += 1);
-                Ok(copy.entry.operation)
-            }
-            Err(error) if self.claim.accepts_loss() => {
-                if !Census::take(self.source, self.stamp, register, operation).await?.is_lost() {
-                    return Err(error);
-                }
-                let (key, version) = register;
-                tracing::error!(?key, %version, %error, "gave up an unreadable version");
-                self.remove(self.target, register).await
-            }
-            Err(error) => Err(error),
-        }
+        let copy = self.copy_entry(register, found).await?;
+        self.claim.count(|counts| counts.versions += 1);
+        Ok(copy.entry.operation)
+    }
+
+    /// The value of a register in `set`, with its inline shards.
+    pub(super) async fn read(
+        &self,
+        set: &Set,
+        register: (&RegisterKey, VersionId),
+    ) -> Result<Option<FoundValue>, StoreError> {
+        let question = &self.question(set, register)?;
+        let look = |scope| async move { set.look(&Question { scope, ..question.clone() }).await };
+        self.fence.run(look).await
+    }
+
+    fn question(
+        &self,
+        set: &Set,
+        (key, version): (&RegisterKey, VersionId),
+    ) -> Result<Question, StoreError> {
+        let route = set.drives.route(key)?;
+        let route = if set.index() == self.target.index() { route.unguarded() } else { route };
+        Ok(Question { scope: self.fence.stamp(), route, version: Some(version), inline: true })
+    }
+
+    /// Whether `error` says that the source lacks the shards of a version, although it is online.
+    pub(super) fn is_unreadable(&self, error: &StoreError) -> bool {
+        matches!(error, StoreError::BelowQuorum { set, .. } if *set == self.source.index())
+            && self.source.drives.is_writable()
     }
 
     /// Writes a tombstone in `set`, which does not own the key.
@@ -108,16 +129,19 @@ impl Copier<'_> {
         register: (&RegisterKey, VersionId),
     ) -> Result<OperationId, StoreError> {
         let _turn = self.turn().await;
-        let tombstone = Draft::tombstone(self.moves.sets.draw_operation());
-        set.write_copy(self.stamp, register, tombstone, Original::default()).await
+        let write = |stamp| {
+            let tombstone = Draft::tombstone(self.moves.sets.draw_operation());
+            set.write_copy(stamp, register, tombstone, Original::default())
+        };
+        self.fence.run_repeatable(write).await
     }
 
     async fn copy_entry(
         &self,
-        question: &Question,
-        found: FoundValue,
         register: (&RegisterKey, VersionId),
+        found: &FoundValue,
     ) -> Result<Candidate, StoreError> {
+        let key = register.0;
         let entry = &found.candidate.entry;
         let order = (register.0.space == Keyspace::Object).then_some(entry.order);
         let original = Original { ballot_time: entry.ballot.time, order };
@@ -128,77 +152,146 @@ impl Copier<'_> {
         let draft = Draft { kind: entry.kind, ..record };
         if entry.parts.len() <= 1 {
             let range = 0..entry.body_len();
-            let bytes = SourceBytes { question, found, range };
+            let bytes = SourceBytes { key, found, range };
             return self.store(TargetEntry { register, draft, original }, bytes).await;
         }
-        let draft = draft.with_parts(self.store_parts(question, &found.candidate).await?);
-        let no_bytes = SourceBytes { question, found, range: 0..0 };
+        let draft = draft.with_parts(self.store_parts(key, found, 0..entry.parts.len()).await?);
+        let no_bytes = SourceBytes { key, found, range: 0..0 };
         let copy = self.store(TargetEntry { register, draft, original }, no_bytes).await?;
         self.check_holders(register, &copy.entry).await?;
         Ok(copy)
     }
 
-    /// Stores an object's parts in the target, as the parts of an upload that does not exist. The
-    /// pass removes their registers later, and the object's entry then keeps their bytes.
-    async fn store_parts(
+    /// Stores an object's parts with these indexes in the target, as the parts of an upload that
+    /// does not exist. The pass removes their registers later, and the object's entry then keeps
+    /// their bytes.
+    pub(super) async fn store_parts(
         &self,
-        question: &Question,
-        object: &Candidate,
+        key: &RegisterKey,
+        found: &FoundValue,
+        indexes: Range<usize>,
     ) -> Result<Vec<PartRef>, StoreError> {
-        let RegisterKey { bucket, name, .. } = &question.route.key;
-        let upload = self.moves.sets.draw_operation();
-        let mut parts = Vec::with_capacity(object.entry.parts.len());
-        let mut offset = 0;
-        for part in &object.entry.parts {
-            let key = RegisterKey::part(*bucket, name, upload, part.number);
-            let draft = Draft::record(self.moves.sets.draw_operation(), bytes::Bytes::new());
-            let register = (&key, VersionId::NULL);
-            let entry = TargetEntry { register, draft, original: Original::default() };
-            let found = FoundValue { candidate: object.clone(), inline: Vec::new() };
-            let range = offset..offset + part.geometry.size;
-            offset = range.end;
-            let stored = self.store(entry, SourceBytes { question, found, range }).await?.entry;
-            let Entry { operation, geometry, .. } = stored;
-            parts.push(PartRef { number: part.number, operation, geometry });
+        let parts = &found.candidate.entry.parts;
+        let mut offsets = vec![0];
+        for (at, part) in parts.iter().enumerate() {
+            offsets.push(offsets[at] + part.geometry.size);
         }
-        Ok(parts)
+        let store = |at: usize| {
+            let bytes = SourceBytes { key, found, range: offsets[at]..offsets[at + 1] };
+            async move { Ok::<_, StoreError>((at, self.store_part(&parts[at], bytes).await?)) }
+        };
+        let stores = stream::iter(indexes.start..indexes.end.min(parts.len())).map(store);
+        let stored: BTreeMap<usize, PartRef> =
+            stores.buffer_unordered(PARTS_AT_ONCE).try_collect().await?;
+        Ok(stored.into_values().collect())
+    }
+
+    /// Copies one part, unless some node has done so. The name of the copy follows from the
+    /// original's operation, and a second register names the copy's operation once it is verified
+    /// (INV-MOVE-3).
+    async fn store_part(
+        &self,
+        part: &PartRef,
+        bytes: SourceBytes<'_>,
+    ) -> Result<PartRef, StoreError> {
+        let RegisterKey { bucket, name, .. } = bytes.key;
+        let number = part.number;
+        let upload = xxh3_128(&part.operation.to_bytes());
+        let key = RegisterKey::part(*bucket, name, OperationId(upload), number);
+        let receipt_key = RegisterKey::part(*bucket, name, OperationId(upload ^ 1), number);
+        let register = (&key, VersionId::NULL);
+        let receipt = (&receipt_key, VersionId::NULL);
+        let receipt_of = |copy: &Entry| {
+            Bytes::from([part.operation.to_bytes(), copy.operation.to_bytes()].concat())
+        };
+        let part_of =
+            |copy: &Entry| PartRef { number, operation: copy.operation, geometry: copy.geometry };
+        if let Some(stored) = self.read(self.target, receipt).await?
+            && let Some(copy) = self.read(self.target, register).await?
+            && stored.candidate.entry.metadata == receipt_of(&copy.candidate.entry)
+        {
+            return Ok(part_of(&copy.candidate.entry));
+        }
+        let record = |metadata| Draft::record(self.moves.sets.draw_operation(), metadata);
+        let original = Original::default();
+        let entry = TargetEntry { register, draft: record(Bytes::new()), original };
+        let copy = self.store(entry, bytes).await?.entry;
+        let write =
+            |stamp| self.target.write_copy(stamp, receipt, record(receipt_of(&copy)), original);
+        self.fence.run_repeatable(write).await?;
+        Ok(part_of(&copy))
     }
 
     /// Writes an entry with its own body to the target, and verifies both there (INV-MOVE-3).
     async fn store(
         &self,
-        TargetEntry { register, mut draft, original }: TargetEntry<'_>,
-        SourceBytes { question, found, range }: SourceBytes<'_>,
+        entry: TargetEntry<'_>,
+        bytes: SourceBytes<'_>,
     ) -> Result<Candidate, StoreError> {
-        let Self { moves, stamp, source, target, .. } = *self;
-        let size = range.end - range.start;
-        match (moves.is_urgent.load(Relaxed), self.kind) {
-            (true, _) => {}
-            (false, PassKind::First) => moves.pace.wait_for(size).await,
-            (false, PassKind::CatchUp | PassKind::Frozen) => moves.pace.charge(size),
-        }
-        let _large = match (size >= LARGE_BODY_BYTES, self.kind) {
-            (false, _) => None,
-            (true, PassKind::Frozen) => moves.frozen_bodies.acquire().await.ok(),
-            (true, _) => moves.large_bodies.acquire().await.ok(),
-        };
+        let size = bytes.range.end - bytes.range.start;
+        let _large = self.admit(size).await;
+        let _busy = self.claim.busy.read().await;
         let _turn = self.turn().await;
-        let (key, version) = register;
+        let copy = self.fence.run_repeatable(|_| self.write_and_verify(&entry, &bytes)).await?;
+        self.claim.count(|counts| counts.bytes += size);
+        Ok(copy)
+    }
+
+    /// Waits for the rate limit, the end of a pause, and a permit if the body is large.
+    async fn admit(&self, size: u64) -> Option<SemaphorePermit<'_>> {
+        let Self { moves, claim, kind, .. } = *self;
+        let permit = || async move {
+            match (moves.is_urgent.load(Relaxed), kind) {
+                (true, _) => {}
+                (false, PassKind::First) => moves.pace.wait_for(size).await,
+                (false, PassKind::CatchUp | PassKind::Frozen) => moves.pace.charge(size),
+            }
+            match (size >= LARGE_BODY_BYTES, kind) {
+                (false, _) => None,
+                (true, PassKind::Frozen) => moves.frozen_bodies.acquire().await.ok(),
+                (true, _) => moves.large_bodies.acquire().await.ok(),
+            }
+        };
+        if kind == PassKind::Frozen {
+            return permit().await;
+        }
+        loop {
+            claim.until(|claim| !claim.is_paused()).await;
+            tokio::select! {
+                biased;
+                () = claim.until(MoveClaim::is_paused) => {}
+                permit = permit() => if !claim.is_paused() { return permit },
+            }
+        }
+    }
+
+    async fn write_and_verify(
+        &self,
+        entry: &TargetEntry<'_>,
+        bytes: &SourceBytes<'_>,
+    ) -> Result<Candidate, StoreError> {
+        let Self { moves, fence, source, target, .. } = *self;
+        let TargetEntry { register, original, .. } = *entry;
+        let key = register.0;
+        let size = bytes.range.end - bytes.range.start;
+        let mut draft = Draft { operation: moves.sets.draw_operation(), ..entry.draft.clone() };
         let metadata = draft.metadata.clone();
         let kind = draft.kind;
         let parts = draft.parts.clone();
         let mut sent = None;
         if size > 0 {
-            let body = hashed(source.open_found(question, found, range).await?);
+            let FoundValue { candidate, inline } = bytes.found;
+            let question = self.question(source, (bytes.key, candidate.version))?;
+            let found = FoundValue { candidate: candidate.clone(), inline: inline.clone() };
+            let body = hashed(source.open_found(&question, found, bytes.range.clone()).await?);
+            let stamp = fence.stamp();
             let received = target.bodies.receive(stamp, key, draft.operation, body, Some(size));
             let received = received.await?;
             draft = draft.with_data(received.data);
             sent = Some((received.digest, received.permit));
         }
-        target.write_copy(stamp, register, draft, original).await?;
+        fence.run(move |stamp| target.write_copy(stamp, register, draft.clone(), original)).await?;
         let sent = sent.map(|(digest, _permit)| digest);
-        let route = target.drives.route(key)?.unguarded();
-        let question = Question { scope: stamp, route, version: Some(version), inline: true };
         let is_same = |copy: &FoundValue| {
             let entry = &copy.candidate.entry;
             // The mark of a lock may have been put in front of the record.
@@ -206,14 +299,15 @@ impl Copier<'_> {
                 && (entry.kind, entry.geometry.size, &entry.parts) == (kind, size, &parts)
                 && original.order.is_none_or(|order| order == entry.order)
         };
-        let copy = target.look(&question).await?.filter(is_same).ok_or_else(|| differs(key))?;
+        let copy =
+            self.read(target, register).await?.filter(is_same).ok_or_else(|| differs(key))?;
+        let question = self.question(target, register)?;
         let candidate = copy.candidate.clone();
         if let Some(sent) = sent
             && hash_of(target.open_found(&question, copy, 0..size).await?).await? != sent
         {
             return Err(differs(key));
         }
-        self.claim.count(|counts| counts.bytes += size);
         Ok(candidate)
     }
 
@@ -232,7 +326,8 @@ impl Copier<'_> {
         copy: &Entry,
     ) -> Result<(), StoreError> {
         let need = self.target.quorum().acknowledged(copy.body_shards());
-        let have = match self.target.version_judged_by_all(self.stamp, key, version).await? {
+        let judge = |stamp| self.target.version_judged_by_all(stamp, key, version);
+        let have = match self.fence.run(judge).await? {
             Judgement::Found(now) if now.entry.operation == copy.operation => now.shards.count(),
             _ => 0,
         };

@@ -10,23 +10,38 @@
 //! | `plan` | how many keys the next window gets |
 //! | `pass` | comparing a window's registers in both sets; copying and clearing them |
 //! | `copy` | one version with its body, written and verified |
+//! | `fence` | the stamp under which a window is worked on |
+//! | `ledger` | the verified copies of a window |
+//! | `behind` | the ranges that a hand-over leaves in the source |
+//! | `loss` | giving up unreadable versions, and their stored list |
+//! | `sharing` | how all nodes copy one window |
+//! | `tasks` | the documents through which they divide that work |
+//! | `empty` | the shortcut for empty buckets |
 //! | `pace` | the rate limit |
 //! | `space` | the free space of the sets during a move |
 //! | `proof` | the scan of a drained pool |
 //! | `lost_sets` | giving up sets that are gone for good |
 
+mod behind;
 mod claim;
 mod copy;
+mod empty;
+mod fence;
+mod ledger;
+mod loss;
 pub(crate) mod lost_sets;
 mod mover;
 mod pace;
 mod pass;
 mod plan;
 mod proof;
+mod sharing;
 mod space;
 mod subject;
+mod tasks;
 
 use std::{
+    collections::BTreeSet,
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicU32, Ordering::Relaxed},
@@ -38,8 +53,8 @@ use futures::{StreamExt, stream};
 use holdfast_placement::{Layout, MapId, PoolState};
 use holdfast_register::bucket::Ownership;
 use holdfast_types::{
-    BucketId, SetIndex,
-    moves::{ActiveMove, MoveBlocker, MoveStatus},
+    BucketId, ClusterLevel, SetIndex,
+    moves::{ActiveMove, LostVersionPage, MoveBlocker, MoveStatus},
 };
 use tokio::sync::{Mutex, Semaphore};
 
@@ -60,8 +75,12 @@ use self::{claim::MoveClaim, mover::Mover, pace::MovePace, subject::MoveSubject}
 /// Buckets that one node moves at once.
 const BUCKETS_AT_ONCE: usize = 4;
 
-/// Large bodies that one node copies at once. Each takes several stripes of memory.
-const LARGE_BODIES_AT_ONCE: usize = 4;
+/// The fewest and the most large bodies that one node copies at once.
+const LARGE_BODIES_MIN: usize = 4;
+const LARGE_BODIES_MAX: usize = 32;
+
+/// A node copies one large body for this many bytes of its body buffers. Each takes some stripes.
+const BUFFER_BYTES_PER_BODY: usize = 64 << 20;
 
 /// How often each process measures the sets' free space during a move.
 const SPACE_EVERY: Duration = Duration::from_secs(1);
@@ -87,14 +106,17 @@ pub struct Moves {
 
 impl Moves {
     pub(crate) fn new(uploads: Arc<Uploads>, turns: Throttle) -> Self {
+        let knobs = &uploads.sets.seams.knobs;
+        let bodies = (knobs.body_bytes_max / BUFFER_BYTES_PER_BODY).min(knobs.rebuilt_at_once / 2);
+        let bodies = bodies.clamp(LARGE_BODIES_MIN, LARGE_BODIES_MAX);
         Self {
             sets: uploads.sets.clone(),
             buckets: uploads.buckets.clone(),
             pace: MovePace::new(uploads.sets.seams.clock.clone()),
             uploads,
             turns,
-            large_bodies: Semaphore::new(LARGE_BODIES_AT_ONCE),
-            frozen_bodies: Semaphore::new(LARGE_BODIES_AT_ONCE),
+            large_bodies: Semaphore::new(bodies),
+            frozen_bodies: Semaphore::new(bodies),
             is_urgent: AtomicBool::new(false),
             reached: AtomicU32::new(MapId::FIRST.0),
             moving_registry: Mutex::default(),
@@ -126,7 +148,11 @@ impl Moves {
                 let percent = 50 + (random.next_u64() % 200) as u32;
                 tokio::time::sleep(every * percent / 100).await;
                 let Some(moves) = moves.upgrade() else { return };
-                if let Err(error) = moves.round().await {
+                let outcome = match moves.round().await {
+                    Ok(false) => moves.assist().await,
+                    outcome => outcome.map(drop),
+                };
+                if let Err(error) = outcome {
                     tracing::debug!(%error, "the move between pools is deferred");
                 }
             }
@@ -144,9 +170,8 @@ impl Moves {
         if left.is_empty() {
             return Ok(true);
         }
-        // Nodes begin at different buckets, so that they rarely compete for a lease.
-        let first = self.sets.seams.random.next_u64() as usize % left.len();
-        left.rotate_left(first);
+        // Each node has its own order, so that they rarely compete for a bucket.
+        left.sort_by_cached_key(|_| self.sets.seams.random.next_u64());
         let node = self.sets.local_name();
         let now = self.sets.now_micros();
         left.retain(|(name, _)| claim::is_available(&progress, name, &node, goal, now));
@@ -162,15 +187,38 @@ impl Moves {
         Ok(self.finish_if_done(goal).await?.is_empty())
     }
 
+    /// Copies for another node's mover, for as long as that offers tasks.
+    pub(crate) async fn assist(&self) -> Result<(), StoreError> {
+        sharing::assist(self).await
+    }
+
     /// Moves a bucket unless another node has done so since the round began. All leases are in one
     /// document, so checking the record first spares every node two writes to it for each bucket.
     async fn move_bucket(&self, name: &str, id: BucketId, goal: u32) -> Result<(), StoreError> {
-        let record = self.buckets.record(name).await?;
-        let is_left = record.is_some_and(|record| !record.ownership().has_reached(goal));
-        if is_left && goal == self.sets.layout().goal().0 {
-            self.carry(MoveSubject::Bucket { name: name.to_owned(), id }, goal).await?;
+        let subject = MoveSubject::Bucket { name: name.to_owned(), id };
+        let placed = subject.read(self).await?.filter(|it| !it.ownership.has_reached(goal));
+        let Some(placed) = placed.filter(|_| goal == self.sets.layout().goal().0) else {
+            return Ok(());
+        };
+        // After an error, the mover finds its cause and reports it.
+        if Box::pin(empty::try_move(self, &subject, &placed, goal)).await != Ok(true) {
+            self.carry(subject, goal).await?;
         }
         Ok(())
+    }
+
+    /// Whether all nodes understand workers, windows over several ranges, and compressed records.
+    fn has_recovery_level(&self) -> bool {
+        self.sets.level() >= ClusterLevel::RECOVERY
+    }
+
+    /// The number of nodes with drives in service.
+    fn node_count(&self) -> u64 {
+        let mut nodes = BTreeSet::new();
+        for set in self.sets.all() {
+            nodes.extend(set.drives.members.now().slots.iter().map(|slot| slot.node));
+        }
+        nodes.len().max(1) as u64
     }
 
     /// Returns the buckets that have not reached `goal`. If there are none, it records the end.
@@ -183,10 +231,12 @@ impl Moves {
                 progress.finished_micros = now;
                 progress.buckets = buckets;
                 progress.blockers.clear();
+                progress.workers.retain(|it| it.until_micros > now);
                 progress.leases.retain(|it| it.bucket.is_empty() || it.until_micros > now);
             }
         };
         if left.is_empty() {
+            tasks::remove_all(self, None).await?;
             edit_progress(&self.buckets, finish).await?;
         }
         Ok(left)
@@ -237,7 +287,10 @@ impl Moves {
             true => (progress.buckets, Vec::new()),
             false => self.buckets_left(goal).await?,
         };
-        progress.leases.retain(|lease| lease.until_micros > now);
+        if !left.is_empty() {
+            progress.leases.append(&mut progress.workers);
+        }
+        progress.leases.retain(|lease| lease.until_micros > now && !lease.is_idle);
         let bytes_per_second = progress.leases.iter().map(|lease| lease.bytes_per_second).sum();
         let active =
             |MoverLease { bucket, node, position, .. }| ActiveMove { bucket, node, position };
@@ -251,6 +304,7 @@ impl Moves {
             bytes_moved: progress.counts.bytes,
             versions_moved: progress.counts.versions,
             versions_compared: progress.counts.compared,
+            versions_lost: progress.counts.lost,
             bytes_per_second,
             buckets,
             buckets_left: left.len() as u64,
@@ -260,7 +314,7 @@ impl Moves {
         })
     }
 
-    /// Pauses or resumes the move. Movers give their windows up within a few seconds.
+    /// Pauses or resumes the move. After a few seconds, no node begins to copy another body.
     ///
     /// # Errors
     /// When the registry's set has no write quorum.
@@ -276,22 +330,21 @@ impl Moves {
         edit_progress(&self.buckets, |progress| progress.rate_limit = rate_limit).await.map(drop)
     }
 
-    /// Lets the move to the present goal delete versions that all drives together cannot restore,
-    /// instead of leaving their keys behind.
+    /// Lets the move to the present goal delete the versions that cannot be restored without the
+    /// drives that are offline now. Returns one line on what will happen.
     ///
     /// # Errors
-    /// When the registry's set has no write quorum.
-    pub async fn accept_loss(&self) -> Result<(), StoreError> {
-        let goal = self.sets.read_layout().await?.goal().0;
-        let now = self.sets.now_micros();
-        let accept = |progress: &mut Progress| {
-            progress.aim_at(goal, now);
-            if progress.goal == goal {
-                progress.accepts_loss = true;
-                progress.blockers.clear();
-            }
-        };
-        edit_progress(&self.buckets, accept).await.map(drop)
+    /// When that would give up nothing, or the registry's set has no write quorum.
+    pub async fn accept_loss(&self) -> Result<String, StoreError> {
+        loss::accept_loss(self).await
+    }
+
+    /// A page of the versions that moves have given up. The first page has an empty `marker`.
+    ///
+    /// # Errors
+    /// When the registry's set has no read quorum.
+    pub async fn lost_versions(&self, marker: &str) -> Result<LostVersionPage, StoreError> {
+        loss::lost_versions(self, marker).await
     }
 
     /// Moves the records of buckets and the cluster's documents to the set `to`, and stores that in

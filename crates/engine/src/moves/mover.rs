@@ -1,30 +1,33 @@
 //! [`Mover`]: takes a subject through its windows. Each step reads the record, does the work of
 //! the state that it finds, and writes the next state on condition that the record is unchanged.
 //!
-//! A crash at any point leaves a state that the next mover takes over. It knows nothing of the
-//! earlier copies, and writes them again.
+//! A crash at any point leaves a state that the next mover takes over. It writes the earlier copies
+//! again, except the parts of objects that were not finished.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
-use futures::future::try_join_all;
-use holdfast_register::bucket::{KeyRange, MoveWindow, Ownership, WindowState};
+use holdfast_register::bucket::{KeyRange, Ownership, WindowState};
 use holdfast_types::{
-    BucketStamp, HybridTime, OperationId,
+    HybridTime, OperationId,
     sabotage::{Bug, planted},
 };
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::{bucket::install, error::StoreError, set::registry::freeze_limit, task};
+use crate::{error::StoreError, set::registry::freeze_limit, task};
 
 use super::{
-    Moves,
+    Moves, behind,
     claim::MoveClaim,
     copy::PassKind,
-    pass::{CopyLedger, Pass, PassOutcome},
-    plan,
+    fence::WindowFence,
+    ledger::{CopyLedger, PassOutcome},
+    loss,
+    pass::Pass,
+    plan, sharing,
     subject::{MoveSubject, Placed},
+    tasks,
 };
 
 /// Passes over a window before it is frozen, however much the last one had to copy.
@@ -47,8 +50,13 @@ pub(super) struct Mover<'a> {
     goal: u32,
     id: OperationId,
     ledger: Mutex<CopyLedger>,
-    /// The next window begins here or later; `None` behind the last key.
-    cursor: Option<Bytes>,
+    /// The ID under which other nodes may have copied for this window. The mover takes the window
+    /// over from that ID before it writes anything else (INV-MOVE-8).
+    shared_id: Option<OperationId>,
+    /// For each source map, where its next window begins at the earliest; `None` behind its keys.
+    cursors: BTreeMap<u32, Option<Bytes>>,
+    /// Keys that clients have kept busy twice, and that get a window each.
+    busy_keys: Vec<Bytes>,
     /// The last window that this mover has opened at its cursor.
     opened: Option<KeyRange>,
     /// When this mover began.
@@ -75,7 +83,9 @@ impl<'a> Mover<'a> {
             goal,
             id: moves.sets.draw_operation(),
             ledger: Mutex::default(),
-            cursor: Some(Bytes::new()),
+            shared_id: None,
+            cursors: BTreeMap::new(),
+            busy_keys: Vec::new(),
             opened: None,
             since: HybridTime::from_micros(moves.sets.now_micros()),
             bounded_until: Bytes::new(),
@@ -111,11 +121,14 @@ impl<'a> Mover<'a> {
         let next = match ownership.window() {
             None => self.open(&placed).await?,
             Some(window) if window.mover != self.id => Some(self.take_over(ownership).await?),
-            Some(window) => Some(match window.state {
-                WindowState::Copying => self.copy(&placed, window).await?,
-                WindowState::Frozen => self.hand_over(&placed, window).await?,
-                WindowState::Clearing => self.clear(&placed, window).await?,
-            }),
+            Some(window) => {
+                let fence = WindowFence::new(self.moves, self.subject, placed.stamp, window);
+                Some(match window.state {
+                    WindowState::Copying => self.copy(&placed, &fence).await?,
+                    WindowState::Frozen => self.hand_over(&placed, &fence).await?,
+                    WindowState::Clearing => self.clear(&placed, &fence).await?,
+                })
+            }
         };
         let Some(next) = next else { return Ok(false) };
         self.subject.change(self.moves, &placed, next).await?;
@@ -125,40 +138,57 @@ impl<'a> Mover<'a> {
     /// The record with the next window; `None` if there is none to open.
     async fn open(&mut self, placed: &Placed) -> Result<Option<Ownership>, StoreError> {
         let Self { moves, subject, claim, goal, .. } = *self;
-        let cursor = self.cursor.as_ref().filter(|_| !claim.must_stop());
-        let next = cursor.and_then(|cursor| subject.next_range(&placed.ownership, goal, cursor));
+        if claim.must_stop() {
+            return Ok(None);
+        }
+        self.ledger = Mutex::default();
+        self.shared_id = None;
+        if let Some(key) = self.busy_keys.pop().filter(|key| placed.ownership.map_of(key) < goal) {
+            tokio::time::sleep(moves.sets.seams.knobs.window_every).await;
+            return Ok(placed.ownership.opened(KeyRange::single(&key), goal, self.id));
+        }
+        let next = subject.next_range(&placed.ownership, goal, &self.cursors);
         let Some((range, from)) = next else { return Ok(None) };
         if subject.places_alike(moves, from, goal) {
-            return Ok(placed.ownership.relabelled(&range, goal));
+            return Ok(placed.ownership.relabelled(&KeyRange { end: None, ..range }, goal));
         }
         let range = match subject {
             MoveSubject::Bucket { .. } => {
                 tokio::time::sleep_until(self.next_window_at).await;
-                self.plan(placed.stamp, range, from).await?
+                self.plan(placed, range, from).await?
             }
             MoveSubject::Registry => range,
         };
         self.next_window_at = task::after(moves.sets.seams.knobs.window_every);
-        self.ledger = Mutex::default();
         Ok(placed.ownership.opened(range, goal, self.id))
     }
 
-    /// The keys of the next window, within a `range` that has to move.
+    /// The keys of the next window, which begins with a `range` that has to move.
     async fn plan(
         &mut self,
-        stamp: BucketStamp,
+        placed: &Placed,
         range: KeyRange,
         from: u32,
     ) -> Result<KeyRange, StoreError> {
         let Self { moves, claim, goal, since, .. } = *self;
         claim.reach(&range.start);
-        let window = plan::next_window(moves, claim, stamp, range.clone(), (from, goal)).await?;
+        let fit = |range| plan::next_window(moves, claim, placed, range, (from, goal));
+        let mut window = fit(range.clone()).await?;
+        // Ranges that were left behind are small, and there may be thousands of them.
+        let trimmed = |range: KeyRange| {
+            let last = placed.ownership.ranges_of(from, &range).last();
+            KeyRange { end: last.and_then(|last| last.end), ..range }
+        };
+        let all = trimmed(KeyRange { start: range.start.clone(), end: None });
+        if window == range && all != range && moves.has_recovery_level() {
+            window = trimmed(fit(all).await?);
+        }
         self.opened = Some(window.clone());
         let is_unbounded = |end: &Bytes| range.contains(end) && *end >= self.bounded_until;
         let Some(start) = window.end.clone().filter(is_unbounded) else { return Ok(window) };
         let source = moves.buckets.sets_in([from])[0];
         let rest = KeyRange { start, end: range.end };
-        let Some(ahead) = plan::range_ahead(source, stamp, rest, since).await? else {
+        let Some(ahead) = plan::range_ahead(source, placed.stamp, rest, since).await? else {
             return Ok(window);
         };
         self.bounded_until = ahead.start.clone();
@@ -166,42 +196,92 @@ impl<'a> Mover<'a> {
     }
 
     async fn take_over(&mut self, ownership: &Ownership) -> Result<Ownership, StoreError> {
-        if self.claim.is_outdated() {
+        let is_own = ownership.window().map(|window| window.mover) == self.shared_id;
+        if self.claim.is_outdated() && !is_own {
             let message = "a newer command has replaced this move".to_owned();
             return Err(StoreError::Overloaded { message });
         }
         self.claim.renew().await?;
-        self.ledger = Mutex::default();
+        if !is_own {
+            self.ledger = Mutex::default();
+            self.shared_id = None;
+        }
         Ok(ownership.taken_over(self.id).expect("there is a window"))
     }
 
-    /// Copies until little is left, then freezes the window. Gives it up if the move has to stop.
-    async fn copy(&self, placed: &Placed, window: &MoveWindow) -> Result<Ownership, StoreError> {
+    /// Copies the window and freezes it, or has all nodes copy it and takes it back from them.
+    /// Gives it up if the move has to stop.
+    async fn copy(
+        &mut self,
+        placed: &Placed,
+        fence: &WindowFence<'_>,
+    ) -> Result<Ownership, StoreError> {
         // INV-MOVE-4: the lease is confirmed after the window was opened and before any copy.
         self.claim.renew().await?;
-        let given_up = || placed.ownership.given_up().expect("the window is being copied");
-        if window.to != self.goal || self.claim.must_stop() {
+        let ownership = &placed.ownership;
+        self.ledger.get_mut().ownership_before = Some(ownership.clone());
+        let given_up = || ownership.given_up().expect("the window is being copied");
+        if fence.window.to != self.goal || self.must_give_up() {
             return Ok(given_up());
         }
-        let passes = async {
-            self.fence(placed, window).await?;
-            for _ in 0..PASSES_MAX {
-                let short = task::after(SHORT_PASS);
-                // The registry is small, and no rate limit applies to it.
-                let is_first = !self.ledger.lock().is_copied_once && self.subject.is_bucket();
-                let kind = if is_first { PassKind::First } else { PassKind::CatchUp };
-                self.pass(placed, window, kind).copy().await?;
-                self.ledger.lock().is_copied_once = true;
-                if !task::until(short).is_zero() {
-                    break;
-                }
-            }
-            Ok(placed.ownership.frozen().expect("the window is being copied"))
+        fence.install().await?;
+        let is_new = self.shared_id.is_none() && self.ledger.get_mut().synced.is_empty();
+        let tasks = match is_new {
+            true => sharing::split(self.pass(placed, fence, PassKind::First)).await?,
+            false => Vec::new(),
         };
-        tokio::select! {
-            frozen = passes => frozen,
-            () = self.claim.stopped() => Ok(given_up()),
+        if tasks.is_empty() {
+            let is_copied = self.unless_stopped(fence, self.copy_alone(placed, fence)).await?;
+            return Ok(ownership.frozen().filter(|_| is_copied).unwrap_or_else(given_up));
         }
+        self.shared_id = Some(self.id);
+        self.id = self.moves.sets.draw_operation();
+        let shared = sharing::copy_together(self.pass(placed, fence, PassKind::First), tasks);
+        let outcome = self.unless_stopped(fence, Box::pin(shared)).await;
+        if let Err(error) =
+            outcome.and(tasks::remove_all(self.moves, Some(self.subject.name())).await)
+        {
+            tracing::info!(bucket = self.subject.name(), %error, "shared copying ended early");
+        }
+        Ok(ownership.taken_over(self.id).expect("there is a window"))
+    }
+
+    /// Copies until little is left for the freeze.
+    async fn copy_alone(&self, placed: &Placed, fence: &WindowFence<'_>) -> Result<(), StoreError> {
+        for _ in 0..PASSES_MAX {
+            let short = task::after(SHORT_PASS);
+            // The registry is small, and no rate limit applies to it.
+            let is_first = !self.ledger.lock().is_copied_once && self.subject.is_bucket();
+            let kind = if is_first { PassKind::First } else { PassKind::CatchUp };
+            self.pass(placed, fence, kind).copy().await?;
+            self.ledger.lock().is_copied_once = true;
+            if !task::until(short).is_zero() {
+                break;
+            }
+        }
+        // INV-MOVE-9: the list is stored while the source still has the versions.
+        let lost = self.ledger.lock().lost.clone();
+        loss::store(self.moves, self.subject.name(), &lost).await
+    }
+
+    /// Runs `work`, and returns whether it ended before the window had to be given up.
+    async fn unless_stopped(
+        &self,
+        fence: &WindowFence<'_>,
+        work: impl Future<Output = Result<(), StoreError>> + Send,
+    ) -> Result<bool, StoreError> {
+        tokio::select! {
+            biased;
+            done = work => done.map(|()| true),
+            () = self.claim.until(|_| self.must_give_up()) => Ok(false),
+            changed = fence.watch() => Err(changed),
+        }
+    }
+
+    /// A window with a large object stays open during a pause, so that its copy is not repeated.
+    fn must_give_up(&self) -> bool {
+        self.claim.is_outdated()
+            || (self.claim.is_paused() && self.ledger.lock().has_only_small_objects)
     }
 
     /// Compares the frozen window and copies the rest. Requests wait meanwhile, so every failure
@@ -209,17 +289,17 @@ impl<'a> Mover<'a> {
     async fn hand_over(
         &self,
         placed: &Placed,
-        window: &MoveWindow,
+        fence: &WindowFence<'_>,
     ) -> Result<Ownership, StoreError> {
         let ownership = &placed.ownership;
         let last_pass = async {
-            self.fence(placed, window).await?;
+            fence.install().await?;
             if planted(Bug::MoveSkipsLastPass) && self.subject.is_bucket() {
                 return Ok(PassOutcome::default());
             }
-            self.pass(placed, window, PassKind::Frozen).copy().await
+            self.pass(placed, fence, PassKind::Frozen).copy().await
         };
-        let limit = freeze_limit(window);
+        let limit = freeze_limit(fence.window);
         let mut unfrozen = ownership.unfrozen();
         let error = match tokio::time::timeout(limit, last_pass).await {
             Err(_) => {
@@ -229,11 +309,11 @@ impl<'a> Mover<'a> {
             }
             Ok(Err(error @ StoreError::BucketChanged { .. })) => return Err(error),
             Ok(Err(error)) => error,
-            Ok(Ok(outcome)) => {
+            Ok(Ok(mut outcome)) => {
                 // The registry has no ranges, so it moves whole or not at all.
-                let may_split = self.subject.is_bucket();
-                let handed = ownership.handed_over(outcome.behind.keys());
-                if let Some(handed) = handed.filter(|_| may_split || outcome.behind.is_empty()) {
+                if self.subject.is_bucket() || outcome.behind.is_empty() {
+                    let may_compress = self.moves.has_recovery_level();
+                    let handed = behind::hand_over(ownership, &mut outcome, may_compress);
                     self.ledger.lock().outcome = outcome;
                     return Ok(handed);
                 }
@@ -250,37 +330,47 @@ impl<'a> Mover<'a> {
     async fn clear(
         &mut self,
         placed: &Placed,
-        window: &MoveWindow,
+        fence: &WindowFence<'_>,
     ) -> Result<Ownership, StoreError> {
-        if self.opened.as_ref() == Some(&window.range) {
-            self.cursor.clone_from(&window.range.end);
+        let window = fence.window;
+        if self.opened.take_if(|opened| *opened == window.range).is_some() {
+            self.cursors.insert(window.from, window.range.end.clone());
         }
-        let outcome = std::mem::take(&mut self.ledger.get_mut().outcome);
-        self.claim.count(|counts| counts.compared += outcome.compared);
-        for (key, error) in &outcome.behind {
-            if let Some(error) = error {
-                self.claim.leave_behind(key, error.to_string());
+        let ledger = self.ledger.get_mut();
+        let outcome = std::mem::take(&mut ledger.outcome);
+        let has_moved = |key: Bytes| placed.ownership.map_of(&key) == window.to;
+        let lost = ledger.lost.drain(..).filter_map(|it| it.object_key()).map(has_moved);
+        let lost: u64 = lost.map(u64::from).sum();
+        self.claim.count(|counts| {
+            counts.compared += outcome.compared;
+            counts.lost += lost;
+        });
+        let has_gaps = |it: &Ownership| it.ranges_of(window.from, &window.range).nth(1).is_some();
+        let is_retry = ledger.ownership_before.as_ref().is_some_and(has_gaps);
+        if outcome.is_record_full {
+            self.cursors.insert(window.from, None);
+            let cause = behind::record_full(self.moves.has_recovery_level());
+            self.claim.leave_behind(b"", cause);
+        }
+        for (key, error) in outcome.behind {
+            match error {
+                Some(error) => self.claim.leave_behind(&key, error.to_string()),
+                None if is_retry => self.busy_keys.push(key),
+                None => {}
             }
         }
-        self.fence(placed, window).await?;
-        self.pass(placed, window, PassKind::CatchUp).clear().await?;
+        fence.install().await?;
+        self.pass(placed, fence, PassKind::CatchUp).clear().await?;
         self.failures = 0;
         Ok(placed.ownership.closed().expect("the window is being cleared"))
     }
 
-    /// Installs the stamp on W drives of the window's sets, so that no request or mover with an
-    /// older one finds a quorum.
-    async fn fence(&self, placed: &Placed, window: &MoveWindow) -> Result<(), StoreError> {
-        let sets = self.subject.sets_in(self.moves, &[window.from, window.to])?;
-        let mut installs = Vec::new();
-        for set in sets {
-            installs.push(install(&set.drives, placed.stamp, set.quorum().write()));
-        }
-        try_join_all(installs).await.map(drop)
-    }
-
-    fn pass<'p>(&'p self, placed: &'p Placed, window: &'p MoveWindow, kind: PassKind) -> Pass<'p> {
-        let Self { moves, subject, claim, .. } = *self;
-        Pass { moves, subject, claim, placed, window, ledger: &self.ledger, kind }
+    fn pass<'p>(
+        &'p self,
+        placed: &'p Placed,
+        fence: &'p WindowFence<'p>,
+        kind: PassKind,
+    ) -> Pass<'p> {
+        Pass::new(self.claim, placed, fence, &self.ledger, kind)
     }
 }

@@ -1,25 +1,25 @@
 //! [`Pass`]: one comparison of a window's registers in their source and target sets, and the writes
 //! that follow from it.
 //!
-//! A register is in sync when the [`CopyLedger`] has the very operations that both sets show. Only
-//! the window's mover writes at the target, so its own memory is enough to tell (INV-MOVE-3).
+//! A register is in sync when the [`CopyLedger`] has the very operations that both sets show. Each
+//! register of the target has one writer at a time, so the ledger is enough to tell (INV-MOVE-3).
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, future::try_join_all, stream};
 use holdfast_register::{
     Candidate, Verdict,
-    bucket::{KeyRange, MoveWindow},
+    bucket::{KeyRange, MoveWindow, WindowState},
     upload::UploadPhase,
 };
 use holdfast_types::{
-    EntryKind, Keyspace, OperationId, RegisterKey, SetIndex, VersionId, codec::Reader,
+    EntryKind, Keyspace, OperationId, RegisterKey, SetIndex, VersionId, codec::Reader, limits,
 };
 use parking_lot::Mutex;
 
 use crate::{
-    drives::{cork, question::Question},
+    drives::cork,
     error::{StoreError, damaged},
     multipart::UploadAt,
     set::{Set, read::FoundValue, transfer::scanned_bytes},
@@ -29,54 +29,25 @@ use super::{
     Moves,
     claim::MoveClaim,
     copy::{Copier, PassKind},
+    fence::WindowFence,
+    ledger::{CopyLedger, PassOutcome, RegisterHash},
+    loss::{self, LossRecord},
     subject::{MoveSubject, Placed, bounds_in},
+    tasks::CopyTask,
 };
 
 /// Keys that a pass works on at once, as far as the node's throttle allows.
 const KEYS_AT_ONCE: usize = 64;
 
-/// Keys that may fail before a pass ends: their cause is most likely not their own.
+/// Versions, uploads or parts of one key that it works on at once.
+const REGISTERS_AT_ONCE: usize = 8;
+
+/// Keys that may fail before a pass ends: their cause is most likely not their own. Keys that
+/// cannot be read do not count.
 const FAILED_KEYS_MAX: usize = 31;
 
 /// After this many thaws no key is left behind for its size: the record may have no space for them.
 const THAWS_WITH_KEYS_LEFT: u8 = 3;
-
-/// What a mover knows of its window.
-#[derive(Default)]
-pub(super) struct CopyLedger {
-    /// By register: the source's operation, and that of its verified copy.
-    synced: HashMap<(RegisterKey, VersionId), (Option<OperationId>, OperationId)>,
-    /// The names of the uploads that were copied while they were open.
-    open_uploads: HashSet<Bytes>,
-    /// The source operations that could not be copied. The freeze does not try them again.
-    failed: HashMap<OperationId, StoreError>,
-    /// The tombstones that clearing has written.
-    cleared: HashSet<OperationId>,
-    /// Whether a pass has reached the end of the window.
-    pub(super) is_copied_once: bool,
-    /// What the last pass before the hand-over found.
-    pub(super) outcome: PassOutcome,
-}
-
-/// What a pass that copies has found.
-#[derive(Default)]
-pub(super) struct PassOutcome {
-    /// Live registers of objects that are in sync.
-    pub(super) compared: u64,
-    /// The object keys that are not in sync, with the error. There is none for a key that
-    /// clients are busy with.
-    pub(super) behind: BTreeMap<Bytes, Option<StoreError>>,
-}
-
-impl PassOutcome {
-    /// Why keys were left behind.
-    pub(super) fn error(&self) -> StoreError {
-        self.behind.values().flatten().next().cloned().unwrap_or_else(|| {
-            let message = "clients are writing too many of the keys to move".to_owned();
-            StoreError::Overloaded { message }
-        })
-    }
-}
 
 /// What a scan shows of a register.
 #[derive(Clone, Copy)]
@@ -103,7 +74,14 @@ struct KeyPairs {
     pairs: Vec<RegisterPair>,
 }
 
-/// One pass over a window, under one stamp.
+/// The versions of an object key that have to be copied, with their bytes.
+pub(super) struct KeyWork {
+    pub(super) name: Bytes,
+    pub(super) versions: Vec<(VersionId, u64)>,
+}
+
+/// One pass over a window, or over a part of it.
+#[derive(Clone, Copy)]
 pub(super) struct Pass<'a> {
     pub(super) moves: &'a Moves,
     pub(super) subject: &'a MoveSubject,
@@ -111,14 +89,46 @@ pub(super) struct Pass<'a> {
     pub(super) placed: &'a Placed,
     pub(super) window: &'a MoveWindow,
     pub(super) ledger: &'a Mutex<CopyLedger>,
+    pub(super) fence: &'a WindowFence<'a>,
     pub(super) kind: PassKind,
+    /// The keys, which are in the window.
+    pub(super) range: &'a KeyRange,
+    pub(super) spaces: &'a [Keyspace],
+    /// The task that it carries out, if it is not a pass of the window's mover.
+    pub(super) task: Option<&'a CopyTask>,
 }
 
-impl Pass<'_> {
+impl<'a> Pass<'a> {
+    /// A pass over everything in the window of `fence`.
+    pub(super) const fn new(
+        claim: &'a MoveClaim<'a>,
+        placed: &'a Placed,
+        fence: &'a WindowFence<'a>,
+        ledger: &'a Mutex<CopyLedger>,
+        kind: PassKind,
+    ) -> Self {
+        let WindowFence { moves, subject, window, .. } = *fence;
+        let range = &window.range;
+        let spaces = subject.spaces();
+        Self {
+            moves,
+            subject,
+            claim,
+            placed,
+            window,
+            ledger,
+            fence,
+            kind,
+            range,
+            spaces,
+            task: None,
+        }
+    }
+
     /// Brings the target's registers up to the source's.
     pub(super) async fn copy(self) -> Result<PassOutcome, StoreError> {
         let mut outcome = PassOutcome::default();
-        for space in self.subject.spaces() {
+        for space in self.spaces {
             let mut keys = self.compare(*space).await?;
             keys.retain(|key| !outcome.behind.contains_key(&key.name));
             let pass = &self;
@@ -129,7 +139,7 @@ impl Pass<'_> {
             let mut syncs = syncs.buffer_unordered(KEYS_AT_ONCE);
             let all = async {
                 while let Some((key, synced)) = syncs.next().await {
-                    note(&mut outcome, key, synced)?;
+                    pass.note(&mut outcome, key, synced)?;
                 }
                 Ok::<(), StoreError>(())
             };
@@ -141,13 +151,23 @@ impl Pass<'_> {
     /// Writes a tombstone in the set that does not own its key, for each register that either set
     /// shows. It also covers writes that only a few drives of that set have accepted (INV-MOVE-5).
     pub(super) async fn clear(self) -> Result<(), StoreError> {
-        for space in self.subject.spaces() {
+        let _busy = self.claim.busy.read().await;
+        for space in self.spaces {
             let pass = &self;
             let keys = stream::iter(self.compare(*space).await?).map(Ok);
             let clear = |key: KeyPairs| async move { pass.clear_key(&key).await };
             cork::gathered(keys.try_for_each_concurrent(KEYS_AT_ONCE, clear)).await?;
         }
         Ok(())
+    }
+
+    /// The objects that a first pass would copy, in key order.
+    pub(super) async fn work(&self) -> Result<Vec<KeyWork>, StoreError> {
+        let work_of = |KeyPairs { name, pairs, .. }| {
+            let versions = pairs.iter().filter_map(|it| Some((it.version, it.source?.bytes)));
+            KeyWork { name, versions: versions.collect() }
+        };
+        Ok(self.compare(Keyspace::Object).await?.into_iter().map(work_of).collect())
     }
 
     /// The registers of the window's keys that move, as their source and target show them.
@@ -175,16 +195,22 @@ impl Pass<'_> {
                 is_same
             });
         }
+        if space == Keyspace::Object {
+            let mut sources = keys.iter().flat_map(|key| &key.pairs).filter_map(|it| it.source);
+            let is_large = sources.any(|source| source.bytes > limits::PART_BYTES_MIN);
+            self.ledger.lock().has_only_small_objects = !is_large;
+        }
         Ok(keys)
     }
 
     /// One item for each register of which `set` is the source or the target.
     async fn scan(&self, set: &Set, space: Keyspace) -> Result<Vec<KeyPairs>, StoreError> {
-        let (start, end) = bounds_in(space, &self.window.range);
+        let (start, end) = bounds_in(space, self.range);
         let mut next = Some(start);
         let mut found = Vec::new();
         while let Some(start) = next {
-            let page = set.scan_registers(self.placed.stamp, space, start, end.clone()).await?;
+            let scan = |stamp| set.scan_registers(stamp, space, start.clone(), end.clone());
+            let page = self.fence.run(scan).await?;
             for (key, candidate) in page.registers {
                 // A copy, so that the page's buffer is not kept.
                 let key = RegisterKey { name: Bytes::copy_from_slice(&key.name), ..key };
@@ -195,7 +221,7 @@ impl Pass<'_> {
                 let shown_by = |index| (set.index() == index).then(|| shown(space, &candidate));
                 let source = shown_by(from);
                 let target = shown_by(to);
-                if source.is_some() || target.is_some() {
+                if (source.is_some() || target.is_some()) && self.concerns(&name) {
                     let pairs =
                         vec![RegisterPair { key, version: candidate.version, source, target }];
                     found.push(KeyPairs { name, from, to, pairs });
@@ -206,9 +232,21 @@ impl Pass<'_> {
         Ok(found)
     }
 
+    /// Whether the window's source map placed a key when the window was opened (INV-MOVE-2). A
+    /// mover that took over after the hand-over cannot tell, and clears earlier moves again.
+    fn concerns(&self, key: &[u8]) -> bool {
+        let MoveWindow { from, to, state, .. } = *self.window;
+        let map = self.placed.ownership.map_of(key);
+        let was_handed_over = || {
+            let ledger = self.ledger.lock();
+            ledger.ownership_before.as_ref().is_none_or(|before| before.map_of(key) == from)
+        };
+        map == from || (state == WindowState::Clearing && map == to && was_handed_over())
+    }
+
     /// Returns whether the key is in sync. It is not while clients are busy with it.
     async fn sync_key(&self, key: &KeyPairs) -> Result<bool, StoreError> {
-        let copier = self.copier(key)?;
+        let copier = &self.copier(key)?;
         let source_of = |pair: &RegisterPair| pair.source.filter(|_| self.is_wanted(&pair.key));
         let differs = |pair: &&RegisterPair| {
             let source = source_of(pair).map(|source| source.operation);
@@ -217,28 +255,32 @@ impl Pass<'_> {
         };
         let pairs: Vec<&RegisterPair> = key.pairs.iter().filter(differs).collect();
         let bytes: u64 = pairs.iter().filter_map(|pair| source_of(pair)).map(|it| it.bytes).sum();
-        let is_too_large =
-            bytes > self.moves.sets.seams.knobs.frozen_key_bytes && self.may_leave(&key.name);
-        for pair in pairs {
-            let source = source_of(pair).map(|source| source.operation);
-            let failed = source.and_then(|source| self.ledger.lock().failed.get(&source).cloned());
-            if let Some(error) = failed.filter(|_| self.kind == PassKind::Frozen) {
-                return Err(error);
-            }
-            if is_too_large {
-                return Ok(false);
-            }
-            let synced = Box::pin(self.sync(&copier, pair, source.is_some())).await;
-            if let (Err(error), Some(source)) = (&synced, source)
-                && !is_outdated(error)
-            {
-                self.ledger.lock().failed.insert(source, error.clone());
-            }
-            if !synced? {
-                return Ok(false);
-            }
+        let failure = |pair: &&RegisterPair| {
+            self.ledger.lock().failed.get(&source_of(pair)?.operation).cloned()
+        };
+        if self.kind == PassKind::Frozen
+            && let Some(error) = pairs.iter().find_map(failure)
+        {
+            return Err(error);
         }
-        Ok(true)
+        if bytes > self.moves.sets.seams.knobs.frozen_key_bytes && self.may_leave(&key.name) {
+            return Ok(false);
+        }
+        let sync = |at: usize| {
+            let pair = pairs[at];
+            let source = source_of(pair).map(|source| source.operation);
+            async move {
+                let synced = Box::pin(self.sync(copier, pair, source.is_some())).await;
+                if let (Err(error), Some(source)) = (&synced, source)
+                    && !is_outdated(error)
+                {
+                    self.ledger.lock().failed.insert(source, error.clone());
+                }
+                synced
+            }
+        };
+        let syncs = stream::iter(0..pairs.len()).map(sync).buffer_unordered(REGISTERS_AT_ONCE);
+        syncs.try_fold(true, |all, is_synced| async move { Ok(all && is_synced) }).await
     }
 
     /// Whether the window can be handed over without this key.
@@ -256,7 +298,8 @@ impl Pass<'_> {
     }
 
     fn is_in_sync(&self, pair: &RegisterPair, source: Option<OperationId>) -> bool {
-        let synced = self.ledger.lock().synced.get(&(pair.key.clone(), pair.version)).copied();
+        let register = RegisterHash::of(&pair.key, pair.version);
+        let synced = self.ledger.lock().synced.get(&register).copied();
         pair.target.is_some_and(|target| synced == Some((source, target.operation)))
     }
 
@@ -267,42 +310,51 @@ impl Pass<'_> {
         pair: &RegisterPair,
         is_wanted: bool,
     ) -> Result<bool, StoreError> {
-        let route = copier.source.drives.route(&pair.key)?;
-        let scope = self.placed.stamp;
-        let version = Some(pair.version);
-        let question = Question { scope, route, version, inline: true };
-        let mut found = if is_wanted { copier.source.look(&question).await? } else { None };
+        let register = (&pair.key, pair.version);
+        let mut found = if is_wanted { copier.read(copier.source, register).await? } else { None };
         let is_completing = |found: &Option<FoundValue>| {
             matches!(phase_of(&pair.key, found.as_ref()), Some(UploadPhase::Completing(_)))
         };
         if is_completing(&found) && self.kind != PassKind::Frozen {
             let (key, upload, _) = pair.key.upload_parts().map_err(|e| damaged(&pair.key, &e))?;
-            let at = UploadAt::in_set(copier.source, scope, &key, upload);
+            let at = UploadAt::in_set(copier.source, self.fence.stamp(), &key, upload);
             self.moves.uploads.settled(&at).await?;
-            found = copier.source.look(&question).await?;
+            found = copier.read(copier.source, register).await?;
         }
-        if is_completing(&found) {
+        let is_split = found.as_ref().is_some_and(|FoundValue { candidate, .. }| {
+            candidate.entry.parts.len() > 1
+                && self.task.is_some_and(|task| candidate.entry.body_len() > task.split_bytes)
+        });
+        if is_completing(&found) || is_split {
             return Ok(false);
         }
         let source = found.as_ref().map(|found| found.candidate.entry.operation);
         if self.is_in_sync(pair, source) {
             return Ok(true);
         }
-        let register = (pair.key.clone(), pair.version);
+        let hash = RegisterHash::of(&pair.key, pair.version);
         let is_open = phase_of(&pair.key, found.as_ref()) == Some(UploadPhase::Open);
         // Before the write, which may leave traces and then fail or be cancelled.
-        self.ledger.lock().synced.remove(&register);
-        let target = match copier.copy(&question, found).await {
+        self.ledger.lock().synced.remove(&hash);
+        let target = match copier.copy(register, found.as_ref()).await {
             Err(error) if !is_outdated(&error) && self.kind != PassKind::Frozen => {
                 // A client may have replaced the bytes while the copy waited for its turn.
-                let now = copier.source.read(scope, &pair.key, version).await?;
-                let is_replaced = is_wanted && now.map(|now| now.entry.operation) != source;
-                return if is_replaced { Ok(false) } else { Err(error) };
+                let now = copier.read(copier.source, register).await?;
+                if is_wanted && now.as_ref().map(|now| now.candidate.entry.operation) != source {
+                    return Ok(false);
+                }
+                // A task gives nothing up, because only the mover stores the list (INV-MOVE-9).
+                match (now, self.claim.accepted_loss().filter(|_| self.task.is_none())) {
+                    (Some(now), Some(offline)) if copier.is_unreadable(&error) => {
+                        Box::pin(self.copy_or_give_up(copier, &pair.key, &now, &offline)).await?
+                    }
+                    _ => return Err(error),
+                }
             }
             copied => copied?,
         };
         let mut ledger = self.ledger.lock();
-        ledger.synced.insert(register, (source, target));
+        ledger.synced.insert(hash, (source, target));
         if is_open {
             ledger.open_uploads.insert(pair.key.name.clone());
         } else if pair.key.space == Keyspace::Upload {
@@ -311,11 +363,38 @@ impl Pass<'_> {
         Ok(true)
     }
 
+    /// Reads an unreadable version once more. If that fails too, and its drives confirm the loss,
+    /// its copy is a tombstone (INV-MOVE-9).
+    async fn copy_or_give_up(
+        &self,
+        copier: &Copier<'_>,
+        key: &RegisterKey,
+        found: &FoundValue,
+        offline: &[String],
+    ) -> Result<OperationId, StoreError> {
+        let version = found.candidate.version;
+        let error = match copier.copy((key, version), Some(found)).await {
+            Err(error) if copier.is_unreadable(&error) => error,
+            copied => return copied,
+        };
+        let count = |stamp| loss::shortage(copier.source, stamp, key, &found.candidate);
+        let silent = self.fence.run(count).await?;
+        if !silent.is_some_and(|silent| silent.keys().all(|drive| offline.contains(drive))) {
+            return Err(error);
+        }
+        tracing::error!(?key, %version, %error, "giving up an unreadable version");
+        let tombstone = copier.remove(copier.target, (key, version)).await?;
+        self.ledger.lock().lost.push(LossRecord::of(key, &found.candidate));
+        Ok(tombstone)
+    }
+
     async fn clear_key(&self, key: &KeyPairs) -> Result<(), StoreError> {
         let copier = self.copier(key)?;
         let is_handed_over = self.placed.ownership.map_of(&key.name) == self.window.to;
         let set = if is_handed_over { copier.source } else { copier.target };
-        for pair in &key.pairs {
+        let copier = &copier;
+        let clear = |at: usize| async move {
+            let pair = &key.pairs[at];
             let shown = if is_handed_over { pair.source } else { pair.target };
             let is_cleared = match pair.key.space {
                 // A part that comes up again is of no open upload, and is swept.
@@ -326,43 +405,54 @@ impl Pass<'_> {
                 let tombstone = Box::pin(copier.remove(set, (&pair.key, pair.version))).await?;
                 self.ledger.lock().cleared.insert(tombstone);
             }
-        }
-        Ok(())
+            Ok(())
+        };
+        let indexes = stream::iter(0..key.pairs.len()).map(Ok);
+        indexes.try_for_each_concurrent(REGISTERS_AT_ONCE, clear).await
     }
 
     fn copier(&self, key: &KeyPairs) -> Result<Copier<'_>, StoreError> {
-        Ok(Copier {
-            moves: self.moves,
-            claim: self.claim,
-            stamp: self.placed.stamp,
-            source: self.moves.sets.at(key.from)?,
-            target: self.moves.sets.at(key.to)?,
-            kind: self.kind,
-        })
+        Ok(self.copier_between(self.moves.sets.at(key.from)?, self.moves.sets.at(key.to)?))
     }
-}
 
-/// Adds a key's result to `outcome`, and fails if the pass should end.
-fn note(
-    outcome: &mut PassOutcome,
-    key: KeyPairs,
-    synced: Result<bool, StoreError>,
-) -> Result<(), StoreError> {
-    match synced {
-        Ok(true) => {
-            let is_live = |pair: &&RegisterPair| {
-                pair.key.space == Keyspace::Object && pair.source.is_some_and(|it| !it.is_gone)
-            };
-            outcome.compared += key.pairs.iter().filter(is_live).count() as u64;
-        }
-        Ok(false) => drop(outcome.behind.insert(key.name, None)),
-        Err(error) if is_outdated(&error) => return Err(error),
-        Err(error) if outcome.behind.values().flatten().count() >= FAILED_KEYS_MAX => {
-            return Err(error);
-        }
-        Err(error) => drop(outcome.behind.insert(key.name, Some(error))),
+    /// The copier of an object key of a bucket.
+    pub(super) fn copier_of(&self, key: &[u8]) -> Copier<'_> {
+        let set_in = |map| self.moves.buckets.set_in(map, self.placed.stamp.id, key);
+        self.copier_between(set_in(self.window.from), set_in(self.window.to))
     }
-    Ok(())
+
+    const fn copier_between<'c>(&'c self, source: &'c Set, target: &'c Set) -> Copier<'c> {
+        let Self { moves, claim, fence, kind, .. } = *self;
+        Copier { moves, claim, fence, source, target, kind }
+    }
+
+    /// Adds a key's result to `outcome`, and fails if the pass should end.
+    fn note(
+        &self,
+        outcome: &mut PassOutcome,
+        key: KeyPairs,
+        synced: Result<bool, StoreError>,
+    ) -> Result<(), StoreError> {
+        match synced {
+            Ok(true) => {
+                let is_live = |pair: &&RegisterPair| {
+                    pair.key.space == Keyspace::Object && pair.source.is_some_and(|it| !it.is_gone)
+                };
+                outcome.compared += key.pairs.iter().filter(is_live).count() as u64;
+                outcome.synced.insert(key.name);
+            }
+            Ok(false) => drop(outcome.behind.insert(key.name, None)),
+            Err(error) if is_outdated(&error) => return Err(error),
+            Err(error) => {
+                outcome.failures += usize::from(!self.copier(&key)?.is_unreadable(&error));
+                if outcome.failures > FAILED_KEYS_MAX {
+                    return Err(error);
+                }
+                outcome.behind.insert(key.name, Some(error));
+            }
+        }
+        Ok(())
+    }
 }
 
 const fn is_outdated(error: &StoreError) -> bool {

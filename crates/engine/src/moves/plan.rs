@@ -1,6 +1,8 @@
 //! The size of a window. It bounds the mover's memory, the length of the freeze, and the work that
 //! a crash repeats.
 
+use std::sync::atomic::Ordering::Relaxed;
+
 use bytes::Bytes;
 use futures::future::try_join_all;
 use holdfast_register::bucket::KeyRange;
@@ -14,10 +16,10 @@ use crate::{
 use super::{
     Moves,
     claim::MoveClaim,
-    subject::{BUCKET_SPACES, bounds_in},
+    subject::{BUCKET_SPACES, Placed, bounds_in},
 };
 
-/// A window holds about as many bytes as its mover copies in this many seconds.
+/// A window holds about as many bytes as all nodes copy in this many seconds.
 const WINDOW_SECONDS: u64 = 20;
 
 /// The bytes of a window while the mover's speed is not limited, or not known yet.
@@ -25,6 +27,9 @@ const WINDOW_BYTES_MIN: u64 = 512 << 20;
 
 /// Registers of one set in a window, however many sets share its budget.
 const REGISTERS_MIN: usize = 500;
+
+/// Without a rate limit, a window has at least this many bodies for each node, however large.
+const BODIES_PER_NODE: u64 = 4;
 
 /// So many new keys in a row are taken for the work of a client that appends rising keys.
 const RISING_RUN_MIN: usize = 32;
@@ -36,17 +41,21 @@ struct WindowBudget {
     registers: usize,
     /// Bytes of the registers that move.
     bytes: u64,
+    /// The most that one body counts for. Only one node can work on it.
+    body_bytes_max: u64,
 }
 
 /// The first keys of `range` that fit in one window, and at least one key.
 pub(super) async fn next_window(
     moves: &Moves,
     claim: &MoveClaim<'_>,
-    stamp: BucketStamp,
+    placed: &Placed,
     range: KeyRange,
     (from, to): (u32, u32),
 ) -> Result<KeyRange, StoreError> {
-    let sources = moves.buckets.sets_in([from]);
+    // Between ranges that were left behind, passes also scan the keys that have moved.
+    let has_gaps = placed.ownership.ranges_of(from, &range).nth(1).is_some();
+    let sources = moves.buckets.sets_in([from, if has_gaps { to } else { from }]);
     let bytes = match claim.rates() {
         (0, recent) => recent.saturating_mul(WINDOW_SECONDS).max(WINDOW_BYTES_MIN),
         (limit, recent) => {
@@ -55,14 +64,18 @@ pub(super) async fn next_window(
         }
     };
     let registers = moves.sets.seams.knobs.window_registers;
+    // A full source needs small windows, because each frees its space only at its end.
+    let may_grow = claim.rates().0 == 0 && !moves.is_urgent.load(Relaxed);
+    let bodies = if may_grow { BODIES_PER_NODE * moves.node_count() } else { 1 };
     let budget = WindowBudget {
         registers: (registers / sources.len()).max(registers.min(REGISTERS_MIN)),
         bytes: bytes.div_ceil(sources.len() as u64),
+        body_bytes_max: bytes.div_ceil(bodies),
     };
     let mut ends = Vec::new();
     for set in sources {
         for space in BUCKET_SPACES {
-            ends.push(end_in(moves, (set, space), stamp, (&range, to), budget));
+            ends.push(end_in(moves, (set, space), placed.stamp, (&range, to), budget));
         }
     }
     let end = try_join_all(ends).await?.into_iter().flatten().min();
@@ -84,7 +97,11 @@ async fn end_in(
         for (key, found) in page.registers {
             let name = key.placing_name().map_err(|error| damaged(&key, &error))?;
             if moves.buckets.set_in(to, stamp.id, &name).index() != set.index() {
-                left.bytes = left.bytes.saturating_sub(scanned_bytes(space, &found.entry));
+                let bytes = match found.entry.geometry.size {
+                    0 => scanned_bytes(space, &found.entry),
+                    body => body.min(left.body_bytes_max),
+                };
+                left.bytes = left.bytes.saturating_sub(bytes);
             }
             left.registers -= 1;
             if left.registers == 0 || left.bytes == 0 {

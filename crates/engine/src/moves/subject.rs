@@ -1,6 +1,8 @@
 //! [`MoveSubject`]: what a mover moves. A bucket's keys are placed by maps. The registry is in one
 //! set, whose index takes the place of a map.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use holdfast_placement::MapId;
 use holdfast_register::bucket::{KeyRange, Ownership};
@@ -92,18 +94,26 @@ impl MoveSubject {
         moves.sets.change_registry(&seen, next).await
     }
 
-    /// The first keys from `cursor` on that have to move, and their map.
+    /// The first keys that have to move, and their map. `cursors` says where to begin for each
+    /// map, with `None` behind its last key.
     pub(super) fn next_range(
         &self,
         ownership: &Ownership,
         goal: u32,
-        cursor: &Bytes,
+        cursors: &BTreeMap<u32, Option<Bytes>>,
     ) -> Option<(KeyRange, u32)> {
+        let first_of = |map| {
+            let start = cursors.get(&map).map_or(Some(Bytes::new()), Clone::clone)?;
+            let range = ownership.ranges_of(map, &KeyRange { start, end: None }).next()?;
+            Some((range, map))
+        };
         match self {
-            Self::Bucket { .. } => ownership.next_range(goal, cursor),
-            Self::Registry => {
-                Some((KeyRange::default(), ownership.map_of(b""))).filter(|(_, set)| *set != goal)
+            Self::Bucket { .. } => {
+                // INV-MOVE-6: a key's map only rises.
+                let firsts = ownership.maps().filter(|map| *map < goal).filter_map(first_of);
+                firsts.min_by_key(|(range, _)| range.start.clone())
             }
+            Self::Registry => first_of(ownership.map_of(b"")).filter(|(_, set)| *set != goal),
         }
     }
 

@@ -22,6 +22,8 @@ mod long_link;
 mod lost_sets;
 mod move_clients;
 mod move_faults;
+mod move_losses;
+mod move_scale;
 mod moves;
 mod multipart;
 mod overwritten_uploads;

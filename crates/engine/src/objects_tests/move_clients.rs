@@ -20,18 +20,18 @@ use crate::{
     testing::body_from,
 };
 
-fn delay_calls(nodes: &[Arc<MemoryNode>], millis: u64) {
+pub(super) fn delay_calls(nodes: &[Arc<MemoryNode>], millis: u64) {
     nodes.iter().for_each(|node| node.set_delay(node.drives()[0], Duration::from_millis(millis)));
 }
 
-fn delay_reads(nodes: &[Arc<MemoryNode>], millis: u64) {
+pub(super) fn delay_reads(nodes: &[Arc<MemoryNode>], millis: u64) {
     for node in nodes {
         node.set_block_delay(node.drives()[0], Duration::from_millis(millis));
     }
 }
 
 /// Runs `request` while the epoch of `b` rises every 100 ms, as it does for windows of other keys.
-async fn with_rising_epoch<T>(pools: &Pools, request: impl Future<Output = T>) -> T {
+pub(super) async fn with_rising_epoch<T>(pools: &Pools, request: impl Future<Output = T>) -> T {
     let buckets = &pools.mover.store.buckets;
     let raise = async {
         loop {

@@ -18,14 +18,14 @@ use super::{
 use crate::{api::DeleteKey, multipart::judge::request_digest, testing::Fuse};
 
 /// Gives every drive another latency, so that requests and the mover's steps interleave.
-fn slow_down(pools: &Pools, seed: u64) {
+pub(super) fn slow_down(pools: &Pools, seed: u64) {
     let random = SeededRandom::new(seed);
     for node in &pools.cluster.nodes {
         node.set_delay(node.drives()[0], Duration::from_millis(1 + random.next_u64() % 6));
     }
 }
 
-async fn delete(engine: &Engine, key: &str) -> Result<(), StoreError> {
+pub(super) async fn delete(engine: &Engine, key: &str) -> Result<(), StoreError> {
     let key = DeleteKey { key: key.to_owned().into(), ..DeleteKey::default() };
     engine.store.delete_object("b", key).await.map(drop)
 }
@@ -47,7 +47,12 @@ async fn exists(engine: &Engine, key: &str) -> bool {
 }
 
 /// Writes, deletes and reads its own key until `is_over`, and returns the key's last value.
-async fn client(pools: &Pools, key: &str, seed: u64, is_over: &Cell<bool>) -> Option<Bytes> {
+pub(super) async fn client(
+    pools: &Pools,
+    key: &str,
+    seed: u64,
+    is_over: &Cell<bool>,
+) -> Option<Bytes> {
     let writer = pools.cluster.engine(None, 1_000 + seed, quiet());
     let random = SeededRandom::new(seed);
     let mut last = None;
@@ -72,7 +77,7 @@ async fn client(pools: &Pools, key: &str, seed: u64, is_over: &Cell<bool>) -> Op
 }
 
 #[tokio::test(start_paused = true)]
-async fn clients_read_their_writes_and_lists_are_complete_during_moves() {
+pub(super) async fn clients_read_their_writes_and_lists_are_complete_during_moves() {
     for seed in 1..=3 {
         let pools = Pools::new(6).await;
         let mut objects = fill(&pools.gateway, 24).await;

@@ -28,6 +28,8 @@ pub(crate) struct Census {
     pub(crate) held: u8,
     /// Drives that did not say all they could: they may have what is lacking.
     pub(crate) silent: u8,
+    /// Shards of the drives that replied to every request that they were sent.
+    pub(crate) heard: HolderMask,
     /// Good shards of its own bytes, or of the part that has fewest beyond its need.
     pub(crate) good: u8,
     /// Shards that those bytes need.
@@ -84,8 +86,16 @@ impl Census {
             "a drive that has its shard holds the entry"
         );
         assert!(holders.count() + silent <= drives.n(), "a drive that is silent shows nothing");
-        let mut census =
-            Self { set: set.index(), whole: full, held: holders.count(), silent, good: 0, need: 0 };
+        let heard = views.iter().fold(HolderMask::default(), |mask, (shard, _)| mask.with(*shard));
+        let mut census = Self {
+            set: set.index(),
+            whole: full,
+            held: holders.count(),
+            silent,
+            heard,
+            good: 0,
+            need: 0,
+        };
         let Some(entry) = entry else {
             return Ok(Self { whole: HolderMask::default(), ..census });
         };
@@ -135,6 +145,8 @@ impl Census {
             }
             self.count(whole, need);
         }
+        let failed = holders.iter().filter(|shard| !answered.has(*shard));
+        self.heard = failed.fold(self.heard, HolderMask::without);
         self.silent = register.drives.n() - answered.count();
         Ok(())
     }

@@ -10,6 +10,8 @@
 //! exactly one owner under each stamp (INV-MOVE-1). The registry moves by the same steps, with set
 //! indexes in the place of maps.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use holdfast_types::{
     OperationId,
@@ -17,8 +19,9 @@ use holdfast_types::{
     limits,
 };
 
-/// A hand-over leaves no keys behind if the record would then have more ranges than this.
-const RANGES_MAX: usize = 64;
+/// With more ranges than this, each first key is stored as its difference from the one before.
+/// Builds below cluster level 4 cannot read that form.
+pub const PLAIN_RANGES_MAX: usize = 256;
 
 /// The object keys from `start` up to, not including, `end`. The default is all keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -64,7 +67,8 @@ pub enum WindowState {
     Clearing = 3,
 }
 
-/// The range that is being moved. It concerns only keys whose set differs between its two maps.
+/// The range that is being moved. It concerns only the keys that `from` placed when it was opened,
+/// and of those only the ones whose set differs between its two maps.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MoveWindow {
     /// The keys.
@@ -103,9 +107,26 @@ impl Ownership {
         self.ranges[self.index_of(key)].1
     }
 
-    /// The map of each range.
+    /// The maps that place keys, each once.
     pub fn maps(&self) -> impl Iterator<Item = u32> {
-        self.ranges.iter().map(|(_, map)| *map)
+        self.ranges.iter().map(|(_, map)| *map).collect::<BTreeSet<u32>>().into_iter()
+    }
+
+    /// The number of ranges.
+    #[must_use]
+    pub const fn range_count(&self) -> usize {
+        self.ranges.len()
+    }
+
+    /// The parts of `within` that `map` places, in key order.
+    pub fn ranges_of(&self, map: u32, within: &KeyRange) -> impl Iterator<Item = KeyRange> {
+        let indexes = self.index_of(&within.start)..self.ranges.len();
+        let indexes = indexes.take_while(|at| within.ends_after(&self.ranges[*at].0));
+        indexes.filter(move |at| self.ranges[*at].1 == map).map(|at| {
+            let next = self.ranges.get(at + 1).map(|(next, _)| next);
+            let end = next.into_iter().chain(&within.end).min().cloned();
+            KeyRange { start: (&self.ranges[at].0).max(&within.start).clone(), end }
+        })
     }
 
     /// The highest map that is named, also by the window.
@@ -148,23 +169,23 @@ impl Ownership {
         Some((KeyRange { start: start.max(cursor).clone(), end }, *map))
     }
 
-    /// Opens a window over `range`, unless one is open or the range has several maps.
+    /// Opens a window for the keys of `range` that have the map of its first key, unless one is
+    /// open. A range with several maps needs cluster level 4.
     #[must_use]
     pub fn opened(&self, range: KeyRange, to: u32, mover: OperationId) -> Option<Self> {
-        let at = self.index_of(&range.start);
-        let next = self.ranges.get(at + 1);
-        if self.window.is_some() || next.is_some_and(|(next, _)| range.ends_after(next)) {
+        if self.window.is_some() {
             return None;
         }
-        let from = self.ranges[at].1;
+        let from = self.map_of(&range.start);
         let window = MoveWindow { range, from, to, state: WindowState::Copying, mover, thaws: 0 };
         Some(Self { ranges: self.ranges.clone(), window: Some(window) })
     }
 
-    /// Gives `range` a map that places every key where it already is.
+    /// Within `range`, replaces the map of its first key by one that places every key alike.
     #[must_use]
     pub fn relabelled(&self, range: &KeyRange, to: u32) -> Option<Self> {
-        self.window.is_none().then(|| self.clone().assigned(range, to))
+        let from = self.map_of(&range.start);
+        self.window.is_none().then(|| self.clone().remapped(range, (from, to), &[]))
     }
 
     /// Makes the window another mover's. A freeze ends, because that mover has to copy first.
@@ -196,16 +217,15 @@ impl Ownership {
         Some(next)
     }
 
-    /// Gives the frozen keys their new map, except those in `behind`. `None` if these are too many.
+    /// Gives the frozen keys their new map, except those in `behind`. These ranges are in key order
+    /// and do not overlap.
     #[must_use]
-    pub fn handed_over<'k>(&self, behind: impl IntoIterator<Item = &'k Bytes>) -> Option<Self> {
+    pub fn handed_over<'k>(&self, behind: impl IntoIterator<Item = &'k KeyRange>) -> Option<Self> {
         let window = self.window()?;
         let next = self.stepped(WindowState::Frozen, WindowState::Clearing)?;
-        let whole = next.assigned(&window.range, window.to);
-        let ranges_max = RANGES_MAX.max(whole.ranges.len());
-        let keep = |next: Self, key: &Bytes| next.assigned(&KeyRange::single(key), window.from);
-        let next = behind.into_iter().filter(|key| window.range.contains(key)).fold(whole, keep);
-        (next.ranges.len() <= ranges_max).then_some(next)
+        let behind: Vec<&KeyRange> = behind.into_iter().collect();
+        assert!(behind.is_sorted_by(|one, next| !one.ends_after(&next.start)), "in key order");
+        Some(next.remapped(&window.range, (window.from, window.to), &behind))
     }
 
     /// Leaves the window's keys where they are.
@@ -232,13 +252,20 @@ impl Ownership {
         self.ranges.partition_point(|(start, _)| **start <= *key) - 1
     }
 
-    fn assigned(mut self, range: &KeyRange, map: u32) -> Self {
-        let after = range.end.as_ref().map(|end| (end.clone(), self.map_of(end)));
-        self.ranges
-            .retain(|(start, _)| !range.contains(start) && range.end.as_ref() != Some(start));
-        self.ranges.push((range.start.clone(), map));
-        self.ranges.extend(after);
-        self.ranges.sort();
+    fn remapped(mut self, range: &KeyRange, (from, to): (u32, u32), except: &[&KeyRange]) -> Self {
+        let mut starts: Vec<&Bytes> = self.ranges.iter().map(|(start, _)| start).collect();
+        for KeyRange { start, end } in except.iter().copied().chain([range]) {
+            starts.push(start);
+            starts.extend(end);
+        }
+        starts.sort();
+        let next_map = |key: &Bytes| {
+            let exception = except.get(except.partition_point(|it| !it.ends_after(key)));
+            let moves = range.contains(key) && !exception.is_some_and(|it| it.contains(key));
+            let map = self.map_of(key);
+            if moves && map == from { to } else { map }
+        };
+        self.ranges = starts.into_iter().map(|start| (start.clone(), next_map(start))).collect();
         self.ranges.dedup_by_key(|(_, map)| *map);
         self
     }
@@ -247,9 +274,19 @@ impl Ownership {
     #[must_use]
     pub fn to_bytes(&self) -> Bytes {
         let mut out = Writer::new();
+        let is_compressed = self.ranges.len() > PLAIN_RANGES_MAX;
+        if is_compressed {
+            out.varint(0);
+        }
         out.varint(self.ranges.len() as u64);
+        let mut previous: &[u8] = &[];
         for (start, map) in &self.ranges {
-            out.blob(start);
+            let shared = start.iter().zip(previous).take_while(|(one, other)| one == other).count();
+            if is_compressed {
+                out.varint(shared as u64);
+                previous = start;
+            }
+            out.blob(&start[shared..]);
             out.varint((*map).into());
         }
         if let Some(window) = &self.window {
@@ -272,8 +309,14 @@ impl Ownership {
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, CodecError> {
         let mut input = Reader::new(bytes);
         let mut ranges: Vec<(Bytes, u32)> = Vec::new();
-        for _ in 0..input.varint()? {
-            ranges.push((read_bound(&mut input)?, input.narrow()?));
+        let first = input.varint()?;
+        let is_compressed = first == 0;
+        let count = if is_compressed { input.varint()? } else { first };
+        for _ in 0..count {
+            let shared: usize = if is_compressed { input.narrow()? } else { 0 };
+            let previous = ranges.last().map_or(&[][..], |(start, _)| start);
+            let prefix = previous.get(..shared).ok_or(CodecError::Unknown("key ranges"))?;
+            ranges.push((read_bound(&mut input, prefix)?, input.narrow()?));
         }
         let covers_all = ranges.first().is_some_and(|(start, _)| start.is_empty());
         if !covers_all || !ranges.is_sorted_by(|one, next| one.0 < next.0) {
@@ -292,8 +335,8 @@ fn read_window(input: &mut Reader<'_>) -> Result<MoveWindow, CodecError> {
         3 => WindowState::Clearing,
         _ => return Err(CodecError::Unknown("window state")),
     };
-    let start = read_bound(input)?;
-    let end = Some(read_bound(input)?).filter(|end| !end.is_empty());
+    let start = read_bound(input, &[])?;
+    let end = Some(read_bound(input, &[])?).filter(|end| !end.is_empty());
     let range = KeyRange { start, end };
     if !range.contains(&range.start) {
         return Err(CodecError::Unknown("window range"));
@@ -309,8 +352,8 @@ fn read_window(input: &mut Reader<'_>) -> Result<MoveWindow, CodecError> {
 }
 
 /// A key, or the position just behind one.
-fn read_bound(input: &mut Reader<'_>) -> Result<Bytes, CodecError> {
-    let bound = input.blob_bytes()?;
+fn read_bound(input: &mut Reader<'_>, prefix: &[u8]) -> Result<Bytes, CodecError> {
+    let bound = Bytes::from([prefix, input.blob()?].concat());
     if bound.len() > limits::KEY_BYTES_MAX + 1 {
         return Err(CodecError::TooLong("key range"));
     }
@@ -355,14 +398,16 @@ mod tests {
 
     #[test]
     fn a_hand_over_changes_the_window_except_the_keys_left_behind() {
-        let handed = frozen(range("b", Some("e"))).handed_over(&[Bytes::from("c")]).unwrap();
+        let handed = frozen(range("b", Some("e"))).handed_over(&[KeyRange::single(b"c")]).unwrap();
         let maps = ["", "a", "b", "c", "c\0", "d", "e"].map(|key| handed.map_of(key.as_bytes()));
         assert_eq!(maps, [1, 1, 2, 1, 2, 2, 1]);
         let closed = handed.closed().unwrap();
         assert_eq!(closed.next_range(2, &"b".into()), Some((KeyRange::single(b"c"), 1)));
         assert_eq!(closed.next_range(2, &"f".into()), Some((range("f", None), 1)));
         assert_eq!(closed.next_range(1, &Bytes::new()), None, "an older goal moves nothing");
-        assert_eq!(closed.opened(range("a", Some("c")), 2, MOVER), None, "two maps");
+        let within = range("a", Some("f"));
+        let left = [range("a", Some("b")), KeyRange::single(b"c"), range("e", Some("f"))];
+        assert!(closed.ranges_of(1, &within).eq(left));
         assert_eq!(closed.relabelled(&KeyRange::default(), 2), Some(Ownership::uniform(2)));
     }
 
@@ -391,20 +436,19 @@ mod tests {
                     prop_assert!(table[cursor..].iter().all(|map| *map >= goal));
                     continue;
                 };
-                if let Some(last) = keys.get(last).filter(|last| range.contains(last)) {
+                if let Some(last) = keys.get(last).filter(|last| **last >= range.start) {
                     range.end = KeyRange::single(last).end;
                 }
                 let mut behind = Vec::new();
                 for (at, key) in keys.iter().enumerate().filter(|(_, key)| range.contains(key)) {
-                    prop_assert_eq!(table[at], from);
                     if (left_behind >> at) % 4 == 0 {
-                        behind.push(key);
-                    } else {
+                        behind.push(KeyRange::single(key));
+                    } else if table[at] == from {
                         table[at] = goal;
                     }
                 }
                 let frozen = ownership.opened(range, goal, MOVER).unwrap().frozen().unwrap();
-                let handed = frozen.handed_over(behind).unwrap();
+                let handed = frozen.handed_over(&behind).unwrap();
                 prop_assert_eq!(&Ownership::from_bytes(&handed.to_bytes()).unwrap(), &handed);
                 ownership = handed.closed().unwrap();
                 let maps: Vec<u32> = keys.iter().map(|key| ownership.map_of(key)).collect();
@@ -414,15 +458,20 @@ mod tests {
     }
 
     #[test]
-    fn too_many_keys_cannot_be_left_behind() {
-        let keys: Vec<Bytes> = (0..32).map(|at| format!("k{at:02}").into()).collect();
-        assert!(frozen(KeyRange::default()).handed_over(&keys[..31]).is_some());
-        assert!(frozen(KeyRange::default()).handed_over(&keys).is_none());
+    fn many_ranges_are_stored_without_their_common_prefixes() {
+        let single = |at| KeyRange::single(format!("{at:0100}").as_bytes());
+        let keys: Vec<KeyRange> = (0..200).map(single).collect();
+        let handed = frozen(KeyRange::default()).handed_over(&keys).unwrap().closed().unwrap();
+        let bytes = handed.to_bytes();
+        assert!(bytes.len() < 10 * keys.len(), "{}", bytes.len());
+        assert_eq!(Ownership::from_bytes(&bytes), Ok(handed));
+        assert!((0..bytes.len()).all(|cut| Ownership::from_bytes(&bytes[..cut]).is_err()));
+        assert!(Ownership::from_bytes(&[0, 1, 5, 0, 1]).is_err(), "a prefix of no key");
     }
 
     #[test]
     fn the_stored_form_round_trips_and_damage_is_an_error() {
-        let handed = frozen(range("b", None)).handed_over(&[Bytes::from("c")]).unwrap();
+        let handed = frozen(range("b", None)).handed_over(&[KeyRange::single(b"c")]).unwrap();
         let bytes = handed.to_bytes();
         assert_eq!(Ownership::from_bytes(&bytes).as_ref(), Ok(&handed));
         let without_window = handed.closed().unwrap().to_bytes().len();

@@ -1,0 +1,116 @@
+//! The ranges that a hand-over leaves in the source, in as few bytes of the record as possible.
+
+use bytes::Bytes;
+use holdfast_register::bucket::{KeyRange, Ownership, PLAIN_RANGES_MAX};
+
+use super::ledger::PassOutcome;
+
+/// The size of a bucket's ranges. With its settings, the record then stays below 1 MiB.
+const OWNERSHIP_BYTES_MAX: usize = 704 << 10;
+
+/// The number of ranges below cluster level 4. The other half is for the bounds of later windows.
+const UNCOMPRESSED_RANGES_MAX: usize = PLAIN_RANGES_MAX / 2;
+
+/// Hands a frozen window over without the keys that are not in sync (INV-MOVE-3). If the record
+/// has no space for all of them, the end of the window stays behind as a whole.
+pub(super) fn hand_over(
+    frozen: &Ownership,
+    outcome: &mut PassOutcome,
+    may_compress: bool,
+) -> Ownership {
+    let mut ranges = ranges_behind(outcome);
+    loop {
+        let handed = frozen.handed_over(&ranges).expect("the window is frozen");
+        let fits = handed.range_count() <= frozen.range_count().max(UNCOMPRESSED_RANGES_MAX)
+            || (may_compress && handed.to_bytes().len() <= OWNERSHIP_BYTES_MAX);
+        if fits || ranges.first().is_none_or(|first| first.end.is_none()) {
+            return handed;
+        }
+        outcome.is_record_full = true;
+        ranges.truncate(ranges.len().div_ceil(2));
+        ranges.last_mut().expect("one range is kept").end = None;
+    }
+}
+
+/// The blocker of a bucket whose record is full.
+pub(super) fn record_full(may_compress: bool) -> String {
+    let remedy = if may_compress { "pool accept-loss" } else { "level raise" };
+    format!(
+        "too many keys cannot be copied, so the keys after them wait; bring offline drives back, \
+         or run `adminctl {remedy}`"
+    )
+}
+
+/// One range for each run of failed keys, with short bounds, and one for each busy key.
+fn ranges_behind(outcome: &PassOutcome) -> Vec<KeyRange> {
+    let has_failed = |key: &Bytes| outcome.behind.get(key).is_some_and(Option::is_some);
+    let mut keys: Vec<&Bytes> = outcome.synced.iter().chain(outcome.behind.keys()).collect();
+    keys.sort();
+    keys.dedup();
+    let mut ranges: Vec<KeyRange> = Vec::new();
+    for (at, key) in keys.iter().enumerate() {
+        if !outcome.behind.contains_key(*key) {
+            continue;
+        }
+        let mut range = KeyRange::single(key);
+        if has_failed(key) {
+            if let Some(previous) = keys[..at].last() {
+                range.start = separator(previous, key);
+            }
+            if let Some(next) = keys.get(at + 1) {
+                range.end = Some(separator(key, next));
+            }
+        }
+        match ranges.last_mut().filter(|last| last.end.as_ref() == Some(&range.start)) {
+            Some(last) => last.end = range.end,
+            None => ranges.push(range),
+        }
+    }
+    ranges
+}
+
+/// The shortest prefix of `higher` that sorts after `lower`.
+fn separator(lower: &[u8], higher: &Bytes) -> Bytes {
+    higher.slice(..=lower.iter().zip(higher).take_while(|(one, other)| one == other).count())
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_types::OperationId;
+    use xxhash_rust::xxh3::xxh3_128;
+
+    use super::*;
+    use crate::error::StoreError;
+
+    /// Hands over `count` random keys. Returns the record, and the intact keys that stayed behind.
+    fn handed(count: u32, fails: fn(usize) -> bool, may_compress: bool) -> (Ownership, usize) {
+        let key = |at: u32| format!("backups/daily/{:032x}.tar", xxh3_128(&at.to_be_bytes()));
+        let synced = (0..count).map(|at| Bytes::from(key(at))).collect();
+        let mut outcome = PassOutcome { synced, ..PassOutcome::default() };
+        for (_, key) in outcome.synced.iter().enumerate().filter(|(at, _)| fails(*at)) {
+            outcome.behind.insert(key.clone(), Some(StoreError::NoSuchVersion));
+        }
+        let open = Ownership::uniform(1).opened(KeyRange::default(), 2, OperationId(1)).unwrap();
+        let handed = hand_over(&open.frozen().unwrap(), &mut outcome, may_compress);
+        assert!(outcome.behind.keys().all(|key| handed.map_of(key) == 1));
+        let stayed = outcome.synced.iter().filter(|key| handed.map_of(key) == 1).count();
+        assert_eq!(outcome.is_record_full, stayed > outcome.behind.len());
+        (handed, stayed - outcome.behind.len())
+    }
+
+    #[test]
+    fn fifty_thousand_scattered_keys_hold_up_no_other() {
+        assert_eq!(handed(100_000, |at| at % 2 == 0, true).1, 0);
+    }
+
+    #[test]
+    fn neighbours_share_a_range() {
+        assert_eq!(handed(1_000, |at| (5..995).contains(&at), false).0.range_count(), 3);
+    }
+
+    #[test]
+    fn a_full_record_takes_the_start_of_the_window_and_stays_readable_for_older_nodes() {
+        let (record, stayed) = handed(1_000, |at| at % 2 == 0, false);
+        assert!(record.range_count() <= PLAIN_RANGES_MAX && (1..480).contains(&stayed));
+    }
+}

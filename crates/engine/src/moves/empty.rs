@@ -1,0 +1,97 @@
+//! The shortcut for a bucket without registers: two writes of its record, and no lease.
+//!
+//! The window is opened frozen, and closed with its hand-over. The steps between have nothing to
+//! copy or clear. A node that dies here leaves an ordinary frozen window.
+
+use futures::future::try_join_all;
+use holdfast_register::bucket::{KeyRange, MoveWindow, Ownership};
+use holdfast_types::BucketStamp;
+
+use crate::{
+    bucket::progress::read_progress,
+    error::StoreError,
+    set::{
+        registry::{FREEZE_POLL, freeze_limit},
+        scan::ScanPosition,
+    },
+    task,
+};
+
+use super::{
+    Moves,
+    fence::WindowFence,
+    subject::{BUCKET_SPACES, MoveSubject, Placed},
+};
+
+/// Moves a bucket if it is empty. Returns whether it has reached `goal`.
+pub(super) async fn try_move(
+    moves: &Moves,
+    subject: &MoveSubject,
+    placed: &Placed,
+    goal: u32,
+) -> Result<bool, StoreError> {
+    let id = moves.sets.draw_operation();
+    if let Some(frozen) = placed.ownership.opened(KeyRange::default(), goal, id) {
+        let frozen = frozen.frozen().expect("the window was just opened");
+        let window = frozen.window().expect("there is a window");
+        if placed.ownership.range_count() > 1
+            || subject.places_alike(moves, window.from, goal)
+            || read_progress(&moves.buckets).await?.paused
+        {
+            return Ok(false);
+        }
+        match is_empty(moves, subject, placed.stamp, window).await {
+            Ok(true) => subject.change(moves, placed, frozen).await?,
+            // Another node may be taking the same shortcut.
+            Err(StoreError::BucketChanged { .. }) => {}
+            other => return other,
+        }
+    }
+    let mut deadline = None;
+    loop {
+        let Some(now) = subject.read(moves).await? else { return Ok(true) };
+        let Some(window) = now.ownership.frozen_window() else {
+            return Ok(now.ownership.has_reached(goal));
+        };
+        let limit = freeze_limit(window);
+        if window.mover == id {
+            subject.change(moves, &now, finish(moves, subject, &now, window).await).await?;
+        } else if task::until(*deadline.get_or_insert_with(|| task::after(limit))).is_zero() {
+            return Ok(false);
+        } else {
+            tokio::time::sleep(FREEZE_POLL).await;
+        }
+    }
+}
+
+/// The record after the freeze: handed over only if the frozen sets are empty (INV-MOVE-3).
+async fn finish(
+    moves: &Moves,
+    subject: &MoveSubject,
+    frozen: &Placed,
+    window: &MoveWindow,
+) -> Ownership {
+    let is_fenced = WindowFence::new(moves, subject, frozen.stamp, window).install().await.is_ok();
+    let next = match is_fenced && is_empty(moves, subject, frozen.stamp, window).await == Ok(true) {
+        true => frozen.ownership.handed_over([]),
+        false => frozen.ownership.given_up(),
+    };
+    next.and_then(|next| next.closed()).expect("the window is frozen")
+}
+
+/// Whether the window's sets show no register of the bucket, not even a tombstone.
+async fn is_empty(
+    moves: &Moves,
+    subject: &MoveSubject,
+    stamp: BucketStamp,
+    window: &MoveWindow,
+) -> Result<bool, StoreError> {
+    let mut scans = Vec::new();
+    for set in subject.sets_in(moves, &[window.from, window.to])? {
+        for space in BUCKET_SPACES {
+            scans.push(set.scan_registers(stamp, space, ScanPosition::default(), None));
+        }
+    }
+    let pages = try_join_all(scans).await?;
+    Ok(pages.iter().all(|page| page.registers.is_empty() && page.next.is_none()))
+}

@@ -1,0 +1,136 @@
+//! [`WindowFence`]: the stamp under which a node works on a window.
+//!
+//! A change of the bucket's settings raises its epoch, but leaves the window as it is. The work
+//! then continues under the new stamp, so that no body is copied twice. Any change of the window
+//! ends it (INV-MOVE-2), and a freeze never outlasts its epoch (INV-MOVE-3).
+
+use std::time::Duration;
+
+use futures::future::try_join_all;
+use holdfast_register::bucket::{MoveWindow, WindowState};
+use holdfast_types::BucketStamp;
+use parking_lot::Mutex;
+
+use crate::{bucket::install, error::StoreError};
+
+use super::{Moves, subject::MoveSubject};
+
+/// How often the record is read while long copies, or a pause, send no request that would fail.
+const WATCH_EVERY: Duration = Duration::from_secs(2);
+
+/// Attempts of a write whose failures coincide with new epochs, which may not be their cause.
+const ATTEMPTS_MAX: u32 = 4;
+
+/// One state of a window, and the newest stamp under which the record is known to have it.
+pub(super) struct WindowFence<'a> {
+    pub(super) moves: &'a Moves,
+    pub(super) subject: &'a MoveSubject,
+    pub(super) window: &'a MoveWindow,
+    stamp: Mutex<BucketStamp>,
+    /// One request reads the record for all that have failed.
+    refreshing: tokio::sync::Mutex<()>,
+}
+
+impl<'a> WindowFence<'a> {
+    pub(super) fn new(
+        moves: &'a Moves,
+        subject: &'a MoveSubject,
+        stamp: BucketStamp,
+        window: &'a MoveWindow,
+    ) -> Self {
+        let refreshing = tokio::sync::Mutex::default();
+        Self { moves, subject, window, stamp: Mutex::new(stamp), refreshing }
+    }
+
+    pub(super) fn stamp(&self) -> BucketStamp {
+        *self.stamp.lock()
+    }
+
+    /// Installs the stamp on W drives of the window's sets, so that no request or mover with an
+    /// older one finds a quorum.
+    pub(super) async fn install(&self) -> Result<(), StoreError> {
+        self.install_stamp(self.stamp()).await
+    }
+
+    /// Runs `request`, and again if drives refused it only because the settings have changed.
+    pub(super) async fn run<T, F>(
+        &self,
+        request: impl Fn(BucketStamp) -> F,
+    ) -> Result<T, StoreError>
+    where
+        F: Future<Output = Result<T, StoreError>>,
+    {
+        loop {
+            let stamp = self.stamp();
+            let error = match Box::pin(request(stamp)).await {
+                Err(error @ StoreError::BucketChanged { .. }) => error,
+                outcome => return outcome,
+            };
+            if !Box::pin(self.refresh(stamp)).await? {
+                return Err(error);
+            }
+        }
+    }
+
+    /// As [`Self::run`], for a write that draws a new operation each time. It is also repeated if
+    /// the change came halfway through it.
+    pub(super) async fn run_repeatable<T, F>(
+        &self,
+        write: impl Fn(BucketStamp) -> F,
+    ) -> Result<T, StoreError>
+    where
+        F: Future<Output = Result<T, StoreError>>,
+    {
+        for _ in 1..ATTEMPTS_MAX {
+            let stamp = self.stamp();
+            let error = match self.run(&write).await {
+                Err(error @ (StoreError::Unknown { .. } | StoreError::Overloaded { .. })) => error,
+                outcome => return outcome,
+            };
+            if !Box::pin(self.refresh(stamp)).await? {
+                return Err(error);
+            }
+        }
+        self.run(&write).await
+    }
+
+    /// Returns once a bucket's window has changed, or the bucket is gone.
+    pub(super) async fn watch(&self) -> StoreError {
+        loop {
+            tokio::time::sleep(WATCH_EVERY).await;
+            if let Err(error @ StoreError::BucketChanged { .. }) = self.refresh(self.stamp()).await
+            {
+                return error;
+            }
+        }
+    }
+
+    /// Returns whether the work continues under a newer stamp than `used`.
+    async fn refresh(&self, used: BucketStamp) -> Result<bool, StoreError> {
+        if self.window.state == WindowState::Frozen || !self.subject.is_bucket() {
+            return Ok(false);
+        }
+        let _only = self.refreshing.lock().await;
+        if self.stamp() != used {
+            return Ok(true);
+        }
+        let placed = self.subject.read(self.moves).await?;
+        let current = placed.as_ref().map_or(BucketStamp::gone(used.id), |it| it.stamp);
+        if placed.is_none_or(|it| it.ownership.window() != Some(self.window)) {
+            return Err(StoreError::BucketChanged { current });
+        }
+        if current != used {
+            self.install_stamp(current).await?;
+            *self.stamp.lock() = current;
+        }
+        Ok(current != used)
+    }
+
+    async fn install_stamp(&self, stamp: BucketStamp) -> Result<(), StoreError> {
+        let mut installs = Vec::new();
+        for set in self.subject.sets_in(self.moves, &[self.window.from, self.window.to])? {
+            installs.push(install(&set.drives, stamp, set.quorum().write()));
+        }
+        try_join_all(installs).await.map(drop)
+    }
+}

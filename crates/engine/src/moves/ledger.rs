@@ -1,0 +1,102 @@
+//! [`CopyLedger`]: what a node knows of the copies in a window. It is kept in memory only.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+
+use bytes::Bytes;
+use holdfast_register::bucket::Ownership;
+use holdfast_types::{
+    OperationId, RegisterKey, VersionId,
+    codec::{CodecError, Reader, Writer},
+};
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::error::StoreError;
+
+use super::loss::LossRecord;
+
+/// Receipts that fit in one document, at 40 bytes each. The mover repeats any further copies.
+const RECEIPTS_MAX: usize = 24_000;
+
+/// Stands for a register. A collision only repeats a copy, because operations must match too.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) struct RegisterHash(u64);
+
+impl RegisterHash {
+    pub(super) fn of(key: &RegisterKey, version: VersionId) -> Self {
+        Self(xxh3_64(&key.encode_register(version)))
+    }
+}
+
+/// What a mover knows of its window, or a worker of its task.
+#[derive(Default)]
+pub(super) struct CopyLedger {
+    /// By register: the source's operation, and that of its verified copy.
+    pub(super) synced: HashMap<RegisterHash, (Option<OperationId>, OperationId)>,
+    /// The names of the uploads that were copied while they were open.
+    pub(super) open_uploads: HashSet<Bytes>,
+    /// The source operations that could not be copied. The freeze does not try them again.
+    pub(super) failed: HashMap<OperationId, StoreError>,
+    /// The versions that were given up.
+    pub(super) lost: Vec<LossRecord>,
+    /// The tombstones that clearing has written.
+    pub(super) cleared: HashSet<OperationId>,
+    /// Whether a pass has reached the end of the window.
+    pub(super) is_copied_once: bool,
+    /// Whether a scan has found no object whose copy is worth keeping during a pause.
+    pub(super) has_only_small_objects: bool,
+    /// The maps of the keys while the window was copied.
+    pub(super) ownership_before: Option<Ownership>,
+    /// What the last pass before the hand-over found.
+    pub(super) outcome: PassOutcome,
+}
+
+impl CopyLedger {
+    /// The verified copies, as a worker reports them (docs/format/object.md).
+    pub(super) fn receipts(&self) -> Bytes {
+        let mut out = Writer::new();
+        for (register, (source, target)) in self.synced.iter().take(RECEIPTS_MAX) {
+            out.raw(&register.0.to_be_bytes());
+            out.id(source.unwrap_or(OperationId::NIL).to_bytes());
+            out.id(target.to_bytes());
+        }
+        out.into_bytes().into()
+    }
+
+    /// Adds the [`Self::receipts`] of the only node that has written these registers (INV-MOVE-8).
+    pub(super) fn add_receipts(&mut self, receipts: &[u8]) -> Result<(), CodecError> {
+        let mut input = Reader::new(receipts);
+        while input.remaining() > 0 {
+            let register = RegisterHash(u64::from_be_bytes(input.array()?));
+            let source = OperationId::from_bytes(input.array()?);
+            let target = OperationId::from_bytes(input.array()?);
+            self.synced.insert(register, ((source != OperationId::NIL).then_some(source), target));
+        }
+        Ok(())
+    }
+}
+
+/// What a pass that copies has found.
+#[derive(Default)]
+pub(super) struct PassOutcome {
+    /// Live registers of objects that are in sync.
+    pub(super) compared: u64,
+    /// The object keys that are in sync in some keyspace.
+    pub(super) synced: BTreeSet<Bytes>,
+    /// The object keys that are not in sync, with the error. There is none for a key that
+    /// clients are busy with.
+    pub(super) behind: BTreeMap<Bytes, Option<StoreError>>,
+    /// The number of keys that failed although their source may be readable.
+    pub(super) failures: usize,
+    /// Whether the hand-over ended early, because the record had no space for more ranges.
+    pub(super) is_record_full: bool,
+}
+
+impl PassOutcome {
+    /// Why keys were left behind.
+    pub(super) fn error(&self) -> StoreError {
+        self.behind.values().flatten().next().cloned().unwrap_or_else(|| {
+            let message = "clients are writing too many of the keys to move".to_owned();
+            StoreError::Overloaded { message }
+        })
+    }
+}

@@ -1,0 +1,136 @@
+//! [`CopyTask`]: a share of a window's copying, stored as a document that any node can take.
+//!
+//! ```text
+//! offered --take--> taken --finish--> finished, with receipts --the mover collects it--> removed
+//! ```
+//!
+//! Each step is a conditional write, and a task is never offered twice, so at most one node ever
+//! works on it (INV-MOVE-8). The documents' names are reused by the bucket's next window.
+
+use bytes::Bytes;
+use futures::future::try_join_all;
+use holdfast_register::Candidate;
+use holdfast_types::{EntryKind, Keyspace, RegisterKey};
+use prost::Message;
+
+use crate::{
+    drives::cork,
+    error::StoreError,
+    set::{
+        draft::{Draft, DraftDecision},
+        scan::{ScanPosition, prefix_end},
+    },
+};
+
+use super::Moves;
+
+const TASK_PREFIX: &str = "move/task/";
+
+/// The stored document. Never reuse a field number.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub(super) struct CopyTask {
+    #[prost(string, tag = "1")]
+    pub(super) bucket: String,
+    #[prost(uint32, tag = "2")]
+    pub(super) index: u32,
+    /// The task is valid while the bucket's window names this mover ID.
+    #[prost(bytes = "vec", tag = "3")]
+    pub(super) mover: Vec<u8>,
+    /// The epoch that the mover has installed on the drives.
+    #[prost(uint64, tag = "4")]
+    pub(super) epoch: u64,
+    #[prost(bytes = "bytes", tag = "5")]
+    pub(super) first_key: Bytes,
+    #[prost(bytes = "bytes", tag = "6")]
+    pub(super) last_key: Bytes,
+    /// Objects of several parts with more bytes than this are left to tasks with `parts`.
+    #[prost(uint64, tag = "7")]
+    pub(super) split_bytes: u64,
+    /// If set, the task is to copy only these parts of `first_key`.
+    #[prost(message, optional, tag = "8")]
+    pub(super) parts: Option<PartSpan>,
+    /// The lease of the node that has taken it.
+    #[prost(uint64, optional, tag = "9")]
+    pub(super) worker: Option<u64>,
+    /// The verified copies, once it is finished.
+    #[prost(bytes = "bytes", optional, tag = "10")]
+    pub(super) receipts: Option<Bytes>,
+}
+
+/// Some parts of a version, by their indexes in its entry.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub(super) struct PartSpan {
+    #[prost(string, tag = "1")]
+    pub(super) version: String,
+    #[prost(uint32, tag = "2")]
+    pub(super) start: u32,
+    #[prost(uint32, tag = "3")]
+    pub(super) end: u32,
+}
+
+impl CopyTask {
+    /// Stores the task in the place of any that an earlier window left.
+    pub(super) async fn offer(&self, moves: &Moves) -> Result<bool, StoreError> {
+        self.write(moves, Some(self), |stored| stored.is_none_or(|it| it.mover != self.mover)).await
+    }
+
+    /// Stores `next` if the document is still this one, and returns whether it was.
+    pub(super) async fn replace(&self, moves: &Moves, next: &Self) -> Result<bool, StoreError> {
+        self.write(moves, Some(next), |stored| stored == Some(self)).await
+    }
+
+    /// Removes the task in whatever state.
+    pub(super) async fn remove(&self, moves: &Moves) -> Result<bool, StoreError> {
+        self.write(moves, None, |stored| stored.is_some_and(|it| it.mover == self.mover)).await
+    }
+
+    async fn write(
+        &self,
+        moves: &Moves,
+        next: Option<&Self>,
+        replaces: impl Fn(Option<&Self>) -> bool + Send + Sync,
+    ) -> Result<bool, StoreError> {
+        let operation = moves.sets.draw_operation();
+        let draft = match next {
+            Some(next) => Draft::record(operation, next.encode_to_vec().into()),
+            None => Draft::tombstone(operation),
+        };
+        let decide =
+            |current: Option<&Candidate>| match replaces(current.and_then(Self::of).as_ref()) {
+                true => Ok(DraftDecision::Write(draft.clone(), true)),
+                false => Ok(DraftDecision::Keep(false)),
+            };
+        let name = format!("{TASK_PREFIX}{}/{:04}", self.bucket, self.index);
+        Box::pin(moves.sets.update_registry(&RegisterKey::document(&name), decide)).await
+    }
+
+    /// A task that cannot be decoded is left to the window's mover, as one that was never taken.
+    fn of(found: &Candidate) -> Option<Self> {
+        let live = Some(&found.entry).filter(|entry| entry.kind == EntryKind::Put)?;
+        Self::decode(&live.metadata[..]).ok()
+    }
+}
+
+/// The tasks of a bucket, or of all buckets. Resolving open writes would outbid their writers.
+pub(super) async fn list(moves: &Moves, bucket: Option<&str>) -> Result<Vec<CopyTask>, StoreError> {
+    let prefix = bucket.map_or_else(|| TASK_PREFIX.to_owned(), |it| format!("{TASK_PREFIX}{it}/"));
+    let end = prefix_end(prefix.as_bytes()).map(Bytes::from);
+    let mut next = Some(ScanPosition { name: prefix.into(), ..ScanPosition::default() });
+    let mut tasks = Vec::new();
+    while let Some(start) = next {
+        let page = moves.sets.with_registry(|set, stamp| {
+            set.scan_registers(stamp, Keyspace::Document, start.clone(), end.clone())
+        });
+        let page = page.await?;
+        tasks.extend(page.registers.iter().filter_map(|(_, found)| CopyTask::of(found)));
+        next = page.next;
+    }
+    Ok(tasks)
+}
+
+/// Removes the tasks of a bucket, or of all buckets.
+pub(super) async fn remove_all(moves: &Moves, bucket: Option<&str>) -> Result<(), StoreError> {
+    let tasks = list(moves, bucket).await?;
+    let removals: Vec<_> = tasks.iter().map(|task| task.remove(moves)).collect();
+    cork::gathered(try_join_all(removals)).await.map(drop)
+}

@@ -1,0 +1,51 @@
+"""Moves between pools go past unreadable objects, and list those that are given up."""
+
+import mmap
+import random
+
+from harness import shared, until
+from test_pools import MOVE_TIMEOUT, operator, stored
+
+DOOMED = b"these bytes will rot"
+
+
+def corrupt_doomed_shards(drive):
+    for path in drive.rglob("*"):
+        if path.is_file() and path.stat().st_size:
+            with path.open("r+b") as file, mmap.mmap(file.fileno(), min(path.stat().st_size, 64 << 20)) as data:
+                at = 0
+                while (at := data.find(DOOMED, at)) >= 0:
+                    data[at] ^= 1
+
+
+def test_intact_objects_move_first_and_losses_are_accepted_with_a_drive_offline():
+    with shared(1, 4) as cluster:
+        s3 = cluster.s3(1)
+        s3.create_bucket(Bucket="data")
+        intact = {f"{n:02}-intact": random.Random(n).randbytes(1000) for n in range(36)}
+        doomed = [key.replace("intact", "doomed") for key in intact]
+        for key, body in (intact | dict.fromkeys(doomed, (DOOMED + bytes(9_001)) * 17)).items():
+            s3.put_object(Bucket="data", Key=key, Body=body)
+        admin = operator(cluster)
+        for drive in range(1, 5):
+            corrupt_doomed_shards(cluster.drive(1, drive))
+        admin("drive", "offline", cluster.drive(1, 4))
+        admin("pool", "pause")
+        admin("pool", "add", *cluster.start_pool(1, 4), "--yes")
+        admin("pool", "decommission", 0, "--yes")
+        assert "pool resume" in admin.refusal("accept-loss", "--yes")
+        admin("pool", "resume")
+
+        def is_blocked():
+            progress = admin.status()["progress"]
+            return progress["versions_compared"] >= len(intact) and progress["blockers"]
+
+        until("only unreadable objects should be left", is_blocked, MOVE_TIMEOUT, details=admin.status)
+        assert cluster.ask("pool", "lost-versions") == []
+        assert str(cluster.drive(1, 4)) in admin("pool", "accept-loss", "--yes").stdout
+        admin.wait_for("retired", "active")
+
+        lost = {version["key"] for version in cluster.ask("pool", "lost-versions", node=2)}
+        left = stored(cluster.s3(2))
+        assert lost and lost == set(doomed) - set(left) and intact.items() <= left.items()
+        assert min(lost) in operator(cluster, 2)("pool", "lost-versions").stdout
