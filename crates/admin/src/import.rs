@@ -5,7 +5,8 @@
 //! ```
 //!
 //! Both marks are bucket settings with the same text: the start time in microseconds, a space, and
-//! the URL of the source.
+//! the URL of the source. Further facts are settings of their own, which nodes of earlier releases
+//! keep without reading them.
 
 use std::collections::BTreeMap;
 
@@ -17,13 +18,19 @@ use holdfast_engine::{
 use holdfast_s3_gateway::{admin::error::AdminResult, bucket_names};
 use holdfast_types::{
     ClusterLevel,
-    view::{ImportMarkView, ImportedPage, ImportedVersion, VersionDetails},
+    view::{ImportMarkView, ImportSourceIdentity, ImportedPage, ImportedVersion, VersionDetails},
 };
 
 use crate::operations::Admin;
 
 /// The setting that takes the place of [`IMPORTING`] when the import is finished.
 const IMPORTED: &str = "imported";
+
+/// The setting with an [`ImportSourceIdentity`] as JSON.
+const IDENTITY: &str = "import-identity";
+
+/// The setting of a bucket that was finished before the users were.
+const PENDING_USERS: &str = "import-pending-users";
 
 type SettingTexts = BTreeMap<String, String>;
 
@@ -41,35 +48,47 @@ pub(crate) async fn marks(admin: &Admin) -> AdminResult<Vec<ImportMarkView>> {
 
 fn mark_of(bucket: &str, texts: &SettingTexts) -> Option<ImportMarkView> {
     let (started, source) = texts.get(IMPORTING).or(texts.get(IMPORTED))?.split_once(' ')?;
+    let identity = texts.get(IDENTITY).and_then(|json| serde_json::from_str(json).ok());
     Some(ImportMarkView {
         bucket: bucket.to_owned(),
         source: source.to_owned(),
         started_micros: started.parse().ok()?,
         is_finished: !texts.contains_key(IMPORTING),
+        has_pending_users: texts.contains_key(PENDING_USERS),
+        identity: identity.unwrap_or_default(),
     })
 }
 
-/// Marks an empty bucket as importing from `source`, unless it has that mark.
-pub(crate) async fn start(admin: &Admin, bucket: &str, source: &str) -> AdminResult<()> {
+/// Marks an empty bucket as importing from `source`, unless it has that mark. An `identity`
+/// replaces the recorded one.
+pub(crate) async fn start(
+    admin: &Admin,
+    bucket: &str,
+    source: &str,
+    identity: Option<ImportSourceIdentity>,
+) -> AdminResult<()> {
     // A node of a lower level would ignore the mark, and drop foreign version IDs.
     admin.store.require_level(ClusterLevel::POOLS, "an import").await?;
-    if has_mark(bucket, source, &admin.store.settings(bucket).await?.texts)? {
-        return Ok(());
-    }
-    check_no_client_wrote(admin, bucket).await?;
     let mark = format!("{} {source}", admin.clock.wall_micros());
+    let identity = identity.map(|it| serde_json::to_string(&it).expect("it has only plain values"));
     let set = |texts: &mut SettingTexts| {
         if !has_mark(bucket, source, texts)? {
             texts.insert(IMPORTING.to_owned(), mark.clone());
         }
+        texts.extend(identity.clone().map(|json| (IDENTITY.to_owned(), json)));
         Ok(())
     };
+    if has_mark(bucket, source, &admin.store.newest_settings(bucket).await?.texts)? {
+        return Ok(admin.store.configure(bucket, &set).await?);
+    }
+    check_no_client_wrote(admin, bucket).await?;
     admin.store.configure(bucket, &set).await?;
     // A client may have written before the mark took effect.
     let checked = check_no_client_wrote(admin, bucket).await;
     if matches!(checked, Err(StoreError::InvalidBucketState { .. })) {
         let unset = |texts: &mut SettingTexts| {
             texts.remove(IMPORTING);
+            texts.remove(IDENTITY);
             Ok(())
         };
         admin.store.configure(bucket, &unset).await?;
@@ -102,11 +121,17 @@ async fn check_no_client_wrote(admin: &Admin, bucket: &str) -> Result<(), StoreE
 }
 
 /// Opens a bucket to clients, and closes it to imports.
-pub(crate) async fn finish(admin: &Admin, bucket: &str) -> AdminResult<()> {
+pub(crate) async fn finish(
+    admin: &Admin,
+    bucket: &str,
+    has_pending_users: bool,
+) -> AdminResult<()> {
     let edit = |texts: &mut SettingTexts| {
         let mark = texts.remove(IMPORTING).or_else(|| texts.remove(IMPORTED));
         let message = format!("{bucket} is not being imported");
         texts.insert(IMPORTED.to_owned(), mark.ok_or(StoreError::InvalidBucketState { message })?);
+        texts.remove(PENDING_USERS);
+        texts.extend(has_pending_users.then(|| (PENDING_USERS.to_owned(), "true".to_owned())));
         Ok(())
     };
     Ok(admin.store.configure(bucket, &edit).await?)

@@ -31,7 +31,7 @@ pub use self::{
     counters::{CountersView, OperationCounters, PeerCounters},
     events::EventTargetView,
     filter::{RequestFilter, is_status},
-    import::{ImportMarkView, ImportedPage, ImportedVersion, VersionDetails},
+    import::{ImportMarkView, ImportSourceIdentity, ImportedPage, ImportedVersion, VersionDetails},
     kms::{KmsKeyView, KmsView, NodeKmsView, RewrapView, RootKeyProbe},
     level::LevelView,
     pools::{BucketLoss, PlannedPool, PoolPhase, PoolPlanView, PoolStatus, PoolsView},

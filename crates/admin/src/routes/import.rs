@@ -4,8 +4,8 @@
 //! |---|---|
 //! | `GET import` | an `ImportMarkView` for each bucket that is or was imported |
 //! | `GET import/versions?bucket=&prefix=&key-marker=&version-marker=` | an `ImportedPage` |
-//! | `POST import/start?bucket=&source=` | marks an empty bucket as importing |
-//! | `POST import/finish?bucket=` | opens it to clients, and closes it to imports for good |
+//! | `POST import/start?bucket=&source=&identity=` | marks an empty bucket as importing |
+//! | `POST import/finish?bucket=&users=pending` | opens it to clients, and closes it to imports |
 
 use bytes::Bytes;
 use holdfast_engine::api::{ListObjects, ListVersions};
@@ -36,14 +36,17 @@ pub(super) async fn answer(
         (&Method::POST, "import/start") => {
             let bucket = request.required("bucket")?;
             let source = request.required("source")?;
+            let identity = request.parameter("identity").map(serde_json::from_str).transpose();
+            let identity = identity
+                .map_err(|error| invalid("InvalidArgument", format!("identity: {error}")))?;
             admit().await?;
-            import::start(admin, bucket, source).await?;
+            import::start(admin, bucket, source, identity).await?;
             Ok(response::text(format!("{bucket} is being imported from {source}")))
         }
         (&Method::POST, "import/finish") => {
             let bucket = request.required("bucket")?;
             admit().await?;
-            import::finish(admin, bucket).await?;
+            import::finish(admin, bucket, request.value("users") == "pending").await?;
             Ok(response::text(format!("the import of {bucket} is finished")))
         }
         _ => Err(not_implemented("this method on an admin API path")),

@@ -16,6 +16,20 @@ pub struct ImportMarkView {
     pub started_micros: u64,
     /// Whether the import has ended, so that clients can write.
     pub is_finished: bool,
+    /// Whether the bucket was finished on its own, so that users still follow the source.
+    pub has_pending_users: bool,
+    /// The server and the bucket that were copied.
+    pub identity: ImportSourceIdentity,
+}
+
+/// What tells a source's bucket from a later one with the same URL and name.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ImportSourceIdentity {
+    /// MinIO's deployment ID, if the source has shown it.
+    pub deployment_id: Option<String>,
+    /// The bucket's creation time in microseconds since the Unix epoch, if the source has shown it.
+    pub created_micros: Option<u64>,
 }
 
 /// A page of a bucket's versions, by key and newest first.
