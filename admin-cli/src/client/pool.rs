@@ -12,7 +12,7 @@ use std::{
 
 use bytes::Bytes;
 use holdfast_sigv4::sign;
-use http::{Method, Response, StatusCode, header};
+use http::{Method, Response, StatusCode, header, response::Parts};
 use http_body_util::{BodyExt, Full, combinators::UnsyncBoxBody};
 use hyper::{body::Incoming, client::conn::http1::SendRequest};
 use tokio::time::{sleep, timeout};
@@ -68,6 +68,14 @@ impl CallError {
 
     pub(crate) fn has_code(&self, wanted: &str) -> bool {
         matches!(self, Self::Refused { code, .. } if code == wanted)
+    }
+
+    /// Whether the source says that a bucket setting is not set. A 404 for the bucket itself does
+    /// not say so, and neither does a proxy's 404, which has no error code.
+    pub(crate) fn is_unset_at_source(&self) -> bool {
+        self.status_from(ServerRole::Source) == Some(404)
+            && !self.has_code("NoSuchBucket")
+            && !self.has_code("404")
     }
 
     /// Whether a retry may succeed.
@@ -191,7 +199,18 @@ impl PooledClient {
         Err(self.refused(status, &body))
     }
 
-    async fn exchange(
+    /// The response to a HEAD request, after retries. The `expected` statuses are not errors.
+    pub(crate) async fn probe(&self, call: &S3Call, expected: &[u16]) -> Result<Parts, CallError> {
+        retrying(async || {
+            let (head, _) = self.exchange(call, CallBody::Whole(Bytes::new())).await?.into_parts();
+            let is_expected = head.status.is_success() || expected.contains(&head.status.as_u16());
+            if is_expected { Ok(head) } else { Err(self.refused(head.status, &[])) }
+        })
+        .await
+    }
+
+    /// Sends a request once, and returns the response whatever its status is.
+    pub(crate) async fn exchange(
         &self,
         call: &S3Call,
         body: CallBody,

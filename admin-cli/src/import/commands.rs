@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand, builder::PossibleValuesParser};
 
-use super::settings::optional_settings;
+use super::{settings::optional_settings, unknown::UnknownKind};
 use crate::client::REGION;
 
 #[derive(Subcommand)]
@@ -14,7 +14,8 @@ pub(crate) enum ImportCommand {
     /// Copy what differs. It can be interrupted and repeated at any time.
     ///
     /// Creates the buckets and marks them as importing. Clients cannot write to them until
-    /// `finish`. Versions that were deleted at the source are removed.
+    /// `finish`. Versions that were deleted at the source are removed, unless they are a large
+    /// share of their bucket.
     Run {
         #[command(flatten)]
         import: ImportArgs,
@@ -22,7 +23,8 @@ pub(crate) enum ImportCommand {
         /// version.
         #[arg(long)]
         last_pass: bool,
-        /// Also read all bytes on both sides, and copy a version again if they differ.
+        /// Also read all bytes on both sides, and replace a copy that differs if the source's bytes
+        /// match their ETag.
         #[arg(long)]
         content: bool,
     },
@@ -84,6 +86,20 @@ pub(crate) struct ImportArgs {
         value_parser = PossibleValuesParser::new(optional_settings())
     )]
     pub(super) skipped_settings: Vec<String>,
+    /// Follow a source that is a different server than in earlier passes, has recreated a bucket,
+    /// or has gone back to older objects.
+    #[arg(long)]
+    pub(super) accept_new_source: bool,
+    /// Remove the versions that the source no longer has, even if they are more than a quarter of a
+    /// bucket.
+    #[arg(long)]
+    pub(super) allow_mass_delete: bool,
+    /// Go on with a warning if the source leaves this unknown. Can be repeated.
+    #[arg(long, value_name = "KIND", value_delimiter = ',')]
+    pub(super) accept_unknown: Vec<UnknownKind>,
+    /// Import users although the import is finished. This overwrites later changes to them.
+    #[arg(long, conflicts_with_all = ["skip_users", "buckets"])]
+    pub(super) update_users: bool,
     /// Leave out users, groups, policies and access keys.
     #[arg(long)]
     pub(super) skip_users: bool,

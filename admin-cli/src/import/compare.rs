@@ -19,18 +19,17 @@ pub(super) enum KeyStep<'a> {
 /// Both lists are newest first, and the steps are oldest first.
 ///
 /// The source's list gives the order, because its times can be equal or even run backwards. A
-/// version is ranked by its time, raised to a microsecond after the version before it. `floor`
-/// is the lowest order that the oldest version can have.
+/// version is ranked by its time, raised to a microsecond after the version before it.
 pub(super) fn steps<'a>(
     source: &'a [SourceVersion],
     stored: &'a [ImportedVersion],
-    mut floor: u64,
 ) -> Vec<KeyStep<'a>> {
     let mut by_id: BTreeMap<&str, Vec<&ImportedVersion>> = BTreeMap::new();
     for version in stored {
         by_id.entry(&version.version).or_default().push(version);
     }
     let mut steps = Vec::new();
+    let mut floor = 0;
     let mut seen = BTreeSet::new();
     // A listing repeats versions if its marker is deleted between two pages.
     for version in source.iter().rev().filter(|version| seen.insert(version.id)) {
@@ -114,7 +113,7 @@ mod tests {
             }
             KeyStep::Remove(version) => format!("remove {}", &version.version[35..]),
         };
-        steps(source, stored, 0).into_iter().map(show).collect()
+        steps(source, stored).into_iter().map(show).collect()
     }
 
     #[test]

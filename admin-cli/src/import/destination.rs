@@ -1,6 +1,6 @@
 //! The Holdfast cluster that is imported into.
 
-use std::fmt::Write as _;
+use std::{fmt::Write as _, ops::Range};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
@@ -10,10 +10,12 @@ use holdfast_types::{
     view::{ImportedPage, ImportedVersion, VersionDetails},
 };
 use http::Method;
+use md5::{Digest as _, Md5};
 
 use super::{
     details::{SSE, format_micros, request_headers, url_decoded},
-    source::{PageMarker, SourceVersion, digest_of, header_text},
+    pages::{ListedPage, ListingCursor, PageMarker, PagedLister},
+    source::{SourceVersion, digest_of, header_text},
     xml::XmlElement,
 };
 use crate::client::pool::{CallBody, CallError, PooledClient, S3Call, retrying};
@@ -68,22 +70,9 @@ impl DestinationBucket<'_> {
         }
     }
 
-    /// One page of versions, by key and newest first. A bucket that does not exist has none.
-    pub(super) async fn page(
-        &self,
-        prefix: &str,
-        marker: PageMarker,
-    ) -> Result<(Vec<ImportedVersion>, Option<PageMarker>), CallError> {
-        let call = S3Call::new(Method::GET, "/_admin/v1/import/versions")
-            .query("bucket", self.name)
-            .optional("prefix", prefix)
-            .optional("key-marker", &marker.0)
-            .optional("version-marker", &marker.1);
-        let page: ImportedPage = match self.fetch(&call).await {
-            Err(error) if error.has_code("NoSuchBucket") => ImportedPage::default(),
-            json => parse_json(&json?)?,
-        };
-        Ok((page.versions, page.next))
+    /// The stored versions of one key, newest first.
+    pub(super) async fn versions_of(&self, key: &str) -> Result<Vec<ImportedVersion>, CallError> {
+        ListingCursor::new(self, key).take(key).await
     }
 
     /// Stores a version whose body has this MD5. It is not retried.
@@ -128,9 +117,19 @@ impl DestinationBucket<'_> {
         self.fetch(&call.query("versionId", &version.version)).await.map(drop)
     }
 
-    /// Reads a version only for its MD5.
-    pub(super) async fn digest(&self, version: &ImportedVersion) -> Result<[u8; 16], CallError> {
-        let call = self.object_call(Method::GET, &version.key).query("versionId", &version.version);
+    /// Reads a range of a version only for its MD5.
+    pub(super) async fn digest(
+        &self,
+        version: &ImportedVersion,
+        range: Range<u64>,
+    ) -> Result<[u8; 16], CallError> {
+        if range.is_empty() {
+            return Ok(Md5::digest(b"").into());
+        }
+        let call = self
+            .object_call(Method::GET, &version.key)
+            .query("versionId", &version.version)
+            .header("range", format!("bytes={}-{}", range.start, range.end - 1));
         retrying(async || {
             digest_of(self.http, self.http.send(&call, CallBody::Whole(Bytes::new())).await?).await
         })
@@ -210,6 +209,32 @@ impl DestinationBucket<'_> {
                 return Ok(());
             }
         }
+    }
+}
+
+impl PagedLister for DestinationBucket<'_> {
+    type Row = ImportedVersion;
+
+    fn name(row: &ImportedVersion) -> (&str, &str) {
+        (&row.key, &row.version)
+    }
+
+    /// One page of versions, by key and newest first. A bucket that does not exist has none.
+    async fn list(
+        &self,
+        prefix: &str,
+        marker: PageMarker,
+    ) -> Result<ListedPage<ImportedVersion>, CallError> {
+        let call = S3Call::new(Method::GET, "/_admin/v1/import/versions")
+            .query("bucket", self.name)
+            .optional("prefix", prefix)
+            .optional("key-marker", &marker.0)
+            .optional("version-marker", &marker.1);
+        let page: ImportedPage = match self.fetch(&call).await {
+            Err(error) if error.has_code("NoSuchBucket") => ImportedPage::default(),
+            json => parse_json(&json?)?,
+        };
+        Ok((page.versions, page.next))
     }
 }
 

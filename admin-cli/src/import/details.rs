@@ -47,6 +47,9 @@ pub(super) enum SourceEncryption {
 pub(super) struct SourceDetails {
     pub(super) details: VersionDetails,
     pub(super) encryption: SourceEncryption,
+    pub(super) has_unknown_tags: bool,
+    /// Whether it may have a retention or legal hold that `details` lacks.
+    pub(super) has_unknown_lock: bool,
 }
 
 impl SourceDetails {
@@ -74,6 +77,7 @@ impl SourceDetails {
         let get = |name: &str| all.get(name).filter(|value| !value.is_empty());
         let until = get(UNTIL).and_then(|date| parse_micros(date));
         let retention = get(MODE).zip(until).map(|(mode, at)| (mode.to_uppercase(), at / 1000));
+        let has_unknown_lock = get(MODE).is_some() && retention.is_none();
         let legal_hold = get(HOLD).map(|status| status.eq_ignore_ascii_case("ON"));
         let encryption = match get(SSE) {
             _ if get(SSE_CUSTOMER).is_some() => SourceEncryption::Customer,
@@ -85,7 +89,20 @@ impl SourceDetails {
             name.starts_with("x-amz-meta-") || (KEPT.contains(&name.as_str()) && !value.is_empty())
         });
         let details = VersionDetails { headers: all, tags: BTreeMap::new(), retention, legal_hold };
-        Self { details, encryption }
+        Self { details, encryption, has_unknown_tags: false, has_unknown_lock }
+    }
+
+    /// The details that the copy should have. It keeps those that are unknown at the source.
+    pub(super) fn or_stored(self, stored: &VersionDetails) -> VersionDetails {
+        let mut details = self.details;
+        if self.has_unknown_tags {
+            details.tags.clone_from(&stored.tags);
+        }
+        if self.has_unknown_lock {
+            details.retention = details.retention.or_else(|| stored.retention.clone());
+            details.legal_hold = details.legal_hold.or(stored.legal_hold);
+        }
+        details
     }
 
     pub(super) const fn is_kms(&self) -> bool {

@@ -4,9 +4,14 @@
 //! | module | holds |
 //! |---|---|
 //! | `commands` | the command line |
-//! | `source`, `destination` | the requests to each side |
-//! | `listing`, `compare` | both sides' versions of each key, and what makes them equal |
-//! | `objects`, `settings`, `users` | one pass over each of these |
+//! | `server`, `source`, `destination` | the requests to each side |
+//! | `identity` | whether the source is the one of earlier passes |
+//! | `keys`, `settings`, `users` | one pass over each of these |
+//! | `pages`, `listing`, `lookup`, `order` | both sides' versions of each key |
+//! | `visible`, `key_file` | the keys that clients see, and those of `--keys` |
+//! | `compare`, `objects` | the steps that make the versions of a key equal |
+//! | `removals`, `replacement` | the checks before a copy is deleted or overwritten |
+//! | `inspect`, `unknown` | tags and locks, and what the source does not show |
 //! | `prerequisites` | the KMS keys and notification targets that the destination must have |
 //! | `documents` | what Holdfast can take of a setting, and when two mean the same |
 //! | `transfer` | the copy of one body |
@@ -18,29 +23,45 @@ mod compare;
 mod destination;
 mod details;
 mod documents;
+mod identity;
+mod inspect;
+mod key_file;
+mod keys;
 mod listing;
+mod lookup;
 mod objects;
+mod order;
+mod pages;
 mod prerequisites;
 mod progress;
+mod removals;
+mod replacement;
 mod report;
+mod server;
 mod settings;
 mod source;
 mod transfer;
+mod unknown;
 mod users;
+mod visible;
 mod xml;
 
-use holdfast_types::view::{BucketUsageView, ImportMarkView};
+use holdfast_types::view::{BucketUsageView, ImportMarkView, ImportSourceIdentity};
 
 pub(crate) use self::commands::ImportCommand;
 use self::{
     commands::ImportArgs,
     destination::DestinationBucket,
-    objects::{CompareDepth, ObjectPass, PassOptions},
+    key_file::{KeyLine, read_key_file},
+    keys::KeysPass,
+    objects::{CompareDepth, PassOptions},
+    pages::{ListingCursor, PageMarker, PagedLister as _},
     prerequisites::ImportPrerequisites,
     progress::PassSize,
     report::{FindingSubject, ImportReport, PassMode},
+    server::ImportSource,
     settings::SettingsPass,
-    source::{ImportSource, PageMarker},
+    source::SourceBucket,
     users::UsersPass,
 };
 use crate::client::{
@@ -118,23 +139,23 @@ struct ImportJob<'a> {
 
 impl ImportJob<'_> {
     async fn pass(&self) -> Result<(), ClientError> {
-        let named_keys = match &self.args.keys {
-            Some(path) => std::fs::read_to_string(path).map_err(|error| {
-                ClientError::Wrong(format!("cannot read {}: {error}", path.display()))
-            })?,
-            None => String::new(),
-        };
-        let (source, all) = self.connect().await?;
+        let lines = self.args.keys.as_deref().map(read_key_file).transpose()?.unwrap_or_default();
+        let source = self.connect().await?;
+        let deployment_id = source.catalog.deployment_id.as_deref();
+        if !self.args.accept_new_source
+            && let Err(error) = identity::check_server(&self.own_marks().await?, deployment_id)
+        {
+            self.report.problem(FindingSubject::default(), &error.to_string());
+            return Ok(());
+        }
+        self.check_key_lines(&source, &lines);
         let kms_key = self.args.kms_key.clone();
         let prerequisites = ImportPrerequisites::read(&self.destination.client, kms_key).await;
-        let buckets = self.open_buckets(&all).await?;
-        self.users(&source, !buckets.is_empty() || all.is_empty()).await?;
+        let buckets = self.open_buckets(&source).await?;
+        self.users(&source, &buckets).await?;
         let working = async {
             for bucket in &buckets {
-                let keys = named_keys.lines().filter_map(|line| line.split_once('/'));
-                let keys = keys.filter(|(of, key)| of == bucket && !key.is_empty());
-                let keys: Vec<&str> = keys.map(|(_, key)| key).collect();
-                match self.bucket(&source, &prerequisites, bucket, &keys).await {
+                match Box::pin(self.bucket(&source, &prerequisites, bucket, &lines)).await {
                     Err(error) if error.is_transient() => return Err(error),
                     Err(error) => {
                         self.report.problem(FindingSubject::bucket(bucket), &error.to_string());
@@ -148,43 +169,73 @@ impl ImportJob<'_> {
             outcome = working => outcome?,
             never = progress::show(&self.report, self.measure(&source, &buckets)) => match never {},
         }
-        if source.is_minio && self.report.mode != PassMode::Run && self.args.keys.is_none() {
+        if source.is_minio && self.report.mode != PassMode::Run && lines.is_empty() {
             let message = "MinIO does not list a key such as a/b while an object a exists, so such \
                            keys were not compared; name them with --keys FILE";
             self.report.warn(FindingSubject::default(), message);
         }
+        if !source.is_minio && self.report.mode != PassMode::Run {
+            self.report.warn(FindingSubject::default(), "object ACLs are not imported or compared");
+        }
         Ok(())
     }
 
-    async fn connect(&self) -> Result<(ImportSource, Vec<String>), ClientError> {
-        let ImportArgs { source_ca, source_region, buckets, .. } = self.args;
+    /// Reports the lines of `--keys` that no pass over a bucket can handle.
+    fn check_key_lines(&self, source: &ImportSource, lines: &[KeyLine]) {
+        let subject = FindingSubject::default();
+        if self.args.keys.is_some() && lines.is_empty() {
+            self.report.warn(subject, "the file of --keys names no key");
+        }
+        for line in lines {
+            let buckets = || line.readings.iter().map(|(bucket, _)| bucket);
+            if buckets().all(|bucket| source.catalog.lacks(bucket)) {
+                let why = "is not BUCKET/KEY with a bucket of the source; correct or remove it";
+                self.report.problem(subject, &format!("{} {why}", line.describe()));
+            } else if source.catalog.buckets.is_none()
+                && !buckets().any(|bucket| self.args.buckets.contains(bucket))
+            {
+                let why = "was skipped, because --bucket does not name its bucket";
+                self.report.warn(subject, &format!("{} {why}", line.describe()));
+            }
+        }
+    }
+
+    async fn connect(&self) -> Result<ImportSource, ClientError> {
+        let ImportArgs { source_ca, source_region, .. } = self.args;
         let Some((user, secret)) = variable(ACCESS_KEY).zip(variable(SECRET_KEY)) else {
             let message = format!("set {ACCESS_KEY} and {SECRET_KEY} to the source's credentials");
             return Err(ClientError::Wrong(message));
         };
-        let client = Client::new(&self.url, source_ca.as_deref(), user, secret)
+        let client = Client::new(&self.url, source_ca.as_deref(), user.clone(), secret)
             .map_err(|error| ClientError::Wrong(format!("the source: {error}")))?;
         let http = PooledClient::new(client, ServerRole::Source, source_region);
-        Ok(ImportSource::connect(http, buckets).await?)
+        Ok(ImportSource::connect(http, &user).await?)
     }
 
     async fn marks(&self) -> Result<Vec<ImportMarkView>, ClientError> {
         self.destination.client.view("/_admin/v1/import").await
     }
 
+    /// The marks of the buckets that come from this source.
+    async fn own_marks(&self) -> Result<Vec<ImportMarkView>, ClientError> {
+        Ok(self.marks().await?.into_iter().filter(|mark| mark.source == self.url).collect())
+    }
+
     /// The buckets that this pass handles. `run` creates and marks them.
-    async fn open_buckets(&self, all: &[String]) -> Result<Vec<String>, ClientError> {
+    async fn open_buckets(&self, source: &ImportSource) -> Result<Vec<String>, ClientError> {
         let marks = self.marks().await?;
-        let mut named =
-            if self.args.buckets.is_empty() { all.to_vec() } else { self.args.buckets.clone() };
+        let mut named = self.args.buckets.clone();
+        if named.is_empty() {
+            let message = "the source returned AccessDenied for the list of its buckets; allow \
+                           s3:ListAllMyBuckets for its key, or name the buckets with --bucket";
+            let all = source.catalog.buckets.as_ref();
+            named.extend(
+                all.ok_or_else(|| ClientError::Import(message.to_owned()))?.keys().cloned(),
+            );
+            named.extend(marks.iter().filter(|it| self.is_open(it)).map(|it| it.bucket.clone()));
+        }
         named.sort_unstable();
         named.dedup();
-        for mark in marks.iter().filter(|mark| self.is_open(mark) && !named.contains(&mark.bucket))
-        {
-            let message = "the source no longer has this bucket; run `adminctl import finish \
-                           --force` with --bucket, then delete it";
-            self.report.problem(FindingSubject::bucket(&mark.bucket), message);
-        }
         // After the cut-over, `verify` must not succeed by comparing nothing.
         let skips_finished = !self.is_verify || marks.iter().any(|mark| self.is_open(mark));
         let mut open = Vec::new();
@@ -198,11 +249,14 @@ impl ImportJob<'_> {
                 Some(mark) if mark.is_finished && skips_finished => {
                     self.report.warn(subject, "skipped, because its import is finished");
                 }
-                Some(_) => open.push(bucket),
-                None if !all.contains(&bucket) => {
+                Some(mark) => match self.resume(source, mark).await {
+                    Ok(()) => open.push(bucket),
+                    Err(error) => self.report.problem(subject, &error.to_string()),
+                },
+                None if source.catalog.lacks(&bucket) => {
                     self.report.problem(subject, "the source does not list this bucket");
                 }
-                None => match self.start(&bucket).await {
+                None => match self.start(source, &bucket).await {
                     Ok(()) => open.push(bucket),
                     Err(error) => self.report.problem(subject, &error.to_string()),
                 },
@@ -220,20 +274,14 @@ impl ImportJob<'_> {
     }
 
     /// Starts the import of a bucket, or checks that it could be started.
-    async fn start(&self, name: &str) -> Result<(), ClientError> {
+    async fn start(&self, source: &ImportSource, name: &str) -> Result<(), ClientError> {
         let bucket = DestinationBucket { http: &self.destination, name };
         let problem = match self.report.mode {
             PassMode::Run => {
                 bucket.create().await?;
-                let query = [("bucket", name), ("source", self.url.as_str())];
-                return self
-                    .destination
-                    .client
-                    .post("/_admin/v1/import/start", &query)
-                    .await
-                    .map(drop);
+                return self.mark(name, &source.catalog.identity(name)).await;
             }
-            PassMode::Plan if bucket.page("", PageMarker::default()).await?.0.is_empty() => {
+            PassMode::Plan if bucket.list("", PageMarker::default()).await?.0.is_empty() => {
                 return Ok(());
             }
             PassMode::Plan => "it is not empty here, and only an empty bucket can be imported into",
@@ -242,15 +290,65 @@ impl ImportJob<'_> {
         Err(ClientError::Import(problem.to_owned()))
     }
 
-    /// Users follow the source only until the last bucket is finished.
-    async fn users(&self, source: &ImportSource, is_in_progress: bool) -> Result<(), ClientError> {
-        let args = self.args;
-        if args.skip_users || !args.buckets.is_empty() || !is_in_progress {
+    /// Checks that a marked bucket still has the same source. `run` records what is new about it.
+    async fn resume(
+        &self,
+        source: &ImportSource,
+        mark: &ImportMarkView,
+    ) -> Result<(), ClientError> {
+        let name = mark.bucket.as_str();
+        if source.catalog.lacks(name) {
+            return Err(identity::vanished().into());
+        }
+        let mut now = source.catalog.identity(name);
+        if now == mark.identity {
             return Ok(());
         }
-        let marks = self.marks().await?;
-        let starts =
-            marks.iter().filter(|mark| mark.source == self.url).map(|it| it.started_micros);
+        if !self.args.accept_new_source {
+            let bucket = SourceBucket::read(source, name, &[]).await?;
+            let destination = DestinationBucket { http: &self.destination, name };
+            identity::check_bucket(&bucket, destination, mark).await?;
+            // A key with fewer permissions must not erase what an earlier pass has recorded.
+            now.deployment_id = now.deployment_id.or_else(|| mark.identity.deployment_id.clone());
+            now.created_micros = now.created_micros.or(mark.identity.created_micros);
+        }
+        if self.report.mode == PassMode::Run && now != mark.identity {
+            self.mark(name, &now).await?;
+        }
+        Ok(())
+    }
+
+    async fn mark(&self, bucket: &str, identity: &ImportSourceIdentity) -> Result<(), ClientError> {
+        let identity = serde_json::to_string(identity)?;
+        let query = [("bucket", bucket), ("source", &self.url), ("identity", &identity)];
+        self.destination.client.post("/_admin/v1/import/start", &query).await.map(drop)
+    }
+
+    /// Users follow the source until a `finish` without `--bucket`.
+    async fn users(&self, source: &ImportSource, buckets: &[String]) -> Result<(), ClientError> {
+        let args = self.args;
+        if args.skip_users {
+            return Ok(());
+        }
+        if !args.buckets.is_empty() {
+            if self.report.mode != PassMode::Run {
+                let message = "--bucket leaves out users, groups, policies and access keys; `run` \
+                               and `finish` without --bucket import them, even afterwards";
+                self.report.warn(FindingSubject::default(), message);
+            }
+            return Ok(());
+        }
+        let marks = self.own_marks().await?;
+        // A source that has lost a bucket may have lost its users too.
+        if marks.iter().any(|mark| !mark.is_finished && !buckets.contains(&mark.bucket)) {
+            let message = "users are left as they are until the buckets' problems are resolved";
+            self.report.warn(FindingSubject::default(), message);
+            return Ok(());
+        }
+        let is_in_progress = !buckets.is_empty()
+            || marks.is_empty()
+            || marks.iter().any(|mark| mark.has_pending_users);
+        let starts = marks.iter().map(|mark| mark.started_micros);
         let access_key = variable(ACCESS_KEY);
         let pass = UsersPass {
             source,
@@ -259,6 +357,7 @@ impl ImportJob<'_> {
             roots: args.roots.iter().chain(&access_key).map(String::as_str).collect(),
             since_micros: starts.min().unwrap_or(u64::MAX),
             prunes: args.prune_users,
+            is_finished: !is_in_progress && !args.update_users,
         };
         pass.run().await;
         Ok(())
@@ -269,11 +368,11 @@ impl ImportJob<'_> {
         server: &ImportSource,
         prerequisites: &ImportPrerequisites,
         name: &str,
-        keys: &[&str],
+        lines: &[KeyLine],
     ) -> Result<(), CallError> {
         let report = &self.report;
         report.count(name, |_| {});
-        let source = &server.bucket(name).await?;
+        let source = &SourceBucket::read(server, name, &self.args.accept_unknown).await?;
         let destination = DestinationBucket { http: &self.destination, name };
         let skipped = &self.args.skipped_settings;
         SettingsPass { source, destination, prerequisites, skipped, report }.run().await?;
@@ -281,14 +380,18 @@ impl ImportJob<'_> {
             prefix: self.prefix(),
             workers: self.args.workers.into(),
             depth: self.depth,
+            allows_mass_delete: self.args.allow_mass_delete,
+            accepts_new_source: self.args.accept_new_source,
             prerequisites,
         };
         if report.mode == PassMode::Run {
             destination.abort_uploads(options.prefix).await?;
         }
-        let objects = ObjectPass::new(source, destination, options, report);
-        objects.listed_keys().await?;
-        objects.named_keys(keys).await
+        let outcome = KeysPass::new(source, destination, options, report).run(lines).await;
+        for kind in source.accepted.take() {
+            report.warn(FindingSubject::bucket(name), kind.warning());
+        }
+        outcome
     }
 
     fn prefix(&self) -> &str {
@@ -301,13 +404,11 @@ impl ImportJob<'_> {
         let mut size = PassSize::default();
         if self.report.mode == PassMode::Run && self.depth == CompareDepth::Listing {
             for name in buckets {
-                let bucket = source.bucket(name).await.ok()?;
-                let mut marker = Some(PageMarker::default());
-                while let Some(from) = marker {
-                    let (versions, next) = bucket.page(self.prefix(), from).await.ok()?;
-                    size.versions += versions.len() as u64;
-                    size.bytes += versions.iter().map(|version| version.size).sum::<u64>();
-                    marker = next;
+                let bucket = SourceBucket::read(source, name, &[]).await.ok()?;
+                let mut listing = ListingCursor::new(&bucket, self.prefix());
+                while let Some(version) = listing.next_row().await.ok()? {
+                    size.versions += 1;
+                    size.bytes += version.size;
                 }
             }
         } else if self.report.mode != PassMode::Plan && self.args.prefix.is_none() {
@@ -323,19 +424,19 @@ impl ImportJob<'_> {
 
     /// Opens the buckets to clients.
     async fn finish(&self) -> Result<(), ClientError> {
-        let marks = self.marks().await?;
-        let is_ours = |mark: &ImportMarkView| mark.source == self.url;
-        let unknown = self
-            .args
-            .buckets
-            .iter()
-            .find(|name| !marks.iter().any(|mark| is_ours(mark) && mark.bucket == **name));
-        if unknown.is_some() || !marks.iter().any(is_ours) {
+        let marks = self.own_marks().await?;
+        let named = &self.args.buckets;
+        let unknown = named.iter().find(|name| !marks.iter().any(|mark| mark.bucket == **name));
+        if unknown.is_some() || marks.is_empty() {
             let what = unknown.map_or("no bucket is".to_owned(), |name| format!("{name} is not"));
             return Err(ClientError::Wrong(format!("{what} being imported from {}", self.url)));
         }
-        for mark in marks.iter().filter(|mark| self.is_open(mark)) {
-            let query = [("bucket", mark.bucket.as_str())];
+        let ends_users = named.is_empty();
+        for mark in
+            marks.iter().filter(|it| self.is_open(it) || (ends_users && it.has_pending_users))
+        {
+            let mut query = vec![("bucket", mark.bucket.as_str())];
+            query.extend((!ends_users).then_some(("users", "pending")));
             self.destination.client.post("/_admin/v1/import/finish", &query).await?;
             self.report.note_finished(&mark.bucket);
         }

@@ -1,11 +1,10 @@
-//! One pass over the objects of a bucket. It keeps no state: both sides are listed and compared.
+//! Makes the stored versions of a key equal to the source's, or reports how they differ.
 
 use std::{
     cell::{Cell, RefCell},
     collections::BTreeSet,
 };
 
-use futures::{SinkExt, StreamExt, TryStreamExt, channel::mpsc, stream};
 use holdfast_types::view::ImportedVersion;
 use tokio::sync::Semaphore;
 
@@ -13,16 +12,14 @@ use super::{
     compare::{KeyStep, steps},
     destination::{DestinationBucket, PlacedVersion},
     details::{SourceEncryption, difference, listing_agrees},
-    listing::{KeyOnBothSides, MergedListing, stored_versions},
+    pages::{PageMarker, PagedLister as _},
     prerequisites::ImportPrerequisites,
+    replacement::{check_replacement, is_overwritten},
     report::{FindingSubject, ImportReport, PassMode},
-    source::{PageMarker, SourceBucket, SourceVersion},
+    source::{SourceBucket, SourceVersion},
     transfer::{BodyTransfer, TransferOutcome},
 };
 use crate::client::pool::{CallError, ServerRole};
-
-/// Keys that the listing is ahead of the copies, so that these never wait for a page.
-const KEYS_AHEAD: usize = 1_000;
 
 /// After this many versions in a row have run out of retries, a server is taken to be down.
 const FAILURES_IN_A_ROW_MAX: u32 = 8;
@@ -50,6 +47,8 @@ pub(super) struct PassOptions<'a> {
     pub(super) prefix: &'a str,
     pub(super) workers: usize,
     pub(super) depth: CompareDepth,
+    pub(super) allows_mass_delete: bool,
+    pub(super) accepts_new_source: bool,
     pub(super) prerequisites: &'a ImportPrerequisites,
 }
 
@@ -60,6 +59,8 @@ pub(super) struct ObjectPass<'a> {
     report: &'a ImportReport,
     streams: Semaphore,
     failures_in_a_row: Cell<u32>,
+    /// Whether `plan` has tried to read the tags and the lock of a version.
+    has_tried_details: Cell<bool>,
     /// The KMS keys that were reported as missing.
     missing_keys: RefCell<BTreeSet<String>>,
 }
@@ -78,82 +79,42 @@ impl<'a> ObjectPass<'a> {
             report,
             streams: Semaphore::new(options.workers),
             failures_in_a_row: Cell::new(0),
+            has_tried_details: Cell::new(false),
             missing_keys: RefCell::default(),
         }
     }
 
-    /// Handles every key that either side lists.
-    pub(super) async fn listed_keys(&self) -> Result<(), CallError> {
-        let (mut sender, keys) = mpsc::channel(KEYS_AHEAD);
-        let listing = async move {
-            let mut merged =
-                MergedListing::new(self.source, &self.destination, self.options.prefix);
-            while let Some(key) = merged.next_key().await? {
-                sender.feed(key).await.expect("the receiver lives as long as the listing");
-            }
-            Ok::<(), CallError>(())
-        };
-        let working =
-            keys.map(Ok).try_for_each_concurrent(self.options.workers, |key| async move {
-                self.key(&key, None).await
-            });
-        futures::try_join!(listing, working).map(drop)
-    }
-
-    /// Handles the current versions of keys that the source may hide from its listings.
-    pub(super) async fn named_keys(&self, keys: &[&str]) -> Result<(), CallError> {
-        let keys = keys.iter().filter(|key| key.starts_with(self.options.prefix));
-        let keys = stream::iter(keys).map(Ok);
-        keys.try_for_each_concurrent(self.options.workers, |key| self.named_key(key)).await
-    }
-
-    async fn named_key(&self, key: &str) -> Result<(), CallError> {
-        let Some(version) = self.source.current(key).await? else { return Ok(()) };
-        let id = version.id.to_string();
-        let stored = stored_versions(&self.destination, key).await?.into_iter();
-        let (stored, older): (Vec<_>, Vec<_>) = stored.partition(|it| it.version == id);
-        let floor = older.iter().filter_map(|it| Some(it.order_micros? + 1)).max();
-        let versions = KeyOnBothSides { key: key.to_owned(), source: vec![version], stored };
-        self.key(&versions, Some(floor.unwrap_or(0))).await
-    }
-
-    /// Fails only if the whole pass has to stop. `unlisted_floor` is set for a version that was not
-    /// found by the listing, and ranks it above the others of its key.
-    async fn key(
+    /// Both lists are newest first. Returns the copies that the source does not have, and fails
+    /// only if the whole pass has to stop.
+    pub(super) async fn key(
         &self,
-        versions: &KeyOnBothSides,
-        unlisted_floor: Option<u64>,
-    ) -> Result<(), CallError> {
-        let bucket = self.source.name;
-        for step in steps(&versions.source, &versions.stored, unlisted_floor.unwrap_or(0)) {
-            let (listed, id) = match &step {
-                KeyStep::Check(version, stored) => (Some(*version), stored.version.clone()),
-                KeyStep::Copy { placed, .. } => {
-                    (Some(placed.version), placed.version.id.to_string())
-                }
-                KeyStep::Remove(stored) => (None, stored.version.clone()),
+        key: &str,
+        source: &[SourceVersion],
+        stored: &[ImportedVersion],
+    ) -> Result<Vec<ImportedVersion>, CallError> {
+        let mut gone = Vec::new();
+        for step in steps(source, stored) {
+            let id = match &step {
+                KeyStep::Check(_, stored) | KeyStep::Remove(stored) => stored.version.clone(),
+                KeyStep::Copy { placed, .. } => placed.version.id.to_string(),
             };
-            let subject = FindingSubject { bucket, key: &versions.key, version: &id };
+            let subject = FindingSubject { bucket: self.source.name, key, version: &id };
             let outcome = match step {
                 KeyStep::Check(version, stored) => self.check(subject, version, stored).await,
                 KeyStep::Copy { placed, replaces, why } => {
                     self.copy(subject, placed, &replaces, why).await
                 }
-                KeyStep::Remove(stored) => self.remove(subject, stored).await,
+                KeyStep::Remove(stored) => {
+                    check_is_replica(stored).map(|()| gone.push(stored.clone()))
+                }
             };
             self.record(subject, outcome).await?;
-            if let Some(version) = listed.filter(|_| unlisted_floor.is_none()) {
-                self.report.count(bucket, |counts| {
-                    counts.versions += u64::from(!version.is_delete_marker);
-                    counts.delete_markers += u64::from(version.is_delete_marker);
-                    counts.bytes += version.size;
-                });
-            }
         }
-        Ok(())
+        Ok(gone)
     }
 
-    async fn record(
+    /// Reports the failure of a request. Fails only if a server seems to be down.
+    pub(super) async fn record(
         &self,
         subject: FindingSubject<'_>,
         outcome: Result<(), CallError>,
@@ -167,11 +128,13 @@ impl<'a> ObjectPass<'a> {
             if !error.is_from(ServerRole::Source) {
                 return Err(error);
             }
-            self.source.page(subject.key, PageMarker::default()).await?;
+            self.source.list(subject.key, PageMarker::default()).await?;
             self.failures_in_a_row.set(0);
         }
         if !matches!(error.status_from(ServerRole::Source), Some(404 | 405 | 412)) {
             self.report.problem(subject, &error.to_string());
+        } else if self.options.depth == CompareDepth::Details {
+            self.report.problem(subject, "changed at the source after it was listed");
         } else if self.report.difference(subject, "changed at the source after it was listed") {
             self.report.warn(subject, "changed at the source during the pass; run it again");
         }
@@ -188,6 +151,7 @@ impl<'a> ObjectPass<'a> {
         let is_unchanged = match &version.listed {
             _ if version.is_delete_marker => true,
             _ if depth == CompareDepth::Content => false,
+            _ if depth == CompareDepth::Details && !self.source.server.shows_all_details => false,
             Some(listed) => listing_agrees(&listed.details, &stored.details),
             None => depth == CompareDepth::Listing && !version.has_whole_seconds,
         };
@@ -198,18 +162,22 @@ impl<'a> ObjectPass<'a> {
             let whole = 0..version.size;
             let (original, copy) = futures::try_join!(
                 self.source.digest(version, &whole),
-                self.destination.digest(stored)
+                self.destination.digest(stored, whole.clone())
             )?;
             if original != copy {
                 let order_micros = stored.order_micros.unwrap_or_default();
                 let placed = PlacedVersion { version, order_micros };
+                if self.report.mode == PassMode::Verify {
+                    // The error says which side is corrupt.
+                    Box::pin(check_replacement(&self.transfer(placed), stored, false)).await?;
+                }
                 return self.copy(subject, placed, &[stored], "different content").await;
             }
         }
-        let found = self.source.details(version).await?;
-        if let Some(why) = difference(&found.details, &stored.details) {
+        let wanted = self.source.details(version).await?.or_stored(&stored.details);
+        if let Some(why) = difference(&wanted, &stored.details) {
             if self.report.difference(subject, &why) {
-                self.destination.revise(stored, &found.details).await?;
+                self.destination.revise(stored, &wanted).await?;
             }
             self.report.count(subject.bucket, |counts| counts.updated += 1);
         }
@@ -231,20 +199,15 @@ impl<'a> ObjectPass<'a> {
         replaces.iter().try_for_each(|stored| check_is_replica(stored))?;
         if self.report.mode == PassMode::Plan {
             self.warn_of_plan(subject, version);
+            if !version.is_delete_marker && !self.has_tried_details.replace(true) {
+                self.source.details(version).await?;
+            }
         }
         if self.lacks_key(subject, version) && self.report.mode == PassMode::Run {
             return Ok(());
         }
         if self.report.difference(subject, why) {
-            for stored in replaces {
-                let gives_way = version.id.is_null()
-                    && stored.order_micros < Some(placed.order_micros)
-                    && stored.details.legal_hold != Some(true);
-                if !gives_way {
-                    self.destination.remove(stored).await?;
-                }
-            }
-            self.store(subject, placed).await?;
+            self.store(subject, placed, replaces).await?;
         }
         self.report.count(subject.bucket, |counts| {
             counts.copied += 1;
@@ -253,46 +216,40 @@ impl<'a> ObjectPass<'a> {
         Ok(())
     }
 
-    async fn store(
-        &self,
-        subject: FindingSubject<'_>,
-        placed: PlacedVersion<'_>,
-    ) -> Result<(), CallError> {
-        if placed.version.is_delete_marker {
-            return self.destination.put_marker(placed).await;
-        }
-        let transfer = BodyTransfer {
+    fn transfer<'b>(&'b self, placed: PlacedVersion<'b>) -> BodyTransfer<'b> {
+        BodyTransfer {
             source: self.source,
             destination: self.destination,
             placed,
             streams: &self.streams,
             kms_key: self.options.prerequisites.kms_key.as_deref(),
-        };
+            requires_etag_match: false,
+        }
+    }
+
+    async fn store(
+        &self,
+        subject: FindingSubject<'_>,
+        placed: PlacedVersion<'_>,
+        replaces: &[&ImportedVersion],
+    ) -> Result<(), CallError> {
+        let mut transfer = self.transfer(placed);
+        for stored in replaces {
+            let checking = check_replacement(&transfer, stored, self.options.accepts_new_source);
+            let matches_etag = Box::pin(checking).await?;
+            transfer.requires_etag_match |= matches_etag;
+        }
+        for stored in replaces.iter().filter(|stored| !is_overwritten(stored, placed)) {
+            self.destination.remove(stored).await?;
+        }
+        if placed.version.is_delete_marker {
+            return self.destination.put_marker(placed).await;
+        }
         if transfer.run().await? == TransferOutcome::EtagMismatch {
             let message = "the source's ETag does not match its content, which may be corrupt; \
                            it was copied as two reads returned it";
             self.report.warn(subject, message);
         }
-        Ok(())
-    }
-
-    /// A listing alone never removes anything, because listings can lack what the source has.
-    async fn remove(
-        &self,
-        subject: FindingSubject<'_>,
-        stored: &ImportedVersion,
-    ) -> Result<(), CallError> {
-        check_is_replica(stored)?;
-        let id = stored.version.parse().map_err(|error| CallError::Invalid(format!("{error}")))?;
-        if self.source.still_has(&stored.key, id).await? {
-            self.report
-                .warn(subject, "kept, because the source has it although it does not list it");
-            return Ok(());
-        }
-        if self.report.difference(subject, "the source does not have it") {
-            self.destination.remove(stored).await?;
-        }
-        self.report.count(subject.bucket, |counts| counts.removed += 1);
         Ok(())
     }
 

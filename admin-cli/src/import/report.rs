@@ -2,7 +2,7 @@
 
 use std::{
     cell::RefCell,
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fs::File,
     io::{self, BufWriter, Write as _},
     path::{Path, PathBuf},
@@ -21,6 +21,9 @@ const SHOWN_MAX: usize = 50;
 
 /// Kinds of warnings that are printed.
 const WARNINGS_MAX: usize = 1_000;
+
+/// Keys whose problems are kept track of. Further keys may be reported by two checks.
+const PROBLEM_KEYS_MAX: usize = 100_000;
 
 /// What a pass does about differences.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -65,6 +68,7 @@ impl ImportFinding {
             (true, _) => String::new(),
             (false, true) => format!("{bucket}: "),
             (false, false) if *count > 1 => format!("{bucket}/{key} and {} more: ", count - 1),
+            (false, false) if version.is_empty() => format!("{bucket}/{key}: "),
             (false, false) => format!("{bucket}/{key} (version {version}): "),
         };
         format!("{level}: {place}{message}")
@@ -101,6 +105,8 @@ struct ImportSummary {
 pub(super) struct ImportReport {
     pub(super) mode: PassMode,
     summary: RefCell<ImportSummary>,
+    /// The buckets and keys that have a problem.
+    problem_keys: RefCell<BTreeSet<(String, String)>>,
     /// The report file, or the first error in writing it.
     file: Option<(PathBuf, RefCell<io::Result<BufWriter<File>>>)>,
 }
@@ -111,7 +117,12 @@ impl ImportReport {
             Ok(file) => Ok((path.to_owned(), RefCell::new(Ok(BufWriter::new(file))))),
             Err(error) => Err(not_written(path, &error)),
         };
-        Ok(Self { mode, summary: RefCell::default(), file: path.map(open).transpose()? })
+        Ok(Self {
+            mode,
+            summary: RefCell::default(),
+            problem_keys: RefCell::default(),
+            file: path.map(open).transpose()?,
+        })
     }
 
     pub(super) fn count(&self, bucket: &str, change: impl FnOnce(&mut ImportCounts)) {
@@ -135,6 +146,10 @@ impl ImportReport {
         self.summary.borrow().problem_count == 0
     }
 
+    pub(super) fn has_problem(&self, bucket: &str, key: &str) -> bool {
+        self.problem_keys.borrow().contains(&(bucket.to_owned(), key.to_owned()))
+    }
+
     /// Records a difference, which is a problem for `verify`. Returns whether to remove it.
     pub(super) fn difference(&self, subject: FindingSubject<'_>, message: &str) -> bool {
         if self.mode == PassMode::Verify {
@@ -146,6 +161,10 @@ impl ImportReport {
     /// Records something that makes the command fail.
     pub(super) fn problem(&self, subject: FindingSubject<'_>, message: &str) {
         let finding = self.record("problem", subject, message);
+        let mut keys = self.problem_keys.borrow_mut();
+        if keys.len() < PROBLEM_KEYS_MAX {
+            keys.insert((finding.bucket.clone(), finding.key.clone()));
+        }
         let mut summary = self.summary.borrow_mut();
         summary.problem_count += 1;
         if summary.problems.len() < SHOWN_MAX {
@@ -253,7 +272,7 @@ impl ImportSummary {
             (PassMode::Verify, 0) => "no differences".to_owned(),
             (PassMode::Verify, _) => format!(
                 "differences: {count}; stop all writes to the source, and run `adminctl import run \
-                 --last-pass`"
+                 --last-pass`; `finish --force` accepts the differences that remain"
             ),
         }
     }

@@ -11,10 +11,11 @@ use super::{
         arn_of, has_grants, kms_key_in, meaning_of_json, meaning_of_xml, remove_region,
         remove_transitions, target_of,
     },
+    identity::check_unchanged,
     prerequisites::ImportPrerequisites,
     report::{FindingSubject, ImportReport},
     source::SourceBucket,
-    xml::XmlElement,
+    xml::{XmlElement, expect_root},
 };
 use crate::client::pool::{CallError, S3Call, ServerRole};
 
@@ -38,6 +39,9 @@ const LEFT_BEHIND: [(&str, &str); 4] = [
     ("logging", "BucketLoggingStatus"),
 ];
 
+/// The imported settings that MinIO does not have.
+const NOT_IN_MINIO: [&str; 3] = ["publicAccessBlock", "ownershipControls", "cors"];
+
 const NOTIFICATION: &str = "notification";
 const POLICY: &str = "policy";
 const QUOTA: &str = "quota";
@@ -57,10 +61,10 @@ pub(super) struct SettingsPass<'a> {
 }
 
 impl SettingsPass<'_> {
-    /// Fails only if a server is unavailable.
+    /// Fails if a server is unavailable, or if the versions of both sides cannot be compared.
     pub(super) async fn run(&self) -> Result<(), CallError> {
         let is_wanted = |name: &str| !self.skipped.iter().any(|skipped| skipped == name);
-        self.record("versioning", self.versioning().await)?;
+        self.versioning().await?;
         for (name, root) in DOCUMENTS.into_iter().filter(|(name, _)| is_wanted(name)) {
             self.record(name, self.document(name, root).await)?;
         }
@@ -72,8 +76,12 @@ impl SettingsPass<'_> {
             self.record(QUOTA, self.quota().await)?;
         }
         for (name, root) in LEFT_BEHIND {
-            let text = self.of_source(name).await.ok().flatten().unwrap_or_default();
-            let found = XmlElement::parse(&text).unwrap_or_default();
+            let text = self.of_source(name).await.unwrap_or_else(|error| {
+                let message = format!("its {name} setting is unknown, and not imported: {error}");
+                self.report.warn(self.subject(), &message);
+                None
+            });
+            let found = XmlElement::parse(&text.unwrap_or_default()).unwrap_or_default();
             let is_set =
                 if name == "acl" { has_grants(&found) } else { !found.canonical().is_empty() };
             if is_set && found.name == root {
@@ -90,7 +98,8 @@ impl SettingsPass<'_> {
     fn record(&self, name: &str, outcome: Result<(), CallError>) -> Result<(), CallError> {
         match outcome {
             Err(error) if !error.is_transient() => {
-                self.report.problem(self.subject(), &format!("{name} setting: {error}"));
+                let message = format!("{name} setting: {error}; --skip-setting {name} omits it");
+                self.report.problem(self.subject(), &message);
                 Ok(())
             }
             outcome => outcome,
@@ -124,7 +133,9 @@ impl SettingsPass<'_> {
             return Ok(());
         }
         if status.is_empty() {
-            let message = "the source has none, and it cannot be turned off; recreate the bucket";
+            let message = "the source shows no versioning, which cannot be turned off here, so no \
+                           object was changed. `finish --force` keeps the copy; to start again, \
+                           delete the bucket after that";
             return Err(CallError::Invalid(message.to_owned()));
         }
         let xml =
@@ -133,13 +144,12 @@ impl SettingsPass<'_> {
     }
 
     async fn document(&self, name: &'static str, root: &str) -> Result<(), CallError> {
-        let Some(found) = self.of_source(name).await? else { return Ok(()) };
+        let Some(found) = self.of_source(name).await? else { return self.unsupported(name) };
         let mut wanted = match found.is_empty() {
             true => XmlElement { name: root.to_owned(), ..XmlElement::default() },
-            false => XmlElement::parse(&found).unwrap_or_default(),
+            false => expect_root(&found, root)?,
         };
-        // A server that does not know a setting may send something else, such as a listing.
-        if wanted.name != root || !self.adapt(name, &mut wanted) {
+        if !self.adapt(name, &mut wanted) {
             return Ok(());
         }
         let text = wanted.to_xml();
@@ -148,11 +158,21 @@ impl SettingsPass<'_> {
         if meaning == meaning_of_xml(stored) {
             return Ok(());
         }
-        // S3 has no request that deletes notification rules.
-        match meaning.is_empty() && name != NOTIFICATION {
-            true => self.differs(name, self.delete(name)).await,
+        match meaning.is_empty() {
+            true => self.differs(name, self.delete(name, &found)).await,
             false => self.differs(name, self.put(name, text.into())).await,
         }
+    }
+
+    /// Reports a setting whose operation the source does not implement.
+    fn unsupported(&self, name: &str) -> Result<(), CallError> {
+        if !self.source.server.is_minio {
+            let message = format!("the source does not implement the {name} setting");
+            self.report.warn(self.subject(), &message);
+        } else if !NOT_IN_MINIO.contains(&name) {
+            return Err(CallError::Invalid("the source does not show it".to_owned()));
+        }
+        Ok(())
     }
 
     /// Removes from a setting what the destination cannot take, and reports it. Returns false if
@@ -206,14 +226,17 @@ impl SettingsPass<'_> {
     }
 
     async fn policy(&self) -> Result<(), CallError> {
-        let Some(wanted) = self.of_source(POLICY).await? else { return Ok(()) };
+        let Some(wanted) = self.of_source(POLICY).await? else { return self.unsupported(POLICY) };
+        if !wanted.is_empty() {
+            parse_json::<Value>(&wanted)?;
+        }
         let meaning = |text: &[u8]| serde_json::from_slice(text).ok().as_ref().map(meaning_of_json);
         if meaning(&wanted) == meaning(&self.of_destination(POLICY).await?) {
             return Ok(());
         }
         let change = async {
             match meaning(&wanted) {
-                None => self.delete(POLICY).await,
+                None => self.delete(POLICY, &wanted).await,
                 Some(_) if self.source.server.is_minio => self.policy_of_minio().await,
                 Some(_) => self.put(POLICY, wanted.clone()).await,
             }
@@ -221,9 +244,22 @@ impl SettingsPass<'_> {
         self.differs(POLICY, change).await
     }
 
-    async fn delete(&self, name: &'static str) -> Result<(), CallError> {
+    /// Deletes a setting if the same source returns `found` for it a second time.
+    async fn delete(&self, name: &'static str, found: &Bytes) -> Result<(), CallError> {
+        self.confirm_removal(self.of_source(name).await?.as_ref() == Some(found)).await?;
+        // S3 has no request that deletes notification rules.
+        if name == NOTIFICATION {
+            return self.put(name, "<NotificationConfiguration/>".into()).await;
+        }
         let call = self.destination.call(Method::DELETE).query(name, "");
         self.destination.http.fetch(&call, Bytes::new()).await.map(drop)
+    }
+
+    async fn confirm_removal(&self, is_still_unset: bool) -> Result<(), CallError> {
+        if is_still_unset {
+            return check_unchanged(self.source, self.destination).await;
+        }
+        Err(CallError::Invalid("it changed between two reads, so repeat the pass".to_owned()))
     }
 
     async fn put(&self, name: &'static str, text: Bytes) -> Result<(), CallError> {
@@ -248,14 +284,20 @@ impl SettingsPass<'_> {
 
     async fn quota(&self) -> Result<(), CallError> {
         let bucket = self.source.name;
-        let wanted = self.source.server.get(QUOTA_PATH, &[("bucket", bucket)]).await;
-        let wanted = quota_in(wanted, ServerRole::Source)?;
+        let read = async || {
+            let response = self.source.server.get(QUOTA_PATH, &[("bucket", bucket)]).await;
+            quota_in(response)
+        };
+        let wanted = read().await?;
         let call = S3Call::new(Method::GET, QUOTA_PATH).query("bucket", bucket);
         let stored = self.destination.http.fetch(&call, Bytes::new()).await;
-        if wanted == quota_in(stored, ServerRole::Destination)? {
+        if wanted == quota_in(stored)? {
             return Ok(());
         }
         let change = async {
+            if wanted == 0 {
+                self.confirm_removal(read().await? == 0).await?;
+            }
             let bytes = wanted.to_string();
             let query = [("bucket", bucket), ("bytes", bytes.as_str())];
             let set = self.destination.http.client.post("/_admin/v1/quota", &query).await;
@@ -267,9 +309,11 @@ impl SettingsPass<'_> {
     /// A setting's document: empty if it is not set, `None` if the source does not support it.
     async fn of_source(&self, name: &'static str) -> Result<Option<Bytes>, CallError> {
         match self.source.server.get(&format!("/{}", self.source.name), &[(name, "")]).await {
+            // A server that does not know a setting may send a listing.
+            Ok(text) if expect_root(&text, "ListBucketResult").is_ok() => Ok(None),
             Ok(text) => Ok(Some(text)),
+            Err(error) if error.is_unset_at_source() => Ok(Some(Bytes::new())),
             Err(error) => match error.status_from(ServerRole::Source) {
-                Some(404) => Ok(Some(Bytes::new())),
                 Some(405 | 501) => Ok(None),
                 _ => Err(error),
             },
@@ -289,9 +333,10 @@ impl SettingsPass<'_> {
 }
 
 /// The bytes in MinIO's quota document, which has two fields for them; 0 if there is no quota.
-fn quota_in(response: Result<Bytes, CallError>, from: ServerRole) -> Result<u64, CallError> {
+fn quota_in(response: Result<Bytes, CallError>) -> Result<u64, CallError> {
     let document: Value = match response {
-        Err(error) if error.status_from(from) == Some(404) => return Ok(0),
+        Err(error) if error.is_unset_at_source() => return Ok(0),
+        Err(error) if error.status_from(ServerRole::Destination) == Some(404) => return Ok(0),
         json => parse_json(&json?)?,
     };
     let mut fields = ["size", "quota"].into_iter().filter_map(|name| document[name].as_u64());

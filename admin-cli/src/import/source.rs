@@ -1,6 +1,6 @@
-//! The server that is imported from. Nothing here can send it anything but GET and HEAD.
+//! A bucket of the source. The import sends the source nothing but GET and HEAD.
 
-use std::{collections::BTreeMap, ops::Range};
+use std::{cell::RefCell, collections::BTreeSet, ops::Range};
 
 use bytes::Bytes;
 use holdfast_sigv4::sign::sha256_hex;
@@ -12,15 +12,12 @@ use time::{OffsetDateTime, format_description::well_known::Rfc2822};
 
 use super::{
     details::{SourceDetails, parse_micros, parse_tags, url_decoded},
-    xml::XmlElement,
+    pages::{ListedPage, PageMarker, PagedLister},
+    server::ImportSource,
+    unknown::UnknownKind,
+    xml::{XmlElement, expect_root},
 };
 use crate::client::pool::{CallBody, CallError, PooledClient, S3Call, ServerRole, retrying};
-
-/// The owner of everything in MinIO. It identifies MinIO behind a proxy that sets `Server`.
-const MINIO_OWNER: &str = "02d6176db174dc93cb1b899f7c6078f08654445fe8cf1b6ce98d8855f66bdbf4";
-
-/// Where a listing continues: a key and a version ID, or a continuation token and nothing.
-pub(super) type PageMarker = (String, String);
 
 /// A version or delete marker as the source lists it.
 #[derive(Debug, Clone, Default)]
@@ -34,6 +31,8 @@ pub(super) struct SourceVersion {
     /// Whether that time is from a HEAD response, which has whole seconds.
     pub(super) has_whole_seconds: bool,
     pub(super) is_delete_marker: bool,
+    /// Also true if the source does not say.
+    pub(super) is_latest: bool,
     pub(super) size: u64,
     /// Without quotes.
     pub(super) etag: String,
@@ -48,110 +47,99 @@ impl SourceVersion {
     }
 }
 
-pub(super) struct ImportSource {
-    http: PooledClient,
-    pub(super) is_minio: bool,
-}
-
-impl ImportSource {
-    /// Makes the first request, without retries. Returns the names of all buckets, too, or those
-    /// that are `named` if the key may not list them.
-    pub(super) async fn connect(
-        http: PooledClient,
-        named: &[String],
-    ) -> Result<(Self, Vec<String>), CallError> {
-        let call = S3Call::new(Method::GET, "/");
-        let (head, body) = match http.send(&call, CallBody::Whole(Bytes::new())).await {
-            Err(error) if error.has_code("AccessDenied") && !named.is_empty() => {
-                return Ok((Self { http, is_minio: false }, named.to_vec()));
-            }
-            response => response?.into_parts(),
-        };
-        let list = expect_root(&http.read_whole(body).await?, "ListAllMyBucketsResult")?;
-        let is_minio = header_text(&head.headers, "server").starts_with("MinIO")
-            || list.child("Owner").is_some_and(|owner| owner.text_of("ID") == MINIO_OWNER);
-        let names = list.items("Buckets").iter().map(|bucket| bucket.text_of("Name").to_owned());
-        Ok((Self { http, is_minio }, names.collect()))
-    }
-
-    /// The body of a GET.
-    pub(super) async fn get(
-        &self,
-        path: &str,
-        query: &[(&'static str, &str)],
-    ) -> Result<Bytes, CallError> {
-        let call = S3Call::new(Method::GET, path);
-        let call = query.iter().fold(call, |call, (name, value)| call.query(name, *value));
-        self.http.fetch(&call, Bytes::new()).await
-    }
-
-    pub(super) async fn bucket<'a>(&'a self, name: &'a str) -> Result<SourceBucket<'a>, CallError> {
-        let versioning = match self.get(&format!("/{name}"), &[("versioning", "")]).await {
-            Ok(xml) => XmlElement::parse(&xml)?,
-            Err(error) if error.status_from(ServerRole::Source) == Some(501) => {
-                XmlElement::default()
-            }
-            Err(error) => return Err(error),
-        };
-        Ok(SourceBucket { server: self, name, versioning })
-    }
-}
-
 pub(super) struct SourceBucket<'a> {
     pub(super) server: &'a ImportSource,
     pub(super) name: &'a str,
     /// Its `VersioningConfiguration`.
     pub(super) versioning: XmlElement,
+    /// False only if the source says that the bucket has no object lock.
+    pub(super) may_have_locks: bool,
+    /// The values of `--accept-unknown`.
+    acceptable: &'a [UnknownKind],
+    /// Those of them that this pass has needed.
+    pub(super) accepted: RefCell<BTreeSet<UnknownKind>>,
 }
 
-impl SourceBucket<'_> {
+impl<'a> SourceBucket<'a> {
+    pub(super) async fn read(
+        server: &'a ImportSource,
+        name: &'a str,
+        acceptable: &'a [UnknownKind],
+    ) -> Result<Self, CallError> {
+        let path = format!("/{name}");
+        let is_unsupported = |error: &CallError| error.status_from(ServerRole::Source) == Some(501);
+        let versioning = match server.get(&path, &[("versioning", "")]).await {
+            Err(error) if is_unsupported(&error) => XmlElement::default(),
+            xml => {
+                let xml = xml?;
+                let document = XmlElement::parse(&xml)?;
+                // A server that does not know a setting may send a listing.
+                if document.name.contains("Versioning") || document.name == "ListBucketResult" {
+                    document
+                } else {
+                    expect_root(&xml, "VersioningConfiguration")?
+                }
+            }
+        };
+        // Object lock needs versioning.
+        let may_have_locks = !versioning.text_of("Status").is_empty()
+            && match server.get(&path, &[("object-lock", "")]).await {
+                Ok(_) => true,
+                Err(error) => !error.is_unset_at_source() && !is_unsupported(&error),
+            };
+        let accepted = RefCell::default();
+        Ok(Self { server, name, versioning, may_have_locks, acceptable, accepted })
+    }
+
+    /// Fails unless the command line accepts that something is unknown.
+    pub(super) fn accept_unknown(&self, kind: UnknownKind) -> Result<(), CallError> {
+        if !self.acceptable.contains(&kind) {
+            return Err(CallError::Invalid(kind.problem().to_owned()));
+        }
+        self.accepted.borrow_mut().insert(kind);
+        Ok(())
+    }
+
     /// Some servers have no requests for versions, so these are used only where they are needed.
-    fn has_versions(&self) -> bool {
+    pub(super) fn has_versions(&self) -> bool {
         !self.versioning.text_of("Status").is_empty()
     }
 
-    /// One page of versions, by key and newest first.
+    /// One page of versions. With an empty `max_keys`, the server chooses its size.
     pub(super) async fn page(
         &self,
         prefix: &str,
         marker: PageMarker,
-    ) -> Result<(Vec<SourceVersion>, Option<PageMarker>), CallError> {
+        max_keys: &str,
+    ) -> Result<ListedPage<SourceVersion>, CallError> {
         let call = S3Call::new(Method::GET, &format!("/{}", self.name))
             .query("encoding-type", "url")
             .optional("prefix", prefix)
+            .optional("max-keys", max_keys)
             .optional("metadata", if self.server.is_minio { "true" } else { "" });
         let (call, root) = if self.has_versions() {
             let call = call.query("versions", "").optional("key-marker", &marker.0);
             (call.optional("version-id-marker", &marker.1), "ListVersionsResult")
         } else {
-            let call = call.query("list-type", "2");
+            let call = call.query("list-type", "2").optional("start-after", &marker.1);
             (call.optional("continuation-token", &marker.0), "ListBucketResult")
         };
         let list = expect_root(&self.server.http.fetch(&call, Bytes::new()).await?, root)?;
-        let (versions, next) = read_page(&list, self.server.is_minio)?;
-        if next.as_ref().is_some_and(|next| *next == marker || next.0.is_empty()) {
-            return Err(CallError::Invalid("the source's listing does not advance".to_owned()));
-        }
-        Ok((versions, next))
+        read_page(&list, self.server.is_minio)
     }
 
-    fn call(&self, method: Method, key: &str, source_id: &str) -> S3Call {
+    pub(super) fn call(&self, method: Method, key: &str, source_id: &str) -> S3Call {
         let call = S3Call::new(method, &format!("/{}/{key}", self.name));
         call.optional("versionId", if self.has_versions() { source_id } else { "" })
     }
 
     /// A request that fails with 412 if the version `null` was replaced since it was listed.
-    fn call_for(&self, method: Method, version: &SourceVersion) -> S3Call {
+    pub(super) fn call_for(&self, method: Method, version: &SourceVersion) -> S3Call {
         let call = self.call(method, &version.key, &version.source_id);
         match version.etag.as_str() {
             "" => call,
             etag => call.header("if-match", format!("\"{etag}\"")),
         }
-    }
-
-    async fn head(&self, call: &S3Call) -> Result<HeaderMap, CallError> {
-        let send = async || self.server.http.send(call, CallBody::Whole(Bytes::new())).await;
-        Ok(retrying(send).await?.into_parts().0.headers)
     }
 
     /// Starts to read a version, or a range of it. It is not retried.
@@ -187,49 +175,6 @@ impl SourceBucket<'_> {
             .await
     }
 
-    /// The current details of a version, by a HEAD request.
-    pub(super) async fn details(
-        &self,
-        version: &SourceVersion,
-    ) -> Result<SourceDetails, CallError> {
-        let headers = self.head(&self.call_for(Method::HEAD, version)).await?;
-        let mut found = self.details_in(version, &headers).await?;
-        // Not every server counts the tags in the response to a HEAD.
-        if !self.server.is_minio && found.details.tags.is_empty() {
-            found.details.tags = self.tags(version).await?;
-        }
-        Ok(found)
-    }
-
-    /// The details of a version, given the headers of a response about it.
-    pub(super) async fn details_in(
-        &self,
-        version: &SourceVersion,
-        headers: &HeaderMap,
-    ) -> Result<SourceDetails, CallError> {
-        let mut found = SourceDetails::of_headers(headers);
-        let count: usize = header_text(headers, "x-amz-tagging-count").parse().unwrap_or(0);
-        found.details.tags = match version.listed.as_ref().map(|listed| &listed.details.tags) {
-            Some(tags) if tags.len() == count => tags.clone(),
-            None if count == 0 => BTreeMap::new(),
-            _ => self.tags(version).await?,
-        };
-        Ok(found)
-    }
-
-    async fn tags(&self, version: &SourceVersion) -> Result<BTreeMap<String, String>, CallError> {
-        let call = self.call(Method::GET, &version.key, &version.source_id).query("tagging", "");
-        let xml = match self.server.http.fetch(&call, Bytes::new()).await {
-            Err(error) if error.status_from(ServerRole::Source) == Some(501) => {
-                return Ok(BTreeMap::new());
-            }
-            xml => XmlElement::parse(&xml?)?,
-        };
-        let pair =
-            |tag: &XmlElement| (tag.text_of("Key").to_owned(), tag.text_of("Value").to_owned());
-        Ok(xml.items("TagSet").iter().map(pair).collect())
-    }
-
     /// The size of a part; `None` if the source cannot report it.
     pub(super) async fn part_size(
         &self,
@@ -237,60 +182,68 @@ impl SourceBucket<'_> {
         number: usize,
     ) -> Result<Option<u64>, CallError> {
         let call = self.call_for(Method::HEAD, version).query("partNumber", number.to_string());
-        match self.head(&call).await {
-            Ok(headers) => Ok(content_length(&headers)),
+        match self.server.http.probe(&call, &[]).await {
+            Ok(head) => Ok(content_length(&head.headers)),
             Err(error) if error.is_transient() => Err(error),
             Err(_) => Ok(None),
         }
     }
 
-    /// Whether the source has a version although its listing lacked it.
-    pub(super) async fn still_has(&self, key: &str, id: VersionId) -> Result<bool, CallError> {
-        if is_derived(id) {
-            // The source's own ID cannot be recovered, so the key is listed again.
-            let mut marker = Some(PageMarker::default());
-            while let Some(from) = marker {
-                let (versions, next) = self.page(key, from).await?;
-                if versions.iter().any(|version| version.key == key && version.id == id) {
-                    return Ok(true);
-                }
-                marker = next.filter(|_| versions.iter().all(|version| version.key == key));
-            }
-            return Ok(false);
-        }
-        if !id.is_null() && !self.has_versions() {
-            return Ok(false);
-        }
-        match self.head(&self.call(Method::HEAD, key, &id.to_string())).await {
-            Ok(_) => Ok(true),
-            Err(error) => match error.status_from(ServerRole::Source) {
-                Some(404) => Ok(false),
-                // It is a delete marker.
-                Some(405) => Ok(true),
-                _ => Err(error),
-            },
-        }
-    }
-
-    /// The current version of a key, found without a listing.
-    pub(super) async fn current(&self, key: &str) -> Result<Option<SourceVersion>, CallError> {
-        let headers = match self.head(&self.call(Method::HEAD, key, "")).await {
-            Err(error) if error.status_from(ServerRole::Source) == Some(404) => return Ok(None),
-            headers => headers?,
-        };
-        let modified = OffsetDateTime::parse(header_text(&headers, "last-modified"), &Rfc2822);
+    /// A version or delete marker, found without a listing. An empty ID is the current one.
+    pub(super) async fn find(
+        &self,
+        key: &str,
+        wanted_id: &str,
+    ) -> Result<Option<SourceVersion>, CallError> {
+        // S3 returns 405 for a delete marker that is named by its ID.
+        let expected: &[u16] = if wanted_id.is_empty() { &[404] } else { &[404, 405] };
+        let head =
+            self.server.http.probe(&self.call(Method::HEAD, key, wanted_id), expected).await?;
+        let text = |name: &str| header_text(&head.headers, name);
+        let named_id = if wanted_id.is_empty() { text("x-amz-version-id") } else { wanted_id };
+        let (source_id, id) = ids_of(if self.has_versions() { named_id } else { "" });
+        let modified = OffsetDateTime::parse(text("last-modified"), &Rfc2822);
         let seconds = modified.ok().and_then(|time| u64::try_from(time.unix_timestamp()).ok());
-        let (source_id, id) = ids_of(header_text(&headers, "x-amz-version-id"));
-        Ok(Some(SourceVersion {
+        let found = SourceVersion {
             key: key.to_owned(),
             source_id,
             id,
-            modified_micros: seconds.ok_or_else(|| lacks("Last-Modified"))? * 1_000_000,
+            modified_micros: seconds.unwrap_or(0) * 1_000_000,
             has_whole_seconds: true,
-            size: content_length(&headers).ok_or_else(|| lacks("Content-Length"))?,
-            etag: header_text(&headers, "etag").trim_matches('"').to_owned(),
             ..SourceVersion::default()
+        };
+        if !head.status.is_success() {
+            let is_marker = head.status == 405 || text("x-amz-delete-marker") == "true";
+            let is_delete_marker = is_marker && self.has_versions() && !named_id.is_empty();
+            return Ok(is_delete_marker.then_some(SourceVersion { is_delete_marker, ..found }));
+        }
+        seconds.ok_or_else(|| lacks("Last-Modified"))?;
+        Ok(Some(SourceVersion {
+            size: content_length(&head.headers).ok_or_else(|| lacks("Content-Length"))?,
+            etag: text("etag").trim_matches('"').to_owned(),
+            ..found
         }))
+    }
+}
+
+impl PagedLister for SourceBucket<'_> {
+    type Row = SourceVersion;
+
+    fn name(row: &SourceVersion) -> (&str, &str) {
+        (&row.key, &row.source_id)
+    }
+
+    async fn list(
+        &self,
+        prefix: &str,
+        marker: PageMarker,
+    ) -> Result<ListedPage<SourceVersion>, CallError> {
+        self.page(prefix, marker, "").await
+    }
+
+    fn marker_after(&self, key: &str) -> Option<PageMarker> {
+        let key = key.to_owned();
+        Some(if self.has_versions() { (key, String::new()) } else { (String::new(), key) })
     }
 }
 
@@ -313,17 +266,6 @@ pub(super) fn header_text<'a>(headers: &'a HeaderMap, name: &str) -> &'a str {
 
 fn content_length(headers: &HeaderMap) -> Option<u64> {
     header_text(headers, header::CONTENT_LENGTH.as_str()).parse().ok()
-}
-
-/// Anything else must not be taken for an empty list.
-fn expect_root(xml: &[u8], name: &str) -> Result<XmlElement, CallError> {
-    let root = XmlElement::parse(xml)?;
-    if root.name == name {
-        return Ok(root);
-    }
-    let message =
-        format!("the source sent {} instead of {name}; use the URL of its S3 API", root.name);
-    Err(CallError::Invalid(message))
 }
 
 fn lacks(what: &str) -> CallError {
@@ -361,6 +303,7 @@ fn read_page(
                 .ok_or_else(|| lacks("time"))?,
             has_whole_seconds: false,
             is_delete_marker,
+            is_latest: !row.text_of("IsLatest").eq_ignore_ascii_case("false"),
             size: size.parse().map_err(|_| lacks("size"))?,
             etag: etag.trim_matches('"').to_owned(),
             storage_class: row.text_of("StorageClass").to_owned(),
@@ -390,7 +333,7 @@ fn ids_of(source_id: &str) -> (String, VersionId) {
     (source_id.to_owned(), id)
 }
 
-const fn is_derived(id: VersionId) -> bool {
+pub(super) const fn is_derived(id: VersionId) -> bool {
     id.0 & DERIVED_MASK == DERIVED_BITS
 }
 

@@ -38,15 +38,44 @@ pub(super) struct BodyTransfer<'a> {
     /// Limits the bodies that are in flight in the whole process.
     pub(super) streams: &'a Semaphore,
     pub(super) kms_key: Option<&'a str>,
+    /// Whether the ETag is known to match the content, so that other bytes are never stored.
+    pub(super) requires_etag_match: bool,
 }
 
 impl BodyTransfer<'_> {
     pub(super) async fn run(&self) -> Result<TransferOutcome, CallError> {
         let version = self.placed.version;
-        let count = version.etag.split_once('-').and_then(|(_, count)| count.parse().ok());
-        match count.filter(|count| (1..=PARTS_MAX).contains(count)) {
+        match part_count(&version.etag) {
             None if version.size <= PART_BYTES_MAX => self.in_one_piece().await,
             count => Box::pin(self.in_parts(count)).await,
+        }
+    }
+
+    /// Whether a body, of which `digest` returns the MD5 of a range, matches the version's ETag.
+    pub(super) async fn matches_etag(
+        &self,
+        digest: impl AsyncFn(Range<u64>) -> Result<[u8; 16], CallError>,
+    ) -> Result<bool, CallError> {
+        let version = self.placed.version;
+        if let Some(md5) = md5_in(&version.etag) {
+            return Ok(digest(0..version.size).await? == md5);
+        }
+        let Some(sizes) = self.part_sizes(part_count(&version.etag)).await? else {
+            return Ok(false);
+        };
+        let mut parts = Vec::new();
+        for range in ranges(&sizes) {
+            parts.push((String::new(), Some(digest(range).await?)));
+        }
+        Ok(make_etag(&parts, &version.etag))
+    }
+
+    fn outcome(&self, is_as_expected: bool) -> Result<TransferOutcome, CallError> {
+        let message = "the source returns different bytes on each read; repeat the pass";
+        match is_as_expected {
+            true => Ok(TransferOutcome::Checked),
+            false if self.requires_etag_match => Err(CallError::Invalid(message.to_owned())),
+            false => Ok(TransferOutcome::EtagMismatch),
         }
     }
 
@@ -63,8 +92,9 @@ impl BodyTransfer<'_> {
             }
         }
         let md5 = self.source.digest(version, &(0..version.size)).await?;
+        let outcome = self.outcome(rejected.is_none_or(|of_etag| of_etag == md5))?;
         retrying(async || self.put(md5, false).await).await?;
-        Ok(outcome(rejected.is_none_or(|of_etag| of_etag == md5)))
+        Ok(outcome)
     }
 
     /// Returns false, and stores nothing, if `md5` is from an ETag that turns out not to be one.
@@ -93,7 +123,7 @@ impl BodyTransfer<'_> {
             if has_md5_etag && has_md5s && !make_etag(&parts, &version.etag) {
                 parts = self.put_parts(&upload, &ranges, true).await?;
             }
-            let outcome = outcome(!has_md5_etag || make_etag(&parts, &version.etag));
+            let outcome = self.outcome(!has_md5_etag || make_etag(&parts, &version.etag))?;
             let etags: Vec<String> = parts.into_iter().map(|(etag, _)| etag).collect();
             let is_completed =
                 self.destination.complete_upload(self.placed, &upload, &etags).await?;
@@ -161,8 +191,8 @@ impl BodyTransfer<'_> {
     }
 }
 
-const fn outcome(is_as_expected: bool) -> TransferOutcome {
-    if is_as_expected { TransferOutcome::Checked } else { TransferOutcome::EtagMismatch }
+fn part_count(etag: &str) -> Option<usize> {
+    etag.split_once('-')?.1.parse().ok().filter(|count| (1..=PARTS_MAX).contains(count))
 }
 
 fn md5_in(etag: &str) -> Option<[u8; 16]> {

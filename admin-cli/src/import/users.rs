@@ -1,14 +1,16 @@
 //! Users, groups, policies and access keys, by way of MinIO's export archive. The archive contains
 //! secret keys, and is never written to a file.
 
+use bytes::Bytes;
 use holdfast_types::view::ImportedView;
 
 use super::{
     report::{FindingSubject, ImportReport, PassMode},
-    source::ImportSource,
+    server::ImportSource,
 };
 use crate::client::{Client, ClientError};
 
+const EXPORT_PATH: &str = "/minio/admin/v3/export-iam";
 const IMPORT_PATH: &str = "/minio/admin/holdfast/v1/users/import";
 
 pub(super) struct UsersPass<'a> {
@@ -20,6 +22,8 @@ pub(super) struct UsersPass<'a> {
     /// When the import began. Older users are the destination's own.
     pub(super) since_micros: u64,
     pub(super) prunes: bool,
+    /// Whether the users have been cut over, so that differences are only reported.
+    pub(super) is_finished: bool,
 }
 
 impl UsersPass<'_> {
@@ -30,6 +34,7 @@ impl UsersPass<'_> {
             return self.report.warn(subject, message);
         }
         match self.entries().await {
+            Ok(entries) if self.is_finished => entries.iter().for_each(|it| self.record_late(it)),
             Ok(entries) => entries.iter().for_each(|entry| self.record(entry)),
             Err(error) => {
                 let message = format!("cannot import the users: {error}; --skip-users omits them");
@@ -39,20 +44,47 @@ impl UsersPass<'_> {
     }
 
     async fn entries(&self) -> Result<Vec<ImportedView>, ClientError> {
-        let archive = self.source.get("/minio/admin/v3/export-iam", &[]).await?;
-        let since = self.since_micros.to_string();
-        let send = async |is_dry_run: bool| -> Result<Vec<ImportedView>, ClientError> {
-            let mut query = vec![("since", since.as_str())];
-            query.extend(self.roots.iter().map(|root| ("root", *root)));
-            query.extend(self.prunes.then_some(("prune", "true")));
-            query.extend(is_dry_run.then_some(("dry-run", "true")));
-            let entries = self.destination.order(IMPORT_PATH, &query, archive.clone()).await?;
-            Ok(serde_json::from_slice(&entries)?)
-        };
+        let archive = self.source.get(EXPORT_PATH, &[]).await?;
         // A change takes some seconds to reach every node, so it is made only if there is one.
-        let tried = send(true).await?;
-        let changes = self.report.mode == PassMode::Run && tried.iter().any(is_change);
-        if changes { send(false).await } else { Ok(tried) }
+        let tried = self.send(archive.clone(), true).await?;
+        if self.report.mode != PassMode::Run || self.is_finished || !tried.iter().any(is_change) {
+            return Ok(tried);
+        }
+        if removed(&tried).next().is_some() {
+            let again = self.send(self.source.get(EXPORT_PATH, &[]).await?, true).await?;
+            if removed(&tried).ne(removed(&again)) {
+                let message = "two exports of the source differ, so repeat the pass";
+                return Err(ClientError::Import(message.to_owned()));
+            }
+        }
+        self.send(archive, false).await
+    }
+
+    async fn send(
+        &self,
+        archive: Bytes,
+        is_dry_run: bool,
+    ) -> Result<Vec<ImportedView>, ClientError> {
+        let since = self.since_micros.to_string();
+        let mut query = vec![("since", since.as_str())];
+        query.extend(self.roots.iter().map(|root| ("root", *root)));
+        query.extend(self.prunes.then_some(("prune", "true")));
+        query.extend(is_dry_run.then_some(("dry-run", "true")));
+        Ok(serde_json::from_slice(&self.destination.order(IMPORT_PATH, &query, archive).await?)?)
+    }
+
+    /// After the cut-over both sides may change, so only a missing entry is a problem.
+    fn record_late(&self, entry: &ImportedView) {
+        let ImportedView { kind, name, outcome, .. } = entry;
+        let message = format!(
+            "{kind} {name}: not {outcome}, because the import is finished; pass --update-users to \
+             `run`, or --skip-users"
+        );
+        if outcome == "added" {
+            self.report.problem(FindingSubject::default(), &message);
+        } else if is_change(entry) {
+            self.report.warn(FindingSubject::default(), &message);
+        }
     }
 
     fn record(&self, entry: &ImportedView) {
@@ -63,10 +95,14 @@ impl UsersPass<'_> {
             self.report.count_identity();
         } else if outcome == "failed" {
             self.report.problem(subject, &format!("{kind} {name}: {why}"));
-        } else if why.contains("identity provider") {
+        } else if why.contains("identity provider") || why.contains("expired") {
             self.report.warn(subject, &format!("{kind} {name}: not imported, because {why}"));
         }
     }
+}
+
+fn removed(entries: &[ImportedView]) -> impl Iterator<Item = (&String, &String)> {
+    entries.iter().filter(|entry| entry.outcome == "removed").map(|it| (&it.kind, &it.name))
 }
 
 fn is_change(entry: &ImportedView) -> bool {

@@ -102,6 +102,17 @@ impl XmlElement {
     }
 }
 
+/// Anything else must not be taken for an empty list.
+pub(super) fn expect_root(xml: &[u8], name: &str) -> Result<XmlElement, CallError> {
+    let root = XmlElement::parse(xml)?;
+    if root.name == name {
+        return Ok(root);
+    }
+    let message =
+        format!("the source sent {} instead of {name}; use the URL of its S3 API", root.name);
+    Err(CallError::Invalid(message))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

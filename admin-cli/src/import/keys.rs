@@ -1,0 +1,255 @@
+//! One pass over the keys of a bucket: those that either side lists, those of `--keys`, and those
+//! that clients see. It stores no state.
+
+use std::{
+    cell::{Cell, RefCell},
+    collections::{BTreeMap, BTreeSet},
+};
+
+use futures::{SinkExt, StreamExt, TryStreamExt, channel::mpsc, stream};
+use holdfast_types::view::ImportedVersion;
+
+use super::{
+    destination::DestinationBucket,
+    key_file::KeyLine,
+    listing::{KeyOnBothSides, MergedListing},
+    lookup::{find_versions, is_conclusive},
+    objects::{CompareDepth, ObjectPass, PassOptions},
+    order::newest_first,
+    removals::PendingRemovals,
+    report::{FindingSubject, ImportReport, PassMode},
+    source::{SourceBucket, SourceVersion},
+    unknown::UnknownKind,
+    visible::{VisibleBucket, confirm_difference, disputed_keys},
+};
+use crate::client::pool::CallError;
+
+/// Keys that the listing is ahead of the copies, so that these never wait for a page.
+const KEYS_AHEAD: usize = 1_000;
+
+/// Unlisted keys that are kept in memory to be reported.
+const UNLISTED_MAX: usize = 100_000;
+
+pub(super) struct KeysPass<'a> {
+    source: &'a SourceBucket<'a>,
+    destination: DestinationBucket<'a>,
+    options: PassOptions<'a>,
+    report: &'a ImportReport,
+    objects: ObjectPass<'a>,
+    removals: PendingRemovals<'a>,
+    /// The versions that the destination had before this pass.
+    stored_count: Cell<usize>,
+    /// The copied keys that the source has although its listing lacks them.
+    unlisted: RefCell<BTreeSet<String>>,
+}
+
+impl<'a> KeysPass<'a> {
+    pub(super) fn new(
+        source: &'a SourceBucket<'a>,
+        destination: DestinationBucket<'a>,
+        options: PassOptions<'a>,
+        report: &'a ImportReport,
+    ) -> Self {
+        let PassOptions { workers, allows_mass_delete, .. } = options;
+        Self {
+            source,
+            destination,
+            options,
+            report,
+            objects: ObjectPass::new(source, destination, options, report),
+            removals: PendingRemovals::new(
+                source,
+                destination,
+                report,
+                workers,
+                allows_mass_delete,
+            ),
+            stored_count: Cell::new(0),
+            unlisted: RefCell::default(),
+        }
+    }
+
+    pub(super) async fn run(&self, lines: &[KeyLine]) -> Result<(), CallError> {
+        self.listed_keys().await?;
+        let has_named_keys = self.named_keys(lines).await?;
+        // Both of MinIO's listings have the same keys, so its early passes save the second one.
+        let is_early = self.options.depth == CompareDepth::Listing && self.source.server.is_minio;
+        if self.report.mode != PassMode::Plan && !is_early {
+            self.visible_keys().await?;
+        }
+        self.report_unlisted(has_named_keys);
+        self.removals.apply(self.stored_count.get()).await
+    }
+
+    async fn listed_keys(&self) -> Result<(), CallError> {
+        let (mut sender, keys) = mpsc::channel(KEYS_AHEAD);
+        let listing = async move {
+            let mut merged =
+                MergedListing::new(self.source, &self.destination, self.options.prefix);
+            while let Some(key) = merged.next_key().await? {
+                if sender.feed(key).await.is_err() {
+                    break;
+                }
+            }
+            Ok::<(), CallError>(())
+        };
+        let working =
+            keys.map(Ok).try_for_each_concurrent(self.options.workers, |key| self.listed_key(key));
+        // A failed listing must not interrupt a replacement between its removal and its copy.
+        let (listed, worked) = futures::join!(listing, working);
+        listed.and(worked)
+    }
+
+    async fn listed_key(&self, listed: KeyOnBothSides) -> Result<(), CallError> {
+        let needs_lookup = !is_conclusive(self.source, &listed);
+        let KeyOnBothSides { key, source, stored, is_out_of_order, .. } = listed;
+        if is_out_of_order {
+            self.unlisted.borrow_mut().remove(&key);
+        } else {
+            self.stored_count.set(self.stored_count.get() + stored.len());
+        }
+        if source.is_empty() && self.unlisted.borrow().len() < UNLISTED_MAX {
+            self.unlisted.borrow_mut().insert(key.clone());
+        }
+        let source = newest_first(source);
+        if needs_lookup {
+            if !self.look_up(&key, &source, &stored).await? {
+                self.unlisted.borrow_mut().remove(&key);
+            }
+        } else {
+            self.sync(&key, &source, &stored).await?;
+        }
+        self.report.count(self.source.name, |counts| {
+            for version in &source {
+                counts.versions += u64::from(!version.is_delete_marker);
+                counts.delete_markers += u64::from(version.is_delete_marker);
+                counts.bytes += version.size;
+            }
+        });
+        Ok(())
+    }
+
+    /// Handles a key by requests of its own. Returns whether the source was found to have it.
+    async fn look_up(
+        &self,
+        key: &str,
+        listed: &[SourceVersion],
+        stored: &[ImportedVersion],
+    ) -> Result<bool, CallError> {
+        match Box::pin(find_versions(self.source, key, listed, stored)).await {
+            Ok(found) => self.sync(key, &found, stored).await.map(|()| !found.is_empty()),
+            Err(error) => self.record_failure(key, error).await.map(|()| false),
+        }
+    }
+
+    async fn record_failure(&self, key: &str, error: CallError) -> Result<(), CallError> {
+        if error.is_transient() {
+            return self.objects.record(self.subject(key), Err(error)).await;
+        }
+        self.report.problem(self.subject(key), &format!("cannot be compared: {error}"));
+        Ok(())
+    }
+
+    async fn sync(
+        &self,
+        key: &str,
+        source: &[SourceVersion],
+        stored: &[ImportedVersion],
+    ) -> Result<(), CallError> {
+        let gone = Box::pin(self.objects.key(key, source, stored)).await?;
+        self.removals.add(key, gone).await
+    }
+
+    /// Handles the lines of `--keys` that belong to this pass. Returns whether there are any.
+    async fn named_keys(&self, lines: &[KeyLine]) -> Result<bool, CallError> {
+        let keys: BTreeSet<&str> = lines.iter().flat_map(|line| self.keys_in(line)).collect();
+        let lookups = stream::iter(keys)
+            .map(|key| async move { self.named_key(key).await.map(|exists| (key, exists)) });
+        let exists: BTreeMap<&str, bool> =
+            lookups.buffer_unordered(self.options.workers).try_collect().await?;
+        // Single keys may have been deleted. If all are missing, the file is more likely wrong.
+        let has_found_any = exists.values().any(|exists| *exists);
+        let report = if has_found_any { ImportReport::warn } else { ImportReport::problem };
+        for line in lines {
+            let keys = self.keys_in(line);
+            if !keys.is_empty() && !keys.iter().any(|key| exists[key]) {
+                let why = "names no object of the source; correct or remove it";
+                report(self.report, self.subject(""), &format!("{} {why}", line.describe()));
+            }
+        }
+        Ok(!exists.is_empty())
+    }
+
+    fn keys_in<'b>(&self, line: &'b KeyLine) -> Vec<&'b str> {
+        let readings = line.readings.iter().filter(|(bucket, _)| bucket == self.source.name);
+        let keys = readings.map(|(_, key)| key.as_str());
+        keys.filter(|key| key.starts_with(self.options.prefix)).collect()
+    }
+
+    /// Returns false if neither side has the key.
+    async fn named_key(&self, key: &str) -> Result<bool, CallError> {
+        // The pass over the listings has handled every key that has a copy.
+        if self.is_handled(key) || !self.destination.versions_of(key).await?.is_empty() {
+            return Ok(true);
+        }
+        match Box::pin(find_versions(self.source, key, &[], &[])).await {
+            Ok(found) if found.is_empty() => return Ok(false),
+            Ok(found) if found.iter().all(|version| version.is_delete_marker) => {
+                let message = "deleted at the source; its older versions, if any, cannot be listed";
+                self.report.warn(self.subject(key), message);
+            }
+            Ok(found) => self.sync(key, &found, &[]).await?,
+            Err(error) if error.has_code("XMinioInvalidObjectName") => return Ok(false),
+            Err(error) => self.record_failure(key, error).await?,
+        }
+        Ok(true)
+    }
+
+    /// Compares what clients see. `run` looks up the keys that differ, and copies them.
+    async fn visible_keys(&self) -> Result<(), CallError> {
+        let name = self.source.name;
+        let source = &VisibleBucket { http: &self.source.server.http, name };
+        let destination = &VisibleBucket { http: self.destination.http, name };
+        let keys = disputed_keys(source, destination, self.options.prefix);
+        keys.try_for_each_concurrent(self.options.workers, |disputed| async move {
+            let key = disputed.key.as_str();
+            if self.is_handled(key) {
+                return Ok(());
+            }
+            match confirm_difference(source, destination, &disputed).await {
+                Ok(Some(why)) if self.report.difference(self.subject(key), why) => {
+                    let stored = self.destination.versions_of(key).await?;
+                    self.look_up(key, &[], &stored).await.map(drop)
+                }
+                Ok(_) => Ok(()),
+                Err(error) => self.record_failure(key, error).await,
+            }
+        })
+        .await
+    }
+
+    /// A listing that omits copied keys may omit others, unless `--keys` has named them all.
+    fn report_unlisted(&self, has_named_keys: bool) {
+        let unlisted = self.unlisted.take();
+        for key in &unlisted {
+            let message = "compared by name, because the source has it although it does not list \
+                           it; versions that were never current during a pass may be missing";
+            self.report.warn(self.subject(key), message);
+        }
+        if self.report.mode == PassMode::Verify
+            && !has_named_keys
+            && let Some(key) = unlisted.first()
+            && let Err(error) = self.source.accept_unknown(UnknownKind::Keys)
+        {
+            self.report.problem(self.subject(key), &error.to_string());
+        }
+    }
+
+    fn is_handled(&self, key: &str) -> bool {
+        self.report.has_problem(self.source.name, key) || self.removals.has_key(key)
+    }
+
+    fn subject<'b>(&'b self, key: &'b str) -> FindingSubject<'b> {
+        FindingSubject { bucket: self.source.name, key, version: "" }
+    }
+}

@@ -1,0 +1,131 @@
+//! The server that is imported from: its kind, its identity and its buckets.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use holdfast_types::view::ImportSourceIdentity;
+use http::Method;
+use serde_json::Value;
+
+use super::{details::parse_micros, pages::LoopDetector, xml::expect_root};
+use crate::client::pool::{CallBody, CallError, PooledClient, S3Call};
+
+/// The owner of everything in MinIO. It identifies MinIO behind a proxy that sets `Server`.
+const MINIO_OWNER: &str = "02d6176db174dc93cb1b899f7c6078f08654445fe8cf1b6ce98d8855f66bdbf4";
+
+pub(super) struct ImportSource {
+    pub(super) http: PooledClient,
+    pub(super) is_minio: bool,
+    /// Whether it is MinIO and the key may read everything. For other keys, MinIO leaves tags out
+    /// of its listings and locks out of its headers, without an error.
+    pub(super) shows_all_details: bool,
+    /// As it was when the command began.
+    pub(super) catalog: SourceCatalog,
+}
+
+/// What tells a server and its buckets from others with the same URL and names.
+#[derive(Default)]
+pub(super) struct SourceCatalog {
+    pub(super) deployment_id: Option<String>,
+    /// The creation time of each bucket; `None` if the key may not list the buckets.
+    pub(super) buckets: Option<BTreeMap<String, Option<u64>>>,
+}
+
+impl SourceCatalog {
+    pub(super) fn identity(&self, bucket: &str) -> ImportSourceIdentity {
+        ImportSourceIdentity {
+            deployment_id: self.deployment_id.clone(),
+            created_micros: self.buckets.as_ref().and_then(|all| *all.get(bucket)?),
+        }
+    }
+
+    pub(super) fn lacks(&self, bucket: &str) -> bool {
+        self.buckets.as_ref().is_some_and(|all| !all.contains_key(bucket))
+    }
+}
+
+impl ImportSource {
+    /// The first request is not retried, so that a wrong URL is reported at once.
+    pub(super) async fn connect(http: PooledClient, access_key: &str) -> Result<Self, CallError> {
+        let call = S3Call::new(Method::GET, "/");
+        let (head, body) = http.exchange(&call, CallBody::Whole(Bytes::new())).await?.into_parts();
+        let body = http.read_whole(body).await?;
+        let is_minio =
+            head.headers.get("server").is_some_and(|it| it.as_bytes().starts_with(b"MinIO"))
+                || String::from_utf8_lossy(&body).contains(MINIO_OWNER);
+        let catalog = SourceCatalog::default();
+        let mut source = Self { http, is_minio, shows_all_details: false, catalog };
+        source.catalog = source.read_catalog().await?;
+        let account = source.minio_info("accountinfo").await?;
+        // For an access key of a user, MinIO reports the user's policy and not that of the key.
+        source.shows_all_details =
+            account["AccountName"] == access_key && allows_all_reads(&account["Policy"]);
+        Ok(source)
+    }
+
+    /// The body of a GET.
+    pub(super) async fn get(
+        &self,
+        path: &str,
+        query: &[(&'static str, &str)],
+    ) -> Result<Bytes, CallError> {
+        let call = S3Call::new(Method::GET, path);
+        let call = query.iter().fold(call, |call, (name, value)| call.query(name, *value));
+        self.http.fetch(&call, Bytes::new()).await
+    }
+
+    pub(super) async fn read_catalog(&self) -> Result<SourceCatalog, CallError> {
+        let buckets = match self.list_buckets().await {
+            Err(error) if error.has_code("AccessDenied") => None,
+            buckets => Some(buckets?),
+        };
+        let info = self.minio_info("info").await?;
+        let deployment_id = info["deploymentID"].as_str().filter(|id| !id.is_empty());
+        Ok(SourceCatalog { deployment_id: deployment_id.map(str::to_owned), buckets })
+    }
+
+    async fn list_buckets(&self) -> Result<BTreeMap<String, Option<u64>>, CallError> {
+        let mut buckets = BTreeMap::new();
+        let mut loops = LoopDetector::default();
+        let mut token = String::new();
+        loop {
+            let call = S3Call::new(Method::GET, "/").optional("continuation-token", &token);
+            let xml = self.http.fetch(&call, Bytes::new()).await?;
+            let list = expect_root(&xml, "ListAllMyBucketsResult")?;
+            for bucket in list.items("Buckets") {
+                let created_micros = parse_micros(bucket.text_of("CreationDate"));
+                buckets.insert(bucket.text_of("Name").to_owned(), created_micros);
+            }
+            list.text_of("ContinuationToken").clone_into(&mut token);
+            if token.is_empty() {
+                return Ok(buckets);
+            }
+            loops.check(Some(buckets.len()), None)?;
+        }
+    }
+
+    /// A document of MinIO's admin API; null if the server does not provide it to this key.
+    async fn minio_info(&self, name: &str) -> Result<Value, CallError> {
+        if !self.is_minio {
+            return Ok(Value::Null);
+        }
+        match self.get(&format!("/minio/admin/v3/{name}"), &[]).await {
+            Err(error @ CallError::Unreachable { .. }) => Err(error),
+            json => Ok(serde_json::from_slice(&json.unwrap_or_default()).unwrap_or_default()),
+        }
+    }
+}
+
+/// Whether a policy, in the form that MinIO reports, allows every read without exceptions.
+fn allows_all_reads(policy: &Value) -> bool {
+    let Some(statements) = policy["Statement"].as_array() else { return false };
+    let has = |list: &Value, wanted: &str| {
+        list.as_array().is_some_and(|items| items.iter().any(|item| item == wanted))
+    };
+    let allows_all = |statement: &Value| {
+        (has(&statement["Action"], "s3:*") || has(&statement["Action"], "s3:Get*"))
+            && has(&statement["Resource"], "arn:aws:s3:::*")
+            && statement["Condition"].is_null()
+    };
+    statements.iter().all(|it| it["Effect"] == "Allow") && statements.iter().any(allows_all)
+}

@@ -1,0 +1,49 @@
+//! What a source can leave unknown. Each kind fails a command unless `--accept-unknown` names it.
+
+use clap::ValueEnum;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
+pub(super) enum UnknownKind {
+    /// Import versions without the retention and legal holds that the source does not show.
+    Locks,
+    /// Import versions without the tags that the source does not show.
+    Tags,
+    /// Finish although the source's listing is known to omit keys.
+    Keys,
+    /// Replace a copy with the source's bytes if the ETag confirms neither of them.
+    Content,
+}
+
+impl UnknownKind {
+    /// The problem and the next step.
+    pub(super) const fn problem(self) -> &'static str {
+        match self {
+            Self::Locks => {
+                "its retention or legal hold cannot be read; allow s3:GetObjectRetention and \
+                 s3:GetObjectLegalHold for the source's key, or pass --accept-unknown locks"
+            }
+            Self::Tags => {
+                "its tags cannot be read; allow s3:GetObjectTagging and s3:GetObjectVersionTagging \
+                 for the source's key, or pass --accept-unknown tags"
+            }
+            Self::Keys => {
+                "the source's listing omits this key, so it may omit others that were never \
+                 copied; name them with --keys FILE, or pass --accept-unknown keys"
+            }
+            Self::Content => {
+                "different content, and the ETag confirms neither side, so the copy was kept; \
+                 `run --content --accept-unknown content` replaces it"
+            }
+        }
+    }
+
+    /// The warning for a bucket in which it was accepted.
+    pub(super) const fn warning(self) -> &'static str {
+        match self {
+            Self::Locks => "retention and legal holds that cannot be read were left out",
+            Self::Tags => "object tags that cannot be read were left out",
+            Self::Keys => "the source's listing omits keys, so some may not have been copied",
+            Self::Content => "the source's bytes were preferred although no ETag confirms them",
+        }
+    }
+}
