@@ -69,6 +69,8 @@ pub(crate) enum ClientError {
     Forgotten(String),
     #[error("{0}")]
     Wrong(String),
+    #[error("nothing was changed, because {0}")]
+    KeyInUse(String),
     #[error("cannot raise the cluster level:\n{0}")]
     LevelBlocked(String),
     #[error("nothing was changed, because the command was not confirmed")]
@@ -114,38 +116,7 @@ impl ClientError {
                 "check that holdfastd is running there (with TLS for https://; --ca sets the CA \
                  certificate), or pass another node as --endpoint"
             }
-            Self::Refused { code, .. } => match code.as_str() {
-                "InvalidAccessKeyId" | "SignatureDoesNotMatch" => {
-                    "check the user and password; the root credentials are the ones that the \
-                     nodes were started with"
-                }
-                "AccessDenied" => {
-                    "use the root credentials, or ask an administrator to grant the permission \
-                     with `adminctl policy attach`"
-                }
-                "XMinioAdminNoSuchUser" => "run `adminctl user list` to see all users",
-                "XMinioAdminNoSuchGroup" => "run `adminctl group list` to see all groups",
-                "XMinioAdminNoSuchPolicy" => "run `adminctl policy list` to see all policies",
-                "XMinioInvalidIAMCredentials" => {
-                    "run `adminctl accesskey list` to see all access keys"
-                }
-                "XMinioMalformedIAMPolicy" => {
-                    "fix the policy document; `adminctl policy show readwrite` prints an example"
-                }
-                "KMS.NotFoundException" | "KMS.AlreadyExistsException" => {
-                    "run `adminctl kms status` to see all keys"
-                }
-                "RequestTimeTooSkewed" => "synchronize this machine's clock with NTP",
-                "NoSuchBucket" | "NoSuchKey" | "NoSuchVersion" => {
-                    "check the bucket name and the object key"
-                }
-                "InvalidArgument" => "check the arguments; --help describes them",
-                "InvalidRequest" => "fix that and run the command again",
-                "NotImplemented" => {
-                    "use a node that has drives and runs the same Holdfast version as adminctl"
-                }
-                _ => "fix that and retry; the node's log (`journalctl -u holdfast`) may say more",
-            },
+            Self::Refused { code, .. } => fix_for_code(code),
             Self::Strange { .. } => {
                 "check that --endpoint is a node that runs the same Holdfast version as adminctl"
             }
@@ -155,6 +126,7 @@ impl ClientError {
                 "run `adminctl status request` without an ID to list the recorded requests, or \
                  `adminctl status problems` to list current problems"
             }
+            Self::KeyInUse(_) => "pass --force to remove the key anyway",
             Self::LevelBlocked(_) => "nothing was changed; fix that and run the command again",
             Self::SourceCredentials(_) => "check SOURCE_ACCESS_KEY and SOURCE_SECRET_KEY",
             Self::Import(_) => "fix that and run the command again; nothing is copied twice",
@@ -169,6 +141,40 @@ impl ClientError {
             Self::Missing(..) => "run `adminctl accesskey list` to see all access keys",
             Self::Unknown(_) => "look it up with `drive list`, `set list` or `quarantine list`",
         }
+    }
+}
+
+/// The next step after a node has returned this error code.
+fn fix_for_code(code: &str) -> &'static str {
+    match code {
+        "InvalidAccessKeyId" | "SignatureDoesNotMatch" => {
+            "check the user and password; the root credentials are the ones that the \
+                     nodes were started with"
+        }
+        "AccessDenied" => {
+            "use the root credentials, or ask an administrator to grant the permission \
+                     with `adminctl policy attach`"
+        }
+        "XMinioAdminNoSuchUser" => "run `adminctl user list` to see all users",
+        "XMinioAdminNoSuchGroup" => "run `adminctl group list` to see all groups",
+        "XMinioAdminNoSuchPolicy" => "run `adminctl policy list` to see all policies",
+        "XMinioInvalidIAMCredentials" => "run `adminctl accesskey list` to see all access keys",
+        "XMinioMalformedIAMPolicy" => {
+            "fix the policy document; `adminctl policy show readwrite` prints an example"
+        }
+        "KMS.NotFoundException" | "KMS.AlreadyExistsException" => {
+            "run `adminctl kms status` to see all keys"
+        }
+        "RequestTimeTooSkewed" => "synchronize this machine's clock with NTP",
+        "NoSuchBucket" | "NoSuchKey" | "NoSuchVersion" => {
+            "check the bucket name and the object key"
+        }
+        "InvalidArgument" => "check the arguments; --help describes them",
+        "InvalidRequest" => "fix that and run the command again",
+        "NotImplemented" => {
+            "use a node that has drives and runs the same Holdfast version as adminctl"
+        }
+        _ => "fix that and retry; the node's log (`journalctl -u holdfast`) may say more",
     }
 }
 

@@ -9,17 +9,18 @@ use std::{
 
 use clap::Subcommand;
 use comfy_table::Cell;
-use holdfast_types::view::{KmsView, RewrapView};
+use holdfast_types::view::{KmsView, NodeKmsView, RewrapView};
 
 use crate::{
     client::{Client, ClientError},
-    shown,
+    kms_removal::{self, RemoveOptions, ResetOptions},
     tables::{moment, number, print, table},
 };
 
 #[derive(Subcommand)]
 pub(crate) enum KmsCommand {
     /// List the keys, test that every node can unwrap them, and show which root keys are unused.
+    /// Exits with 1 unless every node responds and can use every key.
     Status,
     /// Create a key for SSE-KMS. With Vault, a Transit key of the same name must exist.
     Create {
@@ -37,6 +38,16 @@ pub(crate) enum KmsCommand {
         /// Bucket whose object keys to rewrap. Omit it to rewrap the key ring.
         bucket: Option<String>,
     },
+    /// Remove a key, after showing which objects become unreadable.
+    #[command(visible_alias = "delete")]
+    Remove(RemoveOptions),
+    /// Undo the removal of a key.
+    Restore {
+        /// Name of the key.
+        name: String,
+    },
+    /// Start a new key ring after the root key was lost. The old keys are kept in case it is found.
+    Reset(ResetOptions),
     /// Save the key ring to a file. The keys in it stay wrapped by the root key.
     Export {
         /// File to create. It must not exist.
@@ -56,7 +67,17 @@ pub(crate) async fn run(
     json: bool,
 ) -> Result<(String, bool), ClientError> {
     let text = match command {
-        KmsCommand::Status => shown(&client.get("/_admin/v1/kms", &[]).await?, json, status)?,
+        KmsCommand::Status => {
+            let view: KmsView = client.view("/_admin/v1/kms").await?;
+            let is_usable = view.keys.iter().all(|key| key.error.is_empty())
+                && view.nodes.iter().all(NodeKmsView::can_use_keys);
+            return Ok((print(json, &view, || status(&view))?, is_usable));
+        }
+        KmsCommand::Remove(options) => kms_removal::remove(client, options).await?,
+        KmsCommand::Restore { name } => {
+            client.post("/_admin/v1/kms/restore", &[("name", name)]).await?
+        }
+        KmsCommand::Reset(options) => kms_removal::reset(client, options).await?,
         KmsCommand::Create { name } => {
             client.post("/_admin/v1/kms/create", &[("name", name)]).await?
         }
@@ -142,6 +163,13 @@ fn status(view: &KmsView) -> String {
         "" => vec![format!("no keys yet; key {} is created on its first use", view.default_key)],
         root => vec![format!("the key ring is wrapped by root key {root}"), keys.to_string()],
     };
+    if !view.inactive_keys.is_empty() {
+        let mut inactive = table(&["INACTIVE KEY", "VERSIONS", "STATE", "ROOT KEY"]);
+        for key in &view.inactive_keys {
+            inactive.add_row([&key.name, &key.versions.to_string(), &key.state, &key.root_key]);
+        }
+        lines.push(inactive.to_string());
+    }
     let mut nodes = table(&["NODE", "PREFERRED ROOT KEY", "STATE"]);
     let mut problems = Vec::new();
     for node in &view.nodes {
@@ -162,5 +190,12 @@ fn status(view: &KmsView) -> String {
         lines.push(format!("the key ring does not need these root keys: {unused}"));
     }
     lines.extend(problems);
+    if view.keys.iter().any(|key| !key.error.is_empty()) {
+        lines.push(
+            "if a key is gone for good, run `adminctl kms remove`; if the root key is, run \
+             `adminctl kms reset`"
+                .to_owned(),
+        );
+    }
     lines.join("\n")
 }

@@ -12,6 +12,7 @@
 //! | `import` | copies objects, settings and users from MinIO or another S3 server |
 //! | `level` | the cluster level |
 //! | `kms` | the keys for encryption at rest |
+//! | `kms_removal` | removing a key, and starting a new key ring |
 //! | `members` | drives, sets and healing: which nodes are asked |
 //! | `metrics` | figures for Prometheus, and its token |
 //! | `nodes` | whether all nodes of the cluster are fit, and the network between them |
@@ -39,6 +40,7 @@ mod confirm;
 mod events;
 mod import;
 mod kms;
+mod kms_removal;
 mod level;
 mod members;
 mod metrics;

@@ -81,3 +81,4 @@ pub use ops::bucket::is_new_bucket_name;
 pub use proxies::TrustedProxies;
 pub use response::GatewayBody;
 pub use service::{GatewayService, service};
+pub use sse::bucket_kms_key;

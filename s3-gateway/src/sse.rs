@@ -71,6 +71,15 @@ impl BucketDefault {
     }
 }
 
+/// The name of the key in a bucket's default encryption, if that names one.
+///
+/// # Errors
+/// When the setting cannot be read.
+pub fn bucket_kms_key(settings: &BucketSettings) -> Result<Option<String>, StoreError> {
+    let key_id = BucketDefault::of(settings)?.and_then(|default| default.key_id);
+    Ok(key_id.map(|key_id| key_name(&key_id).to_owned()))
+}
+
 /// The encryption headers of one request.
 #[derive(Clone, Copy)]
 pub(crate) struct SseHeaders<'a> {

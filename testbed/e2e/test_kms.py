@@ -67,8 +67,14 @@ class Node:
         assert done.returncode == 1, done.stdout
         return done.stderr
 
-    def status(self):
-        return json.loads(self.adminctl("kms", "status", "--json").stdout)
+    def status(self, exit_code=0):
+        done = self.adminctl("kms", "status", "--json", check=False)
+        assert done.returncode == exit_code, done.stdout + done.stderr
+        return json.loads(done.stdout)
+
+    def reaches_all(self):
+        shown = self.adminctl("kms", "status", check=False).stdout
+        return shown and "no status from" not in shown
 
     def problems(self):
         return self.adminctl("status", "problems").stdout
@@ -137,6 +143,8 @@ def start_all(nodes, *settings):
         one.launch(**SECRET | own)
     for one in nodes:
         wait_ready(one.daemon, one.port)
+    for one in nodes:
+        until("the nodes should reach each other", one.reaches_all)
 
 
 def status_of(request):
@@ -238,6 +246,9 @@ def test_each_command_needs_its_permission(node, folder):
         (["rewrap", "safe"], "KeyRotate"),
         (["export", folder / "stolen"], "Backup"),
         (["import", folder / "ring"], "Restore"),
+        (["remove", "main", "--force", "--yes"], "Restore"),
+        (["restore", "main"], "Restore"),
+        (["reset", "--yes"], "Restore"),
     ]:
         assert f"do not allow admin:KMS{action}" in node.refused(*as_ann, *command)
     ann = ("ann", "password-of-ann")
@@ -251,6 +262,7 @@ def test_policies_can_allow_and_deny_single_keys(node, folder):
     node.adminctl("kms", "create", "team-payroll")
     statements = [
         {"Effect": "Allow", "Action": "kms:*", "Resource": "arn:minio:kms:::team-*"},
+        {"Effect": "Allow", "Action": "admin:KMSRestore"},
         {"Effect": "Deny", "Action": "kms:*", "Resource": "arn:aws:kms:us-east-1:123456789012:key/team-pay*"},
     ]
     (folder / "policy.json").write_text(json.dumps({"Version": "2012-10-17", "Statement": statements}))
@@ -272,6 +284,9 @@ def test_policies_can_allow_and_deny_single_keys(node, folder):
         assert call("POST", f"v1/key/create?key-id={name}") == 403, name
         assert call("GET", f"v1/key/status?key-id={name}") == 403, name
     assert call("POST", "key/create?key-id=team-b") == 403
+    remove = ["--user", "ann", "--password", "password-of-ann", "kms", "remove", "--yes"]
+    assert "do not allow kms:DeleteKey" in node.refused(*remove, "team-payroll")
+    node.adminctl(*remove, "team-a")
 
 
 def test_scrub_and_rebuild_restore_objects_while_the_root_key_is_wrong(node, folder):
@@ -476,13 +491,13 @@ def test_outages_of_vault_give_503_and_a_denied_key_403(node, vault, folder):
     node.put("salaries", "payroll")
 
     vault.allow("default")
-    node.status()
+    node.status(exit_code=1)
     assert [node.get("old"), node.get("salaries")] == [200, 403]
     vault.allow("*")
     until("the key should be allowed again", lambda: node.get("salaries") == 200)
 
     vault.call("auth/token/revoke", token=token.read_text().strip())
-    assert "TOKEN_FILE is not valid" in node.adminctl("kms", "status").stdout
+    assert "TOKEN_FILE is not valid" in node.adminctl("kms", "status", check=False).stdout
     assert (node.metric("keys_unavailable"), node.get("old")) == (2, 200)
     token.write_text(vault.token())
     assert node.status()["nodes"][0]["warnings"] == []

@@ -7,7 +7,7 @@ use futures::{StreamExt as _, future::join_all, stream};
 use holdfast_engine::{
     StoreError,
     api::{ListObjects, ListVersions},
-    keys::{KeyRing, KeyStatus, LocalRootKey, RingStatus, RootKey},
+    keys::{KeyRing, KeyStatus, LocalRootKey, Rewrapped, RingStatus, RootKey, RootKeyError},
 };
 use holdfast_s3_gateway::admin::error::{AdminError, AdminResult, coded, invalid, not_implemented};
 use holdfast_types::{
@@ -51,6 +51,7 @@ impl Admin {
             root_key: status.root.unwrap_or_default(),
             default_key: status.default_key,
             keys: status.keys.into_iter().map(key_view).collect(),
+            inactive_keys: status.inactive_keys,
             nodes,
         })
     }
@@ -73,33 +74,42 @@ impl Admin {
     /// Wraps the ring with the preferred root key, once every node has shown that it can use it.
     ///
     /// # Errors
-    /// When a node could not open the ring afterwards. The ring is unchanged then.
+    /// When a node could not open the ring afterwards. The ring is unchanged then. Also when a key
+    /// that the KMS may still have was skipped, although the others were rewrapped.
     pub async fn rewrap_key_ring(&self) -> AdminResult<String> {
         let keys = self.key_ring()?;
         let status = keys.status().await?;
-        let target = keys.settings().roots.first().cloned();
-        let (Some(key), Some(target)) = (status.keys.first(), target) else {
+        if status.root.is_none() {
             return Ok("the cluster has no keys yet, so there is nothing to rewrap".to_owned());
-        };
-        let id = target.id();
-        if id == LocalRootKey::UNPROTECTED {
-            return Err(not_ready("this node has no root key; set HOLDFAST_KMS_KEY".to_owned()));
         }
-        self.check_nodes_have(&*target, &key.name).await?;
-        let versions = keys.rewrap().await.map_err(ring_error)?;
-        Ok(logged(format!("the key ring ({versions} key versions) is wrapped by root key {id}")))
+        let target = self.shared_root_key(&status, false).await;
+        let id = target.map_err(|error| {
+            conflict(format!("cannot rewrap the key ring: {}", error.message()))
+        })?;
+        let outcome = keys.rewrap().await.map_err(ring_error)?;
+        let versions = outcome.versions;
+        with_skipped(
+            format!("the key ring ({versions} key versions) is wrapped by root key {id}"),
+            &outcome,
+        )
     }
 
-    /// Has every node unwrap a probe. Comparing IDs would not do, because a node may name Vault
-    /// and yet be unable to use it.
-    async fn check_nodes_have(&self, root: &dyn RootKey, name: &str) -> AdminResult<()> {
+    /// The ID of the preferred root key, after every node has unwrapped a probe with it. Comparing
+    /// IDs would not do, because a node may name Vault and yet be unable to use it.
+    pub(crate) async fn shared_root_key(
+        &self,
+        status: &RingStatus,
+        ignores_offline: bool,
+    ) -> AdminResult<String> {
+        let root = self.key_ring()?.settings().roots.first().cloned();
+        let Some(root) = root.filter(|root| root.id() != LocalRootKey::UNPROTECTED) else {
+            return Err(conflict("this node has no root key; set HOLDFAST_KMS_KEY".to_owned()));
+        };
         let id = root.id();
-        let unusable = |error| not_ready(format!("root key {id} cannot wrap key {name}: {error}"));
-        let wrapped = root.generate(name).await.map_err(unusable)?;
-        let question = NodeQuestion::ProbeRootKey(RootKeyProbe { name: name.to_owned(), wrapped });
+        let question = NodeQuestion::ProbeRootKey(create_probe(&*root, status).await?);
         let mut reports = self.nodes()?.ask_all(&question).await;
-        if id.starts_with(OF_CLUSTER_SECRET) {
-            // A node that is offline cannot rejoin without the cluster secret.
+        // A node that is offline cannot rejoin without the cluster secret.
+        if ignores_offline || id.starts_with(OF_CLUSTER_SECRET) {
             reports.retain(|node| node.report.is_ok());
         }
         let replies = join_all(reports.into_iter().map(NodeReport::first::<String>)).await;
@@ -108,9 +118,9 @@ impl Admin {
         };
         let lacking: Vec<String> = replies.into_iter().filter_map(lacking).collect();
         if lacking.is_empty() {
-            return Ok(());
+            return Ok(id.to_owned());
         }
-        Err(not_ready(format!(
+        Err(conflict(format!(
             "every node must be running with root key {id} first, and these are not: {}",
             lacking.join(", ")
         )))
@@ -170,9 +180,48 @@ impl Admin {
 
     /// Adds the key versions of an export that the ring lacks.
     pub(crate) async fn import_key_ring(&self, exported: &[u8]) -> AdminResult<String> {
-        let added = self.key_ring()?.import(exported).await.map_err(ring_error)?;
-        Ok(logged(format!("imported {added} key versions that the key ring lacked")))
+        let outcome = self.key_ring()?.import(exported).await.map_err(ring_error)?;
+        let added = outcome.versions;
+        with_skipped(format!("imported {added} key versions that the key ring lacked"), &outcome)
     }
+}
+
+/// A throwaway key under the first name that the root key serves.
+async fn create_probe(root: &dyn RootKey, status: &RingStatus) -> AdminResult<RootKeyProbe> {
+    let mut first_failure = None;
+    for name in status.keys.iter().map(|key| &key.name).chain([&status.default_key]) {
+        let attempt = async {
+            let wrapped = root.generate(name).await?;
+            root.unwrap(name, &wrapped).await.map(|_| wrapped)
+        };
+        let error = match attempt.await {
+            Ok(wrapped) => return Ok(RootKeyProbe { name: name.clone(), wrapped }),
+            Err(error) => error,
+        };
+        first_failure
+            .get_or_insert(format!("root key {} cannot wrap key {name}: {error}", root.id()));
+        if error.is_outage() {
+            break;
+        }
+    }
+    Err(conflict(first_failure.unwrap_or_default()))
+}
+
+/// Adds the skipped keys to a result. It is a success only if the KMS says that they are deleted,
+/// because the work on any other key is still to be done.
+fn with_skipped(done: String, outcome: &Rewrapped) -> AdminResult<String> {
+    if outcome.skipped.is_empty() {
+        return Ok(logged(done));
+    }
+    let skipped: Vec<_> =
+        outcome.skipped.iter().map(|(name, why)| format!("{name} ({why})")).collect();
+    let text = logged(format!(
+        "{done}, but these keys were skipped: {}; restore them in the KMS and run the command \
+         again, or give them up with `adminctl kms remove`",
+        skipped.join(", ")
+    ));
+    let are_deleted = outcome.skipped.values().all(|why| matches!(why, RootKeyError::Deleted(_)));
+    if are_deleted { Ok(text) } else { Err(conflict(text)) }
 }
 
 fn key_view(key: KeyStatus) -> KmsKeyView {
@@ -189,28 +238,25 @@ fn key_view(key: KeyStatus) -> KmsKeyView {
 fn unused_root_keys(status: &RingStatus, nodes: &[NodeKmsView]) -> Vec<String> {
     let is_unused = |id: &&String| {
         let is_preferred = nodes.iter().any(|node| node.root_keys.first() == Some(*id));
-        let wraps = status.root.iter().chain(&status.previous_root).any(|root| root == *id);
-        !is_preferred && !wraps && *id != LocalRootKey::UNPROTECTED
+        !is_preferred && !status.depends_on(id) && *id != LocalRootKey::UNPROTECTED
     };
     let all = nodes.iter().flat_map(|node| &node.root_keys);
     all.filter(is_unused).cloned().collect::<BTreeSet<_>>().into_iter().collect()
 }
 
 /// A refusal by the KMS is not one of the sender, whom clients would tell to use other credentials.
-fn ring_error(error: StoreError) -> AdminError {
+pub(crate) fn ring_error(error: StoreError) -> AdminError {
     match error {
-        StoreError::AccessDenied { message } => {
-            coded("InvalidRequest", StatusCode::CONFLICT, message)
-        }
+        StoreError::AccessDenied { message } => conflict(message),
         error => error.into(),
     }
 }
 
-fn not_ready(why: String) -> AdminError {
-    coded("InvalidRequest", StatusCode::CONFLICT, format!("cannot rewrap the key ring: {why}"))
+pub(crate) fn conflict(message: String) -> AdminError {
+    coded("InvalidRequest", StatusCode::CONFLICT, message)
 }
 
-fn logged(message: String) -> String {
+pub(crate) fn logged(message: String) -> String {
     tracing::info!("{message}");
     message
 }

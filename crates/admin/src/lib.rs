@@ -21,6 +21,7 @@
 //! | `pools` | [`PoolControl`]: adding, emptying and rebalancing pools |
 //! | `users` | users, groups, policies and access keys |
 //! | `kms` | the key ring for encryption at rest |
+//! | `kms_removal`, `kms_usage` | removing keys, resetting the ring, and what depends on a key |
 //! | `events` | the targets of bucket notifications |
 //! | `quota` | the usage and quotas of buckets |
 //! | `import` | the marks and versions of buckets that are imported |
@@ -37,6 +38,8 @@ pub mod health;
 mod import;
 mod incoming;
 mod kms;
+mod kms_removal;
+mod kms_usage;
 mod level;
 mod minio;
 mod operations;

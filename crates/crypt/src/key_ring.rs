@@ -1,4 +1,4 @@
-//! The key ring's document: named keys with their versions, all wrapped by one root key. The same
+//! The key ring's document: named keys with their versions, wrapped by a root key. The same
 //! JSON is stored in the cluster and exported for backups.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,8 +8,11 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 
 use crate::{error::CryptError, key::random};
 
-/// The version of the document's format.
+/// The format of a ring whose versions are all active and wrapped by its root key.
 const FORMAT: u32 = 1;
+
+/// The format of any other ring.
+const RECOVERY_FORMAT: u32 = 2;
 
 /// Versions of all keys together. Every node reads the whole ring and unwraps each of them.
 const VERSIONS_MAX: usize = 10_000;
@@ -21,7 +24,7 @@ pub const NAME_BYTES_MAX: usize = 128;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RingDocument {
     format: u32,
-    /// The ID of the root key that wraps every version.
+    /// The ID of the root key that wraps every version without a root key of its own.
     pub root: String,
     /// The root key before a change, until the write that changed it is known to be durable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -30,10 +33,10 @@ pub struct RingDocument {
     pub keys: BTreeMap<String, RingKey>,
 }
 
-/// A named key. No version is ever removed.
+/// A named key. No version is ever erased.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RingKey {
-    /// The version for new objects. `None` while the key is being created.
+    /// The version for new objects. `None` while the key is being created, and after its removal.
     pub current: Option<KeyVersionId>,
     /// In the order in which they were added.
     pub versions: Vec<WrappedVersion>,
@@ -49,6 +52,33 @@ pub struct WrappedVersion {
     /// The key as the root key wrapped it.
     #[serde(serialize_with = "to_base64", deserialize_with = "from_base64")]
     pub wrapped: Vec<u8>,
+    /// The root key that wraps it, if the ring moved to another one without it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub root: Option<String>,
+    /// What it may be used for.
+    #[serde(default, skip_serializing_if = "VersionState::is_active")]
+    pub state: VersionState,
+    /// Whether it was once stored without the protection of a root key.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub exposed: bool,
+}
+
+/// What a version may be used for.
+///
+/// ```text
+/// Removed <--remove--- Active ---reset--> Lost --remove--> Removed
+///         --restore-->        <--rewrap--
+/// ```
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum VersionState {
+    /// It decrypts objects, and can be the current version.
+    #[default]
+    Active,
+    /// Its root key was declared lost. It decrypts objects if that root key is found.
+    Lost,
+    /// It decrypts nothing.
+    Removed,
 }
 
 /// Identifies a version. It is random, so that rings with different histories merge without
@@ -81,7 +111,43 @@ impl RingDocument {
     /// When [`Self::from_bytes`] would refuse it.
     pub fn to_bytes(&self) -> Result<Vec<u8>, CryptError> {
         self.check()?;
-        Ok(serde_json::to_vec(self).expect("the keys of its maps are strings"))
+        let format = if self.needs_recovery_format() { RECOVERY_FORMAT } else { FORMAT };
+        let stored = Self { format, ..self.clone() };
+        Ok(serde_json::to_vec(&stored).expect("the keys of its maps are strings"))
+    }
+
+    /// Whether a release that knows only the first format would misread this ring.
+    #[must_use]
+    pub fn needs_recovery_format(&self) -> bool {
+        !self.versions().all(|(_, version)| version.is_regular())
+    }
+
+    /// The ID of the root key that wraps a version.
+    #[must_use]
+    pub fn root_of<'a>(&'a self, version: &'a WrappedVersion) -> &'a str {
+        version.root.as_deref().unwrap_or(&self.root)
+    }
+
+    /// The other root keys that wrap a version which is not removed.
+    #[must_use]
+    pub fn other_roots(&self) -> BTreeSet<&str> {
+        let kept = self.versions().filter(|(_, version)| version.state != VersionState::Removed);
+        kept.map(|(_, version)| self.root_of(version)).filter(|root| *root != self.root).collect()
+    }
+
+    /// Starts over with another root key. The active versions become lost ones.
+    pub fn reset(&mut self, root: &str) {
+        let old_root = std::mem::replace(&mut self.root, root.to_owned());
+        self.previous_root = None;
+        for key in self.keys.values_mut() {
+            key.current = None;
+            for version in &mut key.versions {
+                version.root.get_or_insert_with(|| old_root.clone());
+                if version.state.is_active() {
+                    version.state = VersionState::Lost;
+                }
+            }
+        }
     }
 
     /// Every version, with the name of its key.
@@ -110,14 +176,15 @@ impl RingDocument {
 
     fn check(&self) -> Result<(), CryptError> {
         let invalid = |message: String| Err(CryptError::KeyRing(message));
-        if self.format != FORMAT {
+        if ![FORMAT, RECOVERY_FORMAT].contains(&self.format) {
             return invalid(format!("format {} needs a newer release", self.format));
         }
         for (name, key) in &self.keys {
             if !is_key_name(name) {
                 return invalid("a key has an invalid name".to_owned());
             }
-            let lacks_current = key.current.is_some_and(|id| self.version(name, id).is_none());
+            let is_active = |id| key.active().any(|version| version.id == id);
+            let lacks_current = key.current.is_some_and(|id| !is_active(id));
             if lacks_current || key.versions.is_empty() {
                 return invalid(format!("key {name} lacks its current version"));
             }
@@ -130,6 +197,42 @@ impl RingDocument {
             return invalid(format!("it can hold at most {VERSIONS_MAX} key versions"));
         }
         Ok(())
+    }
+}
+
+impl RingKey {
+    /// Its active versions, the oldest first.
+    pub fn active(&self) -> impl DoubleEndedIterator<Item = &WrappedVersion> {
+        self.versions.iter().filter(|version| version.state.is_active())
+    }
+}
+
+impl WrappedVersion {
+    /// An active version that the ring's root key wraps.
+    #[must_use]
+    pub const fn new(id: KeyVersionId, created_micros: u64, wrapped: Vec<u8>) -> Self {
+        Self {
+            id,
+            created_micros,
+            wrapped,
+            root: None,
+            state: VersionState::Active,
+            exposed: false,
+        }
+    }
+
+    /// Whether it is active and wrapped by the ring's root key.
+    #[must_use]
+    pub const fn is_regular(&self) -> bool {
+        self.state.is_active() && self.root.is_none()
+    }
+}
+
+impl VersionState {
+    /// Whether it is [`Self::Active`].
+    #[must_use]
+    pub const fn is_active(&self) -> bool {
+        matches!(self, Self::Active)
     }
 }
 

@@ -178,18 +178,30 @@ fn the_key_ring_has_a_fixed_format_and_refuses_inconsistent_documents() {
     let id = KeyVersionId(u64::MAX);
     let mut ring = RingDocument::new("key:00");
     for _ in 0..2 {
-        ring.add("a", WrappedVersion { id, created_micros: 5, wrapped: vec![1, 2, 3] });
+        ring.add("a", WrappedVersion::new(id, 5, vec![1, 2, 3]));
     }
     assert_eq!(ring.current("a"), None);
     ring.keys.get_mut("a").unwrap().current = Some(id);
     assert_eq!(ring.to_bytes().unwrap(), RING.as_bytes());
     assert_eq!(RingDocument::from_bytes(RING.as_bytes()).unwrap(), ring);
-    for (good, bad) in [(":1,", ":2,"), (r#""a""#, r#""../a""#), ("ffff", "0000"), ("AQID", "?")] {
+    for (good, bad) in [(":1,", ":3,"), (r#""a""#, r#""../a""#), ("ffff", "0000"), ("AQID", "?")] {
         assert!(RingDocument::from_bytes(RING.replacen(good, bad, 1).as_bytes()).is_err(), "{bad}");
     }
-    ring.add("b", WrappedVersion { id, created_micros: 5, wrapped: Vec::new() });
+    ring.add("b", WrappedVersion::new(id, 5, Vec::new()));
     assert!(ring.to_bytes().is_err(), "two versions with one ID");
     assert!(is_key_name("my-key_1.a") && !is_key_name("") && !is_key_name(&"a".repeat(129)));
+}
+
+#[test]
+fn a_ring_with_lost_versions_has_a_format_that_older_releases_refuse() {
+    let mut ring = RingDocument::from_bytes(RING.as_bytes()).unwrap();
+    ring.reset("key:01");
+    let stored = String::from_utf8(ring.to_bytes().unwrap()).unwrap();
+    assert!(stored.starts_with(r#"{"format":2,"root":"key:01""#), "{stored}");
+    assert!(stored.contains(r#""wrapped":"AQID","root":"key:00","state":"lost""#), "{stored}");
+    assert_eq!(RingDocument::from_bytes(stored.as_bytes()).unwrap().keys, ring.keys);
+    ring.keys.get_mut("a").unwrap().current = Some(KeyVersionId(u64::MAX));
+    assert!(ring.to_bytes().is_err(), "a lost version cannot be the current one");
 }
 
 fn mutate(random: &mut StdRng, valid: &[u8]) -> Vec<u8> {

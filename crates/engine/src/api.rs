@@ -369,6 +369,8 @@ pub struct ListedObject {
     pub meta: ListedMeta,
     /// Headers and metadata, when they were asked for.
     pub attributes: Option<ObjectAttributes>,
+    /// The wrapped key of an encrypted object, if the attributes were requested.
+    pub envelope: Option<Box<Envelope>>,
 }
 
 /// A page of a list. A truncated page is never empty.

@@ -32,7 +32,9 @@ pub use self::{
     events::EventTargetView,
     filter::{RequestFilter, is_status},
     import::{ImportMarkView, ImportSourceIdentity, ImportedPage, ImportedVersion, VersionDetails},
-    kms::{KmsKeyView, KmsView, NodeKmsView, RewrapView, RootKeyProbe},
+    kms::{
+        InactiveKeyView, KeyUsageView, KmsKeyView, KmsView, NodeKmsView, RewrapView, RootKeyProbe,
+    },
     level::LevelView,
     pools::{BucketLoss, PlannedPool, PoolPhase, PoolPlanView, PoolStatus, PoolsView},
     process::{ProcessOrder, ProcessView},

@@ -23,6 +23,9 @@ pub fn report(keys: Arc<KeyRing>, node: &str) -> ReportStream {
         if refreshed.is_err() {
             warnings.push(format!("the KMS did not unwrap all keys within {REFRESH_WAIT:?}"));
         }
+        if status.keys.is_empty() {
+            warnings.extend(test_default_key(&keys, &status).await);
+        }
         Ok(NodeKmsView { node, root_keys: status.node_roots, warnings, error: String::new() })
     })
 }
@@ -32,6 +35,15 @@ pub fn report(keys: Arc<KeyRing>, node: &str) -> ReportStream {
 #[must_use]
 pub fn unwrap_failure(report: &NodeKmsView) -> Option<&String> {
     report.warnings.iter().find(|warning| warning.contains("unwrap"))
+}
+
+/// Why the first encrypted write would fail to create the default key, if it would.
+async fn test_default_key(keys: &KeyRing, status: &RingStatus) -> Option<String> {
+    let id = status.root.as_ref().or(status.node_roots.first())?;
+    let root = keys.settings().roots.iter().find(|root| root.id() == id)?.clone();
+    let name = &status.default_key;
+    let error = async { root.unwrap(name, &root.generate(name).await?).await }.await.err()?;
+    Some(format!("root key {id} cannot wrap and unwrap the default key {name}: {error}"))
 }
 
 /// Unwraps a probe with the node's preferred root key, and reports that key's ID.
@@ -54,12 +66,18 @@ pub async fn status(keys: &KeyRing) -> Option<RingStatus> {
 /// Whether the ring has yet to move to the node's preferred root key.
 #[must_use]
 pub fn needs_rewrap(status: &RingStatus) -> bool {
-    let Some(root) = &status.root else { return false };
-    let prefers_another = status.node_roots.contains(root) && status.node_roots[0] != *root;
-    prefers_another || status.previous_root.is_some()
+    old_root(status).is_some()
 }
 
-/// The node's problems with the ring, the worst first, each with its fix.
+/// A root key that a rewrap would release.
+fn old_root(status: &RingStatus) -> Option<&String> {
+    let (preferred, others) = status.node_roots.split_first()?;
+    let old = others.iter().find(|id| *id != preferred && status.depends_on(id));
+    status.previous_root.as_ref().or(old)
+}
+
+/// The node's problems with the ring, the worst first, each with its fix. See
+/// [`NodeKmsView::can_use_keys`] before you change their words.
 #[must_use]
 pub fn warnings(status: &RingStatus) -> Vec<String> {
     let Some(root) = &status.root else { return Vec::new() };
@@ -69,17 +87,25 @@ pub fn warnings(status: &RingStatus) -> Vec<String> {
         let count = failures.count() + 1;
         let all = status.keys.len();
         warnings.push(format!("{count} of {all} encryption keys cannot be unwrapped: {first}"));
+    } else if !status.node_roots.contains(root) {
+        warnings.push(format!(
+            "the key ring cannot be unwrapped without root key {root}; restore its setting"
+        ));
     }
-    if needs_rewrap(status) {
-        let old = status.previous_root.as_ref().unwrap_or(root);
+    if root == LocalRootKey::UNPROTECTED && needs_rewrap(status) {
+        warnings.push(
+            "encrypted writes fail until the root key can wrap and unwrap the unprotected key \
+             ring; run `adminctl kms rewrap` to see the cause"
+                .to_owned(),
+        );
+    } else if let Some(old) = old_root(status) {
         warnings.push(format!(
             "the key ring still depends on the old root key {old}; run `adminctl kms rewrap` \
              before you remove that key"
         ));
     } else if root == LocalRootKey::UNPROTECTED {
         warnings.push(
-            "encryption protects nothing, because no root key is set; set HOLDFAST_KMS_KEY and run \
-             `adminctl kms rewrap`"
+            "encryption protects nothing, because no root key is set; set HOLDFAST_KMS_KEY"
                 .to_owned(),
         );
     }
@@ -99,6 +125,8 @@ mod tests {
             previous_root: None,
             default_key: "default".to_owned(),
             keys: Vec::new(),
+            other_roots: Vec::new(),
+            inactive_keys: Vec::new(),
         }
     }
 

@@ -7,15 +7,25 @@
 //! | `POST /_admin/v1/kms/create?name=`, `/kms/rotate?name=` | one line of text |
 //! | `POST /_admin/v1/kms/rewrap` | one line of text |
 //! | `POST /_admin/v1/kms/rewrap-objects?bucket=&key-marker=&version-marker=` | `RewrapView` |
+//! | `GET /_admin/v1/kms/usage?name=`, and the previous page's `next` | `KeyUsageView` |
+//! | `POST /_admin/v1/kms/remove?name=&confirm=true` | one line; without `confirm`, the effect |
+//! | `POST /_admin/v1/kms/reset?ignore-offline=&confirm=true` | the same |
+//! | `POST /_admin/v1/kms/restore?name=` | one line of text |
 //! | `POST /minio/admin/holdfast/v1/kms/import`, with an export as its body | one line of text |
 
 use holdfast_s3_gateway::admin::{
     AdminBody, AdminRequest,
     error::{AdminResult, invalid, not_implemented},
 };
+use holdfast_types::{VersionId, view::KeyUsageView};
 use http::{Method, Response};
 
-use crate::{operations::Admin, response};
+use crate::{
+    kms_removal::{remove_kms_key, reset_key_ring, restore_kms_key},
+    kms_usage::{key_usage, key_usage_of_next_bucket},
+    operations::Admin,
+    response,
+};
 
 /// Whether a path is one of these.
 pub(crate) fn serves(path: &str) -> bool {
@@ -39,12 +49,20 @@ pub(crate) async fn answer(
             return Ok(response::typed("application/json", ring));
         }
         ("POST", "kms/rewrap-objects") => {
-            let wrong = |_| invalid("InvalidArgument", "version-marker is not a version ID");
-            let version = request.parameter("version-marker").map(str::parse);
-            let version = version.transpose().map_err(wrong)?;
+            let version = version_marker(request)?;
             let bucket = request.required("bucket")?;
             let page = admin.rewrap_objects(bucket, request.value("key-marker"), version).await?;
             return Ok(response::json(&page));
+        }
+        ("GET", "kms/usage") => return Ok(response::json(&usage(admin, request).await?)),
+        ("POST", "kms/remove") => {
+            let name = removable_key(request).await?;
+            remove_kms_key(admin, name, request.is_true("confirm")).await?
+        }
+        ("POST", "kms/restore") => restore_kms_key(admin, request.required("name")?).await?,
+        ("POST", "kms/reset") => {
+            let ignores_offline = request.is_true("ignore-offline");
+            reset_key_ring(admin, ignores_offline, request.is_true("confirm")).await?
         }
         ("POST", "kms/create") => admin.create_kms_key(request.required("name")?).await?,
         ("POST", "kms/rotate") => admin.rotate_kms_key(request.required("name")?).await?,
@@ -53,4 +71,26 @@ pub(crate) async fn answer(
         _ => return Err(not_implemented("this method on an admin API path")),
     };
     Ok(response::text(done))
+}
+
+async fn usage(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<KeyUsageView> {
+    let name = removable_key(request).await?;
+    let store = &*admin.store;
+    let Some(bucket) = request.parameter("bucket") else {
+        return Ok(key_usage_of_next_bucket(store, name, request.value("bucket-marker")).await?);
+    };
+    let version = version_marker(request)?;
+    Ok(key_usage(store, name, bucket, request.value("key-marker"), version).await?)
+}
+
+/// The key that a request names, if its sender may remove it.
+async fn removable_key<'a>(request: &'a AdminRequest<'_>) -> AdminResult<&'a str> {
+    let name = request.required("name")?;
+    request.permissions.check_key("kms:DeleteKey", name).await?;
+    Ok(name)
+}
+
+fn version_marker(request: &AdminRequest<'_>) -> AdminResult<Option<VersionId>> {
+    let wrong = |_| invalid("InvalidArgument", "version-marker is not a version ID");
+    request.parameter("version-marker").map(str::parse).transpose().map_err(wrong)
 }

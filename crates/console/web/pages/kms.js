@@ -55,7 +55,7 @@ export default async function render(page) {
 
   function create() {
     const name = input({ required: true });
-    const hint = "With Vault, a Transit key of this name must exist. Keys cannot be deleted.";
+    const hint = "With Vault, a Transit key of this name must exist.";
     confirm("Create key", "Create", field("Name", name, hint), () => ({ name: name.value }));
   }
 

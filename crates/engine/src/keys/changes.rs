@@ -4,7 +4,7 @@
 //! two writes: the first adds, and the second puts to use what the first has made durable
 //! (INV-CRYPT-3). A crash in between leaves a version that nothing uses.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 use holdfast_crypt::{
     Key,
@@ -15,8 +15,9 @@ use holdfast_types::ClusterLevel;
 use crate::error::StoreError;
 
 use super::{
+    rewrap::{Rewrapped, merge, wrapped_by},
     ring::{DEFAULT_KEY, DOCUMENT, KeyRing, KnownRing},
-    root::{RootKey, RootKeyError},
+    root::{LocalRootKey, RootKey, RootKeyError},
 };
 
 /// Times a change starts again because another node changed the ring first.
@@ -32,6 +33,12 @@ impl KeyRing {
     /// Fails while a node may run a release that would serve ciphertext as the body.
     pub(crate) async fn require_level(&self) -> Result<(), StoreError> {
         self.store()?.require_level(ClusterLevel::VERSIONS, "encryption").await
+    }
+
+    /// Fails while a node may run a release that reads only the first format of the ring.
+    pub(super) async fn require_recovery_level(&self) -> Result<(), StoreError> {
+        let feature = "removing an encryption key, or leaving it under an old root key,";
+        self.store()?.require_level(ClusterLevel::RECOVERY, feature).await
     }
 
     /// Fails unless new objects can be encrypted with this key now. Creates the default key.
@@ -51,6 +58,10 @@ impl KeyRing {
                 Box::pin(self.create(name)).await?;
                 id = self.current(name).await?;
             }
+        }
+        if id.is_some_and(|id| self.must_replace(name, id)) {
+            Box::pin(self.protect_key(name)).await?;
+            id = self.current(name).await?;
         }
         let id = id.ok_or_else(|| StoreError::NoSuchKmsKey { name: name.to_owned() })?;
         Ok((id, self.key(name, id).await?))
@@ -90,36 +101,54 @@ impl KeyRing {
         if !self.exists(name).await? {
             return Err(StoreError::NoSuchKmsKey { name: name.to_owned() });
         }
+        self.add_current_version(name).await
+    }
+
+    /// Rotates a key. The caller holds `changing`.
+    async fn add_current_version(&self, name: &str) -> Result<usize, StoreError> {
         let id = self.add_version(name).await?;
         let activate = |ring: &mut RingDocument| {
             let key = ring.keys.entry(name.to_owned()).or_default();
             key.current = Some(id);
-            key.versions.len()
+            key.active().count()
         };
         self.edit(activate).await
     }
 
-    /// Wraps the whole ring with the first root key, in one write, and returns the number of
-    /// versions. The caller makes sure that every node has that root key.
+    /// Wraps the ring with the first root key, in one write. Lost versions that can be unwrapped
+    /// become active again. The caller makes sure that every node has that root key.
     ///
     /// # Errors
-    /// When a version cannot be unwrapped or wrapped. The ring is unchanged then.
-    pub async fn rewrap(&self) -> Result<usize, StoreError> {
+    /// When a KMS is unavailable, no version can be unwrapped, or one cannot be wrapped. The ring
+    /// is unchanged then.
+    pub async fn rewrap(&self) -> Result<Rewrapped, StoreError> {
         let _changing = self.changing.lock().await;
+        self.rewrap_ring().await
+    }
+
+    /// As [`Self::rewrap`], for a caller that holds `changing`.
+    async fn rewrap_ring(&self) -> Result<Rewrapped, StoreError> {
         let target = self.first_root()?;
         for _ in 0..ROUNDS_MAX {
             let known = self.read().await?;
-            let Some(old) = &known.ring else { return Ok(0) };
-            let mut new = self.wrapped_by(old, &*target).await?;
-            if old.root != new.root {
-                new.previous_root = Some(old.root.clone());
+            let Some(old) = &known.ring else { return Ok(Rewrapped::default()) };
+            self.root(&old.root).map_err(unavailable)?;
+            let (mut new, outcome) = wrapped_by(self, old, &*target).await?;
+            let mut old_roots = std::iter::once(&*old.root).chain(old.other_roots());
+            let released = old_roots.find(|id| *id != new.root && !new.other_roots().contains(id));
+            if let Some(released) = released {
+                new.previous_root = Some(released.to_owned());
             }
             if self.write(&known, &new).await? {
                 let confirm = |ring: &mut RingDocument| {
                     ring.previous_root.take_if(|_| ring.root == new.root);
-                    new.versions().count()
+                    for (name, key) in &mut ring.keys {
+                        let newest = new.keys.get(name).and_then(|key| key.active().next_back());
+                        key.current = key.current.or(newest.map(|version| version.id));
+                    }
                 };
-                return self.edit(confirm).await;
+                self.edit(confirm).await?;
+                return Ok(outcome);
             }
         }
         Err(contended())
@@ -133,32 +162,87 @@ impl KeyRing {
         self.read().await?.ring.map(|ring| ring.to_bytes().map_err(invalid)).transpose()
     }
 
-    /// Adds the versions of an exported ring that this ring lacks, and returns their number. Keys
-    /// that exist keep their current version.
+    /// Adds the versions of an exported ring that this ring lacks, or has only under an earlier
+    /// root key. Keys that exist keep their current version.
     ///
     /// # Errors
     /// When the bytes are not a ring, or this node lacks the root key of either ring.
-    pub async fn import(&self, exported: &[u8]) -> Result<usize, StoreError> {
-        let imported = RingDocument::from_bytes(exported).map_err(invalid)?;
-        self.root(&imported.root).map_err(invalid)?;
+    pub async fn import(&self, exported: &[u8]) -> Result<Rewrapped, StoreError> {
+        let exported = RingDocument::from_bytes(exported).map_err(invalid)?;
+        self.root(&exported.root).map_err(invalid)?;
         let _changing = self.changing.lock().await;
         for _ in 0..ROUNDS_MAX {
             let (known, mut ring, root) = self.open_for_adding().await?;
-            let before = ring.versions().count();
-            for (name, version) in self.wrapped_by(&imported, &*root).await?.versions() {
-                ring.add(name, version.clone());
+            let (imported, outcome) = wrapped_by(self, &exported, &*root).await?;
+            let mut versions = 0;
+            for (name, version) in imported.versions() {
+                let own = ring.version(name, version.id);
+                if own.is_some_and(|own| own.root.is_none()) {
+                    continue;
+                }
+                match self.unwrap(&imported, name, version).await {
+                    Ok(_) => merge(&mut ring, name, version.clone()),
+                    Err(error) if error.is_outage() => return Err(error.for_key(name)),
+                    Err(_) => continue,
+                }
+                versions += 1;
             }
             if self.write(&known, &ring).await? {
                 let activate = |ring: &mut RingDocument| {
                     for (name, key) in &mut ring.keys {
-                        key.current = key.current.or(imported.current(name));
+                        let current = imported.current(name);
+                        let usable = current.filter(|id| key.active().any(|it| it.id == *id));
+                        key.current = key.current.or(usable);
                     }
                 };
                 self.edit(activate).await?;
-                return Ok(ring.versions().count() - before);
+                return Ok(Rewrapped { versions, ..outcome });
             }
         }
         Err(contended())
+    }
+
+    /// Whether a version was stored unprotected, and this node has a root key to do better.
+    fn must_replace(&self, name: &str, id: KeyVersionId) -> bool {
+        let Some(ring) = self.last_read().and_then(|known| known.ring) else { return false };
+        let is_exposed = ring.version(name, id).is_some_and(|version| {
+            version.exposed || ring.root_of(version) == LocalRootKey::UNPROTECTED
+        });
+        is_exposed && self.first_root().is_ok_and(|root| root.id() != LocalRootKey::UNPROTECTED)
+    }
+
+    /// Calls [`Self::protect_key`] for each key that needed it when the ring was last read.
+    pub(super) async fn protect(&self) -> Result<(), StoreError> {
+        let Some(ring) = self.last_read().and_then(|known| known.ring) else { return Ok(()) };
+        for (name, key) in &ring.keys {
+            if key.current.is_some_and(|id| self.must_replace(name, id)) {
+                self.protect_key(name).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Gives a key a current version that was never stored unprotected (INV-CRYPT-6).
+    ///
+    /// A rewrap is not enough, because the drives may keep the earlier document for a long time. So
+    /// the rewrap marks each version as exposed, and a rotation follows. Every write checks its
+    /// version, which finishes the work after a crash.
+    async fn protect_key(&self, name: &str) -> Result<(), StoreError> {
+        let _changing = self.changing.lock().await;
+        let Some(ring) = self.read().await?.ring else { return Ok(()) };
+        if ring.root == LocalRootKey::UNPROTECTED {
+            self.rewrap_ring().await.map_err(|error| {
+                unavailable(format!(
+                    "cannot move the unprotected key ring to the root key: {error}"
+                ))
+            })?;
+            tracing::info!("the root key now wraps the key ring; back up that root key");
+        }
+        if ring.current(name).is_some_and(|id| self.must_replace(name, id)) {
+            self.add_current_version(name).await?;
+            tracing::info!("rotated key {name}, because it was stored without a root key");
+        }
+        Ok(())
     }
 
     async fn exists(&self, name: &str) -> Result<bool, StoreError> {
@@ -172,10 +256,7 @@ impl KeyRing {
             // A key that the KMS creates but does not unwrap must not become the current one.
             root.unwrap(name, &wrapped).await.map_err(|error| error.for_key(name))?;
             let id = KeyVersionId::generate();
-            ring.add(
-                name,
-                WrappedVersion { id, created_micros: self.clock.wall_micros(), wrapped },
-            );
+            ring.add(name, WrappedVersion::new(id, self.clock.wall_micros(), wrapped));
             if self.write(&known, &ring).await? {
                 return Ok(id);
             }
@@ -196,51 +277,32 @@ impl KeyRing {
             return Ok((known, RingDocument::new(root.id()), root));
         };
         let root = self.root(&ring.root).map_err(unavailable)?;
-        // Another KMS server has the same ID. One refused key must not block the others, though.
-        let mut proof = Ok(());
-        for (name, key) in &ring.keys {
-            proof = self.key(name, key.versions[0].id).await.map(drop);
-            if !matches!(proof, Err(StoreError::AccessDenied { .. })) {
-                break;
-            }
-        }
-        proof.map(|()| (known, ring, root))
+        // Another KMS server has the same ID, so this one has to unwrap a version.
+        self.opens_any(&ring).await.map_err(|(name, error)| error.for_key(&name))?;
+        Ok((known, ring, root))
     }
 
-    /// The same keys under another root key. Each is unwrapped again and compared, because the
-    /// result replaces the only copy.
-    async fn wrapped_by(
+    /// Fails, with a key's name and error, if the ring's root key unwraps none of its versions.
+    pub(super) async fn opens_any(
         &self,
         ring: &RingDocument,
-        target: &dyn RootKey,
-    ) -> Result<RingDocument, StoreError> {
-        let source = self.root(&ring.root).map_err(unavailable)?;
-        let mut keys = BTreeMap::new();
-        for (name, key) in &ring.keys {
-            let failed = |error: RootKeyError| error.for_key(name);
-            let mut key = key.clone();
-            for version in &mut key.versions {
-                let plain = source.unwrap(name, &version.wrapped).await.map_err(failed)?;
-                let wrapped = match source.id() == target.id() {
-                    true => target.rewrap(name, &version.wrapped).await,
-                    false => target.wrap(name, &plain).await,
-                };
-                version.wrapped = wrapped.map_err(failed)?;
-                let again = target.unwrap(name, &version.wrapped).await.map_err(failed)?;
-                if again.fingerprint() != plain.fingerprint() {
-                    return Err(unavailable(format!("key {name} changed when it was wrapped")));
-                }
+    ) -> Result<(), (String, RootKeyError)> {
+        let mut outcome = Ok(());
+        for (name, version) in ring.versions().filter(|(_, version)| version.is_regular()) {
+            match self.unwrap(ring, name, version).await {
+                Ok(_) => return Ok(()),
+                Err(error) if error.is_outage() => return Err((name.to_owned(), error)),
+                Err(error) => outcome = Err((name.to_owned(), error)),
             }
-            keys.insert(name.clone(), key);
         }
-        let mut wrapped = ring.clone();
-        wrapped.root = target.id().to_owned();
-        wrapped.keys = keys;
-        Ok(wrapped)
+        outcome
     }
 
     /// Applies a change that needs no root key.
-    async fn edit<T>(&self, edit: impl Fn(&mut RingDocument) -> T) -> Result<T, StoreError> {
+    pub(super) async fn edit<T>(
+        &self,
+        edit: impl Fn(&mut RingDocument) -> T,
+    ) -> Result<T, StoreError> {
         for _ in 0..ROUNDS_MAX {
             let known = self.read().await?;
             let ring = known.ring.as_deref().cloned();
@@ -255,12 +317,19 @@ impl KeyRing {
     }
 
     /// Replaces the document if it is still `known`.
-    async fn write(&self, known: &KnownRing, ring: &RingDocument) -> Result<bool, StoreError> {
+    pub(super) async fn write(
+        &self,
+        known: &KnownRing,
+        ring: &RingDocument,
+    ) -> Result<bool, StoreError> {
+        if ring.needs_recovery_format() {
+            self.require_recovery_level().await?;
+        }
         let bytes = ring.to_bytes().map_err(invalid)?;
         self.store()?.replace_document(DOCUMENT, known.operation, bytes.into()).await
     }
 
-    fn first_root(&self) -> Result<Arc<dyn RootKey>, StoreError> {
+    pub(super) fn first_root(&self) -> Result<Arc<dyn RootKey>, StoreError> {
         let first = self.settings().roots.first().cloned();
         first.ok_or_else(|| unavailable("this node has no root key"))
     }
@@ -270,10 +339,10 @@ fn invalid(cause: impl ToString) -> StoreError {
     StoreError::InvalidArgument { message: cause.to_string() }
 }
 
-fn unavailable(cause: impl ToString) -> StoreError {
+pub(super) fn unavailable(cause: impl ToString) -> StoreError {
     StoreError::KeyUnavailable { message: cause.to_string() }
 }
 
-fn contended() -> StoreError {
+pub(super) fn contended() -> StoreError {
     StoreError::Overloaded { message: "the key ring was changed concurrently".to_owned() }
 }

@@ -5,9 +5,13 @@
 //! | `root` | the [`RootKey`] trait, and root keys that a node holds itself |
 //! | `ring` | [`KeyRing`]: the document and the unwrapped keys, as this node caches them |
 //! | `changes` | creating, rotating, rewrapping, exporting and importing |
+//! | `rewrap` | moving the versions of a document to another root key |
+//! | `removal` | removing and restoring keys, and starting over after a lost root key |
 //! | `status` | what operators see |
 
 mod changes;
+pub mod removal;
+mod rewrap;
 mod ring;
 mod root;
 mod status;
@@ -18,6 +22,7 @@ pub use holdfast_crypt::{
 };
 
 pub use self::{
+    rewrap::Rewrapped,
     ring::{KeyRing, KeySettings},
     root::{LocalRootKey, RootKey, RootKeyError},
     status::{KeyStatus, RingStatus},

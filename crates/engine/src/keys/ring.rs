@@ -11,7 +11,7 @@ use std::{
 
 use holdfast_crypt::{
     Key,
-    key_ring::{KeyVersionId, RingDocument, WrappedVersion},
+    key_ring::{KeyVersionId, RingDocument, VersionState, WrappedVersion},
 };
 use holdfast_types::{OperationId, seam::Clock};
 use parking_lot::RwLock;
@@ -114,6 +114,9 @@ impl KeyRing {
 
     /// Sets the root keys, and forgets what earlier ones unwrapped.
     pub fn configure(&self, settings: KeySettings) {
+        if let Some(store) = self.store.get() {
+            settings.roots.iter().for_each(|root| root.attach(store.clone()));
+        }
         *self.settings.write() = Arc::new(settings);
         self.unwrapped.write().clear();
     }
@@ -141,18 +144,24 @@ impl KeyRing {
     }
 
     /// Reads the ring and unwraps every key again. [`Self::status`] shows the keys that failed.
+    /// It also moves an unprotected ring to the root key, if the node has one.
     ///
     /// # Errors
     /// When the ring cannot be read.
     pub async fn refresh(&self) -> Result<(), StoreError> {
         let Some(ring) = self.read().await?.ring else { return Ok(()) };
+        // A request may have cached a key while it was being removed.
+        self.forget_removed(&ring);
         let mut first_failure = None;
-        for (name, version) in ring.versions() {
+        for (name, version) in ring.versions().filter(|(_, version)| version.state.is_active()) {
             let failure = self.unwrap_again(&ring, name, version).await.err();
             first_failure = first_failure.or(failure);
         }
         if let Some(error) = first_failure {
             tracing::warn!(%error, "cannot unwrap all keys of the key ring");
+        }
+        if let Err(error) = Box::pin(self.protect()).await {
+            tracing::warn!(%error, "cannot replace the keys that were stored without a root key");
         }
         Ok(())
     }
@@ -176,7 +185,7 @@ impl KeyRing {
             return Ok(cached);
         }
         // Other requests use the cached version meanwhile, and if the read fails. No version is
-        // ever removed, so an outdated one is safe.
+        // ever erased, so an outdated one loses no data.
         self.known.write().tried_micros = self.clock.boottime_micros();
         match Box::pin(self.read()).await {
             Ok(known) => Ok(current(&known)),
@@ -205,11 +214,19 @@ impl KeyRing {
             Document::Changed(operation, bytes) => {
                 let ring = RingDocument::from_bytes(&bytes)
                     .map_err(|error| StoreError::KeyUnavailable { message: error.to_string() })?;
+                self.forget_removed(&ring);
                 (known.operation, known.ring) = (operation, Some(Arc::new(ring)));
             }
         }
         *self.known.write() = known.clone();
         Ok(known)
+    }
+
+    fn forget_removed(&self, ring: &RingDocument) {
+        let mut unwrapped = self.unwrapped.write();
+        for (_, version) in ring.versions().filter(|(_, it)| it.state == VersionState::Removed) {
+            unwrapped.remove(&version.id);
+        }
     }
 
     pub(super) fn store(&self) -> Result<Arc<dyn ObjectStore>, StoreError> {
@@ -221,11 +238,28 @@ impl KeyRing {
     pub(super) fn root(&self, id: &str) -> Result<Arc<dyn RootKey>, RootKeyError> {
         let found = self.settings().roots.iter().find(|root| root.id() == id).cloned();
         found.ok_or_else(|| {
-            RootKeyError::Unavailable(format!(
+            RootKeyError::WrongRoot(format!(
                 "the key ring is wrapped by root key {id}, which this node does not have; restore \
                  the KMS setting or cluster secret that it came from"
             ))
         })
+    }
+
+    /// Has the root key of a version unwrap it, whatever its state and without the cache.
+    pub(super) async fn unwrap(
+        &self,
+        ring: &RingDocument,
+        name: &str,
+        version: &WrappedVersion,
+    ) -> Result<Key, RootKeyError> {
+        let root = self.root(ring.root_of(version)).map_err(|error| match &version.root {
+            Some(id) => RootKeyError::WrongRoot(format!(
+                "it is wrapped by the earlier root key {id}, which this node does not have; set \
+                 that as an old root key"
+            )),
+            None => error,
+        });
+        root?.unwrap(name, &version.wrapped).await
     }
 
     /// Why the last attempt to unwrap a version failed, if it did.
@@ -261,6 +295,11 @@ impl KeyRing {
                 String::from(id)
             ),
         })?;
+        if version.state == VersionState::Removed {
+            let message =
+                format!("key {name} was removed; `adminctl kms restore {name}` brings it back");
+            return Err(StoreError::AccessDenied { message });
+        }
         self.unwrap_again(ring, name, version).await
     }
 
@@ -271,7 +310,7 @@ impl KeyRing {
         name: &str,
         version: &WrappedVersion,
     ) -> Result<Key, StoreError> {
-        let outcome = async { self.root(&ring.root)?.unwrap(name, &version.wrapped).await }.await;
+        let outcome = self.unwrap(ring, name, version).await;
         let now = self.clock.boottime_micros();
         let lifetime = self.settings().lifetime;
         let mut unwrapped = self.unwrapped.write();
@@ -282,7 +321,8 @@ impl KeyRing {
                 Ok(key)
             }
             Err(error) => {
-                let is_refused = matches!(error, RootKeyError::Refused(_));
+                let is_refused =
+                    matches!(error, RootKeyError::Refused(_) | RootKeyError::Deleted(_));
                 entry.key.take_if(|(_, at)| is_refused || !self.is_within(*at, lifetime));
                 let error = error.for_key(name);
                 entry.failure = Some((error.clone(), now));

@@ -1,9 +1,11 @@
 //! Root keys, which wrap the keys of the ring.
 
+use std::sync::Weak;
+
 use async_trait::async_trait;
 use holdfast_crypt::{Key, stream};
 
-use crate::error::StoreError;
+use crate::{error::StoreError, object_store::ObjectStore};
 
 /// Why a root key did not wrap or unwrap. The text is shown to clients and must hold no secret.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -14,16 +16,28 @@ pub enum RootKeyError {
     /// The KMS refuses this key. It is dropped from the cache at once.
     #[error("{0}")]
     Refused(String),
+    /// The KMS has no key of this name. It is dropped from the cache at once.
+    #[error("{0}")]
+    Deleted(String),
+    /// Another root key has wrapped this key.
+    #[error("{0}")]
+    WrongRoot(String),
 }
 
 impl RootKeyError {
+    /// Whether the error says nothing about the key, because the KMS could not be asked.
+    #[must_use]
+    pub const fn is_outage(&self) -> bool {
+        matches!(self, Self::Unavailable(_))
+    }
+
     /// What a request that needs the ring key `name` gets.
     pub(super) fn for_key(self, name: &str) -> StoreError {
         match self {
-            Self::Unavailable(cause) => {
+            Self::Unavailable(cause) | Self::WrongRoot(cause) => {
                 StoreError::KeyUnavailable { message: format!("key {name}: {cause}") }
             }
-            Self::Refused(cause) => {
+            Self::Refused(cause) | Self::Deleted(cause) => {
                 StoreError::AccessDenied { message: format!("the KMS refuses key {name}: {cause}") }
             }
         }
@@ -36,6 +50,9 @@ impl RootKeyError {
 pub trait RootKey: Send + Sync + 'static {
     /// Identifies this root key in the ring. It is the same on all nodes and is not secret.
     fn id(&self) -> &str;
+
+    /// Provides the cluster's documents, for a root key that coordinates with other nodes.
+    fn attach(&self, _store: Weak<dyn ObjectStore>) {}
 
     /// Wraps an existing key.
     async fn wrap(&self, name: &str, key: &Key) -> Result<Vec<u8>, RootKeyError>;
@@ -78,8 +95,8 @@ impl LocalRootKey {
         Self { id: format!("secret:{}", key.fingerprint()), key }
     }
 
-    /// A publicly known key, for a single node that has no secret apart from its drives. A later
-    /// rewrap moves the ring to a real root key.
+    /// A publicly known key, for a single node that has no secret apart from its drives. The ring
+    /// moves to a real root key as soon as the node has one.
     #[must_use]
     pub fn unprotected() -> Self {
         Self { id: Self::UNPROTECTED.to_owned(), ..Self::of_cluster_secret(b"") }
@@ -98,8 +115,7 @@ impl RootKey for LocalRootKey {
 
     async fn unwrap(&self, name: &str, wrapped: &[u8]) -> Result<Key, RootKeyError> {
         let bytes = stream::decrypt(&self.key, &binding(name), wrapped).ok();
-        let damaged =
-            || RootKeyError::Unavailable(format!("root key {} cannot unwrap it", self.id));
+        let damaged = || RootKeyError::WrongRoot(format!("root key {} cannot unwrap it", self.id));
         bytes.as_deref().and_then(Key::from_slice).ok_or_else(damaged)
     }
 }

@@ -1,6 +1,9 @@
 //! The key ring as operators see it from one node. Nothing here is secret.
 
-use holdfast_crypt::key_ring::RingDocument;
+use std::collections::BTreeMap;
+
+use holdfast_crypt::key_ring::{RingDocument, VersionState};
+use holdfast_types::view::InactiveKeyView;
 
 use crate::error::StoreError;
 
@@ -15,10 +18,14 @@ pub struct RingStatus {
     pub root: Option<String>,
     /// The root key before an unfinished rewrap. It is needed until a rewrap succeeds.
     pub previous_root: Option<String>,
+    /// Earlier root keys that still wrap a version which is not removed.
+    pub other_roots: Vec<String>,
     /// The name of the key for SSE-S3. It is created on its first use.
     pub default_key: String,
     /// In the order of their names.
     pub keys: Vec<KeyStatus>,
+    /// The removed and lost versions.
+    pub inactive_keys: Vec<InactiveKeyView>,
 }
 
 /// One named key.
@@ -34,6 +41,14 @@ pub struct KeyStatus {
     pub versions: usize,
     /// Why this node's last attempt to unwrap a version failed. A cached key may still be in use.
     pub failure: Option<String>,
+}
+
+impl RingStatus {
+    /// Whether discarding this root key could lose a key version that is not removed.
+    #[must_use]
+    pub fn depends_on(&self, root: &str) -> bool {
+        self.root.iter().chain(&self.previous_root).chain(&self.other_roots).any(|id| id == root)
+    }
 }
 
 impl KeyRing {
@@ -60,15 +75,21 @@ impl KeyRing {
             node_roots: self.settings().roots.iter().map(|root| root.id().to_owned()).collect(),
             root: ring.map(|ring| ring.root.clone()),
             previous_root: ring.and_then(|ring| ring.previous_root.clone()),
+            other_roots: ring
+                .into_iter()
+                .flat_map(RingDocument::other_roots)
+                .map(str::to_owned)
+                .collect(),
+            inactive_keys: ring.map(inactive_keys).unwrap_or_default(),
             default_key: self.default_key(),
             keys: ring.map(keys).unwrap_or_default(),
         }
     }
 
-    /// `None` for a key whose creation is not complete.
+    /// `None` for a key that is inactive, or whose creation is not complete.
     fn key_status(&self, ring: &RingDocument, name: &str) -> Option<KeyStatus> {
         let current = ring.version(name, ring.current(name)?)?;
-        let versions = &ring.keys.get(name)?.versions;
+        let versions: Vec<_> = ring.keys.get(name)?.active().collect();
         let wrong_root = self.root(&ring.root).err().map(|error| error.to_string());
         let failed = || versions.iter().find_map(|version| self.failure(version.id));
         Some(KeyStatus {
@@ -79,4 +100,21 @@ impl KeyRing {
             failure: wrong_root.or_else(|| failed().map(|error| error.to_string())),
         })
     }
+}
+
+fn inactive_keys(ring: &RingDocument) -> Vec<InactiveKeyView> {
+    let mut counts = BTreeMap::new();
+    for (name, version) in ring.versions() {
+        let state = match version.state {
+            VersionState::Active => continue,
+            VersionState::Lost => "lost",
+            VersionState::Removed => "removed",
+        };
+        *counts.entry([name, state, ring.root_of(version)]).or_default() += 1;
+    }
+    let view = |(group, versions): ([&str; 3], usize)| {
+        let [name, state, root_key] = group.map(str::to_owned);
+        InactiveKeyView { name, state, root_key, versions }
+    };
+    counts.into_iter().map(view).collect()
 }

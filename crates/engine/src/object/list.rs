@@ -255,10 +255,12 @@ fn listed_object(
 ) -> Result<ListedObject, StoreError> {
     let stored = &candidate.entry.metadata;
     let meta = ListedMeta::from_bytes(stored).map_err(|e| malformed(key, &e))?;
-    let attributes = with_attributes.then(|| ObjectMeta::from_bytes(stored)).transpose();
-    let attributes = attributes.map_err(|e| malformed(key, &e))?.map(Into::into);
+    let record = with_attributes.then(|| ObjectMeta::from_bytes(stored)).transpose();
+    let record = record.map_err(|e| malformed(key, &e))?;
+    let envelope = record.as_ref().and_then(ObjectMeta::envelope).cloned().map(Box::new);
+    let attributes = record.map(Into::into);
     let version = meta.version_id(candidate.version);
-    Ok(ListedObject { key: key.name.clone(), version, meta, attributes })
+    Ok(ListedObject { key: key.name.clone(), version, meta, attributes, envelope })
 }
 
 fn malformed(key: &RegisterKey, error: &holdfast_types::codec::CodecError) -> StoreError {

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use super::{quiet, two_engines, with_bucket};
 use crate::{
     Engine, ObjectStore, StoreError,
-    keys::{Key, KeySettings, KeyVersionId, LocalRootKey, RootKey, RootKeyError},
+    keys::{Key, KeySettings, KeyVersionId, LocalRootKey, RootKey, RootKeyError, removal},
     testing::{Cluster, Fuse},
 };
 
@@ -102,7 +102,7 @@ async fn a_new_root_key_takes_over_only_with_a_rewrap() {
     use_roots(&one, &[2, 1]);
     one.keys.create("a").await.unwrap();
     let added = current(&two, "a").await.expect("a node without the new root key can use it");
-    assert_eq!(one.keys.rewrap().await, Ok(2));
+    assert_eq!(one.keys.rewrap().await.unwrap().versions, 2);
     let status = one.keys.status().await.unwrap();
     assert_eq!((status.root.as_deref(), status.previous_root), (Some(root(2).id()), None));
     use_roots(&two, &[2]);
@@ -123,8 +123,8 @@ async fn an_export_merges_into_a_ring_with_another_history() {
     assert!(target.keys.import(&exported).await.is_err(), "its root key is missing");
     use_roots(&target, &[2, 1]);
     assert!(target.keys.import(&exported[1..]).await.is_err());
-    assert_eq!(target.keys.import(&exported).await, Ok(2));
-    assert_eq!(target.keys.import(&exported).await, Ok(0));
+    assert_eq!(target.keys.import(&exported).await.unwrap().versions, 2);
+    assert_eq!(target.keys.import(&exported).await.unwrap().versions, 0);
     use_roots(&target, &[2]);
     assert_eq!(current(&target, "default").await, Ok(own_default));
     assert_eq!(current(&target, "a").await, current(&source, "a").await);
@@ -218,4 +218,92 @@ async fn no_ring_is_created_below_level_2() {
     }
     let document = engine.store.document("key-ring", OperationId::NIL).await;
     assert_eq!(document, Ok(crate::api::Document::Absent));
+}
+
+fn use_unprotected(engine: &Engine, preferred: Option<u8>) {
+    let mut roots = Vec::from_iter(preferred.map(root));
+    roots.push(Arc::new(LocalRootKey::unprotected()));
+    engine.keys.configure(KeySettings { roots, ..KeySettings::default() });
+}
+
+/// INV-CRYPT-6: the node is cut off after each number of messages, and another one writes.
+#[tokio::test(start_paused = true)]
+async fn an_interrupted_protection_never_leaves_an_exposed_key_in_use() {
+    for answered in 0.. {
+        let (one, two, cluster) = two_engines().await;
+        use_unprotected(&one, None);
+        let exposed = current(&one, "default").await.unwrap();
+        use_unprotected(&one, Some(1));
+        let fuse = Fuse::new(answered * 3, 0, false);
+        cluster.nodes.iter().for_each(|node| node.set_fuse(Some(fuse.clone())));
+        assert_ne!(current(&one, "default").await.as_ref(), Ok(&exposed));
+        cluster.nodes.iter().for_each(|node| node.set_fuse(None));
+        tokio::time::sleep(Duration::from_secs(30)).await;
+        use_unprotected(&two, Some(1));
+        let fresh = current(&two, "default").await.unwrap();
+        assert!(fresh.1 != exposed.1 && has(&two, "default", &exposed).await, "cut at {answered}");
+        use_unprotected(&two, None);
+        assert!(!has(&two, "default", &fresh).await);
+        if !fuse.is_burnt() {
+            assert!(answered > 5);
+            return;
+        }
+    }
+}
+
+/// INV-CRYPT-6.
+#[tokio::test(start_paused = true)]
+async fn an_exposed_key_is_replaced_after_an_import_or_a_restore() {
+    let (source, _nodes) = with_bucket().await;
+    use_unprotected(&source, None);
+    source.keys.create("a").await.unwrap();
+    let exposed = current(&source, "a").await.unwrap();
+    let (target, _nodes) = with_bucket().await;
+    use_unprotected(&target, Some(1));
+    target.keys.import(&source.keys.export().await.unwrap().unwrap()).await.unwrap();
+    removal::remove(&source.keys, "a").await.unwrap();
+    use_unprotected(&source, Some(1));
+    source.keys.check("default").await.unwrap();
+    removal::restore(&source.keys, "a").await.unwrap();
+    for engine in [source, target] {
+        assert_ne!(current(&engine, "a").await.unwrap().1, exposed.1);
+        assert!(has(&engine, "a", &exposed).await);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_export_under_an_earlier_root_key_recovers_lost_keys_but_undoes_no_removal() {
+    let (engine, _nodes) = with_bucket().await;
+    use_roots(&engine, &[1]);
+    engine.keys.create("a").await.unwrap();
+    let removed = current(&engine, "a").await.unwrap();
+    let lost = current(&engine, "default").await.unwrap();
+    let exported = engine.keys.export().await.unwrap().unwrap();
+    removal::remove(&engine.keys, "a").await.unwrap();
+    use_roots(&engine, &[2, 1]);
+    engine.keys.rewrap().await.unwrap();
+    use_roots(&engine, &[3, 1]);
+    removal::reset(&engine.keys).await.unwrap();
+    assert!(!has(&engine, "default", &lost).await);
+    engine.keys.import(&exported).await.unwrap();
+    use_roots(&engine, &[3]);
+    assert!(has(&engine, "default", &lost).await && !has(&engine, "a", &removed).await);
+    assert_eq!(removal::restore(&engine.keys, "a").await, Ok((1, 0)));
+    assert!(has(&engine, "a", &removed).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_ring_below_level_4_is_protected_but_keeps_the_first_format() {
+    let cluster = Cluster { level: ClusterLevel::POOLS, ..Cluster::new(4, 1) };
+    let engine = cluster.engine(Some(NodeIndex(0)), 1, quiet());
+    use_unprotected(&engine, None);
+    let exposed = current(&engine, "default").await.unwrap();
+    use_unprotected(&engine, Some(1));
+    assert_ne!(current(&engine, "default").await.unwrap(), exposed);
+    let removal = removal::remove(&engine.keys, "default").await;
+    use_roots(&engine, &[2]);
+    for outcome in [removal, removal::reset(&engine.keys).await] {
+        assert!(matches!(outcome, Err(StoreError::LevelTooLow { .. })), "{outcome:?}");
+    }
+    assert!(engine.keys.export().await.unwrap().unwrap().starts_with(br#"{"format":1,"#));
 }

@@ -16,6 +16,42 @@ pub struct KmsView {
     pub nodes: Vec<NodeKmsView>,
     /// Root keys that some node has, but that neither wrap the ring nor are meant to.
     pub unused_root_keys: Vec<String>,
+    /// Key versions that were removed, or whose root key was declared lost.
+    pub inactive_keys: Vec<InactiveKeyView>,
+}
+
+/// The inactive versions of a key that have the same state and root key.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct InactiveKeyView {
+    /// The key's name.
+    pub name: String,
+    /// `removed` or `lost`.
+    pub state: String,
+    /// The ID of the root key that wraps them.
+    pub root_key: String,
+    /// Their number.
+    pub versions: usize,
+}
+
+/// What depends on a key in one page of a bucket.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct KeyUsageView {
+    /// The bucket; empty if no bucket was left.
+    pub bucket: String,
+    /// Object versions that are encrypted with the key.
+    pub versions: u64,
+    /// Their size.
+    pub bytes: u64,
+    /// The object key of the first of them.
+    pub example: String,
+    /// Incomplete multipart uploads that are encrypted with the key.
+    pub uploads: u64,
+    /// Whether the bucket's default encryption names the key.
+    pub is_bucket_default: bool,
+    /// The query parameters of the next page; empty after the last bucket.
+    pub next: Vec<(String, String)>,
 }
 
 /// A named key.
@@ -46,6 +82,15 @@ pub struct NodeKmsView {
     pub warnings: Vec<String>,
     /// Why it reported nothing; empty if it did.
     pub error: String,
+}
+
+impl NodeKmsView {
+    /// Whether the node reported that it can use all keys. Nodes of all releases have the word
+    /// "unwrap" in the warnings that say otherwise, and in no other.
+    #[must_use]
+    pub fn can_use_keys(&self) -> bool {
+        self.error.is_empty() && !self.warnings.iter().any(|warning| warning.contains("unwrap"))
+    }
 }
 
 /// A throwaway key, wrapped by a root key. A node that unwraps it can use that root key.

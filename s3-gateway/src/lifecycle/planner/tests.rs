@@ -174,6 +174,7 @@ fn random_versions(dice: &mut Dice, key: &'static str, now: u64) -> Vec<ListedVe
         let tags: Tags = tags.map(|key| (key.to_owned(), "1".to_owned())).collect();
         let size = if is_delete_marker { 0 } else { dice.below(7) };
         let object = ListedObject {
+            envelope: None,
             key: Bytes::from_static(key.as_bytes()),
             version: VersionId(u128::from(at)),
             meta: ListedMeta { size, modified_micros, ..ListedMeta::default() },

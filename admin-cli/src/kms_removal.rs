@@ -1,0 +1,120 @@
+//! `adminctl kms remove` and `reset`, which show what becomes unreadable before they ask.
+
+use clap::Args;
+use comfy_table::Cell;
+use holdfast_types::view::KeyUsageView;
+
+use crate::{
+    client::{Client, ClientError},
+    confirm::is_confirmed,
+    tables::{number, table},
+};
+
+#[derive(Args)]
+pub(crate) struct RemoveOptions {
+    /// Name of the key.
+    name: String,
+    /// Remove the key even if objects, uploads or bucket defaults use it, or if that is unknown.
+    #[arg(long)]
+    force: bool,
+    /// Do not ask for confirmation.
+    #[arg(long)]
+    yes: bool,
+}
+
+#[derive(Args)]
+pub(crate) struct ResetOptions {
+    /// Go on without the nodes that do not respond, although they may have the root key.
+    #[arg(long)]
+    ignore_offline: bool,
+    /// Do not ask for confirmation.
+    #[arg(long)]
+    yes: bool,
+}
+
+pub(crate) async fn remove(
+    client: &Client,
+    options: &RemoveOptions,
+) -> Result<String, ClientError> {
+    const PATH: &str = "/_admin/v1/kms/remove";
+    let name = options.name.as_str();
+    eprintln!("{}", client.post(PATH, &[("name", name)]).await?);
+    let obstacle = match find_usage(client, name).await {
+        Ok(buckets) if buckets.is_empty() => {
+            eprintln!("No object, upload or bucket default uses it.");
+            None
+        }
+        Ok(buckets) => {
+            eprintln!("{}", usage_table(&buckets));
+            Some(format!("key {name} is in use"))
+        }
+        Err(error) => {
+            eprintln!("Cannot list all buckets: {error}");
+            Some(format!("it is unknown what uses key {name}"))
+        }
+    };
+    if let Some(obstacle) = obstacle.filter(|_| !options.force) {
+        return Err(ClientError::KeyInUse(obstacle));
+    }
+    confirm_and_post(client, PATH, ("name", name), options.yes).await
+}
+
+pub(crate) async fn reset(client: &Client, options: &ResetOptions) -> Result<String, ClientError> {
+    const PATH: &str = "/_admin/v1/kms/reset";
+    let parameter = ("ignore-offline", if options.ignore_offline { "true" } else { "false" });
+    eprintln!("{}", client.post(PATH, &[parameter]).await?);
+    confirm_and_post(client, PATH, parameter, options.yes).await
+}
+
+async fn confirm_and_post(
+    client: &Client,
+    path: &str,
+    parameter: (&str, &str),
+    yes: bool,
+) -> Result<String, ClientError> {
+    if !yes && !is_confirmed() {
+        return Err(ClientError::NotConfirmed);
+    }
+    client.post(path, &[parameter, ("confirm", "true")]).await
+}
+
+/// Lists all buckets page by page, and returns the sums of those that use the key.
+async fn find_usage(client: &Client, name: &str) -> Result<Vec<KeyUsageView>, ClientError> {
+    let mut buckets: Vec<KeyUsageView> = Vec::new();
+    let mut next: Vec<(String, String)> = Vec::new();
+    loop {
+        let mut query = vec![("name", name)];
+        query.extend(next.iter().map(|(parameter, value)| (parameter.as_str(), value.as_str())));
+        let page = client.get("/_admin/v1/kms/usage", &query).await?;
+        let mut page: KeyUsageView = serde_json::from_slice(&page)?;
+        next = std::mem::take(&mut page.next);
+        if let Some(sum) = buckets.last_mut().filter(|sum| sum.bucket == page.bucket) {
+            if sum.versions == 0 {
+                sum.example = page.example;
+            }
+            sum.versions += page.versions;
+            sum.bytes += page.bytes;
+        } else if page.versions > 0 || page.uploads > 0 || page.is_bucket_default {
+            buckets.push(page);
+        }
+        if next.is_empty() {
+            return Ok(buckets);
+        }
+    }
+}
+
+fn usage_table(buckets: &[KeyUsageView]) -> String {
+    let mut rows =
+        table(&["BUCKET", "OBJECT VERSIONS", "BYTES", "UPLOADS", "BUCKET DEFAULT", "EXAMPLE"]);
+    for usage in buckets {
+        rows.add_row([
+            Cell::new(&usage.bucket),
+            number(usage.versions),
+            number(usage.bytes),
+            number(usage.uploads),
+            Cell::new(if usage.is_bucket_default { "yes" } else { "no" }),
+            Cell::new(usage.example.escape_debug()),
+        ]);
+    }
+    rows.to_string()
+}
