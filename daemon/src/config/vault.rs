@@ -10,6 +10,7 @@ const OLD_URL: &str = "HOLDFAST_KMS_VAULT_URL_OLD";
 const TOKEN_FILE: &str = "HOLDFAST_KMS_VAULT_TOKEN_FILE";
 const ROLE_ID: &str = "HOLDFAST_KMS_VAULT_ROLE_ID";
 const SECRET_ID: &str = "HOLDFAST_KMS_VAULT_SECRET_ID";
+const SECRET_ID_FILE: &str = "HOLDFAST_KMS_VAULT_SECRET_ID_FILE";
 const MOUNT: &str = "HOLDFAST_KMS_VAULT_MOUNT";
 const NAMESPACE: &str = "HOLDFAST_KMS_VAULT_NAMESPACE";
 const CA: &str = "HOLDFAST_KMS_VAULT_CA";
@@ -42,6 +43,8 @@ pub enum VaultLogin {
         role_id: String,
         /// Its password.
         secret_id: NodeSecret,
+        /// The file that the secret ID came from. It is read again for every login.
+        secret_id_file: Option<PathBuf>,
     },
 }
 
@@ -77,6 +80,7 @@ impl VaultSettings {
             (None, Some(role_id), Some(secret_id)) => VaultLogin::AppRole {
                 role_id: role_id.to_owned(),
                 secret_id: NodeSecret(secret_id.to_owned()),
+                secret_id_file: env(SECRET_ID_FILE).map(PathBuf::from),
             },
             _ => {
                 let cure = format!("set either {TOKEN_FILE}, or {ROLE_ID} and {SECRET_ID}");

@@ -1,6 +1,16 @@
 //! The root keys of this node.
+//!
+//! | module | holds |
+//! |---|---|
+//! | `vault` | Vault's Transit engine as a root key |
+//! | `approle` | logging in to Vault |
+//! | `login_history` | which logins cannot cause a lockout, given those of all nodes |
+//! | `vault_client` | HTTP requests to Vault |
 
+mod approle;
+mod login_history;
 mod vault;
+mod vault_client;
 
 use std::{sync::Arc, time::Duration};
 
@@ -62,7 +72,7 @@ pub(crate) fn leave_old_secret(config: &Config, ring: Arc<KeyRing>, admin: Arc<A
         let mut last_error = String::new();
         loop {
             if let Some(status) = keys::status(&ring).await {
-                if !status.root.iter().chain(&status.previous_root).any(|root| *root == old) {
+                if !status.depends_on(&old) {
                     return;
                 }
                 let Err(error) = admin.rewrap_key_ring().await else { return };

@@ -1,0 +1,271 @@
+//! Logs in to Vault with an AppRole, as far as the cluster's [`LoginHistory`] allows it.
+
+use std::{
+    ops::Range,
+    path::Path,
+    sync::{Arc, OnceLock, Weak},
+    time::{Duration, UNIX_EPOCH},
+};
+
+use holdfast_engine::{
+    ObjectStore, StoreError,
+    api::Document,
+    keys::{Key, RootKeyError},
+};
+use holdfast_types::OperationId;
+use http::StatusCode;
+use serde_json::{Value, json};
+use tokio::{
+    sync::Mutex,
+    time::{Instant, sleep, timeout},
+};
+
+use super::{
+    login_history::{LoginDecision, LoginHistory, LoginOutcome},
+    vault_client::{VaultClient, VaultResponse, unavailable},
+};
+
+/// The time for one request. A login outlives the S3 request that needed it.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// After a failed login, callers get its error for this long.
+const FAILURE_KEPT: Duration = Duration::from_secs(1);
+
+/// The pause before the history is read again. It is random, because nodes often log in together.
+const POLL_MILLIS: Range<u64> = 20..300;
+
+/// If the history cannot be stored for this long, the node uses its own copy, because a cluster
+/// without a write quorum must still decrypt objects. It is much longer than the errors that a
+/// start of all nodes or their concurrent writes cause.
+const STORE_WAIT: Duration = Duration::from_secs(30);
+
+/// This node's token, and the means to get another one.
+pub(super) struct AppRole {
+    client: Arc<VaultClient>,
+    store: OnceLock<Weak<dyn ObjectStore>>,
+    state: Arc<Mutex<LoginState>>,
+}
+
+/// What a login sends.
+pub(super) struct AppRoleCredentials {
+    role_id: String,
+    secret_id: String,
+}
+
+#[derive(Default)]
+struct LoginState {
+    token: Option<String>,
+    failure: Option<(RootKeyError, Instant)>,
+    /// The history as it was stored at `history_version`, with this node's changes since then.
+    history: LoginHistory,
+    history_version: OperationId,
+    /// Since when every attempt of the current login to update the history has failed.
+    store_failing_since: Option<Instant>,
+}
+
+impl AppRoleCredentials {
+    /// Prefers the secret ID that is in `file` now to the one that the node started with.
+    pub(super) async fn read(role_id: &str, secret_id: &str, file: Option<&Path>) -> Self {
+        let text = match file {
+            Some(file) => tokio::fs::read_to_string(file).await.unwrap_or_default(),
+            None => String::new(),
+        };
+        let current = text.trim_start_matches('\u{feff}').trim();
+        let secret_id = if current.is_empty() { secret_id } else { current };
+        Self { role_id: role_id.to_owned(), secret_id: secret_id.to_owned() }
+    }
+}
+
+impl AppRole {
+    pub(super) fn new(client: Arc<VaultClient>) -> Self {
+        Self { client, store: OnceLock::new(), state: Arc::default() }
+    }
+
+    /// Names the store that holds the history.
+    pub(super) fn attach(&self, store: Weak<dyn ObjectStore>) {
+        self.store.get_or_init(|| store);
+    }
+
+    /// The current token. It logs in if there is none or it is the `rejected` one.
+    pub(super) async fn token(
+        self: &Arc<Self>,
+        credentials: impl Future<Output = AppRoleCredentials>,
+        rejected: Option<&str>,
+    ) -> Result<String, RootKeyError> {
+        let mut state = self.state.clone().lock_owned().await;
+        if let Some(token) = state.token.as_deref().filter(|token| Some(*token) != rejected) {
+            return Ok(token.to_owned());
+        }
+        if let Some((error, _)) = state.failure.as_ref().filter(|it| it.1.elapsed() < FAILURE_KEPT)
+        {
+            return Err(error.clone());
+        }
+        let credentials = credentials.await;
+        let this = self.clone();
+        // A task of its own records the outcome even if the caller stops waiting.
+        let login = tokio::spawn(async move {
+            this.check_available().await?;
+            let outcome = this.log_in(&mut state, &credentials).await;
+            match &outcome {
+                Ok(token) => state.token = Some(token.clone()),
+                Err(error) => state.failure = Some((error.clone(), Instant::now())),
+            }
+            outcome
+        });
+        login.await.map_err(|_| failed("the node is stopping"))?
+    }
+
+    /// Finds an outage without a login, because a login without a response uses up an attempt.
+    async fn check_available(&self) -> Result<(), RootKeyError> {
+        let response = self.send("sys/seal-status", None).await?;
+        if response.status.is_server_error() {
+            return Err(failed(&response.error()));
+        }
+        match response.body["sealed"].as_bool() {
+            Some(true) => Err(failed("Vault is sealed")),
+            _ => Ok(()),
+        }
+    }
+
+    async fn log_in(
+        &self,
+        state: &mut LoginState,
+        credentials: &AppRoleCredentials,
+    ) -> Result<String, RootKeyError> {
+        let AppRoleCredentials { role_id, secret_id } = credentials;
+        let document = format!("vault-logins-{}", fingerprint(role_id));
+        // A node that names the wrong server must not discredit the secret ID for the others.
+        let settings = &self.client.settings;
+        let namespace = settings.namespace.as_deref().unwrap_or_default();
+        let secret = fingerprint(&format!("{} {namespace} {role_id} {secret_id}", settings.url));
+        let id = rand::random();
+        state.store_failing_since = None;
+        loop {
+            match self.update(state, &document, |it| it.begin(id, &secret, now())).await {
+                LoginDecision::Granted => break,
+                LoginDecision::Busy => pause().await,
+                LoginDecision::Rejected { wait_seconds } => {
+                    return Err(paused("invalid role or secret ID", wait_seconds));
+                }
+                LoginDecision::Exhausted { wait_seconds } => {
+                    return Err(paused("several logins of this cluster have failed", wait_seconds));
+                }
+            }
+        }
+        let body = json!({ "role_id": role_id, "secret_id": secret_id });
+        let response = self.send("auth/approle/login", Some(&body)).await;
+        let outcome = response.as_ref().map_or(LoginOutcome::Unknown, outcome_of);
+        self.update(state, &document, |it| it.finish(id, &secret, outcome, now())).await;
+        let response = response?;
+        if response.status == StatusCode::FORBIDDEN {
+            let hint = "`vault read sys/locked-users` shows whether the role is locked";
+            return Err(failed(&format!("{}; {hint}", response.error())));
+        }
+        let token = response.body["auth"]["client_token"].as_str();
+        token.map(str::to_owned).ok_or_else(|| failed(&response.error()))
+    }
+
+    async fn send(&self, path: &str, body: Option<&Value>) -> Result<VaultResponse, RootKeyError> {
+        let response = timeout(TIMEOUT, self.client.send(path, None, body)).await;
+        response.map_err(|_| failed(&format!("no response within {TIMEOUT:?}")))?
+    }
+
+    /// Changes the stored history or, failing that, this node's copy.
+    async fn update<T>(
+        &self,
+        state: &mut LoginState,
+        document: &str,
+        change: impl Fn(&mut LoginHistory) -> T,
+    ) -> T {
+        while let Some(store) = self.store.get().and_then(Weak::upgrade) {
+            match state.try_update(&*store, document, &change).await {
+                Ok(result) => {
+                    state.store_failing_since = None;
+                    if let Some(result) = result {
+                        return result;
+                    }
+                }
+                Err(error) => {
+                    let since = state.store_failing_since.get_or_insert_with(Instant::now);
+                    if since.elapsed() > STORE_WAIT {
+                        tracing::warn!(%error, "cannot share the count of Vault logins");
+                        break;
+                    }
+                }
+            }
+            pause().await;
+        }
+        change(&mut state.history)
+    }
+}
+
+impl LoginState {
+    /// Returns `None` if another node changed the history first.
+    async fn try_update<T>(
+        &mut self,
+        store: &dyn ObjectStore,
+        document: &str,
+        change: &impl Fn(&mut LoginHistory) -> T,
+    ) -> Result<Option<T>, StoreError> {
+        match store.document(document, self.history_version).await? {
+            Document::Unchanged => {}
+            Document::Absent => self.history_version = OperationId::NIL,
+            Document::Changed(version, bytes) => {
+                self.history_version = version;
+                // This node's copy replaces a damaged document.
+                if let Ok(history) = serde_json::from_slice(&bytes) {
+                    self.history = history;
+                }
+            }
+        }
+        let mut history = self.history.clone();
+        let result = change(&mut history);
+        if history != self.history {
+            let bytes = serde_json::to_vec(&history).expect("the keys of its map are strings");
+            if !store.replace_document(document, self.history_version, bytes.into()).await? {
+                return Ok(None);
+            }
+            self.history = history;
+        }
+        Ok(Some(result))
+    }
+}
+
+async fn pause() {
+    let millis = rand::random_range(POLL_MILLIS);
+    sleep(Duration::from_millis(millis)).await;
+}
+
+fn outcome_of(response: &VaultResponse) -> LoginOutcome {
+    let error = response.error().to_ascii_lowercase();
+    // The words differ between releases of Vault.
+    let is_invalid = ["invalid role", "invalid secret", "invalid credentials"]
+        .iter()
+        .any(|words| error.contains(words));
+    match response.status {
+        _ if response.body["auth"]["client_token"].is_string() => LoginOutcome::Accepted,
+        _ if is_invalid => LoginOutcome::Rejected,
+        StatusCode::BAD_GATEWAY | StatusCode::GATEWAY_TIMEOUT => LoginOutcome::Unknown,
+        _ => LoginOutcome::NotCounted,
+    }
+}
+
+fn fingerprint(secret: &str) -> String {
+    Key::derive(secret.as_bytes(), "holdfast vault login 1").fingerprint()
+}
+
+fn now() -> u64 {
+    UNIX_EPOCH.elapsed().unwrap_or_default().as_secs()
+}
+
+fn paused(cause: &str, wait_seconds: u64) -> RootKeyError {
+    failed(&format!(
+        "{cause}; check HOLDFAST_KMS_VAULT_ROLE_ID and HOLDFAST_KMS_VAULT_SECRET_ID. The next \
+         attempt with these values is in {} minutes, so that Vault does not lock the role",
+        wait_seconds.div_ceil(60)
+    ))
+}
+
+fn failed(cause: &str) -> RootKeyError {
+    unavailable(format!("cannot log in to Vault: {cause}"))
+}
