@@ -15,6 +15,7 @@ class Exchange:
     method: str
     path: str
     query: dict[str, str]
+    is_conditional: bool
     status: int
     headers: dict[str, str]
     body: bytes
@@ -49,7 +50,9 @@ class ProxyHandler(BaseHTTPRequestHandler):
         url = urllib.parse.urlsplit(self.path)
         query = dict(urllib.parse.parse_qsl(url.query, keep_blank_values=True))
         headers = {name.lower(): value for name, value in response.getheaders() if name != "Transfer-Encoding"}
-        exchange = Exchange(self.command, url.path, query, response.status, headers, response.read())
+        exchange = Exchange(
+            self.command, url.path, query, "If-Match" in self.headers, response.status, headers, response.read()
+        )
         upstream.close()
         if self.server.hides_minio and url.path == "/":
             exchange.headers["server"] = "unknown"

@@ -302,6 +302,20 @@ def test_delete_markers_that_are_listed_apart_keep_their_place(job, last):
     job.step("finish")
 
 
+def test_old_versions_arrive_from_a_source_that_applies_conditions_to_the_current_one(job):
+    def refuse(exchange):
+        if exchange.is_conditional:
+            exchange.refuse(412, "PreconditionFailed")
+
+    job.proxy.hides_minio = True
+    job.proxy.change = refuse
+    job.create("a", versioned=True)
+    job.delete("a")
+    job.step("run")
+    assert job.is_equal()
+    job.step("finish")
+
+
 def test_verify_compares_what_clients_see(job):
     def forget_markers(exchange):
         edit_rows(exchange, lambda rows: [row.replace(b">false<", b">true<") for row in rows if b"<Version>" in row])

@@ -138,8 +138,14 @@ impl<'a> SourceBucket<'a> {
         let call = self.call(method, &version.key, &version.source_id);
         match version.etag.as_str() {
             "" => call,
+            _ if self.omits_condition(version) => call,
             etag => call.header("if-match", format!("\"{etag}\"")),
         }
+    }
+
+    /// SeaweedFS compares `If-Match` with the current version, whichever version is requested.
+    fn omits_condition(&self, version: &SourceVersion) -> bool {
+        !self.server.is_minio && self.has_versions() && !version.is_latest
     }
 
     /// Starts to read a version, or a range of it. It is not retried.
@@ -154,6 +160,11 @@ impl<'a> SourceBucket<'a> {
             call = call.header("range", format!("bytes={}-{}", range.start, range.end - 1));
         }
         let response = self.server.http.send(&call, CallBody::Whole(Bytes::new())).await?;
+        let etag = header_text(response.headers(), "etag").trim_matches('"');
+        if self.omits_condition(version) && !version.etag.is_empty() && etag != version.etag {
+            let message = "the source sent another ETag than it lists; repeat the pass";
+            return Err(CallError::Invalid(message.to_owned()));
+        }
         match content_length(response.headers()).filter(|sent| *sent != length) {
             Some(sent) => Err(CallError::Invalid(format!(
                 "the source sent {sent} bytes where its listing has {length}"
