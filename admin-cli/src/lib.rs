@@ -277,13 +277,14 @@ enum SetCommand {
 enum HealCommand {
     /// Start healing now. Drive rebuilds start automatically.
     Start,
-    /// Show the progress, throughput and remaining time of rebuilds and healing.
+    /// Show the progress, throughput and remaining time of rebuilds and healing, and the objects
+    /// that wait to be re-encoded after an outage.
     Status,
-    /// Pause rebuilds. A node resumes them when it restarts.
+    /// Pause rebuilds and re-encoding. A node resumes them when it restarts.
     Pause,
-    /// Resume paused rebuilds.
+    /// Resume paused rebuilds and re-encoding.
     Resume,
-    /// Limit rebuild throughput on each node, until that node restarts.
+    /// Limit rebuild and re-encoding throughput on each node, until that node restarts.
     Rate {
         /// Bytes per second, such as 50000000, 50M or 48MiB. Use 0 for no limit.
         #[arg(value_parser = parse_bytes)]

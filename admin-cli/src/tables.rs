@@ -142,7 +142,28 @@ pub(crate) fn heal(nodes: &[HealView]) -> String {
             ]);
         }
     }
-    format!("{rebuilds}\n{workers}\n{}", text.join("\n"))
+    format!("{rebuilds}\n{workers}\n{}\n{}", reencoding(nodes), text.join("\n"))
+}
+
+/// The objects of each set that wait to be re-encoded. Every node of a set counts all of them.
+fn reencoding(nodes: &[HealView]) -> String {
+    let mut reports: Vec<_> = nodes.iter().flat_map(|node| &node.reencoding).collect();
+    reports.sort_by_key(|report| report.set);
+    let mut rows =
+        table(&["SET", "VERSIONS TO RE-ENCODE", "SIZE", "RE-ENCODED", "WAITING BECAUSE"]);
+    for set in reports.chunk_by(|one, next| one.set == next.set) {
+        let versions = set.iter().filter_map(|report| report.pending_versions).max();
+        let size = set.iter().filter_map(|report| report.pending_bytes).max();
+        let obstacle = set.iter().map(|report| &report.obstacle[..]).find(|why| !why.is_empty());
+        rows.add_row([
+            number(set[0].set),
+            number(versions.map_or_else(|| "unknown".to_owned(), |count| count.to_string())),
+            number(size.map(bytes).unwrap_or_default()),
+            number(set.iter().map(|report| report.done).sum::<u64>()),
+            Cell::new(obstacle.unwrap_or_default()),
+        ]);
+    }
+    rows.to_string()
 }
 
 /// Every drive.

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use holdfast_register::{HolderMask, KeyView, ShardStatus};
 use holdfast_types::{
-    Ballot, BucketUsage, DriveId, DriveIo, DriveState, OperationId, RegisterKey, ShardIndex,
-    VersionId,
+    Ballot, BucketId, BucketUsage, DriveId, DriveIo, DriveState, Footprint, OperationId,
+    RegisterKey, ShardIndex, VersionId,
 };
 
 use crate::{DriveError, DriveRequest, Gap, MemberReply, ScrubStatus};
@@ -68,6 +68,27 @@ pub struct PendingItem {
     pub missing: HolderMask,
 }
 
+impl PendingItem {
+    /// A page of [`crate::PendingKind::Narrow`], which continues at `next`.
+    #[must_use]
+    pub fn narrow_page(
+        versions: impl Iterator<Item = (RegisterKey, VersionId)>,
+        next: Option<Bytes>,
+    ) -> Vec<Self> {
+        let item = |cursor, (key, version)| Self {
+            cursor,
+            key,
+            version,
+            operation: OperationId::NIL,
+            ballot: Ballot::ZERO,
+            missing: HolderMask::default(),
+        };
+        let no_version = (RegisterKey::object(BucketId(0), Bytes::new()), VersionId::NULL);
+        let last = next.map(|next| item(next, no_version));
+        versions.map(|version| item(Bytes::new(), version)).chain(last).collect()
+    }
+}
+
 /// What an operator sees of a drive.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DriveFacts {
@@ -111,6 +132,14 @@ pub struct DeviceFacts {
     pub shared_free_bytes: u64,
     /// Whether the file system has free bytes but no inodes to create files with.
     pub lacks_inodes: bool,
+    /// The part of [`DriveFacts::free_bytes`] that large shards are sure to find. `None` from older
+    /// releases.
+    pub volume_free_bytes: Option<u64>,
+    /// Bytes that background work may add to the log without stopping clients' writes. Small shards
+    /// cannot use the free blocks of volumes. `None` from older releases.
+    pub log_spare_bytes: Option<u64>,
+    /// The footprint of the drive's objects. `None` while it is counting, and from older releases.
+    pub footprint: Option<Footprint>,
 }
 
 /// What a drive answers.

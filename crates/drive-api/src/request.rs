@@ -220,6 +220,10 @@ pub enum PendingKind {
     /// Buckets that the drive does not know to be deleted, whatever their age: the key of an item has
     /// the bucket's id and no name.
     Buckets,
+    /// Object versions with fewer data shards than the set uses, whatever their age. Items have
+    /// only a key and a version. A page may have none although more follow, so every page but the
+    /// last ends with an extra item that has only a cursor. Older drives reject this kind.
+    Narrow,
 }
 
 /// List work of one kind.

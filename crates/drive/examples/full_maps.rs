@@ -158,5 +158,6 @@ fn checkpoint(sequence: u64, volumes: &RecordedBlocks) -> Checkpoint {
         rot: holdfast_drive::lsm::rot::RotRanges::default(),
         scrub: holdfast_drive::value::scrub_book::Book::default(),
         usage: None,
+        footprints: None,
     }
 }

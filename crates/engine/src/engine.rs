@@ -21,8 +21,8 @@ use crate::{
     object::{Objects, store::Store},
     overview::Overview,
     repair::{
-        quarantine::Quarantine, rebuild::Rebuilds, scrub::Scrubs, throttle::Throttle,
-        workers::Workers,
+        quarantine::Quarantine, rebuild::Rebuilds, reencode::Reencoder, scrub::Scrubs,
+        throttle::Throttle, workers::Workers,
     },
     seams::{Connect, NodeTable, Seams},
     set::{documents::LayoutChange, membership::Membership, sets::Sets},
@@ -110,6 +110,7 @@ impl Engine {
             throttle.clone(),
         ));
         let moves = Arc::new(Moves::new(uploads.clone(), Throttle::new(&sets, admission.clone())));
+        let reencoder = Arc::new(Reencoder::new(uploads.clone(), throttle.clone()));
         let workers =
             Arc::new(Workers::new(sets.clone(), buckets.clone(), quarantine.clone(), throttle));
         if knobs.background {
@@ -119,11 +120,13 @@ impl Engine {
         if let Some(node) = local.filter(|_| knobs.background) {
             workers.start(node);
             rebuilds.start(node);
+            reencoder.start(node);
             cleanup::start(&buckets, node);
             uploads.start(node);
         }
         let scrubs = Scrubs::new(sets.clone());
-        let overview = Overview::new(sets, buckets.clone(), workers.clone(), rebuilds.clone());
+        let overview =
+            Overview::new(sets, buckets.clone(), workers.clone(), rebuilds.clone(), reencoder);
         let store = Arc::new(Store::new(admission, buckets, objects, uploads));
         keys.attach(store.clone());
         Arc::new(Self {

@@ -63,6 +63,9 @@ pub struct Knobs {
     pub restored_bytes_max: usize,
     /// Registers that a rebuild works on at once while clients ask for nothing.
     pub rebuilt_at_once: usize,
+    /// The parts of an object that were re-encoded in this time are committed together. It limits
+    /// the work that a crash repeats, and the space that both encodings take.
+    pub reencode_batch: Duration,
     /// Writes whose client has its answer and that are still waiting for some drives. What is over this,
     /// or over [`Self::straggler_bytes_max`], is cut off: those drives get repair records.
     pub stragglers_max: usize,
@@ -145,6 +148,7 @@ impl Default for Knobs {
             streams_waiting_max: 512,
             restored_bytes_max: 128 << 20,
             rebuilt_at_once: 16,
+            reencode_batch: Duration::from_secs(30),
             stragglers_max: 4096,
             straggler_bytes_max: 128 << 20,
             window_registers: 20_000,

@@ -15,6 +15,7 @@
 use crate::{
     codec::{CodecError, Reader, Writer},
     limits,
+    quorum::{DRIVES_MAX, Quorum},
 };
 
 /// Bytes of the checksum that ends each block (XXH3-128).
@@ -51,6 +52,14 @@ impl Geometry {
     #[must_use]
     pub const fn has_data(&self) -> bool {
         self.size > 0
+    }
+
+    /// Whether it has fewer data shards than its set uses while all drives are online.
+    #[must_use]
+    pub fn is_narrow(&self) -> bool {
+        self.has_data()
+            && (1..=DRIVES_MAX).contains(&self.total_shards)
+            && self.data_shards < Quorum::of(self.total_shards).width(self.size, 0)
     }
 
     /// Payload bytes of a full block.

@@ -23,6 +23,7 @@
 //! | [`drive`] | drive states and facts that operators see |
 //! | [`error`] | [`ErrorClass`], what a caller can do about an error |
 //! | [`codec`] | the little byte writer and reader behind all our record formats |
+//! | [`footprint`] | the space that versions take beyond their size and parity |
 //! | [`moves`] | the progress of data moves between pools |
 //! | [`mutant`] | harmful bytes, for tests of whatever reads bytes |
 //! | [`level`] | the cluster level, which selects formats and messages |
@@ -38,6 +39,7 @@ pub mod codec;
 pub mod drive;
 pub mod entry;
 pub mod error;
+pub mod footprint;
 pub mod geometry;
 pub mod id;
 pub mod key;
@@ -61,6 +63,7 @@ pub use bucket::{BucketEpoch, BucketPhase, BucketStamp};
 pub use drive::{DriveIo, DriveState, Lsn, ScrubOrder, SetEpoch};
 pub use entry::{Entry, EntryKind, PartRef};
 pub use error::ErrorClass;
+pub use footprint::Footprint;
 pub use geometry::Geometry;
 pub use id::{
     BucketId, ClusterId, DriveId, NodeIndex, OperationId, PoolIndex, SetIndex, ShardIndex, WriterId,

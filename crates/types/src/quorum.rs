@@ -10,7 +10,10 @@
 //! | `T_v` | drives that must accept one ballot before the version is *chosen* |
 //! | `A_v` | drives that must hold it before it is *acknowledged* |
 
-use crate::sabotage::{Bug, planted};
+use crate::{
+    limits,
+    sabotage::{Bug, planted},
+};
 
 /// The largest set there is; shard masks are `u16`.
 pub const DRIVES_MAX: u8 = 16;
@@ -89,6 +92,16 @@ impl Quorum {
     #[must_use]
     pub fn data_shards_tiny(self, down: u8) -> u8 {
         self.data_shards(down).min(self.read())
+    }
+
+    /// Data shards `k_v` of a body of `size` bytes while `down` drives are known to be down.
+    #[must_use]
+    pub fn width(self, size: u64, down: u8) -> u8 {
+        if size <= limits::TINY_OBJECT_BYTES {
+            self.data_shards_tiny(down)
+        } else {
+            self.data_shards(down)
+        }
     }
 
     /// `T_v`: acceptances under one ballot that make a version of `data_shards` chosen.

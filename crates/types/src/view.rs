@@ -16,6 +16,7 @@ mod outage;
 mod pools;
 mod process;
 mod question;
+mod reencoding;
 mod requests;
 mod sizes;
 mod speed;
@@ -39,6 +40,7 @@ pub use self::{
     pools::{BucketLoss, PlannedPool, PoolPhase, PoolPlanView, PoolStatus, PoolsView},
     process::{ProcessOrder, ProcessView},
     question::NodeQuestion,
+    reencoding::ReencodingView,
     requests::{DecidedPart, FeedNotice, RefusalSummary, RequestView},
     sizes::{DriveSizesView, SizesView},
     speed::{DriveSpeedView, ObjectSpeedView, RequestSpeed, TestBounds},
@@ -271,6 +273,8 @@ pub struct HealView {
     pub rebuilds: Vec<RebuildView>,
     /// Its background workers.
     pub workers: Vec<WorkerView>,
+    /// The re-encoding in each set in which it has drives.
+    pub reencoding: Vec<ReencodingView>,
     /// Why the node said nothing; empty when it did.
     pub error: String,
 }

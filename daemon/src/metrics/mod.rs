@@ -20,6 +20,7 @@ mod minio;
 mod pools;
 mod process;
 mod read_cache;
+mod reencoding;
 mod requests;
 mod upkeep;
 
@@ -234,6 +235,7 @@ impl Metrics {
         all.extend(uploads);
         all.extend(keys);
         all.extend(pools);
+        all.extend(reencoding::families(&sources.engine.overview.heal().reencoding));
         all.extend(events::families(&sources.events));
         all.push(upkeep::of_certificates(sources));
         all.extend(requests::families(sources, load));

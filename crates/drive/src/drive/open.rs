@@ -109,6 +109,7 @@ impl Drive {
             rot: crate::lsm::rot::RotRanges::default(),
             scrub: crate::value::scrub_book::Book::default(),
             usage: None,
+            footprints: None,
         };
         manifests.store(&first).map_err(|e| manifest_fault(&**disk, e))?;
         disk.sync_dir("")?;
@@ -171,6 +172,7 @@ fn recover(
     if table.layers.is_rotten() {
         // Replay has taken corrupt registers for empty ones.
         table.bucket_usage.reset();
+        table.footprints.reset();
     }
     table.layers.set_base(saved.base());
     // Blocks and segments are as the manifest has them: they are to be counted again.
@@ -195,7 +197,12 @@ fn recover(
         uploads: port(&identity, open_count, &volumes, &commits, &clock),
         promises: memory(&table.facts, open_count, now).remembering(options.accepts_max),
         bounds: BallotBounds::new(table.highest),
-        room: DeviceRoom { device: disk.space()?, no_segment: None, is_compacting: false },
+        room: DeviceRoom {
+            device: disk.space()?,
+            measured_volume_bytes: volumes.total_bytes(),
+            no_segment: None,
+            is_compacting: false,
+        },
         disk,
         log_files,
         identity,

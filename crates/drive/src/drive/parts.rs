@@ -195,6 +195,9 @@ impl Parts {
                 file_system: core.room.device.file_system,
                 shared_free_bytes: core.growth_bytes(),
                 lacks_inodes: core.lacks_inodes(),
+                volume_free_bytes: Some(core.volume_free_bytes()),
+                log_spare_bytes: Some(core.log_spare_bytes()),
+                footprint: core.table.footprints.total(),
             }),
         }
     }

@@ -24,7 +24,7 @@
 use bytes::Bytes;
 use holdfast_drive_api::member::Standing;
 use holdfast_types::{
-    Ballot, BucketId, BucketStamp, BucketUsage, DriveId, SetEpoch,
+    Ballot, BucketId, BucketStamp, BucketUsage, DriveId, Footprint, SetEpoch,
     codec::{CodecError, Reader, Writer},
 };
 
@@ -116,6 +116,8 @@ pub struct Checkpoint {
     /// The usage of the buckets that are not empty. `None` if it is unknown, and below the cluster
     /// level that allows a manifest to contain it.
     pub usage: Option<Vec<(BucketId, CountedBucket)>>,
+    /// The same for their footprints. A manifest contains them only together with the usage.
+    pub footprints: Option<Vec<(BucketId, Footprint)>>,
 }
 
 /// What a drive has counted of one bucket.

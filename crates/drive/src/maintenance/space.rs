@@ -16,6 +16,8 @@ pub(crate) struct SpaceUpkeep {
     is_asking: bool,
     /// Space was asked for at this time on the monotonic clock.
     asked_at: u64,
+    /// The size of all volumes at that time.
+    volume_bytes: u64,
     /// A volume is being made or removed.
     volume_coming: bool,
     /// No volume is made before this time on the monotonic clock: there was no room.
@@ -40,6 +42,7 @@ impl SpaceUpkeep {
             return None;
         }
         (self.is_asking, self.asked_at) = (true, now);
+        self.volume_bytes = core.volumes.total_bytes();
         let disk = core.disk.clone();
         Some(Job::new("ask for space", move || SpaceOutcome::Space(disk.space())))
     }
@@ -87,6 +90,9 @@ impl SpaceUpkeep {
             SpaceOutcome::Space(space) => {
                 assert!(self.is_asking, "space is told when it was asked for");
                 self.is_asking = false;
+                if space.is_ok() {
+                    core.room.measured_volume_bytes = self.volume_bytes;
+                }
                 // What was known stands: a device that cannot tell fails its writes, too.
                 core.room.device = space.unwrap_or(core.room.device);
             }

@@ -1,5 +1,5 @@
-//! [`UsageCount`]: counts the usage of all buckets in the background when it is unknown. That is
-//! the case after corruption, and when the manifest has no counts.
+//! [`UsageCount`]: counts the usage and the footprints of all buckets in the background when they
+//! are unknown. That is the case after corruption, and when the manifest has no counts.
 
 use holdfast_types::BucketPhase;
 
@@ -39,9 +39,15 @@ impl UsageCount {
     /// When it has to wait for the device. It is called again then.
     pub fn step(&mut self, table: &mut Table) -> Result<(), Rejection> {
         while self.pages_left > 0 && is_due(table) {
-            let Table { bucket_usage, layers, buckets, .. } = table;
+            let Table { bucket_usage, footprints, layers, buckets, .. } = table;
             let phase = |bucket| buckets.get(&bucket).map(|known| known.stamp.phase);
-            match bucket_usage.count_page(layers, |id| phase(id) == Some(BucketPhase::Deleted)) {
+            let is_deleted = |id| phase(id) == Some(BucketPhase::Deleted);
+            let counted = if bucket_usage.is_complete() {
+                footprints.count_page(layers, is_deleted).map_err(Unfound::Base)
+            } else {
+                bucket_usage.count_page(layers, is_deleted)
+            };
+            match counted {
                 Ok(()) | Err(Unfound::TooFar) => self.pages_left -= 1,
                 Err(Unfound::Base(waits @ BaseError::Waits(_))) => return Err(waits.into()),
                 // The next tick tries again.
@@ -55,6 +61,6 @@ impl UsageCount {
 /// Corrupt ranges of registers must be refilled first.
 fn is_due(table: &Table) -> bool {
     let mut ranges = table.layers.rot().all().iter();
-    !table.bucket_usage.is_complete()
+    (!table.bucket_usage.is_complete() || table.footprints.total().is_none())
         && !ranges.any(|range| range.is_of_registers() && range.is_unfilled())
 }

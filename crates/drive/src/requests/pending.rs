@@ -25,6 +25,7 @@ impl Decide for ListPending {
                 return Ok(DriveReply::Pending(known_buckets(&core.table, self)));
             }
             PendingKind::NewRepairs => return take_new_repairs(&mut core.table, self.limit),
+            PendingKind::Narrow => return narrow_versions(&mut core.table, self),
             PendingKind::Repairs => REPAIR_SPACE,
             PendingKind::Unsettled => UNSETTLED_SPACE,
             PendingKind::Tombstones => TOMBSTONE_SPACE,
@@ -76,6 +77,13 @@ impl Decide for ListPending {
             }
         }
     }
+}
+
+fn narrow_versions(table: &mut Table, list: &ListPending) -> DriveDecision {
+    let start = list.after.as_deref().unwrap_or_default();
+    let (found, next) = table.footprints.find_narrow(&table.layers, start, list.limit as usize)?;
+    let versions = found.iter().filter_map(|register| RegisterKey::decode_register(register).ok());
+    Ok(DriveReply::Pending(PendingItem::narrow_page(versions, next)))
 }
 
 /// Lists new repair records, and removes them from the list of new ones.

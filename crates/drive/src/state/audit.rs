@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use holdfast_drive_api::scrub::ScrubPhase;
 use holdfast_types::{
-    BucketId, BucketPhase, BucketUsage, EntryKind, Keyspace, OperationId, RegisterKey, VersionId,
+    BucketId, BucketPhase, BucketUsage, EntryKind, Footprint, Keyspace, OperationId, RegisterKey,
+    VersionId,
 };
 
 use crate::{
@@ -21,6 +22,7 @@ struct AuditCount {
     registers: u64,
     /// By bucket and key: the rank and usage of each of its versions.
     versions: BTreeMap<(BucketId, Bytes), Vec<(VersionId, BucketUsage)>>,
+    footprints: BTreeMap<BucketId, Footprint>,
     references: BTreeMap<OperationId, u64>,
     pending: BTreeSet<Vec<u8>>,
     places: BTreeMap<OperationId, PlaceRecord>,
@@ -52,6 +54,7 @@ pub(crate) fn records(table: &Table) -> Result<(), String> {
     same("shards", &facts.shards, &shards)?;
     count.compare_ledger(table)?;
     count.compare_usage(table)?;
+    count.compare_footprints(table)?;
     same("registers", &facts.registers, &count.registers)?;
     same("used bytes", &facts.used_bytes, &count.used_bytes)?;
     let repairs = pending.iter().filter(|key| key[0] == REPAIR_SPACE).count() as u64;
@@ -121,6 +124,14 @@ impl AuditCount {
         same("usage of buckets", &kept, &counted)
     }
 
+    fn compare_footprints(&self, table: &Table) -> Result<(), String> {
+        let Some(kept) = table.footprints.saved() else { return Ok(()) };
+        let mut counted = self.footprints.clone();
+        let phase = |bucket: &BucketId| table.buckets.get(bucket).map(|known| known.stamp.phase);
+        counted.retain(|bucket, _| phase(bucket) != Some(BucketPhase::Deleted));
+        same("footprints of buckets", &kept.into_iter().collect(), &counted)
+    }
+
     /// What the scrub owes is what lies ahead of it.
     fn compare_ledger(&self, table: &Table) -> Result<(), String> {
         if table.usage.scrub.phase != ScrubPhase::Shards {
@@ -142,6 +153,8 @@ impl AuditCount {
         let live = record.state.head().filter(|head| head.entry.kind != EntryKind::Tombstone);
         if let Some(head) = live.filter(|_| object.space == Keyspace::Object) {
             let counted = (version.rank(head.entry.order), BucketUsage::of_version(&head.entry));
+            *self.footprints.entry(object.bucket).or_default() +=
+                Footprint::of_version(key.len(), &head.entry);
             self.versions.entry((object.bucket, object.name)).or_default().push(counted);
         }
         self.pending.extend(record.pending(key));

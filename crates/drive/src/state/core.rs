@@ -55,6 +55,8 @@ pub(crate) const NO_DESCRIPTOR: &str = "the process is out of file descriptors; 
 pub(crate) struct DeviceRoom {
     /// Its bytes.
     pub device: Space,
+    /// The size of all volumes when they were measured.
+    pub measured_volume_bytes: u64,
     /// Why there is no other segment for the log: the disk is full, or no descriptor is left.
     pub no_segment: Option<DiskErrorKind>,
     /// Whether compaction was emptying a segment at the last tick.

@@ -174,6 +174,25 @@ impl Core {
         self.growth_bytes() + self.volumes.free_blocks() * BLOCK_U64
     }
 
+    /// As [`Self::puttable_bytes`], without a remainder that is too small for a volume.
+    pub(crate) fn volume_free_bytes(&self) -> u64 {
+        let growth = self.growth_bytes().saturating_sub(self.unmeasured_bytes());
+        let usable = if growth < self.volumes.least_bytes() { 0 } else { growth };
+        self.puttable_bytes().saturating_sub(self.growth_bytes() - usable)
+    }
+
+    /// Bytes that the log can take and still leave clients a quarter of the reserve.
+    pub(crate) fn log_spare_bytes(&self) -> u64 {
+        let free = self.room.device.free_bytes + self.table.usage.segments.free_bytes();
+        let floor = self.floor(SpaceClass::Client) + self.options.volumes.reserve / 4;
+        free.saturating_sub(floor + self.unmeasured_bytes())
+    }
+
+    /// The size of the volumes that were created since the device's free bytes were measured.
+    fn unmeasured_bytes(&self) -> u64 {
+        self.volumes.total_bytes().saturating_sub(self.room.measured_volume_bytes)
+    }
+
     /// Bytes of the file system that new volumes can have.
     pub(crate) fn growth_bytes(&self) -> u64 {
         if self.lacks_inodes() {

@@ -2,6 +2,7 @@
 
 mod descriptors;
 mod erase;
+mod footprints;
 mod handle;
 mod idle;
 mod index;

@@ -134,7 +134,7 @@ impl Uploader<'_> {
     }
 
     /// The bytes of an upload, decoded from k verified shards. The stream holds the upload's lease.
-    fn read_back(self, uploaded: UploadedShards) -> ByteStream {
+    pub(crate) fn read_back(self, uploaded: UploadedShards) -> ByteStream {
         let geometry = uploaded.geometry;
         let drives = self.bodies.drives.clone();
         let register = RegisterAt {

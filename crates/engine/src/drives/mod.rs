@@ -44,7 +44,7 @@ use holdfast_placement::{Layout, SetLayout};
 use holdfast_register::{self as register, HolderMask};
 use holdfast_types::{
     BucketStamp, ErrorClass, NodeIndex, OperationId, Quorum, RegisterKey, SetEpoch, SetIndex,
-    ShardIndex, limits,
+    ShardIndex,
     seam::{Clock, Random},
 };
 
@@ -232,11 +232,7 @@ impl SetDrives {
     /// Data shards of a new version of `size` bytes as the set stands now.
     pub(crate) fn width(&self, size: u64) -> u8 {
         let down = self.health.down_count().min(self.quorum.away());
-        if size <= limits::TINY_OBJECT_BYTES {
-            self.quorum.data_shards_tiny(down)
-        } else {
-            self.quorum.data_shards(down)
-        }
+        self.quorum.width(size, down)
     }
 
     /// Whether enough drives are up for a write to succeed.

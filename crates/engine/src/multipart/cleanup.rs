@@ -30,6 +30,7 @@ use super::{
     parts::{UploadAt, UploadParts},
     record::UploadState,
     schedule::{self, DueSweep, SweepSchedule},
+    staging::{is_recently_staged, is_staged, seal_staged},
 };
 
 /// Parts asked after or freed at once.
@@ -80,14 +81,9 @@ impl UploadParts<'_> {
     /// keeps its parts, and those of the object that this one replaced are no longer needed.
     async fn clean_up_overwritten(self) -> Result<(), StoreError> {
         let Self { set, at } = self;
-        let name = |upload| RegisterKey::upload_name(&at.key, OperationId(upload));
-        let end = prefix_end(&name(u128::MAX)).map(Bytes::from);
-        let mut walk = UploadWalk::new(set, at.stamp, Keyspace::Part, name(0), end);
         let mut outcome = Ok(());
-        while let Some(uploads) = walk.next_page().await? {
-            for other in uploads.iter().filter(|other| other.upload != at.upload) {
-                // Not under the walk's newer stamp, under which this set may not own the key.
-                let other = UploadAt { stamp: at.stamp, ..other.clone() };
+        for other in uploads_with_parts(set, at.stamp, &at.key).await? {
+            if other.upload != at.upload {
                 let swept = UploadParts { set, at: &other }.clean_up().await;
                 outcome = outcome.and(swept.map(drop));
             }
@@ -101,10 +97,26 @@ impl UploadParts<'_> {
     /// # Errors
     /// [`StoreError`] when the set cannot answer.
     pub(crate) async fn clean_up(self) -> Result<bool, StoreError> {
+        match is_staged(self) {
+            true if is_recently_staged(self) => Ok(false),
+            true => self.free_staged().await,
+            false => self.free_unused(VersionId::NULL).await,
+        }
+    }
+
+    /// As [`Self::clean_up`], for staged parts of any age (INV-ENCODE-2).
+    pub(crate) async fn free_staged(self) -> Result<bool, StoreError> {
+        match seal_staged(self).await? {
+            Some(version) => self.free_unused(version).await,
+            None => Ok(true),
+        }
+    }
+
+    /// The object is in `version` unless the upload's register names another one. A newer version
+    /// of the key says nothing about these parts (INV-VERSION-6).
+    async fn free_unused(self, mut version: VersionId) -> Result<bool, StoreError> {
         let Self { set, at } = self;
         let mut sweep = UploadSweep::new(set.drives.n());
-        // A newer version of the key says nothing about the parts of this one (INV-VERSION-6).
-        let mut version = VersionId::NULL;
         let swept = loop {
             let reply = match sweep.command() {
                 SweepCommand::Read => {
@@ -185,6 +197,23 @@ impl UploadParts<'_> {
         let route = set.drives.route(&at.part(number))?.unguarded();
         set.write_on(at.stamp, &route, VersionId::NULL.into(), draft).await.map(|_| ())
     }
+}
+
+/// The uploads to one key that still have parts.
+pub(crate) async fn uploads_with_parts(
+    set: &Set,
+    stamp: BucketStamp,
+    key: &[u8],
+) -> Result<Vec<UploadAt>, StoreError> {
+    let name = |upload| RegisterKey::upload_name(key, OperationId(upload));
+    let end = prefix_end(&name(u128::MAX)).map(Bytes::from);
+    let mut walk = UploadWalk::new(set, stamp, Keyspace::Part, name(0), end);
+    let mut found = Vec::new();
+    while let Some(uploads) = walk.next_page().await? {
+        // Not under the walk's newer stamp, under which this set may not own the key.
+        found.extend(uploads.into_iter().map(|at| UploadAt { stamp, ..at }));
+    }
+    Ok(found)
 }
 
 /// The uploads that have registers in a range of one keyspace, page by page.

@@ -8,6 +8,7 @@
 //! | `encrypted` | the key and the checksums of an encrypted upload |
 //! | `parts` | the registers of one upload on its set |
 //! | `cleanup`, `schedule` | what finished uploads leave behind, and when it is swept |
+//! | `staging` | new encodings of an object's parts |
 //! | `record`, `judge` | what the register of an upload holds; which parts make an object |
 
 mod cleanup;
@@ -18,6 +19,7 @@ pub(crate) mod judge;
 mod parts;
 pub(crate) mod record;
 mod schedule;
+pub(crate) mod staging;
 mod uploads;
 
 use std::sync::Arc;
@@ -25,6 +27,7 @@ use std::sync::Arc;
 use crate::{bucket::Buckets, keys::KeyRing, set::sets::Sets};
 
 pub(crate) use self::{
+    cleanup::uploads_with_parts,
     parts::{UploadAt, UploadParts},
     uploads::check_number,
 };

@@ -92,7 +92,7 @@ impl UploadParts<'_> {
         left.iter().map(|(key, head)| Ok(RemainingPart::new(number_of(key)?, head))).collect()
     }
 
-    async fn registers(
+    pub(super) async fn registers(
         &self,
         after: u16,
         limit: usize,

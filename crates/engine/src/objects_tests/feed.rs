@@ -110,6 +110,22 @@ fn client(engine: &Engine) -> Arc<dyn ObjectStore> {
     engine.store.under(Arc::new(EveryChange))
 }
 
+#[tokio::test(start_paused = true)]
+async fn reencoding_causes_no_event() {
+    let cluster = Cluster::new(3, 1);
+    let start = |node| cluster.engine(Some(NodeIndex(node)), 1 + u64::from(node), Knobs::default());
+    let nodes = [0, 1, 2].map(start);
+    let targets = nodes.each_ref().map(|node| Targets::of(node));
+    down(&cluster.nodes[2], true);
+    nodes[0].store.buckets.create("b", "").await.unwrap();
+    set(&nodes[0], NOTIFICATION, "hook").await;
+    upload(&nodes[0], "k", 1_000).await.unwrap();
+    down(&cluster.nodes[2], false);
+    sleep(SWEPT).await;
+    assert_eq!(nodes.iter().map(|it| it.overview.heal().reencoding[0].done).sum::<u64>(), 1);
+    assert_eq!(targets.iter().map(|target| target.0.lock().len()).sum::<usize>(), 1);
+}
+
 fn request(key: &str) -> PutObject {
     PutObject { bucket: "b".into(), key: key.to_owned().into(), ..PutObject::default() }
 }

@@ -27,6 +27,7 @@ mod move_scale;
 mod moves;
 mod multipart;
 mod overwritten_uploads;
+mod reencode;
 mod replicas;
 mod sets;
 mod settings;

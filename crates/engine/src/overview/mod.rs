@@ -2,13 +2,17 @@
 //! afresh each time, and answered however ill the cluster is.
 
 mod cluster;
+mod footprints;
 mod object;
 mod shares;
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use holdfast_drive_api::DriveRequest;
-use holdfast_types::view::{ClusterView, HealView, ObjectView, WorkerView};
+use holdfast_types::{
+    Footprint,
+    view::{ClusterView, HealView, ObjectView, WorkerView},
+};
 use parking_lot::Mutex;
 
 use crate::{
@@ -17,6 +21,7 @@ use crate::{
     object::check_key,
     repair::{
         rebuild::Rebuilds,
+        reencode::Reencoder,
         workers::{WorkerStatus, Workers},
     },
     set::sets::Sets,
@@ -28,6 +33,7 @@ pub struct Overview {
     buckets: Arc<Buckets>,
     workers: Arc<Workers>,
     rebuilds: Arc<Rebuilds>,
+    pub(crate) reencoder: Arc<Reencoder>,
     shares: Mutex<shares::DriveShares>,
 }
 
@@ -37,8 +43,9 @@ impl Overview {
         buckets: Arc<Buckets>,
         workers: Arc<Workers>,
         rebuilds: Arc<Rebuilds>,
+        reencoder: Arc<Reencoder>,
     ) -> Self {
-        Self { sets, buckets, workers, rebuilds, shares: Mutex::default() }
+        Self { sets, buckets, workers, rebuilds, reencoder, shares: Mutex::default() }
     }
 
     /// The cluster as it stands now.
@@ -47,6 +54,11 @@ impl Overview {
         self.sets.hear_memberships().await;
         let answers = self.sets.ask_every_drive(&DriveRequest::Facts).await;
         cluster::view(&self.sets, answers, &mut self.shares.lock())
+    }
+
+    /// The footprint of the objects in each active pool, by the pool's index.
+    pub async fn footprints(&self) -> BTreeMap<usize, Footprint> {
+        footprints::of_pools(&self.sets).await
     }
 
     /// What this process does to bring drives back to full width.
@@ -66,6 +78,7 @@ impl Overview {
             bytes_per_second,
             rebuilds: self.rebuilds.views(),
             workers: self.workers.statuses().into_iter().map(worker).collect(),
+            reencoding: self.reencoder.views(),
             error: String::new(),
         }
     }

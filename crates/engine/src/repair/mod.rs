@@ -6,6 +6,7 @@
 //! | `backlog` | how much of its repair records the healer reads in one pass |
 //! | `healer`, `part_repair` | a settled entry, and the parts of an object, brought to drives that lack them |
 //! | `rebuild`, `compare` | a drive that took a slot over, or whose records rotted, gets all that it should hold |
+//! | `reencode` | versions that were stored with fewer data shards get the usual number |
 //! | `throttle` | how fast all of that goes: clients come first |
 //! | `quarantine`, `census` | versions that too few good shards are left of, by the word of all drives |
 //! | `scrub` | orders to the scrub of every drive |
@@ -18,6 +19,7 @@ mod healer;
 mod part_repair;
 pub mod quarantine;
 pub mod rebuild;
+pub(crate) mod reencode;
 pub mod scrub;
 mod stamps;
 pub(crate) mod throttle;

@@ -16,6 +16,7 @@
 //! | `registry` | the set of the buckets' records and the cluster's documents |
 //! | `documents` | the stored layout; the stored cluster level |
 //! | `transfer` | the scans and writes of a move between pools |
+//! | `space` | the free space that background work may use |
 //! | `membership` | how the drives of a set change |
 //! | `key_locks` | writers of one key go one after the other |
 
@@ -36,6 +37,7 @@ pub(crate) mod scan;
 mod seal;
 pub(crate) mod sets;
 pub(crate) mod settler;
+pub(crate) mod space;
 mod spare_shards;
 mod staged;
 pub(crate) mod transfer;

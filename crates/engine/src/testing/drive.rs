@@ -66,6 +66,8 @@ pub struct MemoryDrive {
     pub is_old_release: bool,
     pub(super) counts: bool,
     pub(super) full: bool,
+    /// The space for shards that it reports, if that is limited.
+    pub size_bytes: Option<u64>,
     pub(super) scrubbed: holdfast_drive::value::scrub_book::Book,
     /// Accepts done, for tests that count them.
     pub accepts: u64,
@@ -103,6 +105,7 @@ impl MemoryDrive {
             is_old_release: false,
             counts: true,
             full: false,
+            size_bytes: None,
             scrubbed: holdfast_drive::value::scrub_book::Book::default(),
             accepts: 0,
             listed: 0,
@@ -531,6 +534,8 @@ impl MemoryDrive {
     }
 
     pub(super) fn facts(&self) -> DriveFacts {
+        let used_bytes = self.shards.values().map(|s| s.bytes.len() as u64).sum();
+        let free_bytes = self.size_bytes.map_or(1 << 39, |size| size.saturating_sub(used_bytes));
         DriveFacts {
             drive: self.id,
             path: self.path.clone(),
@@ -540,14 +545,17 @@ impl MemoryDrive {
                 count => format!("rot hides {count} ranges"),
             },
             capacity_bytes: 1 << 40,
-            free_bytes: if self.full { 0 } else { 1 << 39 },
-            used_bytes: self.shards.values().map(|s| s.bytes.len() as u64).sum(),
+            free_bytes: if self.full { 0 } else { free_bytes },
+            used_bytes,
             registers: self.keys.values().map(|k| k.registers.len() as u64).sum(),
             repairs: 0,
             open_count: self.open,
             syncs: self.accepts,
             index_faults: 0,
-            device: Box::default(),
+            device: Box::new(holdfast_drive_api::DeviceFacts {
+                footprint: (!self.is_old_release).then(|| Lists(self).footprint()),
+                ..Default::default()
+            }),
         }
     }
 }

@@ -10,7 +10,7 @@ use holdfast_register::{
     state::{Held, RegisterState, Registers, Remembered},
 };
 use holdfast_types::{
-    BucketUsage, DriveId, DriveIo, DriveState, HybridTime, OperationId, ShardIndex,
+    BucketUsage, DriveId, DriveIo, DriveState, Footprint, HybridTime, OperationId, ShardIndex,
     error::limit_message,
 };
 
@@ -249,6 +249,9 @@ fn facts(facts: &DriveFacts) -> v1::DriveFacts {
         file_system: facts.device.file_system,
         shared_free_bytes: facts.device.shared_free_bytes,
         lacks_inodes: facts.device.lacks_inodes,
+        volume_free_bytes: facts.device.volume_free_bytes,
+        log_spare_bytes: facts.device.log_spare_bytes,
+        footprint: facts.device.footprint.into_iter().flat_map(Footprint::to_counters).collect(),
     }
 }
 
@@ -296,6 +299,9 @@ fn read_facts(message: v1::DriveFacts) -> Result<DriveFacts, WireError> {
             file_system: message.file_system,
             shared_free_bytes: message.shared_free_bytes,
             lacks_inodes: message.lacks_inodes,
+            volume_free_bytes: message.volume_free_bytes,
+            log_spare_bytes: message.log_spare_bytes,
+            footprint: message.footprint.first_chunk().copied().map(Footprint::from_counters),
         }),
     })
 }

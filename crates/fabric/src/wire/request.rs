@@ -263,14 +263,21 @@ const fn pending_kind(kind: PendingKind) -> u32 {
         PendingKind::Unsettled => 2,
         PendingKind::Tombstones => 3,
         PendingKind::Buckets => 4,
+        PendingKind::Narrow => 5,
     }
 }
 
 fn read_pending_kind(number: u32) -> Result<PendingKind, WireError> {
-    [PendingKind::Repairs, PendingKind::Unsettled, PendingKind::Tombstones, PendingKind::Buckets]
-        .into_iter()
-        .find(|kind| pending_kind(*kind) == number)
-        .ok_or(WireError::Malformed("kind of pending items"))
+    [
+        PendingKind::Repairs,
+        PendingKind::Unsettled,
+        PendingKind::Tombstones,
+        PendingKind::Buckets,
+        PendingKind::Narrow,
+    ]
+    .into_iter()
+    .find(|kind| pending_kind(*kind) == number)
+    .ok_or(WireError::Malformed("kind of pending items"))
 }
 
 /// The keys and entries that the requests of one message name, each decoded once.

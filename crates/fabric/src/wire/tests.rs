@@ -83,6 +83,7 @@ fn repair_requests(key: &RegisterKey) -> Vec<DriveRequest> {
     for kind in [
         PendingKind::Repairs,
         PendingKind::NewRepairs,
+        PendingKind::Narrow,
         PendingKind::Unsettled,
         PendingKind::Tombstones,
     ] {
@@ -315,6 +316,9 @@ fn facts(state: DriveState) -> DriveReply {
             file_system: 8,
             shared_free_bytes: 9,
             lacks_inodes: true,
+            volume_free_bytes: Some(15),
+            log_spare_bytes: Some(10),
+            footprint: Some(holdfast_types::Footprint::from_counters([11, 12, 13, 14])),
             io: DriveIo {
                 reads: 1,
                 read_bytes: 2,

@@ -1,7 +1,8 @@
 //! The bytes of a manifest (docs/format/index.md).
 //!
 //! ```text
-//! magic 8 = "HFMANIF7", or "HFMANIF8" with usage | drive 16 | sequence u64
+//! magic 8 = "HFMANIF7", "HFMANIF8" with usage, or "HFMANIF9" with footprints too
+//!   | drive 16 | sequence u64
 //!   | log: segment varint, offset varint, batch varint, chain 16, ordered u8
 //!   | facts: open count varint, set epoch varint, standing u8, floor 28, ceiling 28, purge floor 28,
 //!            registers varint, repairs varint, used bytes varint,
@@ -17,6 +18,7 @@
 //!          set epoch varint, standing u8: 0 hidden, 1 open, 2 filled; since log position varint
 //!   | scrub: book, as in scrub.rs
 //!   | usage: count varint, each: bucket 16, has versions u8, 11 counters varint
+//!   | footprints: count varint, each: bucket 16, 4 counters varint
 //!   | checksum 16 (XXH3-128 over all before it)
 //! page ref | form u8: 0 all free, 1 all taken, 2 stored: slot varint, checksum 16; first manifest whose patch
 //!          | changes it varint, 0: none
@@ -27,7 +29,7 @@
 
 use holdfast_drive_api::{RotRange, member::Standing};
 use holdfast_types::{
-    Ballot, BucketId, BucketStamp, BucketUsage, DriveId, Lsn, SetEpoch,
+    Ballot, BucketId, BucketStamp, BucketUsage, DriveId, Footprint, Lsn, SetEpoch,
     codec::{CodecError, Reader, Writer},
     usage::COUNTERS,
 };
@@ -51,7 +53,10 @@ use super::{
 /// Ends with the form, a digit.
 const MAGIC: [u8; 7] = *b"HFMANIF";
 
-/// The form that is written if the usage of buckets is known.
+/// The form that is written if the usage and the footprints of buckets are known.
+const FORM_FOOTPRINTS: u8 = b'9';
+
+/// The form that is written if only the usage is known.
 const FORM_USAGE: u8 = b'8';
 
 /// The form that is written otherwise.
@@ -85,7 +90,11 @@ pub fn encode(
 ) -> Vec<u8> {
     let mut out = Writer::with_capacity(1 << 16);
     out.raw(&MAGIC);
-    out.u8(if checkpoint.usage.is_some() { FORM_USAGE } else { FORM });
+    out.u8(match (&checkpoint.usage, &checkpoint.footprints) {
+        (Some(_), Some(_)) => FORM_FOOTPRINTS,
+        (Some(_), None) => FORM_USAGE,
+        (None, _) => FORM,
+    });
     out.id(checkpoint.drive.to_bytes());
     out.raw(&checkpoint.sequence.to_be_bytes());
     encode_log(&checkpoint.log, &mut out);
@@ -108,6 +117,9 @@ pub fn encode(
     checkpoint.scrub.encode(&mut out);
     if let Some(usage) = &checkpoint.usage {
         encode_usage(usage, &mut out);
+        if let Some(footprints) = &checkpoint.footprints {
+            encode_footprints(footprints, &mut out);
+        }
     }
     let mut bytes = out.into_bytes();
     let sum = xxh3_128(&bytes);
@@ -131,7 +143,7 @@ pub fn decode(bytes: &[u8]) -> Result<(Checkpoint, MapRefs, segments::SegmentPag
     }
     let mut input = Reader::new(&bytes[..bytes.len() - CHECKSUM_BYTES]);
     let (magic, form) = (input.array::<7>()?, input.u8()?);
-    if magic != MAGIC || !(FORM_FIRST..=FORM_USAGE).contains(&form) {
+    if magic != MAGIC || !(FORM_FIRST..=FORM_FOOTPRINTS).contains(&form) {
         return Err(CodecError::Unknown("manifest format"));
     }
     let drive = DriveId::from_bytes(input.array()?);
@@ -160,6 +172,8 @@ pub fn decode(bytes: &[u8]) -> Result<(Checkpoint, MapRefs, segments::SegmentPag
     };
     let scrub = Book::decode(&mut input)?;
     let usage = (form >= FORM_USAGE).then(|| decode_list(&mut input, decode_usage)).transpose()?;
+    let footprints =
+        (form >= FORM_FOOTPRINTS).then(|| decode_list(&mut input, decode_footprint)).transpose()?;
     input.finish()?;
     let checkpoint = Checkpoint {
         drive,
@@ -174,6 +188,7 @@ pub fn decode(bytes: &[u8]) -> Result<(Checkpoint, MapRefs, segments::SegmentPag
         rot,
         scrub,
         usage,
+        footprints,
     };
     Ok((checkpoint, maps, segment_pages))
 }
@@ -252,6 +267,20 @@ fn decode_usage(input: &mut Reader<'_>) -> Result<(BucketId, CountedBucket), Cod
         *counter = input.varint()?;
     }
     Ok((bucket, CountedBucket { usage: BucketUsage::from_counters(counters), has_versions }))
+}
+
+fn encode_footprints(buckets: &[(BucketId, Footprint)], out: &mut Writer) {
+    out.varint(buckets.len() as u64);
+    for (bucket, footprint) in buckets {
+        out.id(bucket.to_bytes());
+        footprint.to_counters().into_iter().for_each(|counter| out.varint(counter));
+    }
+}
+
+fn decode_footprint(input: &mut Reader<'_>) -> Result<(BucketId, Footprint), CodecError> {
+    let bucket = BucketId::from_bytes(input.array()?);
+    let counters = [input.varint()?, input.varint()?, input.varint()?, input.varint()?];
+    Ok((bucket, Footprint::from_counters(counters)))
 }
 
 fn encode_maps(maps: &MapRefs, out: &mut Writer) {

@@ -51,6 +51,7 @@ pub(super) fn checkpoint(sequence: u64, random: &SeededRandom) -> Checkpoint {
     };
     Checkpoint {
         usage: None,
+        footprints: None,
         drive: DRIVE,
         sequence,
         log: LogPosition {

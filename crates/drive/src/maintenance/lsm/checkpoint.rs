@@ -101,6 +101,9 @@ impl Checkpoints {
                 rot: table.layers.rot().clone(),
                 scrub: table.usage.scrub.settled(),
                 usage: table.bucket_usage.saved().filter(|_| core.level >= ClusterLevel::VERSIONS),
+                footprints: table.footprints.saved().filter(|_| {
+                    core.level >= ClusterLevel::RECOVERY && table.bucket_usage.is_complete()
+                }),
             },
             memtable: table.layers.switch_memtable(),
             run: None,

@@ -170,6 +170,7 @@ impl Table {
         let pending = (known.pending_prefixes(), record.pending_prefixes());
         self.new_repairs.note(register, &known, &record);
         self.bucket_usage.change(&self.layers, register, (&known.state, &record.state));
+        self.footprints.change(register, &known.state, &record.state);
         let is_held = !record.notes.is_empty();
         self.facts.registers += u64::from(is_held);
         self.facts.registers -= u64::from(was_held);
@@ -285,12 +286,14 @@ impl Table {
             (self.usage.tally, self.tallied) = (None, None);
             (self.census, self.is_named_right) = (None, false);
             self.bucket_usage.reset();
+            self.footprints.reset();
         }
         match record {
             Record::Bucket(stamp) => {
                 self.buckets.insert(stamp.id, KnownBucket { stamp: *stamp, basis: batch });
                 if stamp.phase == BucketPhase::Deleted {
                     self.bucket_usage.forget(stamp.id);
+                    self.footprints.forget(stamp.id);
                 }
             }
             Record::Ceiling(ballot) => {

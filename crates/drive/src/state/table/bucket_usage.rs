@@ -29,11 +29,11 @@ use crate::{
 use super::latest::{LatestVersions, LiveVersion, Unfound};
 
 /// The range of all objects' registers.
-const OBJECTS: [u8; 1] = [Keyspace::Object as u8];
-const OBJECTS_END: [u8; 1] = [Keyspace::Object as u8 + 1];
+pub(super) const OBJECTS: [u8; 1] = [Keyspace::Object as u8];
+pub(super) const OBJECTS_END: [u8; 1] = [Keyspace::Object as u8 + 1];
 
 /// Registers of one page of the walk.
-const PAGE: usize = 1024;
+pub(super) const PAGE: usize = 1024;
 
 /// The usage of all buckets.
 #[derive(Default)]
@@ -199,6 +199,6 @@ fn live_version((register, value): &(Bytes, Arc<Value>)) -> Option<(VersionId, L
 }
 
 /// The bucket of an object's encoded key or register; `None` in other keyspaces.
-fn bucket_of(key: &[u8]) -> Option<BucketId> {
+pub(super) fn bucket_of(key: &[u8]) -> Option<BucketId> {
     key.strip_prefix(&OBJECTS)?.first_chunk().copied().map(BucketId::from_bytes)
 }

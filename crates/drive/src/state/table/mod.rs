@@ -5,6 +5,7 @@ mod apply;
 mod bucket_usage;
 pub mod census;
 mod first_pending;
+mod footprints;
 pub(crate) mod latest;
 mod naming;
 mod new_repairs;
@@ -35,7 +36,7 @@ use crate::{
 
 use self::{
     bucket_usage::UsageCounts, census::CensusWalk, first_pending::FirstPending,
-    new_repairs::NewRepairs, usage::PlaceUsage,
+    footprints::Footprints, new_repairs::NewRepairs, usage::PlaceUsage,
 };
 
 /// A bucket's stamp and the batch that records it.
@@ -109,6 +110,8 @@ pub struct Table {
     pub usage: PlaceUsage,
     /// How much each bucket contains.
     pub(crate) bucket_usage: UsageCounts,
+    /// The footprint of each bucket.
+    pub(crate) footprints: Footprints,
     /// Who names what is being counted,
     pub census: Option<CensusWalk>,
     /// and was.
@@ -139,6 +142,7 @@ impl Table {
             buckets: HashMap::new(),
             usage: PlaceUsage::default(),
             bucket_usage: UsageCounts::default(),
+            footprints: Footprints::default(),
             census: None,
             is_named_right: false,
             tallied: None,
@@ -157,6 +161,9 @@ impl Table {
         let nothing = checkpoint.runs.is_empty().then_some(&[][..]);
         let mut table = Self {
             bucket_usage: UsageCounts::restore(checkpoint.usage.as_deref().or(nothing)),
+            footprints: Footprints::restore(
+                checkpoint.footprints.as_deref().or(nothing.map(|_| &[][..])),
+            ),
             facts: checkpoint.facts,
             membership: checkpoint.membership.clone(),
             highest: checkpoint.runs.iter().map(|run| run.highest).max().unwrap_or_default(),

@@ -4,8 +4,8 @@ use bytes::Bytes;
 use holdfast_drive_api::{Gap, ListPending, PendingItem, PendingKind, Scan, ScanPage, ScannedKey};
 use holdfast_register::{Held, HolderMask, KeyExtent, RegisterState, ShardStatus, entries_mut};
 use holdfast_types::{
-    Ballot, BucketId, BucketPhase, BucketStamp, BucketUsage, EntryKind, HybridTime, Keyspace,
-    OperationId, RegisterKey, VersionId,
+    Ballot, BucketId, BucketPhase, BucketStamp, BucketUsage, EntryKind, Footprint, HybridTime,
+    Keyspace, OperationId, RegisterKey, VersionId,
 };
 
 use super::MemoryDrive;
@@ -96,6 +96,9 @@ impl Lists<'_> {
         if list.kind == PendingKind::Buckets {
             return self.known_buckets(list);
         }
+        if list.kind == PendingKind::Narrow {
+            return self.narrow_versions(list);
+        }
         let mut found = Vec::new();
         for (key, state) in self.0.keys.iter().filter(|(key, _)| !self.0.holes.hide_key(key)) {
             for (version, register) in &state.registers {
@@ -122,6 +125,32 @@ impl Lists<'_> {
         }
         found.truncate(list.limit as usize);
         found
+    }
+
+    pub(super) fn footprint(&self) -> Footprint {
+        let mut sum = Footprint::default();
+        self.footprints().for_each(|(_, _, footprint)| sum += footprint);
+        sum
+    }
+
+    fn footprints(&self) -> impl Iterator<Item = (&RegisterKey, VersionId, Footprint)> {
+        let objects = self.0.keys.iter().filter(|(key, _)| key.space == Keyspace::Object);
+        objects.flat_map(|(key, state)| {
+            state.registers.iter().filter_map(move |(version, register)| {
+                let entry = &register.head()?.entry;
+                Some((key, *version, Footprint::of_version(key.name.len(), entry)))
+            })
+        })
+    }
+
+    fn narrow_versions(&self, list: &ListPending) -> Vec<PendingItem> {
+        let start = list.after.clone().unwrap_or_default();
+        let narrow = self.footprints().filter(|(_, _, footprint)| footprint.narrow_versions > 0);
+        let narrow = narrow.map(|(key, version, _)| (key.clone(), version));
+        let mut rest = narrow.filter(|(key, version)| key.encode_register(*version) >= start);
+        let page: Vec<_> = rest.by_ref().take(list.limit as usize).collect();
+        let next = rest.next().map(|(key, version)| key.encode_register(version).into());
+        PendingItem::narrow_page(page.into_iter(), next)
     }
 
     fn known_buckets(&self, list: &ListPending) -> Vec<PendingItem> {
@@ -172,7 +201,7 @@ impl Lists<'_> {
                 let mut open = register.entries.iter().filter(|held| !held.settled);
                 open.find(|held| old(accepted(held))).map(|held| (held, none))
             }
-            PendingKind::Buckets => None,
+            PendingKind::Buckets | PendingKind::Narrow => None,
             PendingKind::Tombstones => {
                 let head = register.head()?;
                 let gone = head.settled && head.entry.kind == EntryKind::Tombstone;

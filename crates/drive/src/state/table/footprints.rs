@@ -1,0 +1,175 @@
+//! [`Footprints`]: the [`Footprint`] of each bucket on this drive, and where its narrow versions
+//! are.
+//!
+//! It is counted like the usage (`bucket_usage`), but has a walk of its own, because a manifest may
+//! contain the usage and no footprints.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Bound,
+};
+
+use bytes::Bytes;
+use holdfast_register::RegisterState;
+use holdfast_types::{BucketId, Footprint};
+
+use crate::{
+    lsm::layers::{BaseError, Layers, prefix_end},
+    value::Value,
+};
+
+use super::bucket_usage::{OBJECTS, OBJECTS_END, PAGE, bucket_of};
+
+/// Memory for the keys of narrow versions: about 40,000 of them. Any more are found by a scan.
+const CACHE_BYTES_MAX: usize = 4 << 20;
+
+/// The memory of a cached key beyond its length.
+const CACHE_ENTRY_BYTES: usize = 48;
+
+/// The footprints of all buckets.
+#[derive(Default)]
+pub struct Footprints {
+    buckets: BTreeMap<BucketId, Footprint>,
+    total: Footprint,
+    /// Where the walk continues; `None` when the counts are complete.
+    cursor: Option<Bytes>,
+    /// Registers that are counted as narrow. No scan is needed while it has all of them.
+    cache: BTreeSet<Bytes>,
+    cache_bytes: usize,
+}
+
+impl Footprints {
+    /// The counts of a manifest; `None` if it has none.
+    pub(crate) fn restore(saved: Option<&[(BucketId, Footprint)]>) -> Self {
+        let mut total = Footprint::default();
+        saved.into_iter().flatten().for_each(|(_, footprint)| total += *footprint);
+        Self {
+            buckets: saved.into_iter().flatten().copied().collect(),
+            total,
+            cursor: saved.is_none().then(|| Bytes::from_static(&OBJECTS)),
+            ..Self::default()
+        }
+    }
+
+    /// The counts for a manifest; `None` until they are complete.
+    pub(crate) fn saved(&self) -> Option<Vec<(BucketId, Footprint)>> {
+        let used = self.buckets.iter().filter(|(_, count)| **count != Footprint::default());
+        self.total().map(|_| used.map(|(bucket, count)| (*bucket, *count)).collect())
+    }
+
+    /// The sum over all buckets; `None` until the counts are complete.
+    pub(crate) fn total(&self) -> Option<Footprint> {
+        self.cursor.is_none().then_some(self.total)
+    }
+
+    /// Discards all counts, so that the walk restores them.
+    pub(crate) fn reset(&mut self) {
+        *self = Self::restore(None);
+    }
+
+    /// Discards the count of a deleted bucket.
+    pub(super) fn forget(&mut self, bucket: BucketId) {
+        let count = self.buckets.remove(&bucket).unwrap_or_default();
+        self.total -= count;
+        if count.narrow_versions > 0 {
+            self.cache.retain(|register| bucket_of(register) != Some(bucket));
+            self.cache_bytes = self.cache.iter().map(|it| it.len() + CACHE_ENTRY_BYTES).sum();
+        }
+    }
+
+    /// Counts the change of a register.
+    pub(super) fn change(&mut self, register: &[u8], from: &RegisterState, to: &RegisterState) {
+        let is_counted = self.cursor.as_ref().is_none_or(|cursor| register < &cursor[..]);
+        let Some(bucket) = bucket_of(register).filter(|_| is_counted) else { return };
+        let before = footprint_of(register, from);
+        let after = footprint_of(register, to);
+        if before == after {
+            return;
+        }
+        // The registers of a deleted bucket are erased after its count was discarded.
+        if let Some(count) = self.buckets.get_mut(&bucket) {
+            *count -= before;
+            self.total -= before;
+        }
+        if before.narrow_versions > 0 && self.cache.remove(register) {
+            self.cache_bytes -= register.len() + CACHE_ENTRY_BYTES;
+        }
+        self.add(bucket, register, after);
+    }
+
+    /// Counts the next page of the walk. `is_deleted` tells the buckets that are not counted.
+    ///
+    /// # Errors
+    /// When the scan fails or has to wait. Nothing is counted then.
+    pub(crate) fn count_page(
+        &mut self,
+        layers: &Layers,
+        is_deleted: impl Fn(BucketId) -> bool,
+    ) -> Result<(), BaseError> {
+        let Some(cursor) = &self.cursor else { return Ok(()) };
+        let page = layers.scan(cursor, Some(&OBJECTS_END), PAGE)?;
+        for (register, value) in &page.items {
+            if let Value::Register(record) = &**value
+                && let Some(bucket) = bucket_of(register).filter(|bucket| !is_deleted(*bucket))
+            {
+                self.add(bucket, register, footprint_of(register, &record.state));
+            }
+        }
+        self.cursor = page.next;
+        Ok(())
+    }
+
+    /// Up to `limit` narrow registers from `start` on, and the position at which the search
+    /// continues. It reads at most one page, and only of a bucket that has narrow versions.
+    ///
+    /// # Errors
+    /// When the scan fails or has to wait.
+    pub(crate) fn find_narrow(
+        &mut self,
+        layers: &Layers,
+        start: &[u8],
+        limit: usize,
+    ) -> Result<(Vec<Bytes>, Option<Bytes>), BaseError> {
+        if self.cursor.is_some() || self.cache.len() as u64 == self.total.narrow_versions {
+            let rest = self.cache.range::<[u8], _>((Bound::Included(start), Bound::Unbounded));
+            let mut rest = rest.cloned();
+            return Ok((rest.by_ref().take(limit).collect(), rest.next()));
+        }
+        let affected = self.buckets.iter().filter(|(_, count)| count.narrow_versions > 0);
+        let prefixes = affected.map(|(bucket, _)| [&OBJECTS[..], &bucket.to_bytes()].concat());
+        let ahead = prefixes.filter(|prefix| start < &prefix[..] || start.starts_with(prefix));
+        let Some(prefix) = ahead.min() else { return Ok((Vec::new(), None)) };
+        let end = prefix_end(&prefix).map(Bytes::from);
+        let page = layers.scan(start.max(&prefix[..]), end.as_deref(), PAGE)?;
+        let mut narrow = page.items.into_iter().filter_map(|(register, value)| {
+            let Value::Register(record) = &*value else { return None };
+            (footprint_of(&register, &record.state).narrow_versions > 0).then_some(register)
+        });
+        let found: Vec<Bytes> = narrow.by_ref().take(limit).collect();
+        found.iter().for_each(|register| self.cache_key(register));
+        Ok((found, narrow.next().or(page.next).or(end)))
+    }
+
+    fn add(&mut self, bucket: BucketId, register: &[u8], footprint: Footprint) {
+        if footprint != Footprint::default() {
+            *self.buckets.entry(bucket).or_default() += footprint;
+            self.total += footprint;
+        }
+        if footprint.narrow_versions > 0 {
+            self.cache_key(register);
+        }
+    }
+
+    fn cache_key(&mut self, register: &[u8]) {
+        let bytes = self.cache_bytes + register.len() + CACHE_ENTRY_BYTES;
+        // A copy, so that the buffer of a page or a log batch is not kept.
+        if bytes <= CACHE_BYTES_MAX && self.cache.insert(Bytes::copy_from_slice(register)) {
+            self.cache_bytes = bytes;
+        }
+    }
+}
+
+/// A register counts as its entry with the highest ballot.
+fn footprint_of(register: &[u8], state: &RegisterState) -> Footprint {
+    state.head().map(|head| Footprint::of_version(register.len(), &head.entry)).unwrap_or_default()
+}

@@ -1,0 +1,62 @@
+//! Staged parts: new encodings of an object's parts, which wait for the revision that names them.
+//!
+//! They are the parts of an upload that has no register. The upload's ID marks them as staged and
+//! contains their time, and their metadata is the ID of the object's version.
+//!
+//! INV-ENCODE-2: a sweep seals that version before it frees them. The revision is conditional on
+//! the version's ballot, so it is either chosen before the seal or never. Clocks only decide how
+//! soon a sweep interrupts the work.
+
+use bytes::Bytes;
+use holdfast_types::{EntryKind, OperationId, VersionId, codec::CodecError, limits};
+
+use crate::{
+    error::{StoreError, damaged},
+    set::{scan::OpenOnes, sets::Sets},
+};
+
+use super::parts::UploadParts;
+
+/// The upper 48 bits of the ID. A client's upload has its time there, and a mover's a hash.
+const MARK: u128 = 0xffff_7374_6167;
+
+/// Sweeps leave staged parts alone for this long, which is enough for 5 GiB at 2 MB/s.
+const KEPT_SECONDS: u32 = 3_600;
+
+/// A new upload ID for staged parts.
+pub(crate) fn draw_staging_id(sets: &Sets) -> OperationId {
+    let seconds = u128::from(seconds_of(sets.now_micros()));
+    OperationId(MARK << 80 | seconds << 48 | u128::from(sets.seams.random.next_u64() >> 16))
+}
+
+/// The metadata of a part that is staged for `version`.
+pub(crate) fn staged_metadata(version: VersionId) -> Bytes {
+    // The first byte keeps drives from reading an ID as a lock record.
+    [&[0][..], &version.0.to_be_bytes()].concat().into()
+}
+
+const fn seconds_of(micros: u64) -> u32 {
+    (micros / 1_000_000) as u32
+}
+
+pub(super) const fn is_staged(upload: UploadParts<'_>) -> bool {
+    upload.at.upload.0 >> 80 == MARK
+}
+
+/// Whether the node that staged the parts may still be working on them.
+pub(super) fn is_recently_staged(upload: UploadParts<'_>) -> bool {
+    let staged = (upload.at.upload.0 >> 48) as u32;
+    staged.abs_diff(seconds_of(upload.set.drives.clock.wall_micros())) < KEPT_SECONDS
+}
+
+/// Seals the version that the parts were staged for, and returns it; `None` without parts.
+pub(super) async fn seal_staged(upload: UploadParts<'_>) -> Result<Option<VersionId>, StoreError> {
+    let parts = upload.registers(0, limits::PARTS_MAX, &OpenOnes::Leave).await?;
+    let live = parts.iter().find(|(_, part)| part.entry.kind == EntryKind::Put);
+    let Some((key, part)) = live else { return Ok(None) };
+    let id = part.entry.metadata.last_chunk();
+    let id = id.ok_or_else(|| damaged(key, &CodecError::Truncated))?;
+    let version = VersionId(u128::from_be_bytes(*id));
+    upload.set.seal(upload.at.stamp, &upload.at.object(), version).await?;
+    Ok(Some(version))
+}

@@ -1,0 +1,318 @@
+//! Re-encodes the versions that were stored with fewer data shards while drives were offline
+//! (`docs/protocol.md`, "Re-encoding").
+//!
+//! Drives count these *narrow* versions, so a node without work only reads a counter of its own
+//! drives. A key is re-encoded by the node that has its first shard.
+//!
+//! | module | holds |
+//! |---|---|
+//! | this one | when a node works on a set, and what it reports |
+//! | `version` | replacing the bytes of one version |
+
+mod version;
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::{Arc, Weak},
+    time::Duration,
+};
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures::{StreamExt, stream};
+use holdfast_drive_api::{DriveReply, DriveRequest, ListPending, PendingItem, PendingKind};
+use holdfast_types::{BucketId, DriveState, NodeIndex, SetIndex, view::ReencodingView};
+use parking_lot::Mutex;
+use tokio::{sync::Semaphore, time::Instant};
+
+use crate::{
+    drives::cork,
+    error::StoreError,
+    multipart::Uploads,
+    set::{
+        Set,
+        actor::repairs::{NextPass, RepairJob},
+        space::SetSpace,
+    },
+    task,
+};
+
+use self::version::{NarrowVersion, check_space};
+
+use super::throttle::Throttle;
+
+/// Versions in one page. The set's health and free space are checked before each.
+const PAGE: u32 = 128;
+
+/// Versions that a node works on at once: few enough that clients hardly notice.
+const VERSIONS_AT_ONCE: usize = 16;
+
+/// Those of them that may be streamed, which takes several stripes of memory each.
+const LARGE_BODIES_AT_ONCE: usize = 4;
+
+/// Passes for which all drives must have been online. A rolling restart stops the next node sooner.
+const HEALTHY_PASSES_MIN: u32 = 3;
+
+/// The pause after a round that achieved nothing doubles up to this.
+const BACKOFF_MAX: Duration = Duration::from_secs(300);
+
+/// Such a pause is also at least this many times as long as the round.
+const BACKOFF_ROUND_FACTOR: u32 = 10;
+
+/// The re-encoding of one node.
+pub(crate) struct Reencoder {
+    uploads: Arc<Uploads>,
+    throttle: Arc<Throttle>,
+    versions: Semaphore,
+    large_bodies: Semaphore,
+    views: Mutex<BTreeMap<SetIndex, ReencodingView>>,
+}
+
+/// What the drives of this node have counted in a set.
+#[derive(Clone, Copy, Default)]
+struct NarrowCount {
+    /// The drive with the most narrow versions.
+    slot: usize,
+    versions: u64,
+    repairs: u64,
+}
+
+impl Reencoder {
+    pub(crate) fn new(uploads: Arc<Uploads>, throttle: Arc<Throttle>) -> Self {
+        Self {
+            uploads,
+            throttle,
+            versions: Semaphore::new(VERSIONS_AT_ONCE),
+            large_bodies: Semaphore::new(LARGE_BODIES_AT_ONCE),
+            views: Mutex::default(),
+        }
+    }
+
+    /// Starts a job in every set, including those that are added later.
+    pub(crate) fn start(self: &Arc<Self>, node: NodeIndex) {
+        let reencoder = Arc::downgrade(self);
+        self.uploads.sets.start_in_every_set(move |set| {
+            set.schedule_repair(Box::new(ReencodeJob {
+                reencoder: reencoder.clone(),
+                node,
+                set: set.index(),
+                healthy_passes: 0,
+                last: NarrowCount::default(),
+                backoff: None,
+            }));
+        });
+    }
+
+    /// The state of each set in which this node has drives.
+    pub(crate) fn views(&self) -> Vec<ReencodingView> {
+        self.views.lock().values().cloned().collect()
+    }
+
+    fn report(&self, set: &Set, edit: impl FnOnce(&mut ReencodingView)) {
+        let empty = || ReencodingView { set: set.index().0.into(), ..ReencodingView::default() };
+        edit(self.views.lock().entry(set.index()).or_insert_with(empty));
+    }
+
+    /// Reads and reports the counters of the node's drives. `None` if there is no known work.
+    async fn count(&self, set: &Set, node: NodeIndex) -> Option<NarrowCount> {
+        let slots = set.drives.members.now().of_node(node);
+        if slots.is_empty() || !set.drives.is_active() {
+            self.views.lock().remove(&set.index());
+            return None;
+        }
+        let drives = SetSpace::of_slots(set, slots).await.0;
+        let complete = drives.iter().filter(|(_, facts)| facts.state != DriveState::Rebuilding);
+        let counted = complete.filter_map(|(slot, facts)| Some((*slot, facts.device.footprint?)));
+        let most = counted.max_by_key(|(_, footprint)| footprint.narrow_versions);
+        self.report(set, |view| {
+            view.pending_versions = most.map(|(_, footprint)| footprint.narrow_versions);
+            view.pending_bytes = most.map(|(_, footprint)| footprint.narrow_bytes);
+            if view.pending_versions == Some(0) {
+                view.obstacle.clear();
+            }
+        });
+        let (slot, footprint) = most.filter(|(_, footprint)| footprint.narrow_versions > 0)?;
+        let repairs = drives.iter().map(|(_, facts)| facts.repairs).sum();
+        Some(NarrowCount { slot, versions: footprint.narrow_versions, repairs })
+    }
+
+    /// Why nothing is re-encoded in a set now.
+    fn obstacle(&self, set: &Set) -> Option<&'static str> {
+        if set.drives.health.down_count() > 0 {
+            return Some("drives are offline; `adminctl drive list` shows them");
+        }
+        if set.drives.members.now().set.rebuilding().next().is_some() {
+            return Some("a drive is being rebuilt");
+        }
+        self.throttle.bounds().0.then_some("healing is paused; run `adminctl heal resume`")
+    }
+
+    /// Goes over the node's share of a set's narrow versions once. Returns how many it re-encoded.
+    pub(crate) async fn round(&self, set: &Set, node: NodeIndex) -> u64 {
+        let mut round = ReencodeRound { reencoder: self, set, node, done: 0, failure: None };
+        let failure = round.run().await.err().map(cause).or(round.failure);
+        self.report(set, |view| view.obstacle = failure.unwrap_or_default());
+        self.count(set, node).await;
+        round.done
+    }
+}
+
+/// One round of one node over a set.
+struct ReencodeRound<'a> {
+    reencoder: &'a Reencoder,
+    set: &'a Set,
+    node: NodeIndex,
+    done: u64,
+    /// The last version that was left for a later round, and why.
+    failure: Option<String>,
+}
+
+impl ReencodeRound<'_> {
+    async fn run(&mut self) -> Result<(), StoreError> {
+        let Self { reencoder, set, node, .. } = *self;
+        let Some(NarrowCount { slot, .. }) = reencoder.count(set, node).await else {
+            return Ok(());
+        };
+        let mut names = HashMap::new();
+        let mut next = Some(Bytes::new());
+        while let Some(start) = next.take().filter(|_| reencoder.obstacle(set).is_none()) {
+            let mut page = self.list(slot, start).await?;
+            next = page.pop_if(|last| !last.cursor.is_empty()).map(|last| last.cursor);
+            page.retain(|item| {
+                let route = set.drives.route(&item.key);
+                route.is_ok_and(|route| set.drives.slot(route.slot_of(0)).node == node)
+            });
+            if page.is_empty() {
+                continue;
+            }
+            if names.is_empty() {
+                let records = reencoder.uploads.buckets.records().await?;
+                names.extend(records.into_iter().map(|(name, record)| (record.stamp().id, name)));
+            }
+            check_space(set, 0).await?;
+            cork::gathered(self.reencode_page(page, &names)).await;
+        }
+        Ok(())
+    }
+
+    /// Lists a page, and then leaves the drive to others for as long as that took.
+    async fn list(&self, slot: usize, start: Bytes) -> Result<Vec<PendingItem>, StoreError> {
+        let drives = &self.set.drives;
+        let began = task::after(Duration::ZERO);
+        let kind = PendingKind::Narrow;
+        let list = ListPending { kind, age_micros: 0, after: Some(start), limit: PAGE };
+        let reply = drives.ask_slots(vec![(slot, DriveRequest::ListPending(list))]).await.pop();
+        tokio::time::sleep(task::after(Duration::ZERO) - began).await;
+        match reply {
+            Some((_, Ok(DriveReply::Pending(items)))) => Ok(items),
+            _ => Err(drives.below_quorum(1, 0, &[(slot, "cannot list its versions".to_owned())])),
+        }
+    }
+
+    async fn reencode_page(&mut self, page: Vec<PendingItem>, names: &HashMap<BucketId, String>) {
+        let Self { reencoder, set, .. } = *self;
+        let work = stream::iter(page).map(|PendingItem { key, version, .. }| async move {
+            let Some(bucket) = names.get(&key.bucket) else { return Ok(false) };
+            let _permit = reencoder.versions.acquire().await;
+            let narrow = NarrowVersion { reencoder, set, bucket, key: &key, version };
+            let outcome = Box::pin(narrow.reencode()).await;
+            outcome
+                .map_err(cause)
+                .map_err(|why| format!("{bucket}/{}: {why}", String::from_utf8_lossy(&key.name)))
+        });
+        let mut outcomes = work.buffer_unordered(VERSIONS_AT_ONCE);
+        while let Some(outcome) = outcomes.next().await {
+            match outcome {
+                Ok(false) => {}
+                Ok(true) => {
+                    self.done += 1;
+                    reencoder.report(set, |view| view.done += 1);
+                }
+                Err(failure) => {
+                    tracing::debug!(failure, "re-encoding is deferred");
+                    self.failure = Some(failure);
+                }
+            }
+        }
+    }
+}
+
+/// An error without the prefix that is meant for S3 clients.
+fn cause(error: StoreError) -> String {
+    match error {
+        StoreError::Overloaded { message } | StoreError::Full { message } => message,
+        other => other.to_string(),
+    }
+}
+
+/// The schedule of one node's rounds in one set.
+struct ReencodeJob {
+    reencoder: Weak<Reencoder>,
+    node: NodeIndex,
+    set: SetIndex,
+    healthy_passes: u32,
+    last: NarrowCount,
+    /// The length and the end of the pause after a round that achieved nothing.
+    backoff: Option<(Duration, Instant)>,
+}
+
+impl ReencodeJob {
+    async fn is_due(&mut self, reencoder: &Reencoder, set: &Set) -> bool {
+        let count = reencoder.count(set, self.node).await.unwrap_or_default();
+        let last = std::mem::replace(&mut self.last, count);
+        let obstacle = reencoder.obstacle(set);
+        self.healthy_passes = obstacle.map_or(self.healthy_passes.saturating_add(1), |_| 0);
+        // Only while the healer makes progress, because some repairs may never succeed.
+        let healing = (count.repairs < last.repairs).then_some("missing shards are healed first");
+        if count.versions > last.versions {
+            self.backoff = None;
+        }
+        if count.versions == 0 {
+            return false;
+        }
+        if let Some(why) = obstacle.or(healing) {
+            reencoder.report(set, |view| why.clone_into(&mut view.obstacle));
+            self.backoff = None;
+            return false;
+        }
+        if self.backoff.is_none() {
+            reencoder.report(set, |view| view.obstacle.clear());
+        }
+        self.healthy_passes >= HEALTHY_PASSES_MIN
+            && self.backoff.is_none_or(|(_, end)| task::until(end).is_zero())
+    }
+}
+
+#[async_trait]
+impl RepairJob for ReencodeJob {
+    async fn pass(&mut self, _is_sweep: bool) -> NextPass {
+        let Some(reencoder) = self.reencoder.upgrade() else { return NextPass::Never };
+        let set = &reencoder.uploads.sets.every()[self.set.get()];
+        if !self.is_due(&reencoder, set).await {
+            return NextPass::Usual;
+        }
+        let every = set.drives.knobs.pending_every;
+        let began = task::after(Duration::ZERO);
+        // A round can take days, and operators watch the counters meanwhile.
+        let keep_counting = async {
+            loop {
+                tokio::time::sleep(every).await;
+                reencoder.count(set, self.node).await;
+                let why = reencoder.obstacle(set).unwrap_or_default();
+                if self.backoff.is_none() {
+                    reencoder.report(set, |view| why.clone_into(&mut view.obstacle));
+                }
+            }
+        };
+        let done = tokio::select! {
+            done = reencoder.round(set, self.node) => done,
+            never = keep_counting => never,
+        };
+        let took = task::after(Duration::ZERO) - began;
+        let pause = self.backoff.map_or(every, |(last, _)| (last * 2).min(BACKOFF_MAX));
+        // A round that failed for the first time may have waited for a timeout.
+        let least = self.backoff.map_or(Duration::ZERO, |_| took * BACKOFF_ROUND_FACTOR);
+        self.backoff = (done == 0).then(|| (pause, task::after(pause.max(least))));
+        NextPass::Usual
+    }
+}

@@ -1,0 +1,326 @@
+//! [`NarrowVersion`]: replaces the bytes of one version with their encoding for the whole set.
+//!
+//! The new entry is a revision with the same metadata and order, and without an event note. The
+//! bytes are copied as they are stored, so no encryption key is needed (INV-CRYPT-5).
+
+use std::ops::Range;
+
+use holdfast_drive_api::{DriveRequest, Pin};
+use holdfast_register::{Candidate, HolderMask, Judgement};
+use holdfast_types::{
+    BucketStamp, ClusterLevel, Entry, Footprint, PartRef, RegisterKey, VersionId, limits,
+    note::without_note,
+};
+
+use crate::{
+    body::{
+        admission::Permit,
+        data::Data,
+        hashed::{hash_of, hashed},
+        reupload::Uploader,
+    },
+    bucket::LiveBucket,
+    drives::question::Question,
+    error::StoreError,
+    multipart::{
+        UploadAt, UploadParts,
+        staging::{draw_staging_id, staged_metadata},
+        uploads_with_parts,
+    },
+    set::{
+        Set,
+        draft::{Draft, DraftDecision},
+        read::FoundValue,
+        space::{DriveBytes, SetSpace},
+    },
+    task,
+};
+
+use super::Reencoder;
+
+/// Both encodings exist for a moment. Nothing is started that leaves a drive less free space.
+const FREE_PERCENT_MIN: u64 = 2;
+
+/// A body from this size on needs a permit and a check of the free space of its own.
+const LARGE_BODY_BYTES: u64 = 1 << 20;
+
+/// One version that a drive has listed as narrow.
+#[derive(Clone, Copy)]
+pub(super) struct NarrowVersion<'a> {
+    pub(super) reencoder: &'a Reencoder,
+    pub(super) set: &'a Set,
+    pub(super) bucket: &'a str,
+    pub(super) key: &'a RegisterKey,
+    pub(super) version: VersionId,
+}
+
+impl NarrowVersion<'_> {
+    /// Returns false if there was nothing to do, or if another write came in between.
+    pub(super) async fn reencode(self) -> Result<bool, StoreError> {
+        let mut is_changed = false;
+        loop {
+            let (question, found) = self.as_owner(|stamp| self.look(stamp)).await?;
+            let is_narrow =
+                |it: &FoundValue| Footprint::of_version(0, &it.candidate.entry).narrow_versions > 0;
+            let Some(found) = found.filter(is_narrow) else { return Ok(is_changed) };
+            // The writer of an unsettled entry may still be at work, or owe its event
+            // (INV-FEED-1). The revision of the previous batch does neither.
+            let current = &found.candidate;
+            let is_own = is_changed && current.entry.is_rewritten() && !current.owes_event();
+            if !(current.flagged || is_own) || self.reencoder.obstacle(self.set).is_some() {
+                return Ok(false);
+            }
+            if found.candidate.entry.parts.is_empty() {
+                return self.replace_body(&question, found).await;
+            }
+            if !self.replace_parts(&question, found).await? {
+                return Ok(false);
+            }
+            is_changed = true;
+        }
+    }
+
+    /// Runs `work` under the bucket's current stamp, if the key is in this set and stays there.
+    async fn as_owner<T, F>(
+        self,
+        work: impl Fn(BucketStamp) -> F + Send + Sync,
+    ) -> Result<T, StoreError>
+    where
+        F: Future<Output = Result<T, StoreError>> + Send,
+    {
+        let uploads = &self.reencoder.uploads;
+        let work = &work;
+        let checked = |live: LiveBucket| async move {
+            let RegisterKey { bucket, name, .. } = self.key;
+            let owner = uploads.buckets.set_of(&live, name).await?.index();
+            let goal = uploads.buckets.set_in(uploads.sets.layout().goal().0, *bucket, name);
+            if live.stamp.id == *bucket && [owner, goal.index()] == [self.set.index(); 2] {
+                return work(live.stamp).await;
+            }
+            // No drive was queried that would correct an outdated record.
+            let current = uploads.buckets.recent(self.bucket).await?.stamp;
+            if current != live.stamp {
+                return Err(StoreError::BucketChanged { current });
+            }
+            Err(deferred("it is moving between pools; see `adminctl pool status`"))
+        };
+        uploads.buckets.with_live(self.bucket, checked).await
+    }
+
+    async fn look(self, scope: BucketStamp) -> Result<(Question, Option<FoundValue>), StoreError> {
+        let route = self.set.drives.route(self.key)?;
+        let question = Question { scope, route, version: Some(self.version), inline: true };
+        let found = self.set.look(&question).await?;
+        Ok((question, found))
+    }
+
+    /// Stores the whole body again, in one piece.
+    async fn replace_body(
+        self,
+        question: &Question,
+        found: FoundValue,
+    ) -> Result<bool, StoreError> {
+        let old = found.candidate.entry.clone();
+        let (draft, _memory) = self.encode(question, found, 0..old.body_len(), self.key).await?;
+        self.commit(&old, draft).await
+    }
+
+    /// Replaces the next narrow parts of an object.
+    async fn replace_parts(
+        self,
+        question: &Question,
+        found: FoundValue,
+    ) -> Result<bool, StoreError> {
+        let Self { set, key, .. } = self;
+        let uploads = &self.reencoder.uploads;
+        // An interrupted completion recognizes its object by the operation, which changes now.
+        let earlier = uploads_with_parts(set, question.scope, &key.name).await?;
+        for at in &earlier {
+            uploads.settled(at).await?;
+        }
+        let entry = &found.candidate.entry;
+        // Older nodes would free staged parts without a seal.
+        let is_replaced = if entry.parts.len() > 1 && uploads.sets.level() >= ClusterLevel::RECOVERY
+        {
+            self.replace_batch(question, &found.candidate).await?
+        } else if entry.body_len() <= limits::STORED_BODY_BYTES_MAX {
+            self.replace_body(question, found).await?
+        } else {
+            return Err(deferred("it is larger than 5 GiB; run `adminctl level raise`"));
+        };
+        // The registers of the old parts would keep their bytes until the next sweep.
+        for at in &earlier {
+            log_leftovers(UploadParts { set, at }.clean_up().await);
+        }
+        Ok(is_replaced)
+    }
+
+    /// Stages some parts, commits them, and frees their registers. After a crash at any point the
+    /// version is intact, and a sweep frees the registers.
+    async fn replace_batch(self, question: &Question, old: &Candidate) -> Result<bool, StoreError> {
+        let Self { set, key, .. } = self;
+        let sets = &self.reencoder.uploads.sets;
+        let at = &UploadAt::in_set(set, question.scope, &key.name, draw_staging_id(sets));
+        let replace = async {
+            let end = task::after(set.drives.knobs.reencode_batch);
+            let mut parts = old.entry.parts.clone();
+            let mut offset = 0;
+            let mut is_first = true;
+            for part in &mut parts {
+                let range = offset..offset + part.geometry.size;
+                offset = range.end;
+                if !part.geometry.is_narrow() {
+                    continue;
+                }
+                if !is_first && task::until(end).is_zero() {
+                    break;
+                }
+                match self.stage(question, old, range, (at, part.number)).await {
+                    Ok(staged) => *part = staged,
+                    // Committing the parts so far frees their old encodings.
+                    Err(StoreError::Full { .. }) if !is_first => break,
+                    Err(error) => return Err(error),
+                }
+                is_first = false;
+            }
+            let draft = Draft::record(sets.draw_operation(), bytes::Bytes::new());
+            self.commit(&old.entry, draft.with_parts(parts)).await
+        };
+        let outcome = replace.await;
+        let free = |stamp| async move {
+            UploadParts { set, at: &UploadAt { stamp, ..at.clone() } }.free_staged().await
+        };
+        log_leftovers(self.as_owner(free).await);
+        outcome
+    }
+
+    /// Stores `range` of the body as a staged part, with a shard on every drive.
+    async fn stage(
+        self,
+        question: &Question,
+        old: &Candidate,
+        range: Range<u64>,
+        (at, number): (&UploadAt, u16),
+    ) -> Result<PartRef, StoreError> {
+        let set = self.set;
+        let key = &at.part(number);
+        let found = FoundValue { candidate: old.clone(), inline: Vec::new() };
+        let (draft, _memory) = self.encode(question, found, range, key).await?;
+        let draft = Draft { metadata: staged_metadata(self.version), ..draft };
+        let route = &set.drives.route(key)?.unguarded();
+        let write = |stamp| set.write_on(stamp, route, VersionId::NULL.into(), draft.clone());
+        self.as_owner(write).await?;
+        // A write does not wait for its slowest drives.
+        let end = task::after(set.drives.knobs.settle_without);
+        while !task::until(end).is_zero() {
+            if let Judgement::Found(part) = self.as_owner(|it| set.judged_by_all(it, key)).await?
+                && let Entry { operation, geometry, .. } = part.entry
+                && operation == draft.operation
+                && part.shards == HolderMask::full(set.drives.n())
+                && !geometry.is_narrow()
+            {
+                return Ok(PartRef { number, operation, geometry });
+            }
+            tokio::time::sleep(set.drives.knobs.settle_every).await;
+        }
+        Err(lost_a_drive())
+    }
+
+    /// A draft for the register `to`, with `range` of the body as its data. Shards that are
+    /// streamed are on every drive, and were read back (INV-ENCODE-1).
+    async fn encode(
+        self,
+        question: &Question,
+        found: FoundValue,
+        range: Range<u64>,
+        to: &RegisterKey,
+    ) -> Result<(Draft, Permit), StoreError> {
+        let Self { reencoder, set, .. } = self;
+        let size = range.end - range.start;
+        reencoder.throttle.wait_for(size).await;
+        let _permit = if size >= LARGE_BODY_BYTES {
+            let permit = reencoder.large_bodies.acquire().await;
+            check_space(set, size).await?;
+            Some(permit)
+        } else {
+            None
+        };
+        let scope = self.as_owner(|stamp| async move { Ok(stamp) }).await?;
+        let operation = reencoder.uploads.sets.draw_operation();
+        let body = hashed(set.open_found(question, found, range).await?);
+        let received = set.bodies.receive(scope, to, operation, body, Some(size)).await?;
+        assert_eq!(received.size, size, "a body keeps its size");
+        if let Data::Uploaded(shards) = &received.data {
+            if shards.geometry.is_narrow() || shards.holders().count() < set.drives.n() {
+                return Err(lost_a_drive());
+            }
+            let uploader = Uploader { bodies: &set.bodies, scope, route: &set.drives.route(to)? };
+            if hash_of(uploader.read_back(shards.clone())).await? != received.digest {
+                let message = "the new encoding differs from the old one".to_owned();
+                return Err(StoreError::Internal { message });
+            }
+        }
+        let draft = Draft::record(operation, bytes::Bytes::new()).with_data(received.data);
+        Ok((draft, received.permit))
+    }
+
+    /// Gives the version the bytes of `draft`, unless it was written or sealed since `old` was
+    /// read (INV-ENCODE-1, INV-ENCODE-2).
+    async fn commit(self, old: &Entry, draft: Draft) -> Result<bool, StoreError> {
+        self.pin(old).await?;
+        let client = self.reencoder.uploads.buckets.client_of(self.bucket);
+        let metadata = without_note(&old.metadata);
+        let draft = Draft { metadata, is_revision: true, ..draft }.of_client(client);
+        let decide = |current: Option<&Candidate>| {
+            let current = current.map(|it| (it.entry.operation, it.entry.ballot));
+            Ok(if current == Some((old.operation, old.ballot)) {
+                DraftDecision::Write(draft.clone(), true)
+            } else {
+                DraftDecision::Keep(false)
+            })
+        };
+        self.as_owner(|stamp| self.set.update(stamp, self.key.clone(), self.version, decide)).await
+    }
+
+    /// Keeps the old bytes for GETs that have found the old entry and not yet pinned it themselves.
+    /// It also confirms that every drive is still online.
+    async fn pin(self, old: &Entry) -> Result<(), StoreError> {
+        let drives = &self.set.drives;
+        let pin = DriveRequest::Pin(Pin {
+            operations: old.data_operations().collect(),
+            lease: self.reencoder.uploads.sets.draw_operation(),
+            ttl_micros: drives.knobs.pin_lease.as_micros() as u64,
+            discards_uploads: false,
+        });
+        let requests = (0..drives.n().into()).map(|slot| (slot, pin.clone())).collect();
+        let replies = drives.ask_slots(requests).await;
+        let pinned = replies.iter().filter(|(_, reply)| reply.is_ok()).count();
+        if pinned == usize::from(drives.n()) { Ok(()) } else { Err(lost_a_drive()) }
+    }
+}
+
+/// Fails unless every drive serves and has space for a second encoding of `size` bytes.
+pub(super) async fn check_space(set: &Set, size: u64) -> Result<(), StoreError> {
+    let space = SetSpace::measure(set, set.drives.n()).await?;
+    if DriveBytes::of_body(set, size).fits_in(space.spare(FREE_PERCENT_MIN)) {
+        return Ok(());
+    }
+    let drive = set.drives.place(space.fullest_slot());
+    let message =
+        format!("drive {drive} is nearly full; delete objects, or run `adminctl pool add`");
+    Err(StoreError::Full { message })
+}
+
+fn log_leftovers(freed: Result<bool, StoreError>) {
+    if let Err(error) = freed {
+        tracing::debug!(%error, "a later sweep frees the parts of a re-encoded object");
+    }
+}
+
+fn lost_a_drive() -> StoreError {
+    deferred("a drive did not respond in time; it is retried automatically")
+}
+
+fn deferred(why: &str) -> StoreError {
+    StoreError::Overloaded { message: why.to_owned() }
+}

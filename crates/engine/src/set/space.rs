@@ -1,0 +1,101 @@
+//! [`SetSpace`]: the free space that background work may use in a set.
+
+use holdfast_drive_api::{DriveFacts, DriveReply, DriveRequest};
+use holdfast_types::{Footprint, Geometry};
+
+use crate::{body::rides_inline, error::StoreError};
+
+use super::Set;
+
+/// The assumed size of a version's key and metadata.
+const RECORD_BYTES: usize = 256;
+
+/// Bytes on each drive of a set.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct DriveBytes {
+    /// In all.
+    pub(crate) total: u64,
+    /// Of those, in the log.
+    pub(crate) log: u64,
+}
+
+impl DriveBytes {
+    /// What a new body of `size` bytes takes, with the drives that are online now.
+    pub(crate) fn of_body(set: &Set, size: u64) -> Self {
+        let geometry = Geometry::new(set.drives.width(size), set.drives.n(), size);
+        let total = geometry.shard_len() + Footprint::of_record(RECORD_BYTES).overhead_bytes();
+        Self { total, log: if rides_inline(&geometry) { total } else { 0 } }
+    }
+
+    pub(crate) const fn fits_in(self, space: Self) -> bool {
+        self.total <= space.total && self.log <= space.log
+    }
+
+    pub(crate) const fn plus(self, other: Self) -> Self {
+        Self { total: self.total + other.total, log: self.log + other.log }
+    }
+
+    pub(crate) const fn minus(self, other: Self) -> Self {
+        let total = self.total.saturating_sub(other.total);
+        Self { total, log: self.log.saturating_sub(other.log) }
+    }
+
+    pub(crate) const fn divided_by(self, count: u64) -> Self {
+        Self { total: self.total / count, log: self.log / count }
+    }
+}
+
+/// What the serving drives of a set report, by slot.
+pub(crate) struct SetSpace(pub(crate) Vec<(usize, DriveFacts)>);
+
+impl SetSpace {
+    /// Queries the drives in `slots` that are online.
+    pub(crate) async fn of_slots(set: &Set, slots: Vec<usize>) -> Self {
+        let online = slots.into_iter().filter(|slot| !set.drives.health.is_down(*slot));
+        let requests = online.map(|slot| (slot, DriveRequest::Facts)).collect();
+        let replies = set.drives.ask_slots(requests).await;
+        let serving = replies.into_iter().filter_map(|(slot, reply)| match reply {
+            Ok(DriveReply::Facts(facts)) if facts.state.serves() && facts.capacity_bytes > 0 => {
+                Some((slot, facts))
+            }
+            _ => None,
+        });
+        Self(serving.collect())
+    }
+
+    /// Queries all drives, and fails unless `need` of them reply.
+    pub(crate) async fn measure(set: &Set, need: u8) -> Result<Self, StoreError> {
+        let space = Self::of_slots(set, (0..set.drives.n().into()).collect()).await;
+        let have = space.0.len() as u8;
+        if have >= need { Ok(space) } else { Err(set.drives.below_quorum(need, have, &[])) }
+    }
+
+    /// What every drive can take and still have `percent` of its space free for clients.
+    pub(crate) fn spare(&self, percent: u64) -> DriveBytes {
+        let each = || self.0.iter().map(|(_, facts)| self.spare_of(facts, percent));
+        DriveBytes {
+            total: each().map(|spare| spare.total).min().unwrap_or(0),
+            log: each().map(|spare| spare.log).min().unwrap_or(0),
+        }
+    }
+
+    /// The slot of the drive with the least free space.
+    pub(crate) fn fullest_slot(&self) -> usize {
+        self.0.iter().min_by_key(|(_, facts)| facts.free_bytes).map_or(0, |(slot, _)| *slot)
+    }
+
+    fn spare_of(&self, facts: &DriveFacts, percent: u64) -> DriveBytes {
+        let device = &facts.device;
+        let beside = self.0.iter().filter(|(_, it)| it.device.file_system == device.file_system);
+        let sharing = if device.file_system == 0 { 1 } else { beside.count() as u64 };
+        let free = device.volume_free_bytes.unwrap_or(facts.free_bytes);
+        let shared = device.shared_free_bytes.min(free);
+        let free = free - shared + shared / sharing;
+        let overhead = device.footprint.unwrap_or_default().overhead_bytes();
+        let size = facts.used_bytes.saturating_add(overhead).saturating_add(free);
+        DriveBytes {
+            total: free.saturating_sub(size / 100 * percent),
+            log: device.log_spare_bytes.map_or(free, |bytes| bytes / sharing),
+        }
+    }
+}
