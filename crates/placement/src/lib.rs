@@ -44,7 +44,7 @@ pub use layout::{
     DriveSlot, Layout, MapId, MapReason, NodeSpec, Pool, PoolMap, PoolState, SetLayout,
 };
 pub use named::{NamedVolumes, host_warnings};
-pub use plan::{PlanError, PoolChange, PoolPlan, PoolSpace, needs_rebalance};
+pub use plan::{MOVE_FREE_PERCENT, PlanError, PoolChange, PoolPlan, PoolSpace, needs_rebalance};
 pub use sets::{plan_sets, set_size};
 pub use volumes::{PoolSpec, parse_volumes};
 pub use weights::weighted_by_bytes;

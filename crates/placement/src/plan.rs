@@ -1,7 +1,7 @@
 //! Plans a change of the pools' weights: the new map, the bytes that move, and how full each pool
 //! ends up.
 
-use holdfast_types::Quorum;
+use holdfast_types::{Footprint, Quorum};
 
 use crate::{
     layout::{Layout, MapId, MapReason, Pool, PoolMap, PoolState, SetLayout},
@@ -10,6 +10,9 @@ use crate::{
 
 /// A pool that receives data may not end up fuller than this, unless the change is forced.
 const FILL_PERCENT_MAX: u64 = 90;
+
+/// A move waits instead of leaving a set less free space than this, so that clients can write.
+pub const MOVE_FREE_PERCENT: u64 = 5;
 
 /// Automatic rebalancing starts when a set is this full...
 const REBALANCE_PERCENT: u64 = 85;
@@ -33,6 +36,8 @@ pub struct PoolSpace {
     pub used_bytes: u64,
     /// How full its fullest set is.
     pub fullest_percent: u64,
+    /// The sum over its sets.
+    pub footprint: Footprint,
 }
 
 /// A change that an operator asks for.
@@ -57,7 +62,8 @@ pub enum PoolChange {
 pub struct PoolPlan {
     /// The new goal.
     pub map: PoolMap,
-    /// The object bytes of each pool when the goal is reached.
+    /// How much of each pool's usable bytes is used when the goal is reached. Small objects use
+    /// more than their size.
     pub final_bytes: Vec<u64>,
 }
 
@@ -92,7 +98,8 @@ pub enum PlanError {
     /// A pool would be nearly full.
     #[error(
         "pool {pool} would be {percent}% full, and the limit is {FILL_PERCENT_MAX}%; add capacity \
-         or delete objects first, or use --force to allow up to 100%"
+         or delete objects first, or use --force to allow up to 100% (the move then waits while \
+         less than {MOVE_FREE_PERCENT}% is free)"
     )]
     TooFull {
         /// The pool.
@@ -159,11 +166,8 @@ impl PoolChange {
         if map.weights.iter().all(|weight| *weight == 0) {
             return Err(PlanError::NoPoolLeft);
         }
-        let stored: f64 = spaces.iter().map(|space| space.used_bytes as f64).sum();
-        let share_of = |pool| (stored * map.share(pool)).round() as u64;
-        let final_bytes: Vec<u64> = (0..spaces.len()).map(share_of).collect();
-        let leaving = |(space, end): (&PoolSpace, &u64)| space.used_bytes.saturating_sub(*end);
-        map.planned_bytes = spaces.iter().zip(&final_bytes).map(leaving).sum();
+        let (final_bytes, planned_bytes) = distribute(layout, spaces, &map);
+        map.planned_bytes = planned_bytes;
         Ok(PoolPlan { map, final_bytes })
     }
 }
@@ -186,7 +190,9 @@ impl PoolPlan {
             if is_in_use && space.usable_bytes == 0 {
                 return Err(PlanError::UnknownSize(pool));
             }
-            let percent = percent(*bytes, space.usable_bytes);
+            // The usable bytes exclude the records that the pool already has.
+            let records = layout.pools[pool].record_cost(space.footprint);
+            let percent = percent(bytes.saturating_add(records), space.usable_bytes + records);
             if *bytes > space.used_bytes && percent > limit {
                 return Err(PlanError::TooFull { pool, percent });
             }
@@ -218,6 +224,27 @@ impl PoolPlan {
             })
         })
     }
+}
+
+/// The usable bytes that each pool uses under `map`, and the object bytes that have to move.
+fn distribute(layout: &Layout, spaces: &[PoolSpace], map: &PoolMap) -> (Vec<u64>, u64) {
+    let pools = || layout.pools.iter().zip(spaces);
+    let object_bytes = |(pool, space): (&Pool, &PoolSpace)| {
+        space.used_bytes.saturating_sub(pool.tiny_cost(space.footprint))
+    };
+    let stored = pools().map(object_bytes).fold(0, u64::saturating_add);
+    let mut all = Footprint::default();
+    spaces.iter().for_each(|space| all += space.footprint);
+    let mut final_bytes = Vec::new();
+    let mut moving = 0;
+    for (index, (pool, space)) in pools().enumerate() {
+        let share = |bytes: u64| (bytes as f64 * map.share(index)).round() as u64;
+        let new_records =
+            share(pool.record_cost(all)).saturating_sub(pool.record_cost(space.footprint));
+        final_bytes.push(share(stored.saturating_add(pool.tiny_cost(all))) + new_records);
+        moving += object_bytes((pool, space)).saturating_sub(share(stored));
+    }
+    (final_bytes, moving)
 }
 
 /// What can fail, and how many such failures a pool survives.
@@ -253,6 +280,23 @@ pub fn needs_rebalance(layout: &Layout, spaces: &[PoolSpace]) -> bool {
 }
 
 impl Pool {
+    /// The usable bytes that tiny objects take beyond their size, because they have more parity.
+    fn tiny_cost(&self, footprint: Footprint) -> u64 {
+        let tiny = self.quorum().data_shards_tiny(0);
+        (footprint.tiny_bytes / u64::from(tiny))
+            .saturating_mul((self.quorum().data() - tiny).into())
+    }
+
+    /// The usable bytes that records take, because every drive of a set stores all of them.
+    fn record_cost(&self, footprint: Footprint) -> u64 {
+        footprint.overhead_bytes().saturating_mul(self.quorum().data().into())
+    }
+
+    /// The sets of a pool are equally wide.
+    fn quorum(&self) -> Quorum {
+        Quorum::of(self.sets.first().map_or(1, |set| set.drives.len() as u8))
+    }
+
     /// How many drives of one set can be lost without losing data.
     fn drive_failures(&self) -> usize {
         self.sets.iter().map(parity).min().unwrap_or_default()

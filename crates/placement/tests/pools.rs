@@ -32,6 +32,7 @@ fn spaces(pools: &[(u64, u64)]) -> Vec<PoolSpace> {
         usable_bytes: usable * GIB,
         used_bytes: used * GIB,
         fullest_percent: (100 * used).checked_div(usable).unwrap_or_default(),
+        ..PoolSpace::default()
     };
     pools.iter().map(space).collect()
 }

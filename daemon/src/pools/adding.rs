@@ -55,7 +55,7 @@ impl PoolManager {
             "pool {pool}: {}, {} usable; about {} will move to it",
             shape(&joined.pools[pool]),
             show_bytes(usable_bytes),
-            show_bytes(plan.final_bytes[pool])
+            show_bytes(plan.map.planned_bytes)
         );
         if !options.dry_run {
             self.format(&joining, pool, false).await.map_err(cannot_add)?;

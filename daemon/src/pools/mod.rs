@@ -68,7 +68,8 @@ impl PoolManager {
 
     /// The space of each pool of `layout`; zeros for a pool that is joining or retired.
     async fn spaces(&self, layout: &Layout) -> Vec<PoolSpace> {
-        let cluster = self.engine.overview.cluster().await;
+        let overview = &self.engine.overview;
+        let (cluster, footprints) = tokio::join!(overview.cluster(), overview.footprints());
         let space = |index: usize| {
             let pool = cluster.pools.iter().find(|pool| pool.index as usize == index)?;
             let sets = cluster.sets.iter().filter(|set| set.pool == pool.index);
@@ -77,6 +78,7 @@ impl PoolManager {
                 usable_bytes: pool.usable_bytes,
                 used_bytes: pool.stored_bytes(),
                 fullest_percent: fills.max()?,
+                footprint: footprints.get(&index).copied().unwrap_or_default(),
             })
         };
         (0..layout.pools.len()).map(|index| space(index).unwrap_or_default()).collect()
