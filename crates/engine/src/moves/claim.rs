@@ -11,7 +11,7 @@ use crate::{
     error::StoreError,
 };
 
-use super::{Moves, subject::MoveSubject};
+use super::{Moves, headroom::is_about_space, subject::MoveSubject};
 
 /// How often a lease is renewed.
 const RENEW_EVERY: Duration = Duration::from_secs(2);
@@ -218,6 +218,9 @@ impl<'a> MoveClaim<'a> {
             progress.counts.versions += state.counts.versions.saturating_sub(reported.versions);
             progress.counts.compared += state.counts.compared.saturating_sub(reported.compared);
             progress.counts.lost += state.counts.lost.saturating_sub(reported.lost);
+        }
+        if state.counts.versions > 0 && !self.is_worker {
+            progress.blockers.retain(|it| it.bucket != self.bucket || !is_about_space(&it.cause));
         }
         // The blockers of the last attempt stay visible until this one has its own, or has ended.
         if self.is_worker || (until_micros > 0 && state.blockers.is_empty()) {

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_register::{Candidate, Judgement};
 use holdfast_types::{
-    Entry, EntryKind, Keyspace, OperationId, PartRef, RegisterKey, VersionId,
+    BucketStamp, Entry, EntryKind, Keyspace, OperationId, PartRef, RegisterKey, VersionId,
     note::without_note,
     sabotage::{Bug, planted},
 };
@@ -230,6 +230,13 @@ impl Copier<'_> {
     ) -> Result<Candidate, StoreError> {
         let size = bytes.range.end - bytes.range.start;
         let _large = self.admit(size).await;
+        // Requests wait for a frozen window, and drives keep a reserve for the registry.
+        let _space =
+            if self.kind == PassKind::Frozen || bytes.key.bucket == BucketStamp::REGISTRY.id {
+                None
+            } else {
+                Some(self.moves.headroom.reserve(&self.moves.sets, self.target, size).await?)
+            };
         let _busy = self.claim.busy.read().await;
         let _turn = self.turn().await;
         let copy = self.fence.run_repeatable(|_| self.write_and_verify(&entry, &bytes)).await?;

@@ -19,6 +19,7 @@
 //! | `empty` | the shortcut for empty buckets |
 //! | `pace` | the rate limit |
 //! | `space` | the free space of the sets during a move |
+//! | `headroom` | the free space that a move leaves in its targets |
 //! | `proof` | the scan of a drained pool |
 //! | `lost_sets` | giving up sets that are gone for good |
 
@@ -27,6 +28,7 @@ mod claim;
 mod copy;
 mod empty;
 mod fence;
+mod headroom;
 mod ledger;
 mod loss;
 pub(crate) mod lost_sets;
@@ -70,7 +72,9 @@ use crate::{
     task,
 };
 
-use self::{claim::MoveClaim, mover::Mover, pace::MovePace, subject::MoveSubject};
+use self::{
+    claim::MoveClaim, headroom::Headroom, mover::Mover, pace::MovePace, subject::MoveSubject,
+};
 
 /// Buckets that one node moves at once.
 const BUCKETS_AT_ONCE: usize = 4;
@@ -94,6 +98,7 @@ pub struct Moves {
     /// because a paused rebuild keeps its turns.
     turns: Throttle,
     pace: MovePace,
+    headroom: Headroom,
     large_bodies: Semaphore,
     /// As many again for frozen windows, which must not wait for the copies of other buckets.
     frozen_bodies: Semaphore,
@@ -115,6 +120,7 @@ impl Moves {
             pace: MovePace::new(uploads.sets.seams.clock.clone()),
             uploads,
             turns,
+            headroom: Headroom::default(),
             large_bodies: Semaphore::new(bodies),
             frozen_bodies: Semaphore::new(bodies),
             is_urgent: AtomicBool::new(false),

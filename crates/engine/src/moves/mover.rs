@@ -155,7 +155,13 @@ impl<'a> Mover<'a> {
         let range = match subject {
             MoveSubject::Bucket { .. } => {
                 tokio::time::sleep_until(self.next_window_at).await;
-                self.plan(placed, range, from).await?
+                match self.plan(placed, range, from).await {
+                    Err(StoreError::Full { message }) => {
+                        claim.leave_behind(b"", message);
+                        return Ok(None);
+                    }
+                    planned => planned?,
+                }
             }
             MoveSubject::Registry => range,
         };

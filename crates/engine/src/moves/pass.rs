@@ -444,7 +444,10 @@ impl<'a> Pass<'a> {
             Ok(false) => drop(outcome.behind.insert(key.name, None)),
             Err(error) if is_outdated(&error) => return Err(error),
             Err(error) => {
-                outcome.failures += usize::from(!self.copier(&key)?.is_unreadable(&error));
+                // What has found space in a full target is handed over.
+                let is_full = matches!(error, StoreError::Full { .. });
+                outcome.failures +=
+                    usize::from(!is_full && !self.copier(&key)?.is_unreadable(&error));
                 if outcome.failures > FAILED_KEYS_MAX {
                     return Err(error);
                 }

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use bytes::Bytes;
 use futures::future::try_join_all;
 use holdfast_register::bucket::KeyRange;
-use holdfast_types::{BucketStamp, HybridTime, Keyspace};
+use holdfast_types::{BucketStamp, EntryKind, HybridTime, Keyspace};
 
 use crate::{
     error::{StoreError, damaged},
@@ -16,6 +16,7 @@ use crate::{
 use super::{
     Moves,
     claim::MoveClaim,
+    headroom::WindowSpace,
     subject::{BUCKET_SPACES, Placed, bounds_in},
 };
 
@@ -41,6 +42,8 @@ struct WindowBudget {
     registers: usize,
     /// Bytes of the registers that move.
     bytes: u64,
+    /// The source sets, which share the free space of the targets.
+    sources: u64,
     /// The most that one body counts for. Only one node can work on it.
     body_bytes_max: u64,
 }
@@ -70,6 +73,7 @@ pub(super) async fn next_window(
     let budget = WindowBudget {
         registers: (registers / sources.len()).max(registers.min(REGISTERS_MIN)),
         bytes: bytes.div_ceil(sources.len() as u64),
+        sources: sources.len() as u64,
         body_bytes_max: bytes.div_ceil(bodies),
     };
     let mut ends = Vec::new();
@@ -90,13 +94,19 @@ async fn end_in(
     (range, to): (&KeyRange, u32),
     mut left: WindowBudget,
 ) -> Result<Option<Bytes>, StoreError> {
+    let mut free = WindowSpace::new(&moves.headroom, &moves.sets, left.sources, &range.start);
     let (start, end) = bounds_in(space, range);
     let mut next = Some(start);
     while let Some(start) = next {
         let page = set.scan_registers(stamp, space, start, end.clone()).await?;
         for (key, found) in page.registers {
             let name = key.placing_name().map_err(|error| damaged(&key, &error))?;
-            if moves.buckets.set_in(to, stamp.id, &name).index() != set.index() {
+            let target = moves.buckets.set_in(to, stamp.id, &name);
+            if target.index() != set.index() {
+                let is_live = found.entry.kind != EntryKind::Tombstone;
+                if is_live && !free.add(target, &name, scanned_bytes(space, &found.entry)).await? {
+                    return Ok(Some(name));
+                }
                 let bytes = match found.entry.geometry.size {
                     0 => scanned_bytes(space, &found.entry),
                     body => body.min(left.body_bytes_max),

@@ -24,6 +24,7 @@ mod move_clients;
 mod move_faults;
 mod move_losses;
 mod move_scale;
+mod move_space;
 mod moves;
 mod multipart;
 mod overwritten_uploads;

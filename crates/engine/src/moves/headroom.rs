@@ -1,0 +1,187 @@
+//! [`Headroom`]: keeps a move from using the space that clients need in its target.
+//!
+//! A window gets only the keys that fit ([`WindowSpace`]), and none is open while the move waits.
+//! Clients and other buckets' movers fill the same set, so each copy also reserves its space.
+//! Between two measurements a node uses only its share, and the shares shrink as the set fills up.
+
+use std::{collections::HashMap, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use holdfast_placement::MOVE_FREE_PERCENT;
+use holdfast_types::SetIndex;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::{
+    error::StoreError,
+    set::{
+        Set,
+        sets::Sets,
+        space::{DriveBytes, SetSpace},
+    },
+    task,
+};
+
+/// A measurement is used for this long at most.
+const MEASUREMENT_AGE_MAX: Duration = Duration::from_secs(1);
+
+/// The wait before a node that has used up its share measures again.
+const MEASUREMENT_PAUSE: Duration = Duration::from_millis(100);
+
+const WAITS_FOR_SPACE: &str = "the move waits for free space";
+
+/// The space that this node's movers may use, by target set.
+#[derive(Default)]
+pub(super) struct Headroom(Mutex<HashMap<SetIndex, Arc<TargetSpace>>>);
+
+#[derive(Default)]
+struct TargetSpace {
+    measured: tokio::sync::Mutex<Option<SpaceMeasurement>>,
+    /// The copies in progress, which the drives may not have counted yet.
+    in_flight: Mutex<DriveBytes>,
+}
+
+#[derive(Clone, Copy)]
+struct SpaceMeasurement {
+    expires: Instant,
+    /// What the set could take.
+    spare: DriveBytes,
+    /// What this node was copying then, and has started since.
+    taken: DriveBytes,
+    fullest_slot: usize,
+}
+
+/// The space of one copy in progress.
+pub(super) struct ReservedSpace(Arc<TargetSpace>, DriveBytes);
+
+impl Drop for ReservedSpace {
+    fn drop(&mut self) {
+        let mut in_flight = self.0.in_flight.lock();
+        *in_flight = in_flight.minus(self.1);
+    }
+}
+
+impl Headroom {
+    /// Reserves the space for a body of `size` bytes in `set`.
+    ///
+    /// # Errors
+    /// [`StoreError::Full`] if it would leave clients too little; [`StoreError::BelowQuorum`].
+    pub(super) async fn reserve(
+        &self,
+        sets: &Sets,
+        set: &Set,
+        size: u64,
+    ) -> Result<ReservedSpace, StoreError> {
+        let target = self.target(set);
+        let mut measured = target.measured.lock().await;
+        loop {
+            let current = target.refresh(set, &mut measured).await?;
+            let needed = DriveBytes::of_body(set, size);
+            if !needed.fits_in(current.spare) {
+                return Err(too_full(sets, set, current.fullest_slot));
+            }
+            let share = current.spare.divided_by(sets.layout().nodes.len() as u64);
+            // A body that is larger than the share is copied alone.
+            if current.taken.total == 0 || needed.fits_in(share.minus(current.taken)) {
+                current.taken = current.taken.plus(needed);
+                let mut in_flight = target.in_flight.lock();
+                *in_flight = in_flight.plus(needed);
+                return Ok(ReservedSpace(target.clone(), needed));
+            }
+            *measured = None;
+            tokio::time::sleep(MEASUREMENT_PAUSE).await;
+        }
+    }
+
+    fn target(&self, set: &Set) -> Arc<TargetSpace> {
+        self.0.lock().entry(set.index()).or_default().clone()
+    }
+}
+
+/// The space that the keys of one source set need in a window that is being planned.
+pub(super) struct WindowSpace<'a> {
+    headroom: &'a Headroom,
+    sets: &'a Sets,
+    /// The source sets, which share the targets' space.
+    sources: u64,
+    start: &'a Bytes,
+    needed: HashMap<SetIndex, DriveBytes>,
+}
+
+impl<'a> WindowSpace<'a> {
+    /// For a window that begins at the key `start`.
+    pub(super) fn new(
+        headroom: &'a Headroom,
+        sets: &'a Sets,
+        sources: u64,
+        start: &'a Bytes,
+    ) -> Self {
+        Self { headroom, sets, sources, start, needed: HashMap::new() }
+    }
+
+    /// Adds a version of `key`. Returns false if the window has to end before that key.
+    ///
+    /// # Errors
+    /// [`StoreError::Full`] if the window would then be empty; [`StoreError::BelowQuorum`].
+    pub(super) async fn add(
+        &mut self,
+        set: &Set,
+        key: &Bytes,
+        size: u64,
+    ) -> Result<bool, StoreError> {
+        let target = self.headroom.target(set);
+        let current = *target.refresh(set, &mut *target.measured.lock().await).await?;
+        let needed = self.needed.entry(set.index()).or_default();
+        *needed = needed.plus(DriveBytes::of_body(set, size));
+        if key > self.start {
+            return Ok(needed.fits_in(current.spare.divided_by(self.sources)));
+        }
+        match needed.fits_in(current.spare) {
+            true => Ok(true),
+            false => Err(too_full(self.sets, set, current.fullest_slot)),
+        }
+    }
+}
+
+impl TargetSpace {
+    async fn refresh<'m>(
+        &self,
+        set: &Set,
+        measured: &'m mut Option<SpaceMeasurement>,
+    ) -> Result<&'m mut SpaceMeasurement, StoreError> {
+        let current = match measured.filter(|it| !task::until(it.expires).is_zero()) {
+            Some(current) => current,
+            None => self.measure(set).await?,
+        };
+        Ok(measured.insert(current))
+    }
+
+    async fn measure(&self, set: &Set) -> Result<SpaceMeasurement, StoreError> {
+        set.drives.writable().await?;
+        let taken = *self.in_flight.lock();
+        let space = SetSpace::measure(set, set.quorum().write()).await?;
+        Ok(SpaceMeasurement {
+            expires: task::after(MEASUREMENT_AGE_MAX),
+            spare: space.spare(MOVE_FREE_PERCENT),
+            taken,
+            fullest_slot: space.fullest_slot(),
+        })
+    }
+}
+
+/// Whether the cause of a blocker is a lack of free space.
+pub(super) fn is_about_space(cause: &str) -> bool {
+    cause.contains(WAITS_FOR_SPACE)
+}
+
+fn too_full(sets: &Sets, set: &Set, slot: usize) -> StoreError {
+    let index = set.index();
+    let pool = sets.layout().pool_of(index).unwrap_or_default();
+    let drive = set.drives.place(slot);
+    let message = format!(
+        "{WAITS_FOR_SPACE} in set {index} of pool {pool}, because the last \
+         {MOVE_FREE_PERCENT}% are kept for clients' writes (the fullest drive is {drive}); delete \
+         objects, add capacity with `adminctl pool add`, or run `adminctl pool cancel`"
+    );
+    StoreError::Full { message }
+}
