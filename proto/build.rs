@@ -9,6 +9,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     for reply in ["facts", "member", "scrub"] {
         build = build.boxed(format!(".holdfast.fabric.v1.DriveReply.reply.{reply}"));
     }
+    build = build.boxed(".holdfast.fabric.v1.ExchangePart.content.read");
     build.compile_fds(descriptors)?;
     Ok(())
 }

@@ -105,7 +105,7 @@ def download(endpoints: Sequence[str], *args: str) -> float:
 def measure_narrow(seconds: int) -> Iterator[dict[str, Any]]:
     for path, read_cache in (("nodes", "off"), ("nodes", "256MiB"), ("gateway", "off")):
         with network(), servers(read_cache, with_gateway=path == "gateway") as endpoints:
-            # A node caches what it is asked for twice.
+            # Fill the read caches, and the page caches, which takes two reads.
             for endpoint in 2 * endpoints:
                 download([endpoint])
             for node in NODES:

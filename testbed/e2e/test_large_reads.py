@@ -38,7 +38,7 @@ def test_cached_reads_fetch_nothing_from_peers_and_are_never_stale():
         reader, writer = cluster.s3(1, attempts=1), cluster.s3(2, attempts=1)
         writer.create_bucket(Bucket="large")
         writer.put_object(Bucket="large", Key="model", Body=BODY)
-        assert get(reader, "model") == get(reader, "model") == BODY
+        assert get(reader, "model") == BODY
         received = metric(cluster, "holdfast_peer_received_bytes_total")
         fetched = metric(cluster, "holdfast_read_cache_miss_bytes_total")
         with concurrent.futures.ThreadPoolExecutor(4) as pool:
@@ -49,6 +49,36 @@ def test_cached_reads_fetch_nothing_from_peers_and_are_never_stale():
         assert len(BODY) <= metric(cluster, "holdfast_read_cache_used_bytes") <= 32 * MIB
         writer.put_object(Bucket="large", Key="model", Body=BODY[::-1])
         assert get(reader, "model") == BODY[::-1]
+
+
+def test_small_ranges_cross_the_network_without_their_blocks():
+    with shared(4, 1) as cluster:
+        s3 = cluster.s3(1, attempts=1)
+        s3.create_bucket(Bucket="large")
+        s3.put_object(Bucket="large", Key="model", Body=BODY)
+        costs = []
+        for first in range(0, len(BODY), 399_000):
+            before = metric(cluster, "holdfast_peer_received_bytes_total")
+            assert get(s3, "model", Range=f"bytes={first}-{first + 4095}") == BODY[first : first + 4096]
+            costs.append(metric(cluster, "holdfast_peer_received_bytes_total") - before)
+    # At least half of the ranges are on other nodes. A busy machine hedges a few, with whole blocks.
+    assert sum(4096 < cost < 64 << 10 for cost in costs) >= len(costs) // 4, costs
+
+
+def test_a_small_range_of_a_corrupt_block_is_reconstructed():
+    with shared(4, 1) as cluster:
+        cluster.s3(1, attempts=1).create_bucket(Bucket="large")
+        cluster.s3(1, attempts=1).put_object(Bucket="large", Key="model", Body=BODY)
+        corrupted = 0
+        for path in cluster.dir.glob("**/volumes/*.vol"):
+            with path.open("r+b") as file, mmap.mmap(file.fileno(), 0) as mapped:
+                if (at := mapped.find(BODY[5000:5064])) >= 0:
+                    mapped[at] ^= 1
+                    mapped.flush()
+                    corrupted += 1
+        assert corrupted == 1
+        for node in range(1, 5):
+            assert get(cluster.s3(node, attempts=1), "model", Range="bytes=4096-8191") == BODY[4096:8192]
 
 
 def test_only_a_repeated_read_fills_the_page_cache():

@@ -44,4 +44,4 @@ pub use request::{
 };
 pub use rot::{RotRange, RotStanding};
 pub use scrub::ScrubStatus;
-pub use stream::{ShardRead, UploadTarget};
+pub use stream::{Excerpt, ShardRead, UploadTarget};

@@ -1,5 +1,7 @@
 //! Shards that travel as streams of blocks: what an upload and a read name.
 
+use std::ops::Range;
+
 use holdfast_types::{DriveId, Geometry, OperationId, RegisterKey, ShardIndex};
 
 use crate::Scope;
@@ -41,4 +43,32 @@ pub struct ShardRead {
     pub block_count: u64,
     /// Whether the drive is to verify them as it reads them, for a reader in its own process: never carried to other nodes.
     pub verify: bool,
+    /// The bytes that are needed of a single block. The node may still send the whole block: older
+    /// nodes always do, and all nodes do if it is corrupt.
+    pub excerpt: Option<Excerpt>,
+}
+
+/// A range of one block's payload. The drive's node verifies the block, and sends the range with a
+/// checksum of its own, in the format of a block.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Excerpt {
+    /// Its first byte in the payload.
+    pub offset: u32,
+    /// Its length in bytes.
+    pub len: u32,
+}
+
+impl Excerpt {
+    /// Its bytes in the payload.
+    #[must_use]
+    pub const fn range(self) -> Range<usize> {
+        self.offset as usize..self.offset as usize + self.len as usize
+    }
+
+    /// The block number that salts its checksum. No stored block has that number, and neither has
+    /// an excerpt that begins elsewhere in the shard (INV-BLOCK-1).
+    #[must_use]
+    pub const fn checksum_number(self, geometry: &Geometry, block: u64) -> u64 {
+        1 << 63 | (geometry.block_offset(block) + self.offset as u64)
+    }
 }

@@ -31,6 +31,28 @@ pub(crate) const EXCHANGE_MESSAGE_BYTES_MAX: usize =
 /// Connections for shard streams to one peer, never shared with control.
 pub const BULK_CONNECTIONS: usize = 4;
 
+/// The first protocol version with read streams. Older peers get one gRPC stream for each read.
+pub(crate) const READ_STREAMS_PROTOCOL: u32 = 6;
+
+/// Connections for read streams to one peer. They carry no uploads, which would delay the credits.
+pub(crate) const READ_CONNECTIONS: usize = 4;
+
+/// Reads share a connection, and with it frames and wake-ups, until their windows add up to this.
+pub(crate) const READ_SHARING_BYTES: u64 = 2 << 20;
+
+/// The HTTP/2 window of a read stream. It is never used up, because credits limit the memory.
+pub(crate) const READ_STREAM_WINDOW_BYTES: u32 = 1 << 30;
+
+/// The most commands that wait for one read stream. Beyond it readers wait.
+pub(crate) const READ_COMMANDS_QUEUED: usize = 16_384;
+
+/// The most credit that one command gives. A window has far fewer blocks.
+pub(crate) const READ_CREDIT_BLOCKS_MAX: u32 = 1 << 16;
+
+/// A read that gets no credit for this long is ended. Its reader may have waited [`STREAM_IDLE`]
+/// for another shard.
+pub(crate) const READ_CREDIT_WAIT: Duration = STREAM_IDLE.saturating_mul(2);
+
 /// The HTTP/2 window of a stream that a node reads. It bounds the bytes that lie there when nobody takes them. It holds
 /// exactly two chunks with their heads, so that its end cuts none: a chunk that comes in two frames has to be copied
 /// into one piece.
@@ -101,9 +123,9 @@ pub(crate) const CALL_BYTES_MAX: usize = 512 << 20;
 /// [`MESSAGE_BYTES_MAX`] in flight, which bounds the memory.
 pub(crate) const STREAMS_MAX: usize = 1024;
 
-/// The most exchanges that a node serves: those of 4,096 sessions. Every runtime of every peer has
-/// a session, so exchanges must not use up the limit for shard streams.
-pub(crate) const EXCHANGES_MAX: usize = 4096 * CONTROL_CONNECTIONS;
+/// The most exchanges and read streams that a node serves: those of 4,096 sessions. Every runtime
+/// of every peer has a session, so they must not use up the limit for shard streams.
+pub(crate) const EXCHANGES_MAX: usize = 4096 * (CONTROL_CONNECTIONS + READ_CONNECTIONS);
 
 /// One message of a shard stream: one of the largest blocks, or several smaller ones.
 pub const MESSAGE_BYTES_MAX: usize = limits::BLOCK_BYTES_MAX as usize + 1024;

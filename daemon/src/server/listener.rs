@@ -8,7 +8,7 @@ use std::{
 };
 
 use futures::TryFutureExt as _;
-use holdfast_fabric::settings;
+use holdfast_fabric::{client::reads::READ_SHARDS_PATH, settings};
 use holdfast_types::limits;
 use hyper::{body::Incoming, service::service_fn};
 use hyper_util::{
@@ -241,8 +241,15 @@ impl ConnectionHandler {
         let (router, asking) = (self.router, client.clone());
         let chunk_bytes = self.sizes.chunk_bytes;
         let service = service_fn(move |request: http::Request<Incoming>| {
-            // HTTP/2 cuts a body into frames of its own.
-            let limit = if request.version() == http::Version::HTTP_2 { 0 } else { chunk_bytes };
+            let limit = match request.version() {
+                // Short replies to a peer's reads share a frame and a system call.
+                http::Version::HTTP_2 if request.uri().path() == READ_SHARDS_PATH => {
+                    limits::CHUNK_BYTES
+                }
+                // HTTP/2 cuts other bodies into frames of its own.
+                http::Version::HTTP_2 => 0,
+                _ => chunk_bytes,
+            };
             let answer = router.clone().answer(request, asking.clone());
             answer.map_ok(move |response| response.map(|body| GatheredBody::new(body, limit)))
         });

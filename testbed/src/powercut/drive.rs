@@ -281,6 +281,7 @@ impl Subject {
             first_block: 0,
             block_count: entry.geometry.stripe_count(),
             verify: false,
+            excerpt: None,
         };
         let mut stream = self.node.read_shard(read).await.ok()?;
         let mut bytes = BytesMut::new();

@@ -9,10 +9,10 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use futures::StreamExt as _;
 use holdfast_drive_api::{
-    Accept, DriveError, DriveReply, DriveRequest, DriveResult, InlineShard, Prepare, Read, Scan,
-    Scope, Settle, ShardRead, ShardSource, UploadHandle, UploadTarget, Verify, node::Node,
+    Accept, DriveError, DriveReply, DriveRequest, DriveResult, Excerpt, InlineShard, Prepare, Read,
+    Scan, Scope, Settle, ShardRead, ShardSource, UploadHandle, UploadTarget, Verify, node::Node,
 };
-use holdfast_erasure::{Salt, encode_body};
+use holdfast_erasure::{Salt, encode_body, open_block};
 use holdfast_register::{HolderMask, KeyExtent, Refusal, ShardStatus};
 use holdfast_types::{
     Ballot, DriveId, Entry, EntryKind, ErrorClass, Geometry, HybridTime, Keyspace, OperationId,
@@ -338,6 +338,25 @@ impl Rig {
             let from = geometry.block_offset(1) as usize;
             let to = geometry.block_offset(3) as usize;
             assert_eq!(middle, Ok(bytes.slice(from..to)), "a range of blocks");
+            self.check_excerpts(&sample, shard).await;
+        }
+    }
+
+    /// An excerpt has its own checksum (INV-BLOCK-1). An impossible one gets the whole block.
+    async fn check_excerpts(&self, sample: &SampleVersion, shard: usize) {
+        let read = self.shard_read(sample, shard, 1, 1);
+        let fetch = async |excerpt| {
+            let opened = self.node.read_shard(ShardRead { excerpt, ..read.clone() }).await;
+            opened.expect("opened").next().await.expect("a chunk").expect("read").bytes
+        };
+        let block = fetch(None).await;
+        let excerpt = Excerpt { offset: 1000, len: 4096 };
+        let sealed = fetch(Some(excerpt)).await;
+        let salt = Salt { operation: read.operation, drive: read.drive, shard: read.shard };
+        let payload = open_block(&salt, excerpt.checksum_number(&read.geometry, 1), &sealed);
+        assert_eq!(payload, Ok(&block[1000..5096]), "an excerpt of a block");
+        for (offset, len) in [(0, 0), (u32::MAX, u32::MAX), (read.geometry.block_payload(), 1)] {
+            assert!(fetch(Some(Excerpt { offset, len })).await == block, "{offset}+{len}");
         }
     }
 
@@ -373,6 +392,7 @@ impl Rig {
             first_block,
             block_count,
             verify: true,
+            excerpt: None,
         }
     }
 

@@ -21,6 +21,7 @@
 //! | `files`, `sync` | the files, and one fdatasync for all who wait |
 //! | `room` | volumes that take no more, and volumes that go |
 //! | [`read`] | [`read::ShardReader`], how they go out |
+//! | `read_buffer` | reused memory for reads |
 
 pub mod blocks;
 pub mod extent;
@@ -29,6 +30,7 @@ pub(crate) mod leaf;
 pub mod maps;
 pub(crate) mod plan;
 pub mod read;
+mod read_buffer;
 mod room;
 pub(crate) mod rooms;
 mod sync;

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use holdfast_drive_api::DriveError;
-use holdfast_erasure::{Salt, open_block};
-use holdfast_types::{DriveId, ErrorClass, Geometry, RegisterKey};
+use holdfast_drive_api::{DriveError, Excerpt};
+use holdfast_erasure::{Salt, open_block, seal_owned};
+use holdfast_types::{DriveId, ErrorClass, Geometry, RegisterKey, geometry::CHECKSUM_BYTES};
 
 use crate::{
     device::{AlignedBuf, BLOCK, BLOCK_U64, DiskError, DiskFile},
     value::{Extent, Place},
-    volume::{VolumeSet, extent::ExtentHeader},
+    volume::{VolumeSet, extent::ExtentHeader, read_buffer::ReadBuffer},
 };
 
 /// Bytes read at once while a whole shard is verified; one block when that is longer.
@@ -95,9 +95,9 @@ impl HeldPlace {
             }
             // Whole blocks, so that the device reads straight into the memory that is returned.
             let skip = (at % BLOCK_U64) as usize;
-            let mut blocks = AlignedBuf::zeroed((skip + len).next_multiple_of(BLOCK));
-            file.read_medium(at - skip as u64, &mut blocks)?;
-            return Ok(Bytes::from_owner(blocks).slice(skip..skip + len));
+            let mut blocks = ReadBuffer::take((skip + len).next_multiple_of(BLOCK));
+            file.read_medium(at - skip as u64, blocks.as_mut())?;
+            return Ok(blocks.freeze().slice(skip..skip + len));
         }
         let mut bytes = vec![0; len];
         self.read(medium, offset, &mut bytes)?;
@@ -308,6 +308,33 @@ impl ShardReader {
     /// # Errors
     /// As [`Self::read`], but for what only a checksum tells.
     pub fn read_sealed(&self, medium: Medium, first: u64, count: u64) -> Result<Bytes, DriveError> {
+        let (offset, len) = self.locate(first, count)?;
+        self.source.read_new(medium, offset, len).map_err(|e| unread(self.drive, &e))
+    }
+
+    /// As [`Self::read_sealed`], if the page cache has the blocks. Never waits for the device.
+    pub(crate) fn try_read_sealed(&self, first: u64, count: u64) -> Option<Bytes> {
+        let (offset, len) = self.locate(first, count).ok()?;
+        let HeldPlace::Extents { volumes, extents, .. } = &self.source else { return None };
+        let (extent, at) = sole_extent(extents, offset, len as u64)?;
+        let file = volumes.file(extent.volume).ok()?;
+        let mut buffer = ReadBuffer::take(len);
+        file.try_read_at(at, buffer.as_mut()).ok()?.then(|| buffer.freeze())
+    }
+
+    /// Verifies a block, and returns an excerpt with its own checksum. `None` if the block is
+    /// corrupt, or the excerpt is not a proper part of its payload.
+    pub(crate) fn cut_excerpt(&self, block: u64, sealed: &[u8], excerpt: Excerpt) -> Option<Bytes> {
+        let payload = open_block(&self.salt, block, sealed).ok()?;
+        let is_proper = |part: &&[u8]| (1..payload.len()).contains(&part.len());
+        let part = payload.get(excerpt.range()).filter(is_proper)?;
+        let mut bytes = Vec::with_capacity(part.len() + CHECKSUM_BYTES as usize);
+        bytes.extend_from_slice(part);
+        Some(seal_owned(&self.salt, excerpt.checksum_number(&self.geometry, block), bytes))
+    }
+
+    /// The offset and length of blocks in the shard.
+    fn locate(&self, first: u64, count: u64) -> Result<(u64, usize), DriveError> {
         let last = first.checked_add(count).and_then(|end| end.checked_sub(1));
         let Some(last) = last.filter(|last| count > 0 && *last < self.block_count()) else {
             let message = format!("read shard: no blocks {first}+{count}");
@@ -319,8 +346,7 @@ impl ShardReader {
             let message = format!("read shard: {end} bytes wanted, {} there", self.source.len());
             return Err(DriveError::failed(self.drive, ErrorClass::Damaged, message));
         }
-        let read = self.source.read_new(medium, offset, (end - offset) as usize);
-        read.map_err(|e| unread(self.drive, &e))
+        Ok((offset, (end - offset) as usize))
     }
 }
 

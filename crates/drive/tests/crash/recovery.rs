@@ -192,6 +192,7 @@ impl World {
             first_block: 0,
             block_count: geometry.stripe_count(),
             verify: false,
+            excerpt: None,
         };
         let slot = Arc::new(Mutex::new(None));
         let filled = slot.clone();

@@ -465,12 +465,13 @@ async fn blocks_are_verified_on_their_way_out_for_who_asks() {
             first_block,
             block_count,
             verify,
+            excerpt: None,
         };
         let blocks: Vec<_> = node.read_shard(read).await.unwrap().try_collect().await.unwrap();
         let bytes: Vec<u8> = blocks.iter().flat_map(|blocks| blocks.bytes.to_vec()).collect();
         (bytes, blocks.iter().map(|blocks| blocks.verified).collect::<Vec<_>>())
     };
-    assert_eq!(read(true).await, (shard.to_vec(), vec![true, true]));
+    assert_eq!(read(true).await, (shard.to_vec(), vec![true; 3]));
     assert_eq!(read(false).await, (shard.to_vec(), vec![false, false]));
     let disk = &stage.disks[0];
     let volume = disk.files().into_iter().find(|path| path.ends_with(".vol")).unwrap();
@@ -479,7 +480,7 @@ async fn blocks_are_verified_on_their_way_out_for_who_asks() {
     let begin = content.windows(64).position(|bytes| bytes == &shard[..64]).unwrap();
     disk.rot(&volume, begin as u64 + 290_000, 1);
     let (bytes, verified) = read(true).await;
-    assert_eq!(verified, [true, false]);
+    assert_eq!(verified, [true, true, false]);
     assert!(bytes.len() == shard.len() && bytes != shard, "as it lies");
     assert!(stage.node.shutdown(TIMEOUT).await);
 }

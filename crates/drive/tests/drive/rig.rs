@@ -161,6 +161,7 @@ impl Rig {
             first_block: 0,
             block_count: geometry.stripe_count(),
             verify: false,
+            excerpt: None,
         };
         let slot = Arc::new(Mutex::new(None));
         let filled = slot.clone();

@@ -252,6 +252,7 @@ impl Rig {
             first_block: first,
             block_count: count,
             verify: false,
+            excerpt: None,
         };
         let slot = Arc::new(Mutex::new(None));
         let filled = slot.clone();

@@ -5,24 +5,26 @@
 //! and reads stay linearizable (INV-CACHE-1).
 //!
 //! ```text
-//! absent --read--> being fetched --nobody else wanted it--> remembered --read--> being fetched
-//!                     |     `--others waited for it, or it was remembered--> cached --evicted-->
+//! absent --read--> being fetched --no space, nobody else wanted it--> remembered --read--> ...
+//!                     |     `--there is space, others waited, or it was remembered--> cached
 //!                     `--failed or cancelled: those that waited read it themselves
 //! ```
 //!
-//! A stripe is remembered for as many further bytes of misses as the cache holds. A scan of more
-//! data than that therefore copies nothing and evicts nothing.
+//! A first read uses only free space and that of idle stripes. Otherwise the stripe is remembered
+//! for as many further bytes of misses as the cache holds. A scan of more data than that therefore
+//! evicts nothing that is in use.
 
 use std::{
     collections::{HashMap, HashSet, VecDeque},
     ops::Range,
     sync::Arc,
+    time::Duration,
 };
 
 use bytes::Bytes;
 use holdfast_types::{Geometry, OperationId};
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::{sync::watch, time::Instant};
 
 use crate::task;
 
@@ -31,6 +33,10 @@ const ENTRY_BYTES: u64 = 1 << 10;
 
 /// Copying more than this takes longer than a task may hold a worker.
 const HEAVY_BYTES: u64 = 2 << 20;
+
+/// A stripe that was not read for this long gives way to first reads. Otherwise a cache that has
+/// filled once would never again serve a second read.
+const IDLE_AFTER: Duration = Duration::from_secs(600);
 
 /// Verified data blocks of one stripe, in order.
 pub(super) type DataBlocks = Arc<[Bytes]>;
@@ -96,6 +102,7 @@ struct CachedStripe {
     blocks: DataBlocks,
     /// Whether it was read since eviction last looked at it, which spares it once.
     is_referenced: bool,
+    idle_at: Instant,
 }
 
 /// What a reader gets for a stripe.
@@ -112,6 +119,24 @@ impl ReadCache {
 
     pub(crate) fn stats(&self) -> ReadCacheStats {
         ReadCacheStats { capacity_bytes: self.capacity_bytes, ..self.state.lock().stats }
+    }
+
+    /// Whether a small range should be read past the cache. Its blocks are then remembered, and are
+    /// fetched whole and cached when they are read again.
+    pub(super) fn bypass_first_read(&self, key: &StripeKey) -> bool {
+        if key.memory_bytes() > self.capacity_bytes {
+            return true;
+        }
+        let mut state = self.state.lock();
+        let is_known = state.cached.contains_key(key)
+            || state.cached.contains_key(&key.whole())
+            || state.fetching.contains_key(key)
+            || state.recent.keys.contains(key);
+        if !is_known {
+            state.stats.miss_bytes += key.payload_bytes();
+            state.recent.remember(key.clone(), self.capacity_bytes);
+        }
+        !is_known
     }
 
     /// Looks a stripe up, and waits for it if another reader is fetching it.
@@ -150,9 +175,40 @@ impl CacheState {
         [key.clone(), key.whole()].into_iter().find_map(|holder| {
             let entry = self.cached.get_mut(&holder)?;
             entry.is_referenced = true;
+            entry.idle_at = task::after(IDLE_AFTER);
             let first = usize::from(key.blocks.start - holder.blocks.start);
             Some(entry.blocks[first..][..key.blocks.len()].to_vec())
         })
+    }
+
+    /// Whether a fetched stripe is to be cached. Idle stripes that make space go into `evicted`.
+    fn admits(&mut self, key: &StripeKey, capacity: u64, evicted: &mut Vec<CachedStripe>) -> bool {
+        if self.fetching[key].receiver_count() > 0 || self.recent.keys.contains(key) {
+            return true;
+        }
+        while self.stats.used_bytes + key.memory_bytes() > capacity {
+            let oldest = self.clock.pop_front().expect("a stripe fits the empty cache");
+            let entry = &self.cached[&oldest];
+            if task::until(entry.idle_at).is_zero() {
+                evicted.extend(self.evict(&oldest));
+                continue;
+            }
+            // A stripe that is read all the time must not hide the idle ones behind it.
+            if entry.is_referenced {
+                self.clock.push_back(oldest);
+            } else {
+                self.clock.push_front(oldest);
+            }
+            return false;
+        }
+        true
+    }
+
+    /// Removes a stripe that was taken off the clock.
+    fn evict(&mut self, key: &StripeKey) -> Option<CachedStripe> {
+        self.stats.used_bytes -= key.memory_bytes();
+        self.stats.evicted_bytes += key.payload_bytes();
+        self.cached.remove(key)
     }
 
     /// Adds a stripe. Returns the evicted ones, so that they are freed outside the lock.
@@ -164,14 +220,14 @@ impl CacheState {
             if std::mem::take(&mut entry.is_referenced) {
                 self.clock.push_back(oldest);
             } else {
-                self.stats.used_bytes -= oldest.memory_bytes();
-                self.stats.evicted_bytes += oldest.payload_bytes();
-                evicted.extend(self.cached.remove(&oldest));
+                evicted.extend(self.evict(&oldest));
             }
         }
         self.stats.used_bytes += key.memory_bytes();
         self.clock.push_back(key.clone());
-        let former = self.cached.insert(key, CachedStripe { blocks, is_referenced: false });
+        let idle_at = task::after(IDLE_AFTER);
+        let former =
+            self.cached.insert(key, CachedStripe { blocks, is_referenced: false, idle_at });
         assert!(former.is_none(), "only one reader at a time has the ticket of an uncached stripe");
         evicted
     }
@@ -207,32 +263,51 @@ pub(super) struct FetchTicket<'a> {
 }
 
 impl FetchTicket<'_> {
-    /// Shares the verified blocks, and caches them if this is not their first read.
+    /// Shares the verified blocks, and caches them if the cache admits them.
     pub(super) async fn fulfil(mut self, blocks: &[Bytes]) {
         let key = self.key.clone().expect("a ticket is fulfilled once");
         assert_eq!(blocks.len(), key.blocks.len(), "the blocks are those of the key");
         let capacity = self.cache.capacity_bytes;
-        {
-            let mut state = self.cache.state.lock();
-            if state.fetching[&key].receiver_count() == 0 && !state.recent.keys.contains(&key) {
-                state.fetching.remove(&key);
-                state.recent.remember(key, capacity);
-                self.key = None;
-                return;
-            }
+        // Declared first, so that they are freed outside the lock.
+        let mut idle = Vec::new();
+        let cache = self.cache;
+        if !self.is_admitted(&mut cache.state.lock(), &key, &mut idle) {
+            return;
         }
+        idle.clear();
         // A block is a slice of a larger network buffer, which the cache must not keep alive.
         let blocks = blocks.to_vec();
         let copy = move || blocks.iter().map(|block| Bytes::copy_from_slice(block)).collect();
         let copies: DataBlocks =
             if key.payload_bytes() > HEAVY_BYTES { task::heavy(copy).await } else { copy() };
-        let mut state = self.cache.state.lock();
+        let mut state = cache.state.lock();
+        // Another stripe may have taken the space meanwhile.
+        if !self.is_admitted(&mut state, &key, &mut idle) {
+            return;
+        }
         let waiting = state.fetching.remove(&key).expect("the ticket's stripe is being fetched");
         self.key = None;
         let evicted = state.insert(key, copies.clone(), capacity);
         drop(state);
         waiting.send_replace(Some(copies));
         drop(evicted);
+    }
+
+    /// Whether the cache admits the stripe. If not, the fetch ends and the stripe is remembered.
+    fn is_admitted(
+        &mut self,
+        state: &mut CacheState,
+        key: &StripeKey,
+        evicted: &mut Vec<CachedStripe>,
+    ) -> bool {
+        let capacity = self.cache.capacity_bytes;
+        let is_admitted = state.admits(key, capacity, evicted);
+        if !is_admitted {
+            state.fetching.remove(key);
+            state.recent.remember(key.clone(), capacity);
+            self.key = None;
+        }
+        is_admitted
     }
 }
 

@@ -7,7 +7,7 @@
 //!      drives --answers to the look--> inline (decoded) --> client
 //! ```
 //!
-//! `cache` keeps stripes that are read repeatedly.
+//! `cache` keeps stripes for later reads. `hedge_budget` limits the reads of spare shards.
 //! `reupload` restarts an upload that lost a node, with the bytes from its `source`. `lease` frees
 //! uploads that no entry names.
 //! `hashed` carries stored bytes to another set.
@@ -18,6 +18,7 @@ mod buffer;
 pub(crate) mod cache;
 pub(crate) mod data;
 pub(crate) mod hashed;
+mod hedge_budget;
 mod incoming;
 pub(crate) mod inline;
 mod intake;
@@ -40,6 +41,7 @@ use crate::drives::SetDrives;
 use self::{
     admission::{Admission, RestorePurpose},
     cache::ReadCache,
+    hedge_budget::HedgeBudget,
 };
 
 /// The way of bodies to and from the drives of one set.
@@ -48,6 +50,7 @@ pub(crate) struct Bodies {
     pub(crate) drives: Arc<SetDrives>,
     pub(crate) admission: Arc<Admission>,
     pub(crate) cache: Arc<ReadCache>,
+    pub(crate) hedges: Arc<HedgeBudget>,
     /// For whose sake lost shards are made anew.
     pub(crate) purpose: RestorePurpose,
 }

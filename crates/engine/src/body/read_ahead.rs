@@ -215,10 +215,10 @@ impl BodyReader {
 
     /// Reads `run` into the buffer until the client has taken it; false when the client does not keep up.
     async fn read(&self, run: Vec<Piece>, buffer: &Buffer) -> Result<bool, StoreError> {
-        let cache = &self.bodies.cache;
+        let Bodies { cache, hedges, .. } = &self.bodies;
         let mut readers = run
             .iter()
-            .map(|piece| StripeReader::new(&self.register, cache, &self.candidate, piece));
+            .map(|piece| StripeReader::new(&self.register, cache, hedges, &self.candidate, piece));
         let mut next = readers.next();
         let mut stripe = 0;
         while let Some(mut reader) = next.take() {

@@ -5,13 +5,13 @@ use std::{sync::Arc, task::Poll};
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 use holdfast_drive_api::{
-    DriveError, DriveRequest, MemberRequest, RepairPart, ShardRead, ShardSource,
+    DriveError, DriveRequest, Excerpt, MemberRequest, RepairPart, ShardRead, ShardSource,
     node::{BlockStream, Blocks},
 };
 use holdfast_erasure::open_block;
 use holdfast_register::Refusal;
 use holdfast_types::{
-    BucketStamp, Entry, ErrorClass, Geometry, OperationId, PartRef, ShardIndex, VersionId,
+    BucketStamp, DriveId, Entry, ErrorClass, Geometry, OperationId, PartRef, ShardIndex, VersionId,
     geometry::CHECKSUM_BYTES,
 };
 
@@ -98,9 +98,38 @@ impl StoredBody {
         first: u64,
         last: u64,
     ) -> Result<BlockStream, DriveError> {
+        let chunks = self.open_chunks(shard, first, last, None).await?;
+        let drive = self.drives().slot(self.slot_of(shard)).drive;
+        Ok(single_blocks(chunks, self.geometry, first..=last, move || ended_early(drive)))
+    }
+
+    /// Some bytes of a block's payload, verified (INV-BLOCK-1).
+    pub(super) async fn read_excerpt(
+        &self,
+        shard: u8,
+        block: u64,
+        excerpt: Excerpt,
+    ) -> Result<Bytes, DriveError> {
+        let mut chunks = self.open_chunks(shard, block, block, Some(excerpt)).await?;
+        let chunk = chunks.next().await.transpose()?.unwrap_or_default();
+        if chunk.bytes.len() == self.geometry.block_len(block) as usize {
+            Ok(self.verify(shard, block, chunk)?.slice(excerpt.range()))
+        } else if chunk.bytes.len() == (excerpt.len + CHECKSUM_BYTES) as usize {
+            self.verify(shard, excerpt.checksum_number(&self.geometry, block), chunk)
+        } else {
+            Err(ended_early(self.drives().slot(self.slot_of(shard)).drive))
+        }
+    }
+
+    async fn open_chunks(
+        &self,
+        shard: u8,
+        first: u64,
+        last: u64,
+        excerpt: Option<Excerpt>,
+    ) -> Result<BlockStream, DriveError> {
         assert!(first <= last && last < self.geometry.stripe_count(), "blocks that the body has");
         let (drives, slot) = (self.drives(), self.slot_of(shard));
-        let drive = drives.slot(slot).drive;
         let mut bucket = self.register.scope;
         let read = |bucket| ShardRead {
             drive: drives.slot(slot).drive,
@@ -111,6 +140,7 @@ impl StoredBody {
             first_block: first,
             block_count: last - first + 1,
             verify: drives.local == Some(drives.slot(slot).node),
+            excerpt,
         };
         let mut opened = drives.node_of(slot).read_shard(read(bucket)).await;
         // Set and bucket may both have changed since the body was begun, which may be long ago. Its bytes are the same.
@@ -128,11 +158,7 @@ impl StoredBody {
             }
             opened = drives.node_of(slot).read_shard(read(bucket)).await;
         }
-        let geometry = self.geometry;
-        let ended = move || {
-            DriveError::failed(drive, ErrorClass::Damaged, "the shard's stream ended early")
-        };
-        Ok(single_blocks(opened?, geometry, first..=last, ended))
+        opened
     }
 
     /// The payload of the next block of a stream, verified (INV-BLOCK-1).
@@ -142,18 +168,27 @@ impl StoredBody {
         block: u64,
         blocks: &mut BlockStream,
     ) -> Result<Bytes, DriveError> {
-        let drive = self.drives().slot(self.slot_of(shard)).drive;
-        let ended =
-            || DriveError::failed(drive, ErrorClass::Damaged, "the shard's stream ended early");
-        let Blocks { bytes: sealed, verified } = blocks.next().await.ok_or_else(ended)??;
-        debug_assert_eq!(sealed.len() as u64, u64::from(self.geometry.block_len(block)));
+        let ended = || ended_early(self.drives().slot(self.slot_of(shard)).drive);
+        let sealed = blocks.next().await.ok_or_else(ended)??;
+        debug_assert_eq!(sealed.bytes.len() as u64, u64::from(self.geometry.block_len(block)));
+        self.verify(shard, block, sealed)
+    }
+
+    /// Verifies one block unless this process has done so, and returns its payload.
+    fn verify(&self, shard: u8, number: u64, block: Blocks) -> Result<Bytes, DriveError> {
+        let Blocks { mut bytes, verified } = block;
         if !verified {
             let salt = self.drives().salt(&self.register.route, self.operation, shard);
-            open_block(&salt, block, &sealed)
-                .map_err(|e| DriveError::failed(drive, ErrorClass::Damaged, e.to_string()))?;
+            open_block(&salt, number, &bytes)
+                .map_err(|e| DriveError::failed(salt.drive, ErrorClass::Damaged, e.to_string()))?;
         }
-        Ok(sealed.slice(..sealed.len() - CHECKSUM_BYTES as usize))
+        bytes.truncate(bytes.len() - CHECKSUM_BYTES as usize);
+        Ok(bytes)
     }
+}
+
+fn ended_early(drive: DriveId) -> DriveError {
+    DriveError::failed(drive, ErrorClass::Damaged, "the shard's stream ended early")
 }
 
 /// Whether a failure may be one block's alone, so that the shard's other blocks are worth a try. A drive that

@@ -10,11 +10,12 @@
 //! Of a stripe that is wanted in part, only the data blocks with wanted bytes are fetched while their
 //! drives serve; when one is late or fails, the stripe is restored from any k. How far is read ahead of the client
 //! is the read-ahead control's (`read_ahead`).
+//! A range of at most half a block is fetched as excerpts.
 
 use std::{
     collections::VecDeque,
     ops::{Range, RangeInclusive},
-    pin::Pin,
+    pin::{Pin, pin},
     sync::{
         Arc,
         atomic::{AtomicU8, Ordering::Relaxed},
@@ -24,8 +25,12 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
-use holdfast_drive_api::{DriveError, node::BlockStream};
+use futures::{
+    FutureExt, StreamExt,
+    future::{BoxFuture, try_join_all},
+    stream::FuturesUnordered,
+};
+use holdfast_drive_api::{DriveError, Excerpt, node::BlockStream};
 use holdfast_erasure::decode_stripe;
 use holdfast_register::Candidate;
 use holdfast_types::{Geometry, OperationId};
@@ -44,6 +49,7 @@ use crate::{
 use super::{
     buffer::Buffer,
     cache::{CacheLookup, ReadCache, StripeKey},
+    hedge_budget::HedgeBudget,
     stored::{RegisterAt, StoredBody, is_of_block},
 };
 
@@ -126,6 +132,7 @@ struct LateSource {
 pub(super) struct StripeReader {
     body: Arc<StoredBody>,
     cache: Arc<ReadCache>,
+    hedges: Arc<HedgeBudget>,
     /// The stripe after the last one that the cache supplied, if it supplied any.
     after_hit: Option<u64>,
     /// Bytes of the body that are wanted.
@@ -147,6 +154,8 @@ pub(super) struct StripeReader {
     late: Vec<LateSource>,
     /// How often each shard was late.
     lateness: [u8; 16],
+    /// The last stripe that kept the client waiting, and a bit for each shard that was late for it.
+    last_delay: (u64, u16),
     failures: Vec<(usize, String)>,
     /// Says when a block is late enough to ask a spare.
     spare_timer: ReusedTimer,
@@ -157,6 +166,7 @@ impl StripeReader {
     pub(super) fn new(
         register: &RegisterAt,
         cache: &Arc<ReadCache>,
+        hedges: &Arc<HedgeBudget>,
         candidate: &Candidate,
         piece: &Piece,
     ) -> Self {
@@ -170,6 +180,7 @@ impl StripeReader {
         Self {
             body: Arc::new(StoredBody { register: register.clone(), operation, geometry }),
             cache: cache.clone(),
+            hedges: hedges.clone(),
             after_hit: None,
             stripe: range.start / geometry.stripe_bytes(),
             last: (range.end - 1) / geometry.stripe_bytes(),
@@ -181,6 +192,7 @@ impl StripeReader {
             resting: Vec::new(),
             late: Vec::new(),
             lateness: [0; 16],
+            last_delay: (0, 0),
             failures: Vec::new(),
             spare_timer: ReusedTimer::default(),
         }
@@ -269,6 +281,9 @@ impl StripeReader {
         let start = self.block_start(stripe, needed.start);
         let cache = self.cache.clone();
         let key = StripeKey { operation, geometry, stripe, blocks: needed.clone() };
+        if self.suits_excerpts(stripe) && cache.bypass_first_read(&key) {
+            return self.fetch_excerpts(stripe, buffer).await;
+        }
         let blocks = match cache.lookup(key).await {
             CacheLookup::Hit(blocks) => {
                 // Open streams would only bring blocks that are skipped.
@@ -290,6 +305,58 @@ impl StripeReader {
         Ok(trim(blocks, start, &self.wanted))
     }
 
+    /// Whether the piece is a small range whose drives are healthy.
+    fn suits_excerpts(&self, stripe: u64) -> bool {
+        let wanted = self.wanted.end - self.wanted.start;
+        2 * wanted <= u64::from(self.body.geometry.payload_len(stripe))
+            && self.needed(stripe).all(|shard| self.ready.iter().any(|s| s.shard == shard))
+    }
+
+    /// Fetches only the wanted bytes of a stripe. If that is late or fails, whole blocks are
+    /// fetched, which also reports a failure.
+    async fn fetch_excerpts(
+        &mut self,
+        stripe: u64,
+        buffer: &Buffer,
+    ) -> Result<Vec<Bytes>, StoreError> {
+        let body = &self.body.clone();
+        let needed = self.needed(stripe);
+        let wanted = self.wanted_of(stripe);
+        let read = |shard| fetch_excerpt(body, shard, stripe, &wanted);
+        let mut excerpts = pin!(try_join_all(needed.clone().map(read)).fuse());
+        self.hedges.earn(needed.len() as u64);
+        let timeout = body.drives().deadline(Wait::Spare(AnswerKind::Block));
+        for calm in (0..=CALM).rev() {
+            match self.spare_timer.timeout(timeout, &mut excerpts).await {
+                Some(Ok(chunks)) => return Ok(chunks),
+                Some(Err(_)) => break,
+                None if calm == 0 || self.hedges.try_spend(body.geometry.data_shards.into()) => {
+                    self.replace_with_spares(&needed);
+                    break;
+                }
+                None => {}
+            }
+        }
+        let start = self.block_start(stripe, needed.start);
+        // An abandoned fetch loses its sources, which a further stripe would need.
+        let is_last = stripe == self.last;
+        tokio::select! {
+            biased;
+            Ok(chunks) = excerpts, if is_last => Ok(chunks),
+            blocks = Box::pin(self.fetch_stripe(stripe, needed, buffer)) => {
+                Ok(trim(blocks?, start, &self.wanted))
+            }
+        }
+    }
+
+    /// Reads spares instead of `shards`, which become the last spares.
+    fn replace_with_spares(&mut self, shards: &Range<u8>) {
+        for source in self.ready.iter_mut().filter(|source| shards.contains(&source.shard)) {
+            self.spares.push_back(source.shard);
+            *source = ShardStream::of(self.spares.pop_front().expect("one was just added"));
+        }
+    }
+
     /// The verified payloads of the `needed` data shards of a stripe, restored if necessary.
     async fn fetch_stripe(
         &mut self,
@@ -298,6 +365,7 @@ impl StripeReader {
         buffer: &Buffer,
     ) -> Result<Vec<Bytes>, StoreError> {
         self.take_back(stripe);
+        self.hedges.earn(needed.len() as u64);
         let payloads = self.gather(stripe, needed.clone(), buffer).await?;
         let needed = usize::from(needed.start)..usize::from(needed.end);
         if let Some(data) = payloads[needed.clone()].iter().cloned().collect() {
@@ -420,7 +488,7 @@ impl StripeReader {
                     calm = CALM;
                     self.take(fetched, &mut payloads)
                 }
-                Err(()) if calm > 0 && buffer.lying() > 0 => {
+                Err(()) if calm > 0 && !self.may_hedge(stripe, &running, idle.len(), buffer) => {
                     calm -= 1;
                     true
                 }
@@ -443,6 +511,27 @@ impl StripeReader {
                 self.call_spare(stripe, &running, &opened);
             }
         }
+    }
+
+    /// Whether blocks that are only a little late are worth a spare and the `idle` sources. The
+    /// client has to be waiting. Unless the same few shards were late the last time, the budget has
+    /// to cover what the new streams read ahead.
+    fn may_hedge(
+        &mut self,
+        stripe: u64,
+        running: &FuturesUnordered<BlockFetch>,
+        idle: usize,
+        buffer: &Buffer,
+    ) -> bool {
+        if buffer.lying() > 0 {
+            return false;
+        }
+        let late = running.iter().fold(0_u16, |shards, fetch| shards | (1 << fetch.shard));
+        let (earlier, late_then) = std::mem::replace(&mut self.last_delay, (stripe, late));
+        let are_few = running.len() <= usize::from(self.body.geometry.data_shards.div_ceil(3));
+        let stands_out = are_few && earlier < stripe && late & !late_then == 0;
+        let blocks = (self.stream_end(stripe) + 1 - stripe).min(BLOCKS_AHEAD);
+        stands_out || self.hedges.try_spend(blocks * (idle as u64 + 1))
     }
 
     /// Takes what a source fetched; false when it failed.
@@ -494,8 +583,12 @@ impl StripeReader {
 }
 
 /// Of the dozen blocks of a stripe one is late every few stripes, by the measure of single ones. While the client has bytes to
-/// take it may be late so many times over: only what stands out is worth a spare's block.
+/// take, or the hedge budget is used up, it may be late so many times over: only what stands out is
+/// worth a spare's block.
 const CALM: u8 = 3;
+
+/// About this many blocks are read as soon as a stream is opened.
+const BLOCKS_AHEAD: u64 = 16;
 
 /// From this size on restoring a stripe takes longer than a task may hold a worker.
 const HEAVY_BYTES: u64 = 256 << 10;
@@ -543,6 +636,25 @@ async fn fetch_block(
     let block = body.next_block(shard, stripe, &mut opened.blocks).await?;
     opened.next += 1;
     Ok((opened, block))
+}
+
+/// The bytes of a data shard's block that are within the `wanted` bytes of its stripe.
+async fn fetch_excerpt(
+    body: &StoredBody,
+    shard: u8,
+    stripe: u64,
+    wanted: &Range<u64>,
+) -> Result<Bytes, DriveError> {
+    let payload = u64::from(body.geometry.payload_len(stripe));
+    let within = |at: u64| at.saturating_sub(u64::from(shard) * payload).min(payload) as u32;
+    let offset = within(wanted.start);
+    let excerpt = Excerpt { offset, len: within(wanted.end) - offset };
+    let drives = body.drives();
+    let begun = drives.clock.monotonic_micros();
+    let bytes = body.read_excerpt(shard, stripe, excerpt).await?;
+    let took = Duration::from_micros(drives.clock.monotonic_micros().saturating_sub(begun));
+    drives.health.sample(body.slot_of(shard), AnswerKind::Block, took);
+    Ok(bytes)
 }
 
 /// Cuts a stripe's pieces, which begin at `start` of the body, down to what is wanted of it.

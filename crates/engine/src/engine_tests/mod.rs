@@ -19,6 +19,7 @@ mod read_pipeline;
 mod reads;
 mod restarts;
 mod set_actor;
+mod small_ranges;
 
 use std::sync::Arc;
 

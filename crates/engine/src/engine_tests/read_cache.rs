@@ -49,18 +49,34 @@ fn delay_blocks(world: &World, millis: u64) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_second_read_fills_the_cache_and_the_third_reads_no_drive() {
+async fn the_first_read_fills_the_cache_and_the_second_reads_no_drive() {
     let body = pattern(1, SIZE);
-    for (capacity, expected) in [(8 << 20, [BLOCKS, BLOCKS, 0]), (0, [BLOCKS; 3])] {
+    for (capacity, expected) in [(8 << 20, [BLOCKS, 0, 0]), (0, [BLOCKS; 3])] {
         let (world, _) = with_cache(capacity, &body).await;
         let first = cost_of_get(&world, "k", &body).await;
-        assert_eq!(world.engine.read_cache().used_bytes, 0, "one read caches nothing");
         let second = cost_of_get(&world, "k", &body).await;
         assert_eq!([first, second, cost_of_get(&world, "k", &body).await], expected);
         let stats = world.engine.read_cache();
         let hit = if capacity > 0 { SIZE as u64 } else { 0 };
-        assert_eq!((stats.hit_bytes, stats.miss_bytes), (hit, 2 * hit));
+        assert_eq!((stats.hit_bytes, stats.miss_bytes), (2 * hit, hit));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_first_read_replaces_idle_stripes_but_none_that_are_in_use() {
+    let body = pattern(1, SIZE);
+    let (world, _) = with_cache(7 << 20, &body).await;
+    for key in ["idle", "new"] {
+        world.put(key, &body).await.unwrap();
+    }
+    cost_of_get(&world, "idle", &body).await;
+    for _ in 0..2 {
+        cost_of_get(&world, "k", &body).await;
+        tokio::time::sleep(Duration::from_secs(400)).await;
+    }
+    assert_eq!(cost_of_get(&world, "new", &body).await, BLOCKS);
+    assert_eq!(cost_of_get(&world, "new", &body).await, 0);
+    assert_eq!(cost_of_get(&world, "k", &body).await, 0);
 }
 
 #[tokio::test(start_paused = true)]

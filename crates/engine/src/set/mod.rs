@@ -121,8 +121,13 @@ impl Set {
         let deletes = DeleteBatcher::default();
         let locks = KeyLocks::default();
         let coordination = Arc::new(Coordination { ballots, actor, deletes, locks, recorder });
-        let bodies =
-            Bodies { drives: drives.clone(), admission, cache, purpose: RestorePurpose::Adoption };
+        let bodies = Bodies {
+            drives: drives.clone(),
+            admission,
+            cache,
+            hedges: Arc::default(),
+            purpose: RestorePurpose::Adoption,
+        };
         Self { drives, bodies, coordination }
     }
 

@@ -4,6 +4,7 @@ pub mod call;
 pub mod dial;
 pub mod exchange;
 pub mod link;
+pub mod reads;
 mod runtime_link;
 pub mod session;
 pub mod signer;
@@ -342,7 +343,10 @@ impl Node for RemoteNode {
     async fn read_shard(&self, read: ShardRead) -> Result<BlockStream, DriveError> {
         let wanted = &read;
         let open = |session: Arc<ClientSession>| async move {
-            streams::read_shard(&self.config.url, &session, wanted).await
+            if session.peer.protocol >= settings::READ_STREAMS_PROTOCOL {
+                return session.read_shard(wanted).await;
+            }
+            Box::pin(streams::read_shard(&self.config.url, &session, wanted)).await
         };
         self.renewing(open).await.map_err(|fault| fault.error(&self.config.url, read.drive))
     }

@@ -6,6 +6,7 @@ use std::sync::{
 };
 
 use bytes::Bytes;
+use holdfast_drive_api::{ShardRead, node::BlockStream};
 use holdfast_proto::{
     PROTOCOL_MAX, protocol_min,
     v1::{self, control_client::ControlClient},
@@ -19,12 +20,16 @@ use tonic::{
 
 use crate::{
     RemoteConfig, settings,
-    wire::{auth::check_clock, fault::refusal},
+    wire::{
+        auth::check_clock,
+        fault::{CallFault, refusal},
+    },
 };
 
 use super::{
     dial::{PeerActivity, channel},
     exchange::Exchange,
+    reads::ReadStreams,
     signer::{CallSigner, SignedChannel},
 };
 
@@ -80,6 +85,7 @@ pub struct ClientSession {
     control: SignedChannel,
     exchanges: Vec<Exchange>,
     bulk: Vec<BulkConnection>,
+    reads: ReadStreams,
     broken: watch::Sender<bool>,
     /// What signs its streams.
     pub signer: CallSigner,
@@ -104,7 +110,16 @@ impl ClientSession {
         let exchanges = futures::future::try_join_all(channels.map(open)).await?;
         let bulk = (0..settings::BULK_CONNECTIONS)
             .map(|_| BulkConnection { channel: dial(), streams: Arc::default() });
+        // No frame is cut, because a chunk that comes in two frames has to be copied.
+        let for_reads = endpoint
+            .clone()
+            .initial_stream_window_size(settings::READ_STREAM_WINDOW_BYTES)
+            .max_frame_size(settings::MESSAGE_BYTES_MAX as u32);
+        let channels =
+            (0..settings::READ_CONNECTIONS).map(|_| channel(&for_reads, &config.dialer, heard));
+        let window_bytes = 2 * config.read_chunk_bytes as u64;
         Ok(Self {
+            reads: ReadStreams::new(&config.url, channels, window_bytes),
             control: SignedChannel::new(control, signer.clone()),
             exchanges,
             bulk: bulk.collect(),
@@ -137,6 +152,24 @@ impl ClientSession {
         let least = least.expect("a session has bulk connections");
         least.streams.fetch_add(1, Ordering::Relaxed);
         (least.channel.clone(), StreamPermit(least.streams.clone()))
+    }
+
+    /// Opens a read on one of the read streams.
+    pub(super) async fn read_shard(&self, read: &ShardRead) -> Result<BlockStream, CallFault> {
+        let opening = async {
+            let sent = self.reads.send(&self.signer, read).await.map_err(|e| CallFault::of(&e));
+            if matches!(sent, Err(CallFault::NotSent(_) | CallFault::Lost(_))) {
+                self.give_up();
+            }
+            sent?.blocks(read).await
+        };
+        let idle = settings::STREAM_IDLE;
+        let late = |_| Err(CallFault::Lost(format!("no response within {idle:?}")));
+        tokio::select! {
+            biased;
+            opened = tokio::time::timeout(idle, opening) => opened.unwrap_or_else(late),
+            () = self.over() => Err(CallFault::Lost("the connection was lost".to_owned())),
+        }
     }
 
     /// Ends the session, because its peer is gone or does not know it any more.

@@ -189,7 +189,7 @@ impl RemoteUpload {
     }
 }
 
-/// Opens a stream of blocks.
+/// Opens a gRPC stream for one read, from a peer that has no read streams.
 ///
 /// # Errors
 /// The drive's error, or why the node could not be asked.

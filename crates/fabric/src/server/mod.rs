@@ -4,6 +4,7 @@
 pub mod exchange;
 pub mod first_messages;
 pub mod host;
+mod reads;
 pub mod sessions;
 pub mod streams;
 
@@ -31,6 +32,7 @@ use tracing::Instrument;
 use crate::{
     client::{
         exchange::EXCHANGE_PATH,
+        reads::READ_SHARDS_PATH,
         streams::{READ_SHARD_PATH, UPLOAD_PATH},
     },
     server::{first_messages::Allowance, host::Host},
@@ -108,6 +110,9 @@ impl FabricService {
         if path == EXCHANGE_PATH {
             return exchange::exchange(&self.host, &admitted, messages);
         }
+        if path == READ_SHARDS_PATH {
+            return reads::read_shards(&self.host, &admitted, messages);
+        }
         if ![UPLOAD_PATH, READ_SHARD_PATH].contains(&path) {
             return self.call_generated(parts, frame).await;
         }
@@ -145,7 +150,7 @@ fn allowance(path: &str) -> Allowance {
         HANDSHAKE_PATH => (settings::HANDSHAKE_BYTES_MAX, settings::CONNECT_TIMEOUT),
         UPLOAD_PATH | READ_SHARD_PATH => (settings::STREAM_OPENING_BYTES_MAX, STREAM_IDLE),
         _ if path.starts_with(STARTUP_PREFIX) => (limits::CONTROL_MESSAGE_BYTES_MAX, STREAM_IDLE),
-        // An exchange begins with an empty message.
+        // An exchange or a read stream begins with an empty message.
         _ => (0, STREAM_IDLE),
     };
     Allowance { bytes_max, time_max }

@@ -53,6 +53,17 @@ pub(crate) fn blocks_head(field: u32, target: u32, blocks: usize) -> Bytes {
     frame.freeze()
 }
 
+/// The frame of a reply without blocks, extended so that `blocks` bytes of them can follow.
+pub(crate) fn reply_head(reply: &holdfast_proto::v1::BlocksReply, blocks: usize) -> Bytes {
+    let length = reply.encoded_len() + 1 + encoding::encoded_len_varint(blocks as u64);
+    let mut frame = BytesMut::with_capacity(HEADER_BYTES + length);
+    put_header(&mut frame, length + blocks);
+    reply.encode(&mut frame).expect("a BytesMut grows");
+    encoding::encode_key(4, encoding::WireType::LengthDelimited, &mut frame);
+    encoding::encode_varint(blocks as u64, &mut frame);
+    frame.freeze()
+}
+
 /// Begins a frame whose message has `length` bytes.
 pub(crate) fn put_header(frame: &mut BytesMut, length: usize) {
     frame.put_u8(0);
@@ -167,14 +178,24 @@ impl Buf for ReceivedPieces {
     }
 
     fn advance(&mut self, count: usize) {
-        drop(self.split_to(count));
+        self.remaining = self.remaining.checked_sub(count).expect("within the pieces");
+        let mut left = count;
+        while let Some(piece) = self.pieces.front_mut() {
+            if left < piece.len() {
+                return piece.advance(left);
+            }
+            left -= piece.len();
+            self.pieces.pop_front();
+        }
     }
 
     fn copy_to_bytes(&mut self, len: usize) -> Bytes {
-        let mut front = self.split_to(len);
-        if front.pieces.len() <= 1 {
-            return front.pieces.pop_front().unwrap_or_default();
+        if let Some(piece) = self.pieces.front().filter(|piece| len <= piece.len()) {
+            let bytes = piece.slice(..len);
+            self.advance(len);
+            return bytes;
         }
+        let front = self.split_to(len);
         let mut whole = BytesMut::with_capacity(len);
         front.pieces.iter().for_each(|piece| whole.extend_from_slice(piece));
         whole.freeze()
@@ -258,7 +279,7 @@ where
 
     /// Takes a header, which has come, out of the received bytes.
     fn header(&mut self, bytes_max: usize) -> Result<usize, Status> {
-        length_of(self.received.split_to(HEADER_BYTES), bytes_max)
+        length_of(&mut self.received, bytes_max)
     }
 
     /// The first message of an unauthenticated sender, with its header. It is copied into one piece, because a piece of

@@ -116,6 +116,8 @@ pub fn shard_read(read: &ShardRead) -> v1::ShardRead {
         geometry: value::geometry(&read.geometry),
         first_block: read.first_block,
         block_count: read.block_count,
+        excerpt_offset: read.excerpt.map_or(0, |excerpt| excerpt.offset),
+        excerpt_len: read.excerpt.map_or(0, |excerpt| excerpt.len),
     }
 }
 
@@ -124,6 +126,8 @@ pub fn shard_read(read: &ShardRead) -> v1::ShardRead {
 /// # Errors
 /// [`WireError`] when the message is malformed.
 pub fn read_shard_read(message: &v1::ShardRead) -> Result<ShardRead, WireError> {
+    let excerpt =
+        holdfast_drive_api::Excerpt { offset: message.excerpt_offset, len: message.excerpt_len };
     Ok(ShardRead {
         drive: DriveId::from_bytes(value::read_id(&message.drive, "drive")?),
         scope: read_scope(message.scope.as_ref())?,
@@ -133,6 +137,7 @@ pub fn read_shard_read(message: &v1::ShardRead) -> Result<ShardRead, WireError> 
         first_block: message.first_block,
         block_count: message.block_count,
         verify: false,
+        excerpt: (excerpt.len > 0).then_some(excerpt),
     })
 }
 

@@ -44,6 +44,8 @@ pub enum PartKind {
     Reply = 3,
     /// A DriveError.
     Refused = 4,
+    /// A ReadCommand.
+    Read = 5,
 }
 
 /// One call or reply on its way into a frame.

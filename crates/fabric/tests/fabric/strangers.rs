@@ -213,9 +213,14 @@ async fn calls_and_streams_without_a_session_are_refused() {
     let server = Server::start().await;
     let stamp = Stamp { time_micros: NOW_MICROS, session: 5, number: 1 };
     let frame = message_frame(&v1::CallRequest { deadline_micros: 1, ..Default::default() });
-    for method in
-        ["Control/Exchange", "Bulk/Upload", "Bulk/ReadShard", "Startup/Commit", "Startup/No"]
-    {
+    for method in [
+        "Control/Exchange",
+        "Bulk/Upload",
+        "Bulk/ReadShard",
+        "Bulk/ReadShards",
+        "Startup/Commit",
+        "Startup/No",
+    ] {
         let path = format!("/holdfast.fabric.v1.{method}");
         let refused = raw(&server, &path, stamp, &CallKey::of_secret(SECRET), &frame).await;
         assert_eq!(refused.code(), tonic::Code::PermissionDenied, "{method}");
@@ -250,7 +255,9 @@ fn connect(server: &Server) -> Channel {
 async fn a_stranger_is_refused_before_its_body_comes() {
     let server = Server::start().await;
     let (mut channel, key) = (connect(&server), CallKey::of_secret(b"a guess"));
-    for method in ["Control/Exchange", "Bulk/Upload", "Bulk/ReadShard", "Startup/Propose"] {
+    for method in
+        ["Control/Exchange", "Bulk/Upload", "Bulk/ReadShard", "Bulk/ReadShards", "Startup/Propose"]
+    {
         let path = format!("/holdfast.fabric.v1.{method}");
         let answer = held_open(&mut channel, &path, &key, 0).await;
         let answer = tokio::time::timeout(DEADLINE, answer).await.expect("not waited for");

@@ -38,7 +38,7 @@ pub fn target(drive: DriveId, shard: u8) -> UploadTarget {
     }
 }
 
-fn read(drive: DriveId, first_block: u64, block_count: u64) -> ShardRead {
+pub fn read(drive: DriveId, first_block: u64, block_count: u64) -> ShardRead {
     ShardRead {
         drive,
         scope: scope(),
@@ -48,6 +48,7 @@ fn read(drive: DriveId, first_block: u64, block_count: u64) -> ShardRead {
         first_block,
         block_count,
         verify: true,
+        excerpt: None,
     }
 }
 

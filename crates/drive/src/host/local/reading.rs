@@ -1,26 +1,36 @@
-//! Shards on their way out of this process's drives: a few chunks ahead of the reader.
+//! Reads shards of this process's drives. Blocks in the page cache are copied on the reader's
+//! thread when it asks for them. The drive's I/O threads read all others, one chunk ahead.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    ops::Range,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
+use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use holdfast_drive_api::{
-    DriveError, ShardRead,
+    DriveError, Excerpt, ShardRead,
     node::{BlockStream, Blocks},
 };
 use holdfast_types::{DriveId, ErrorClass, limits};
 use tokio::sync::oneshot;
 
 use crate::{
-    device::io_pool::Priority,
-    host::{
-        actor::OpenShard,
-        supervisor::{Bulk, NodeShared},
+    device::{
+        io_pool::{IoPool, Priority},
+        suspect::Meter,
     },
+    host::{actor::OpenShard, supervisor::NodeShared},
     volume::read::{Medium, ShardReader},
 };
 
-/// Chunks read ahead of the reader: one on its way out, one being read.
-const CHUNKS_AHEAD: usize = 2;
+/// While this many reads of a drive have missed the page cache and are unfinished, no other tries
+/// it. A miss may start I/O, which would block once a hung device's queue is full (INV-ACTOR-1).
+const CACHE_MISSES_MAX: usize = 4;
 
 /// A drive that gives no chunk for this long is lost to the stream.
 const PROGRESS: Duration = Duration::from_micros(limits::STREAM_IDLE_MICROS);
@@ -37,6 +47,7 @@ pub(crate) async fn open(shared: &NodeShared, read: ShardRead) -> Result<BlockSt
     });
     let (first, count, verify) = (read.first_block, read.block_count, read.verify);
     let block_bytes = read.geometry.block_bytes;
+    let excerpt = read.excerpt.filter(|_| count == 1);
     let medium = route.bulk.recent_reads.choose_medium(&read);
     if let Some(done) = route.drive.try_open_shard(&read, done) {
         route.actor.do_send(OpenShard { read, done });
@@ -51,65 +62,143 @@ pub(crate) async fn open(shared: &NodeShared, read: ShardRead) -> Result<BlockSt
         let message = format!("read shard: it has {} blocks", reader.block_count());
         return Err(DriveError::failed(drive, ErrorClass::Invalid, message));
     };
-    let bulk = route.bulk.clone();
     let chunk_blocks =
         (shared.limits.read_chunk_bytes as u64 / u64::from(block_bytes.max(1))).max(1);
-    let reader = Arc::new(reader);
-    Ok(chunks(StreamSource { drive, reader, bulk, medium, verify }, first..end, chunk_blocks))
+    let chunks = Chunks {
+        source: Arc::new(ChunkSource {
+            reader,
+            meter: route.bulk.meter.clone(),
+            medium,
+            verify,
+            excerpt,
+        }),
+        io: route.bulk.io.clone(),
+        cache_misses: route.bulk.cache_misses.clone(),
+        unread: first..end,
+        chunk_blocks,
+        // A reader in this process takes one block at a time, and there are no frames to fill.
+        cached_chunk_blocks: if verify { 1 } else { chunk_blocks },
+        ahead: None,
+    };
+    let next =
+        |mut chunks: Chunks| async move { Ok(chunks.next().await?.map(|blocks| (blocks, chunks))) };
+    Ok(stream::try_unfold(chunks, next).boxed())
 }
 
-/// What a stream reads from.
-#[derive(Clone)]
-struct StreamSource {
-    drive: DriveId,
-    reader: Arc<ShardReader>,
-    bulk: Bulk,
+/// The shard that a stream reads, and the form in which its reader wants the blocks.
+struct ChunkSource {
+    reader: ShardReader,
+    meter: Arc<Meter>,
     medium: Medium,
     verify: bool,
+    excerpt: Option<Excerpt>,
 }
 
-/// Reads the blocks chunk by chunk, in order. The first error ends the stream.
-fn chunks(source: StreamSource, blocks: std::ops::Range<u64>, chunk_blocks: u64) -> BlockStream {
-    let starts = (blocks.start..blocks.end).step_by(chunk_blocks as usize);
-    let read = move |start: u64| {
-        let count = chunk_blocks.min(blocks.end - start);
-        read_chunk(source.clone(), start, count)
-    };
-    let chunks = stream::iter(starts).map(read).buffered(CHUNKS_AHEAD);
-    let until_error = chunks.scan(false, |failed, chunk: Result<Blocks, DriveError>| {
-        let show = !std::mem::replace(failed, chunk.is_err());
-        futures::future::ready(show.then_some(chunk))
-    });
-    until_error.boxed()
-}
-
-async fn read_chunk(source: StreamSource, first: u64, count: u64) -> Result<Blocks, DriveError> {
-    let StreamSource { drive, reader, bulk, medium, verify } = source;
-    let (done, chunk) = oneshot::channel();
-    let span = holdfast_trace::span!("shard.read", %drive, first, count);
-    let meter = bulk.meter;
-    let job = move || {
-        let _within = span.entered();
-        // The reader of the stream may have gone, while a slow drive was behind.
-        if !done.is_closed() {
-            let call = meter.begin();
-            let sealed = reader.read_sealed(medium, first, count);
-            drop(call);
-            // Whoever asked from elsewhere verifies what reached him: to look twice at every byte cost 6 % of a large GET. Who
-            // asks from here is spared to fetch it from memory once more. Rot is his to find, and to tell the drive of.
-            let _ = done.send(sealed.map(|bytes| {
-                let verified = verify && reader.verify(first, first + count, &bytes).is_ok();
-                Blocks { bytes, verified }
-            }));
+impl ChunkSource {
+    /// Verifies blocks for a reader in this process, while they are in the processor's cache. Other
+    /// nodes verify what reaches them. Corrupt blocks are passed on for the reader to report.
+    fn prepare(&self, first: u64, count: u64, bytes: Bytes) -> Blocks {
+        let cut = |excerpt| self.reader.cut_excerpt(first, &bytes, excerpt);
+        if let Some(bytes) = self.excerpt.and_then(cut) {
+            return Blocks { bytes, verified: self.verify };
         }
-    };
-    bulk.io.submit(Priority::Foreground, job).map_err(|refusal| {
-        DriveError::failed(drive, ErrorClass::Overloaded, refusal.to_string())
-    })?;
-    match tokio::time::timeout(PROGRESS, chunk).await {
-        Ok(Ok(chunk)) => chunk,
-        Ok(Err(_)) => Err(crate::host::actor::gone(drive)),
-        Err(_) => Err(stalled(drive)),
+        let verified = self.verify && self.reader.verify(first, first + count, &bytes).is_ok();
+        Blocks { bytes, verified }
+    }
+
+    fn span(&self, first: u64, count: u64) -> tracing::Span {
+        let drive = self.reader.drive;
+        holdfast_trace::span!("shard.read", %drive, first, count)
+    }
+}
+
+/// A chunk that an I/O thread reads, or the reason why none does.
+type SubmittedChunk = Result<oneshot::Receiver<Result<Blocks, DriveError>>, DriveError>;
+
+/// The chunks of one stream, in order.
+struct Chunks {
+    source: Arc<ChunkSource>,
+    io: IoPool,
+    cache_misses: Arc<AtomicUsize>,
+    /// Blocks that are neither read nor submitted.
+    unread: Range<u64>,
+    chunk_blocks: u64,
+    cached_chunk_blocks: u64,
+    /// Once a stream has needed the I/O threads, it stays with them.
+    ahead: Option<SubmittedChunk>,
+}
+
+impl Chunks {
+    async fn next(&mut self) -> Result<Option<Blocks>, DriveError> {
+        let submitted = match self.ahead.take() {
+            Some(ahead) => ahead,
+            None if self.unread.is_empty() => return Ok(None),
+            None if self.may_try_cache() => match self.read_cached() {
+                Some(blocks) => return Ok(Some(blocks)),
+                None => self.submit(Some(CacheMiss::count(&self.cache_misses))),
+            },
+            None => self.submit(None),
+        }?;
+        self.ahead = (!self.unread.is_empty()).then(|| self.submit(None));
+        let drive = self.source.reader.drive;
+        match tokio::time::timeout(PROGRESS, submitted).await {
+            Ok(Ok(chunk)) => chunk.map(Some),
+            Ok(Err(_)) => Err(crate::host::actor::gone(drive)),
+            Err(_) => Err(stalled(drive)),
+        }
+    }
+
+    fn may_try_cache(&self) -> bool {
+        self.source.medium == Medium::Cache && self.cache_misses.load(Relaxed) < CACHE_MISSES_MAX
+    }
+
+    fn read_cached(&mut self) -> Option<Blocks> {
+        let first = self.unread.start;
+        let count = self.cached_chunk_blocks.min(self.unread.end - first);
+        let _within = self.source.span(first, count).entered();
+        let bytes = self.source.reader.try_read_sealed(first, count)?;
+        self.unread.start += count;
+        Some(self.source.prepare(first, count, bytes))
+    }
+
+    fn submit(&mut self, miss: Option<CacheMiss>) -> SubmittedChunk {
+        let first = self.unread.start;
+        let count = self.chunk_blocks.min(self.unread.end - first);
+        self.unread.start += count;
+        let source = self.source.clone();
+        let span = source.span(first, count);
+        let (done, chunk) = oneshot::channel();
+        let job = move || {
+            let _within = span.entered();
+            // The reader of the stream may have gone, while a slow drive was behind.
+            if !done.is_closed() {
+                let call = source.meter.begin();
+                let sealed = source.reader.read_sealed(source.medium, first, count);
+                drop((call, miss));
+                let _ = done.send(sealed.map(|bytes| source.prepare(first, count, bytes)));
+            }
+        };
+        let drive = self.source.reader.drive;
+        self.io.submit(Priority::Foreground, job).map_err(|refusal| {
+            DriveError::failed(drive, ErrorClass::Overloaded, refusal.to_string())
+        })?;
+        Ok(chunk)
+    }
+}
+
+/// Counts towards [`CACHE_MISSES_MAX`] until it is dropped.
+struct CacheMiss(Arc<AtomicUsize>);
+
+impl CacheMiss {
+    fn count(misses: &Arc<AtomicUsize>) -> Self {
+        misses.fetch_add(1, Relaxed);
+        Self(misses.clone())
+    }
+}
+
+impl Drop for CacheMiss {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Relaxed);
     }
 }
 

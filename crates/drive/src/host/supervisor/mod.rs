@@ -310,6 +310,7 @@ impl NodeSupervisor {
             meter: meter.clone(),
             bytes,
             recent_reads: Arc::default(),
+            cache_misses: Arc::default(),
         };
         state.judged = Some((meter, Suspicion::default()));
         state.status = SeatStatus::Serving { id: parts.id };

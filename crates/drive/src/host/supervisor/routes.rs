@@ -37,6 +37,8 @@ pub struct Bulk {
     pub bytes: Arc<Semaphore>,
     /// Tells first reads from repeated ones.
     pub(crate) recent_reads: Arc<RecentReads>,
+    /// Reads that missed the page cache on their caller's thread and now wait for the device.
+    pub(crate) cache_misses: Arc<std::sync::atomic::AtomicUsize>,
 }
 
 /// Where a serving drive is.

@@ -1,0 +1,59 @@
+//! [`ReadBuffer`]: reused memory for reads of shards. A new buffer has to be cleared first, and is
+//! not in the processor's cache.
+
+use bytes::Bytes;
+
+use crate::device::{AlignedBuf, BufPool};
+
+/// Shorter buffers are allocated exactly, so that none holds more than twice its length.
+const POOLED_BYTES_MIN: usize = 64 << 10;
+
+/// Pools for 128 KiB to 1 MiB, which all drives share. They keep at most 8 MiB of unused buffers,
+/// and 32 MiB on nodes that read large chunks.
+static POOLS: [BufPool; 4] = [
+    BufPool::new(128 << 10, 32),
+    BufPool::new(256 << 10, 16),
+    BufPool::new(512 << 10, 16),
+    BufPool::new(1 << 20, 16),
+];
+
+/// An aligned buffer that returns to its pool when it is dropped.
+pub(super) struct ReadBuffer {
+    /// `None` only while it is dropped.
+    buffer: Option<AlignedBuf>,
+    pool: Option<&'static BufPool>,
+}
+
+impl ReadBuffer {
+    /// A buffer of `len` bytes. It may hold an earlier read, so the caller has to fill all of it.
+    pub(super) fn take(len: usize) -> Self {
+        let class = (len.saturating_sub(1) / POOLED_BYTES_MIN).checked_ilog2();
+        let pool = class.and_then(|class| POOLS.get(class as usize));
+        let buffer = pool.map_or_else(|| AlignedBuf::zeroed(len), |pool| pool.take(len));
+        Self { buffer: Some(buffer), pool }
+    }
+
+    pub(super) fn freeze(self) -> Bytes {
+        Bytes::from_owner(self)
+    }
+}
+
+impl AsRef<[u8]> for ReadBuffer {
+    fn as_ref(&self) -> &[u8] {
+        self.buffer.as_deref().unwrap_or_default()
+    }
+}
+
+impl AsMut<[u8]> for ReadBuffer {
+    fn as_mut(&mut self) -> &mut [u8] {
+        self.buffer.as_deref_mut().unwrap_or_default()
+    }
+}
+
+impl Drop for ReadBuffer {
+    fn drop(&mut self) {
+        if let Some((pool, buffer)) = self.pool.zip(self.buffer.take()) {
+            pool.give(buffer);
+        }
+    }
+}

@@ -1,0 +1,33 @@
+//! [`HedgeBudget`]: limits the extra blocks that are read because others are a little late. On
+//! busy nodes many blocks are late, and reading more would make them later still.
+
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+/// One extra block is allowed for this many ordinary ones, which is 5 %.
+const BLOCKS_PER_HEDGE: u64 = 20;
+
+/// The extra blocks that may be read in a burst: a few stripes.
+const BURST_BLOCKS: u64 = 64;
+
+/// The budget of one erasure set.
+#[derive(Default)]
+pub(crate) struct HedgeBudget {
+    /// The ordinary blocks that have to be read until all hedges are paid for.
+    debt: AtomicU64,
+}
+
+impl HedgeBudget {
+    /// Counts ordinary blocks. Without debt, this writes to no shared memory.
+    pub(super) fn earn(&self, blocks: u64) {
+        let repay = |debt: u64| (debt > 0).then(|| debt.saturating_sub(blocks));
+        let _ = self.debt.fetch_update(Relaxed, Relaxed, repay);
+    }
+
+    /// Pays for extra blocks, if the budget is not used up.
+    pub(super) fn try_spend(&self, blocks: u64) -> bool {
+        let borrow = |debt: u64| {
+            (debt < BURST_BLOCKS * BLOCKS_PER_HEDGE).then_some(debt + blocks * BLOCKS_PER_HEDGE)
+        };
+        self.debt.fetch_update(Relaxed, Relaxed, borrow).is_ok()
+    }
+}
