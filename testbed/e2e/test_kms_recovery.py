@@ -88,6 +88,10 @@ def test_a_node_logs_in_without_a_write_quorum(nodes, vault):
     one.status(exit_code=1)
     until("the node should stop waiting", lambda: "cannot share the count" in one.daemon.output(), 120)
     until("the node should log in again", lambda: one.status(exit_code=1)["keys"][0]["error"] == "")
+    before = one.daemon.output().count("cannot share the count")
+    vault.call("sys/leases/revoke-prefix/auth/approle/login", sync=True)
+    one.status(exit_code=1)
+    until("no second wait", lambda: one.daemon.output().count("cannot share the count") > before, 20)
 
 
 def test_status_tests_vault_before_the_first_key_and_an_outage_uses_up_no_login(node, vault):
@@ -124,6 +128,29 @@ def test_rewrap_skips_a_deleted_transit_key_and_keeps_it_for_a_restore(node, vau
     node.start(**settings, HOLDFAST_KMS_KEY=FIRST)
     node.adminctl("kms", "rewrap")
     assert (node.status()["unused_root_keys"], node.get("archive")) == (["vault"], 200)
+
+
+def test_a_removed_key_that_stays_under_the_old_root_key_is_named(node, vault):
+    settings = start_with_keys(node, vault, "archive")
+    node.adminctl("kms", "remove", "archive", "--force", "--yes")
+    settings["HOLDFAST_KMS_VAULT_URL_OLD"] = settings.pop("HOLDFAST_KMS_VAULT_URL")
+    node.start(**settings, HOLDFAST_KMS_KEY=FIRST)
+    vault.allow("default")
+    assert "old root key: archive" in node.adminctl("kms", "rewrap").stdout
+    assert node.status()["unused_root_keys"] == []
+    vault.allow("*")
+    node.adminctl("kms", "rewrap")
+    assert node.status()["unused_root_keys"] == ["vault"]
+
+
+def test_a_denied_key_prevents_a_reset_until_it_is_removed(node, vault):
+    start_with_keys(node, vault, "archive")
+    vault.allow("default")
+    delete_transit_key(vault, "default")
+    vault.call("transit/keys/default")
+    assert "kms remove archive" in node.refused("kms", "reset", "--yes")
+    node.adminctl("kms", "remove", "archive", "--force", "--yes")
+    node.adminctl("kms", "reset", "--yes")
 
 
 def test_recreated_transit_keys_are_removed_or_the_ring_is_reset(node, vault):

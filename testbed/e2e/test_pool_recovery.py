@@ -80,6 +80,7 @@ def test_a_pool_is_retired_only_when_the_other_nodes_can_do_without_it(start, fo
         return all(f"{site.urls[1]} cannot unwrap the key ring" in str(view["obstacles"]) for view in views)
 
     until("both nodes should say why the pool stays", names_the_node, details=admin.status)
+    until("the way out should be named", lambda: "kms remove" in str(admin.status()["obstacles"]))
     until("discard should give the same reason", lambda: "cannot unwrap" in admin.refusal("discard", 0, "--yes"))
     site.kill(1)
     site.serve(1, env=key)

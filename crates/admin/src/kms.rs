@@ -209,7 +209,15 @@ async fn create_probe(root: &dyn RootKey, status: &RingStatus) -> AdminResult<Ro
 
 /// Adds the skipped keys to a result. It is a success only if the KMS says that they are deleted,
 /// because the work on any other key is still to be done.
-fn with_skipped(done: String, outcome: &Rewrapped) -> AdminResult<String> {
+fn with_skipped(mut done: String, outcome: &Rewrapped) -> AdminResult<String> {
+    if !outcome.skipped_removed.is_empty() {
+        let names: Vec<&str> = outcome.skipped_removed.iter().map(String::as_str).collect();
+        done = format!(
+            "{done} (these removed keys were not moved, so restoring them needs their old root \
+             key: {})",
+            names.join(", ")
+        );
+    }
     if outcome.skipped.is_empty() {
         return Ok(logged(done));
     }
@@ -238,7 +246,11 @@ fn key_view(key: KeyStatus) -> KmsKeyView {
 fn unused_root_keys(status: &RingStatus, nodes: &[NodeKmsView]) -> Vec<String> {
     let is_unused = |id: &&String| {
         let is_preferred = nodes.iter().any(|node| node.root_keys.first() == Some(*id));
-        !is_preferred && !status.depends_on(id) && *id != LocalRootKey::UNPROTECTED
+        let wraps_inactive = status.inactive_keys.iter().any(|key| key.root_key == **id);
+        !is_preferred
+            && !wraps_inactive
+            && !status.depends_on(id)
+            && *id != LocalRootKey::UNPROTECTED
     };
     let all = nodes.iter().flat_map(|node| &node.root_keys);
     all.filter(is_unused).cloned().collect::<BTreeSet<_>>().into_iter().collect()

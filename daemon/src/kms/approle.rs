@@ -59,7 +59,8 @@ struct LoginState {
     /// The history as it was stored at `history_version`, with this node's changes since then.
     history: LoginHistory,
     history_version: OperationId,
-    /// Since when every attempt of the current login to update the history has failed.
+    /// Since when updates of the history have failed. After [`STORE_WAIT`], only a successful write
+    /// clears it, so later logins do not wait again.
     store_failing_since: Option<Instant>,
 }
 
@@ -139,7 +140,6 @@ impl AppRole {
         let namespace = settings.namespace.as_deref().unwrap_or_default();
         let secret = fingerprint(&format!("{} {namespace} {role_id} {secret_id}", settings.url));
         let id = rand::random();
-        state.store_failing_since = None;
         loop {
             match self.update(state, &document, |it| it.begin(id, &secret, now())).await {
                 LoginDecision::Granted => break,
@@ -180,7 +180,8 @@ impl AppRole {
         while let Some(store) = self.store.get().and_then(Weak::upgrade) {
             match state.try_update(&*store, document, &change).await {
                 Ok(result) => {
-                    state.store_failing_since = None;
+                    // A short failure must not make a much later login skip its wait.
+                    state.store_failing_since.take_if(|since| since.elapsed() <= STORE_WAIT);
                     if let Some(result) = result {
                         return result;
                     }
@@ -226,6 +227,7 @@ impl LoginState {
                 return Ok(None);
             }
             self.history = history;
+            self.store_failing_since = None;
         }
         Ok(Some(result))
     }

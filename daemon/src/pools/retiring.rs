@@ -105,7 +105,8 @@ async fn confirmed_drives(node: &StartupNode, layout: &Layout) -> Result<Vec<Dri
     match keys.as_ref().map_or_else(Some, unwrap_failure) {
         Some(why) => Err(format!(
             "{url} cannot unwrap the key ring ({why}); restart it with the KMS settings of the old \
-             nodes, and check `adminctl kms status`"
+             nodes, and check `adminctl kms status`; if no node can unwrap a key, give it up with \
+             `adminctl kms remove`, or run `adminctl kms reset` if the root key is lost"
         )),
         None => Ok(drives.into_iter().map(|(drive, _)| drive).collect()),
     }

@@ -162,8 +162,8 @@ impl KeyRing {
         self.read().await?.ring.map(|ring| ring.to_bytes().map_err(invalid)).transpose()
     }
 
-    /// Adds the versions of an exported ring that this ring lacks, or has only under an earlier
-    /// root key. Keys that exist keep their current version.
+    /// Adds the versions of an exported ring that this ring lacks, cannot unwrap, or has only under
+    /// an earlier root key. Keys that exist keep their current version.
     ///
     /// # Errors
     /// When the bytes are not a ring, or this node lacks the root key of either ring.
@@ -177,8 +177,12 @@ impl KeyRing {
             let mut versions = 0;
             for (name, version) in imported.versions() {
                 let own = ring.version(name, version.id);
-                if own.is_some_and(|own| own.root.is_none()) {
-                    continue;
+                if let Some(own) = own.filter(|own| own.root.is_none()) {
+                    match self.unwrap(&ring, name, own).await {
+                        Ok(_) => continue,
+                        Err(error) if error.is_outage() => return Err(error.for_key(name)),
+                        Err(_) => {}
+                    }
                 }
                 match self.unwrap(&imported, name, version).await {
                     Ok(_) => merge(&mut ring, name, version.clone()),
@@ -292,6 +296,8 @@ impl KeyRing {
             match self.unwrap(ring, name, version).await {
                 Ok(_) => return Ok(()),
                 Err(error) if error.is_outage() => return Err((name.to_owned(), error)),
+                // A refused key may still exist, so a later error must not hide it.
+                Err(_) if matches!(outcome, Err((_, RootKeyError::Refused(_)))) => {}
                 Err(error) => outcome = Err((name.to_owned(), error)),
             }
         }

@@ -8,6 +8,7 @@ use crate::error::StoreError;
 use super::{
     changes::{contended, unavailable},
     ring::{KeyRing, KnownRing},
+    root::RootKeyError,
 };
 
 /// Fails unless [`remove`] can be called.
@@ -72,8 +73,8 @@ pub async fn restore(keys: &KeyRing, name: &str) -> Result<(usize, usize), Store
 /// Fails unless [`reset`] can be called.
 ///
 /// # Errors
-/// When this node can open the ring, an outage of the KMS leaves that unknown, or the level is
-/// too low.
+/// When this node can open the ring, an outage or a refusal of the KMS leaves that unknown, or the
+/// level is too low.
 pub async fn check_reset(keys: &KeyRing) -> Result<(), StoreError> {
     read_lost(keys).await.map(drop)
 }
@@ -107,6 +108,12 @@ async fn read_lost(keys: &KeyRing) -> Result<(KnownRing, RingDocument), StoreErr
         Err((_, error)) if error.is_outage() => Err(refused(format!(
             "cannot tell whether root key {} is lost: {error}; if the KMS is gone for good, \
              remove its settings from all nodes",
+            ring.root
+        ))),
+        Err((name, RootKeyError::Refused(cause))) => Err(refused(format!(
+            "cannot tell whether root key {} is lost, because the KMS refuses key {name}: \
+             {cause}; restore access, or if it is gone for good, run `adminctl kms remove \
+             {name}` or remove the KMS settings from all nodes",
             ring.root
         ))),
         _ => Ok((known, ring)),

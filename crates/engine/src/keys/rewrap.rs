@@ -1,7 +1,7 @@
 //! Moves key versions to another root key. A version that its own root key no longer unwraps stays
 //! as it is, so it neither blocks the others nor is lost.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_crypt::{
     Key,
@@ -22,6 +22,8 @@ pub struct Rewrapped {
     pub versions: usize,
     /// The keys with an active version that could not be unwrapped, and why.
     pub skipped: BTreeMap<String, RootKeyError>,
+    /// The keys with a removed version that could not be moved from another root key.
+    pub skipped_removed: BTreeSet<String>,
 }
 
 /// The same ring under another root key.
@@ -37,6 +39,10 @@ pub(super) async fn wrapped_by(
         for version in &mut key.versions {
             let obstacle = move_version(keys, old, name, version, target).await;
             match obstacle.map_err(|error| error.for_key(name))? {
+                Some(_) if version.state == VersionState::Removed => {
+                    let stays = version.root.as_deref().is_some_and(|id| id != target.id());
+                    outcome.skipped_removed.extend(stays.then(|| name.clone()));
+                }
                 _ if !version.state.is_active() => {}
                 Some(error) => drop(outcome.skipped.insert(name.clone(), error)),
                 None => outcome.versions += 1,

@@ -307,3 +307,21 @@ async fn a_ring_below_level_4_is_protected_but_keeps_the_first_format() {
     }
     assert!(engine.keys.export().await.unwrap().unwrap().starts_with(br#"{"format":1,"#));
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_import_replaces_a_version_that_no_longer_unwraps() {
+    let (engine, _nodes) = with_bucket().await;
+    use_roots(&engine, &[1]);
+    engine.keys.create("a").await.unwrap();
+    let key = current(&engine, "default").await.unwrap();
+    let stored = engine.store.document("key-ring", OperationId::NIL).await;
+    let Ok(crate::api::Document::Changed(version, backup)) = stored else { panic!("no ring") };
+    let mut ring = holdfast_crypt::key_ring::RingDocument::from_bytes(&backup).unwrap();
+    let foreign = root(2).generate("default").await.unwrap();
+    ring.keys.get_mut("default").unwrap().versions[0].wrapped = foreign;
+    let broken = ring.to_bytes().unwrap();
+    assert!(engine.store.replace_document("key-ring", version, broken.into()).await.unwrap());
+    assert_eq!(engine.keys.import(&backup).await.unwrap().versions, 1);
+    use_roots(&engine, &[1]);
+    assert!(has(&engine, "default", &key).await);
+}
