@@ -60,14 +60,10 @@ impl AbandonCommand<'_> {
             return self.repeat(&layout, &subject, options).await;
         }
         if layout.adding() == Some(pool) {
-            let mut all = layout.pools[pool].sets.iter();
-            if all.any(|it| !sets.contains(&it.index) || live.is_alive(it)) {
-                return Err(refused(format!(
-                    "pool {pool} is still being added, so it can be abandoned only as a whole and \
-                     when all its sets are dead; `adminctl pool cancel {pool}` undoes the addition"
-                )));
-            }
-            return self.manager.cancel_adding(&layout, pool, options).await;
+            return Err(refused(format!(
+                "pool {pool} is still being added and stores no objects; `adminctl pool cancel \
+                 {pool}` undoes the whole addition"
+            )));
         }
         check_dead(&layout, pool, &sets, &live)?;
         let losses = self.manager.engine.lost_sets().buckets_in(&sets).await?;
