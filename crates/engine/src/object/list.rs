@@ -4,6 +4,7 @@
 use std::{borrow::Cow, sync::Arc};
 
 use bytes::Bytes;
+use futures::future::{Either, ready};
 use holdfast_register::Candidate;
 use holdfast_types::{
     BucketStamp, EntryKind, Keyspace, OperationId, RegisterKey, VersionId, limits,
@@ -143,9 +144,15 @@ impl Lists {
             let scan = |live: LiveBucket| {
                 let stamp = live.stamp;
                 let range = &range;
-                let one =
-                    |asked: &ScanFetch| fetch(sets[asked.source].clone(), stamp, asked.clone());
-                let pages: Option<Vec<F>> =
+                let one = |asked: &ScanFetch| {
+                    let set = sets[asked.source];
+                    let next = self.first_owned(&live, set, &query, &asked.start);
+                    if next.as_ref() == Some(&asked.start) {
+                        return Either::Left(fetch(set.clone(), stamp, asked.clone()));
+                    }
+                    Either::Right(ready(Ok(FetchedNames { items: Vec::new(), next })))
+                };
+                let pages: Option<Vec<_>> =
                     live.is_placed_like(&listed).then(|| fetches.iter().map(one).collect());
                 async move {
                     let Some(pages) = pages else { return Ok((live, None)) };
@@ -178,6 +185,27 @@ impl Lists {
             }
         }
         Ok(merger.into_page())
+    }
+
+    /// The first position from `start` on at which `set` can own a name. In the ranges before it,
+    /// the set has only tombstones of keys that have left, and copies of keys that are coming.
+    fn first_owned(
+        &self,
+        live: &LiveBucket,
+        set: &Set,
+        query: &Query,
+        start: &Bytes,
+    ) -> Option<Bytes> {
+        let Some(ownership) = live.ownership() else { return Some(start.clone()) };
+        let mut cursor = query.keys().start;
+        loop {
+            let (range, map) = ownership.next_range(u32::MAX, &cursor)?;
+            let is_ahead = range.end.as_ref().is_none_or(|end| query.names.position(end) > *start);
+            if is_ahead && self.buckets.sets_in([map]).iter().any(|it| it.index() == set.index()) {
+                return Some(query.names.position(&range.start).max(start.clone()));
+            }
+            cursor = range.end?;
+        }
     }
 }
 

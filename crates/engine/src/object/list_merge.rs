@@ -7,9 +7,9 @@
 //! set n scan --+
 //! ```
 //!
-//! INV-LIST-1: nothing is emitted while any set's next name is unknown, so nothing beyond the smallest
-//! page end is ever emitted. INV-LIST-2: a page is truncated only when one more key or prefix was seen,
-//! so a truncated page is never followed by nothing, and is never empty itself.
+//! INV-LIST-1: a name is emitted only when every set's scan has reached it, so nothing beyond the
+//! smallest page end is ever emitted. INV-LIST-2: a page is truncated only when one more key or
+//! prefix was seen, so a truncated page is never followed by nothing, and is never empty itself.
 
 use std::{borrow::Cow, collections::VecDeque};
 
@@ -213,14 +213,13 @@ impl<T> Merger<T> {
     /// Emits what can be emitted, then says what is missing.
     pub(super) fn step(&mut self) -> MergeStep {
         loop {
-            let fetches = self.fetches();
+            let heads = self.sources.iter().filter_map(|source| source.ready.front());
+            let smallest = heads.map(|(name, _)| name).min();
+            let fetches = self.fetches(smallest);
             if !fetches.is_empty() {
                 return MergeStep::Fetch(fetches);
             }
-            let heads = self.sources.iter().filter_map(|source| source.ready.front());
-            let Some(name) = heads.map(|(name, _)| name).min().cloned() else {
-                return MergeStep::Done;
-            };
+            let Some(name) = smallest.cloned() else { return MergeStep::Done };
             if self.emitted() == self.query.limit {
                 self.page.truncated = true;
                 return MergeStep::Done;
@@ -267,8 +266,9 @@ impl<T> Merger<T> {
         self.page.items.len() + self.page.prefixes.len()
     }
 
-    /// Scans whose next name is unknown.
-    fn fetches(&self) -> Vec<ScanFetch> {
+    /// The scans that may have a name before `smallest`. A scan that has passed it waits, so that a
+    /// page does not pay for the deleted or moved keys behind its end.
+    fn fetches(&self, smallest: Option<&Bytes>) -> Vec<ScanFetch> {
         let missing = self.query.limit - self.emitted() + 1;
         // Keys spread evenly over the sets; an eighth more saves most second rounds.
         let share = missing.div_ceil(self.sources.len().max(1));
@@ -279,7 +279,8 @@ impl<T> Merger<T> {
         };
         let limit = (share + share / 8).clamp(FETCH_NAMES_MIN, most);
         let wanting = |(source, slot): (usize, &SetScan<T>)| {
-            let start = slot.next.clone().filter(|_| slot.ready.is_empty())?;
+            let next = slot.next.as_ref().filter(|_| slot.ready.is_empty());
+            let start = next.filter(|next| smallest.is_none_or(|name| *next <= name))?.clone();
             // Not every drive skips deleted keys: pages grow until they are behind them.
             let limit = (limit << slot.empty_fetches.min(8)).min(limits::PAGE_KEYS_MAX);
             Some(ScanFetch { source, start, end: self.end.clone(), limit })
@@ -464,6 +465,24 @@ mod tests {
         merger.feed(0, names(&["c", "d"]), None);
         assert_eq!(merger.step(), MergeStep::Done);
         assert_eq!(merger.into_page().items, names(&["a", "c", "d"]));
+    }
+
+    #[test]
+    fn deleted_keys_behind_the_page_are_not_scanned() {
+        let query = Query {
+            names: NameMapping::Objects,
+            prefix: Bytes::new(),
+            delimiter: Bytes::new(),
+            after: Bytes::new(),
+            after_name: None,
+            limit: 1,
+        };
+        let mut merger = Merger::new(query, 2);
+        merger.feed(0, Vec::new(), Some("c".into()));
+        merger.feed(1, vec![("a".into(), ()), ("b".into(), ())], None);
+        assert_eq!(merger.step(), MergeStep::Done);
+        let page = merger.into_page();
+        assert_eq!((page.items, page.truncated), (vec![("a".into(), ())], true));
     }
 
     /// Goal: a rolled-up prefix costs one fetch, however many keys it has. Method: count fetches.

@@ -17,6 +17,7 @@ mod key_ring;
 mod level;
 mod list;
 mod list_digests;
+mod list_moved;
 mod lock;
 mod long_link;
 mod lost_sets;
