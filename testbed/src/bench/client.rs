@@ -5,6 +5,7 @@
 
 use std::{
     collections::VecDeque,
+    ops::Range,
     pin::Pin,
     sync::Arc,
     task::{Context as Poller, Poll},
@@ -188,9 +189,58 @@ impl Client {
     }
 
     /// S3: GetObject; every byte is compared with `content`.
-    pub async fn get(&mut self, key: &str, mut content: Window) -> Result<(), OpError> {
+    pub async fn get(&mut self, key: &str, content: Window) -> Result<(), OpError> {
+        self.download(key, &[], content).await
+    }
+
+    /// S3: GetObject of a range, which must not be empty. `content` is the whole object.
+    pub(super) async fn get_range(
+        &mut self,
+        key: &str,
+        content: Window,
+        range: Range<u64>,
+    ) -> Result<(), OpError> {
+        let headers = [("range", format!("bytes={}-{}", range.start, range.end - 1))];
+        self.download(key, &headers, content.slice(range)).await
+    }
+
+    /// Writes an object by a multipart upload, one part after the other.
+    pub(super) async fn put_parts(
+        &mut self,
+        key: &str,
+        content: Window,
+        part_bytes: u64,
+    ) -> Result<(), OpError> {
+        let missing = |what| OpError::Corrupt(format!("{key}: the response has no {what}"));
+        let created =
+            self.whole(Method::POST, key, &[("uploads", "")], &[], Payload::EMPTY).await?;
+        let id = texts(&created, "UploadId").pop().ok_or_else(|| missing("upload ID"))?;
+        let mut parts = String::new();
+        for index in 0..content.left().div_ceil(part_bytes) {
+            let number = (index + 1).to_string();
+            let query = [("partNumber", number.as_str()), ("uploadId", &id)];
+            let part = content.clone().slice(index * part_bytes..(index + 1) * part_bytes);
+            let sent = self.send(Method::PUT, key, &query, &[], Payload::Object(part));
+            let response = timeout(TIMEOUT, sent).await.map_err(OpError::transport)??;
+            let etag = response.headers().get("etag").and_then(|etag| etag.to_str().ok());
+            let etag = etag.ok_or_else(|| missing("ETag"))?;
+            parts += &format!("<Part><PartNumber>{number}</PartNumber><ETag>{etag}</ETag></Part>");
+        }
+        let xml = format!("<CompleteMultipartUpload>{parts}</CompleteMultipartUpload>");
+        let payload = Payload::Whole(Some(xml.into()));
+        let done = self.whole(Method::POST, key, &[("uploadId", &id)], &[], payload).await?;
+        // A completion can fail after its status was sent.
+        texts(&done, "ETag").pop().map(drop).ok_or_else(|| missing("ETag"))
+    }
+
+    async fn download(
+        &mut self,
+        key: &str,
+        headers: &[(&str, String)],
+        mut content: Window,
+    ) -> Result<(), OpError> {
         let limit = timeout(TIMEOUT, async {
-            let mut response = self.send(Method::GET, key, &[], &[], Payload::EMPTY).await?;
+            let mut response = self.send(Method::GET, key, &[], headers, Payload::EMPTY).await?;
             while let Some(frame) = response.body_mut().frame().await {
                 let frame = frame.map_err(OpError::transport)?;
                 let Some(bytes) = frame.data_ref() else { continue };

@@ -5,7 +5,7 @@
 //! pad's length is prime: no two blocks or stripes of an object hold the same bytes, and swapped or
 //! repeated ones are seen.
 
-use std::{collections::HashMap, sync::Arc};
+use std::{collections::HashMap, ops::Range, sync::Arc};
 
 use bytes::Bytes;
 use rand::{RngCore as _, SeedableRng as _};
@@ -86,6 +86,13 @@ impl Window {
     /// Bytes left.
     pub const fn left(&self) -> u64 {
         self.left
+    }
+
+    /// The bytes that are left within `range`.
+    pub(super) fn slice(mut self, range: Range<u64>) -> Self {
+        self.left = self.left.min(range.end);
+        self.advance(self.left.min(range.start) as usize);
+        self
     }
 
     /// How long the pieces are that will come.

@@ -6,7 +6,8 @@ use anyhow::{Context as _, Result, ensure};
 use clap::Parser as _;
 
 use super::{
-    load,
+    RunFlags, load,
+    statistics::median,
     units::{parse_size, show_size},
 };
 
@@ -32,13 +33,6 @@ pub struct Args {
     /// Runs of each kind. The table shows their median.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u8).range(1..))]
     rounds: u8,
-}
-
-/// The flags of one run.
-#[derive(clap::Parser)]
-struct RunFlags {
-    #[command(flatten)]
-    load: super::Args,
 }
 
 /// The results of the runs in one bucket.
@@ -95,9 +89,4 @@ async fn measure(args: &Args, operation: &str, size: u64) -> Result<[RunCosts; 2
         }
     }
     Ok(costs)
-}
-
-fn median(mut values: Vec<f64>) -> f64 {
-    values.sort_by(f64::total_cmp);
-    f64::midpoint(values[(values.len() - 1) / 2], values[values.len() / 2])
 }

@@ -15,6 +15,8 @@
 //! | [`events`] | system calls, timers and semaphore releases for each object |
 //! | [`report`] | table and JSON |
 //! | [`compare`] | two files of reports as ratios |
+//! | [`interleave`], [`workload`] | the CPU time of two running builds, in alternating slices |
+//! | [`statistics`] | medians and their confidence intervals |
 //! | [`encryption`] | what SSE-S3 adds to the cost of the same load |
 //! | [`index`] | one drive by hand: what object entries cost it |
 //! | [`versions`] | the cost of a key with many versions |
@@ -62,6 +64,7 @@ mod encryption;
 mod events;
 mod failure;
 mod index;
+mod interleave;
 pub mod load;
 pub mod mix;
 pub mod prepare;
@@ -70,6 +73,7 @@ mod schedule;
 pub mod seen;
 mod serial;
 mod servers;
+mod statistics;
 mod tcp_copy;
 #[cfg(test)]
 pub mod testing;
@@ -79,6 +83,7 @@ mod threads;
 mod timeline;
 pub mod units;
 mod versions;
+mod workload;
 
 /// From this object size on, the servers' CPU time is compared with that of a plain TCP copy.
 const TCP_COPY_OBJECT_BYTES_MIN: u64 = 1 << 20;
@@ -101,6 +106,8 @@ enum Other {
     Encryption(encryption::Args),
     /// Measure the cost of object entries on a drive, with and without sled.
     Index(index::Args),
+    /// Compare the CPU time of two running clusters, precisely even on a busy machine.
+    Interleave(interleave::Args),
     /// Compare requests for a key with many versions and a key with one.
     Versions(versions::Args),
 }
@@ -111,6 +118,7 @@ pub fn command(bench: &Bench) -> Result<ExitCode> {
         (Some(Other::Compare(args)), _) => compare::run(args).map(|()| ExitCode::SUCCESS),
         (Some(Other::Encryption(args)), _) => encryption::run(args),
         (Some(Other::Index(args)), _) => index::run(args),
+        (Some(Other::Interleave(args)), _) => interleave::run(args),
         (Some(Other::Versions(args)), _) => versions::run(args),
         (None, Some(args)) => run(args),
         (None, None) => bail!("say what to do, as in `testbed bench put --dir D`"),
@@ -199,6 +207,13 @@ pub struct Args {
     /// Print JSON.
     #[arg(long)]
     json: bool,
+}
+
+/// The flags of one run, for the subcommands that start runs of their own.
+#[derive(clap::Parser)]
+struct RunFlags {
+    #[command(flatten)]
+    load: Args,
 }
 
 /// Runs the load and prints the report.
