@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use holdfast_register::{HolderMask, KeyExtent, Recheck};
 use holdfast_types::{
-    Ballot, BucketId, BucketStamp, Entry, HybridTime, Keyspace, OperationId, RegisterKey,
+    Ballot, BucketId, BucketStamp, Entry, EntryId, HybridTime, Keyspace, OperationId, RegisterKey,
     ScrubOrder, SetEpoch, SetIndex, ShardIndex, VersionId,
 };
 
@@ -128,6 +128,8 @@ pub struct Read {
     pub extent: KeyExtent,
     /// Also send inline shards.
     pub inline: bool,
+    /// An entry that the caller has. The reply may leave out its metadata and its parts.
+    pub known: Option<Box<EntryId>>,
 }
 
 /// Record that an operation was chosen, and who holds it. Repeats what is already safe: the reply

@@ -62,7 +62,7 @@ fn held() -> Held {
         kind: EntryKind::Put,
         geometry,
         metadata: Bytes::from_static(b"metadata"),
-        parts: vec![part(1), part(7)],
+        parts: vec![part(1), part(7)].into(),
     };
     Held { entry, shard: ShardStatus::Present, settled: true, holders: HolderMask(5) }
 }

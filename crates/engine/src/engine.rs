@@ -99,8 +99,7 @@ impl Engine {
         let buckets = Arc::new(Buckets::new(sets.clone()));
         let uploads =
             Arc::new(Uploads { sets: sets.clone(), buckets: buckets.clone(), keys: keys.clone() });
-        let objects =
-            Arc::new(Objects { sets: sets.clone(), buckets: buckets.clone(), keys: keys.clone() });
+        let objects = Arc::new(Objects::new(sets.clone(), buckets.clone(), keys.clone()));
         let throttle = Arc::new(Throttle::new(&sets, admission.clone()));
         let quarantine = Arc::new(Quarantine::new(sets.clone(), buckets.clone()));
         let rebuilds = Arc::new(Rebuilds::new(

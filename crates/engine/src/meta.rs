@@ -8,7 +8,8 @@ use bytes::Bytes;
 pub use holdfast_crypt::{Envelope, Mode};
 use holdfast_register::Candidate;
 use holdfast_types::{
-    EntryKind, ObjectLock, VersionId, codec::CodecError, limits::PLAIN_METADATA_BYTES_MAX, lock,
+    EntryKind, ObjectLock, PartList, VersionId, codec::CodecError,
+    limits::PLAIN_METADATA_BYTES_MAX, lock, part_list::SizedPart,
 };
 use prost::Message;
 
@@ -46,6 +47,12 @@ pub struct PartMeta {
     /// Its checksum, when it was sent with one.
     #[prost(message, optional, tag = "4")]
     pub checksum: Option<Checksum>,
+}
+
+impl SizedPart for PartMeta {
+    fn size(&self) -> u64 {
+        self.size
+    }
 }
 
 /// What decrypts an object or a part (`docs/format/encryption.md`). No request header sets it.
@@ -111,7 +118,7 @@ pub struct ObjectMeta {
     /// The checksum the object was sent or completed with.
     pub checksum: Option<Checksum>,
     /// Parts of a multipart object, by number; empty for a single PUT.
-    pub parts: Vec<PartMeta>,
+    pub parts: PartList<PartMeta>,
     /// Set if the body is encrypted. Sizes are those of the plaintext then, and checksums have
     /// values only after a request has unwrapped the key.
     pub encryption: Option<Box<Encryption>>,
@@ -232,6 +239,12 @@ impl ObjectMeta {
         shown_id(self.origin.as_deref(), register)
     }
 
+    /// The index in [`Self::parts`] of the part with this number.
+    #[must_use]
+    pub fn part_index(&self, number: u16) -> Option<usize> {
+        self.parts.binary_search_by_key(&u32::from(number), |part| part.number).ok()
+    }
+
     /// The wrapped key, if the object is encrypted.
     #[must_use]
     pub fn envelope(&self) -> Option<&Envelope> {
@@ -255,7 +268,7 @@ impl ObjectMeta {
             encryption.headers = Bytes::new();
             encryption.part_checksums = Bytes::new();
         }
-        Self { parts: Vec::new(), ..self }
+        Self { parts: PartList::EMPTY, ..self }
     }
 
     /// The same object with other attributes.
@@ -275,7 +288,7 @@ impl ObjectMeta {
             headers: stored_headers(&self.headers, &self.tags, self.acl, self.owner.as_deref()),
             user: self.user.clone(),
             checksum: self.checksum.clone(),
-            parts: self.parts.clone(),
+            parts: self.parts.to_vec(),
             encryption: self.encryption.clone(),
             origin: self.origin.clone(),
         };
@@ -295,7 +308,7 @@ impl ObjectMeta {
             etag: stored.etag,
             modified_micros: stored.modified_micros,
             checksum: stored.checksum,
-            parts: stored.parts,
+            parts: stored.parts.into(),
             encryption: stored.encryption,
             origin: stored.origin,
             ..ObjectAttributes::from_stored(stored.headers, stored.user, lock).into()

@@ -67,7 +67,7 @@ fn object() -> ObjectMeta {
         headers: [("content-type".to_owned(), "text/plain".to_owned())].into(),
         user: [("colour".to_owned(), "blue".to_owned())].into(),
         checksum: part().checksum,
-        parts: vec![part(); 2],
+        parts: vec![part(); 2].into(),
         tags: [("a b".to_owned(), "c".to_owned())].into(),
         lock: ObjectLock { legal_hold: Some(true), ..ObjectLock::default() },
         ..ObjectMeta::default()

@@ -8,7 +8,9 @@
 //!            `- all heard, below A_v ----------------------> Short
 //! ```
 
-use holdfast_types::{Ballot, Entry, EntryKind, Geometry, OperationId, Quorum, VersionId};
+use holdfast_types::{
+    Ballot, Entry, EntryKind, Geometry, OperationId, PartList, Quorum, VersionId,
+};
 
 use crate::{
     command::{Command, Drives, Reply},
@@ -146,7 +148,7 @@ pub(crate) fn seal(version: VersionId, operation: OperationId, ballot: Ballot) -
         kind: EntryKind::Tombstone,
         geometry: Geometry::EMPTY,
         metadata: bytes::Bytes::new(),
-        parts: Vec::new(),
+        parts: PartList::EMPTY,
     };
     Candidate::new(version, entry)
 }

@@ -67,7 +67,7 @@ impl<T, E> DecidedAnswers<T, E> {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use holdfast_types::{Ballot, Entry, EntryKind, Geometry};
+    use holdfast_types::{Ballot, Entry, EntryKind, Geometry, PartList};
 
     use super::*;
 
@@ -79,7 +79,7 @@ mod tests {
             kind: EntryKind::Put,
             geometry: Geometry::EMPTY,
             metadata: Bytes::new(),
-            parts: Vec::new(),
+            parts: PartList::EMPTY,
         })
     }
 

@@ -11,9 +11,9 @@
 //! `promise` still cover all registers of the key: together they are the drive's *bound*, below
 //! which it accepts nothing more (INV-VERSION-4).
 
-use holdfast_types::{Ballot, EntryKind, VersionId};
+use holdfast_types::{Ballot, Entry, EntryId, EntryKind, PartList, VersionId};
 
-use crate::state::{KeyState, KeyView, RegisterState, Registers};
+use crate::state::{KeyState, KeyView, RegisterState, Registers, entries_mut};
 
 /// The registers that a Read or a Prepare asks for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Hash)]
@@ -79,6 +79,25 @@ impl KeyState {
 }
 
 impl KeyView {
+    /// Leaves out the metadata and the parts of an entry that the reader has already.
+    pub fn omit_known(&mut self, known: EntryId) {
+        if let Some(entry) = self.entry_mut(known) {
+            entry.metadata.clear();
+            entry.parts = PartList::EMPTY;
+        }
+    }
+
+    /// The inverse of [`Self::omit_known`].
+    pub fn restore_known(&mut self, known: &Entry) {
+        if let Some(entry) = self.entry_mut(known.id()) {
+            entry.clone_from(known);
+        }
+    }
+
+    fn entry_mut(&mut self, id: EntryId) -> Option<&mut Entry> {
+        entries_mut(&mut self.registers).map(|held| &mut held.entry).find(|entry| entry.id() == id)
+    }
+
     /// Whether the reply shows all that the drive holds up to this position among the versions.
     #[must_use]
     pub fn covers(&self, version: VersionId) -> bool {

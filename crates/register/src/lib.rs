@@ -33,7 +33,7 @@
 //!
 //! ```
 //! use holdfast_register::{Blind, Command, Drives, HolderMask, Machine, Reply, ShardStatus, Step};
-//! use holdfast_types::{
+//! use holdfast_types::{PartList,
 //!     Ballot, BallotClock, Entry, EntryKind, Geometry, OperationId, VersionId, WriterId,
 //!     seam::ManualClock,
 //! };
@@ -46,7 +46,7 @@
 //!     kind: EntryKind::Put,
 //!     geometry: Geometry::new(2, 4, 100),
 //!     metadata: bytes::Bytes::new(),
-//!     parts: Vec::new(),
+//!     parts: PartList::EMPTY,
 //! };
 //! let drives = Drives::all_up(4);
 //! let mut machine = Blind::new(drives, VersionId::NULL, entry, HolderMask::full(4));

@@ -96,7 +96,7 @@ pub(crate) fn lacks_mark(register: Option<&RegisterState>, entry: &Entry) -> boo
 #[cfg(test)]
 mod tests {
     use holdfast_types::{
-        Ballot, EntryKind, Geometry, HybridTime, OperationId,
+        Ballot, EntryKind, Geometry, HybridTime, OperationId, PartList,
         RetentionMode::{Compliance, Governance},
         SetEpoch, VersionId,
     };
@@ -123,7 +123,7 @@ mod tests {
             kind: EntryKind::Put,
             geometry: Geometry::EMPTY,
             metadata,
-            parts: Vec::new(),
+            parts: PartList::EMPTY,
         }
     }
 

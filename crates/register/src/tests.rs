@@ -11,8 +11,8 @@ mod stories;
 
 use bytes::Bytes;
 use holdfast_types::{
-    Ballot, Entry, EntryKind, Geometry, HybridTime, OperationId, Quorum, SetEpoch, VersionId,
-    WriterId, limits,
+    Ballot, Entry, EntryKind, Geometry, HybridTime, OperationId, PartList, Quorum, SetEpoch,
+    VersionId, WriterId, limits,
 };
 
 use crate::{
@@ -43,7 +43,7 @@ fn entry(operation: u128, at: Ballot) -> Entry {
         kind: EntryKind::Put,
         geometry: Geometry::new(2, 4, 1),
         metadata: Bytes::new(),
-        parts: Vec::new(),
+        parts: PartList::EMPTY,
     }
 }
 

@@ -14,6 +14,7 @@ use crate::{
     geometry::Geometry,
     id::OperationId,
     limits,
+    part_list::{PartList, SizedPart},
 };
 
 /// The version of the record format above.
@@ -55,6 +56,21 @@ pub struct PartRef {
     pub geometry: Geometry,
 }
 
+impl SizedPart for PartRef {
+    fn size(&self) -> u64 {
+        self.geometry.size
+    }
+}
+
+/// Identifies an entry of a key, because only one entry is ever proposed under a ballot.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct EntryId {
+    /// See [`Entry::operation`].
+    pub operation: OperationId,
+    /// See [`Entry::ballot`].
+    pub ballot: Ballot,
+}
+
 /// The content of one register under one ballot.
 ///
 /// Immutable: adoption makes a new entry with another `ballot` and everything else the same.
@@ -74,10 +90,16 @@ pub struct Entry {
     /// The engine's record of the object. Drives read only the [lock record](crate::lock).
     pub metadata: Bytes,
     /// The parts that make up the body, in order, when it was completed from parts.
-    pub parts: Vec<PartRef>,
+    pub parts: PartList<PartRef>,
 }
 
 impl Entry {
+    /// What distinguishes it from all other entries of its key.
+    #[must_use]
+    pub const fn id(&self) -> EntryId {
+        EntryId { operation: self.operation, ballot: self.ballot }
+    }
+
     /// The same content under another ballot: what adoption writes.
     #[must_use]
     pub fn adopted_under(&self, ballot: Ballot) -> Self {
@@ -113,7 +135,7 @@ impl Entry {
     /// Bytes of the body: its own or those of its parts.
     #[must_use]
     pub fn body_len(&self) -> u64 {
-        self.geometry.size + self.parts.iter().map(|part| part.geometry.size).sum::<u64>()
+        self.geometry.size + self.parts.total_bytes()
     }
 
     /// Operations whose bytes this entry keeps alive.
@@ -176,7 +198,7 @@ impl Entry {
                 geometry: Geometry::decode(input)?,
             });
         }
-        Ok(Self { ballot, order, operation, kind, geometry, metadata, parts })
+        Ok(Self { ballot, order, operation, kind, geometry, metadata, parts: parts.into() })
     }
 
     /// Reads a record that is the whole of `bytes`.
@@ -207,7 +229,8 @@ mod tests {
                 number: 3,
                 operation: OperationId(5),
                 geometry: Geometry::new(12, 16, 5 << 20),
-            }],
+            }]
+            .into(),
         }
     }
 

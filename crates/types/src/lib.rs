@@ -13,6 +13,8 @@
 //! | [`version`] | [`VersionId`], which names a version of an object and ranks it |
 //! | [`usage`] | [`BucketUsage`], how much a bucket contains |
 //! | [`entry`] | [`Entry`], what a register holds, and its record format |
+//! | [`part_list`] | [`PartList`], the shared list of the parts of an object |
+//! | [`fifo_cache`] | a map with a memory limit |
 //! | [`lock`] | the retention and legal hold of a version, and their record |
 //! | [`note`] | the event note in an entry's metadata |
 //! | [`geometry`] | how a body is cut into shards and blocks |
@@ -39,6 +41,7 @@ pub mod codec;
 pub mod drive;
 pub mod entry;
 pub mod error;
+pub mod fifo_cache;
 pub mod footprint;
 pub mod geometry;
 pub mod id;
@@ -50,6 +53,7 @@ pub mod moves;
 pub mod mutant;
 pub mod node_url;
 pub mod note;
+pub mod part_list;
 pub mod quorum;
 pub mod replica;
 pub mod sabotage;
@@ -61,7 +65,7 @@ pub mod view;
 pub use ballot::{Ballot, BallotClock, Drawn, HybridTime};
 pub use bucket::{BucketEpoch, BucketPhase, BucketStamp};
 pub use drive::{DriveIo, DriveState, Lsn, ScrubOrder, SetEpoch};
-pub use entry::{Entry, EntryKind, PartRef};
+pub use entry::{Entry, EntryId, EntryKind, PartRef};
 pub use error::ErrorClass;
 pub use footprint::Footprint;
 pub use geometry::Geometry;
@@ -71,6 +75,7 @@ pub use id::{
 pub use key::{Keyspace, RegisterKey};
 pub use level::{ClusterLevel, SharedLevel};
 pub use lock::{ObjectLock, Retention, RetentionMode};
+pub use part_list::PartList;
 pub use quorum::Quorum;
 pub use usage::BucketUsage;
 pub use version::VersionId;

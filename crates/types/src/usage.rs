@@ -92,7 +92,7 @@ mod tests {
                 kind: EntryKind::Put,
                 geometry: Geometry::new(1, 1, size),
                 metadata: bytes::Bytes::new(),
-                parts: Vec::new(),
+                parts: crate::PartList::EMPTY,
             });
         }
         assert_eq!((usage.versions, usage.by_size), (6, [2, 2, 1, 0, 0, 0, 1]));

@@ -248,8 +248,7 @@ fn shown_checksum(wanted: Wanted, meta: &ObjectMeta) -> (Option<&Checksum>, Opti
         Wanted::Whole => (whole, kind),
         Wanted::Part(_) if meta.parts.is_empty() => (whole, kind),
         Wanted::Part(number) => {
-            let number = u32::from(number);
-            let part = meta.parts.iter().find(|part| part.number == number);
+            let part = meta.part_index(number).map(|index| &meta.parts[index]);
             (part.and_then(|part| part.checksum.as_ref()), kind)
         }
         Wanted::Range { .. } | Wanted::Suffix(_) => (None, None),

@@ -7,7 +7,9 @@ use holdfast_register::{
     rebuild::{self, Indexed},
     resolve::Reach,
 };
-use holdfast_types::{Ballot, Entry, EntryKind, Geometry, HybridTime, OperationId, VersionId};
+use holdfast_types::{
+    Ballot, Entry, EntryKind, Geometry, HybridTime, OperationId, PartList, VersionId,
+};
 
 use super::{
     bugs::Bug,
@@ -228,7 +230,7 @@ impl World {
             kind,
             geometry,
             metadata: self.feed.metadata(),
-            parts: Vec::new(),
+            parts: PartList::EMPTY,
         };
         (self.destination(id, ask), entry)
     }

@@ -20,8 +20,8 @@ use holdfast_erasure::{Salt, encode_body};
 use holdfast_register::{HolderMask, KeyExtent, ShardStatus};
 use holdfast_types::{
     Ballot, BucketEpoch, BucketId, BucketPhase, BucketStamp, ClusterId, DriveId, DriveState, Entry,
-    EntryKind, ErrorClass, Geometry, HybridTime, OperationId, RegisterKey, SetEpoch, SetIndex,
-    ShardIndex, VersionId, WriterId, limits, seam::Clock,
+    EntryKind, ErrorClass, Geometry, HybridTime, OperationId, PartList, RegisterKey, SetEpoch,
+    SetIndex, ShardIndex, VersionId, WriterId, limits, seam::Clock,
 };
 
 use crate::clock::RealClock;
@@ -201,7 +201,7 @@ impl Subject {
             kind,
             geometry,
             metadata: Bytes::from_static(b"power"),
-            parts: Vec::new(),
+            parts: PartList::EMPTY,
         };
         let accept = Accept {
             scope: scope(),
@@ -245,7 +245,8 @@ impl Subject {
     /// All that the drive shows of a key, each shard read and compared.
     pub async fn shows(&self, key: u64) -> Result<Vec<Shown>> {
         let (scope, register) = (scope(), register_key(key));
-        let read = Read { scope, key: register, extent: KeyExtent::Front, inline: true };
+        let read =
+            Read { scope, key: register, extent: KeyExtent::Front, inline: true, known: None };
         let answer = self.call(DriveRequest::Read(read)).await;
         let DriveReply::View { view, inline } = answer.context("read a key")? else {
             bail!("key {key}: the drive answered something else");

@@ -62,7 +62,7 @@ async fn check(node: &RemoteNode, drive: DriveId) -> Result<()> {
     let key = RegisterKey::object(BucketStamp::REGISTRY.id, Bytes::from_static(b"nobody"));
     let (set, set_epoch) = (SetIndex(0), SetEpoch(former));
     let scope = Scope { bucket: BucketStamp::REGISTRY, set, set_epoch, ahead_of_clock: false };
-    let read = Read { scope, key, extent: KeyExtent::Front, inline: false };
+    let read = Read { scope, key, extent: KeyExtent::Front, inline: false, known: None };
     match ask(DriveRequest::Read(read)).await {
         Some(Err(DriveError::Refused { refusal: Refusal::SetOutdated { .. }, .. })) => Ok(()),
         other => bail!("set epoch {} is adopted, and under {former} it says {other:?}", epoch.0),

@@ -16,7 +16,7 @@ use holdfast_erasure::{Salt, encode_body, open_block};
 use holdfast_register::{HolderMask, KeyExtent, Refusal, ShardStatus};
 use holdfast_types::{
     Ballot, DriveId, Entry, EntryKind, ErrorClass, Geometry, HybridTime, Keyspace, OperationId,
-    RegisterKey, ShardIndex, VersionId, WriterId,
+    PartList, RegisterKey, ShardIndex, VersionId, WriterId,
 };
 
 use crate::{
@@ -113,7 +113,7 @@ impl Rig {
             kind: EntryKind::Put,
             geometry: if body_len == 0 { Geometry::EMPTY } else { geometry },
             metadata: Bytes::from_static(b"about it"),
-            parts: Vec::new(),
+            parts: PartList::EMPTY,
         };
         let body: Vec<u8> = (0..body_len).map(|at| (at * 7 + tick as usize) as u8).collect();
         let salts = self.drives.iter().zip(0_u8..).take(count.into());
@@ -142,7 +142,7 @@ impl Rig {
 
     fn read(&self, sample: &SampleVersion) -> DriveRequest {
         let (scope, key) = (self.scope, sample.key.clone());
-        DriveRequest::Read(Read { scope, key, extent: KeyExtent::Front, inline: true })
+        DriveRequest::Read(Read { scope, key, extent: KeyExtent::Front, inline: true, known: None })
     }
 
     async fn one(&self, drive: DriveId, request: DriveRequest) -> DriveResult {

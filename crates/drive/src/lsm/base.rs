@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use holdfast_types::{Keyspace, VersionId};
+use holdfast_types::{Keyspace, VersionId, codec::CodecError};
 
 use crate::{
     index::keeper::IndexKeeper,
@@ -109,9 +109,12 @@ impl TryFrom<BasePage> for DecodedPage {
 }
 
 /// The value that the base stores as `bytes`.
-pub(crate) fn decode(key: &[u8], bytes: &[u8]) -> Result<Arc<Value>, BaseError> {
-    let value = Value::decode(key, bytes);
-    value.map(Arc::new).map_err(|cause| BaseError::Failed { cause: cause.to_string() })
+fn decode(key: &[u8], bytes: &[u8]) -> Result<Arc<Value>, BaseError> {
+    Value::decode(key, bytes).map(Arc::new).map_err(malformed)
+}
+
+fn malformed(cause: CodecError) -> BaseError {
+    BaseError::Failed { cause: cause.to_string() }
 }
 
 /// What lies under the memtable.
@@ -158,6 +161,14 @@ pub trait Base: Send + Sync {
     /// # Errors
     /// As [`Self::key`].
     fn try_key(&self, span: &VersionSpan) -> Result<Option<BasePage>, BaseError>;
+
+    /// Decodes what a lookup of one key has returned.
+    ///
+    /// # Errors
+    /// When the bytes are malformed.
+    fn decode(&self, key: &[u8], stored: &Bytes) -> Result<Arc<Value>, BaseError> {
+        decode(key, stored)
+    }
 
     /// Whether it holds nothing at all.
     fn is_empty(&self) -> bool;
@@ -276,6 +287,10 @@ impl Base for RunsBase {
 
     fn try_key(&self, span: &VersionSpan) -> Result<Option<BasePage>, BaseError> {
         in_memory(self.read_key(span, ReadMode::InMemory), |page| page)
+    }
+
+    fn decode(&self, key: &[u8], stored: &Bytes) -> Result<Arc<Value>, BaseError> {
+        self.runs.decoded.decode(key, stored).map_err(malformed)
     }
 
     fn is_empty(&self) -> bool {

@@ -11,7 +11,7 @@ use std::{collections::HashMap, sync::Arc};
 use bytes::Bytes;
 
 use crate::{
-    lsm::base::{Base, BaseError, BasePage, DecodedPage, Depth, Missing, VersionSpan, decode},
+    lsm::base::{Base, BaseError, BasePage, DecodedPage, Depth, Missing, VersionSpan},
     value::Value,
 };
 
@@ -45,7 +45,7 @@ impl Prefetched {
             Missing::Keys(keys) => {
                 for key in keys {
                     let held = base.get(&key)?;
-                    prefetched.add_key(key, held.as_deref())?;
+                    prefetched.add_key(base, key, held.as_ref())?;
                 }
             }
             Missing::Key(span) => {
@@ -70,16 +70,17 @@ impl Prefetched {
         key: Bytes,
     ) -> Option<Option<Arc<Value>>> {
         let held = base.try_get(&key).ok()??;
-        self.add_key(key, held.as_deref()).ok()
+        self.add_key(base, key, held.as_ref()).ok()
     }
 
     /// Decodes, adds and returns what the base stores for a key.
     pub(crate) fn add_key(
         &mut self,
+        base: &dyn Base,
         key: Bytes,
-        stored: Option<&[u8]>,
+        stored: Option<&Bytes>,
     ) -> Result<Option<Arc<Value>>, BaseError> {
-        let value = stored.map(|bytes| decode(&key, bytes)).transpose()?;
+        let value = stored.map(|bytes| base.decode(&key, bytes)).transpose()?;
         self.keys.insert(key, value.clone());
         Ok(value)
     }

@@ -5,7 +5,7 @@ use holdfast_drive_api::{
     member::INDEX_LINES_MAX,
 };
 use holdfast_register::ShardStatus;
-use holdfast_types::{Ballot, Entry, EntryKind, ErrorClass, RegisterKey};
+use holdfast_types::{Ballot, Entry, EntryKind, ErrorClass, PartList, RegisterKey};
 
 use crate::{
     log::record::{NewShard, Record},
@@ -102,7 +102,7 @@ impl Decide for RepairPart {
             kind: EntryKind::Put,
             geometry: self.geometry,
             metadata: bytes::Bytes::new(),
-            parts: Vec::new(),
+            parts: PartList::EMPTY,
         };
         let IncomingShard { status, shard, upload } =
             IncomingShard::of(core, &part, self.shard, &self.source)?;

@@ -8,7 +8,7 @@ use holdfast_drive_api::{
 };
 use holdfast_register::{Held, KeyState, KeyView, RegisterState, state::Registers};
 use holdfast_types::{
-    Ballot, DriveId, Entry, ErrorClass, RegisterKey, VersionId,
+    Ballot, DriveId, Entry, ErrorClass, PartList, RegisterKey, VersionId,
     codec::{CodecError, Reader},
     limits,
 };
@@ -338,7 +338,7 @@ impl FoundKeys {
         let listed = |held: &Held| {
             let metadata =
                 if self.scan.metadata { held.entry.metadata.clone() } else { Bytes::new() };
-            Held { entry: Entry { metadata, parts: Vec::new(), ..held.entry }, ..*held }
+            Held { entry: Entry { metadata, parts: PartList::EMPTY, ..held.entry }, ..*held }
         };
         let mut registers = Registers::with_capacity(key.versions.len());
         for (version, state) in self.registers(key) {

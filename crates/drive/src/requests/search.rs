@@ -72,7 +72,7 @@ impl<'a> WantedRecords<'a> {
         let page = base.try_key(&span).ok()??;
         let last = page.items.last().filter(|_| page.more).map(|(last, _)| version_of(last));
         for (register, stored) in &page.items {
-            let value = prefetched.add_key(register.clone(), Some(stored)).ok()?;
+            let value = prefetched.add_key(base, register.clone(), Some(stored)).ok()?;
             self.search_places(version_of(register), value.as_deref(), base, prefetched)?;
         }
         prefetched.add_span(span, page);

@@ -127,7 +127,10 @@ impl Decide<ViewReply> for Read {
         let mut found = core.table.key(&key, self.extent)?;
         basis.add(found.basis);
         basis.add(core.bounds.apply(&key, &mut found.state));
-        let view = view_of(core, &key, found, self.extent);
+        let mut view = view_of(core, &key, found, self.extent);
+        if let Some(known) = self.known.as_deref() {
+            view.omit_known(*known);
+        }
         let shards = InlineShards::of(core, &view, self.inline, basis)?;
         Ok(ViewReply { view, shards })
     }

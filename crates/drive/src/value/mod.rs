@@ -495,7 +495,7 @@ impl Value {
             Self::Register(record) => {
                 let entries = record.state.entries.iter();
                 entries
-                    .map(|h| 280 + h.entry.metadata.len() as u64 + h.entry.parts.len() as u64 * 48)
+                    .map(|h| 280 + h.entry.metadata.len() as u64 + h.entry.parts.len() as u64 * 56)
                     .sum()
             }
             Self::Place(_) => 96,

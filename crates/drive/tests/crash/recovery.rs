@@ -140,7 +140,8 @@ impl World {
 
     pub fn call_read(&mut self, key: &RegisterKey) -> Result<holdfast_register::KeyView, String> {
         let scope = self.current_scope();
-        let read = Read { scope, key: key.clone(), extent: KeyExtent::Front, inline: false };
+        let read =
+            Read { scope, key: key.clone(), extent: KeyExtent::Front, inline: false, known: None };
         let slot = Arc::new(Mutex::new(None));
         let filled = slot.clone();
         let done = Box::new(move |result| *filled.lock().unwrap() = Some(result));

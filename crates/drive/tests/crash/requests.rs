@@ -8,8 +8,8 @@ use holdfast_drive_api::{
 use holdfast_erasure::{Salt, encode_body};
 use holdfast_register::{HolderMask, KeyExtent, Refusal, ShardStatus};
 use holdfast_types::{
-    Ballot, Entry, EntryKind, ErrorClass, Geometry, HybridTime, OperationId, PartRef, RegisterKey,
-    ScrubOrder, VersionId, WriterId,
+    Ballot, Entry, EntryKind, ErrorClass, Geometry, HybridTime, OperationId, PartList, PartRef,
+    RegisterKey, ScrubOrder, VersionId, WriterId,
     seam::{Clock, Random},
 };
 
@@ -127,7 +127,7 @@ impl World {
     pub fn entry(&mut self, kind: EntryKind, geometry: Geometry, operation: OperationId) -> Entry {
         let ballot = self.fresh_ballot();
         let metadata = self.body(300).into();
-        Entry { ballot, order: ballot, operation, kind, geometry, metadata, parts: Vec::new() }
+        Entry { ballot, order: ballot, operation, kind, geometry, metadata, parts: PartList::EMPTY }
     }
 
     pub fn accept_new(&mut self) {
@@ -137,7 +137,7 @@ impl World {
             0 => (self.entry(EntryKind::Tombstone, Geometry::EMPTY, operation), None),
             1 => {
                 let mut entry = self.entry(EntryKind::Put, Geometry::EMPTY, operation);
-                entry.parts = self.some_parts();
+                entry.parts = self.some_parts().into();
                 (entry, None)
             }
             2..=4 => {
@@ -359,8 +359,13 @@ impl World {
     pub fn read(&mut self) {
         let key = self.any_key();
         let scope = self.current_scope();
-        let read =
-            Read { scope, key: key.clone(), extent: KeyExtent::Front, inline: self.one_in(2) };
+        let read = Read {
+            scope,
+            key: key.clone(),
+            extent: KeyExtent::Front,
+            inline: self.one_in(2),
+            known: None,
+        };
         self.ask(DriveRequest::Read(read), Ok(None), None, Some(key));
     }
 

@@ -17,8 +17,8 @@ use holdfast_drive_api::{
 use holdfast_erasure::{Salt, encode_body};
 use holdfast_types::{
     Ballot, BucketEpoch, BucketId, BucketPhase, BucketStamp, ClusterId, DriveId, Entry, EntryKind,
-    Geometry, HybridTime, OperationId, RegisterKey, SetEpoch, SetIndex, ShardIndex, VersionId,
-    WriterId, seam::ManualClock,
+    Geometry, HybridTime, OperationId, PartList, RegisterKey, SetEpoch, SetIndex, ShardIndex,
+    VersionId, WriterId, seam::ManualClock,
 };
 
 const START_MICROS: u64 = 1_700_000_000_000_000;
@@ -84,7 +84,7 @@ impl Rig {
         } else {
             ShardSource::Inline(shard)
         };
-        let (kind, metadata, parts) = (EntryKind::Put, Bytes::new(), Vec::new());
+        let (kind, metadata, parts) = (EntryKind::Put, Bytes::new(), PartList::EMPTY);
         let entry = Entry { ballot, order: ballot, operation, kind, geometry, metadata, parts };
         let (version, shard, guard) = (VersionId::NULL, ShardIndex(0), None);
         let accept = Accept { scope, key, version, entry, shard, source, guard };

@@ -18,6 +18,7 @@ fn read(name: &str) -> DriveRequest {
         key: key(name),
         extent: holdfast_register::KeyExtent::Front,
         inline: false,
+        known: None,
     })
 }
 

@@ -175,7 +175,13 @@ fn no_answer_leaves_before_its_batch_is_durable() {
         Box::new(move |r: DriveResult| answers.lock().unwrap().push((name, r.is_ok())))
     };
     rig.drive.handle(DriveRequest::Accept(Box::new(inline_put("a", 1, b"body"))), slot("accept"));
-    let read = Read { scope: scope(), key: key("a"), extent: KeyExtent::Front, inline: false };
+    let read = Read {
+        scope: scope(),
+        key: key("a"),
+        extent: KeyExtent::Front,
+        inline: false,
+        known: None,
+    };
     rig.drive.handle(DriveRequest::Read(read), slot("read"));
     rig.drive.handle(DriveRequest::Accept(Box::new(inline_put("a", 0, b"older"))), slot("refused"));
     assert!(answers.lock().unwrap().is_empty());

@@ -108,7 +108,8 @@ impl Rig {
 
     fn counts(&mut self, epoch: u64, name: &str) -> bool {
         let key = RegisterKey::object(BUCKET.id, name.to_owned());
-        let read = Read { scope: scope(epoch), key, extent: KeyExtent::Front, inline: false };
+        let read =
+            Read { scope: scope(epoch), key, extent: KeyExtent::Front, inline: false, known: None };
         match self.call(DriveRequest::Read(read)) {
             Ok(DriveReply::View { view, .. }) => view.counts,
             other => panic!("{other:?}"),
@@ -124,7 +125,7 @@ fn entry(n: u64, parts: Vec<PartRef>) -> Entry {
         kind: EntryKind::Put,
         geometry: Geometry::EMPTY,
         metadata: Bytes::new(),
-        parts,
+        parts: parts.into(),
     }
 }
 

@@ -24,8 +24,8 @@ use holdfast_erasure::{Salt, encode_body};
 use holdfast_register::KeyExtent;
 use holdfast_types::{
     Ballot, BucketEpoch, BucketId, BucketPhase, BucketStamp, ClusterId, DriveId, DriveState, Entry,
-    EntryKind, ErrorClass, Geometry, HybridTime, OperationId, RegisterKey, SetEpoch, SetIndex,
-    ShardIndex, VersionId, WriterId, seam::ManualClock,
+    EntryKind, ErrorClass, Geometry, HybridTime, OperationId, PartList, RegisterKey, SetEpoch,
+    SetIndex, ShardIndex, VersionId, WriterId, seam::ManualClock,
 };
 
 const CLUSTER: ClusterId = ClusterId(1);
@@ -188,7 +188,7 @@ fn write(n: u64) -> Write {
         kind: EntryKind::Put,
         geometry,
         metadata: Bytes::from_static(b"meta"),
-        parts: Vec::new(),
+        parts: PartList::EMPTY,
     };
     Write { key: RegisterKey::object(BucketId(5), format!("key {n:06}")), entry, shards }
 }
@@ -224,7 +224,13 @@ async fn holds(node: &dyn Node, write: &Write) -> bool {
         let (scope, key) = (scope(), write.key.clone());
         (
             DriveId(drive),
-            DriveRequest::Read(Read { scope, key, extent: KeyExtent::Front, inline: true }),
+            DriveRequest::Read(Read {
+                scope,
+                key,
+                extent: KeyExtent::Front,
+                inline: true,
+                known: None,
+            }),
         )
     };
     let answers = node.call(TIMEOUT, (1..=4).map(read).collect()).await;

@@ -25,8 +25,8 @@ use holdfast_erasure::{Salt, encode_body};
 use holdfast_register::KeyExtent;
 use holdfast_types::{
     Ballot, BucketEpoch, BucketId, BucketPhase, BucketStamp, ClusterId, DriveId, DriveIo,
-    DriveState, Entry, EntryKind, ErrorClass, Geometry, HybridTime, OperationId, RegisterKey,
-    SetEpoch, SetIndex, ShardIndex, VersionId, WriterId, limits, seam::ManualClock,
+    DriveState, Entry, EntryKind, ErrorClass, Geometry, HybridTime, OperationId, PartList,
+    RegisterKey, SetEpoch, SetIndex, ShardIndex, VersionId, WriterId, limits, seam::ManualClock,
 };
 
 const CLUSTER: ClusterId = ClusterId(1);
@@ -155,7 +155,7 @@ fn accept(n: u64) -> DriveRequest {
         kind: EntryKind::Put,
         geometry: Geometry::EMPTY,
         metadata: bytes::Bytes::from_static(b"meta"),
-        parts: Vec::new(),
+        parts: PartList::EMPTY,
     };
     DriveRequest::Accept(Box::new(Accept {
         scope: scope(),
@@ -181,7 +181,8 @@ fn is_done(result: &DriveResult) -> bool {
 }
 
 async fn holds(node: &dyn Node, drive: u128, n: u64) -> bool {
-    let read = Read { scope: scope(), key: key(n), extent: KeyExtent::Front, inline: false };
+    let read =
+        Read { scope: scope(), key: key(n), extent: KeyExtent::Front, inline: false, known: None };
     let result = one(node, drive, DriveRequest::Read(read), TIMEOUT).await;
     matches!(result, Ok(DriveReply::View { view, .. }) if !view.registers.is_empty())
 }
@@ -237,7 +238,13 @@ async fn a_hung_look_up_holds_its_own_drive_alone() {
     stage.disks[0].hang();
     let mut late = Vec::new();
     for n in 0..10 {
-        let read = Read { scope: scope(), key: key(n), extent: KeyExtent::Front, inline: false };
+        let read = Read {
+            scope: scope(),
+            key: key(n),
+            extent: KeyExtent::Front,
+            inline: false,
+            known: None,
+        };
         for request in [DriveRequest::Read(read), accept(100 + n)] {
             let node = Arc::clone(&node);
             late.push(tokio::spawn(async move { one(&*node, 1, request, TIMEOUT).await }));

@@ -18,8 +18,8 @@ use holdfast_erasure::{Salt, encode_body};
 use holdfast_register::{Refusal, ShardStatus};
 use holdfast_types::{
     Ballot, BucketEpoch, BucketId, BucketPhase, BucketStamp, ClusterId, DriveId, Entry, EntryKind,
-    Geometry, HybridTime, OperationId, RegisterKey, SetEpoch, SetIndex, ShardIndex, VersionId,
-    WriterId, seam::ManualClock,
+    Geometry, HybridTime, OperationId, PartList, RegisterKey, SetEpoch, SetIndex, ShardIndex,
+    VersionId, WriterId, seam::ManualClock,
 };
 
 const START_MICROS: u64 = 1_700_000_000_000_000;
@@ -61,7 +61,7 @@ fn accept(n: u64, data_shards: u8, held: bool) -> DriveRequest {
             kind: EntryKind::Put,
             geometry,
             metadata: Bytes::new(),
-            parts: Vec::new(),
+            parts: PartList::EMPTY,
         },
         shard: ShardIndex(0),
         source: if held { ShardSource::Held } else { ShardSource::Inline(shard) },

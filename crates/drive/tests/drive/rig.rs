@@ -16,8 +16,8 @@ use holdfast_erasure::{Salt, encode_body};
 use holdfast_register::{HolderMask, KeyExtent};
 use holdfast_types::{
     Ballot, BucketEpoch, BucketId, BucketPhase, BucketStamp, ClusterId, DriveId, Entry, EntryKind,
-    Geometry, HybridTime, OperationId, RegisterKey, SetEpoch, SetIndex, ShardIndex, VersionId,
-    WriterId, seam::ManualClock,
+    Geometry, HybridTime, OperationId, PartList, RegisterKey, SetEpoch, SetIndex, ShardIndex,
+    VersionId, WriterId, seam::ManualClock,
 };
 
 /// Where a shard's reader comes to.
@@ -132,7 +132,13 @@ impl Rig {
     }
 
     pub fn read(&mut self, name: &str) -> (holdfast_register::KeyView, Vec<Bytes>) {
-        let read = Read { scope: scope(), key: key(name), extent: KeyExtent::Front, inline: true };
+        let read = Read {
+            scope: scope(),
+            key: key(name),
+            extent: KeyExtent::Front,
+            inline: true,
+            known: None,
+        };
         match self.call(DriveRequest::Read(read)).unwrap() {
             DriveReply::View { view, inline } => {
                 (view, inline.into_iter().map(|shard| shard.bytes).collect())
@@ -201,7 +207,7 @@ pub fn entry(n: u64, geometry: Geometry) -> Entry {
         kind: EntryKind::Put,
         geometry,
         metadata: Bytes::from_static(b"meta"),
-        parts: Vec::new(),
+        parts: PartList::EMPTY,
     }
 }
 

@@ -12,7 +12,7 @@ use super::*;
 
 fn read(name: &str) -> DriveRequest {
     let extent = KeyExtent::Front;
-    DriveRequest::Read(Read { scope: scope(), key: key(name), extent, inline: true })
+    DriveRequest::Read(Read { scope: scope(), key: key(name), extent, inline: true, known: None })
 }
 
 fn accept_of(name: &str, n: u64) -> DriveRequest {
@@ -139,7 +139,13 @@ fn caller_searches_for_requests_that_it_queues() {
         DriveHandle::new(DriveParts::start(rig.drive, clock, 1, 8, Arc::new(|_| ())).unwrap());
     let plain = |name| {
         let extent = KeyExtent::Front;
-        DriveRequest::Read(Read { scope: scope(), key: key(name), extent, inline: false })
+        DriveRequest::Read(Read {
+            scope: scope(),
+            key: key(name),
+            extent,
+            inline: false,
+            known: None,
+        })
     };
     let requests = [DriveRequest::Facts, plain("a"), DriveRequest::Facts, plain("b")];
     let (dones, replies): (Vec<_>, Vec<_>) = requests.iter().map(|_| channel()).unzip();
@@ -159,4 +165,34 @@ fn searcher_keeps_nothing_of_a_closed_drive() {
     drop(drive);
     assert!(searcher.search(&read("a")).is_none());
     assert_eq!(Arc::strong_count(&disk), 1);
+}
+
+/// INV-CACHE-2.
+#[test]
+fn a_long_part_list_is_decoded_once_and_not_sent_to_a_reader_that_has_it() {
+    let (_, mut rig) = Rig::sim();
+    let part = |number: u16| holdfast_types::PartRef {
+        number,
+        operation: OperationId(100 + u128::from(number)),
+        geometry: Geometry::new(1, 1, 3_000),
+    };
+    let parts = (1..=400).map(part).collect();
+    let object = Entry { parts, metadata: "record".into(), ..entry(1, Geometry::EMPTY) };
+    let request = accept("a", object.clone(), ShardSource::NoData);
+    rig.call(DriveRequest::Accept(Box::new(request))).unwrap();
+    flush(&mut rig);
+    let mut shown = |known: &Entry| {
+        let DriveRequest::Read(plain) = read("a") else { unreachable!() };
+        let known = Some(Box::new(known.id()));
+        let reply = rig.call(DriveRequest::Read(Read { known, ..plain }));
+        let Ok(DriveReply::View { view, .. }) = reply else { panic!("{reply:?}") };
+        view.registers.values().next().unwrap().entries[0].entry.clone()
+    };
+    let adopted = object.adopted_under(ballot(2));
+    let first = shown(&adopted);
+    assert_eq!(first, object);
+    assert_eq!(shown(&adopted).parts.as_ptr(), first.parts.as_ptr());
+    let confirmed = shown(&object);
+    assert_eq!(confirmed.id(), object.id());
+    assert!(confirmed.parts.is_empty() && confirmed.metadata.is_empty());
 }

@@ -141,7 +141,7 @@ impl Subject {
     }
 
     fn read(&mut self, name: &str, extent: KeyExtent) -> KeyView {
-        let read = Read { scope: scope(), key: key(name), extent, inline: false };
+        let read = Read { scope: scope(), key: key(name), extent, inline: false, known: None };
         match self.call(DriveRequest::Read(read)) {
             Ok(DriveReply::View { view, .. }) => view,
             other => panic!("{other:?}"),

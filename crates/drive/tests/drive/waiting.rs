@@ -37,6 +37,7 @@ fn read_of(name: &str) -> DriveRequest {
         key: key(name),
         extent: KeyExtent::Front,
         inline: true,
+        known: None,
     })
 }
 

@@ -24,7 +24,13 @@ fn a_count_does_not_wait_for_ticks() {
     rig.reopen();
     for n in 1..=500 {
         let (scope, key) = (scope(), object(n, 100).key);
-        rig.only(DriveRequest::Read(Read { scope, key, extent: KeyExtent::Front, inline: true }));
+        rig.only(DriveRequest::Read(Read {
+            scope,
+            key,
+            extent: KeyExtent::Front,
+            inline: true,
+            known: None,
+        }));
     }
     for ticks in 1.. {
         rig.clock.advance_micros(200_000);

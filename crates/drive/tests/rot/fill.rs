@@ -79,6 +79,7 @@ impl Rig {
             key: object.key.clone(),
             extent: KeyExtent::Front,
             inline: false,
+            known: None,
         };
         match self.call(DriveRequest::Read(read)) {
             Ok(DriveReply::View { view, .. }) => Some(view),
@@ -364,6 +365,7 @@ fn the_memtable_forgets_what_is_void() {
             key: object(n, 100).key,
             extent: KeyExtent::Front,
             inline: false,
+            known: None,
         };
         rig.only(DriveRequest::Read(read));
     }

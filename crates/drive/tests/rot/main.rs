@@ -31,8 +31,8 @@ use holdfast_erasure::{Salt, encode_body};
 use holdfast_register::{HolderMask, KeyExtent, ShardStatus};
 use holdfast_types::{
     Ballot, BucketEpoch, BucketId, BucketPhase, BucketStamp, ClusterId, DriveId, Entry, EntryKind,
-    ErrorClass, Geometry, HybridTime, OperationId, PartRef, RegisterKey, SetEpoch, SetIndex,
-    ShardIndex, VersionId, WriterId, seam::ManualClock,
+    ErrorClass, Geometry, HybridTime, OperationId, PartList, PartRef, RegisterKey, SetEpoch,
+    SetIndex, ShardIndex, VersionId, WriterId, seam::ManualClock,
 };
 
 use requests::{accept, install, settle};
@@ -82,7 +82,7 @@ fn object(n: u64, len: usize) -> Object {
         kind: EntryKind::Put,
         geometry,
         metadata: Bytes::from_static(b"meta"),
-        parts: Vec::new(),
+        parts: PartList::EMPTY,
     };
     Object { key: RegisterKey::object(BUCKET.id, format!("k{n}")), entry, shard }
 }
@@ -272,7 +272,13 @@ impl Rig {
     /// The status of the shard, as a coordinator is shown it, and what rides along inline.
     fn shown(&mut self, object: &Object) -> (ShardStatus, usize) {
         let (scope, key) = (scope(), object.key.clone());
-        let read = DriveRequest::Read(Read { scope, key, extent: KeyExtent::Front, inline: true });
+        let read = DriveRequest::Read(Read {
+            scope,
+            key,
+            extent: KeyExtent::Front,
+            inline: true,
+            known: None,
+        });
         let Ok(DriveReply::View { view, inline }) = self.call(read) else { panic!("no view") };
         let register = &view.registers[&VersionId::NULL];
         (register.of_operation(object.entry.operation).unwrap().shard, inline.len())
@@ -309,6 +315,7 @@ impl Rig {
             key: object.key.clone(),
             extent: KeyExtent::Front,
             inline: false,
+            known: None,
         };
         match self.call(DriveRequest::Read(read)) {
             Ok(DriveReply::View { view, .. }) => {

@@ -355,6 +355,7 @@ fn a_deleted_bucket_is_erased_once_its_places_are_known() {
             key,
             extent: KeyExtent::Front,
             inline: true,
+            known: None,
         }));
     }
     let bucket = super::BucketStamp {
@@ -395,6 +396,7 @@ fn crash_at_any_step_of_a_count(jobs_first: bool) {
                 key: object.key.clone(),
                 extent: KeyExtent::Front,
                 inline: true,
+                known: None,
             }));
         }
         let is_done = !Threads::default().steps(&mut rig, steps, jobs_first);

@@ -221,6 +221,7 @@ fn a_range_is_replayed() {
             key: object.key.clone(),
             extent: KeyExtent::Front,
             inline: false,
+            known: None,
         };
         rig.drive.handle(DriveRequest::Read(read), Box::new(|_| ()));
         for job in rig.drive.take_load_jobs() {

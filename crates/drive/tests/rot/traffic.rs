@@ -53,7 +53,13 @@ fn any_request(rig: &Rig, random: &SeededRandom, newest: &mut Vec<Object>) -> Dr
             DriveRequest::Verify(Verify { scope, key, version, operation, shard: SHARD })
         }
         6 => DriveRequest::Purge(Purge { scope, key, version, ballot: known.entry.ballot }),
-        _ => DriveRequest::Read(Read { scope, key, extent: KeyExtent::Front, inline: true }),
+        _ => DriveRequest::Read(Read {
+            scope,
+            key,
+            extent: KeyExtent::Front,
+            inline: true,
+            known: None,
+        }),
     }
 }
 

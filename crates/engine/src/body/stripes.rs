@@ -64,19 +64,17 @@ pub(super) struct Piece {
 /// Cuts `range` of an entry's body into pieces of its own data or of its parts.
 pub(super) fn pieces(candidate: &Candidate, range: &Range<u64>) -> Vec<Piece> {
     let entry = &candidate.entry;
-    let own = entry.geometry.has_data().then_some((entry.operation, entry.geometry));
-    let parts = entry.parts.iter().map(|part| (part.operation, part.geometry));
-    let mut start = 0;
-    let mut found = Vec::new();
-    for (operation, geometry) in own.into_iter().chain(parts) {
-        let end = start + geometry.size;
-        let from = range.start.clamp(start, end) - start;
-        let to = range.end.clamp(start, end) - start;
-        if from < to {
-            found.push(Piece { operation, geometry, range: from..to });
-        }
-        start = end;
-    }
+    let size = entry.geometry.size;
+    let own = Some(range.start..range.end.min(size)).filter(|range| !range.is_empty());
+    let own =
+        own.map(|range| Piece { operation: entry.operation, geometry: entry.geometry, range });
+    let parts =
+        entry.parts.within(range.start.saturating_sub(size)..range.end.saturating_sub(size));
+    let parts = parts.map(|(index, range)| {
+        let part = &entry.parts[index];
+        Piece { operation: part.operation, geometry: part.geometry, range }
+    });
+    let found: Vec<Piece> = own.into_iter().chain(parts).collect();
     let bytes: u64 = found.iter().map(|piece| piece.range.end - piece.range.start).sum();
     assert_eq!(bytes, range.end - range.start, "all that is wanted lies in some piece");
     found

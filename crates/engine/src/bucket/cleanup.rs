@@ -130,8 +130,13 @@ async fn is_reported(drives: &Arc<SetDrives>, bucket: BucketId) -> bool {
     let stamp = BucketStamp { id: bucket, epoch, phase: BucketPhase::Live };
     let request = |slot: usize| {
         let key = RegisterKey::object(bucket, Bytes::new());
-        let read =
-            Read { scope: drives.scope(stamp), key, extent: KeyExtent::Front, inline: false };
+        let read = Read {
+            scope: drives.scope(stamp),
+            key,
+            extent: KeyExtent::Front,
+            inline: false,
+            known: None,
+        };
         (slot, DriveRequest::Read(read))
     };
     let answers = drives.ask_slots((0..usize::from(drives.n())).map(request).collect()).await;

@@ -31,6 +31,7 @@ impl Question {
             key: self.route.key.clone(),
             extent: self.version.map_or(KeyExtent::Front, KeyExtent::Only),
             inline: self.inline,
+            known: None,
         })
     }
 

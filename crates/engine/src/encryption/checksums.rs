@@ -4,9 +4,12 @@
 //! Their associated data is the object's size and its list of parts. Every read decrypts them, and
 //! so notices a record from which a part was removed.
 
+use std::sync::OnceLock;
+
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use holdfast_crypt::{CryptError, stream};
+use holdfast_types::PartList;
 use prost::Message;
 
 use crate::{
@@ -65,14 +68,28 @@ pub(crate) fn encrypt_assembled(key: &ObjectKey, meta: &mut ObjectMeta, headers:
 
 /// Fills in the checksum values of an object and its parts.
 pub(crate) fn reveal(key: &ObjectKey, meta: &mut ObjectMeta) -> Result<(), StoreError> {
+    reveal_cached(key, meta, None)
+}
+
+/// As [`reveal`]. The parts of a record are decrypted only once if it comes with a `cache`.
+pub(super) fn reveal_cached(
+    key: &ObjectKey,
+    meta: &mut ObjectMeta,
+    cache: Option<&OnceLock<PartList<PartMeta>>>,
+) -> Result<(), StoreError> {
     let Some(encryption) = &meta.encryption else { return Ok(()) };
     decrypt(key, &checksum_binding(0, meta.size), encryption, &mut meta.checksum)?;
     if meta.parts.is_empty() {
         return Ok(());
     }
+    if let Some(revealed) = cache.and_then(OnceLock::get) {
+        meta.parts = revealed.clone();
+        return Ok(());
+    }
     let packed = stream::decrypt(&key.key, &parts_binding(&meta.parts), &encryption.part_checksums);
     let packed = PartChecksums::decode(packed.map_err(undecryptable)?.as_slice());
-    let mut parts = meta.parts.iter_mut();
+    let mut revealed = meta.parts.to_vec();
+    let mut parts = revealed.iter_mut();
     for run in packed.map_err(|_| undecryptable(CryptError::Length))?.runs {
         let length = run.values.len() / run.count.max(1) as usize;
         let mut values = run.values.chunks(length.max(1));
@@ -83,6 +100,10 @@ pub(crate) fn reveal(key: &ObjectKey, meta: &mut ObjectMeta) -> Result<(), Store
                 composite: false,
             });
         }
+    }
+    meta.parts = revealed.into();
+    if let Some(cache) = cache {
+        cache.get_or_init(|| meta.parts.clone());
     }
     Ok(())
 }

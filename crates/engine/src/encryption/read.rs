@@ -1,7 +1,7 @@
 //! Reads a range of an encrypted object: widens it to whole segments, authenticates each and cuts
 //! it. No byte is returned before its segment is verified (INV-CRYPT-2).
 
-use std::{collections::VecDeque, ops::Range};
+use std::{collections::VecDeque, ops::Range, sync::OnceLock};
 
 use bytes::Bytes;
 use futures::{StreamExt, stream};
@@ -10,17 +10,17 @@ use holdfast_crypt::{
     segments::{HEADER_BYTES, stored_len, stored_range},
     stream::Decryptor,
 };
-use holdfast_types::BucketId;
+use holdfast_types::{BucketId, PartList};
 
 use crate::{
     api::{ByteStream, GetObject},
     error::StoreError,
     keys::KeyRing,
-    meta::ObjectMeta,
+    meta::{ObjectMeta, PartMeta},
 };
 
 use super::{
-    checksums::reveal,
+    checksums::reveal_cached,
     object_key::{ObjectKey, WHOLE_OBJECT, body_binding, undecryptable},
 };
 
@@ -32,6 +32,7 @@ pub(crate) async fn unlock(
     bucket: BucketId,
     get: &GetObject,
     meta: &mut ObjectMeta,
+    revealed_parts: Option<&OnceLock<PartList<PartMeta>>>,
     wants_body: bool,
 ) -> Result<Option<Box<ObjectKey>>, StoreError> {
     let envelope = meta.envelope();
@@ -49,7 +50,7 @@ pub(crate) async fn unlock(
         key => key?,
     };
     match &key {
-        Some(key) => reveal(key, meta)?,
+        Some(key) => reveal_cached(key, meta, revealed_parts)?,
         None if meta.encryption.is_some() => return Err(undecryptable(CryptError::Header)),
         None => {}
     }
@@ -101,11 +102,16 @@ fn spans(meta: &ObjectMeta, range: &Range<u64>) -> Result<VecDeque<Span>, CryptE
         return Err(CryptError::Header);
     }
     let whole = meta.parts.is_empty().then_some((WHOLE_OBJECT, meta.size));
-    let streams = whole.into_iter().chain(meta.parts.iter().map(|part| (part.number, part.size)));
+    let first = meta.parts.within(range.clone()).next().map_or(0, |(index, _)| index);
+    let (before, parts) = meta.parts.split_at(first);
+    let streams = whole.into_iter().chain(parts.iter().map(|part| (part.number, part.size)));
     let mut spans = VecDeque::new();
-    let mut start = 0;
-    let mut stored_start = 0;
-    for ((part, size), header) in streams.zip(headers.chunks(HEADER_BYTES)) {
+    let mut start = meta.parts.offset_of(first);
+    let mut stored_start: u64 = before.iter().map(|part| stored_len(part.size)).sum();
+    for ((part, size), header) in streams.zip(headers.chunks(HEADER_BYTES).skip(first)) {
+        if start >= range.end {
+            break;
+        }
         let within = |offset: u64| offset.saturating_sub(start).min(size);
         let range = within(range.start)..within(range.end);
         if !range.is_empty() {

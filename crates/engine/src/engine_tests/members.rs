@@ -261,6 +261,7 @@ async fn the_others_adopt_the_epoch_before_the_drive_accepts() {
             key: super::register("k/0/0"),
             extent: holdfast_register::KeyExtent::Front,
             inline: false,
+            known: None,
         };
         let answer = other.call(Duration::from_secs(1), vec![(*drive, DriveRequest::Read(read))]);
         assert!(format!("{:?}", answer.await).contains("SetOutdated"));

@@ -10,7 +10,6 @@ use crate::{
     drives::question::Question,
     encryption,
     error::{DeleteMarker, StoreError},
-    meta::ObjectMeta,
     replica::{check_named, register_of},
     set::read::FoundValue,
 };
@@ -66,21 +65,24 @@ impl Objects {
             None => None,
         };
         let question = Question { scope: stamp, route, version, inline };
+        let mut cached = self.entries.last_found(&question);
         let mut failed = None;
         for _ in 0..LOOKS_MAX {
-            let found = set.look_among(&question, has_versions).await?;
+            let known = cached.as_ref().map(|cached| &cached.entry);
+            let found = set.look_among(&question, has_versions, known).await?;
             let found = live(found, get.version)?;
             let operation = found.candidate.entry.operation;
             if let Some((_, error)) = failed.take_if(|(before, _)| *before == operation) {
                 // Not overwritten: it really cannot be read.
                 return Err(error);
             }
-            let meta = ObjectMeta::of(Some(&found.candidate))?;
-            let mut meta = meta.expect("what is live has a record");
+            let mut meta = self.entries.record_of(&question, &found.candidate, &mut cached)?;
             let version = meta.version_id(found.candidate.version);
             check_named(get.version, version)?;
             let wants_body = want == BodyOrHead::Bytes;
-            let object_key = encryption::unlock(&self.keys, stamp.id, get, &mut meta, wants_body);
+            let parts = cached.as_ref().map(|cached| &cached.revealed_parts);
+            let object_key =
+                encryption::unlock(&self.keys, stamp.id, get, &mut meta, parts, wants_body);
             let object_key = object_key.await?;
             check_read(&get.conditions, &meta)?;
             let range = resolve_range(get.wanted, &meta)?;

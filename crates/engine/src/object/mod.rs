@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `store` | the [`ObjectStore`](crate::ObjectStore) of an engine: admission, then one component |
 //! | `put`, `get`, `delete` | objects, their versions and delete markers |
+//! | `entry_cache` | the entries of multipart objects that were read recently |
 //! | `incoming` | the received body of a PUT, until its entry is written |
 //! | `replica` | objects and delete markers as another store had them |
 //! | `document` | documents of the cluster, beside all buckets |
@@ -18,6 +19,7 @@ mod copy;
 mod delete;
 mod digested;
 mod document;
+mod entry_cache;
 mod get;
 mod incoming;
 mod list;
@@ -39,11 +41,22 @@ use crate::{
     set::sets::Sets,
 };
 
+use self::entry_cache::EntryCache;
+
 /// The objects of all buckets.
+#[derive(Clone)]
 pub(crate) struct Objects {
     pub(crate) sets: Arc<Sets>,
     pub(crate) buckets: Arc<Buckets>,
     pub(crate) keys: Arc<KeyRing>,
+    entries: Arc<EntryCache>,
+}
+
+impl Objects {
+    pub(crate) fn new(sets: Arc<Sets>, buckets: Arc<Buckets>, keys: Arc<KeyRing>) -> Self {
+        let entries = EntryCache::new(sets.seams.knobs.body_bytes_max / 32);
+        Self { sets, buckets, keys, entries: Arc::new(entries) }
+    }
 }
 
 /// S3: "The object key name ... up to 1,024 bytes long".

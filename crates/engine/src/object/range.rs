@@ -25,15 +25,8 @@ pub(crate) fn resolve_range(wanted: Wanted, meta: &ObjectMeta) -> Result<Range<u
         }
         Wanted::Part(1) if meta.parts.is_empty() => Ok(0..size),
         Wanted::Part(number) => {
-            let mut start = 0;
-            for part in &meta.parts {
-                let end = start + part.size;
-                if part.number == u32::from(number) {
-                    return Ok(start..end);
-                }
-                start = end;
-            }
-            Err(StoreError::InvalidPart { number })
+            let index = meta.part_index(number).ok_or(StoreError::InvalidPart { number })?;
+            Ok(meta.parts.offset_of(index)..meta.parts.offset_of(index + 1))
         }
     }
 }
@@ -70,7 +63,7 @@ mod tests {
         assert_eq!(resolve_range(Wanted::Whole, &empty), Ok(0..0));
         assert!(resolve_range(Wanted::Suffix(1), &empty).is_err());
         let part = |number, size| PartMeta { number, size, ..PartMeta::default() };
-        let parts = ObjectMeta { size: 10, parts: vec![part(2, 4), part(7, 6)], ..empty };
+        let parts = ObjectMeta { size: 10, parts: vec![part(2, 4), part(7, 6)].into(), ..empty };
         assert_eq!(resolve_range(Wanted::Part(7), &parts), Ok(4..10));
         assert!(resolve_range(Wanted::Part(1), &parts).is_err());
     }

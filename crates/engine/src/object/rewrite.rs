@@ -16,7 +16,8 @@ use futures::stream::{self, StreamExt};
 use holdfast_drive_api::{DriveReply, DriveResult, ShardSource};
 use holdfast_register::{Candidate, HolderMask, Judgement, ShardStatus};
 use holdfast_types::{
-    BucketStamp, ClusterLevel, Entry, OperationId, PartRef, RegisterKey, VersionId, limits,
+    BucketStamp, ClusterLevel, Entry, OperationId, PartList, PartRef, RegisterKey, VersionId,
+    limits,
 };
 
 use crate::{
@@ -219,7 +220,7 @@ impl Rewriting<'_> {
             Sums::Fresh(_) => ObjectMeta {
                 etag: received.digest.etag,
                 checksum: received.digest.checksum,
-                parts: Vec::new(),
+                parts: PartList::EMPTY,
                 ..meta
             },
         };
@@ -262,7 +263,7 @@ async fn replace(
 /// The bytes of an entry, as the parts of another one.
 fn parts_of(entry: &Entry) -> Vec<PartRef> {
     if !entry.parts.is_empty() {
-        return entry.parts.clone();
+        return entry.parts.to_vec();
     }
     vec![PartRef { number: 1, operation: entry.operation, geometry: entry.geometry }]
 }

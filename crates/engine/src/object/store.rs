@@ -72,8 +72,7 @@ impl ObjectStore for Store {
         let buckets = Arc::new(self.buckets.under(terms));
         let sets = self.objects.sets.clone();
         let keys = self.objects.keys.clone();
-        let objects =
-            Arc::new(Objects { sets: sets.clone(), buckets: buckets.clone(), keys: keys.clone() });
+        let objects = Arc::new(Objects { buckets: buckets.clone(), ..(*self.objects).clone() });
         let uploads = Arc::new(Uploads { sets, buckets: buckets.clone(), keys });
         let upgrades = self.document_upgrades.clone();
         Arc::new(Self::sharing(upgrades, self.admission.clone(), buckets, objects, uploads))

@@ -416,7 +416,9 @@ async fn the_record_of_ten_thousand_parts_fits_with_every_checksum() {
         assert!(read.parts.iter().all(|part| part.checksum.is_none() && part.etag.is_empty()));
         encryption::reveal(&key, &mut read).unwrap();
         assert!(read.parts.iter().zip(&meta.parts).all(|(a, b)| a.checksum == b.checksum));
-        read.parts.swap(0, 1);
+        let mut swapped = read.parts.to_vec();
+        swapped.swap(0, 1);
+        read.parts = swapped.into();
         assert!(encryption::reveal(&key, &mut read).is_err(), "the order of parts is protected");
     }
 }

@@ -8,6 +8,7 @@ mod copy;
 mod cut_short;
 mod documents;
 mod encryption;
+mod entry_cache;
 mod expire;
 mod feed;
 mod frozen_parts;

@@ -143,7 +143,7 @@ fn purgeable(
 mod tests {
     use super::*;
     use holdfast_register::{Held, RegisterState, ShardStatus};
-    use holdfast_types::{Entry, Geometry, HybridTime};
+    use holdfast_types::{Entry, Geometry, HybridTime, PartList};
 
     fn view(settled: bool, holders: u16) -> KeyView {
         let ballot = Ballot { time: HybridTime(5), ..Ballot::ZERO };
@@ -154,7 +154,7 @@ mod tests {
             kind: EntryKind::Tombstone,
             geometry: Geometry::EMPTY,
             metadata: bytes::Bytes::new(),
-            parts: Vec::new(),
+            parts: PartList::EMPTY,
         };
         let shard = ShardStatus::NoData;
         let held = Held { entry, shard, settled, holders: HolderMask(holders) };

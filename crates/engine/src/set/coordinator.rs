@@ -82,6 +82,8 @@ pub(crate) struct QuorumCoordinator<M: Machine> {
     ahead_of_clock: bool,
     pub(super) route: Route,
     wants_inline: bool,
+    /// An entry that drives only confirm in their replies to a Read.
+    pub(super) known: Option<Box<Entry>>,
     /// Answers later than this count as silence, when the machine can ask others.
     timeout: Option<Duration>,
     /// Whether drives that are stuck count as silent once the others are enough to write anew.
@@ -124,6 +126,7 @@ impl<M: Machine> QuorumCoordinator<M> {
             ahead_of_clock: false,
             route: route.clone(),
             wants_inline: false,
+            known: None,
             timeout: None,
             leaves_stuck: false,
             calls: Calls::default(),
@@ -397,7 +400,8 @@ impl<M: Machine> QuorumCoordinator<M> {
             }
             Command::Read => {
                 let extent = self.machine.extent();
-                DriveRequest::Read(Read { scope, key, extent, inline: self.wants_inline })
+                let known = self.known.as_ref().map(|entry| Box::new(entry.id()));
+                DriveRequest::Read(Read { scope, key, extent, inline: self.wants_inline, known })
             }
         })
     }
@@ -483,7 +487,10 @@ impl<M: Machine> QuorumCoordinator<M> {
     fn reply_of(&mut self, shard: u8, result: DriveResult) -> Reply {
         let error = match result {
             Ok(DriveReply::Accepted(status)) => return Reply::Accepted(status),
-            Ok(DriveReply::View { view, inline }) => {
+            Ok(DriveReply::View { mut view, inline }) => {
+                if let Some(known) = &self.known {
+                    view.restore_known(known);
+                }
                 self.inline.extend(inline);
                 return Reply::View(view);
             }

@@ -10,8 +10,8 @@ use holdfast_register::{
     lock::{Successor, may_replace},
 };
 use holdfast_types::{
-    Ballot, BucketStamp, Entry, EntryKind, HybridTime, OperationId, PartRef, RegisterKey, SetIndex,
-    VersionId, note::with_note,
+    Ballot, BucketStamp, Entry, EntryKind, HybridTime, OperationId, PartList, PartRef, RegisterKey,
+    SetIndex, VersionId, note::with_note,
 };
 use prost::Message;
 
@@ -29,7 +29,7 @@ pub(crate) struct Draft {
     /// The engine's record, encoded.
     pub(crate) metadata: Bytes,
     /// Parts of a completed multipart object.
-    pub(crate) parts: Vec<PartRef>,
+    pub(crate) parts: PartList<PartRef>,
     /// Its own bytes.
     pub(crate) data: Data,
     /// The operation that names it. Drawn once by the caller, kept over repetitions.
@@ -108,7 +108,7 @@ impl Draft {
         Self {
             kind: EntryKind::Put,
             metadata,
-            parts: Vec::new(),
+            parts: PartList::EMPTY,
             data: Data::None,
             operation,
             guard: None,
@@ -186,7 +186,7 @@ impl Draft {
     /// The same, made up of parts.
     pub(crate) fn with_parts(self, parts: Vec<PartRef>) -> Self {
         assert!(matches!(self.data, Data::None), "bytes have one place");
-        Self { parts, ..self }
+        Self { parts: parts.into(), ..self }
     }
 }
 

@@ -53,7 +53,7 @@ use futures::{StreamExt, stream};
 use holdfast_placement::SetLayout;
 use holdfast_register::{Candidate, Destination, Judgement, Reach, Subject, Target};
 use holdfast_types::{
-    BallotClock, BucketPhase, BucketStamp, Drawn, EntryKind, HybridTime, Keyspace, Quorum,
+    BallotClock, BucketPhase, BucketStamp, Drawn, Entry, EntryKind, HybridTime, Keyspace, Quorum,
     RegisterKey, SetIndex, VersionId,
 };
 
@@ -170,10 +170,11 @@ impl Set {
 
     /// As [`Self::read`], with the inline shards the drives sent.
     pub(crate) async fn look(&self, question: &Question) -> Result<Option<FoundValue>, StoreError> {
-        self.look_among(question, false).await
+        self.look_among(question, false, None).await
     }
 
-    /// As [`Self::look`], for a caller that knows whether the bucket has versions.
+    /// As [`Self::look`], for a caller that knows whether the bucket has versions. Drives do not
+    /// send the `known` entry again.
     #[tracing::instrument(
         name = "set.read",
         target = "holdfast_trace",
@@ -184,8 +185,9 @@ impl Set {
         &self,
         question: &Question,
         has_versions: bool,
+        known: Option<&Entry>,
     ) -> Result<Option<FoundValue>, StoreError> {
-        KeyLookup { set: self, question, has_versions }.run().await
+        KeyLookup { set: self, question, has_versions, known }.run().await
     }
 
     /// The bytes `range` of what a question found.

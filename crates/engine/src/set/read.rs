@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use holdfast_drive_api::InlineShard;
 use holdfast_register::{Candidate, Drives, HolderMask, Machine, QuorumRead, Reach, Seen};
-use holdfast_types::{EntryKind, Keyspace};
+use holdfast_types::{Entry, EntryKind, Keyspace};
 
 use crate::{
     drives::{
@@ -55,6 +55,7 @@ pub(super) struct KeyLookup<'a> {
     pub(super) set: &'a Set,
     pub(super) question: &'a Question,
     pub(super) has_versions: bool,
+    pub(super) known: Option<&'a Entry>,
 }
 
 impl KeyLookup<'_> {
@@ -125,6 +126,7 @@ impl KeyLookup<'_> {
         let machine = machine.among_versions(self.has_versions);
         let coordinator = QuorumCoordinator::new(self.set, *scope, route, machine);
         let mut coordinator = coordinator.reading(*inline, timeout);
+        coordinator.known = self.known.cloned().map(Box::new);
         let first = coordinator.machine.start();
         let Pause::Done(outcome) = coordinator.run(first).await else {
             unreachable!("reads have no condition")

@@ -214,7 +214,7 @@ impl Scanning<'_> {
         let extent = versions_from.map_or(KeyExtent::Front, |_| KeyExtent::Only(VersionId::NULL));
         let drives = &self.set.drives;
         let key = RegisterKey { space, bucket: scope.id, name: name.clone() };
-        let read = Read { scope: drives.scope(scope), key, extent, inline: false };
+        let read = Read { scope: drives.scope(scope), key, extent, inline: false, known: None };
         match drives.ask_slots(vec![(slot, DriveRequest::Read(read))]).await.pop()? {
             (_, Ok(DriveReply::View { view, .. })) if view.counts => {
                 Some(ScannedKey { name, view })

@@ -75,6 +75,8 @@ pub struct MemoryDrive {
     pub listed: u64,
     /// Keys that its pages have carried in full.
     pub keys_sent: u64,
+    /// Parts that its replies to reads have listed.
+    pub parts_sent: usize,
 }
 
 impl MemoryDrive {
@@ -110,6 +112,7 @@ impl MemoryDrive {
             accepts: 0,
             listed: 0,
             keys_sent: 0,
+            parts_sent: 0,
         }
     }
 
@@ -434,6 +437,11 @@ impl MemoryDrive {
         let state = self.keys.get(&read.key).unwrap_or(&nothing);
         let mut view = state.answer(read.extent, self.floor, self.counts_for(&read.key), true);
         view.memory.clear();
+        if let Some(known) = read.known.filter(|_| !self.is_old_release) {
+            view.omit_known(*known);
+        }
+        let entries = view.registers.values().flat_map(|register| &register.entries);
+        self.parts_sent += entries.map(|held| held.entry.parts.len()).sum::<usize>();
         let inline = self.inline_of(&view, read.inline);
         Ok(DriveReply::View { view, inline })
     }

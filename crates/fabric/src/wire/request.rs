@@ -11,7 +11,8 @@ use holdfast_drive_api::{
 use holdfast_proto::{WireError, v1, value};
 use holdfast_register::{HolderMask, KeyExtent, Recheck};
 use holdfast_types::{
-    BucketId, DriveId, Entry, HybridTime, Keyspace, RegisterKey, ShardIndex, VersionId, limits,
+    BucketId, DriveId, Entry, EntryId, HybridTime, Keyspace, OperationId, RegisterKey, ShardIndex,
+    VersionId, limits,
 };
 
 use super::{
@@ -161,6 +162,7 @@ fn request<'a>(command: &'a DriveRequest, to: &mut Tables<'a>) -> v1::drive_requ
             version: only(read.extent),
             through: through(read.extent),
             inline: read.inline,
+            known: read.known.as_deref().map(entry_id),
         }),
         DriveRequest::Settle(settle) => Kind::Settle(v1::Settle {
             scope: Some(scope(&settle.scope)),
@@ -338,6 +340,7 @@ impl DecodedRecords {
                 key: self.key(read.key)?,
                 extent: read_extent(read.version, read.through)?,
                 inline: read.inline,
+                known: read.known.as_ref().map(read_entry_id).transpose()?.map(Box::new),
             }),
             Kind::Settle(settle) => DriveRequest::Settle(self.settle(&settle)?),
             Kind::Purge(purge) => {
@@ -460,4 +463,13 @@ fn read_pin(message: &v1::Pin) -> Result<Pin, WireError> {
         ttl_micros: message.ttl_micros,
         discards_uploads: message.discards_uploads,
     })
+}
+
+fn entry_id(id: &EntryId) -> v1::EntryId {
+    v1::EntryId { operation: value::id(id.operation.to_bytes()), ballot: value::ballot(&id.ballot) }
+}
+
+fn read_entry_id(id: &v1::EntryId) -> Result<EntryId, WireError> {
+    let operation = OperationId::from_bytes(value::read_id(&id.operation, "operation")?);
+    Ok(EntryId { operation, ballot: value::read_ballot(&id.ballot)? })
 }

@@ -15,8 +15,8 @@ use holdfast_register::{
 };
 use holdfast_types::{
     Ballot, BucketEpoch, BucketId, BucketPhase, BucketStamp, DriveId, DriveIo, DriveState, Entry,
-    EntryKind, ErrorClass, Geometry, HybridTime, Keyspace, OperationId, RegisterKey, ScrubOrder,
-    SetEpoch, SetIndex, ShardIndex, VersionId, WriterId,
+    EntryId, EntryKind, ErrorClass, Geometry, HybridTime, Keyspace, OperationId, PartList,
+    RegisterKey, ScrubOrder, SetEpoch, SetIndex, ShardIndex, VersionId, WriterId,
 };
 use prost::Message;
 
@@ -47,7 +47,7 @@ fn entry(n: u64) -> Entry {
         kind: EntryKind::Put,
         geometry: Geometry::new(3, 4, 10_240),
         metadata: Bytes::from_static(b"metadata"),
-        parts: Vec::new(),
+        parts: PartList::EMPTY,
     }
 }
 
@@ -143,7 +143,9 @@ fn requests() -> Vec<DriveRequest> {
             inline: yes,
         })));
         for extent in [KeyExtent::Front, KeyExtent::Through(version), KeyExtent::Only(version)] {
-            all.push(DriveRequest::Read(Read { scope, key: key.clone(), extent, inline: yes }));
+            let known = yes.then(|| Box::new(EntryId { operation: OperationId(7), ballot }));
+            let read = Read { scope, key: key.clone(), extent, inline: yes, known };
+            all.push(DriveRequest::Read(read));
         }
         let (start, end) = (Bytes::from_static(b"a"), yes.then(Bytes::new));
         let space = Keyspace::Upload;

@@ -10,8 +10,8 @@ use holdfast_fabric::{
     wire,
 };
 use holdfast_types::{
-    Ballot, BucketId, BucketStamp, DriveId, Entry, EntryKind, Geometry, OperationId, RegisterKey,
-    SetEpoch, SetIndex, ShardIndex, VersionId,
+    Ballot, BucketId, BucketStamp, DriveId, Entry, EntryKind, Geometry, OperationId, PartList,
+    RegisterKey, SetEpoch, SetIndex, ShardIndex, VersionId,
 };
 
 use crate::{
@@ -33,7 +33,7 @@ fn accept(n: u8, bytes: usize) -> DriveRequest {
             kind: EntryKind::Put,
             geometry: Geometry::EMPTY,
             metadata: Bytes::new(),
-            parts: Vec::new(),
+            parts: PartList::EMPTY,
         },
         shard: ShardIndex(n % 16),
         source: ShardSource::Inline(Bytes::from(vec![n; bytes])),

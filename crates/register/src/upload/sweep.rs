@@ -13,7 +13,7 @@
 
 use std::{collections::BTreeMap, ops::ControlFlow};
 
-use holdfast_types::OperationId;
+use holdfast_types::{OperationId, PartList};
 
 use super::UploadPhase;
 use crate::{
@@ -162,7 +162,7 @@ fn on_object(
     judgement: Judgement,
 ) -> Result<SweepAwaited, Swept> {
     let (parts, everywhere) = match judgement {
-        Judgement::Absent => (Vec::new(), true),
+        Judgement::Absent => (PartList::EMPTY, true),
         // What an open write would replace may still be the object.
         Judgement::Found(found) if found.verdict == Verdict::Open => return Err(Swept::Undecided),
         Judgement::Found(found) => (found.entry.parts, found.holders == HolderMask::full(drives)),

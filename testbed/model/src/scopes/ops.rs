@@ -85,7 +85,7 @@ impl Draft {
             kind: self.kind,
             geometry: if self.data { Geometry::new(k, n, 1) } else { Geometry::EMPTY },
             metadata: self.metadata.clone(),
-            parts: self.parts.clone(),
+            parts: self.parts.clone().into(),
         }
     }
 }

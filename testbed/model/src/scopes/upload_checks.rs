@@ -100,7 +100,7 @@ async fn client(of: UploadClient, log: Log, plans: Vec<Plan>) {
                 if let Some(made) = result.ok().filter(|made| made.operation == operation) {
                     let span = Span { start, end: Some(time(&of)) };
                     log.borrow_mut().objects.insert(operation, span);
-                    log.borrow_mut().completions.insert(operation, Some(made.parts));
+                    log.borrow_mut().completions.insert(operation, Some(made.parts.to_vec()));
                 }
             }
             Plan::Abort => abort(&of, &log).await,

@@ -6,7 +6,8 @@ use holdfast_erasure::{Salt, encode_body};
 use holdfast_register::KeyExtent;
 use holdfast_types::{
     Ballot, BucketEpoch, BucketId, BucketPhase, BucketStamp, DriveId, Entry, EntryKind, Geometry,
-    HybridTime, OperationId, PartRef, RegisterKey, SetEpoch, SetIndex, ShardIndex, WriterId,
+    HybridTime, OperationId, PartList, PartRef, RegisterKey, SetEpoch, SetIndex, ShardIndex,
+    WriterId,
 };
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
@@ -36,7 +37,13 @@ pub fn scope() -> Scope {
 
 /// A look-up of a key.
 pub fn read(key: RegisterKey) -> DriveRequest {
-    DriveRequest::Read(Read { scope: scope(), key, extent: KeyExtent::Front, inline: false })
+    DriveRequest::Read(Read {
+        scope: scope(),
+        key,
+        extent: KeyExtent::Front,
+        inline: false,
+        known: None,
+    })
 }
 
 /// How objects are named.
@@ -99,7 +106,7 @@ pub fn entry(n: u64, time: HybridTime) -> Entry {
         kind: EntryKind::Put,
         geometry: Geometry::EMPTY,
         metadata: metadata.into(),
-        parts: vec![part],
+        parts: vec![part].into(),
     }
 }
 
@@ -109,7 +116,7 @@ pub fn inline(n: u64, time: HybridTime, drive: DriveId) -> (Entry, ShardSource) 
     let geometry = Geometry::new(1, 1, body.len() as u64);
     let salt = Salt { operation: operation(n), drive, shard: ShardIndex(0) };
     let shard = encode_body(&geometry, &body, &[salt]).remove(0);
-    (Entry { geometry, parts: Vec::new(), ..entry(n, time) }, ShardSource::Inline(shard))
+    (Entry { geometry, parts: PartList::EMPTY, ..entry(n, time) }, ShardSource::Inline(shard))
 }
 
 /// The entry that deletes object `n`.
@@ -121,7 +128,7 @@ pub fn tombstone(n: u64, time: HybridTime) -> Entry {
         kind: EntryKind::Tombstone,
         geometry: Geometry::EMPTY,
         metadata: Bytes::new(),
-        parts: Vec::new(),
+        parts: PartList::EMPTY,
     }
 }
 

@@ -18,7 +18,7 @@ use crate::{
 
 use super::{
     BaseError, BasePage, DecodedPage, Depth, Found, Layers, MemtableEntry, Missing, Page,
-    VersionSpan, decode, prefix_end, successor,
+    VersionSpan, prefix_end, successor,
 };
 
 /// Each further lookup in the base asks for this many times as many versions of a key.
@@ -90,7 +90,8 @@ impl Layers {
                     Newest::Memtable(merged) => merged,
                     Newest::Base((register, bytes)) => {
                         let decoded = self.prefetched.key(register).cloned().flatten();
-                        let value = decoded.map_or_else(|| decode(register, bytes), Ok)?;
+                        let value =
+                            decoded.map_or_else(|| self.base.decode(register, bytes), Ok)?;
                         MergedRegister::of_base(register, value)
                     }
                 };

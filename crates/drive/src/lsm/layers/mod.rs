@@ -22,7 +22,7 @@ pub use crate::lsm::base::{Base, BaseError, BasePage, Depth, Missing, VersionSpa
 pub use crate::lsm::key_range::prefix_end;
 use crate::{
     lsm::{
-        base::{DecodedPage, decode},
+        base::DecodedPage,
         prefetched::Prefetched,
         published::{BasePublisher, PublishedBase},
         rot::RotRanges,
@@ -240,14 +240,14 @@ impl Layers {
     fn base_get(&self, key: &[u8]) -> Result<Option<Arc<Value>>, BaseError> {
         if self.replaying {
             let held = self.replayed_get(key)?;
-            return held.map(|bytes| decode(key, &bytes)).transpose();
+            return held.map(|bytes| self.base.decode(key, &bytes)).transpose();
         }
         let waits = || BaseError::Waits(Missing::Keys(vec![Bytes::copy_from_slice(key)]));
         if let Some(held) = self.prefetched.key(key) {
             return Ok(held.clone());
         }
         let held = self.met_in(self.base.try_get(key))?.ok_or_else(waits)?;
-        held.map(|bytes| decode(key, &bytes)).transpose()
+        held.map(|bytes| self.base.decode(key, &bytes)).transpose()
     }
 
     /// The base's page of a range. Never read on the caller's thread: a page is many blocks.

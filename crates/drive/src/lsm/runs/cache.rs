@@ -71,7 +71,7 @@ impl BlockCache {
     /// Adds a verified block; what is oldest and was not asked for goes.
     pub fn put(&self, run: RunId, block: u64, bytes: Bytes) {
         let cost = bytes.len() + ENTRY_OVERHEAD_BYTES;
-        if cost > self.part_bytes_max / 4 {
+        if cost > self.part_bytes_max / 2 {
             return;
         }
         let mut part = self.part(run, block).lock();

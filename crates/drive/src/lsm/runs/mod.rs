@@ -19,6 +19,7 @@
 //! | [`cache`] | blocks in memory, within a byte budget |
 //! | [`writer`] | [`RunWriter`]: a run from items in key order |
 //! | [`reader`] | [`Run`], one open run: get and cursor |
+//! | `decoded` | long values of those blocks, decoded |
 //! | [`medium`] | a run read back past all caches: by the scrub, and before anything goes that it replaces |
 //! | [`set`] | [`RunSet`]: the runs of a drive, newest first, as one ordered map |
 //! | [`merging`] | [`Merging`]: a merge in steps of bounded size |
@@ -26,6 +27,7 @@
 //! | [`plan`] | which runs to merge, a pure function |
 
 pub(crate) mod cache;
+mod decoded;
 pub(crate) mod fences;
 pub(crate) mod filter;
 pub(crate) mod format;

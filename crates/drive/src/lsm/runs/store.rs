@@ -20,12 +20,14 @@ use crate::{
 
 use super::{
     BlockCache, MergeIter, Merging, RUNS_FOLDER, ReadMode, Run, RunEnv, RunError, RunId, RunItem,
-    RunMeta, RunSet, RunSizes, RunWriter, set::Merge, sweep,
+    RunMeta, RunSet, RunSizes, RunWriter, decoded::DecodedValues, set::Merge, sweep,
 };
 
 /// The runs of a drive.
 pub struct RunStore {
     env: Arc<RunEnv>,
+    /// It has an eighth of the memory for blocks.
+    pub(crate) decoded: DecodedValues,
     set: RwLock<Arc<RunSet>>,
     /// How often the set changed.
     changes: AtomicU64,
@@ -66,7 +68,9 @@ impl RunStore {
         let swept = sweep(&*disk, |id| is_named(id) || metas.iter().any(|meta| meta.id == id))?;
         let found = highest_file(&*disk)?;
         let last = [named, swept.into_iter().max(), found].into_iter().flatten().max();
-        let env = Arc::new(RunEnv { disk, drive, cache: BlockCache::new(cache_bytes), sizes });
+        let decoded = DecodedValues::new(cache_bytes / 8, sizes.block_bytes);
+        let cache = BlockCache::new(cache_bytes - cache_bytes / 8);
+        let env = Arc::new(RunEnv { disk, drive, cache, sizes });
         let mut runs = Vec::with_capacity(metas.len());
         for meta in metas {
             let run = Run::open(env.clone(), meta.clone())?;
@@ -78,6 +82,7 @@ impl RunStore {
         }
         Ok(Self {
             env,
+            decoded,
             set: RwLock::new(Arc::new(RunSet::new(runs))),
             changes: AtomicU64::new(0),
             next: AtomicU64::new(last.map_or(1, |id| id.0 + 1)),

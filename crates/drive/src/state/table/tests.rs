@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use holdfast_register::{Held, HolderMask};
-use holdfast_types::{Entry, EntryKind, Geometry, RegisterKey, ShardIndex, WriterId};
+use holdfast_types::{Entry, EntryKind, Geometry, PartList, RegisterKey, ShardIndex, WriterId};
 
 use super::*;
 use crate::{
@@ -26,7 +26,7 @@ fn entry(n: u64, geometry: Geometry) -> Entry {
         kind: EntryKind::Put,
         geometry,
         metadata: Bytes::from_static(b"meta"),
-        parts: Vec::new(),
+        parts: PartList::EMPTY,
     }
 }
 

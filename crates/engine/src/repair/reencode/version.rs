@@ -163,7 +163,7 @@ impl NarrowVersion<'_> {
         let at = &UploadAt::in_set(set, question.scope, &key.name, draw_staging_id(sets));
         let replace = async {
             let end = task::after(set.drives.knobs.reencode_batch);
-            let mut parts = old.entry.parts.clone();
+            let mut parts = old.entry.parts.to_vec();
             let mut offset = 0;
             let mut is_first = true;
             for part in &mut parts {

@@ -8,7 +8,7 @@ use holdfast_drive_api::{
     Issued, ListIndex, MemberReply, MemberRequest, RepairPart, Standing,
 };
 use holdfast_register::{Held, Refusal, ShardStatus};
-use holdfast_types::{DriveId, Entry, ErrorClass, HybridTime, RegisterKey, SetEpoch};
+use holdfast_types::{DriveId, Entry, ErrorClass, HybridTime, PartList, RegisterKey, SetEpoch};
 
 use super::MemoryDrive;
 
@@ -206,6 +206,6 @@ fn part_entry(repair: &RepairPart) -> Entry {
         kind: holdfast_types::EntryKind::Put,
         geometry: repair.geometry,
         metadata: Bytes::new(),
-        parts: Vec::new(),
+        parts: PartList::EMPTY,
     }
 }

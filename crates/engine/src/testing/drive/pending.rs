@@ -5,7 +5,7 @@ use holdfast_drive_api::{Gap, ListPending, PendingItem, PendingKind, Scan, ScanP
 use holdfast_register::{Held, HolderMask, KeyExtent, RegisterState, ShardStatus, entries_mut};
 use holdfast_types::{
     Ballot, BucketId, BucketPhase, BucketStamp, BucketUsage, EntryKind, Footprint, HybridTime,
-    Keyspace, OperationId, RegisterKey, VersionId,
+    Keyspace, OperationId, PartList, RegisterKey, VersionId,
 };
 
 use super::MemoryDrive;
@@ -65,7 +65,7 @@ impl Lists<'_> {
             room -= versions_from.map_or(1, |_| view.registers.len());
             view.memory.clear();
             for held in entries_mut(&mut view.registers) {
-                held.entry.parts.clear();
+                held.entry.parts = PartList::EMPTY;
                 if !scan.metadata {
                     held.entry.metadata = Bytes::new();
                 }

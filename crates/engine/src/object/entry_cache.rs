@@ -1,0 +1,75 @@
+//! [`EntryCache`]: the entries of multipart objects that were read recently, with their decoded
+//! records.
+//!
+//! A model is loaded by thousands of ranges, and its entry can have a megabyte. Every read still
+//! asks its quorum, but names the cached entry, and drives that hold that entry only confirm it. An
+//! operation and a ballot identify an entry, so nothing is ever invalidated (INV-CACHE-2).
+
+use std::sync::{Arc, OnceLock};
+
+use bytes::Bytes;
+use holdfast_register::Candidate;
+use holdfast_types::{Entry, PartList, RegisterKey, VersionId, fifo_cache::FifoCache};
+use parking_lot::RwLock;
+
+use crate::{
+    drives::question::Question,
+    error::StoreError,
+    meta::{ObjectMeta, PartMeta},
+};
+
+/// Shorter part lists cost less to send than the rest of a reply.
+const PARTS_MIN: usize = 4;
+
+/// The memory of one part in all lists of a [`CachedObject`], without its strings.
+const PART_BYTES: usize = 256;
+
+/// An entry, and what was derived from it.
+pub(super) struct CachedObject {
+    pub(super) entry: Entry,
+    pub(super) meta: ObjectMeta,
+    /// The parts of an encrypted object with their checksums, once a read has authenticated them.
+    pub(super) revealed_parts: OnceLock<PartList<PartMeta>>,
+}
+
+/// The last entry that was found for each key and requested version.
+pub(crate) struct EntryCache(
+    RwLock<FifoCache<(RegisterKey, Option<VersionId>), Arc<CachedObject>>>,
+);
+
+impl EntryCache {
+    pub(crate) fn new(capacity_bytes: usize) -> Self {
+        Self(RwLock::new(FifoCache::new(capacity_bytes)))
+    }
+
+    /// What this query found last. Only a read quorum can say whether it is still current.
+    pub(super) fn last_found(&self, question: &Question) -> Option<Arc<CachedObject>> {
+        self.0.read().get(&(question.route.key.clone(), question.version)).cloned()
+    }
+
+    /// The record of the live object that a query has found. `cached` is replaced unless it is that
+    /// object.
+    pub(super) fn record_of(
+        &self,
+        question: &Question,
+        found: &Candidate,
+        cached: &mut Option<Arc<CachedObject>>,
+    ) -> Result<ObjectMeta, StoreError> {
+        cached.take_if(|cached| cached.entry.id() != found.entry.id());
+        if let Some(cached) = cached {
+            return Ok(cached.meta.clone());
+        }
+        let meta = ObjectMeta::of(Some(found))?.expect("a live object has a record");
+        if meta.parts.len() >= PARTS_MIN {
+            // A copy, so that the request's buffer is not kept.
+            let name = Bytes::copy_from_slice(&question.route.key.name);
+            let entry = found.entry.clone();
+            let bytes = name.len() + 3 * entry.metadata.len() + PART_BYTES * meta.parts.len();
+            let key = (RegisterKey { name, ..question.route.key }, question.version);
+            let object =
+                CachedObject { entry, meta: meta.clone(), revealed_parts: OnceLock::new() };
+            self.0.write().insert(key, cached.insert(Arc::new(object)).clone(), bytes);
+        }
+        Ok(meta)
+    }
+}
