@@ -45,18 +45,18 @@ def on(host: int) -> list[str]:
 
 
 @contextlib.contextmanager
-def network() -> Iterator[None]:
+def network(nodes: Sequence[int] = NODES) -> Iterator[None]:
     def ip(host: int, command: str) -> None:
         run("ip", "-n", namespace(host), *command.split())
 
     with contextlib.ExitStack() as stack:
-        for host in (0, *NODES):
+        for host in (0, *nodes):
             run("ip", "netns", "add", namespace(host))
             stack.callback(run, "ip", "netns", "delete", namespace(host))
             ip(host, "link set lo up")
         ip(0, "link add name br0 mtu 9000 up type bridge")
         ip(0, "address add 10.78.0.100/24 dev br0")
-        for node in NODES:
+        for node in nodes:
             ip(0, f"link add name port{node} type veth peer name eth0 netns {namespace(node)}")
             ip(0, f"link set port{node} mtu 9000 master br0 up")
             ip(node, "link set eth0 mtu 9000 up")
