@@ -60,6 +60,9 @@ pub(crate) struct Progress {
     /// The IDs of the offline drives whose shards count as lost. From cluster level 4 on.
     #[prost(string, repeated, tag = "13")]
     pub(crate) lost_drives: Vec<String>,
+    /// Those of them that did not serve at all. Each stops counting as lost when it serves again.
+    #[prost(string, repeated, tag = "14")]
+    pub(crate) stopped_drives: Vec<String>,
 }
 
 /// What movers have done.
@@ -139,6 +142,7 @@ impl Progress {
             self.counts = MoveCounts::default();
             self.accepts_loss = false;
             self.lost_drives.clear();
+            self.stopped_drives.clear();
             self.blockers.clear();
         }
     }

@@ -26,6 +26,7 @@ use crate::{
         Set,
         draft::{Draft, DraftDecision},
         scan::prefix_end,
+        space::SetSpace,
     },
 };
 
@@ -105,10 +106,14 @@ pub(super) async fn accept_loss(moves: &Moves) -> Result<String, StoreError> {
         let feature = "giving up versions while a drive is offline";
         moves.sets.require_level(ClusterLevel::RECOVERY, feature).await?;
     }
+    let lost: Vec<String> = offline.keys().cloned().collect();
+    let serving = serving_among(moves, &lost).await;
     let accept = |progress: &mut Progress| {
         if progress.goal == goal {
             progress.accepts_loss = true;
-            progress.lost_drives = offline.keys().cloned().collect();
+            progress.lost_drives.clone_from(&lost);
+            progress.stopped_drives.clone_from(&lost);
+            progress.stopped_drives.retain(|drive| !serving.contains(drive));
             progress.blockers.iter_mut().for_each(|blocker| blocker.retry_micros = 0);
         }
     };
@@ -122,6 +127,37 @@ pub(super) async fn accept_loss(moves: &Moves) -> Result<String, StoreError> {
          `adminctl pool lost-versions` lists them once they are deleted",
         paths.join(", ")
     ))
+}
+
+/// Ends the consent for drives that are back, so that their next restart gives up no version.
+pub(super) async fn forget_returned_drives(
+    moves: &Moves,
+    progress: &Progress,
+) -> Result<(), StoreError> {
+    if progress.stopped_drives.is_empty() {
+        return Ok(());
+    }
+    let returned = serving_among(moves, &progress.stopped_drives).await;
+    let forget = |progress: &mut Progress| {
+        progress.lost_drives.retain(|drive| !returned.contains(drive));
+        progress.stopped_drives.retain(|drive| !returned.contains(drive));
+    };
+    if !returned.is_empty() {
+        edit_progress(&moves.buckets, forget).await?;
+    }
+    Ok(())
+}
+
+/// Those of the drives with these IDs that serve requests now.
+async fn serving_among(moves: &Moves, ids: &[String]) -> Vec<String> {
+    let mut serving = Vec::new();
+    for set in moves.sets.all() {
+        let id_of = |slot: usize| set.drives.slot(slot).drive.to_string();
+        let slots = (0..set.drives.n().into()).filter(|slot| ids.contains(&id_of(*slot))).collect();
+        let replies = SetSpace::of_slots(set, slots).await;
+        serving.extend(replies.0.iter().map(|(slot, _)| id_of(*slot)));
+    }
+    serving
 }
 
 /// Fails unless some blocker is a version with too few shards. Returns the drives that might

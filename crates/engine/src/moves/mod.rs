@@ -169,6 +169,7 @@ impl Moves {
     pub(crate) async fn round(&self) -> Result<bool, StoreError> {
         let goal = self.sets.layout().goal().0;
         let Some(progress) = self.unfinished(goal).await? else { return Ok(true) };
+        loss::forget_returned_drives(self, &progress).await?;
         if progress.paused && progress.leases.is_empty() {
             return Ok(false);
         }

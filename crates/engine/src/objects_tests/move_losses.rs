@@ -140,6 +140,11 @@ async fn a_drive_that_goes_offline_after_the_command_does_not_count_as_lost() {
     sleep(Duration::from_secs(5)).await;
     assert_eq!(mover.moves.round().await, Ok(false));
     down(&cluster.nodes[2], false);
+    // The drive that the command named has been back since, so this is a new outage.
+    down(&cluster.nodes[3], true);
+    sleep(Duration::from_secs(20)).await;
+    assert_eq!(mover.moves.round().await, Ok(false));
+    down(&cluster.nodes[3], false);
     sleep(Duration::from_secs(5)).await;
     assert!(refusal(mover).await.contains("confirm no lost version"));
     finish(mover).await;
