@@ -18,7 +18,7 @@ use crate::{
     knobs::Knobs,
     moves::{Moves, lost_sets::LostSets},
     multipart::Uploads,
-    object::{Objects, store::Store},
+    object::{Objects, entry_cache::EntryCache, store::Store},
     overview::Overview,
     repair::{
         quarantine::Quarantine, rebuild::Rebuilds, reencode::Reencoder, scrub::Scrubs,
@@ -99,7 +99,12 @@ impl Engine {
         let buckets = Arc::new(Buckets::new(sets.clone()));
         let uploads =
             Arc::new(Uploads { sets: sets.clone(), buckets: buckets.clone(), keys: keys.clone() });
-        let objects = Arc::new(Objects::new(sets.clone(), buckets.clone(), keys.clone()));
+        let objects = Arc::new(Objects {
+            sets: sets.clone(),
+            buckets: buckets.clone(),
+            keys: keys.clone(),
+            entries: Arc::new(EntryCache::new(&sets.seams.knobs)),
+        });
         let throttle = Arc::new(Throttle::new(&sets, admission.clone()));
         let quarantine = Arc::new(Quarantine::new(sets.clone(), buckets.clone()));
         let rebuilds = Arc::new(Rebuilds::new(

@@ -84,7 +84,9 @@ impl Rig {
         } else {
             ShardSource::Inline(shard)
         };
-        let (kind, metadata, parts) = (EntryKind::Put, Bytes::new(), PartList::EMPTY);
+        let kind = EntryKind::Put;
+        let metadata = Bytes::new();
+        let parts = PartList::EMPTY;
         let entry = Entry { ballot, order: ballot, operation, kind, geometry, metadata, parts };
         let (version, shard, guard) = (VersionId::NULL, ShardIndex(0), None);
         let accept = Accept { scope, key, version, entry, shard, source, guard };

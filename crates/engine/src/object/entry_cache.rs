@@ -15,6 +15,7 @@ use parking_lot::RwLock;
 use crate::{
     drives::question::Question,
     error::StoreError,
+    knobs::Knobs,
     meta::{ObjectMeta, PartMeta},
 };
 
@@ -23,6 +24,9 @@ const PARTS_MIN: usize = 4;
 
 /// The memory of one part in all lists of a [`CachedObject`], without its strings.
 const PART_BYTES: usize = 256;
+
+/// The cache gets this fraction of the memory for bodies: 300,000 parts on a node with 16 GiB.
+const BODY_MEMORY_DIVISOR: usize = 32;
 
 /// An entry, and what was derived from it.
 pub(super) struct CachedObject {
@@ -38,8 +42,8 @@ pub(crate) struct EntryCache(
 );
 
 impl EntryCache {
-    pub(crate) fn new(capacity_bytes: usize) -> Self {
-        Self(RwLock::new(FifoCache::new(capacity_bytes)))
+    pub(crate) fn new(knobs: &Knobs) -> Self {
+        Self(RwLock::new(FifoCache::new(knobs.body_bytes_max / BODY_MEMORY_DIVISOR)))
     }
 
     /// What this query found last. Only a read quorum can say whether it is still current.

@@ -19,7 +19,7 @@ mod copy;
 mod delete;
 mod digested;
 mod document;
-mod entry_cache;
+pub(crate) mod entry_cache;
 mod get;
 mod incoming;
 mod list;
@@ -49,14 +49,7 @@ pub(crate) struct Objects {
     pub(crate) sets: Arc<Sets>,
     pub(crate) buckets: Arc<Buckets>,
     pub(crate) keys: Arc<KeyRing>,
-    entries: Arc<EntryCache>,
-}
-
-impl Objects {
-    pub(crate) fn new(sets: Arc<Sets>, buckets: Arc<Buckets>, keys: Arc<KeyRing>) -> Self {
-        let entries = EntryCache::new(sets.seams.knobs.body_bytes_max / 32);
-        Self { sets, buckets, keys, entries: Arc::new(entries) }
-    }
+    pub(crate) entries: Arc<EntryCache>,
 }
 
 /// S3: "The object key name ... up to 1,024 bytes long".

@@ -15,8 +15,8 @@ use holdfast_register::{
 };
 use holdfast_types::{
     Ballot, BucketEpoch, BucketId, BucketPhase, BucketStamp, DriveId, DriveIo, DriveState, Entry,
-    EntryId, EntryKind, ErrorClass, Geometry, HybridTime, Keyspace, OperationId, PartList,
-    RegisterKey, ScrubOrder, SetEpoch, SetIndex, ShardIndex, VersionId, WriterId,
+    EntryKind, ErrorClass, Geometry, HybridTime, Keyspace, OperationId, PartList, RegisterKey,
+    ScrubOrder, SetEpoch, SetIndex, ShardIndex, VersionId, WriterId,
 };
 use prost::Message;
 
@@ -37,6 +37,11 @@ fn scope() -> Scope {
         set_epoch: SetEpoch(1 << 40),
         ahead_of_clock: true,
     }
+}
+
+fn read_request(scope: Scope, key: RegisterKey, extent: KeyExtent, yes: bool) -> DriveRequest {
+    let known = yes.then(|| Box::new(entry(1).id()));
+    DriveRequest::Read(Read { scope, key, extent, inline: yes, known })
 }
 
 fn entry(n: u64) -> Entry {
@@ -143,9 +148,7 @@ fn requests() -> Vec<DriveRequest> {
             inline: yes,
         })));
         for extent in [KeyExtent::Front, KeyExtent::Through(version), KeyExtent::Only(version)] {
-            let known = yes.then(|| Box::new(EntryId { operation: OperationId(7), ballot }));
-            let read = Read { scope, key: key.clone(), extent, inline: yes, known };
-            all.push(DriveRequest::Read(read));
+            all.push(read_request(scope, key.clone(), extent, yes));
         }
         let (start, end) = (Bytes::from_static(b"a"), yes.then(Bytes::new));
         let space = Keyspace::Upload;
