@@ -241,6 +241,7 @@ fn read_part(part: v1::ExchangePart) {
             reply.results.into_iter().for_each(|result| drop(wire::read_result(result)));
         }
         Some(Content::Refused(error)) => drop(wire::read_drive_error(&error)),
+        Some(Content::Read(command)) => drop(command.open.map(|it| wire::read_shard_read(&it))),
         None => {}
     }
 }
