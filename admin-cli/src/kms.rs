@@ -132,7 +132,9 @@ fn rewrapped(total: &RewrapView) -> String {
     let done = format!("rewrapped the keys of {rewrapped} of {examined} object versions");
     match failed {
         0 => done,
-        _ => format!("{done}; {failed} failed, so run it again. The first was {first_failure}"),
+        _ => format!(
+            "{done}; {failed} failed; fix the cause and run it again. The first was {first_failure}"
+        ),
     }
 }
 

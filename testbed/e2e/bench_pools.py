@@ -40,7 +40,8 @@ def finish_move(cluster: Cluster) -> tuple[dict[str, Any], set[str]]:
 
     def finished() -> dict[str, Any] | None:
         status = cluster.ask("pool", "status")
-        movers.update(active["node"] for active in status["progress"]["active"])
+        # The nodes that copy for the bucket's mover are listed after it.
+        movers.update(active["node"] for active in status["progress"]["active"][:1])
         time.sleep(0.5)
         return status if status["progress"]["finished_micros"] else None
 

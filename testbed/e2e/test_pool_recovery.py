@@ -106,6 +106,7 @@ def test_a_dead_pool_is_abandoned_and_brings_nothing_back(start, folder):
     site.kill(1)
     kept = readable(site.s3(attempts=0), objects)
     assert 0 < len(kept) < len(objects)
+    until("the status should show it", lambda: "of pool 1 has no write quorum" in admin("pool", "status").stdout)
     plan = admin.refusal("abandon", 1)
     assert "bucket data: about" in plan and "not confirmed" in plan
     assert admin.states() == ["active", "active"]

@@ -71,10 +71,13 @@ pub(crate) async fn reset_key_ring(
         ));
     }
     removal::reset(keys).await.map_err(ring_error)?;
-    let done = logged(format!(
-        "started a new key ring under root key {new}; if you find root key {old}, set it as \
-         an old root key and run `adminctl kms rewrap`"
-    ));
+    let way_back = match *old == new {
+        true => "the old keys are kept in case the KMS is restored from a backup".to_owned(),
+        false => format!(
+            "if you find root key {old}, set it as an old root key and run `adminctl kms rewrap`"
+        ),
+    };
+    let done = logged(format!("started a new key ring under root key {new}; {way_back}"));
     let mut failures = Vec::new();
     for name in names {
         failures.extend(keys.create(name).await.err().map(|why| format!("{name} ({why})")));

@@ -35,8 +35,8 @@ pub(super) async fn describe(manager: &PoolManager) -> PoolsView {
     if obstacles.is_empty() && has_moved(&layout, &progress) {
         obstacles.extend(retirement_obstacle(manager, &layout).await);
     }
+    obstacles.extend(sets_without_quorum(&layout, &cluster));
     if in_progress {
-        obstacles.extend(sets_without_quorum(&layout, &cluster));
         obstacles.extend(move_obstacles(&layout, &progress));
     }
     let goal = layout.goal_map();
