@@ -117,7 +117,7 @@ def test_a_new_cluster_starts_at_the_newest_level(make):
     for node in (1, 2):
         assert cluster.ask("status", node=node)["level"] == 4
     assert cluster.ask("level", "show") == {"level": 4, "newest": 4, "obstacles": []}
-    assert marks(cluster) == [3, 3]
+    assert marks(cluster) == [4, 4]
     assert "already at level 4" in cluster.adminctl("level", "raise").stdout
     assert "\nholdfast_cluster_level 4\n" in cluster.adminctl("metrics", "show").stdout
 
@@ -125,6 +125,7 @@ def test_a_new_cluster_starts_at_the_newest_level(make):
 @pytest.mark.long("it needs the previous release; CI checks the level of a new cluster")
 def test_a_cluster_is_upgraded_under_load_and_its_old_objects_get_versions(old, make, start):
     cluster = make(4, 2, holdfastd=old)
+    old_level = max(marks(cluster))
     s3 = cluster.s3(1)
     s3.create_bucket(Bucket="data")
     port = free_port()
@@ -137,8 +138,9 @@ def test_a_cluster_is_upgraded_under_load_and_its_old_objects_get_versions(old, 
         for node, holdfastd in [(1, NEW), (2, NEW), (2, old), (2, NEW), (3, NEW)]:
             load.avoid(node)
             restart(cluster, node, holdfastd)
-        with pytest.raises(ClientError, match=r"NotImplemented.*adminctl level raise"):
-            s3.put_bucket_versioning(Bucket="data", VersioningConfiguration=ENABLED)
+        if old_level == 1:
+            with pytest.raises(ClientError, match=r"NotImplemented.*adminctl level raise"):
+                s3.put_bucket_versioning(Bucket="data", VersioningConfiguration=ENABLED)
         assert f"{cluster.endpoints[3]} runs an older release" in refused_raise(cluster, "--yes")
         load.avoid(4)
         until("node 4 should be safe to stop", lambda: may_stop(cluster, 4))
@@ -151,9 +153,9 @@ def test_a_cluster_is_upgraded_under_load_and_its_old_objects_get_versions(old, 
         until("nothing should be in the way", lambda: cluster.ask("level", "show")["obstacles"] == [])
         said = refused_raise(cluster)
         assert "cannot be undone" in said and "--yes" in said, said
-        assert set(marks(cluster)) == {1} and cluster.ask("status")["level"] == 1
+        assert set(marks(cluster)) == {old_level} and cluster.ask("status")["level"] == old_level
 
-        raise_with_a_drive_offline(cluster)
+        raise_with_a_drive_offline(cluster, old_level)
         load.avoid(None)
     finally:
         load.stop()
@@ -166,15 +168,15 @@ def test_a_cluster_is_upgraded_under_load_and_its_old_objects_get_versions(old, 
     check_the_old_release_leaves_the_drives_alone(cluster, old)
 
 
-def raise_with_a_drive_offline(cluster):
+def raise_with_a_drive_offline(cluster, old_level):
     away = cluster.drive(3, 2)
     cluster.adminctl("drive", "offline", away)
     until("the drive should be offline", lambda: cluster.ask("drive", "show", away)["state"] == "offline")
     assert "level 4" in cluster.adminctl("level", "raise", "--yes").stdout
-    assert marks(cluster) == [3, 3, 3, 3, 3, 1, 3, 3]
+    assert marks(cluster) == [4, 4, 4, 4, 4, old_level, 4, 4]
     cluster.adminctl("drive", "online", away)
     cluster.wait_healthy()
-    assert mark(away) == 3
+    assert mark(away) == 4
     until(
         "every node should know the level", lambda: all(cluster.ask("status", node=n)["level"] == 4 for n in (2, 3, 4))
     )
@@ -213,13 +215,15 @@ def check_the_old_release_leaves_the_drives_alone(cluster, old):
 @pytest.mark.long("it needs the previous release; CI adds pools to new clusters")
 def test_an_upgraded_cluster_takes_a_pool_once_its_level_is_raised(old, make):
     cluster = make(2, 2, holdfastd=old)
+    old_level = max(marks(cluster))
     objects = fill(cluster.s3(1), 20)
     for node in (1, 2):
         cluster.fault("stop-node", node)
         restart(cluster, node, NEW, stop=False)
     admin = operator(cluster)
     volumes = cluster.start_pool(2, 2)
-    assert "adminctl level raise" in admin.refusal("add", *volumes, "--yes")
+    if old_level == 1:
+        assert "adminctl level raise" in admin.refusal("add", *volumes, "--yes")
     assert not is_formatted(cluster, 3)
     admin("level", "raise", "--yes")
     admin("pool", "add", *volumes, "--yes")
@@ -232,17 +236,18 @@ def test_an_upgraded_cluster_takes_a_pool_once_its_level_is_raised(old, make):
 @pytest.mark.long("it needs the previous release; CI checks the level of a new cluster")
 def test_an_interrupted_raise_finishes_by_itself(old, make):
     cluster = make(4, 1, holdfastd=old)
+    old_level = max(marks(cluster))
     for node in (1, 2, 3, 4):
         restart(cluster, node, NEW)
     cluster.fault("hang-drive", 2, 1)
     said = refused_raise(cluster, "--yes")
     assert "has begun" in said and str(cluster.drive(2, 1)) in said, said
-    assert marks(cluster) == [3, 1, 3, 3]
+    assert marks(cluster) == [4, old_level, 4, 4]
     cluster.fault("kill-node", 2)
     cluster.fault("resume-drive", 2, 1)
     cluster.fault("start-node", 2)
     until("the level should be raised", lambda: cluster.ask("level", "show")["level"] == 4)
-    assert marks(cluster) == [3, 3, 3, 3]
+    assert marks(cluster) == [4, 4, 4, 4]
 
 
 @pytest.mark.long("it needs the previous release; CI checks the level of a new cluster")
@@ -282,4 +287,4 @@ def test_a_single_node_raises_its_level_and_the_old_release_refuses_its_drive(ol
     until("it should refuse the drive", lambda: "written by a newer version" in node.output(), details=node.output)
     assert not is_ready(port)
     node.stop()
-    assert mark(drive) == 3 and files(drive) == before
+    assert mark(drive) == 4 and files(drive) == before
