@@ -1,7 +1,7 @@
 //! The drives and sets of a cluster, as operators see and change them.
 
-use async_trait::async_trait;
 use holdfast_engine::{Engine, StoreError};
+use holdfast_macros::dyn_async;
 use holdfast_types::{
     DriveId, ScrubOrder, SetIndex,
     view::{ClusterView, HealView, ObjectView, QuarantineView, ScrubView},
@@ -36,7 +36,7 @@ pub enum AdminAction {
 }
 
 /// The source of what operators see: the engine, or a double in tests.
-#[async_trait]
+#[dyn_async]
 pub trait AdminView: Send + Sync + 'static {
     /// The whole cluster. This answers however ill the cluster is.
     async fn cluster(&self) -> ClusterView;
@@ -66,7 +66,7 @@ pub trait AdminView: Send + Sync + 'static {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl AdminView for Engine {
     async fn cluster(&self) -> ClusterView {
         self.overview.cluster().await

@@ -178,7 +178,7 @@ mod tests {
     #[derive(Default)]
     struct Counting(AtomicUsize);
 
-    #[async_trait::async_trait]
+    #[holdfast_macros::dyn_async]
     impl AdminView for Counting {
         async fn cluster(&self) -> ClusterView {
             self.0.fetch_add(1, Ordering::Relaxed);

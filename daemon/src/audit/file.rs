@@ -8,8 +8,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use async_trait::async_trait;
 use bytes::Bytes;
+use holdfast_macros::dyn_async;
 
 use super::{Receiver, Undelivered};
 use crate::failure::FatalError;
@@ -36,7 +36,7 @@ impl LogFile {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Receiver for LogFile {
     fn place(&self) -> String {
         self.path.display().to_string()

@@ -6,7 +6,6 @@ use std::{
     time::Duration,
 };
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, future::join_all};
 use holdfast_admin::{
@@ -15,6 +14,7 @@ use holdfast_admin::{
 };
 use holdfast_drive_api::{DriveError, node::Node};
 use holdfast_fabric::{RemoteNode, Startup, wire::auth::SKEW_MARK};
+use holdfast_macros::dyn_async;
 use holdfast_placement::{DriveSlot, Layout, PlacementError, PoolState, weighted_by_bytes};
 use holdfast_proto::{v1, value};
 use holdfast_types::{
@@ -124,7 +124,7 @@ fn read_document(bytes: Bytes) -> Result<LayoutDocument, DriveError> {
     LayoutDocument::read(bytes).map_err(wrong)
 }
 
-#[async_trait]
+#[dyn_async]
 impl Startup for LocalStartup {
     async fn survey(
         &self,

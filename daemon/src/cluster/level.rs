@@ -9,12 +9,12 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use async_trait::async_trait;
 use futures::future::join_all;
 use holdfast_admin::{LevelControl, reports::cluster::PeerList};
 use holdfast_drive_api::node::Node as _;
 use holdfast_engine::{Engine, StoreError};
 use holdfast_fabric::{Host, RemoteNode};
+use holdfast_macros::dyn_async;
 use holdfast_proto::{PROTOCOL_MIN, v1, value};
 use holdfast_types::{
     ClusterId, ClusterLevel, SharedLevel, node_url::authority_of, view::LevelView,
@@ -208,7 +208,7 @@ impl LevelKeeper {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl LevelControl for LevelKeeper {
     async fn view(&self) -> Result<LevelView, StoreError> {
         let level = self.engine.read_level().await?;

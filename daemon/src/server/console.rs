@@ -7,11 +7,11 @@ use std::{
     time::Duration,
 };
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use holdfast_admin::reports::cluster::PeerList;
 use holdfast_console::{Console, ConsoleConfig, PeerGateways};
 use holdfast_drive_api::node::Node as _;
+use holdfast_macros::dyn_async;
 use holdfast_tls::{Certs, HTTP_1};
 use http::{Request, StatusCode};
 use parking_lot::Mutex;
@@ -155,7 +155,7 @@ impl PeerS3Ports {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl PeerGateways for PeerS3Ports {
     fn is_peer(&self, node: &str) -> bool {
         self.peers.now().iter().any(|peer| peer.name() == node)

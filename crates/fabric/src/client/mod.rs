@@ -12,13 +12,13 @@ pub mod streams;
 
 use std::{sync::Arc, time::Duration};
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{StreamExt as _, stream, stream::BoxStream};
 use holdfast_drive_api::{
     DriveError, DriveRequest, MemberRequest, ShardRead, ShardSource, UploadTarget,
     node::{Answers, BlockStream, Node, ShardUpload},
 };
+use holdfast_macros::dyn_async;
 use holdfast_proto::v1::{self, startup_client::StartupClient};
 use holdfast_types::{
     ClusterId, DriveId, ErrorClass, SharedLevel, limits,
@@ -317,7 +317,7 @@ async fn within<T>(
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Node for RemoteNode {
     fn name(&self) -> &str {
         &self.config.url

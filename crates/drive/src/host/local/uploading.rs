@@ -3,9 +3,9 @@
 
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use holdfast_drive_api::{DriveError, UploadHandle, UploadTarget, node::ShardUpload};
+use holdfast_macros::dyn_async;
 use holdfast_types::{DriveId, ErrorClass, Geometry, Quorum, limits, quorum::DRIVES_MAX};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
@@ -300,7 +300,7 @@ impl ShardQueue {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl ShardUpload for LocalUpload {
     async fn send(&mut self, target: usize, blocks: Bytes) -> Result<(), DriveError> {
         let Some(target) = self.targets.get_mut(target) else {

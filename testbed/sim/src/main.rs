@@ -1,0 +1,3 @@
+//! Runs one seed of the cluster simulation.
+
+fn main() {}
