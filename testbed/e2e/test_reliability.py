@@ -70,7 +70,7 @@ def test_torture_catches_planted_bugs(bug):
 
 @pytest.mark.long("CI checks the feed in the model and in the engine's tests")
 @pytest.mark.usefixtures("mounts")
-@pytest.mark.parametrize("faults", [("--faults", "kill,crash"), ("--lasting", "full")])
+@pytest.mark.parametrize("faults", [("--faults", "kill,crash,wipe"), ("--lasting", "full")])
 def test_every_acknowledged_write_has_its_event(faults):
     code, found = report("torture", "--minutes", 0.75, "--events", "--clients", 4, *faults)
     assert (code, found["violations"]) == (0, []), json.dumps(found)
