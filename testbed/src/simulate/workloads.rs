@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use tokio::task::{JoinHandle, JoinSet};
 
 use super::{
@@ -88,7 +88,8 @@ impl Workloads {
         settle::finish_uploads(shared, plan.seed).await;
         cluster.wait_repaired().await?;
         cluster.note("repaired");
-        settle::scrub_to_full_width(shared).await;
+        let corrupt = settle::scrub_to_full_width(shared).await.found;
+        ensure!(corrupt == 0, "the last scrub found {corrupt} shards that no fault has corrupted");
         settle::read_all(shared, plan.seed).await;
         settle::check_all(shared);
         self.versions.check_all(plan.seed).await;
