@@ -10,6 +10,7 @@ use holdfast_types::{BucketPhase, Entry, Quorum, RegisterKey, ShardIndex, Versio
 
 use crate::{
     log::record::Record,
+    lsm::front::key_of,
     state::{
         core::Core,
         decision::{BasisBatch, DriveDecision, Rejection},
@@ -32,7 +33,8 @@ impl Decide for Accept {
         if let Some(guard) = &self.guard {
             check_guard(core, guard, basis)?;
         }
-        let key = Bytes::from(self.key.encode());
+        let encoded = Bytes::from(self.key.encode_register(version));
+        let key = encoded.slice_ref(key_of(&encoded));
         let mut found = core.table.key(&key, KeyExtent::Only(version))?;
         basis.add(found.basis);
         core.promises.complete_at(&key, entry.ballot, &mut found.state);
@@ -67,7 +69,7 @@ impl Decide for Accept {
             settled: false,
             holders: HolderMask::default(),
         };
-        let status = incoming.store(core, (&self.key, version), (held, note), basis)?;
+        let status = incoming.store(core, encoded, (held, note), basis)?;
         let remembered = Remembered { operation: entry.operation, ballot: entry.ballot, at };
         core.promises.accepted(&key, remembered);
         core.bounds.note(&key, version, entry.ballot, basis.batch());
@@ -80,13 +82,13 @@ impl Decide for Install {
         core.admit(&self.scope, false, basis)?;
         let (version, entry) = (self.version, &self.entry);
         check_entry(&self.key, entry, self.shard)?;
-        let key = Bytes::from(self.key.encode());
+        let encoded = Bytes::from(self.key.encode_register(version));
+        let key = encoded.slice_ref(key_of(&encoded));
         let found = core.table.key(&key, KeyExtent::Only(version))?;
         basis.add(found.basis);
         let register = found.state.registers.get(&version);
         let incoming = IncomingShard::of(core, entry, self.shard, &self.source)?;
         let incoming = incoming.with_parts(core, register, entry)?;
-        let encoded = Bytes::from(self.key.encode_register(version));
         let view = core.view(&self.scope);
         let view = core.rechecks.context(view, &encoded, entry.ballot, self.recheck);
         let verdict = decide_install(&found.state, &view, version, entry, incoming.status)?;
@@ -104,7 +106,7 @@ impl Decide for Install {
             settled: true,
             holders: self.holders,
         };
-        let status = incoming.store(core, (&self.key, version), (held, note), basis)?;
+        let status = incoming.store(core, encoded.clone(), (held, note), basis)?;
         core.rechecks.cancel(&encoded);
         core.bounds.note(&key, version, entry.ballot, basis.batch());
         Ok(DriveReply::Accepted(status))
@@ -131,6 +133,8 @@ impl Decide for Settle {
         if record.at(self.operation).is_none() {
             return Ok(DriveReply::Done);
         }
+        // A shared register would be copied instead of changed in place.
+        drop(record);
         let &Self { operation, holders, set_size, .. } = self;
         let record = Record::Settle { register, operation, holders, set_size, drop_below };
         core.record(&record, false)?;
