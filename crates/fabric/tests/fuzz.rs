@@ -225,7 +225,12 @@ fn exchanges(calls: &[Vec<u8>], results: &[Vec<u8>]) -> Vec<Vec<u8>> {
     let reply = |some: &[Vec<u8>]| {
         let read = |bytes: &Vec<u8>| v1::DriveResult::decode(&bytes[..]).expect("it was overheard");
         let results = some.iter().map(read).collect();
-        Content::Reply(v1::CallReply { results, places: vec![0, 2], more: true })
+        Content::Reply(v1::CallReply {
+            results,
+            places: vec![0, 2],
+            more: true,
+            ..Default::default()
+        })
     };
     let contents = calls.iter().map(call).chain(results.chunks(3).map(reply));
     let part = |content| v1::ExchangePart { number: 7, content: Some(content) };

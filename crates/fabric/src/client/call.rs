@@ -116,16 +116,18 @@ fn read(
     first: usize,
     part: &mut AnswerPart,
 ) -> Result<(), CallFault> {
-    let v1::CallReply { results, places, .. } = reply;
+    let v1::CallReply { results, places, packed, .. } = reply;
+    let count = results.len() + packed.len();
     let expected = if places.is_empty() { waiting.len() } else { places.len() };
-    if results.len() != expected {
-        let what = format!("{} results for {expected} requests", results.len());
+    if count != expected {
+        let what = format!("{count} results for {expected} requests");
         return Err(CallFault::Lost(what));
     }
-    part.reserve(results.len());
-    for (at, result) in results.into_iter().enumerate() {
+    part.reserve(count);
+    let packed = packed.iter().copied().map(wire::packed::read_result);
+    for (at, result) in results.into_iter().map(wire::read_result).chain(packed).enumerate() {
         let at = places.get(at).map_or(at, |place| *place as usize);
-        let result = wire::read_result(result).map_err(|e| CallFault::Lost(e.to_string()))?;
+        let result = result.map_err(|e| CallFault::Lost(e.to_string()))?;
         let is_awaited = waiting.get_mut(at).is_some_and(std::mem::take);
         if !is_awaited {
             return Err(CallFault::Lost("unexpected result".to_owned()));

@@ -251,7 +251,9 @@ impl RemoteNode {
         batch: &[(DriveId, DriveRequest)],
     ) -> Result<PartialReply, CallFault> {
         let call = |session: Arc<ClientSession>| async move {
-            let mut message = wire::call(deadline, batch);
+            let may_pack = session.peer.protocol >= settings::PACKED_WRITES_PROTOCOL;
+            let packed = may_pack.then(|| wire::packed::call(deadline, batch)).flatten();
+            let mut message = packed.unwrap_or_else(|| wire::call(deadline, batch));
             message.parts = true;
             if let Some(context) = holdfast_trace::outgoing() {
                 (message.traceparent, message.tracestate) = (context.parent, context.state);

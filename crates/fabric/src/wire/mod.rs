@@ -5,6 +5,7 @@ mod error;
 pub mod fault;
 pub mod frame;
 mod member;
+pub(crate) mod packed;
 mod reply;
 mod request;
 mod scrub;

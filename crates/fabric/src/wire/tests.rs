@@ -20,7 +20,7 @@ use holdfast_types::{
 };
 use prost::Message;
 
-use super::{call, drive_error, read_call, read_drive_error, read_result, result};
+use super::{call, drive_error, packed, read_call, read_drive_error, read_result, result};
 
 fn ballot(n: u64) -> Ballot {
     Ballot { generation: 2, time: HybridTime(n), writer: WriterId(u128::from(n) << 70) }
@@ -473,4 +473,61 @@ fn cut_and_scribbled_messages_are_errors_or_other_values_never_panics() {
             drop(read_call(message));
         }
     }
+}
+
+/// Two writes and a Settle, each for `drives` drives.
+fn packable_batch(drives: u8) -> Vec<(DriveId, DriveRequest)> {
+    let settle = requests().into_iter().find(|it| matches!(it, DriveRequest::Settle(_)));
+    let puts = (0..drives).map(|n| accept(5, ShardSource::Inline(vec![n; 3].into()), false));
+    let deletes = (0..drives).map(|_| accept(6, ShardSource::NoData, false));
+    let mut all: Vec<_> = puts.chain(deletes).collect();
+    for (request, shard) in all.iter_mut().zip(0..) {
+        let DriveRequest::Accept(accept) = request else { panic!("an Accept") };
+        accept.shard = ShardIndex(shard);
+    }
+    all.extend(vec![settle.expect("a sample"); drives.into()]);
+    (0..).map(DriveId).zip(all).collect()
+}
+
+#[test]
+fn packed_writes_round_trip_and_are_encoded_once() {
+    let packed_bytes = |drives| {
+        let batch = packable_batch(drives);
+        let message = packed::call(Duration::from_secs(1), &batch).expect("only writes");
+        assert_eq!(read_call(message.clone()), Ok((Duration::from_secs(1), batch)));
+        message.packed.len()
+    };
+    assert_eq!(packed_bytes(4) - packed_bytes(1), 3 * (19 + 19 + 17));
+}
+
+#[test]
+fn packing_is_lossless_or_declined() {
+    for request in requests() {
+        let batch = [packable_batch(1), vec![(DriveId(9), request)]].concat();
+        if let Some(message) = packed::call(Duration::ZERO, &batch) {
+            assert_eq!(read_call(message), Ok((Duration::ZERO, batch)));
+        }
+    }
+    for sample in results() {
+        if let Some(byte) = packed::result(&sample) {
+            assert_eq!(packed::read_result(byte), Ok(sample));
+        }
+    }
+}
+
+#[test]
+fn damaged_packed_calls_are_errors_or_other_values() {
+    let batch = packable_batch(2);
+    let message = packed::call(Duration::ZERO, &batch).expect("only writes");
+    let read = |bytes: &[u8]| packed::read_batch(bytes, message.shards.clone());
+    for at in 0..message.packed.len() {
+        assert_ne!(read(&message.packed[..at]).as_ref(), Ok(&batch), "cut {at}");
+        let mut scribbled = message.packed.to_vec();
+        scribbled[at] ^= 0x55;
+        drop(read(&scribbled));
+    }
+    assert!(packed::read_batch(&message.packed, Vec::new()).is_err(), "shards are missing");
+    let repeats = vec![0; 17 * holdfast_types::limits::BATCH_REQUESTS_MAX];
+    assert!(read(&repeats).is_err(), "nothing to repeat");
+    assert!(read(&[&message.packed[..], &repeats].concat()).is_err(), "too many requests");
 }
