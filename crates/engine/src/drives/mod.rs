@@ -197,7 +197,9 @@ impl SetDrives {
 
     /// The salts of an operation's shards, by shard index.
     pub(crate) fn salts(&self, route: &Route, operation: OperationId) -> Vec<Salt> {
-        (0..self.n()).map(|shard| self.salt(route, operation, shard)).collect()
+        let members = self.members.now();
+        let drives = route.slots.iter().map(|slot| members.slots[*slot].drive).zip(0..);
+        drives.map(|(drive, shard)| Salt { operation, drive, shard: ShardIndex(shard) }).collect()
     }
 
     /// The salt of one of an operation's shards.
@@ -213,13 +215,14 @@ impl SetDrives {
 
     /// Shards whose drives are asked on a route and believed to be up.
     pub(crate) fn up(&self, route: &Route) -> Vec<u8> {
-        let health = self.health.view();
-        self.asked(route).filter(|shard| !health.is_down(route.slot_of(*shard))).collect()
+        self.seen(route).up.iter().collect()
     }
 
     /// The drives as a machine of `holdfast-register` is to see them.
     pub(crate) fn seen(&self, route: &Route) -> register::Drives {
-        let up = self.up(route).into_iter().fold(HolderMask::default(), HolderMask::with);
+        let health = self.health.view();
+        let up = self.asked(route).filter(|shard| !health.is_down(route.slot_of(*shard)));
+        let up = up.fold(HolderMask::default(), HolderMask::with);
         register::Drives { quorum: self.quorum, up }
     }
 
