@@ -86,6 +86,16 @@ impl QuorumRead {
         &self.round.answers
     }
 
+    /// Starts by asking `count` drives, if that is more than R. The first R replies still decide.
+    pub fn start_with(&mut self, count: u8) -> Step<ReadOutcome> {
+        let need = self.drives.quorum.read();
+        let have = self.order.len() as u8;
+        if have < need {
+            return self.end(Err(Failure::Unavailable { need, have }));
+        }
+        self.ask(need.max(count).into())
+    }
+
     fn ask(&mut self, count: usize) -> Step<ReadOutcome> {
         let count = count.min(self.order.len());
         let asked: Vec<u8> = self.order.drain(..count).collect();
@@ -139,11 +149,7 @@ impl Machine for QuorumRead {
     type Outcome = ReadOutcome;
 
     fn start(&mut self) -> Step<ReadOutcome> {
-        let (need, have) = (self.drives.quorum.read(), self.order.len() as u8);
-        if have < need {
-            return self.end(Err(Failure::Unavailable { need, have }));
-        }
-        self.ask(need.into())
+        self.start_with(0)
     }
 
     /// Reads need no ballot.

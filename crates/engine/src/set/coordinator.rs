@@ -201,6 +201,28 @@ impl<M: Machine> QuorumCoordinator<M> {
         pause
     }
 
+    /// After a read, waits for the other drives that it asked, until k inline shards of `entry` are
+    /// there or the drives are late.
+    pub(super) async fn collect_inline(&mut self, entry: &Entry, timeout: Duration) {
+        let began = self.drives().clock.monotonic_micros();
+        let is_wanted = |shard: &&InlineShard| shard.operation == entry.operation;
+        self.unheard = self.replies.iter().fold(self.unheard, |rest, it| rest.without(it.1));
+        while self.inline.iter().filter(is_wanted).count() < entry.data_shards().into()
+            && !self.unheard.is_empty()
+            && let Some((_, results)) = self.calls.next_within(timeout).await
+        {
+            for (shard, result) in results {
+                self.heard_last = Some(shard);
+                self.unheard = self.unheard.without(shard);
+                if let Ok(DriveReply::View { inline, .. }) = result {
+                    self.inline.extend(inline);
+                }
+            }
+        }
+        let took = self.drives().clock.monotonic_micros().saturating_sub(began);
+        waits::waited(took, || self.late_drives());
+    }
+
     /// The drives that are not heard yet, and the one that was heard last.
     fn late_drives(&self) -> Vec<String> {
         let late = self.unheard.iter().chain(self.heard_last);
@@ -457,7 +479,9 @@ impl<M: Machine> QuorumCoordinator<M> {
 
     /// Whether drives that are up have not been asked.
     fn has_unasked(&self) -> bool {
-        self.drives().up(&self.route).into_iter().any(|shard| !self.asked.has(shard))
+        let health = self.drives().health.view();
+        let is_unasked = |shard| !self.asked.has(shard) && !health.is_down(self.slot(shard));
+        self.drives().asked(&self.route).any(is_unasked)
     }
 
     /// Whether none but stuck drives have not answered, and the set can write without them.

@@ -208,9 +208,8 @@ impl Set {
         }
         if entry.parts.is_empty() && rides_inline(&entry.geometry) {
             let body = InlineBody::new(&self.drives, question, &found.candidate);
-            let body = body.read(found.inline).await?;
-            let bytes: Bytes = body.slice(range.start as usize..range.end as usize);
-            return Ok(stream::once(async { Ok(bytes) }).boxed());
+            let pieces = body.read(found.inline, range).await?;
+            return Ok(stream::iter(pieces.into_iter().map(Ok)).boxed());
         }
         self.bodies.open(question.scope, &question.route.key, &found.candidate, range).await
     }

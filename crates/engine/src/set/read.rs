@@ -12,10 +12,11 @@
 use std::time::Duration;
 
 use holdfast_drive_api::InlineShard;
-use holdfast_register::{Candidate, Drives, HolderMask, Machine, QuorumRead, Reach, Seen};
+use holdfast_register::{Candidate, Drives, HolderMask, QuorumRead, Reach, Seen};
 use holdfast_types::{Entry, EntryKind, Keyspace};
 
 use crate::{
+    body::rides_inline,
     drives::{
         health::{AnswerKind, Wait},
         preference,
@@ -127,12 +128,23 @@ impl KeyLookup<'_> {
         let coordinator = QuorumCoordinator::new(self.set, *scope, route, machine);
         let mut coordinator = coordinator.reading(*inline, timeout);
         coordinator.known = self.known.cloned().map(Box::new);
-        let first = coordinator.machine.start();
+        let is_get = *inline && manner == Manner::Quick && route.key.space == Keyspace::Object;
+        let is_wide = is_get && self.known.is_none() && drives.size_hint.expects_medium();
+        let first = coordinator.machine.start_with(if is_wide { drives.quorum.data() } else { 0 });
         let Pause::Done(outcome) = coordinator.run(first).await else {
             unreachable!("reads have no condition")
         };
         // What a client may read was decided for the bucket as it was.
         coordinator.check_bucket()?;
+        if is_get && let Ok(Seen::Found(found)) = &outcome {
+            let medium = found.as_ref().map(|found| &found.entry).filter(|entry| {
+                entry.data_shards() > drives.quorum.read() && rides_inline(&entry.geometry)
+            });
+            drives.size_hint.record(medium.is_some());
+            if let Some(entry) = medium {
+                coordinator.collect_inline(entry, timeout).await;
+            }
+        }
         match outcome {
             Ok(seen) => Ok((seen, std::mem::take(&mut coordinator.inline))),
             Err(failure) => Err(coordinator.explain(failure)),
