@@ -89,12 +89,12 @@ impl CallInProgress {
     ) -> AnswerPart {
         let first = self.done;
         let mut part = Vec::new();
-        let (more, fault) = match said {
+        let (more, mut fault) = match said {
             Ok(PartialReply { reply, more }) => match read(reply, &mut waiting, first, &mut part) {
-                Ok(()) => (more, CallFault::Lost("it left requests unanswered".to_owned())),
-                Err(fault) => (None, fault),
+                Ok(()) => (more, None),
+                Err(fault) => (None, Some(fault)),
             },
-            Err(fault) => (None, fault),
+            Err(fault) => (None, Some(fault)),
         };
         if let Some(more) = more {
             self.message = Some(MessageInProgress { waiting, more });
@@ -102,6 +102,8 @@ impl CallInProgress {
         }
         self.done += waiting.len();
         for (at, _) in waiting.into_iter().enumerate().filter(|(_, waits)| *waits) {
+            let fault = fault
+                .get_or_insert_with(|| CallFault::Lost("it left requests unanswered".to_owned()));
             let drive = self.batch[first + at].0;
             part.push((first + at, Err(fault.error(&self.node.config.url, drive))));
         }

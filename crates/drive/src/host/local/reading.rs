@@ -32,6 +32,9 @@ use crate::{
 /// it. A miss may start I/O, which would block once a hung device's queue is full (INV-ACTOR-1).
 const CACHE_MISSES_MAX: usize = 4;
 
+/// A read of several chunks has three in memory at a time, so they are no longer than this.
+const STREAMED_CHUNK_BYTES_MAX: usize = 512 << 10;
+
 /// A drive that gives no chunk for this long is lost to the stream.
 const PROGRESS: Duration = Duration::from_micros(limits::STREAM_IDLE_MICROS);
 
@@ -62,8 +65,11 @@ pub(crate) async fn open(shared: &NodeShared, read: ShardRead) -> Result<BlockSt
         let message = format!("read shard: it has {} blocks", reader.block_count());
         return Err(DriveError::failed(drive, ErrorClass::Invalid, message));
     };
-    let chunk_blocks =
-        (shared.limits.read_chunk_bytes as u64 / u64::from(block_bytes.max(1))).max(1);
+    let blocks_in = |bytes: usize| (bytes as u64 / u64::from(block_bytes.max(1))).max(1);
+    let mut chunk_blocks = blocks_in(shared.limits.read_chunk_bytes);
+    if count > chunk_blocks {
+        chunk_blocks = chunk_blocks.min(blocks_in(STREAMED_CHUNK_BYTES_MAX));
+    }
     let chunks = Chunks {
         source: Arc::new(ChunkSource {
             reader,
