@@ -502,7 +502,7 @@ fn tell_concern(request_info: &RequestInfo, resource: &Resource) {
 fn written(resource: &Resource, query: &[Pair<'_>]) -> S3Result<Uri> {
     let (path, query) = (resource.path(), text::query(query));
     let target = if query.is_empty() { path } else { format!("{path}?{query}") };
-    target.parse().map_err(|_| error::invalid("InvalidURI", ""))
+    Uri::try_from(target).map_err(|_| error::invalid("InvalidURI", ""))
 }
 
 impl hyper::service::Service<Request<hyper::body::Incoming>> for GatewayService {
