@@ -34,8 +34,8 @@ pub const BULK_CONNECTIONS: usize = 4;
 /// The first protocol version with read streams. Older peers get one gRPC stream for each read.
 pub(crate) const READ_STREAMS_PROTOCOL: u32 = 6;
 
-/// The first protocol version with packed writes.
-pub(crate) const PACKED_WRITES_PROTOCOL: u32 = 6;
+/// The first protocol version with packed calls.
+pub(crate) const PACKED_CALLS_PROTOCOL: u32 = 6;
 
 /// Connections for read streams to one peer. They carry no uploads, which would delay the credits.
 pub(crate) const READ_CONNECTIONS: usize = 4;

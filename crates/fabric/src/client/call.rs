@@ -118,7 +118,9 @@ fn read(
     first: usize,
     part: &mut AnswerPart,
 ) -> Result<(), CallFault> {
-    let v1::CallReply { results, places, packed, .. } = reply;
+    let v1::CallReply { results, places, packed, shards, .. } = reply;
+    let packed = wire::packed_reply::read_replies(&packed, shards);
+    let packed = packed.map_err(|e| CallFault::Lost(format!("decode results: {e}")))?;
     let count = results.len() + packed.len();
     let expected = if places.is_empty() { waiting.len() } else { places.len() };
     if count != expected {
@@ -126,7 +128,7 @@ fn read(
         return Err(CallFault::Lost(what));
     }
     part.reserve(count);
-    let packed = packed.iter().copied().map(wire::packed::read_result);
+    let packed = packed.into_iter().map(|reply| Ok(Ok(reply)));
     for (at, result) in results.into_iter().map(wire::read_result).chain(packed).enumerate() {
         let at = places.get(at).map_or(at, |place| *place as usize);
         let result = result.map_err(|e| CallFault::Lost(e.to_string()))?;

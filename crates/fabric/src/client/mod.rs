@@ -251,7 +251,7 @@ impl RemoteNode {
         batch: &[(DriveId, DriveRequest)],
     ) -> Result<PartialReply, CallFault> {
         let call = |session: Arc<ClientSession>| async move {
-            let may_pack = session.peer.protocol >= settings::PACKED_WRITES_PROTOCOL;
+            let may_pack = session.peer.protocol >= settings::PACKED_CALLS_PROTOCOL;
             let packed = may_pack.then(|| wire::packed::call(deadline, batch)).flatten();
             let mut message = packed.unwrap_or_else(|| wire::call(deadline, batch));
             message.parts = true;

@@ -232,7 +232,8 @@ impl Called {
         let answer = async move {
             let said = self.answers.next().await.expect("a node answers every request");
             self.left -= said.len();
-            let packed = self.is_packed.then(|| packed_reply(&said)).flatten();
+            let results = said.iter().map(|(_, result)| result);
+            let packed = self.is_packed.then(|| wire::packed_reply::reply(results)).flatten();
             let mut reply = packed.unwrap_or_else(|| reply(&said));
             reply.more = self.left > 0;
             if said.len() < self.asked || !said.iter().is_sorted_by_key(|(place, _)| *place) {
@@ -277,10 +278,4 @@ fn reply(said: &node::AnswerPart) -> v1::CallReply {
         }
     });
     v1::CallReply { results: fitting.collect(), ..Default::default() }
-}
-
-/// `None` if a result has no packed form.
-fn packed_reply(said: &node::AnswerPart) -> Option<v1::CallReply> {
-    let packed = said.iter().map(|(_, result)| wire::packed::result(result));
-    Some(v1::CallReply { packed: packed.collect::<Option<_>>()?, ..Default::default() })
 }

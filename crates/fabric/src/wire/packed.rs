@@ -1,36 +1,31 @@
-//! The packed form of calls that only accept or settle, and of their results. A write is encoded
-//! and decoded once for all drives of the node.
+//! The packed form of calls that only accept, settle or read. A request is encoded and decoded once
+//! for all drives of the node.
 //!
 //! ```text
-//! request  drive 16 | kind u8 | write, unless it repeats the previous one | shard, for an Accept
-//! write    bucket stamp | set varint | set epoch varint | ahead of clock u8 | key blob
+//! request  drive 16 | kind u8 | body, unless it repeats the previous one | shard, for an Accept
+//! body     bucket stamp | set varint | set epoch varint | ahead of clock u8 | key blob
 //!            | version 16 | Accept: entry | Settle: operation 16, holders varint, set size u8
+//!            | Read: extent u8, inline u8, known u8, and if known: operation 16, ballot
 //! shard    index u8 | inline u8: 0 no data, 1 the next of `CallRequest.shards`
-//! result   u8: the shard status of Accepted, or 255 for Done
 //! ```
 
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_drive_api::{
-    Accept, DriveReply, DriveRequest, DriveResult, Scope, Settle, ShardSource,
-};
-use holdfast_proto::{WireError, v1, value};
-use holdfast_register::HolderMask;
+use holdfast_drive_api::{Accept, DriveRequest, Read, Scope, Settle, ShardSource};
+use holdfast_proto::{v1, value};
+use holdfast_register::{HolderMask, KeyExtent};
 use holdfast_types::{
-    BucketStamp, DriveId, Entry, OperationId, RegisterKey, SetEpoch, SetIndex, ShardIndex,
-    VersionId,
+    Ballot, BucketStamp, DriveId, Entry, EntryId, OperationId, RegisterKey, SetEpoch, SetIndex,
+    ShardIndex, VersionId,
     codec::{CodecError, Reader, Writer},
     limits,
 };
 
-use super::values::read_status;
-
 const REPEAT: u8 = 0;
 const ACCEPT: u8 = 1;
 const SETTLE: u8 = 2;
-
-const DONE: u8 = u8::MAX;
+const READ: u8 = 3;
 
 /// A batch as a packed message; `None` if one of its requests has no packed form.
 pub(crate) fn call(
@@ -46,7 +41,7 @@ pub(crate) fn call(
     for (drive, request) in batch {
         out.id(drive.to_bytes());
         match request {
-            _ if previous.is_some_and(|it| is_same_write(it, request)) => out.u8(REPEAT),
+            _ if previous.is_some_and(|it| is_repeated(it, request)) => out.u8(REPEAT),
             DriveRequest::Accept(accept) => {
                 out.u8(ACCEPT);
                 write_register(&accept.scope, &accept.key, accept.version, &mut out);
@@ -59,6 +54,7 @@ pub(crate) fn call(
                 out.varint(settle.holders.0.into());
                 out.u8(settle.set_size);
             }
+            DriveRequest::Read(read) => write_lookup(read, &mut out),
             _ => return None,
         }
         if let DriveRequest::Accept(accept) = request {
@@ -91,6 +87,7 @@ pub(super) fn read_batch(
         let mut request = match (input.u8()?, batch.last()) {
             (REPEAT, Some((_, previous))) => previous.clone(),
             (ACCEPT, _) => read_accept(&mut input)?,
+            (READ, _) => read_lookup(&mut input)?,
             (SETTLE, _) => read_settle(&mut input)?,
             _ => return Err(CodecError::Unknown("request kind")),
         };
@@ -107,35 +104,18 @@ pub(super) fn read_batch(
     shards.next().map_or(Ok(batch), |_| Err(CodecError::Trailing))
 }
 
-/// A result as one byte; `None` unless it is a plain success.
-pub(crate) const fn result(result: &DriveResult) -> Option<u8> {
-    match result {
-        Ok(DriveReply::Accepted(status)) => Some(*status as u8),
-        Ok(DriveReply::Done) => Some(DONE),
-        _ => None,
-    }
-}
-
-/// The inverse of [`result`].
-pub(crate) fn read_result(byte: u8) -> Result<DriveResult, WireError> {
-    Ok(Ok(match byte {
-        DONE => DriveReply::Done,
-        status => DriveReply::Accepted(read_status(status.into())?),
-    }))
-}
-
 fn is_packable(request: &DriveRequest) -> bool {
     match request {
         DriveRequest::Accept(accept) => {
             accept.guard.is_none()
                 && matches!(accept.source, ShardSource::NoData | ShardSource::Inline(_))
         }
-        other => matches!(other, DriveRequest::Settle(_)),
+        other => matches!(other, DriveRequest::Settle(_) | DriveRequest::Read(_)),
     }
 }
 
 /// Whether two requests differ at most in their shards.
-fn is_same_write(previous: &DriveRequest, request: &DriveRequest) -> bool {
+fn is_repeated(previous: &DriveRequest, request: &DriveRequest) -> bool {
     let (DriveRequest::Accept(previous), DriveRequest::Accept(it)) = (previous, request) else {
         return previous == request;
     };
@@ -187,4 +167,37 @@ fn read_settle(input: &mut Reader<'_>) -> Result<DriveRequest, CodecError> {
         holders: HolderMask(input.narrow()?),
         set_size: input.u8()?,
     }))
+}
+
+fn write_lookup(read: &Read, out: &mut Writer) {
+    let Read { scope, key, extent, inline, known } = read;
+    let (extent, version) = match *extent {
+        KeyExtent::Front => (0, VersionId::NULL),
+        KeyExtent::Only(version) => (1, version),
+        KeyExtent::Through(version) => (2, version),
+    };
+    out.u8(READ);
+    write_register(scope, key, version, out);
+    out.raw(&[extent, (*inline).into(), known.is_some().into()]);
+    if let Some(known) = known {
+        out.id(known.operation.to_bytes());
+        known.ballot.encode(out);
+    }
+}
+
+fn read_lookup(input: &mut Reader<'_>) -> Result<DriveRequest, CodecError> {
+    let (scope, key, version) = read_register(input)?;
+    let [extent, inline, is_known] = input.array()?;
+    let extent = match extent {
+        0 => KeyExtent::Front,
+        1 => KeyExtent::Only(version),
+        2 => KeyExtent::Through(version),
+        _ => return Err(CodecError::Unknown("extent")),
+    };
+    let mut known = None;
+    if is_known != 0 {
+        let operation = OperationId::from_bytes(input.array()?);
+        known = Some(Box::new(EntryId { operation, ballot: Ballot::decode(input)? }));
+    }
+    Ok(DriveRequest::Read(Read { scope, key, extent, inline: inline != 0, known }))
 }

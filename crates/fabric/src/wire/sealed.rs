@@ -54,7 +54,7 @@ pub enum PartKind {
 /// One call or reply on its way into a frame.
 #[derive(Debug)]
 pub struct FramePart {
-    /// The encoded part after [`HEAD_BYTES_MAX`] free bytes, so that it can become a frame in place.
+    /// The encoded part after [`HEAD_BYTES_MAX`] free bytes, so it can become a frame in place.
     buffer: Vec<u8>,
 }
 

@@ -20,7 +20,9 @@ use holdfast_types::{
 };
 use prost::Message;
 
-use super::{call, drive_error, packed, read_call, read_drive_error, read_result, result};
+use super::{
+    call, drive_error, packed, packed_reply, read_call, read_drive_error, read_result, result,
+};
 
 fn ballot(n: u64) -> Ballot {
     Ballot { generation: 2, time: HybridTime(n), writer: WriterId(u128::from(n) << 70) }
@@ -509,9 +511,43 @@ fn packing_is_lossless_or_declined() {
         }
     }
     for sample in results() {
-        if let Some(byte) = packed::result(&sample) {
-            assert_eq!(packed::read_result(byte), Ok(sample));
+        if let Some(message) = packed_reply::reply([&sample].into_iter()) {
+            let read = packed_reply::read_replies(&message.packed, message.shards);
+            assert_eq!(read, Ok(vec![sample.expect("errors are not packed")]));
         }
+    }
+}
+
+#[test]
+fn packed_views_share_only_equal_registers_and_survive_damage() {
+    let of_drive = |shard: u8, view: KeyView| {
+        let bytes = vec![shard; 3].into();
+        let inline =
+            vec![InlineShard { operation: OperationId(4), shard: ShardIndex(shard), bytes }];
+        let promise = ballot(shard.into());
+        let view = KeyView { memory: Vec::new(), promise, counts: shard == 1, ..view };
+        DriveReply::View { view, inline }
+    };
+    let pack = |replies: &[DriveReply]| {
+        let results: Vec<_> = replies.iter().cloned().map(Ok).collect();
+        packed_reply::reply(results.iter()).expect("all have a packed form")
+    };
+    let replies = vec![
+        of_drive(0, view()),
+        of_drive(1, view()),
+        DriveReply::Done,
+        of_drive(2, view()),
+        of_drive(3, KeyView::default()),
+    ];
+    assert!(pack(&replies[..2]).packed.len() < pack(&replies[..1]).packed.len() + 90);
+    let message = pack(&replies);
+    let read = |bytes: &[u8]| packed_reply::read_replies(bytes, message.shards.clone());
+    assert_eq!(read(&message.packed), Ok(replies));
+    for at in 0..message.packed.len() {
+        assert!(read(&message.packed[..at]).is_err(), "cut {at}");
+        let mut scribbled = message.packed.to_vec();
+        scribbled[at] ^= 0x55;
+        drop(read(&scribbled));
     }
 }
 
