@@ -456,7 +456,7 @@ async fn form(
     let cluster = document.layout.cluster;
     tracing::info!(%cluster, "{}", tell_new(&document.layout));
     // Before any node can open a drive, so that each stores the level before it reports ready.
-    if let Err(why) = levels.mark(cluster, ClusterLevel::NEWEST).await {
+    if let Err(why) = levels.mark_new_cluster(cluster).await {
         tracing::warn!("the new cluster does not start at the newest level: {why}");
     }
     let done = join_all(members.iter().map(|member| member.commit(&document))).await;

@@ -95,7 +95,13 @@ impl HealthCheck {
             (Self::MinioLive, _) => bare(StatusCode::OK),
             (Self::MinioReady, _) => bare(ready),
             (Self::MinioCluster(question), Some(health)) => {
-                health.answer(question).await.map(|()| Full::default())
+                let mut answer = health.answer(question).await.map(|()| Full::default());
+                // `mc ready` waits for this check. A quorum is not enough for its next command,
+                // because a new cluster stores its level and its first buckets afterwards.
+                if answer.status().is_success() && !question.is_read && !question.stops {
+                    *answer.status_mut() = ready;
+                }
+                answer
             }
             (Self::MinioCluster(_), None) => bare(StatusCode::SERVICE_UNAVAILABLE),
         };
