@@ -1,11 +1,14 @@
 //! Rotten blocks: all are detected, none is served, all are healed.
 //!
 //! ```text
-//! each round: a pass of every drive is under way and stands still   (what anyone finds from now on is counted)
-//!          -> one drive of each node rots                           (four of sixteen: as many as there are parity shards)
-//!          -> clients read from every node                          (round the rot)
-//!          -> the pass goes on to its end, full width, and a pass that finds nothing
+//! each round: one drive of each node is corrupted    (as many drives as there are parity shards)
+//!          -> every drive begins a pass, very slowly (drives count findings only during a pass)
+//!          -> clients read from every node
+//!          -> the pass finishes, full width, and a pass that finds nothing
 //! ```
+//!
+//! The drives must count exactly the shards that were corrupted. The pass therefore begins after
+//! the damage, and re-encoding is paused, because it would replace corrupt shards unread.
 
 use std::{
     collections::BTreeSet,
@@ -18,6 +21,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result};
+use holdfast_types::{Geometry, view::ObjectView};
 use rand::{Rng as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use serde::Serialize;
@@ -26,13 +30,13 @@ use tokio::task::JoinSet;
 use super::{
     Args,
     home::{Home, Objects},
-    victims::{self, Damage},
+    victims::{self, Damage, LiveShard},
 };
 use crate::{
     admin::{FULL_RATE, Passes, STANDING_RATE},
     bench::{
         client::{Client, OpError, Target},
-        content::Pieces,
+        content::Content,
     },
     fault::{Fault, bring_about},
 };
@@ -58,8 +62,8 @@ const SMALL_BLOCKS: usize = 6;
 /// Readers beside the rot: two of each node.
 const READERS: usize = 8;
 
-/// How long they read before the pass goes on.
-const READ_FIRST: Duration = Duration::from_secs(4);
+/// Reads of each object, on average, before the pass goes on.
+const READS_FIRST: usize = 4;
 
 /// What rotted is restored within this time after it was found.
 const HEALED_WITHIN: Duration = Duration::from_secs(300);
@@ -122,20 +126,23 @@ async fn all(args: &Args, home: &mut Home) -> Result<Report> {
     let sizes = sizes(per_drive);
     let mut report =
         Report { kind: "rot", seed: args.seed, objects: sizes.len(), ..Report::default() };
+    for node in 0..home.targets.len() {
+        home.admin.post(node, "v1/heal/pause", &[]).await.map_err(anyhow::Error::msg)?;
+    }
+    home.all_healthy(HEALED_WITHIN).await.map_err(anyhow::Error::msg)?;
     let objects = home.fill(args.seed, sizes).await?;
-    let pieces = Arc::new(Pieces::of(&objects.content));
     home.full_width(&objects, HEALED_WITHIN).await.map_err(anyhow::Error::msg)?;
     let mut random = ChaCha8Rng::seed_from_u64(args.seed);
     while report.rounds < args.rounds && report.violations.is_empty() {
         let left = args.blocks - report.damage.blocks();
         let rounds = args.rounds - report.rounds;
         let now = left.div_ceil(rounds);
-        round(home, &objects, &pieces, now, &mut random, &mut report).await?;
+        round(home, &objects, now, &mut random, &mut report).await?;
         report.rounds += 1;
         eprintln!(
             "testbed: {} blocks of {} shards rotted, {} found, {} reads",
             report.damage.blocks(),
-            report.damage.shards.len(),
+            report.damage.shards,
             report.found,
             report.reads
         );
@@ -143,8 +150,9 @@ async fn all(args: &Args, home: &mut Home) -> Result<Report> {
     let (reads, wrong) = home.read_everywhere(&objects).await?;
     report.reads_after = reads;
     report.violations.extend(wrong);
-    (report.blocks, report.shards) = (report.damage.blocks(), report.damage.shards.len());
-    if report.found > report.shards as u64 {
+    report.blocks = report.damage.blocks();
+    report.shards = report.damage.shards;
+    if report.found != report.shards as u64 {
         let what = format!("{} shards rotted, {} were found", report.shards, report.found);
         report.violations.push(what);
     }
@@ -154,23 +162,24 @@ async fn all(args: &Args, home: &mut Home) -> Result<Report> {
 async fn round(
     home: &mut Home,
     objects: &Arc<Objects>,
-    pieces: &Arc<Pieces>,
     blocks: usize,
     random: &mut ChaCha8Rng,
     report: &mut Report,
 ) -> Result<()> {
-    let begun = home.admin.begin_scrub(STANDING_RATE).await.map_err(anyhow::Error::msg)?;
     let drive = report.rounds % home.cluster.nodes[0].drives.len();
-    let drives: Vec<PathBuf> =
-        home.cluster.nodes.iter().map(|node| node.drives[drive].clone()).collect();
-    let (dir, pieces) = (home.dir.clone(), pieces.clone());
+    let drives = locate_shards(home, objects, drive).await?;
+    let dir = home.dir.clone();
+    let content = objects.content.clone();
     let mut draw = ChaCha8Rng::seed_from_u64(random.random());
     let rotting =
-        tokio::task::spawn_blocking(move || rot(&dir, &drives, &pieces, blocks, &mut draw));
+        tokio::task::spawn_blocking(move || rot(&dir, &drives, &content, blocks, &mut draw));
     report.damage.add(rotting.await.context("rotting")??);
     home.all_healthy(HEALED_WITHIN).await.map_err(anyhow::Error::msg)?;
+    let begun = home.admin.begin_scrub(STANDING_RATE).await.map_err(anyhow::Error::msg)?;
     let readers = Readers::start(&home.targets, objects, random.random());
-    tokio::time::sleep(READ_FIRST).await;
+    while readers.reads.load(Ordering::Relaxed) < (READS_FIRST * objects.all.len()) as u64 {
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
     if let Err(why) = heal(home, objects, &begun, report).await {
         report.violations.push(why);
     }
@@ -178,6 +187,31 @@ async fn round(
     (report.reads, report.failed) = (report.reads + reads, report.failed + failed);
     report.violations.extend(wrong);
     Ok(())
+}
+
+/// The path and the live shards of each node's drive with the index `drive`.
+async fn locate_shards(
+    home: &mut Home,
+    objects: &Objects,
+    drive: usize,
+) -> Result<Vec<(PathBuf, Vec<LiveShard>)>> {
+    let nodes = home.cluster.nodes.iter();
+    let mut drives: Vec<_> = nodes.map(|node| (node.drives[drive].clone(), Vec::new())).collect();
+    for (key, size) in &objects.all {
+        let query = [("bucket", home.targets[0].bucket.as_str()), ("key", key.as_str())];
+        let view = home.admin.get(0, "v1/object", &query).await.map_err(anyhow::Error::msg)?;
+        let view: ObjectView = serde_json::from_value(view.context("an object is missing")?)?;
+        let geometry = Geometry::new(view.data_shards as u8, view.shards.len() as u8, *size);
+        for (path, live) in &mut drives {
+            let present = view.shards.iter().filter(|shard| !shard.place.is_empty());
+            for shard in present.filter(|shard| path.as_os_str() == shard.path.as_str()) {
+                let is_inline = shard.place == "inline";
+                let index = shard.shard as u8;
+                live.push(LiveShard { key: key.clone(), index, geometry, is_inline });
+            }
+        }
+    }
+    Ok(drives)
 }
 
 /// The pass to its end, full width, and passes until one finds nothing.
@@ -205,8 +239,8 @@ async fn heal(
 /// and its damage.
 fn rot(
     dir: &std::path::Path,
-    drives: &[PathBuf],
-    pieces: &Pieces,
+    drives: &[(PathBuf, Vec<LiveShard>)],
+    content: &Content,
     blocks: usize,
     random: &mut ChaCha8Rng,
 ) -> Result<Damage> {
@@ -216,13 +250,13 @@ fn rot(
     }
     let mut damage = Damage::default();
     let mut hurt = || {
-        for (place, drive) in drives.iter().enumerate() {
+        for (place, (drive, live)) in drives.iter().enumerate() {
             let left = blocks - damage.blocks();
             let now = left.div_ceil(drives.len() - place);
             let log = now / IN_LOG;
-            let small = victims::damage(victims::in_log(drive, pieces)?, log, random)?;
+            let small = victims::damage(victims::in_log(drive, live, content)?, log, random)?;
             damage.add(Damage { in_log: log, ..small });
-            damage.add(victims::damage(victims::in_volumes(drive)?, now - log, random)?);
+            damage.add(victims::damage(victims::in_volumes(drive, live)?, now - log, random)?);
         }
         Ok(())
     };

@@ -1,9 +1,9 @@
 //! Blocks of a drive's files that hold bytes of live shards, and the damage done to them.
 //!
-//! A block that holds something dead can rot unseen, and rightly so. Here each block is known to be live: nothing was
-//! deleted since the cluster was made, so that in volumes whatever lies behind an extent's header belongs to its
-//! shard; in the log, a block that is a piece of an object's bytes from its first byte to its last is part of a shard's
-//! payload. Headers are left alone: they are hints for salvage, and no shard is lost with one.
+//! Corruption of dead bytes is never detected, and a drive has dead bytes even if nothing was
+//! deleted: an interrupted upload or an earlier encoding leaves them. The cluster therefore says
+//! which shards are live, and a shard is chosen only if exactly one place on the drive can be it.
+//! Extent headers are left alone, because no shard is lost with one.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,16 +14,46 @@ use std::{
 
 use anyhow::{Context as _, Result, bail};
 use holdfast_drive::volume::extent::ExtentHeader;
+use holdfast_types::Geometry;
+use memchr::memmem;
 use rand::{Rng, seq::SliceRandom as _};
 use serde::Serialize;
 
-use crate::bench::content::Pieces;
+use crate::bench::content::Content;
 
 /// Bytes of a block.
 const BLOCK: usize = 4096;
 
 /// A file is read so many bytes at a time.
 const READ_BYTES: usize = 256 * BLOCK;
+
+/// A shard that a drive is known to hold.
+pub(crate) struct LiveShard {
+    /// The key of its object, which has a single part.
+    pub key: String,
+    /// Its index. Data shards come first.
+    pub index: u8,
+    /// The current encoding of the object.
+    pub geometry: Geometry,
+    /// Whether it is stored in the log.
+    pub is_inline: bool,
+}
+
+impl LiveShard {
+    /// The bytes of a data shard of an object with one stripe.
+    fn payload(&self, content: &Content) -> Vec<u8> {
+        let mut window = content.of(&self.key, self.geometry.size);
+        let body = std::iter::from_fn(|| window.next_piece()).collect::<Vec<_>>().concat();
+        let mut shards = body.chunks(self.geometry.payload_len(0) as usize);
+        shards.nth(self.index.into()).unwrap_or_default().to_vec()
+    }
+
+    /// The blocks of `file` that lie entirely within the `len` bytes at `offset`.
+    fn victims(&self, file: &Path, offset: usize, len: usize) -> Vec<Victim> {
+        let victim = |block| Victim { file: file.to_owned(), block, shard: self.key.clone() };
+        (offset.div_ceil(BLOCK)..(offset + len) / BLOCK).map(victim).collect()
+    }
+}
 
 /// A block of a live shard.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -47,7 +77,7 @@ pub struct Damage {
     pub in_log: usize,
     /// Shards they are of.
     #[serde(skip)]
-    pub shards: BTreeSet<String>,
+    pub shards: usize,
 }
 
 impl Damage {
@@ -62,57 +92,55 @@ impl Damage {
         self.zeroed += other.zeroed;
         self.swapped += other.swapped;
         self.in_log += other.in_log;
-        self.shards.extend(other.shards);
+        self.shards += other.shards;
     }
 }
 
-/// Blocks of larger shards of the drive at `path`.
-pub(crate) fn in_volumes(path: &Path) -> Result<Vec<Victim>> {
-    let (mut found, mut owners) = (Vec::new(), BTreeMap::new());
+/// Blocks of the `live` shards that are in the volumes of the drive at `path`.
+pub(crate) fn in_volumes(path: &Path, live: &[LiveShard]) -> Result<Vec<Victim>> {
+    let mut extents = Vec::new();
     for file in files(&path.join("volumes"))? {
-        let mut shard: Option<String> = None;
         each_block(&file, |block, bytes| {
             if let Ok(header) = ExtentHeader::decode(bytes) {
-                let owner = format!("{} {}", path.display(), header.operation);
-                owners.insert(owner.clone(), header.key);
-                shard = Some(owner);
-            } else if let Some(shard) = &shard {
-                let (file, shard) = (file.clone(), shard.clone());
-                found.push(Victim { file, block, shard });
+                extents.push((header, file.clone(), (block + 1) * BLOCK));
             }
         })?;
     }
-    // An upload that was given up, as when the device stood still for a moment, leaves an extent that nobody reads. Which of a
-    // key's extents is the live one cannot be told here: all of them are left alone.
-    let mut bodies: BTreeMap<_, usize> = BTreeMap::new();
-    for key in owners.values() {
-        *bodies.entry(key.name.clone()).or_default() += 1;
+    let mut found = Vec::new();
+    for shard in live.iter().filter(|shard| !shard.is_inline) {
+        let places = extents.iter().filter(|(header, ..)| {
+            header.key.name == shard.key.as_bytes()
+                && header.geometry.data_shards == shard.geometry.data_shards
+        });
+        if let [(_, file, offset)] = places.collect::<Vec<_>>()[..] {
+            found.extend(shard.victims(file, *offset, shard.geometry.shard_len() as usize));
+        }
     }
-    let is_sole = |victim: &Victim| {
-        owners.get(&victim.shard).is_some_and(|key| bodies.get(&key.name) == Some(&1))
-    };
-    found.retain(is_sole);
     Ok(found)
 }
 
-/// Blocks of small shards of the drive at `path`.
-pub(crate) fn in_log(path: &Path, pieces: &Pieces) -> Result<Vec<Victim>> {
-    let mut found: BTreeMap<usize, Vec<Victim>> = BTreeMap::new();
+/// Blocks of the `live` data shards that are in the log of the drive at `path`.
+pub(crate) fn in_log(path: &Path, live: &[LiveShard], content: &Content) -> Result<Vec<Victim>> {
+    let mut segments = Vec::new();
     for file in files(&path.join("log"))? {
-        // A shard's bytes follow each other in the pad as they do in the log.
-        let (mut first, mut follows) = (0, None);
+        let mut written = Vec::new();
         each_block(&file, |block, bytes| {
-            let Some(at) = pieces.find(bytes) else { return };
-            if follows != Some((block, at)) {
-                first = block;
-            }
-            follows = Some((block + 1, at + BLOCK));
-            let shard = format!("{} {first}", file.display());
-            found.entry(at).or_default().push(Victim { file: file.clone(), block, shard });
+            written.extend_from_slice(&vec![0; block * BLOCK - written.len()]);
+            written.extend_from_slice(bytes);
         })?;
+        segments.push((file, written));
     }
-    // What was moved to another segment is there twice: one of them is dead.
-    Ok(found.into_values().filter(|twins| twins.len() == 1).flatten().collect())
+    let mut found = Vec::new();
+    for shard in live.iter().filter(|it| it.is_inline && it.index < it.geometry.data_shards) {
+        let payload = shard.payload(content);
+        let places = segments.iter().flat_map(|(file, written)| {
+            memmem::find_iter(written, &payload).map(move |offset| (file, offset))
+        });
+        if let [(file, offset)] = places.collect::<Vec<_>>()[..] {
+            found.extend(shard.victims(file, offset, payload.len()));
+        }
+    }
+    Ok(found)
 }
 
 /// Changes `count` of `victims`.
@@ -149,12 +177,12 @@ pub fn damage(mut victims: Vec<Victim>, count: usize, random: &mut impl Rng) -> 
                 damage.zeroed += 1;
             }
         }
-        damage.shards.insert(victim.shard.clone());
         done.insert(victim);
     }
     if damage.blocks() != count {
         bail!("only {} blocks hold live bytes, of {count}", all.len());
     }
+    damage.shards = done.iter().map(|victim| &victim.shard).collect::<BTreeSet<_>>().len();
     touched.values().try_for_each(File::sync_all)?;
     Ok(damage)
 }
@@ -224,78 +252,74 @@ fn each_block(path: &Path, mut look: impl FnMut(usize, &[u8])) -> Result<()> {
 mod tests {
     use std::fs;
 
-    use holdfast_types::{BucketId, DriveId, Geometry, OperationId, RegisterKey, ShardIndex};
+    use holdfast_types::{BucketId, DriveId, OperationId, RegisterKey, ShardIndex};
     use rand::SeedableRng as _;
     use rand_chacha::ChaCha8Rng;
 
     use super::*;
-    use crate::bench::content::Content;
 
-    fn header(operation: u128, key: &str) -> Vec<u8> {
-        let mut block = vec![0; BLOCK];
-        let header = ExtentHeader {
-            operation: OperationId(operation),
-            drive: DriveId(1),
-            shard: ShardIndex(0),
-            ordinal: 0,
-            geometry: Geometry::EMPTY,
-            key: RegisterKey::object(BucketId(1), key.as_bytes().to_vec()),
-        };
-        header.write_to(&mut block);
-        block
+    /// The second shard of an object of twelve blocks.
+    fn shard(key: &str, data_shards: u8, is_inline: bool) -> LiveShard {
+        let geometry = Geometry::new(data_shards, 4, 12 * BLOCK as u64);
+        LiveShard { key: key.to_owned(), index: 1, geometry, is_inline }
     }
 
-    /// Goal: only blocks of live shards are victims, and as many as asked for are other ones afterwards. Method:
-    /// a made-up drive: two shards in a volume with zeros around, one in the log, its twin, and what is no shard.
-    #[test]
-    fn only_live_blocks_are_hurt() {
-        let folder = tempfile::tempdir().expect("temporary folder");
-        let path = folder.path();
-        let content = Content::new(5);
-        let bytes = |key: &str, blocks: usize| {
-            let mut window = content.of(key, (blocks * BLOCK) as u64);
-            let mut out = Vec::new();
-            while let Some(piece) = window.next_piece() {
-                out.extend_from_slice(&piece);
-            }
-            out
+    /// A header and eight blocks, of which the last ones are left from an older extent.
+    fn extent(key: &str, data_shards: u8) -> Vec<u8> {
+        let mut bytes = vec![0; 9 * BLOCK];
+        ChaCha8Rng::seed_from_u64(1).fill(&mut bytes[..]);
+        let header = ExtentHeader {
+            operation: OperationId(1),
+            drive: DriveId(1),
+            shard: ShardIndex(1),
+            ordinal: 0,
+            geometry: shard(key, data_shards, false).geometry,
+            key: RegisterKey::object(BucketId(1), key.as_bytes().to_vec()),
         };
-        for name in ["volumes", "log"] {
-            fs::create_dir(path.join(name)).expect("create");
-        }
-        let zeros = vec![0; 2 * BLOCK];
-        let volume = [
-            zeros.clone(),
-            header(1, "a"),
-            bytes("a", 9),
-            zeros.clone(),
-            header(2, "b"),
-            bytes("b", 3),
-        ];
-        let volume_file = path.join("volumes/1.vol");
-        fs::write(&volume_file, volume.concat()).expect("write");
-        let log = [vec![9; BLOCK + 100], bytes("c", 4), vec![7; BLOCK - 100], bytes("d", 2)];
-        fs::write(path.join("log/1.seg"), log.concat()).expect("write");
-        fs::write(path.join("log/2.seg"), bytes("d", 2)).expect("write");
-        let victims = in_volumes(path).expect("scan");
-        assert_eq!(victims.len(), 12);
-        let small = in_log(path, &Pieces::of(&content)).expect("scan");
-        // Three whole blocks of c, which begins within one; d is there twice.
-        assert_eq!(small.iter().map(|victim| victim.block).collect::<Vec<_>>(), [2, 3, 4]);
-        assert_eq!(small.iter().map(|victim| &victim.shard).collect::<BTreeSet<_>>().len(), 1);
+        header.write_to(&mut bytes);
+        bytes
+    }
+
+    fn drive_with(file: &str, bytes: &[u8]) -> tempfile::TempDir {
+        let drive = tempfile::tempdir().expect("temporary directory");
+        let file = drive.path().join(file);
+        fs::create_dir(file.parent().expect("a directory")).expect("create");
+        fs::write(file, bytes).expect("write");
+        drive
+    }
+
+    fn blocks(victims: &[Victim]) -> Vec<usize> {
+        victims.iter().map(|victim| victim.block).collect()
+    }
+
+    /// Goal: only live blocks of volumes are corrupted, and exactly as many as requested. Method:
+    /// object a was re-encoded, b was written once, and c was uploaded twice.
+    #[test]
+    fn dead_extents_are_not_corrupted() {
+        let extents = [("a", 2), ("a", 3), ("b", 3), ("c", 3), ("c", 3)];
+        let before = extents.map(|(key, data_shards)| extent(key, data_shards)).concat();
+        let drive = drive_with("volumes/1.vol", &before);
+        let live = ["a", "b", "c"].map(|key| shard(key, 3, false));
+        let victims = in_volumes(drive.path(), &live).expect("scan");
+        assert_eq!(blocks(&victims), [10, 11, 12, 13, 19, 20, 21, 22]);
         let mut random = ChaCha8Rng::seed_from_u64(4);
-        let done = damage(victims.clone(), 10, &mut random).expect("damage");
-        assert_eq!((done.blocks(), done.shards.len()), (10, 2));
-        let now = fs::read(&volume_file).expect("read");
-        let was = volume.concat();
-        let changed = now.chunks(BLOCK).zip(was.chunks(BLOCK)).filter(|(now, was)| now != was);
-        assert_eq!(changed.count(), 10);
-        assert!(damage(small, 4, &mut random).is_err(), "more than there is");
-        fs::write(path.join("volumes/2.vol"), [header(3, "a"), bytes("x", 1)].concat())
-            .expect("write");
-        // Which body of "a" is read cannot be told any more, and the rot of the other would never be found.
-        let b = OperationId(2).to_string();
-        let left = in_volumes(path).expect("scan");
-        assert!(!left.is_empty() && left.iter().all(|victim| victim.shard.ends_with(&b)));
+        let done = damage(victims.clone(), 6, &mut random).expect("damage");
+        assert_eq!((done.blocks(), done.shards), (6, 2));
+        let after = fs::read(&victims[0].file).expect("read");
+        let changed = after.chunks(BLOCK).zip(before.chunks(BLOCK)).filter(|(now, was)| now != was);
+        assert_eq!(changed.count(), 6);
+        assert!(damage(victims, 9, &mut random).is_err(), "more than there are");
+    }
+
+    /// Goal: only live blocks of the log are chosen. Method: object a was re-encoded, and its live
+    /// shard begins within a block. Compaction has copied the shard of b.
+    #[test]
+    fn dead_log_records_are_not_chosen() {
+        let content = Content::new(5);
+        let records = [("a", 2), ("a", 3), ("b", 3), ("b", 3)];
+        let records = records.map(|(key, width)| shard(key, width, true).payload(&content));
+        let drive = drive_with("log/1.seg", &[records.join(&9), vec![0; BLOCK]].concat());
+        let live = ["a", "b"].map(|key| shard(key, 3, true));
+        assert_eq!(blocks(&in_log(drive.path(), &live, &content).expect("scan")), [7, 8, 9]);
     }
 }
