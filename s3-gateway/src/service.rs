@@ -292,6 +292,7 @@ impl GatewayService {
         };
         // The status is signed here because collectors get unsigned numbers as text.
         span.record("http.response.status_code", i64::from(answer.status().as_u16()));
+        self.inner.refusals.note_status(request_info, answer.status());
         let answer = response::finish(request_info, answer);
         completion.answer(&answer);
         answer.map(|body| GatewayBody::new(body, place).traced(span).counted(completion))

@@ -6,6 +6,7 @@ import re
 import shutil
 import time
 
+import daemon_logs
 import pytest
 from harness import ROOT, run, until
 from rack import TOOLS, Rack, disks, rack
@@ -192,6 +193,7 @@ def road(folder):
         for package in (first, second, *folder.glob("holdfast-testbed_*.deb")):
             shutil.copy(package, machines.desk / "root")
         yield Road(machines)
+        daemon_logs.add("journals", machines.typed("all journalctl -u holdfast -o cat")[1])
 
 
 @pytest.mark.long("CI installs the packages on one machine, and runs clusters without them")
