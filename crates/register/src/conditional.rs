@@ -26,7 +26,10 @@ mod behind;
 mod driving;
 mod phase;
 
-use holdfast_types::{Ballot, Entry, EntryKind, OperationId, VersionId};
+use holdfast_types::{
+    Ballot, Entry, EntryKind, OperationId, VersionId,
+    sabotage::{Bug, planted},
+};
 
 use crate::{
     adopting::{Adopting, TooFew, seal, shortage},
@@ -407,6 +410,7 @@ impl Conditional {
     fn is_lost_deletion(&self, head: &Judgement, index: usize) -> bool {
         let own = &self.attempts[index].entry;
         self.subject == Subject::Register
+            && !planted(Bug::DeleteNeedsMemory)
             && !self.version.is_null()
             && own.kind == EntryKind::Tombstone
             && matches!(head, Judgement::Found(head) if head.entry.operation != own.operation)
@@ -438,6 +442,11 @@ impl Conditional {
     ) -> Step<DecideOutcome> {
         let attempt = self.attempts[index].clone();
         match judge(Basis::Prepare, self.drives.quorum, &round.answers, self.version) {
+            Judgement::Found(head)
+                if planted(Bug::ReencodeOnlyLatest) && self.is_reshaped(head.entry.operation) =>
+            {
+                self.fail(head.entry.data_shards(), head.shards.count())
+            }
             Judgement::Found(head)
                 if head.entry.operation == attempt.entry.operation
                     || self.is_reshaped(head.entry.operation) =>

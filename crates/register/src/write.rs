@@ -19,7 +19,10 @@
 //!                      `- otherwise ---------------------------------> Ballot, as above
 //! ```
 
-use holdfast_types::{Ballot, Entry, EntryKind, OperationId, VersionId, WriterId};
+use holdfast_types::{
+    Ballot, Entry, EntryKind, OperationId, VersionId, WriterId,
+    sabotage::{Bug, planted},
+};
 
 use crate::{
     adopting::{Adopting, AdoptionProgress, TooFew, seal, shortage},
@@ -407,7 +410,9 @@ impl Blind {
         let quorum = self.drives.quorum;
         match judge(Basis::Prepare, quorum, &round.answers, self.version) {
             Judgement::Found(head) if self.is_mine(head.entry.operation) => {
-                if !by_us && self.was_outranked(&round, &head) {
+                let gives_up = planted(Bug::ReencodeOnlyLatest)
+                    && head.entry.operation != self.entry.operation;
+                if gives_up || (!by_us && self.was_outranked(&round, &head)) {
                     let need = self.needed();
                     let failure = Failure::Unknown { need, have: head.shards.count() };
                     return self.fail(failure);

@@ -21,6 +21,7 @@ use holdfast_register::{
 use holdfast_types::{
     Ballot, BucketStamp, Drawn, Entry, HybridTime, Keyspace, OperationId, SetEpoch, ShardIndex,
     VersionId,
+    sabotage::{Bug, planted},
 };
 use tokio::time::Instant;
 
@@ -527,7 +528,9 @@ impl<M: Machine> QuorumCoordinator<M> {
             DriveError::Refused { refusal, .. } => {
                 self.bucket.hear(&refusal);
                 let is_ceiling = |it: &Ballot| *it == Ballot::ceiling(it.generation, it.time);
-                if let Some(ceiling) = refusal.winner().filter(is_ceiling) {
+                if let Some(ceiling) = refusal.winner().filter(is_ceiling)
+                    && !planted(Bug::CeilingIgnored)
+                {
                     // The write may succeed without this drive, which would then go on refusing
                     // every key until the clock reaches its ceiling.
                     self.set.draw_above(ceiling.time);
