@@ -121,6 +121,8 @@ def test_an_archive_has_all_but_secrets(small, folder):
 
 def test_one_node_may_stop_and_two_may_not(small):
     """The command, its exit code and MinIO's health check agree, before a node stops and after."""
+    for node in small.endpoints:
+        until("repairs should finish", lambda n=node: small.adminctl("status", "stop", n, check=False).returncode == 0)
     text = small.adminctl("status").stdout
     assert [line.split()[0] for line in text.splitlines()] == ["capacity", "problems", "stop", "level"], text
     assert "may stop now" in text and "% full" in small.adminctl("status", "capacity").stdout, text

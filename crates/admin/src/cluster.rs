@@ -1,6 +1,6 @@
 //! The drives and sets of a cluster, as operators see and change them.
 
-use holdfast_engine::{Engine, StoreError};
+use holdfast_engine::{Engine, PendingRepairs, StoreError};
 use holdfast_macros::dyn_async;
 use holdfast_types::{
     DriveId, ScrubOrder, SetIndex,
@@ -49,6 +49,11 @@ pub trait AdminView: Send + Sync + 'static {
         HealView::default()
     }
 
+    /// The repairs that should finish before the node with this URL stops.
+    async fn repairs_before_stop(&self, _node: &str) -> Vec<PendingRepairs> {
+        Vec::new()
+    }
+
     /// How the scrub of every drive of the cluster stands.
     async fn scrub(&self) -> ScrubView {
         ScrubView::default()
@@ -78,6 +83,10 @@ impl AdminView for Engine {
 
     async fn heal(&self) -> HealView {
         self.overview.heal()
+    }
+
+    async fn repairs_before_stop(&self, node: &str) -> Vec<PendingRepairs> {
+        self.overview.repairs_before_stop(node).await
     }
 
     async fn scrub(&self) -> ScrubView {

@@ -419,6 +419,14 @@ impl Blind {
                 }
                 self.confirm(round, ballot, head, by_us)
             }
+            // A reader has encoded the version again, which keeps its rank.
+            Judgement::Found(head)
+                if !by_us
+                    && head.entry.order == self.entry.order
+                    && self.was_outranked(&round, &head) =>
+            {
+                self.fail(Failure::Unknown { need: self.needed(), have: head.shards.count() })
+            }
             Judgement::Found(head) if !head.is_firm(quorum) => self.adopt(round, ballot, head),
             // Overtaken, for drives that lost what they had accepted do not vouch for it (INV-REG-4): too
             // much of it was left ever since for anybody to have taken it for lost.

@@ -129,7 +129,13 @@ async fn serving(
 
 async fn may_stop(health: &ClusterHealth) -> Response<Full<Bytes>> {
     let why = match health.view().await.map(|view| sets_needing(&view, &health.node)) {
-        Some(sets) if sets.is_empty() => return plain(StatusCode::OK, "may stop\n"),
+        Some(sets) if sets.is_empty() => match health.awaited_repairs().await {
+            0 => return plain(StatusCode::OK, "may stop\n"),
+            repairs => format!(
+                "waiting for repairs on other nodes ({repairs} pending); \
+                 `adminctl status stop` lists the drives\n"
+            ),
+        },
         Some(sets) => format!("erasure sets {sets:?} would lose quorum without this node\n"),
         None => "the state of the cluster is not known yet; try again\n".to_owned(),
     };

@@ -136,6 +136,10 @@ impl AdminView for NodeAdmin {
         self.engine.overview.heal()
     }
 
+    async fn repairs_before_stop(&self, node: &str) -> Vec<holdfast_engine::PendingRepairs> {
+        self.engine.overview.repairs_before_stop(node).await
+    }
+
     async fn scrub(&self) -> ScrubView {
         self.engine.scrubs.order(ScrubOrder::Status).await
     }

@@ -9,7 +9,7 @@ use holdfast_register::{
 use holdfast_types::{BucketPhase, Entry, Quorum, RegisterKey, ShardIndex, VersionId, limits};
 
 use crate::{
-    log::record::Record,
+    log::record::{NewShard, Record},
     lsm::front::key_of,
     state::{
         core::Core,
@@ -55,7 +55,11 @@ impl Decide for Accept {
         core.check_room()?;
         // Completing a multipart upload only names parts that are stored already. If it were
         // refused, the upload would stay frozen and could not be aborted for a while.
-        let class = if self.guard.is_some() && !entry.parts.is_empty() {
+        let is_completion = self.guard.is_some() && !entry.parts.is_empty();
+        // Reads, listings and conditional deletes of a key wait for the adoption of its entry.
+        let is_held = register.is_some_and(|it| it.of_operation(entry.operation).is_some());
+        let is_adoption = is_held || (self.source == ShardSource::Missing && entry.is_rewritten());
+        let class = if is_completion || (is_adoption && matches!(incoming.shard, NewShard::None)) {
             SpaceClass::of_record(entry)
         } else {
             SpaceClass::of(self.key.space, entry, register.is_some())

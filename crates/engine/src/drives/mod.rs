@@ -16,7 +16,7 @@ pub(crate) mod cork;
 pub(crate) mod health;
 mod health_view;
 mod latency;
-mod liveness;
+pub(crate) mod liveness;
 pub(crate) mod members;
 pub(crate) mod messages;
 pub(crate) mod placement;

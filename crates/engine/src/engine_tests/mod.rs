@@ -21,6 +21,8 @@ mod reads;
 mod restarts;
 mod set_actor;
 mod small_ranges;
+mod stop_check;
+mod thin;
 
 use std::sync::Arc;
 

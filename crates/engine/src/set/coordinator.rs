@@ -19,8 +19,8 @@ use holdfast_register::{
     bucket::FollowedBucket,
 };
 use holdfast_types::{
-    Ballot, BucketStamp, Drawn, Entry, HybridTime, Keyspace, OperationId, SetEpoch, ShardIndex,
-    VersionId,
+    Ballot, BucketStamp, Drawn, Entry, ErrorClass, HybridTime, Keyspace, OperationId, SetEpoch,
+    ShardIndex, VersionId,
     sabotage::{Bug, planted},
 };
 use tokio::time::Instant;
@@ -28,7 +28,8 @@ use tokio::time::Instant;
 use crate::{
     body::{data::Data, restore::Restored, stored::RegisterAt},
     drives::{
-        SetDrives, describe, health::Wait, messages::Calls, placement::Route, reasons::Reasons,
+        SetDrives, describe, health::Wait, liveness, messages::Calls, placement::Route,
+        reasons::Reasons,
     },
     error::StoreError,
     task, waits,
@@ -305,11 +306,16 @@ impl<M: Machine> QuorumCoordinator<M> {
             }
             return;
         }
-        let restored = self.restore(&commands).await;
+        let mut restored = self.restore(&commands).await;
         let mut requests = Vec::with_capacity(commands.len());
         for (shard, command) in commands {
             self.unheard = self.unheard.with(shard);
             self.asked = self.asked.with(shard);
+            if let Some(error) = restored.errors.remove(&shard) {
+                let reply = self.reply_of(shard, Err(error));
+                self.replies.push_back((round, shard, reply));
+                continue;
+            }
             match self.request(shard, command, &restored) {
                 Some(request) => requests.push((shard, request)),
                 None => {
@@ -374,7 +380,11 @@ impl<M: Machine> QuorumCoordinator<M> {
         let shards: Vec<u8> = wanted.into_iter().map(|(shard, ..)| shard).collect();
         let (drives, route) = (self.drives().clone(), self.route.clone());
         let body = RegisterAt { drives, route, scope: self.bucket.stamp(), version }.own(&entry);
-        let restored = self.set.bodies.restore(&body, &shards).await;
+        let slots: Vec<usize> = shards.iter().map(|shard| self.slot(*shard)).collect();
+        let restored = tokio::select! {
+            restored = self.set.bodies.restore(&body, &shards) => restored,
+            () = liveness::all_stuck(&self.set.drives, &slots) => Ok(Restored::default()),
+        };
         restored.unwrap_or_else(|error| {
             tracing::warn!(set = %self.drives().index, operation = %entry.operation, %error, "not restored");
             Restored::default()
@@ -398,6 +408,7 @@ impl<M: Machine> QuorumCoordinator<M> {
                     Source::Own => staged.map(|staged| staged.source(shard))?,
                     Source::Held => ShardSource::Held,
                     Source::Restore => restored.source(shard)?,
+                    Source::Omitted => ShardSource::Missing,
                 };
                 let shard = ShardIndex(shard);
                 DriveRequest::Accept(Box::new(Accept {
@@ -541,6 +552,7 @@ impl<M: Machine> QuorumCoordinator<M> {
                 }
                 Reply::Refused(refusal)
             }
+            DriveError::Failed { class: ErrorClass::Full, .. } => Reply::Full,
             DriveError::Failed { .. } => Reply::Silent,
         }
     }

@@ -79,19 +79,26 @@ impl KeyLookup<'_> {
         let mut pause = drives.knobs.young_writer;
         let mut tombstones = 0;
         loop {
-            let open = match self.ask(Manner::Thorough).await? {
+            let (open, inline) = match self.ask(Manner::Thorough).await? {
                 (Seen::Found(found), inline) => return Ok(found.map(|c| with_inline(c, inline))),
-                (Seen::Open(open), _) => open,
+                (Seen::Open(open), inline) => (open, inline),
             };
             let Question { scope, route, .. } = self.question;
             let operation = open.entry.operation;
             tracing::debug!(set = %self.set.index(), %operation, "resolving");
             match self.set.resolve(*scope, route, self.question.target(), Reach::Open).await {
-                Err(StoreError::BelowQuorum { .. } | StoreError::Overloaded { .. })
-                    if pause <= RETRY_PAUSE_MAX && drives.is_writable() =>
-                {
+                Err(
+                    StoreError::BelowQuorum { .. }
+                    | StoreError::Overloaded { .. }
+                    | StoreError::Full { .. },
+                ) if pause <= RETRY_PAUSE_MAX && drives.is_writable() => {
                     tokio::time::sleep(pause).await;
                     pause = (2 * pause).max(Duration::from_millis(1));
+                }
+                Err(changed @ StoreError::BucketChanged { .. }) => return Err(changed),
+                // It is chosen and may have been acknowledged, so it has to stay readable.
+                Err(_) if open.is_thin(drives.quorum) => {
+                    return Ok(Some(with_inline(open, inline)));
                 }
                 // An older version may be the latest.
                 Ok(Some(found))

@@ -308,21 +308,33 @@ impl Scanning<'_> {
     ) -> Result<Option<Candidate>, StoreError> {
         let (drives, range) = (&self.set.drives, &self.range);
         let shown = match judgement {
-            Judgement::Found(candidate) if candidate.verdict == Verdict::Settled => Some(candidate),
+            Judgement::Found(candidate)
+                if candidate.verdict == Verdict::Settled && !candidate.is_thin(drives.quorum) =>
+            {
+                Some(candidate)
+            }
             Judgement::Found(candidate) if matches!(range.open, OpenOnes::Leave) => Some(candidate),
             Judgement::Absent => None,
-            Judgement::Found(_) | Judgement::Unknown { .. } => {
-                let route = match &range.open {
-                    OpenOnes::Frozen(frozen) => drives.route(key)?.of_completion(frozen),
-                    OpenOnes::Resolve | OpenOnes::Leave => drives.route(key)?,
-                };
-                let question = Question { scope: range.scope, route, version, inline: false };
-                self.set.look(&question).await?.map(|found| found.candidate)
-            }
+            Judgement::Found(_) | Judgement::Unknown { .. } => self.read_key(key, version).await?,
         };
         let gone =
             |c: &Candidate| c.verdict == Verdict::Settled && c.entry.kind == EntryKind::Tombstone;
         Ok(shown.filter(|candidate| !gone(candidate)))
+    }
+
+    /// A version of a key, or its latest one, as a GET would find it.
+    pub(super) async fn read_key(
+        &self,
+        key: &RegisterKey,
+        version: Option<VersionId>,
+    ) -> Result<Option<Candidate>, StoreError> {
+        let route = self.set.drives.route(key)?;
+        let route = match &self.range.open {
+            OpenOnes::Frozen(frozen) => route.of_completion(frozen),
+            OpenOnes::Resolve | OpenOnes::Leave => route,
+        };
+        let question = Question { scope: self.range.scope, route, version, inline: false };
+        Ok(self.set.look_for_client(&question, false, None).await?.map(|found| found.candidate))
     }
 }
 

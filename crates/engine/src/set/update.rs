@@ -86,6 +86,7 @@ impl<D> Updating<'_, D> {
         let mut drafts = Drafts::new(&self.set.bodies, self.scope, route);
         for attempt in 1.. {
             let explain = |error| if attempt > 1 { after_overtaken(error) } else { error };
+            let seen = drives.seen(route);
             let ended = self.as_one_operation(route, &mut drafts).await;
             let (outcome, mut coordinator) = ended.map_err(explain)?;
             let is_last = attempt >= WRITE_ATTEMPTS_MAX || task::until(end).is_zero();
@@ -107,6 +108,11 @@ impl<D> Updating<'_, D> {
                     Box::pin(drafts.renew()).await.map_err(after_overtaken)?;
                     back_off(drives, attempt).await;
                 }
+                // Nothing was written. `run` retries this only if it gets `BelowQuorum`.
+                Err(Failure::Unavailable { .. })
+                    if (attempt > 1 || coordinator.reasons.full)
+                        && !is_last
+                        && drives.seen(route) != seen => {}
                 Err(Failure::Contended { .. } | Failure::Overtaken) => break,
                 Err(failure) => return Err(explain(coordinator.explain(failure))),
             }
@@ -162,7 +168,7 @@ impl<D> Updating<'_, D> {
             coordinator.floor = original.ballot_time;
             coordinator
         };
-        let mut coordinator = coordinate(machine);
+        let mut coordinator = coordinate(machine).leaving_stuck();
         let mut attempt = 1;
         let mut step = coordinator.machine.start();
         loop {
