@@ -63,7 +63,7 @@ pub(crate) fn is_possible() -> bool {
 
 /// Runs CPU-bound `work` off the runtime's workers.
 pub(crate) async fn heavy<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    match tokio::task::spawn_blocking(work).await {
+    match holdfast_blocking::spawn(work).await {
         Ok(value) => value,
         Err(failed) => std::panic::resume_unwind(failed.into_panic()),
     }

@@ -18,6 +18,7 @@ use holdfast_drive_api::{
 };
 use holdfast_types::{DriveId, ErrorClass, limits};
 use tokio::sync::oneshot;
+use tracing::Instrument as _;
 
 use crate::{
     device::{
@@ -174,18 +175,17 @@ impl Chunks {
         let source = self.source.clone();
         let span = source.span(first, count);
         let (done, chunk) = oneshot::channel();
-        let job = move || {
-            let _within = span.entered();
+        let job = async move {
             // The reader of the stream may have gone, while a slow drive was behind.
             if !done.is_closed() {
-                let call = source.meter.begin();
-                let sealed = source.reader.read_sealed(source.medium, first, count);
-                drop((call, miss));
+                let read = || source.reader.read_sealed(source.medium, first, count);
+                let sealed = source.meter.measure(read).await;
+                drop(miss);
                 let _ = done.send(sealed.map(|bytes| source.prepare(first, count, bytes)));
             }
         };
         let drive = self.source.reader.drive;
-        self.io.submit(Priority::Foreground, job).map_err(|refusal| {
+        self.io.submit(Priority::Foreground, job.instrument(span)).map_err(|refusal| {
             DriveError::failed(drive, ErrorClass::Overloaded, refusal.to_string())
         })?;
         Ok(chunk)
