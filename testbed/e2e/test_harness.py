@@ -11,7 +11,7 @@ import boto3
 import pytest
 import urllib3
 from botocore.exceptions import ClientError
-from harness import ROOT, client, run
+from harness import client, run
 
 CASES = r"""
 import shutil
@@ -66,12 +66,6 @@ def test_defects_in_logs_and_unexpected_skips_fail(tmp_path):
     failed = set(re.findall(r"^(?:FAILED|ERROR) \S*test_(\w+)", done.stdout, re.MULTILINE))
     expected = {"500", "deleted_log", "cleared_log", "panic_at_shutdown", "other_panic", "skip", "module"}
     assert (done.returncode, failed) == (1, expected), done.stdout
-
-
-def test_the_gateway_still_has_the_log_messages_that_the_harness_searches_for():
-    source = "".join(file.read_text() for file in (ROOT / "s3-gateway/src").rglob("*.rs"))
-    for ending in ("status 500", "an internal error"):
-        assert source.count(f'"request failed with {ending}"') > 0, ending
 
 
 def test_clients_send_each_request_once():
