@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, future::join_all};
 use holdfast_admin::{
     KnownOrders,
-    reports::{ReportStream, cluster::ReportSource as _, documents::why},
+    reports::{ReportStream, cluster::ReportSource, documents::why},
 };
 use holdfast_drive_api::{DriveError, node::Node};
 use holdfast_fabric::{RemoteNode, Startup, wire::auth::SKEW_MARK};
@@ -29,7 +29,6 @@ use crate::{
             BEGIN_ANEW, BootstrapStep, NodeSurvey, existing_cluster, next_step, proposals,
             tell_new, with_news,
         },
-        layout_document::LayoutDocument,
         level::LevelNodes,
         node_level::NodeLevel,
     },
@@ -37,10 +36,11 @@ use crate::{
         folder_contents::{FolderContents, REMAINS, SurveyedFolder},
         folders::Folders,
         incarnations::Incarnations,
+        layout_document::LayoutDocument,
     },
     failure::FatalError,
-    reports::LocalReports,
-    system::{resources::NodeSizes, sizing::DriveSizes},
+    node_sizes::NodeSizes,
+    system::sizing::DriveSizes,
 };
 
 /// The nodes are surveyed again after this time while something is missing.
@@ -72,12 +72,12 @@ pub(crate) struct LocalStartup {
     /// Orders of operators that were carried out.
     pub orders: Arc<KnownOrders>,
     /// What operators want to know of this node, once it serves.
-    pub reports: OnceLock<Arc<LocalReports>>,
+    pub reports: OnceLock<Arc<dyn ReportSource>>,
 }
 
 impl LocalStartup {
     /// Answers operators' questions from now on. This happens once.
-    pub(crate) fn report_by(&self, reports: Arc<LocalReports>) {
+    pub(crate) fn report_by(&self, reports: Arc<dyn ReportSource>) {
         assert!(self.reports.set(reports).is_ok(), "a node has one source of reports");
     }
 

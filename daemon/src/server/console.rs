@@ -23,6 +23,7 @@ use crate::{
         Listen,
         console::{ConsoleAddress, ConsoleSettings},
     },
+    platform::Listener,
     server::{console_redirect::ConsoleRedirect, listener, router::RequestRouter},
     system::open_files,
     web_client,
@@ -97,6 +98,7 @@ impl ConsoleListener {
         let connections = connections.div_ceil(CONNECTIONS_SHARE);
         let sizes = crate::system::sizing::TransferSizes::SMALL;
         let stop = self.stop.subscribe();
+        let socket = Listener::Tcp(socket);
         let serving =
             listener::serve(socket, router, acceptor, connections, sizes, stop, Vec::new());
         *self.task.lock() = Some(tokio::spawn(serving));
