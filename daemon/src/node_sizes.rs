@@ -150,7 +150,7 @@ async fn capacities(
 ) -> Vec<u64> {
     let asked = paths.iter().cloned().map(|path| async move {
         let storage = storage.clone();
-        let ask = tokio::task::spawn_blocking(move || storage.capacity(&path, allow_root_disk));
+        let ask = holdfast_blocking::spawn(move || storage.capacity(&path, allow_root_disk));
         tokio::time::timeout(CAPACITY_TIMEOUT, ask).await.ok()?.ok()?
     });
     shared(&futures::future::join_all(asked).await)

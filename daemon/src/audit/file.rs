@@ -49,7 +49,7 @@ impl Receiver for LogFile {
             lines.push(b'\n');
         }
         let (path, file) = (self.path.clone(), self.file.take());
-        let written = tokio::task::spawn_blocking(move || append(&path, file, &lines)).await;
+        let written = holdfast_blocking::spawn(move || append(&path, file, &lines)).await;
         let undelivered = |why: String| Undelivered { why, is_final: false };
         let written = written.map_err(|error| undelivered(error.to_string()))?;
         self.file = Some(written.map_err(|error| undelivered(error.to_string()))?);

@@ -35,7 +35,7 @@ impl NodeLevel {
         let storage = self.storage.clone();
         let read =
             move || paths.iter().filter_map(|path| level_of_drive(&*storage, path, cluster)).max();
-        let highest = tokio::task::spawn_blocking(read).await.expect("reading does not panic");
+        let highest = holdfast_blocking::spawn(read).await.expect("reading does not panic");
         self.level.raise(highest.unwrap_or_default());
     }
 

@@ -120,7 +120,7 @@ impl MetricSources {
             let process = owns_process.then(ProcessFigures::read);
             Measured { seats, process: process.unwrap_or_default() }
         };
-        let measured = tokio::time::timeout(TIMEOUT, tokio::task::spawn_blocking(read)).await;
+        let measured = tokio::time::timeout(TIMEOUT, holdfast_blocking::spawn(read)).await;
         measured.ok().and_then(Result::ok).unwrap_or_default()
     }
 

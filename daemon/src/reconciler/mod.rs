@@ -450,7 +450,7 @@ impl Reconciler {
         work: impl FnOnce(&Folders) -> T + Send + 'static,
     ) -> T {
         let folders = self.folders.clone();
-        let done = tokio::task::spawn_blocking(move || work(&folders)).await;
+        let done = holdfast_blocking::spawn(move || work(&folders)).await;
         done.expect("looking at folders does not panic")
     }
 }

@@ -130,7 +130,7 @@ impl DriveOpener<'_> {
             }
             folders.survey()
         };
-        let surveyed = tokio::task::spawn_blocking(look).await;
+        let surveyed = holdfast_blocking::spawn(look).await;
         self.sizes.measure().await;
         let surveyed = surveyed.expect("looking at folders does not panic");
         let (layout, incarnations) = (&document.layout, &startup.incarnations);
@@ -179,7 +179,7 @@ async fn tell_opens(
         known.see(folders.storage(), &seen);
         known.keep(&folders)
     };
-    let kept = tokio::task::spawn_blocking(keep).await;
+    let kept = holdfast_blocking::spawn(keep).await;
     if let Err(why) = kept.expect("keeping a file does not panic") {
         tracing::warn!("{why}");
     }

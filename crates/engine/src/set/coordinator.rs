@@ -401,6 +401,9 @@ impl<M: Machine> QuorumCoordinator<M> {
             Command::Accept { version, entry, source } => {
                 let staged = self.staged.as_ref();
                 let own = staged.filter(|s| s.draft.operation == entry.operation);
+                if own.is_none() && matches!(source, Source::Held) {
+                    tracing::debug!(rare_path = "adoption", "rewriting another writer's entry");
+                }
                 let guard = own.and_then(|s| s.draft.guard.clone());
                 let guard = guard.or_else(|| self.route.guard_of(entry.operation));
                 let source = match source {

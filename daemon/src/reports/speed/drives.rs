@@ -46,7 +46,7 @@ const TIMEOUT: Duration = Duration::from_secs(15);
 /// Removes what a crash left on the drives of a node, on a thread that may hang with one of them.
 pub fn clean(sizes: &NodeSizes, storage: Arc<dyn Storage>) {
     let drives = sizes.view().drives;
-    tokio::task::spawn_blocking(move || {
+    holdfast_blocking::spawn(move || {
         drives.iter().for_each(|drive| storage.remove_speed_test(&drive.path));
     });
 }
@@ -96,7 +96,7 @@ async fn in_time(
 ) -> Result<Speed, String> {
     let wanted = Arc::new(());
     let watched = Arc::downgrade(&wanted);
-    let work = tokio::task::spawn_blocking(move || {
+    let work = holdfast_blocking::spawn(move || {
         let _running = running;
         test(&path, reserve, bounds, &watched)
     });
