@@ -248,6 +248,8 @@ async fn nothing_of_a_deleted_bucket_stays_on_a_drive_that_was_away() {
     let _ = put(&engine, "other", "finds out", b"").await;
     remove(&engine, "b", "k").await.unwrap();
     engine.store.buckets.delete("b").await.unwrap();
+    // Drives erase a bucket at their next tick.
+    tokio::time::sleep(std::time::Duration::from_millis(200)).await;
     for node in 0..3 {
         assert_eq!(held(node), (0, 1), "node {node} was told");
     }
