@@ -137,7 +137,12 @@ impl KeyLookup<'_> {
         coordinator.known = self.known.cloned().map(Box::new);
         let is_get = *inline && manner == Manner::Quick && route.key.space == Keyspace::Object;
         let is_wide = is_get && self.known.is_none() && drives.size_hint.expects_medium();
-        let first = coordinator.machine.start_with(if is_wide { drives.quorum.data() } else { 0 });
+        let first = coordinator.machine.start_with(match manner {
+            // Any R replies have to do, because a drive that hangs is given a long time.
+            Manner::Thorough => drives.n(),
+            Manner::Quick if is_wide => drives.quorum.data(),
+            Manner::Quick => 0,
+        });
         let Pause::Done(outcome) = coordinator.run(first).await else {
             unreachable!("reads have no condition")
         };
