@@ -42,13 +42,14 @@ impl Decide for Accept {
         let register = found.state.registers.get(&version);
         let incoming = IncomingShard::of(core, entry, self.shard, &self.source)?;
         let incoming = incoming.with_parts(core, register, entry)?;
+        // The ballot is checked first, because a sender retries only if it learns of a higher one.
+        let view = core.view(&self.scope);
+        let verdict = decide_accept(&found.state, &view, version, entry, incoming.status)?;
         if self.source == ShardSource::Held && incoming.status == ShardStatus::Missing {
             // The shard was here when the sender looked, and a Settle has dropped it since. Taken as
             // missing, the entry could be chosen with fewer shards than restore it.
             return Err(Refusal::UploadLost.into());
         }
-        let view = core.view(&self.scope);
-        let verdict = decide_accept(&found.state, &view, version, entry, incoming.status)?;
         if verdict == AcceptVerdict::Already {
             return Ok(DriveReply::Accepted(held_status(&found.state, version, entry)));
         }
