@@ -80,23 +80,23 @@ pub enum Listener {
 }
 
 /// A connection that a [`Listener`] accepted.
-pub(crate) enum Accepted {
+pub(crate) enum AcceptedConnection {
     Tcp(TcpStream),
     Stream(Box<dyn Connection>),
 }
 
 impl Listener {
     /// Waits for the next connection. Cancelling the wait loses none.
-    pub(crate) async fn accept(&mut self) -> io::Result<(Accepted, SocketAddr)> {
+    pub(crate) async fn accept(&mut self) -> io::Result<(AcceptedConnection, SocketAddr)> {
         match self {
             Self::Tcp(socket) => {
                 let (stream, client) = socket.accept().await?;
-                Ok((Accepted::Tcp(stream), client))
+                Ok((AcceptedConnection::Tcp(stream), client))
             }
             Self::Streams(streams) => {
                 let (stream, client) =
                     streams.next().await.ok_or(io::ErrorKind::NotConnected)??;
-                Ok((Accepted::Stream(stream), client))
+                Ok((AcceptedConnection::Stream(stream), client))
             }
         }
     }

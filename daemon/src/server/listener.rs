@@ -28,7 +28,7 @@ use tokio_util::task::TaskTracker;
 use crate::{
     config::Listen,
     failure::FatalError,
-    platform::{Accepted, Listener},
+    platform::{AcceptedConnection, Listener},
     server::{
         connections::{ClientConnection, ClientConnections, ConnectionPermit},
         gathered_body::GatheredBody,
@@ -155,8 +155,8 @@ pub async fn serve(
             continue;
         };
         let stream = match stream {
-            Accepted::Tcp(stream) => stream,
-            Accepted::Stream(stream) => {
+            AcceptedConnection::Tcp(stream) => stream,
+            AcceptedConnection::Stream(stream) => {
                 open.spawn(handler.clone().open_stream(stream, place, stop.clone()));
                 continue;
             }

@@ -133,11 +133,7 @@ const BANNED: &[(&str, &str, &[&str])] = &[
         "time comes through types::seam::Clock",
         &["daemon/", "testbed/", "admin-cli/"],
     ),
-    (
-        "spawn_blocking",
-        "use holdfast_blocking::spawn",
-        &["crates/blocking/", "daemon/", "testbed/"],
-    ),
+    ("spawn_blocking", "use holdfast_blocking::spawn", &["crates/blocking/", "testbed/"]),
     ("thread::spawn", "use holdfast_blocking::Thread", REAL_THREADS),
     ("thread::Builder", "use holdfast_blocking::Thread", REAL_THREADS),
     ("thread::scope", "use holdfast_blocking::Thread", REAL_THREADS),
