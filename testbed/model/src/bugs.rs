@@ -319,6 +319,7 @@ impl Bug {
             Self::VolatilePromises => 15_800,
             Self::BoundOfPromises => 21_330,
             Self::NoSetEpoch => 37_150,
+            Self::ThinRead => 13_020,
             Self::NoFloor => 203_190,
             Self::SettledAcrossBallots => 33_350,
             Self::RebuildByHeads => 460,
