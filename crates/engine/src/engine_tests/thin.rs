@@ -10,11 +10,11 @@ use tokio::time::timeout;
 
 use super::{World, register};
 use crate::{
-    StoreError,
+    Knobs, StoreError,
     api::{Conditions, EtagCondition, PutObject},
     body::hashed::hashed,
     set::{draft::Draft, staged::Staged},
-    testing::{body, bucket_stamp, pattern},
+    testing::{Cluster, body, bucket_stamp, pattern},
 };
 
 /// One size with inline shards, and one with streamed shards.
@@ -135,4 +135,22 @@ async fn a_hung_node_delays_a_thin_version_only_until_it_counts_as_down() {
             assert!(observed.is_ok(), "{size} bytes, {observer:?}");
         }
     }
+}
+
+/// The story: with one of three nodes down, a delete got 503 because a concurrent write had reached
+/// only two drives so far. That is too few to adopt it, and too many to ignore it.
+#[tokio::test(start_paused = true)]
+async fn a_condition_waits_for_a_writer_whose_entry_cannot_be_adopted() {
+    let cluster = Cluster::new(3, 2);
+    let engine = |seed| cluster.engine(None, seed, Knobs { background: false, ..Knobs::default() });
+    let other = engine(2);
+    let world = World { engine: engine(1), nodes: cluster.nodes.clone() };
+    let bytes = pattern(1, 1_000);
+    interrupt_put(&world, &bytes, 1).await;
+    world.nodes[2].set_all_down(true);
+    let finish = async {
+        world.settle().await;
+        super::put(&other, "k", &bytes).await.unwrap();
+    };
+    tokio::join!(observe(&world, Observer::Condition, &bytes), finish);
 }

@@ -31,7 +31,7 @@ use super::{
 };
 
 /// The pauses between attempts to resolve an entry double up to this length: 2.5 s in total.
-const RETRY_PAUSE_MAX: Duration = Duration::from_millis(1_280);
+pub(super) const RETRY_PAUSE_MAX: Duration = Duration::from_millis(1_280);
 
 /// Open tombstones that one read resolves on its way to the latest version.
 const TOMBSTONES_MAX: u32 = 1_000;
