@@ -28,10 +28,10 @@ use crate::{
 pub const CLIENT_HOST: &str = "client";
 
 /// The port of every node.
-pub const NODE_PORT: u16 = 9000;
+const NODE_PORT: u16 = 9000;
 
 /// The port of the webhook.
-pub const WEBHOOK_PORT: u16 = 8080;
+pub(super) const WEBHOOK_PORT: u16 = 8080;
 
 /// The root password and the cluster secret.
 pub(super) const SECRET: &str = "a-secret-of-a-simulated-cluster-only";
@@ -199,7 +199,7 @@ impl SimulatedCluster {
                     break;
                 }
                 ensure!(begin.elapsed() < CONVERGED_WITHIN, "{} has {left:?}", target.authority);
-                tokio::time::sleep(Duration::from_secs(2)).await;
+                tokio::time::sleep(Duration::from_secs(1) + begin.elapsed() / 4).await;
             }
         }
         Ok(())

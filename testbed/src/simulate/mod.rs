@@ -26,7 +26,7 @@ mod selection;
 mod workloads;
 
 pub use self::{
-    cluster::{CLIENT_HOST, NODE_PORT, Simulator, WEBHOOK_PORT},
+    cluster::{CLIENT_HOST, Simulator},
     report::Report,
     scenario::Scenario,
 };

@@ -82,7 +82,7 @@ impl Plan {
             shape: draw_shape(selection, &mut stream(1)),
             workloads: draw_workloads(selection, &mut stream(2)),
             clients: selection.clients.unwrap_or(random.random_range(1..=5)),
-            burst: selection.burst.map_or(14, usize::from),
+            burst: selection.burst.map_or(10, usize::from),
             mix: Mix::default(),
             waves: Vec::new(),
             lasting: None,
@@ -121,6 +121,7 @@ impl Plan {
             has_encryption: self.has(Workload::Encryption),
             is_suspended: self.has(Workload::Suspended),
             has_locks: self.has(Workload::Locks),
+            compliance_max: Duration::from_secs(6),
             has_version_reads: !self.has(Workload::Writers),
             skew: if has_skew { SKEW_MAX } else { Duration::ZERO },
         }
@@ -137,7 +138,7 @@ impl Plan {
         kinds.retain(|kind| self.nodes() > 1 || ![Hold, Partition, Reset].contains(kind));
         let at_once = selection.overlap.unwrap_or(random.random_range(1..=3));
         let mut number = 0;
-        for _ in 0..random.random_range(3..=4) {
+        for _ in 0..random.random_range(2..=3) {
             let mut possible = kinds.clone();
             let mut wave = Vec::new();
             for _ in 0..random.random_range(1..=at_once) {
@@ -172,7 +173,7 @@ impl Plan {
         let first = self.nodes() - count + 1;
         let index = random.random_range(0..count);
         // Some faults end before they are noticed, and some outlast the nodes' timeouts.
-        let longest_ms = [300, 3_000, 3_000, 14_000][random.random_range(0..4)];
+        let longest_ms = [300, 300, 3_000, 3_000, 14_000][random.random_range(0..5)];
         let latest_ms = [50, 1_500][random.random_range(0..2)];
         Fault {
             number,

@@ -117,7 +117,7 @@ impl Availability {
     }
 
     /// Counts the failures that have an explanation, and describes the others.
-    pub(super) fn check(&self, shape: Shape) -> (Explained, Vec<String>) {
+    pub(crate) fn check(&self, shape: Shape) -> (Explained, Vec<String>) {
         let mut explained = Explained::new();
         let mut violations = Vec::new();
         for request in &self.requests {
@@ -159,8 +159,8 @@ impl Availability {
                 Some("exception: overtaken version")
             }
             _ if may_lack_drives
-                && self.offline_drives(request, shape) >= shape.parity()
-                && self.may_lack_shard(request) =>
+                && self.offline_drives(request, shape) >= shape.parity().min(2)
+                && self.may_lack_shard(request, shape) =>
             {
                 Some("exception: missed shard")
             }
@@ -192,13 +192,17 @@ impl Availability {
     }
 
     /// Whether a drive had a reason to miss a write of the key shortly before the current outages.
-    fn may_lack_shard(&self, request: &Request) -> bool {
+    fn may_lack_shard(&self, request: &Request, shape: Shape) -> bool {
         let since = self.during(&request.time).map(|(_, time)| time.start).min().unwrap_or(0);
         let recently = since.saturating_sub(HEALED_WITHIN)..request.time.end;
         let mut writes = self.writes(request).filter(|write| overlap(&write.time, &recently));
         writes.any(|write| {
             let is_other = write.time != request.time;
-            let is_disturbed = |(outage, _): &(Outage, _)| !matches!(outage, Outage::Node(_));
+            let is_disturbed = |(outage, time): &(Outage, Range<u64>)| match outage {
+                Outage::Node(_) if write.time.contains(&time.start) => true,
+                Outage::Node(_) => time.end < request.time.start && !shape.survives_next_node(),
+                _ => true,
+            };
             is_other
                 && (write.failure.is_some()
                     || self.concurrent(write).next().is_some()

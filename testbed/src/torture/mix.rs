@@ -25,6 +25,8 @@ pub(crate) struct Mix {
     pub is_suspended: bool,
     /// Whether versions get retention and legal holds.
     pub has_locks: bool,
+    /// The longest compliance retention.
+    pub compliance_max: Duration,
     /// Whether the clients of versions also read. Without readers, no write may be undetermined.
     pub has_version_reads: bool,
     /// How far the clock of a node may be from the clients' clock.
@@ -42,6 +44,7 @@ impl Default for Mix {
             has_encryption: false,
             is_suspended: false,
             has_locks: true,
+            compliance_max: Duration::from_secs(30),
             has_version_reads: true,
             skew: Duration::ZERO,
         }

@@ -129,6 +129,13 @@ impl Shape {
         Self { nodes, drives, away: Quorum::of((nodes * drives) as u8).away() as usize }
     }
 
+    /// Whether an object that was written while one node was down can be read without a second.
+    pub(super) fn survives_next_node(self) -> bool {
+        let drives = self.nodes * self.drives;
+        let needed = Quorum::of(drives as u8).data_shards(self.drives as u8);
+        usize::from(needed) + 2 * self.drives <= drives
+    }
+
     pub(super) const fn parity(self) -> usize {
         Quorum::of((self.nodes * self.drives) as u8).parity() as usize
     }

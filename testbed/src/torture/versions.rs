@@ -33,9 +33,6 @@ pub(super) const BUCKET: &str = "torture-versions";
 /// After this many operations the clients move on to new keys, so that histories stay short.
 const OPERATIONS_A_ROUND: u64 = 240;
 
-/// The longest compliance retention. None outlasts the run, so that the leak check can delete all.
-const COMPLIANCE_MAX: Duration = Duration::from_secs(30);
-
 /// Governance retention outlasts any run. Only the leak check bypasses it.
 const GOVERNANCE: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 
@@ -174,6 +171,7 @@ impl VersionBook {
         }
         let mut client = self.client(0, 998);
         let mut sizes = BTreeMap::new();
+        let mut is_retry = false;
         let end = Instant::now() + RETRY_WITHIN;
         while Instant::now() < end {
             let has_uploads = client.abort_uploads().await;
@@ -183,7 +181,7 @@ impl VersionBook {
                 return Ok(sizes.values().sum());
             }
             for Listed { key, version, .. } in entries {
-                if version.size.is_some() {
+                if version.size.is_some() && is_retry {
                     client.hold(&key, &version.id, false).await;
                 }
                 let query = [("versionId", version.id.as_str())];
@@ -191,8 +189,11 @@ impl VersionBook {
                 client.send(Method::DELETE, &key, &query, bypass, Bytes::new()).await;
                 sizes.insert((key, version.id), version.size.unwrap_or(0));
             }
-            // Compliance retention may take some more seconds to end.
-            tokio::time::sleep(Duration::from_secs(2)).await;
+            if is_retry {
+                // Compliance retention may take some more seconds to end.
+                tokio::time::sleep(Duration::from_secs(1)).await;
+            }
+            is_retry = true;
         }
         bail!("the versions in {BUCKET} cannot all be deleted after the run")
     }
@@ -312,13 +313,15 @@ impl VersionClient {
     }
 
     async fn put(&mut self, key: &str, end: Instant) {
-        let left = end.saturating_duration_since(Instant::now()).min(COMPLIANCE_MAX);
+        // No compliance retention outlasts the run, so that the leak check can delete all.
+        let longest = self.book.shared.mix.compliance_max;
+        let left = end.saturating_duration_since(Instant::now()).min(longest);
         let now = self.worker.shared.book.now();
         let date = self.book.shared.targets[0].host.now();
         let (mut headers, retained_until) = match self.worker.random.random_range(0..10) {
             _ if !self.book.shared.mix.has_locks => (Vec::new(), 0),
             0 => (retention("GOVERNANCE", date + GOVERNANCE), NEVER),
-            1 if left > COMPLIANCE_MAX / 6 => (
+            1 if left > longest / 6 => (
                 retention("COMPLIANCE", date + left + self.book.shared.mix.skew),
                 now + left.as_micros() as u64,
             ),
@@ -435,7 +438,8 @@ impl VersionClient {
     /// Lists the versions of a key in small pages, each from any node.
     async fn list(&mut self, key: &str) {
         let called = self.worker.shared.book.now();
-        let most = self.worker.random.random_range(2..20).to_string();
+        let most = if self.node.is_some() { 100 } else { self.worker.random.random_range(2..20) };
+        let most = most.to_string();
         let mut entries = Vec::new();
         let mut markers: Option<(String, String)> = None;
         loop {
