@@ -60,7 +60,7 @@ async fn watch(
     while let Err(seen) = operator.wait_for(is_reached, Instant::now()).await {
         ensure!(Instant::now() < end, "the move does not finish: {seen}");
         polls += 1;
-        cluster.shared.pace.release(2);
+        cluster.shared.pace.release(cluster.plan.burst / 4);
         tokio::time::sleep(if polls < FAST_POLLS { POLL } else { 5 * POLL }).await;
     }
     Ok(())

@@ -75,9 +75,12 @@ impl Scenario {
         let begin = Instant::now();
         let cluster = SimulatedCluster::new(self.plan, simulator);
         let SimulatedCluster { plan, shared, .. } = &cluster;
-        if let Err(error) = Box::pin(run_phases(&cluster)).await {
+        let outcome = tokio::select! {
+            outcome = Box::pin(run_phases(&cluster)) => outcome,
+            () = first_violation(&cluster) => Ok(()),
+        };
+        if let Err(error) = outcome {
             shared.book.violation(format!("{error:#}"));
-            settle::check_all(shared);
         }
         let rare_paths = cluster.rare_paths().await;
         let explained = shared.check_availability(plan.shape);
@@ -99,11 +102,21 @@ impl Scenario {
     }
 }
 
+/// Returns once the run has failed, so that a failure is quick to find and to replay.
+async fn first_violation(cluster: &SimulatedCluster) {
+    let SimulatedCluster { plan, shared, .. } = cluster;
+    let is_available = || shared.availability().check(plan.shape).1.is_empty();
+    while shared.book.violations().is_empty() && is_available() {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+}
+
 async fn run_phases(cluster: &SimulatedCluster) -> Result<()> {
     let SimulatedCluster { plan, shared, .. } = cluster;
     cluster.start().await?;
     let workloads = Workloads::start(cluster).await?;
-    run_operations(cluster, plan.burst).await;
+    // A move needs something to move.
+    run_operations(cluster, if plan.has(Workload::Pools) { 60 } else { plan.burst }).await;
     let waves = async {
         for wave in &plan.waves {
             run_wave(cluster, wave).await?;

@@ -85,11 +85,6 @@ impl Workloads {
         shared.pace.stop();
         self.clients.join_all().await;
         settle::check_all(shared);
-        if !shared.book.violations().is_empty()
-            || !shared.availability().check(plan.shape).1.is_empty()
-        {
-            return Ok(());
-        }
         cluster.wait_healthy().await?;
         settle::finish_uploads(shared, plan.seed).await;
         cluster.wait_repaired().await?;

@@ -112,8 +112,15 @@ impl Availability {
         xxhash_rust::xxh3::xxh3_64(format!("{:?}", self.requests).as_bytes())
     }
 
-    pub(super) fn record(&mut self, request: Request) {
+    /// Records a request when it begins, and returns its number for [`Self::complete`].
+    pub(super) fn record(&mut self, request: Request) -> usize {
         self.requests.push(request);
+        self.requests.len() - 1
+    }
+
+    pub(super) fn complete(&mut self, number: usize, at: u64, failure: Option<String>) {
+        self.requests[number].time.end = at;
+        self.requests[number].failure = failure;
     }
 
     /// Counts the failures that have an explanation, and describes the others.
@@ -237,11 +244,12 @@ impl Availability {
 
     fn describe(&self, request: &Request) -> String {
         let line = |Request { node, method, path, purpose, time, failure }: &Request| {
-            let result = failure.as_deref().unwrap_or("served");
+            let result = failure.as_deref().unwrap_or("no failure");
             format!("{time:?} {method} {path} ({purpose:?}) at node {node}: {result}")
         };
         let outages: Vec<_> = self.during(&request.time).collect();
-        let earlier = self.related(request).filter(|other| other.time.start < request.time.end);
+        let until = request.time.end.min(request.time.start + 100_000);
+        let earlier = self.related(request).filter(|other| other.time.start < until);
         let history: Vec<String> = earlier.map(line).collect();
         let history = history[history.len().saturating_sub(12)..].join("\n    ");
         format!("failed without a cause: {}; outages: {outages:?}\n    {history}", line(request))

@@ -220,11 +220,12 @@ impl Worker {
         };
         let book = &self.shared.book;
         let called = book.now();
+        let number = self.record_request(method.clone(), key, query, called);
         let client = &mut self.clients[self.node].0;
         let result = client.ask(method.clone(), key, query, headers, payload, TIMEOUT).await;
         let result = result.map(|answer| with_late_status(&method, answer));
         let returned = book.now();
-        self.record_request(method, key, query, called..returned, &result);
+        self.shared.availability().complete(number, returned, failure_of(&result));
         let shunned_until = &mut self.clients[self.node].1;
         match result {
             Ok(answer) => {
@@ -267,14 +268,9 @@ impl Worker {
         method: Method,
         key: &str,
         query: &[(&str, &str)],
-        time: Range<u64>,
-        result: &Result<Answer, NoAnswer>,
-    ) {
-        let failure = match result {
-            Ok(answer) => answer.status.is_server_error().then(|| answer.message.clone()),
-            Err(NoAnswer::Lost(why)) => Some(format!("{NO_RESPONSE}: {why}")),
-            Err(NoAnswer::NotSent(_)) => return,
-        };
+        called: u64,
+    ) -> usize {
+        let time = called..u64::MAX;
         let parameter = |name| query.iter().find(|it| it.0 == name).map(|it| it.1);
         let purpose = match self.writes {
             Purpose::BucketRace => Purpose::BucketRace,
@@ -283,8 +279,8 @@ impl Worker {
             writes => writes,
         };
         let path = format!("{}/{}", self.bucket, parameter("prefix").unwrap_or(key));
-        let request = Request { node: self.node + 1, method, path, purpose, time, failure };
-        self.shared.availability().record(request);
+        let request = Request { node: self.node + 1, method, path, purpose, time, failure: None };
+        self.shared.availability().record(request)
     }
 
     /// Records what a write came to: `op` by what it was told.
@@ -514,6 +510,15 @@ impl Worker {
             let op = KeyOp::Seen(value);
             book.record(group, key, Event { called, returned: Some(returned), op });
         }
+    }
+}
+
+/// Why a request that was sent has failed.
+fn failure_of(result: &Result<Answer, NoAnswer>) -> Option<String> {
+    match result {
+        Ok(answer) => answer.status.is_server_error().then(|| answer.message.clone()),
+        Err(NoAnswer::Lost(why)) => Some(format!("{NO_RESPONSE}: {why}")),
+        Err(NoAnswer::NotSent(_)) => None,
     }
 }
 
