@@ -28,13 +28,28 @@ const CONTROLS: [(&str, &str); 19] = [
     ("retention-ignored", "simulate --shapes 1x4 --workloads locks --faults none"),
     ("tombstone-hides-older", "simulate --shapes 1x4 --workloads versions --faults none"),
     ("null-ranks-oldest", "simulate --shapes 1x4 --workloads suspended --faults none"),
-    ("move-skips-last-pass", "simulate --shapes 1x4 --workloads pools,writers --faults slow"),
+    (
+        "move-skips-last-pass",
+        "simulate --shapes 1x4 --workloads pools --faults none --burst 24 --clients 2",
+    ),
     ("move-drops-markers", "simulate --shapes 1x4 --workloads pools,versions --faults none"),
     ("events-not-stored", "simulate --shapes 1x4 --workloads events --faults kill"),
-    ("reencode-only-latest", "simulate --shapes 3x1 --workloads writers --faults rolling"),
-    ("delete-needs-memory", "simulate --shapes 4x1 --workloads writers --faults rolling"),
-    ("ceiling-ignored", "simulate --shapes 4x4 --workloads large --faults rolling"),
-    ("failed-rounds-forgotten", "simulate --shapes 4x1 --workloads writers --faults kill"),
+    (
+        "reencode-only-latest",
+        "simulate --shapes 3x1 --workloads writers --faults rolling --overlap 1 --clients 5",
+    ),
+    (
+        "delete-needs-memory",
+        "simulate --shapes 4x1 --workloads writers --faults rolling --overlap 1 --clients 8",
+    ),
+    (
+        "ceiling-ignored",
+        "simulate --shapes 4x4 --workloads large --faults rolling --overlap 1 --clients 1",
+    ),
+    (
+        "failed-rounds-forgotten",
+        "simulate --shapes 4x1 --workloads writers --faults kill --overlap 1 --clients 6",
+    ),
 ];
 
 /// Returns one report for each bug: of the seed that caught it, or of the last.

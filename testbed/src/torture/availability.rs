@@ -18,6 +18,9 @@ const UNDETERMINED: &str = "it can no longer be determined whether the write too
 /// How the failure of a request without a complete response begins.
 pub(super) const NO_RESPONSE: &str = "no response";
 
+/// Nodes stop sending to a peer within this time after it was killed or told to stop.
+const EXIT_NOTICED_WITHIN: u64 = 500_000;
+
 /// A shard that a drive missed is restored within this time, if all drives are online.
 const HEALED_WITHIN: u64 = 60_000_000;
 
@@ -162,8 +165,16 @@ impl Availability {
             Purpose::BucketRace if self.concurrent(request).next().is_some() => {
                 Some("exception: bucket race")
             }
-            Purpose::NewVersion if message.contains(UNDETERMINED) && was_read() => {
+            Purpose::NewVersion
+                if message.contains(UNDETERMINED) && (was_read() || self.lost_a_reply(request)) =>
+            {
                 Some("exception: overtaken version")
+            }
+            // Such a writer has the body, and needs no shard of another write.
+            Purpose::NewVersion
+                if request.method == Method::PUT && message.starts_with("outcome unknown") =>
+            {
+                None
             }
             _ if may_lack_drives
                 && self.offline_drives(request, shape) >= shape.parity().min(2)
@@ -173,6 +184,16 @@ impl Availability {
             }
             _ => None,
         }
+    }
+
+    /// Whether a write that competed with another may have gone to a drive that never replied.
+    fn lost_a_reply(&self, request: &Request) -> bool {
+        let is_unnoticed = |(outage, time): &(Outage, Range<u64>)| match outage {
+            Outage::Node(_) => request.time.start < time.start + EXIT_NOTICED_WITHIN,
+            Outage::Corrupt(..) => false,
+            _ => true,
+        };
+        self.concurrent(request).next().is_some() && self.during(&request.time).any(is_unnoticed)
     }
 
     /// The most drives of one pool that the request's node could not use.

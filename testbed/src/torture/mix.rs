@@ -27,7 +27,7 @@ pub(crate) struct Mix {
     pub has_locks: bool,
     /// The longest compliance retention.
     pub compliance_max: Duration,
-    /// Whether the clients of versions also read. Without readers, no write may be undetermined.
+    /// Whether the clients of versions also read. A read excuses an undetermined write.
     pub has_version_reads: bool,
     /// How far the clock of a node may be from the clients' clock.
     pub skew: Duration,
