@@ -232,6 +232,7 @@ impl VersionClient {
                 31..51 => self.delete(&key, &id).await,
                 51..56 if mix.has_locks && size.is_some() => self.hold(&key, &id, true).await,
                 56..61 if mix.has_locks && size.is_some() => self.hold(&key, &id, false).await,
+                80.. if !mix.has_version_reads => self.delete(&key, &id).await,
                 _ if !mix.has_version_reads => self.put(&key, end).await,
                 61..75 => self.get(&key, Some(&id)).await,
                 75..85 => self.list(&key).await,
