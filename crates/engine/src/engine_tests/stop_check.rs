@@ -36,6 +36,19 @@ async fn a_stop_waits_until_the_online_drives_of_other_nodes_are_healed() {
     assert_eq!(awaited(&world, 0, 2).await, [(1, false)]);
     world.engine.workers.heal_now().await;
     assert_eq!(awaited(&world, 0, 2).await, []);
+    miss(&world, "b").await;
+    assert_eq!(awaited(&world, 0, 70).await, [(1, false)], "a new backlog gets its own time");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_records_of_an_offline_drive_do_not_hide_other_repairs() {
+    let world = World::new(6, 1);
+    world.nodes[5].set_all_down(true);
+    for key in 0..300 {
+        world.put(&key.to_string(), &pattern(1, 0)).await.unwrap();
+    }
+    miss(&world, "z").await;
+    assert_eq!(awaited(&world, 0, 2).await, [(1, false)]);
 }
 
 #[tokio::test(start_paused = true)]

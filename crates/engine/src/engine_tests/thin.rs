@@ -154,3 +154,15 @@ async fn a_condition_waits_for_a_writer_whose_entry_cannot_be_adopted() {
     };
     tokio::join!(observe(&world, Observer::Condition, &bytes), finish);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_reader_writes_no_revision_that_only_some_drives_have_space_for() {
+    let world = World::new(3, 4);
+    let bytes = pattern(1, SIZES[0]);
+    interrupt_put(&world, &bytes, 2).await;
+    world.nodes[2].set_all_down(true);
+    for (node, drive) in &world.drives()[..4] {
+        node.set_full(*drive, true);
+    }
+    observe(&world, Observer::Get, &bytes).await;
+}

@@ -6,6 +6,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use bytes::Bytes;
 use futures::future::join_all;
 use holdfast_drive_api::{
     DriveFacts, DriveReply, DriveRequest, ListPending, PendingItem, PendingKind,
@@ -25,11 +26,17 @@ const STALL_TIME: Duration = Duration::from_secs(60);
 /// A backlog that was not seen for this long is unrelated to the next one.
 const FORGET_TIME: Duration = Duration::from_secs(300);
 
+/// The same after the backlog was seen empty. Under load it soon returns, and is then the same one.
+const FORGET_EMPTY_TIME: Duration = Duration::from_secs(10);
+
 /// Anonymous health checks cause a count, so its result is reused for this long.
 const CACHE_TIME: Duration = Duration::from_secs(1);
 
 /// The records that are read from each drive. A longer backlog is estimated from them.
 const SAMPLE_RECORDS: u32 = 256;
+
+/// Pages of that size that are searched for a repair that can be done now.
+const PAGES_MAX: u32 = 16;
 
 /// The backlog of one drive that is online and has space.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
@@ -77,6 +84,9 @@ impl RepairWatch {
         }
         let counted = join_all(counting).await;
         self.trends.retain(|_, trend| !is_past(trend.forgotten_at));
+        for trend in self.trends.values_mut() {
+            trend.forgotten_at = trend.forgotten_at.min(task::after(FORGET_EMPTY_TIME));
+        }
         self.cached.clear();
         for (set, backlogs) in counted {
             for (slot, facts, repairs) in backlogs {
@@ -137,50 +147,69 @@ async fn count_repairs(set: &Set) -> Vec<(usize, DriveFacts, u64)> {
             online.insert(slot, facts);
         }
     }
-    let slots: Vec<usize> = online.keys().copied().collect();
-    let mut counts = vec![0; n];
-    for (holder, page) in sample(set, &slots, PendingKind::Repairs, Duration::ZERO).await {
-        let listed = page.len() as u64;
-        let is_partial = listed == u64::from(SAMPLE_RECORDS);
-        let total = if is_partial { online[&holder].repairs.max(listed) } else { listed };
-        let mut lacking = vec![0; n];
-        for item in page {
-            let Ok(route) = drives.route(&item.key) else { continue };
-            for (slot, count) in lacking.iter_mut().enumerate() {
-                *count += u64::from(item.missing.has(route.shard_of(slot)));
-            }
-        }
-        // Every holder has a record of the same repair.
-        for (count, lacking) in counts.iter_mut().zip(lacking) {
-            *count = u64::max(*count, lacking * total / listed.max(1));
-        }
-    }
+    let holders: Vec<(usize, u64)> = online.iter().map(|(slot, it)| (*slot, it.repairs)).collect();
     online.retain(|_, facts| facts.free_bytes > 0);
-    // An interrupted write has no repair records yet, and may need every drive to be resolved.
-    if online.len() == n {
-        let age = drives.knobs.resolve_after;
-        for (slot, page) in sample(set, &slots, PendingKind::Unsettled, age).await {
-            counts[slot] += page.len() as u64;
+    let healable: Vec<usize> = online.keys().copied().collect();
+    let mut counting = Vec::new();
+    for (holder, records) in holders {
+        counting.push(count_on_drive(set, holder, records, &healable));
+    }
+    // Every holder has a record of the same repair.
+    let mut counts = vec![0_u64; n];
+    for counted in join_all(counting).await {
+        for (count, other) in counts.iter_mut().zip(counted) {
+            *count = other.max(*count);
         }
     }
     let backlogs = online.into_iter().map(|(slot, facts)| (slot, facts, counts[slot]));
     backlogs.filter(|(.., repairs)| *repairs > 0).collect()
 }
 
-/// The first pending items of each drive that replies.
-async fn sample(
+/// The backlogs of the `healable` drives by slot, as `holder` knows them from its repair `records`.
+async fn count_on_drive(
     set: &Set,
-    slots: &[usize],
-    kind: PendingKind,
-    age: Duration,
-) -> Vec<(usize, Vec<PendingItem>)> {
-    let age_micros = age.as_micros() as u64;
-    let list = ListPending { kind, age_micros, after: None, limit: SAMPLE_RECORDS };
-    let requests =
-        slots.iter().map(|slot| (*slot, DriveRequest::ListPending(list.clone()))).collect();
-    let page = |(slot, reply)| match reply {
-        Ok(DriveReply::Pending(items)) => Some((slot, items)),
-        _ => None,
+    holder: usize,
+    mut records: u64,
+    healable: &[usize],
+) -> Vec<u64> {
+    let drives = &set.drives;
+    let mut counts = vec![0_u64; drives.n().into()];
+    let mut after = None;
+    for _ in 0..PAGES_MAX {
+        let page = list(set, holder, PendingKind::Repairs, after).await;
+        for item in &page {
+            let Ok(route) = drives.route(&item.key) else { continue };
+            for slot in healable {
+                counts[*slot] += u64::from(item.missing.has(route.shard_of(*slot)));
+            }
+        }
+        let listed = page.len() as u64;
+        if listed < u64::from(SAMPLE_RECORDS) {
+            break;
+        }
+        if counts.iter().any(|count| *count > 0) {
+            return counts.iter().map(|count| count * records.max(listed) / listed).collect();
+        }
+        records = records.saturating_sub(listed);
+        after = page.last().map(|item| item.cursor.clone());
+    }
+    // An interrupted write has no repair records yet, and may need every drive to be resolved.
+    if healable.len() == counts.len() {
+        let unsettled = list(set, holder, PendingKind::Unsettled, None).await;
+        counts[holder] += unsettled.len() as u64;
+    }
+    counts
+}
+
+/// A page of a drive's pending items; empty if the drive does not reply.
+async fn list(set: &Set, slot: usize, kind: PendingKind, after: Option<Bytes>) -> Vec<PendingItem> {
+    let age_micros = match kind {
+        PendingKind::Unsettled => set.drives.knobs.resolve_after.as_micros() as u64,
+        _ => 0,
     };
-    set.drives.ask_slots(requests).await.into_iter().filter_map(page).collect()
+    let list = ListPending { kind, age_micros, after, limit: SAMPLE_RECORDS };
+    match set.drives.ask_slots(vec![(slot, DriveRequest::ListPending(list))]).await.pop() {
+        Some((_, Ok(DriveReply::Pending(items)))) => items,
+        _ => Vec::new(),
+    }
 }

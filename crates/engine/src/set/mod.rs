@@ -94,6 +94,10 @@ use self::{
 /// with an older layout could never outbid it.
 const BALLOT_GENERATION: u32 = 1;
 
+/// Thin versions that one read waits for. A node that alone cannot reach another one finds every
+/// new version of a busy key thin.
+const THIN_VERSIONS_MAX: u32 = 3;
+
 /// The handle of one set's actor and of its view. Any number of requests share it.
 #[derive(Clone)]
 pub(crate) struct Set {
@@ -190,7 +194,7 @@ impl Set {
     ) -> Result<Option<FoundValue>, StoreError> {
         let Question { scope, route, .. } = question;
         let mut tried = None;
-        loop {
+        for _ in 0..THIN_VERSIONS_MAX {
             let found = self.look_among(question, has_versions, known).await?;
             let new = found
                 .as_ref()
@@ -203,6 +207,7 @@ impl Set {
             tried = Some(thin.operation);
             thin.add_spares().await;
         }
+        self.look_among(question, has_versions, known).await
     }
 
     #[tracing::instrument(

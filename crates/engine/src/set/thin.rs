@@ -7,6 +7,7 @@
 use std::{sync::Arc, time::Duration};
 
 use futures::{FutureExt, future::BoxFuture};
+use holdfast_drive_api::{DriveReply, DriveRequest};
 use holdfast_register::{Candidate, Subject};
 use holdfast_types::{
     BucketStamp, Keyspace, OperationId, RegisterKey, VersionId, note::without_note,
@@ -89,12 +90,28 @@ impl<'a> ThinVersion<'a> {
         found.entry.operation == self.operation && found.is_thin(self.set.quorum())
     }
 
+    /// Every online drive has to accept the revision. One that only some of them hold could be
+    /// neither adopted nor ignored, and would hide the version until the other drives are back.
+    async fn check_space(self, size: u64) -> Result<(), StoreError> {
+        let drives = &self.set.drives;
+        let online = (0..usize::from(drives.n())).filter(|slot| !drives.health.is_down(*slot));
+        let requests = online.map(|slot| (slot, DriveRequest::Facts)).collect();
+        for (slot, reply) in drives.ask_slots(requests).await {
+            if matches!(reply, Ok(DriveReply::Facts(facts)) if facts.free_bytes < size) {
+                let message = format!("drive {} is full", drives.place(slot));
+                return Err(StoreError::Full { message });
+            }
+        }
+        Ok(())
+    }
+
     /// Writes a revision with the same stored bytes, metadata and order.
     async fn encode_again(self, question: &Question, found: FoundValue) -> Result<(), StoreError> {
         let Self { set, scope, key, .. } = self;
         ensure_event(set, scope, key, &found.candidate).await?;
         let metadata = without_note(&found.candidate.entry.metadata);
         let size = found.candidate.entry.body_len();
+        self.check_space(size).await?;
         let operation = OperationId::draw(set.drives.random.as_ref());
         let body = hashed(set.open_found(question, found, 0..size).await?);
         let received = set.bodies.receive(scope, key, operation, body, Some(size)).await?;
