@@ -28,7 +28,10 @@ const CONTROLS: [(&str, &str); 19] = [
     ("retention-ignored", "simulate --shapes 1x4 --workloads locks --faults none"),
     ("tombstone-hides-older", "simulate --shapes 1x4 --workloads versions --faults none"),
     ("null-ranks-oldest", "simulate --shapes 1x4 --workloads suspended --faults none"),
-    ("move-skips-last-pass", "simulate --shapes 3x1 --workloads pools,writers --faults none"),
+    (
+        "move-skips-last-pass",
+        "simulate --shapes 1x4 --workloads pools --faults none --burst 60 --clients 2",
+    ),
     ("move-drops-markers", "simulate --shapes 1x4 --workloads pools,versions --faults none"),
     ("events-not-stored", "simulate --shapes 1x4 --workloads events --faults kill"),
     (

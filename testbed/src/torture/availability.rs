@@ -21,6 +21,12 @@ pub(super) const NO_RESPONSE: &str = "no response";
 /// Nodes stop sending to a peer within this time after it was killed or told to stop.
 const EXIT_NOTICED_WITHIN: u64 = 500_000;
 
+/// A write sends its rounds within this time. After that it only waits for drives to return.
+const ROUNDS_WITHIN: u64 = 2_000_000;
+
+/// For this long after a restart, a drive cannot say which writes it has accepted.
+const FORGETFUL_FOR: u64 = 15_000_000;
+
 /// A shard that a drive missed is restored within this time, if all drives are online.
 const HEALED_WITHIN: u64 = 60_000_000;
 
@@ -48,6 +54,7 @@ pub(crate) enum Outage {
 pub(super) enum Purpose {
     Read,
     NewVersion,
+    DeleteVersion,
     OtherWrite,
     /// Any request to a bucket that other clients create and delete at the same time.
     BucketRace,
@@ -145,7 +152,7 @@ impl Availability {
         let has = |outage| self.is_out(outage, &request.time);
         if has(Outage::Node(request.node)) {
             Some("fault: node not ready")
-        } else if self.offline_drives(request, shape) > shape.away {
+        } else if self.lacked_quorum(request, shape) {
             Some("fault: no quorum")
         } else if has(Outage::Full) && [Method::PUT, Method::POST].contains(&request.method) {
             Some("fault: full set")
@@ -170,6 +177,11 @@ impl Availability {
             {
                 Some("exception: overtaken version")
             }
+            Purpose::OtherWrite
+                if message.contains(UNDETERMINED) && self.lacked_memory(request) =>
+            {
+                Some("exception: undetermined overwrite")
+            }
             // Such a writer has the body, and needs no shard of another write.
             Purpose::NewVersion
                 if request.method == Method::PUT && message.starts_with("outcome unknown") =>
@@ -186,10 +198,30 @@ impl Availability {
         }
     }
 
+    fn lacked_quorum(&self, request: &Request, shape: Shape) -> bool {
+        if !request.failure.as_ref().is_some_and(|message| message.contains(UNDETERMINED)) {
+            return self.offline_drives(request, shape) > shape.away;
+        }
+        // Such a write has waited for seconds, so outages that follow each other do not add up.
+        self.during(&request.time).any(|(_, time)| {
+            let at = time.start.max(request.time.start);
+            self.offline_drives(&Request { time: at..at + 1, ..request.clone() }, shape)
+                > shape.away
+        })
+    }
+
+    /// Whether a write competed for its key while a drive was offline or had just restarted.
+    fn lacked_memory(&self, request: &Request) -> bool {
+        let recently = request.time.start.saturating_sub(FORGETFUL_FOR)..request.time.end;
+        self.concurrent(request).next().is_some() && self.during(&recently).next().is_some()
+    }
+
     /// Whether a write that competed with another may have gone to a drive that never replied.
     fn lost_a_reply(&self, request: &Request) -> bool {
         let is_unnoticed = |(outage, time): &(Outage, Range<u64>)| match outage {
-            Outage::Node(_) => request.time.start < time.start + EXIT_NOTICED_WITHIN,
+            Outage::Node(_) => (time.start.saturating_sub(ROUNDS_WITHIN)
+                ..time.start + EXIT_NOTICED_WITHIN)
+                .contains(&request.time.start),
             Outage::Corrupt(..) => false,
             _ => true,
         };

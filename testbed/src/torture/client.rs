@@ -275,6 +275,9 @@ impl Worker {
         let purpose = match self.writes {
             Purpose::BucketRace => Purpose::BucketRace,
             _ if method.is_safe() => Purpose::Read,
+            _ if parameter("versionId").is_some() && method == Method::DELETE => {
+                Purpose::DeleteVersion
+            }
             _ if parameter("versionId").is_some() => Purpose::OtherWrite,
             writes => writes,
         };
