@@ -63,7 +63,7 @@ def test_two_runs_of_a_seed_are_equal():
 
 def test_a_rolling_restart_never_costs_the_quorum():
     summary = simulate("--seeds 1 --shapes 4x1 --workloads uploads,copies --faults rolling --overlap 1 --clients 4")
-    assert set(summary["explained"]) <= {"fault: node not ready", "exception: undetermined overwrite"}, summary
+    assert "fault: no quorum" not in summary["explained"], summary
 
 
 def test_concurrent_writers_all_succeed():

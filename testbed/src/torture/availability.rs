@@ -54,6 +54,8 @@ pub(crate) enum Outage {
 pub(super) enum Purpose {
     Read,
     NewVersion,
+    /// A write while versioning is suspended, which both overwrites and takes a rank.
+    NullVersion,
     DeleteVersion,
     OtherWrite,
     /// Any request to a bucket that other clients create and delete at the same time.
@@ -172,15 +174,20 @@ impl Availability {
             Purpose::BucketRace if self.concurrent(request).next().is_some() => {
                 Some("exception: bucket race")
             }
-            Purpose::NewVersion
+            Purpose::NewVersion | Purpose::NullVersion
                 if message.contains(UNDETERMINED) && (was_read() || self.lost_a_reply(request)) =>
             {
                 Some("exception: overtaken version")
             }
-            Purpose::OtherWrite
+            Purpose::OtherWrite | Purpose::NullVersion
                 if message.contains(UNDETERMINED) && self.lacked_memory(request) =>
             {
                 Some("exception: undetermined overwrite")
+            }
+            Purpose::OtherWrite | Purpose::NullVersion
+                if message.contains(UNDETERMINED) && self.recent_restarts(request) > 1 =>
+            {
+                Some("exception: quick restarts")
             }
             // Such a writer has the body, and needs no shard of another write.
             Purpose::NewVersion
@@ -208,6 +215,11 @@ impl Availability {
             self.offline_drives(&Request { time: at..at + 1, ..request.clone() }, shape)
                 > shape.away
         })
+    }
+
+    fn recent_restarts(&self, request: &Request) -> usize {
+        let recently = request.time.start.saturating_sub(FORGETFUL_FOR)..request.time.end;
+        self.during(&recently).filter(|(outage, _)| matches!(outage, Outage::Node(_))).count()
     }
 
     /// Whether a write competed for its key while a drive was offline or had just restarted.

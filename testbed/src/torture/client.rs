@@ -156,7 +156,7 @@ impl Worker {
         let clients = clients_of(&shared, &bucket);
         let random = ChaCha8Rng::seed_from_u64(seed.wrapping_mul(1_000_003).wrapping_add(number));
         let writes =
-            if shared.mix.is_suspended { Purpose::NewVersion } else { Purpose::OtherWrite };
+            if shared.mix.is_suspended { Purpose::NullVersion } else { Purpose::OtherWrite };
         Self { shared, clients, random, node: 0, bucket, writes }
     }
 
