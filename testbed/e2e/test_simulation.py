@@ -2,6 +2,7 @@
 
 import json
 import shlex
+import shutil
 import subprocess
 
 import pytest
@@ -59,6 +60,19 @@ def test_many_seeds_pass_and_reach_every_rare_path():
 
 def test_two_runs_of_a_seed_are_equal():
     simulate("--seeds 1 --twice --shapes 3x1 --workloads uploads,copies,events,locks,encryption,buckets,pools")
+
+
+def test_a_run_does_not_depend_on_its_path_environment_or_logs(folder):
+    options = shlex.split("--seed 1 --shapes 3x1 --workloads events,encryption --faults power-cut --clients 2")
+    usual = subprocess.run([BIN / "holdfast-sim", *options], capture_output=True, text=True, timeout=900)
+    moved = shutil.copy(BIN / "holdfast-sim", folder / "another-name")
+    env = {"TZ": "Asia/Tokyo", "RUST_BACKTRACE": "full", "RUST_LOG": "trace", "HOLDFAST_MEMORY": "3GiB"}
+    command = [moved, *options, "--log", "info,holdfast_engine=debug"]
+    other = subprocess.run(command, cwd=folder, env=env, capture_output=True, text=True, timeout=900)
+    report = json.loads(usual.stdout)
+    assert report["trace"] and report["requests"] > 0, report
+    assert json.loads(other.stdout) == report
+    assert " s node3 INFO holdfast_daemon::run::readiness: ready" in other.stderr
 
 
 def test_a_rolling_restart_never_costs_the_quorum():
