@@ -72,7 +72,6 @@ mod objects_tests;
 mod primitives_tests;
 #[cfg(any(test, feature = "testing"))]
 #[cfg_attr(not(test), allow(dead_code, reason = "only this crate's tests inject faults"))]
-#[cfg_attr(feature = "real-drives", path = "real/testing/mod.rs")]
 pub mod testing;
 
 pub use body::cache::ReadCacheStats;

@@ -16,7 +16,6 @@ mod figures;
 mod open;
 mod parts;
 mod replies;
-pub mod sim;
 mod tick;
 
 use std::sync::Arc;
