@@ -140,7 +140,8 @@ impl<D> Updating<'_, D> {
                 _ => false,
             };
             let is_over = wait > RETRY_PAUSE_MAX || (!has_changed && task::until(end).is_zero());
-            if !may_pass || is_over || coordinator.is_hopeless() || !drives.is_writable() {
+            if !may_pass || is_over || coordinator.check_bucket().is_err() || !drives.is_writable()
+            {
                 return Ok((outcome, coordinator));
             }
             drop(coordinator);
