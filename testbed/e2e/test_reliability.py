@@ -56,14 +56,6 @@ def test_a_cluster_keeps_serving_under_a_lasting_fault(fault):
     assert found["checked"] > 50 and found["resources"]["live_bytes"] > 0, json.dumps(found)
 
 
-@pytest.mark.long("whether a run catches a planted bug depends on timing; CI has the model checker find them")
-@pytest.mark.parametrize("bug", ["read-below-quorum", "heal-stale-shard"])
-def test_torture_catches_planted_bugs(bug):
-    """Goal: torture can fail. Method: two of the planted bugs; docs/reliability.md has all."""
-    code, found = report("torture", "--minutes", 1, "--seed", 3, "--sabotage", bug, "--faults", "kill,stop,isolate")
-    assert code == 1 and found["violations"], json.dumps(found)
-
-
 @pytest.mark.long("CI checks the feed in the model and in the engine's tests")
 @pytest.mark.usefixtures("mounts")
 @pytest.mark.parametrize("faults", [("--faults", "kill,crash,wipe"), ("--lasting", "full")])
@@ -71,13 +63,6 @@ def test_every_acknowledged_write_has_its_event(faults):
     code, found = report("torture", "--minutes", 0.75, "--events", "--clients", 4, *faults)
     assert (code, found["violations"]) == (0, []), json.dumps(found)
     assert found["notifications"]["delivered"] > 0, json.dumps(found)
-
-
-@pytest.mark.long("CI runs torture on an unversioned and a locked bucket")
-def test_torture_of_a_suspended_bucket():
-    code, found = report("torture", "--minutes", 0.5, "--suspended")
-    assert (code, found["violations"]) == (0, []), json.dumps(found)
-    assert found["checked"] > 300, json.dumps(found)
 
 
 @pytest.mark.usefixtures("mounts")
@@ -142,13 +127,6 @@ def test_histories_stay_linearizable_while_pools_change(folder):
     found = section(folder, "--only", "moves", "--minutes", 1, "--move-seeds", 1)
     assert found["checked"] > 100 and {"cancel", "decommission"} <= set(found["pool_commands"]), json.dumps(found)
     assert "1 `add`" in (folder / "reliability.md").read_text()
-
-
-@pytest.mark.long("CI has the model checker find the planted bugs of moves")
-@pytest.mark.parametrize("bug", ["move-skips-last-pass", "move-drops-markers"])
-def test_torture_catches_planted_bugs_in_moves(folder, bug):
-    code, found = report("reliability", "--only", "controls", "--bugs", bug, "--evidence", folder, timeout=1500)
-    assert code == 0 and found["violations"], json.dumps(found)
 
 
 def test_faults_of_drives_and_links(cluster):

@@ -30,7 +30,7 @@ const CONTROLS: [(&str, &str); 19] = [
     ("null-ranks-oldest", "simulate --shapes 1x4 --workloads suspended --faults none"),
     (
         "move-skips-last-pass",
-        "simulate --shapes 1x4 --workloads pools --faults none --burst 60 --clients 2",
+        "simulate --shapes 1x4 --workloads pools,versions --faults none --clients 2",
     ),
     ("move-drops-markers", "simulate --shapes 1x4 --workloads pools,versions --faults none"),
     ("events-not-stored", "simulate --shapes 1x4 --workloads events --faults kill"),
