@@ -127,9 +127,11 @@ impl<'a> Injection<'a> {
     }
 
     async fn roll(&mut self) -> Result<()> {
-        self.fault.length = self.fault.length.min(Duration::from_millis(300));
         let stop = if self.random.random() { NodeAction::Stop } else { NodeAction::Kill };
         for node in self.cluster.nodes() {
+            // After a quick restart, drives still refuse ballots below their ceilings. A slow one
+            // outlasts the retries of a read.
+            self.fault.length = Duration::from_millis(if node % 2 == 1 { 100 } else { 3_000 });
             self.restart(node..=node, stop).await?;
         }
         Ok(())
