@@ -19,11 +19,11 @@ QUICK_BUGS = [
     "tombstone-hides-older",
     "null-ranks-oldest",
     "move-drops-markers",
+    "bucket-epoch-ignored",
+    "events-not-stored",
 ]
 SLOW_BUGS = [
     "repairs-dropped",
-    "bucket-epoch-ignored",
-    "events-not-stored",
     "move-skips-last-pass",
     "reencode-only-latest",
     "delete-needs-memory",

@@ -190,10 +190,10 @@ impl Availability {
                 Some("exception: quick restarts")
             }
             _ if message.starts_with("outcome unknown")
-                && message.contains("the bucket has a newer epoch")
+                && message.contains("has a newer epoch")
                 && self.during(&request.time).next().is_some() =>
             {
-                Some("exception: bucket changed")
+                Some("exception: bucket or set changed")
             }
             // Such a writer has the body, and needs no shard of another write.
             Purpose::NewVersion
