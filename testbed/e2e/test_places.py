@@ -10,7 +10,6 @@ import time
 from contextlib import suppress
 from pathlib import Path
 
-import daemon_logs
 import pytest
 from botocore.exceptions import BotoCoreError, ClientError
 from containers import Container
@@ -69,7 +68,7 @@ class Machine:
     def stop(self):
         self.daemon.stop()
         said = self.daemon.output()
-        daemon_logs.clear(self.dir / "daemon.log")
+        os.truncate(self.dir / "daemon.log", 0)
         return said
 
     def is_ready(self):

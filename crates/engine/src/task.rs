@@ -34,17 +34,15 @@ impl ReusedTimer {
         future: F,
     ) -> Option<F::Output> {
         let mut future = pin!(future);
-        let mut is_set = false;
+        let mut deadline = Some(after(wait));
         poll_fn(|context| {
             if let Poll::Ready(output) = future.as_mut().poll(context) {
                 return Poll::Ready(Some(output));
             }
-            if !std::mem::replace(&mut is_set, true)
-                && let Some(timer) = &mut self.0
-            {
-                timer.as_mut().reset(after(wait));
-            }
             let timer = self.0.get_or_insert_with(|| Box::pin(tokio::time::sleep(wait)));
+            if let Some(deadline) = deadline.take() {
+                timer.as_mut().reset(deadline);
+            }
             timer.as_mut().poll(context).map(|()| None)
         })
         .await
@@ -63,7 +61,7 @@ pub(crate) fn is_possible() -> bool {
 
 /// Runs CPU-bound `work` off the runtime's workers.
 pub(crate) async fn heavy<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    match holdfast_blocking::spawn(work).await {
+    match tokio::task::spawn_blocking(work).await {
         Ok(value) => value,
         Err(failed) => std::panic::resume_unwind(failed.into_panic()),
     }

@@ -21,7 +21,6 @@ use crate::{
     jetstream::JetStreamClient,
     kafka::KafkaClient,
     nats::NatsClient,
-    network::TargetNetwork,
     rules::EventFormat,
     settings::{TargetKind, TargetName, TargetSettings},
     webhook::WebhookClient,
@@ -41,8 +40,6 @@ const ERROR_MICROS: u64 = 30_000_000;
 pub struct TargetContext {
     /// The addresses that may be used.
     pub guard: OutboundGuard,
-    /// The network that leads to them.
-    pub network: Arc<dyn TargetNetwork>,
     /// The node's certificates directory, whose CAs are trusted beside the system's.
     pub certs_dir: Option<PathBuf>,
     /// The region that events name.
@@ -202,13 +199,7 @@ fn client_of(
         (false, _) => None,
     };
     let servers = settings.servers(kind)?;
-    let route = TargetRoute {
-        settings,
-        servers,
-        tls,
-        guard: context.guard.clone(),
-        network: context.network.clone(),
-    };
+    let route = TargetRoute { settings, servers, tls, guard: context.guard.clone() };
     Ok(match kind {
         TargetKind::Webhook => {
             TargetClient::Webhook(WebhookClient::new(route).map_err(|error| error.to_string())?)

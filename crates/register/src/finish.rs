@@ -2,10 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_types::{
-    Ballot, OperationId, Quorum, VersionId,
-    sabotage::{Bug, planted},
-};
+use holdfast_types::{Ballot, OperationId, Quorum, VersionId};
 
 use crate::judge::{Answer, Basis, Judgement, judge};
 
@@ -70,8 +67,7 @@ pub(crate) fn effect(
         if yes >= needed {
             took.push(ballot);
         }
-        let has_failed = failed.ballots.contains(&ballot) && !planted(Bug::FailedRoundsForgotten);
-        possible |= yes + maybe >= needed && !has_failed;
+        possible |= yes + maybe >= needed && !failed.ballots.contains(&ballot);
     }
     match (took.is_empty(), possible) {
         (false, _) => OperationEffect::Took(took),

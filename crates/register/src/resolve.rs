@@ -14,7 +14,7 @@
 use holdfast_types::{Ballot, OperationId, VersionId};
 
 use crate::{
-    adopting::{Adopting, AdoptionProgress, Fallback, TooFew, seal, shortage},
+    adopting::{Adopting, AdoptionProgress, TooFew, seal, shortage},
     command::{ATTEMPTS_MAX, Drives, Failure, Machine, Reply, Round, Settlement, Step},
     front::KeyExtent,
     judge::{Answer, Basis, Candidate, Judgement, Verdict, judge},
@@ -26,8 +26,7 @@ use crate::{
 /// How far a resolution goes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
 pub enum Reach {
-    /// For readers: only what is open or [thin](Candidate::is_thin) is adopted. The result is thin
-    /// if too many drives are offline or full.
+    /// Only what is open is adopted: for readers.
     Open,
     /// Also what is settled with fewer than `A_v` holders, and what has remains of lost writes above
     /// it, is brought under the new ballot; remains over nothing are sealed by a tombstone of this
@@ -151,7 +150,7 @@ impl Resolve {
     fn is_due(&self, round: &ViewRound, head: &Candidate) -> bool {
         let need = self.drives.quorum.acknowledged(head.entry.data_shards());
         match self.reach {
-            Reach::Open => self.drives.can_add_spare(head),
+            Reach::Open => false,
             Reach::Rewrite(_) => true,
             Reach::Sweep(_) => {
                 let thin = !head.flagged && head.shards.count() < need;
@@ -206,27 +205,17 @@ impl Resolve {
         Step::Send { round: self.round, commands }
     }
 
-    fn after_adopt(&mut self, mut adopting: Adopting, grace_over: bool) -> Step<ResolveOutcome> {
+    fn after_adopt(&mut self, adopting: Adopting, grace_over: bool) -> Step<ResolveOutcome> {
         match adopting.progress(grace_over) {
             AdoptionProgress::Chosen => {
-                let head = adopting.settled();
+                let (holders, shards) = adopting.holders();
+                let verdict = Verdict::Settled;
+                let adopted = adopting.candidate().clone();
+                let head = Candidate { holders, shards, verdict, ..adopted };
                 self.end(adopting.chosen(), Ok(Some(head)))
             }
             AdoptionProgress::Refused(winner) => self.ask_ballot(winner),
             AdoptionProgress::Short(TooFew { need, have }) => {
-                if self.reach == Reach::Open {
-                    match adopting.fall_back(self.drives) {
-                        Fallback::Thin => {
-                            let head = adopting.settled();
-                            return self.end(adopting.given_up(), Ok(Some(head)));
-                        }
-                        Fallback::Send(commands) => {
-                            return self
-                                .go_on(adopting, Step::Send { round: self.round, commands });
-                        }
-                        Fallback::None => {}
-                    }
-                }
                 let failure = match adopting.refusal() {
                     Some(refusal) => Failure::Refused(refusal),
                     None => Failure::Unavailable { need, have },

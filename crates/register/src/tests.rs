@@ -8,7 +8,6 @@ mod overwrite;
 mod plain;
 mod rot;
 mod stories;
-mod thin;
 
 use bytes::Bytes;
 use holdfast_types::{

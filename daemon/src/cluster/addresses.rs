@@ -10,12 +10,10 @@ use crate::{
     cluster::{
         bootstrap::{NodeSurvey, drives},
         layout_discovery::{LocalStartup, StartupNode},
+        layout_document::LayoutDocument,
         peers::Peers,
     },
-    drives::{
-        folder_contents::{FolderContents, SurveyedFolder},
-        layout_document::LayoutDocument,
-    },
+    drives::folder_contents::{FolderContents, SurveyedFolder},
     failure::FatalError,
 };
 

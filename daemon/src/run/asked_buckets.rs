@@ -35,5 +35,7 @@ async fn blocking<T: Send + 'static>(
     work: impl FnOnce(String) -> T + Send + 'static,
 ) -> T {
     let path = path.to_owned();
-    holdfast_blocking::spawn(move || work(path)).await.expect("looking at folders does not panic")
+    tokio::task::spawn_blocking(move || work(path))
+        .await
+        .expect("looking at folders does not panic")
 }

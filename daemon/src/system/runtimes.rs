@@ -8,8 +8,7 @@ use std::io;
 
 use tokio::runtime::{Builder, Handle, Runtime};
 
-/// Every runtime opens its own connections to every peer, so their number is limited.
-pub(crate) const RUNTIMES_MAX: usize = 16;
+use crate::config::numbers::RUNTIMES_MAX;
 
 /// Smaller runtimes would send emptier frames to peers, and balance their load less well.
 const PROCESSORS_PER_RUNTIME: usize = 16;

@@ -272,15 +272,19 @@ impl Life<'_> {
         done
     }
 
-    /// This program, if it can plant the bug.
+    /// This program; with a bug compiled in, its sibling that has it.
     fn program(&self) -> Result<PathBuf> {
         let this = std::env::current_exe()?;
         let planted = match &self.args.sabotage {
             Some(name) => matches!(Control::named(name)?, Control::Planted(_)),
             None => false,
         };
+        let sibling = this.with_file_name("testbed-sabotage");
         if planted && !cfg!(feature = "sabotage") {
-            bail!("this bug needs the feature `sabotage`; run `cargo build --workspace`");
+            if !sibling.exists() {
+                bail!("this bug needs {}: a build with `--features sabotage`", sibling.display());
+            }
+            return Ok(sibling);
         }
         Ok(this)
     }

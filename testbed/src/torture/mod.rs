@@ -5,7 +5,6 @@
 //! |---|---|
 //! | [`plan`] | which faults, drawn from the seed |
 //! | [`faults`] | brings them into effect |
-//! | [`injector`], [`processes`] | applies and records each step; real daemons |
 //! | [`lasting`], [`small_drives`] | faults that last for the whole run instead |
 //! | [`moves`] | pool commands during the run |
 //! | [`wiping`] | waits for what a wiped drive needs before and after |
@@ -16,16 +15,12 @@
 //! | [`versions`] | clients of a bucket with versioning and object lock |
 //! | [`suspended`] | older versions below the objects, with `--suspended` |
 //! | [`events`] | a webhook and the check of its events, with `--events` |
-//! | [`lifecycle`] | a client that watches a lifecycle rule, in the simulator |
-//! | [`mix`], [`pace`] | which requests the clients send, and when |
-//! | [`availability`] | whether each failed request had a cause |
 //! | [`book`] | what the clients did and saw |
 //! | [`checker`] | whether one copy of the data could have answered so |
 //! | [`settle`] | the end: full width, the same from every node, the check |
 //! | [`resources`] | after that: no leaked space, CPU, memory or log |
 
 use std::{
-    net::{Ipv4Addr, TcpListener},
     path::{Path, PathBuf},
     process::ExitCode,
     sync::Arc,
@@ -34,59 +29,48 @@ use std::{
 
 use anyhow::{Context as _, Result, bail};
 use futures::future::OptionFuture;
-use holdfast_types::sabotage;
+use holdfast_types::{Quorum, sabotage};
 use serde::Serialize;
 use tokio::task::JoinHandle;
 
 pub use self::client::{Shared, Worker};
-pub(crate) use self::{book::key_name, faults::start_all, processes::defects};
+pub(crate) use self::{book::key_name, faults::start_all};
 
 use self::{
     events::{Notifications, Webhook},
-    injector::Injector,
     lasting::Degraded,
-    mix::Mix,
     plan::{Episode, Kind, Lasting, Shape},
-    processes::Processes,
     small_drives::SmallDrives,
     versions::{VersionBook, VersionCounts},
 };
 use crate::{
     bench::{client::Client, client::Target, sign::Credentials},
     cluster::Cluster,
-    down,
-    machines::ClientHost,
-    pool, strangers, up,
+    down, strangers, up,
 };
 
-pub(crate) mod availability;
-pub(crate) mod book;
+mod book;
 mod checker;
 mod client;
 mod epochs;
-pub(crate) mod events;
+mod events;
 mod faults;
-pub(crate) mod injector;
 mod lasting;
 mod left;
-pub(crate) mod life;
-pub(crate) mod lifecycle;
-pub(crate) mod mix;
-pub(crate) mod moves;
+mod life;
+mod moves;
 mod outcome;
-pub(crate) mod pace;
-pub(crate) mod plan;
-mod processes;
-pub(crate) mod resources;
+mod plan;
+mod resources;
 pub mod settle;
 mod small_drives;
-pub(crate) mod suspended;
+mod suspended;
 mod uploads;
-pub(crate) mod versions;
-pub(crate) mod wiping;
+mod versions;
+mod wiping;
 
 /// The bucket of the objects.
-pub(crate) const BUCKET: &str = "torture";
+const BUCKET: &str = "torture";
 
 /// Connections of strangers at a time.
 const STRANGERS: u64 = 100;
@@ -127,7 +111,8 @@ pub struct Args {
     /// Daemon binary. Defaults to the one next to this program.
     #[arg(long)]
     holdfastd: Option<PathBuf>,
-    /// A bug to plant, or `list`. Needs a daemon with the feature `sabotage`.
+    /// A bug to plant, or `list`. Needs `holdfastd-sabotage` beside this binary: a copy of the daemon
+    /// built with `--features sabotage`.
     #[arg(long)]
     sabotage: Option<String>,
     /// Print JSON.
@@ -182,8 +167,6 @@ pub struct Report {
     pub scrub: settle::Scrubbed,
     /// Why there was no answer that says what happened: how often.
     pub causes: std::collections::BTreeMap<String, u64>,
-    /// Failed requests, by the fault or the exception in the manual that explains them.
-    pub explained: availability::Explained,
     /// What must not be.
     pub violations: Vec<String>,
 }
@@ -201,10 +184,9 @@ pub fn run(args: &Args) -> Result<ExitCode> {
         }
     };
     let mut up = up_args(args, &dir)?;
-    let webhook = args.events.then(|| TcpListener::bind((Ipv4Addr::LOCALHOST, 0))).transpose()?;
+    let webhook = args.events.then(Webhook::bind).transpose()?;
     if let Some(webhook) = &webhook {
-        webhook.set_nonblocking(true)?;
-        up.env.extend(Webhook::env(&webhook.local_addr()?.to_string()));
+        up.env.extend(webhook.env()?);
     }
     let is_full = args.lasting == Some(Lasting::Full);
     let drives = is_full.then(|| SmallDrives::mount(up.drive_paths())).transpose()?.map(Arc::new);
@@ -242,6 +224,9 @@ fn up_args(args: &Args, dir: &Path) -> Result<up::Args> {
     if let Some(name) = &args.sabotage {
         sabotage::named(name)
             .with_context(|| format!("no bug is called {name}: see --sabotage list"))?;
+        if up.holdfastd.is_none() {
+            up.holdfastd = Some(std::env::current_exe()?.with_file_name("holdfastd-sabotage"));
+        }
         up.env.push(("HOLDFAST_SABOTAGE".to_owned(), name.clone()));
     }
     Ok(up)
@@ -281,7 +266,6 @@ fn show(args: &Args, report: &Report) -> Result<()> {
             used.log_bytes >> 10
         );
     }
-    say!("failed requests: {:?}", report.explained);
     say!("{} violations", report.violations.len());
     Ok(())
 }
@@ -302,7 +286,6 @@ pub fn targets(cluster: &Cluster) -> Result<Vec<Target>> {
             bucket: BUCKET.to_owned(),
             credentials: credentials.clone(),
             sign_payload: true,
-            host: ClientHost::real(),
         })
     };
     cluster.endpoints.iter().map(target).collect()
@@ -311,10 +294,9 @@ pub fn targets(cluster: &Cluster) -> Result<Vec<Target>> {
 fn shape_of(cluster: &Cluster) -> Result<Shape> {
     let drives = cluster.nodes.iter().map(|node| node.drives.len()).max().unwrap_or(0);
     let nodes = cluster.nodes.len();
-    if !(2..=16).contains(&(nodes * drives)) {
-        bail!("the schedule is made for one set of up to 16 drives");
-    }
-    Ok(Shape::of(nodes, drives))
+    let set = u8::try_from(nodes * drives).ok().filter(|n| (2..=16).contains(n));
+    let Some(set) = set else { bail!("the schedule is made for one set of up to 16 drives") };
+    Ok(Shape { nodes, drives, away: Quorum::of(set).away().into() })
 }
 
 fn schedule(args: &Args, shape: Shape, length: Duration) -> Vec<Episode> {
@@ -335,21 +317,17 @@ fn schedule(args: &Args, shape: Shape, length: Duration) -> Vec<Episode> {
 async fn disturb(
     args: &Args,
     dir: &Path,
-    injector: &Injector,
+    shared: &Arc<Shared>,
 ) -> Result<(Instant, JoinHandle<(faults::Done, Vec<&'static str>)>)> {
-    let shared = &injector.shared;
-    let cluster = Cluster::load(dir)?;
-    let shape = shape_of(&cluster)?;
-    let secret = cluster.env["HOLDFAST_CLUSTER_SECRET"].clone();
+    let shape = shape_of(&Cluster::load(dir)?)?;
     if args.moves {
-        let volumes = pool::start(dir, shape.nodes as u16, shape.drives as u16, false)?;
-        moves::add_pool(shared, &volumes).await?;
+        moves::add_pool(dir, shared, shape).await?;
     }
     let length = Duration::from_secs_f64(args.minutes * 60.0);
     let nodes = Cluster::load(dir)?.nodes.len();
     let end = Instant::now() + length;
     let episodes = schedule(args, shape, length);
-    let faults = faults::run(injector.clone(), secret, episodes, nodes, end);
+    let faults = faults::run(dir.to_owned(), episodes, nodes, shared.clone(), end);
     let shared = shared.clone();
     let has_moves = args.moves;
     let seed = args.seed;
@@ -383,8 +361,7 @@ async fn prepare(args: &Args, cluster: &Cluster) -> Result<Arc<Shared>> {
     // Leaks of multipart objects show only when many are overwritten.
     let uploads = if args.lasting.is_some() { 10 } else { 0 };
     let shared = Shared::new(args.seed, targets).with_uploads(uploads);
-    let mix = Mix { is_suspended: args.suspended, ..Mix::default() };
-    Ok(Arc::new(Shared { mix, ..shared }))
+    Ok(Arc::new(Shared { lasting: args.lasting, ..shared }))
 }
 
 /// Runs all clients until `end`. Returns how many buckets came and went, and how many anonymous
@@ -409,58 +386,32 @@ async fn run_clients(
     Ok((lives.await?, strangers.await?.values().sum()))
 }
 
-/// The fields of [`Report`] that describe the load and the faults.
-struct Activity {
-    bucket_lives: usize,
-    strangers: u64,
-    faults: faults::Done,
-    pool_commands: Vec<&'static str>,
-}
-
-/// Runs the clients and the faults to their end.
-async fn run_load(
-    args: &Args,
-    dir: &Path,
-    shared: &Arc<Shared>,
-    version_book: &Arc<VersionBook>,
-    drives: Option<Arc<SmallDrives>>,
-    webhook: Option<&Webhook>,
-) -> Result<Activity> {
-    let cluster = Cluster::load(dir)?;
-    let injector =
-        Injector { machines: Arc::new(Processes(dir.to_owned())), shared: shared.clone() };
-    let (end, disturbances) = disturb(args, dir, &injector).await?;
-    webhook.iter().for_each(|webhook| webhook.plan_outage(end));
-    let degraded = Degraded { injector, shared: shared.clone(), seed: args.seed, drives };
-    let lasting = args.lasting.map(|fault| tokio::spawn(degraded.run(fault, end)));
-    let (bucket_lives, strangers) = run_clients(args, &cluster, shared, version_book, end).await?;
-    let (faults, pool_commands) = disturbances.await?;
-    OptionFuture::from(lasting).await.transpose()?;
-    Ok(Activity { bucket_lives, strangers, faults, pool_commands })
-}
-
 async fn torture(
     args: &Args,
     dir: &Path,
     drives: Option<Arc<SmallDrives>>,
-    webhook: Option<TcpListener>,
+    webhook: Option<Arc<Webhook>>,
 ) -> Result<Report> {
     let cluster = Cluster::load(dir)?;
     let shared = prepare(args, &cluster).await?;
-    let _probes = processes::watch_stalls(dir, &shared)?;
     // Versions would never free the space that clients of full drives wait for.
     let version_clients = if drives.is_some() { 0 } else { args.version_clients };
     let version_book = VersionBook::create(&shared, version_clients).await?;
-    let older = if args.suspended {
-        suspended::prepare(&shared, suspended::GROUPS).await?
-    } else {
-        Vec::new()
-    };
-    let listener = webhook.map(tokio::net::TcpListener::from_std).transpose()?;
-    let webhook = listener.map(|it| Webhook::subscribe(events::accept_from(it), &shared));
-    let webhook = OptionFuture::from(webhook).await.transpose()?;
-    let Activity { bucket_lives, strangers, faults, pool_commands } =
-        run_load(args, dir, &shared, &version_book, drives, webhook.as_deref()).await?;
+    let older = if args.suspended { suspended::prepare(&shared).await? } else { Vec::new() };
+    if let Some(webhook) = &webhook {
+        webhook.subscribe(&shared).await?;
+    }
+    let (end, disturbances) = disturb(args, dir, &shared).await?;
+    webhook.iter().for_each(|webhook| webhook.plan_outage(end));
+    let degraded =
+        Degraded { dir: dir.to_owned(), shared: shared.clone(), seed: args.seed, drives };
+    let lasting = args.lasting.map(|fault| tokio::spawn(degraded.run(fault, end)));
+    let (bucket_lives, strangers) =
+        run_clients(args, &cluster, &shared, &version_book, end).await?;
+    let (faults, pool_commands) = disturbances.await?;
+    if let Some(lasting) = lasting {
+        lasting.await?;
+    }
     let counts = shared.book.counts();
     settle::finish_uploads(&shared, args.seed).await;
     let scrub = settle::scrub_to_full_width(&shared).await;
@@ -475,10 +426,6 @@ async fn torture(
         true => Some(resources::check(dir, &shared, &version_book, args.minutes).await?),
         false => None,
     };
-    let shape = shape_of(&cluster)?;
-    let explained = shared.check_availability(shape);
-    let failing = shared.availability().nodes_with_io_errors(shape);
-    defects(dir, &failing)?.into_iter().for_each(|what| shared.book.violation(what));
     Ok(Report {
         kind: "torture",
         seed: args.seed,
@@ -502,7 +449,6 @@ async fn torture(
         full_width_seconds: scrub.seconds,
         scrub,
         causes: shared.book.causes(),
-        explained,
         violations: shared.book.violations(),
     })
 }

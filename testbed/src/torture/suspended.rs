@@ -9,33 +9,33 @@ use anyhow::{Context as _, Result};
 use http::Method;
 
 use super::{
-    book::key_name,
+    book::{GROUP_KEYS, key_name},
     client::{Shared, Worker},
     resources::request,
 };
 use crate::bench::client::Client;
 
 /// The groups of keys that get older versions. Keys of later groups have only `null`.
-pub(super) const GROUPS: usize = 6;
+const GROUPS: usize = 6;
 
 /// The size of an older version.
 const SIZE: u64 = 5_000;
 
 /// The versions of a key before the run.
-pub(crate) struct OlderVersions {
+pub(super) struct OlderVersions {
     key: String,
     /// A delete marker, so that the key starts as absent, and the version below it.
     ids: Vec<String>,
 }
 
 /// Writes the older versions, and suspends versioning.
-pub(crate) async fn prepare(shared: &Arc<Shared>, groups: usize) -> Result<Vec<OlderVersions>> {
+pub(super) async fn prepare(shared: &Arc<Shared>) -> Result<Vec<OlderVersions>> {
     let mut client = Client::new(shared.targets[0].clone());
     let mut worker = Worker::new(shared.clone(), 0, 8_000);
     client.set_versioning("Enabled").await?;
     let mut older = Vec::new();
-    for number in 0..groups * shared.mix.keys {
-        let key = key_name(number / shared.mix.keys, number % shared.mix.keys);
+    for number in 0..GROUPS * GROUP_KEYS {
+        let key = key_name(number / GROUP_KEYS, number % GROUP_KEYS);
         client.put(&key, shared.content.of(&key, SIZE)).await?;
         client.delete(&key).await?;
         older.push(OlderVersions { ids: list(&mut worker, &key).await?, key });
@@ -46,7 +46,7 @@ pub(crate) async fn prepare(shared: &Arc<Shared>, groups: usize) -> Result<Vec<O
 
 /// Checks that each key has its older versions below at most one `null`. Deletes them unless there
 /// is a violation to explain.
-pub(crate) async fn check(shared: &Arc<Shared>, older: &[OlderVersions]) -> Result<()> {
+pub(super) async fn check(shared: &Arc<Shared>, older: &[OlderVersions]) -> Result<()> {
     let mut worker = Worker::new(shared.clone(), 0, 8_001);
     for OlderVersions { key, ids } in older {
         let listed = list(&mut worker, key).await?;

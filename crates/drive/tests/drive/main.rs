@@ -17,7 +17,6 @@ mod recycling;
 mod reserve;
 mod rig;
 mod search;
-mod simulated;
 mod size;
 mod space;
 mod tombstones;

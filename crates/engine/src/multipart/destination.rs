@@ -7,7 +7,7 @@
 
 use std::{fmt, sync::Arc};
 
-use holdfast_macros::dyn_async;
+use async_trait::async_trait;
 use holdfast_register::Candidate;
 use holdfast_types::{BucketStamp, OperationId, RegisterKey, SetIndex, VersionId};
 
@@ -40,7 +40,7 @@ impl fmt::Debug for RecordingClient {
     }
 }
 
-#[dyn_async]
+#[async_trait]
 impl Reconsider for RecordingClient {
     async fn reconsider(
         &self,

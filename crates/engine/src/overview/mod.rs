@@ -4,7 +4,6 @@
 mod cluster;
 mod footprints;
 mod object;
-pub(crate) mod repairs;
 mod shares;
 
 use std::{collections::BTreeMap, sync::Arc};
@@ -36,7 +35,6 @@ pub struct Overview {
     rebuilds: Arc<Rebuilds>,
     pub(crate) reencoder: Arc<Reencoder>,
     shares: Mutex<shares::DriveShares>,
-    repairs: tokio::sync::Mutex<repairs::RepairWatch>,
 }
 
 impl Overview {
@@ -47,8 +45,7 @@ impl Overview {
         rebuilds: Arc<Rebuilds>,
         reencoder: Arc<Reencoder>,
     ) -> Self {
-        let repairs = tokio::sync::Mutex::default();
-        Self { sets, buckets, workers, rebuilds, reencoder, shares: Mutex::default(), repairs }
+        Self { sets, buckets, workers, rebuilds, reencoder, shares: Mutex::default() }
     }
 
     /// The cluster as it stands now.
@@ -57,11 +54,6 @@ impl Overview {
         self.sets.hear_memberships().await;
         let answers = self.sets.ask_every_drive(&DriveRequest::Facts).await;
         cluster::view(&self.sets, answers, &mut self.shares.lock())
-    }
-
-    /// The repairs that should finish before the node with the URL `node` stops.
-    pub async fn repairs_before_stop(&self, node: &str) -> Vec<repairs::PendingRepairs> {
-        self.repairs.lock().await.before_stop(&self.sets, node).await
     }
 
     /// The footprint of the objects in each active pool, by the pool's index.

@@ -47,10 +47,9 @@ async fn send(drives: &Arc<SetDrives>, notes: &[Chosen]) -> BTreeMap<BucketId, B
     let mut requests = Vec::with_capacity(notes.len() * usize::from(drives.n()));
     for note in notes {
         debug_assert!(!note.holders.is_empty(), "what was chosen has holders");
-        let scope = drives.scope(note.scope);
-        for shard in drives.seen(&note.route).up.iter() {
+        for shard in drives.up(&note.route) {
             let settle = Settle {
-                scope,
+                scope: drives.scope(note.scope),
                 key: note.route.key.clone(),
                 version: note.version,
                 operation: note.operation,

@@ -51,14 +51,6 @@ pub fn call(deadline: Duration, batch: &[(DriveId, DriveRequest)]) -> v1::CallRe
 /// # Errors
 /// [`WireError`] when the message is malformed or beyond a limit.
 pub fn read_call(message: v1::CallRequest) -> Result<CallParts, WireError> {
-    let deadline = Duration::from_micros(message.deadline_micros);
-    if !message.packed.is_empty() {
-        let batch = super::packed::read_batch(&message.packed, message.shards);
-        return Ok((
-            deadline,
-            batch.map_err(|source| WireError::Record { field: "batch", source })?,
-        ));
-    }
     if message.requests.len() > limits::BATCH_REQUESTS_MAX {
         return Err(WireError::TooLong("batch"));
     }
@@ -72,7 +64,7 @@ pub fn read_call(message: v1::CallRequest) -> Result<CallParts, WireError> {
         }
     };
     let batch = read_all(message.requests, one)?;
-    Ok((deadline, batch))
+    Ok((Duration::from_micros(message.deadline_micros), batch))
 }
 
 /// The targets of an upload as a message.

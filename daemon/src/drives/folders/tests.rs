@@ -1,5 +1,3 @@
-use std::{fs, path::Path};
-
 use holdfast_placement::{Layout, parse_volumes};
 use holdfast_types::{
     ClusterId,
@@ -7,7 +5,6 @@ use holdfast_types::{
 };
 
 use super::*;
-use crate::drives::{bucket_folders, local_storage::LocalStorage};
 
 fn rig() -> (tempfile::TempDir, Folders, LayoutDocument) {
     let dir = tempfile::tempdir().expect("a folder");
@@ -15,7 +12,6 @@ fn rig() -> (tempfile::TempDir, Folders, LayoutDocument) {
     let paths = (1..=2).map(|n| format!("{base}/d{n}")).collect();
     let clock = Arc::new(ManualClock::at(1_000_000));
     let mut folders = Folders::prepare(
-        Arc::new(LocalStorage),
         paths,
         FolderRules { allows_system: true, ..FolderRules::default() },
         clock,
@@ -124,9 +120,7 @@ fn the_root_file_system_is_refused_unless_allowed() {
     let clock = Arc::new(ManualClock::at(0));
     let path = "/holdfast-test-that-is-not-there/d1".to_owned();
     let failure =
-        Folders::prepare(Arc::new(LocalStorage), vec![path.clone()], FolderRules::default(), clock)
-            .err()
-            .expect("refused");
+        Folders::prepare(vec![path.clone()], FolderRules::default(), clock).err().expect("refused");
     assert!(failure.cure.contains("--allow-root-disk"), "{failure}");
     assert!(!Path::new(&path).exists(), "nothing is left behind");
 }
@@ -144,8 +138,7 @@ fn folders_ask_for_buckets_where_minio_would_have_them() {
         let path = dir.path().join(name).display().to_string();
         let rules = FolderRules { allows_system: true, is_single: true, takes_buckets };
         let clock = Arc::new(ManualClock::at(1_000_000));
-        let folders = Folders::prepare(Arc::new(LocalStorage), vec![path.clone()], rules, clock)
-            .expect("prepared");
+        let folders = Folders::prepare(vec![path.clone()], rules, clock).expect("prepared");
         (found(&folders).remove(0), bucket_folders::requested(&path))
     };
     for name in ["blank", "unasked", "minio", "d1"] {

@@ -91,20 +91,16 @@ pub(crate) struct DriveActor {
 }
 
 impl DriveActor {
-    /// Starts the actor of `drive` on `arbiter`, or else on the current `LocalSet`.
+    /// Starts the actor of `drive` on `arbiter`.
     pub(crate) fn start_on(
-        arbiter: Option<&ArbiterHandle>,
+        arbiter: &ArbiterHandle,
         drive: DriveHandle,
         clock: Arc<dyn Clock>,
     ) -> Addr<Self> {
-        let create = move |ctx: &mut Context<Self>| {
+        Self::start_in_arbiter(arbiter, move |ctx| {
             let tick = ctx.run_interval(TICK, |actor, _| actor.drive.tick());
             Self { clock, drive, tick, handled: 0 }
-        };
-        match arbiter {
-            Some(arbiter) => Self::start_in_arbiter(arbiter, create),
-            None => Self::create(create),
-        }
+        })
     }
 
     fn count_message(&mut self, ctx: &mut Context<Self>) {

@@ -3,9 +3,9 @@
 
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
+use async_trait::async_trait;
 use bytes::Bytes;
 use holdfast_drive_api::{DriveError, UploadHandle, UploadTarget, node::ShardUpload};
-use holdfast_macros::dyn_async;
 use holdfast_types::{DriveId, ErrorClass, Geometry, Quorum, limits, quorum::DRIVES_MAX};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
@@ -223,7 +223,7 @@ impl ShardQueue {
             return Ok(());
         }
         let lane = Arc::clone(self);
-        self.bulk.io.submit(Priority::Foreground, lane.work()).map_err(|refusal| {
+        self.bulk.io.submit(Priority::Foreground, move || lane.work()).map_err(|refusal| {
             let class = ErrorClass::Overloaded;
             let error = DriveError::failed(self.drive, class, refusal.to_string());
             self.fail(&error);
@@ -238,7 +238,7 @@ impl ShardQueue {
     }
 
     /// Writes what is queued. Runs on an I/O thread of the drive; one thread at a time.
-    async fn work(self: Arc<Self>) {
+    fn work(&self) {
         loop {
             let (step, upload) = {
                 let mut state = self.state.lock();
@@ -255,8 +255,9 @@ impl ShardQueue {
             };
             match step {
                 UploadStep::Write { blocks, _permits, span } => {
-                    let write = || span.in_scope(|| upload.write(&blocks));
-                    let written = self.bulk.meter.measure(write).await;
+                    let call = self.bulk.meter.begin();
+                    let written = span.in_scope(|| upload.write(&blocks));
+                    drop(call);
                     self.state.lock().upload = Some(upload);
                     if let Err(error) = written {
                         self.fail(&error);
@@ -264,7 +265,9 @@ impl ShardQueue {
                 }
                 UploadStep::Finish(ended) => {
                     // Whoever waited may have gone; then the upload expires.
-                    let finished = self.bulk.meter.measure(|| upload.finish()).await;
+                    let call = self.bulk.meter.begin();
+                    let finished = upload.finish();
+                    drop(call);
                     let _ = ended.send(finished);
                 }
             }
@@ -297,7 +300,7 @@ impl ShardQueue {
     }
 }
 
-#[dyn_async]
+#[async_trait]
 impl ShardUpload for LocalUpload {
     async fn send(&mut self, target: usize, blocks: Bytes) -> Result<(), DriveError> {
         let Some(target) = self.targets.get_mut(target) else {

@@ -152,8 +152,8 @@ enum SeatStatus {
 
 struct SeatState {
     seat: Seat,
-    /// Where the actors of its drives run, if not beside the supervisor.
-    arbiter: Option<ArbiterHandle>,
+    /// Where the actors of its drives run.
+    arbiter: ArbiterHandle,
     /// The owner of the drive that serves.
     actor: Option<Addr<DriveActor>>,
     status: SeatStatus,
@@ -198,13 +198,13 @@ struct Closing {
 }
 
 impl NodeSupervisor {
-    /// A supervisor that spreads its seats evenly over `arbiters`, if there are any.
+    /// A supervisor that spreads its seats evenly over `arbiters`.
     #[must_use]
     pub fn new(config: NodeConfig, shared: Arc<NodeShared>, arbiters: &[ArbiterHandle]) -> Self {
-        let mut arbiters = arbiters.iter().cycle();
-        let seats = config.seats.iter().map(|seat| SeatState {
+        let seats = config.seats.iter().zip(arbiters.iter().cycle());
+        let seats = seats.map(|(seat, arbiter)| SeatState {
             seat: seat.clone(),
-            arbiter: arbiters.next().cloned(),
+            arbiter: arbiter.clone(),
             actor: None,
             status: SeatStatus::Opening,
             failures: 0,
@@ -259,7 +259,7 @@ impl NodeSupervisor {
         let hold = FolderHold::new(&state.holders);
         let done =
             move |result| address.do_send(OpeningNews { seat: at, incarnation, result, hold });
-        if let Err(cause) = opening::spawn("hf-open", async move { done(opening.run().await) }) {
+        if let Err(cause) = opening::spawn("hf-open", move || done(opening.run())) {
             self.give_up(at, &cause, Trouble::Other);
         }
     }
@@ -279,9 +279,9 @@ impl NodeSupervisor {
         let state = &mut self.seats[at];
         let hold = FolderHold::new(&state.holders);
         let done = move |parts: Option<DriveParts>| {
-            let close = async move {
+            let close = move || {
                 if let Some(parts) = parts {
-                    parts.close().await;
+                    parts.close();
                 }
                 drop(hold);
                 then();
@@ -316,8 +316,7 @@ impl NodeSupervisor {
         state.status = SeatStatus::Serving { id: parts.id };
         tracing::info!(path = state.seat.path, drive = %parts.id, "a drive is online");
         let (id, drive) = (parts.id, DriveHandle::new(parts));
-        let actor =
-            DriveActor::start_on(state.arbiter.as_ref(), drive.clone(), self.config.clock.clone());
+        let actor = DriveActor::start_on(&state.arbiter, drive.clone(), self.config.clock.clone());
         state.actor = Some(actor.clone());
         let under_way = DriveShare::new(share(limits.operations));
         let route = DriveRoute { actor, drive, bulk, under_way };
@@ -346,8 +345,8 @@ impl Handler<OpeningNews> for NodeSupervisor {
             Ok(parts) => {
                 // Opened too late for anybody: close it where that may block.
                 let hold = opened.hold;
-                let _ = opening::spawn("hf-close", async move {
-                    parts.close().await;
+                let _ = opening::spawn("hf-close", move || {
+                    parts.close();
                     drop(hold);
                 });
             }

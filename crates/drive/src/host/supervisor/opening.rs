@@ -1,10 +1,12 @@
 //! Opening a drive, on a thread that may hang with it.
 
-use std::{collections::HashMap, panic::AssertUnwindSafe, sync::Arc};
+use std::{
+    collections::HashMap,
+    panic::{AssertUnwindSafe, catch_unwind},
+    sync::Arc,
+};
 
 use actix::Message;
-use futures::FutureExt as _;
-use holdfast_blocking::Thread;
 use holdfast_types::{DriveId, amount::show_bytes};
 use parking_lot::Mutex;
 
@@ -123,8 +125,8 @@ pub(crate) struct Opening {
 
 impl Opening {
     /// Opens the drive. Blocks.
-    pub async fn run(self) -> Result<DriveParts, OpenRefusal> {
-        match AssertUnwindSafe(self.try_run()).catch_unwind().await {
+    pub fn run(self) -> Result<DriveParts, OpenRefusal> {
+        match catch_unwind(AssertUnwindSafe(|| self.try_run())) {
             Ok(result) => result,
             Err(_) => Err(OpenRefusal::lasting(format!(
                 "cannot open drive {}: it panicked; please report this with the node's log",
@@ -133,7 +135,7 @@ impl Opening {
         }
     }
 
-    async fn try_run(&self) -> Result<DriveParts, OpenRefusal> {
+    fn try_run(&self) -> Result<DriveParts, OpenRefusal> {
         let path = &self.seat.path;
         let refuse = |cause: &dyn std::fmt::Display| OpenRefusal::new(cause.to_string());
         let disk = (self.seat.disk)().map_err(|e| match e.is_not_found() {
@@ -143,7 +145,6 @@ impl Opening {
                 refuse(&format_args!("cannot open drive {path}: {e}; is its file system mounted?"))
             }
         })?;
-        disk.delay().wait().await;
         let mut options = self.options(&*disk);
         // Before anything is written: a drive that is not ours stays as it is.
         if let Some(found) = Identity::load(&*disk)? {
@@ -158,7 +159,6 @@ impl Opening {
         DriveParts::start(
             drive,
             self.config.clock.clone(),
-            disk.delay(),
             limits.io_threads,
             limits.waiting_max(),
             self.report.clone(),
@@ -208,11 +208,8 @@ impl Opening {
 }
 
 /// Starts a thread that nobody waits for.
-pub(crate) fn spawn(
-    name: &str,
-    body: impl Future<Output = ()> + Send + 'static,
-) -> Result<(), String> {
-    let started = Thread::spawn(name, body);
+pub(crate) fn spawn(name: &str, body: impl FnOnce() + Send + 'static) -> Result<(), String> {
+    let started = std::thread::Builder::new().name(name.to_owned()).spawn(body);
     started.map(drop).map_err(|error| format!("cannot start a thread: {error}"))
 }
 

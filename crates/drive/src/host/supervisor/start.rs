@@ -25,7 +25,7 @@ pub enum StartError {
 }
 
 /// Starts a node's drives. Returns at once: drives are opened in the background, see
-/// [`NodeHandle::opened`]. In a simulation, the actors run on the current `LocalSet`.
+/// [`NodeHandle::opened`].
 ///
 /// # Errors
 /// [`StartError`].
@@ -36,10 +36,6 @@ pub fn start_supervisor(config: NodeConfig) -> Result<NodeHandle, StartError> {
         config.limits,
         config.seats.len(),
     ));
-    if holdfast_blocking::is_simulated() {
-        let supervisor = NodeSupervisor::new(config, Arc::clone(&shared), &[]).start();
-        return Ok(NodeHandle { shared, supervisor, system: None, thread: Arc::default() });
-    }
     let (started, address) = std::sync::mpsc::sync_channel(1);
     let given = Arc::clone(&shared);
     let body = move || {
@@ -58,8 +54,7 @@ pub fn start_supervisor(config: NodeConfig) -> Result<NodeHandle, StartError> {
     };
     let thread = std::thread::Builder::new().name("hf-node".to_owned()).spawn(body)?;
     let (supervisor, system) = address.recv().map_err(|_| StartError::System)?;
-    let thread = Arc::new(Mutex::new(Some(thread)));
-    Ok(NodeHandle { shared, supervisor, system: Some(system), thread })
+    Ok(NodeHandle { shared, supervisor, system, thread: Arc::new(Mutex::new(Some(thread))) })
 }
 
 /// A seat of a running node, without asking its drive.
@@ -97,8 +92,7 @@ pub struct SeatFigures {
 pub struct NodeHandle {
     shared: Arc<NodeShared>,
     supervisor: Addr<NodeSupervisor>,
-    /// A simulation has none.
-    system: Option<System>,
+    system: System,
     thread: Arc<Mutex<Option<std::thread::JoinHandle<()>>>>,
 }
 
@@ -223,13 +217,11 @@ impl NodeHandle {
         };
         self.supervisor.do_send(Shutdown { done: Box::new(tell) });
         let closed = tokio::time::timeout(timeout, closed).await.is_ok_and(|sent| sent.is_ok());
-        if let Some(system) = &self.system {
-            system.stop();
-        }
+        self.system.stop();
         let thread = self.thread.lock().take();
         if let (true, Some(thread)) = (closed, thread) {
             // It ends by itself now; waiting for it is not this runtime's work.
-            let _ = holdfast_blocking::spawn(move || thread.join()).await;
+            let _ = tokio::task::spawn_blocking(move || thread.join()).await;
         }
         drained && closed
     }
