@@ -256,7 +256,9 @@ impl<'a> Pass<'a> {
         let pairs: Vec<&RegisterPair> = key.pairs.iter().filter(differs).collect();
         let bytes: u64 = pairs.iter().filter_map(|pair| source_of(pair)).map(|it| it.bytes).sum();
         let failure = |pair: &&RegisterPair| {
-            self.ledger.lock().failed.get(&source_of(pair)?.operation).cloned()
+            // `source_of` locks the ledger too.
+            let source = source_of(pair)?;
+            self.ledger.lock().failed.get(&source.operation).cloned()
         };
         if self.kind == PassKind::Frozen
             && let Some(error) = pairs.iter().find_map(failure)

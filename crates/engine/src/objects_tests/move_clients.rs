@@ -164,6 +164,35 @@ async fn uploads_are_completed_and_their_parts_freed_while_the_epoch_keeps_risin
     }
 }
 
+/// The mover locked its ledger twice, and blocked its thread for good, when the frozen pass found a
+/// part that had changed since the previous pass.
+#[tokio::test(start_paused = true)]
+async fn a_part_that_is_uploaded_just_before_the_freeze_is_moved() {
+    let pools = Pools::new(4).await;
+    let engine = &pools.gateway;
+    let upload = create(engine, "k").await;
+    delay_calls(&pools.cluster.nodes, 3);
+    let is_moved = Cell::new(false);
+    let uploading = async {
+        let mut seed = 0;
+        loop {
+            let uploaded = part(engine, &upload, 1, pattern(seed, 100)).await.unwrap();
+            if is_moved.get() {
+                return (seed, uploaded);
+            }
+            seed += 1;
+        }
+    };
+    let moving = async {
+        pools.move_to([0, 1]).await;
+        is_moved.set(true);
+    };
+    let ((seed, last), ()) = tokio::join!(uploading, moving);
+    engine.store.complete_upload(completion(&upload, vec![last])).await.unwrap();
+    assert_eq!(pools.set_of("k").await, 1);
+    assert!(read_whole(engine, "k").await == pattern(seed, 100));
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_download_goes_on_after_its_source_was_cleared() {
     let pools = Pools::new(4).await;
